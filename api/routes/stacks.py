@@ -107,7 +107,14 @@ def _make_stack_view(context: ReadContext, name: str, apps: Sequence[App], watch
     may_see = context.identity.get_allowed_namespaces(VIEW_ENV).holds(name)
     shows_logs = context.identity.get_allowed_namespaces(RequiredPermission(Access.VIEW, "logs:read")).holds(name)
     return LazyStackView(
-        context.state, name, apps, context.now_s, watch_s, shows_variables=may_see, shows_logs=shows_logs
+        context.state,
+        name,
+        apps,
+        context.now_s,
+        watch_s,
+        shows_variables=may_see,
+        shows_logs=shows_logs,
+        shows_nodes=context.may_read_nodes,
     )
 
 

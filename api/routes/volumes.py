@@ -17,6 +17,7 @@ from api.resources.route import Route
 from api.resources.subject import RouteTargetRow
 from api.routes.volume_copies import Copies, FailoverMode, VolumeChanged, parse_replication_policy
 from api.specs.replication_warnings import warn_of_replication_policy, warn_of_unenforced_size
+from api.views.mount_locations import locate_volume_mounts
 from api.views.volume import VolumeItem, list_idle_users, make_volume_item
 from api.views.volume_replication import make_replication_view
 from consensus.authorization.access import Access
@@ -79,6 +80,8 @@ def _make_volume_item(context: ReadContext, key: str) -> VolumeItem:
     state, volume, users = context.state, context.state.volumes[key], context.containers_by_volume
     replication = make_replication_view(state, volume, users, context.mirrors.read, with_zones=context.may_read_nodes)
     item = make_volume_item(state, volume, users.get(key, []), replication)
+    if volume.sources:
+        item = replace(item, mounts=locate_volume_mounts(state, volume, shows_nodes=context.may_read_nodes))
     if replication is None or not replication.fenced or context.cluster.leader_id is not None:
         return item
     # Without a leader the state may be stale, and the write lease of the volume's node may have expired.

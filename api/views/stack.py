@@ -17,6 +17,7 @@ from api.views.domain import make_route_url
 from api.views.durable_responses import DurabilityView, make_durability_view
 from api.views.job import JobItem, list_stack_jobs, make_job_item
 from api.views.lazy_mapping import LazyMapping
+from api.views.mount_locations import MountLocation, locate_mounts
 from api.views.next_step import NextStep
 from api.views.stack_deploy import StackDeploySummary, summarise_newest_deploy
 from api.views.stack_drift import StackManualChange, StackUnapplied, describe_manual_changes, describe_unapplied_changes
@@ -111,6 +112,7 @@ class StackDetail(StackItem, frozen=True, kw_only=True):
         cause: the root cause if its last deploy or build has failed; null while another deploy or build is in progress.
         paused: the apps and scheduled jobs that a user has stopped individually. Pushes, settings changes and rollbacks
             leave them stopped.
+        mounts: the mounts of its apps and jobs, with the locations of their live files.
         outage: why its site, or a part of it, is not running; empty if it runs.
         next_steps: the steps that lead to a healthy stack, in order. Empty if it is healthy, or an operation is in
             progress.
@@ -128,6 +130,7 @@ class StackDetail(StackItem, frozen=True, kw_only=True):
     cause: StackFailureCause | None = None
     topology: list[StackMember] = field(default_factory=list)
     paused: list[str] = field(default_factory=list)
+    mounts: list[MountLocation] = field(default_factory=list)
     outage: str = ""
     next_steps: list[NextStep] = field(default_factory=list)
 
@@ -236,6 +239,7 @@ class LazyStackView:
     """A lazy view of a stack that computes each `StackDetail` field on first use, to keep listings cheap.
 
     `shows_variables` and `shows_logs` say whether the client may see the names of the stack's variables, and its logs.
+    `shows_nodes` says whether it may read nodes.
     """
 
     def __init__(
@@ -248,7 +252,9 @@ class LazyStackView:
         *,
         shows_variables: bool = False,
         shows_logs: bool = False,
+        shows_nodes: bool = False,
     ) -> None:
+        self._shows_nodes = shows_nodes
         self._shows_variables, self._shows_logs = shows_variables, shows_logs
         self._state, self._apps, self._now_s, self._watch_s = state, apps, now_s, deploy_watch_s
         self._jobs = list_stack_jobs(state, name)
@@ -292,6 +298,10 @@ class LazyStackView:
     @cached_property
     def topology(self) -> list[StackMember]:
         return describe_topology(self._state, self._members)
+
+    @cached_property
+    def mounts(self) -> list[MountLocation]:
+        return locate_mounts(self._state, (each.spec for each in self._members), shows_nodes=self._shows_nodes)
 
     @cached_property
     def running_apps(self) -> int:

@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from api.views.lazy_mapping import LazyMapping
 from api.views.lost_data_steps import choose_volume_steps
+from api.views.mount_locations import MountLocation
 from api.views.next_step import NextStep
 from api.views.replication_progress import ReplicationProgress, make_replication_progress
 from api.views.volume_replication import ReplicationView
@@ -81,6 +82,7 @@ class VolumeItem(Struct, frozen=True, kw_only=True):
             capacity.
         progress: its progress towards the storage pool and the replicas that its settings require. Null once it has
             them.
+        mounts: the mounts of a volume that holds a project's files, with the paths that they have in the project.
     """
 
     name: str
@@ -111,6 +113,7 @@ class VolumeItem(Struct, frozen=True, kw_only=True):
     recovery: RecoveryView | None = None
     awaits_replica: bool = False
     progress: ReplicationProgress | None = None
+    mounts: list[MountLocation] = []
     next_steps: list[NextStep] = []
 
 

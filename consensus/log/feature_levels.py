@@ -1069,6 +1069,7 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.DATA_LEFT_BEHIND: 4,
     AlertKind.PART_FAILED: 4,
     AlertKind.NODE_PROBLEM: 7,
+    AlertKind.SOURCE_SPLIT: SOURCE_HOMES,
     AlertKind.ADDRESS_STUCK: 4,
     AlertKind.VOLUME_MISSING: 4,
     AlertKind.COPY_KEPT: 4,

@@ -90,6 +90,7 @@ class AlertKind(enum.StrEnum):
     DOMAIN_UNSERVED = "domain-unserved"
     PROJECT_RETURNED = "project-returned"
     DATA_OUTSIDE_VOLUME = "data-outside-volume"
+    SOURCE_SPLIT = "folder-split"
     HOST_PATH_SPLIT = "host-path-split"
 
     def get_lifecycle_id(self, subject: str = "") -> str:

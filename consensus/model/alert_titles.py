@@ -72,6 +72,7 @@ TITLES: Mapping[AlertKind, str] = {
     AlertKind.REHEARSAL: "This cluster is a test restore",
     AlertKind.UNRESOLVED_SECRET: "Unresolved secret reference in {resource}",
     AlertKind.DATA_OUTSIDE_VOLUME: "Database {resource} writes outside its volume",
+    AlertKind.SOURCE_SPLIT: "Mounts of one folder see different files",
     AlertKind.HOST_PATH_SPLIT: "Files of a host path are on different nodes",
     AlertKind.PROJECT_RETURNED: "The compose project of stack {subject} runs again",
     AlertKind.DAEMON_RESTARTING: "Daemon of {subject} keeps restarting",

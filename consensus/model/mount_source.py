@@ -54,6 +54,7 @@ class MountSource(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
     Attributes:
         sub_path: the home's path within the volume.
         is_written: whether any container could ever write to it.
+        is_file: whether the last deploy found a file, and not a folder.
         is_former: whether the data has another source now. Older versions of the project still reach it by this one.
         is_chosen: whether a user has bound the source to this home since its last deploy.
         origins: one for each recent machine, the newest last.
@@ -62,6 +63,7 @@ class MountSource(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
     path: SourcePath
     sub_path: PathText = ""
     is_written: bool = False
+    is_file: bool = False
     is_former: bool = False
     is_chosen: bool = False
     origins: tuple[SourceOrigin, ...] = ()

@@ -25,6 +25,7 @@ from consensus.store import secondary_indexes
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
 from hivemind.orchestrator.alerts import failure_alerts, vulnerability_alerts
+from hivemind.orchestrator.alerts.split_source_alerts import SplitSourceWatch
 from hivemind.orchestrator.apps import deployment_transitions, global_apps, replicas, rolling_replacement, startup_order
 from hivemind.orchestrator.apps.autoscaling import Autoscaler
 from hivemind.orchestrator.apps.restart_dependents import DependentRestartPlanner
@@ -115,6 +116,7 @@ class ReconcilerStages:
         self._verifications = VerificationPlanner()
         self._rewinding = ScheduleRewinder()
         self._waiting = QueuedOperationWatch()
+        self._splits = SplitSourceWatch()
         self._rollouts_due_at_s = INF
         self._pipelines_due_at_s = INF
         self._previews_due_at_s = INF
@@ -170,6 +172,7 @@ class ReconcilerStages:
             self._plan_pull_request_previews,
             self._plan_failure_alerts,
             self._plan_image_scan_alerts,
+            self._plan_split_source_alerts,
             self._plan_replica_counts,
             self._plan_rolling_replacement,
             self._plan_task_placement,
@@ -360,6 +363,9 @@ class ReconcilerStages:
             size,
             lambda: failure_alerts.plan_failure_alerts(state, apps, wall_s, refresh=refresh, recheck=recheck),
         )
+
+    def _plan_split_source_alerts(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
+        return _wrap_planned_commands("split folders", self._splits.plan(state, wall_s))
 
     def _plan_image_scan_alerts(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
         apps: Collection[str] = self._pop_changed_names(IMAGE_ALERTS, state)

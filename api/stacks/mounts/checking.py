@@ -91,7 +91,13 @@ def _plan_record(state: State, stack: str, facts: ProjectFacts, wanted: DesiredO
     for source, home in sorted({mount.source: mount.home for mount in facts.mounts}.items(), key=lambda pair: pair[0]):
         known = (origins.make_origin(source, stack),) if origins is not None and source in origins.paths else ()
         if home is not None:
-            record = MountSource(path=source, sub_path=home.sub_path, is_written=source in written, origins=known)
+            record = MountSource(
+                path=source,
+                sub_path=home.sub_path,
+                is_written=source in written,
+                is_file=facts.get_source(source).kind == "file",
+                origins=known,
+            )
             sources[home.volume] = (*sources.get(home.volume, ()), record)
         elif source.startswith(".."):
             embedded.append(MountSource(path=source, origins=known))

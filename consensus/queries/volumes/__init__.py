@@ -15,6 +15,7 @@ mirror_quota.py           computes how much mirrors and mounted automatic snapsh
 pool_moves.py             decides which first starts and rollouts wait for a volume to move into the btrfs storage pool
 per_replica_volumes.py    queries about per-replica volumes, such as `data-2` for the second replica of an app
 source_homes.py           finds the volumes that are homes of mounted sources
+split_sources.py          finds mounts that should show the same files, but whose data is in different volumes
 update_snapshots.py       queries about the volume snapshots taken automatically before app updates
 volume_groups.py          queries about replicated volumes: their groups, policies, storage pools and failover
                           conditions

@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+from hivemind.cli.output.mounts import format_mounts
+
 _DEFAULTS = {
     "reserved_by": [],
     "copies": 1,
@@ -65,6 +67,8 @@ def format_volume_details(row: Mapping[str, Any]) -> dict[str, Any]:
     shown = {
         key: value for key, value in row.items() if key not in _REPLICATION_FIELDS and _DEFAULTS.get(key, ...) != value
     }
+    if mounts := shown.pop("mounts", None):
+        shown["mounts"] = "\n".join(format_mounts(mounts))
     for key in ("recovery", "progress"):
         if detail := shown.pop(key, None):
             shown[key] = detail["message"]

@@ -9,6 +9,7 @@ from typing import Any
 from msgspec import Struct, field
 
 from hivemind.client.models.apps import NextStep
+from hivemind.client.models.stacks import MountLocation
 
 
 class Endpoint(Struct, frozen=True, kw_only=True):
@@ -246,6 +247,7 @@ class Volume(Struct, frozen=True, kw_only=True):
             capacity.
         progress: its progress towards the storage pool and the replicas that its settings require. Null once it has
             them.
+        mounts: the mounts of a volume that holds a project's files, with the paths that they have in the project.
     """
 
     name: str
@@ -276,6 +278,7 @@ class Volume(Struct, frozen=True, kw_only=True):
     recovery: Recovery | None = None
     awaits_replica: bool = False
     progress: ReplicationProgress | None = None
+    mounts: list[MountLocation] = field(default_factory=list)
     next_steps: list[NextStep] = field(default_factory=list)
 
 

@@ -248,6 +248,40 @@ class Stack(Struct, frozen=True, kw_only=True):
     adoption: AdoptionPlan | None = None
 
 
+class MountLocation(Struct, frozen=True, kw_only=True):
+    """A mount of a service, and the location of its live files.
+
+    Attributes:
+        container: the name of a sidecar or init container. Empty for the main container.
+        source: the path in the compose file, such as ``./data``. Empty for a named volume, or if it is not recorded.
+        kind: `volume`, `host_path` (a path of a node), `config` (config files), or `project_files` (a read-only copy
+            that each deploy replaces).
+        path: the path in the volume, or on the node. Empty for config files, and for a project's folder if the client
+            may not read nodes.
+        node_id: the node with the files. Null if no single node has them, or the client may not read nodes.
+        location: the location in words.
+        is_source_outdated: whether containers write to the volume, so that `source` is only an old copy.
+        source_folder: the path of that old copy, if it is on a node and the client may read nodes.
+        read_command: the command line that copies the live files to the current directory. Empty if there is none.
+        edit_command: the command line that puts a local ``FILE`` into the mount. Empty if there is none.
+    """
+
+    service: str
+    container: str = ""
+    mount_path: str
+    read_only: bool
+    source: str = ""
+    kind: str
+    volume: str = ""
+    path: str = ""
+    node_id: str | None = None
+    location: str
+    is_source_outdated: bool = False
+    source_folder: str = ""
+    read_command: str = ""
+    edit_command: str = ""
+
+
 class StackLayerData(Struct, frozen=True, kw_only=True):
     """Databases and upload folders that are not on a volume, and would be deleted with a service's container.
 
@@ -329,6 +363,7 @@ class StackDetail(Struct, frozen=True, kw_only=True):
         cause: the root cause if its last deploy or build has failed; null while another deploy or build is in progress.
         paused: the apps and scheduled jobs that a user has stopped individually. Pushes, settings changes and rollbacks
             leave them stopped.
+        mounts: the mounts of its apps and jobs, with the locations of their live files.
         outage: why its site, or a part of it, is not running; empty if it runs.
         next_steps: the steps that lead to a healthy stack, in order. Empty if it is healthy, or an operation is in
             progress.
@@ -361,6 +396,7 @@ class StackDetail(Struct, frozen=True, kw_only=True):
     cause: StackFailureCause | None = None
     topology: list[StackMember] = field(default_factory=list)
     paused: list[str] = field(default_factory=list)
+    mounts: list[MountLocation] = field(default_factory=list)
     outage: str = ""
     next_steps: list[NextStep] = field(default_factory=list)
 

@@ -8,5 +8,6 @@ job_alerts.py               raises alerts about scheduled jobs whose runs fail o
 misplaced_data_alerts.py    raises an alert when a database writes its data outside its volumes
 owner_alerts.py             raises an alert for each pipeline or schedule that has stopped for lack of an authorized
                             owner
+split_source_alerts.py      raises an alert for each volume whose files another mount should show, but does not
 secret_reference_alerts.py  raises an alert for each app and job whose spec has an unresolved secret reference
 """

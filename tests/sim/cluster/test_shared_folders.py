@@ -1,9 +1,11 @@
-"""`hivemind volume share` on whole daemons."""
+"""Shared and split folders, and the locations of mounts, on whole daemons."""
 
 from __future__ import annotations
 
+import posixpath
 import re
 import shlex
+import tarfile
 from pathlib import Path
 
 import pytest
@@ -118,6 +120,15 @@ class Server(Owner):
         wait_until(find, 120, f"a container of {stack}")
         return locate_mount(find()[0], target)
 
+    def wait_for_splits(self, count):
+        """Return the messages of the alerts about split folders, once there are `count`."""
+
+        def list_messages():
+            return [each["message"] for each in self.read("alert", "ls") if each["kind"] == "folder-split"]
+
+        wait_until(lambda: len(list_messages()) == count, 60, f"{count} alerts", poll_s=2)
+        return list_messages()
+
     def follow(self, text, *starts):
         """Run the commands in a message that begin with one of `starts`, and return their output."""
         commands = [
@@ -184,6 +195,97 @@ def test_sharing_keeps_all_files_and_backups_and_resolves_a_split(start):
     wait_until(list_alerts, 120, "the alert about the kept copy", poll_s=5)
     server.follow(list_alerts()[0], "volume kept restore")
     assert server.read("volume", "usage", f"{volume}-old", "-n", "one")["files"] == len(live)
+
+
+@pytest.mark.parametrize("outer", ["../media/shared", "../media"])
+def test_the_alert_about_two_projects_ends_when_its_advice_is_followed(start, outer):
+    server = start()
+    folder = server.root / "media/shared"
+    write(folder, {"seed": "seed"})
+    sources = {"one": "../media/shared", "two": outer}
+    for stack, source in sources.items():
+        server.release(stack, f"{source}:/shared")
+        server.record(stack, server.find_volume(stack), source)
+    inside = server.see("two") / folder.relative_to((server.root / "two" / sources["two"]).resolve())
+    write(server.see("one"), {"from-one": "one", "seed": "one"})
+    write(inside, {"from-two": "two"})
+    (message,) = server.wait_for_splits(1)
+    server.follow(message, "volume share")
+    server.wait_for_splits(0)
+    assert (server.see("one"), read(folder)) == (folder, {"seed": "one", "from-one": "one", "from-two": "two"})
+
+    # A third project joins a folder that is in use.
+    server.release("three", "../media/shared:/shared")
+    server.record("three", server.find_volume("three"), "../media/shared")
+    write(server.see("three"), {"from-three": "three"})
+    server.follow(server.wait_for_splits(1)[0], "stack", "volume share")
+    server.wait_for_splits(0)
+    assert sorted(read(server.see("three"))) == ["from-one", "from-three", "from-two", "seed"]
+
+
+def test_no_alert_about_a_second_stack_of_a_project_or_an_unmounted_or_separated_volume(start):
+    server = start()
+    write(server.root / "shared", {"seed": "seed"})
+    volume = server.release_shared("one")
+    server.release("staging", "../shared:/shared")
+    server.record("staging", volume, "../shared", project="one")
+    server.release_shared("two")
+    assert all("stack two" in each for each in server.wait_for_splits(2))
+    server.run("stack", "rm", "staging")
+    server.follow(server.wait_for_splits(1)[0], "volume separate")
+    server.wait_for_splits(0)
+
+
+def test_the_alert_about_an_outer_mount_ends_when_its_advice_is_followed(start):
+    server = start()
+    write(server.root / "one", {"data/db/rows": "old", "other/db/rows": "old"})
+    # Deploys no longer create such a split, so rename the source of the outer volume.
+    server.release("one", "./data/db:/db", backup=["./other:/backup"])
+    server.record("one", "other", "./data")
+    write(server.see("one", "/db"), {"rows": "new"})
+    (message,) = server.wait_for_splits(1)
+    (mount,) = re.findall(r"add the mount `([^`]+)`", message)
+    server.release("one", "./data/db:/db", backup=["./data:/backup", mount])
+    server.wait_for_splits(0)
+    assert read(server.see("one", "/backup/db", "backup")) == {"rows": "new"}
+
+
+def test_each_mount_is_located_and_only_those_who_read_nodes_see_nodes(start, tmp_path, monkeypatch):
+    server = start()
+    project, server.machine = server.root / "one", "machine-1"
+    write(project, {"data/db/rows": "old", "app.conf": "a", "conf.d/a": "a", "conf.d/b": "b", "kept/file": "a"})
+    (tmp_path / "media").mkdir()
+    mounts = ["./data:/data", "./data/db:/db", "./kept:/kept", "cache:/cache", f"{tmp_path}/media:/media"]
+    server.release("one", *mounts, "./app.conf:/app.conf:ro", "./conf.d:/conf.d:ro", top={"volumes": {"cache": {}}})
+    server.run("volume", "share", "kept", "-n", "one")
+    node, mounts = server.cluster.node(1).name, server.read("stack", "info", "one")["mounts"]
+    locations = {each["mount_path"]: (each["source"], each["location"], each["source_folder"]) for each in mounts}
+    assert locations.pop("/app.conf")[1].startswith("config ")
+    assert locations == {
+        "/data": ("./data", f"volume data on {node}", f"{project}/data"),
+        "/db": ("./data/db", f"volume data, path /db on {node}", f"{project}/data/db"),
+        "/kept": ("./kept", f"host path {project}/kept on {node}", ""),
+        "/cache": ("", f"volume cache on {node}", ""),
+        "/media": ("", f"host path {tmp_path}/media on {node}", ""),
+        "/conf.d": ("", "2 config files", ""),
+    }
+    for output in (server.run("stack", "info", "one"), server.run("volume", "inspect", "data", "-n", "one")):
+        assert f"{project}/data is only an old copy" in output
+        assert "hivemind cp web:/data data-live -n one" in output
+
+    server.run("role", "create", "reader", "--permission", "apps:read", "--permission", "volumes:read")
+    server.run("user", "create", "mia", "--password", PASSWORD, "--role", "reader")
+    with server.cluster.client(1) as client:
+        for path in ("/api/stacks/one", "/api/volumes/data?namespace=one"):
+            shown = str(client.get(path, auth=("mia", PASSWORD)).json()["data"]["mounts"])
+            assert ("./data" in shown, node in shown, str(project) in shown) == (True, False, False)
+
+    write(server.see("one", "/data"), {"log": "live"})
+    server.run("stack", "stop", "one")
+    monkeypatch.chdir(tmp_path)
+    server.run(*shlex.split(server.read("volume", "info", "data", "-n", "one")["mounts"][0]["read_command"])[1:])
+    with tarfile.open("data.tar.gz") as archive:
+        assert "log" in map(posixpath.basename, archive.getnames())
 
 
 def test_sources_may_be_nested_or_files_and_contain_the_project(start):
@@ -290,3 +392,41 @@ def test_no_write_is_lost_when_the_copy_from_another_node_is_interrupted(start, 
     server.run("stack", "stop", "one")
     assert (folder / "numbers").read_text().split() == server.counted
     assert [each.name for each in (server.root / ".hivemind-restore-shared").iterdir()] == [f"shared-one.{volume}"]
+
+
+def test_ending_replication_needs_consent(start):
+    server = start(3)
+    folder, server.machine = server.root / "shared", "machine-1"
+    server.release("one", "../shared:/shared")
+    server.run("volume", "update", "shared", "--copies", "2", "-n", "one")
+
+    def count_ready():
+        return (server.read("volume", "info", "shared", "-n", "one")["replication"] or {}).get("ready")
+
+    wait_until(lambda: count_ready() == 2, 180, "the replica", poll_s=5)
+    write(server.see("one"), {"live": "live"})
+    refusal = server.run("volume", "share", "shared", "-n", "one", fails=True)
+    assert ("replication ends" in refusal, folder.exists()) == (True, False)
+    server.follow(refusal, "volume share")
+    assert (server.see("one"), read(folder), count_ready()) == (folder, {"live": "live"}, None)
+
+
+def test_recovery_points_from_before_and_after_sharing_can_be_restored(start):
+    server = start()
+    folder, server.machine = server.root / "shared", "machine-1"
+    server.init("--schedule", "off")
+    server.release("one", "../shared:/shared")
+    write(server.see("one"), {"file": "before"})
+    before = server.read("backup", "run", "one")[0]["point"]
+    server.run("volume", "share", "shared", "-n", "one")
+    write(folder, {"file": "after"})
+    after = server.read("backup", "run", "one")[0]["point"]
+    write(folder, {"file": "latest"})
+    server.run("backup", "restore", "one", "--point", after, "--host-path", folder)
+    assert read(server.see("one")) == {"file": "after"}
+    assert "delete it first" in server.run("backup", "restore", "one", "--point", before, fails=True)
+    server.run("stack", "stop", "one")
+    server.run("volume", "rm", "shared", "-n", "one")
+    server.run("backup", "restore", "one", "--point", before)
+    server.run("stack", "start", "one")
+    assert (read(server.see("one")), read(folder)) == ({"file": "before"}, {"file": "after"})

@@ -21,6 +21,7 @@ from hivemind.cli.commands.volumes.losses import add_ignored_yes_option, make_de
 from hivemind.cli.connection.session import Session, pass_session, pass_session_with_name_output
 from hivemind.cli.inputs.duration_type import DurationType
 from hivemind.cli.inputs.option_groups import combine_options
+from hivemind.cli.output.mounts import format_mounts
 from hivemind.cli.output.replication import describe_durable_responses
 from hivemind.cli.templates.list_view import as_list_command
 from hivemind.cli.templates.logs import LogSource, add_log_options, print_merged_logs, print_resource_log
@@ -448,6 +449,8 @@ def info(session: Session, name: str | None) -> None:
         print_next_steps(typed(answer.get("next_steps", []), list[NextStep]))
     print_in_output_format(session.output, answer["services"] if session.output == "table" else answer, _APP_COLUMNS)
     print_stack_jobs(session.output, answer)
+    if session.output == "table" and (mounts := answer.get("mounts")):
+        print_note("\n  ".join(["\nMounts:", *format_mounts(mounts)]))
     for line in (
         session.ask(lambda client: describe_waiting_operations(client, name)) if session.output == "table" else ()
     ):

@@ -44,6 +44,7 @@ export const REMEDIES = {
   "rehearsal": ["Check your stacks and their data, and then delete this server.", "stacks"],
   "unresolved-secret": ["Change the password or key in the application, and then deploy the new value.", ""],
   "data-outside-volume": ["Do not restart the database or its machine. Dump it, as the message describes.", ""],
+  "folder-split": ["Give both mounts the same files, or keep them apart, as the message describes.", "volumes"],
   "host-path-split": ["Collect the files on one node, as the message describes, or acknowledge the alert.", "nodes"],
   "owner-lost": ["Check the object's settings, and adopt it.", "owners"],
   "pool-failed": ["Repair or replace the disk with the node's storage pool. Replicated volumes fail over to other nodes.", "volumes"],

@@ -30,6 +30,7 @@ EXEMPT = {
     "POST /volumes/delete": "It is another form of DELETE /volumes/{volume_name}.",
     "PUT /volumes/{volume_name}/file": "It writes one file for a person, as another client of the volume would.",
     "PUT /volumes/{volume_name}/sync": "It applies to the volumes of project folders, and the project has none.",
+    "POST /volumes/{volume_name}/share": "It needs a project folder on a node (test_shared_folders.py interrupts it).",
     "PUT /backup-schedules/{name}": "It changes only when and where later backups are stored.",
     "PUT /backup-schedules/{name}/owner": "Histories have one user.",
     "PUT /nodes/{node_id}/labels": "It is another form of PATCH /nodes/{node_id}/labels.",

@@ -20,6 +20,7 @@ import { AddVolume } from "./add-volume.js";
 import { ConnectDatabase } from "./connect-database.js";
 import { locateRows } from "./contents.js";
 import { StackDurability } from "./durability.js";
+import { Mounts } from "./mounts.js";
 import { Protection, Survival } from "./protection.js";
 
 /** @param {{stack: any}} props */
@@ -36,6 +37,7 @@ export function Data({ stack }) {
       <${Table} plain label="volumes" columns=${columnsOf(rows).filter((one) => one !== NAMESPACE)} rows=${rows?.filter((one) => !one.snapshot)} error=${error}
         id=${(/** @type {any} */ row) => row.name} href=${(/** @type {any} */ row) => to("volumes", row.name, "", name)} empty=${html`<p class="nothing">No volumes.</p>`} />
     <//>`}
+    <${Mounts} mounts=${stack.mounts} namespace=${name} />
     ${may("GET /backup-schedules", name) && html`<${Schedules} namespace=${name} />`}
     <${StackDurability} stack=${stack} volumes=${rows ?? []} />
     ${stack.services.length > 0 && html`<${Survival} title="What stops if a node fails" path=${`/stacks/${part(name)}/survival`} namesNodes />`}

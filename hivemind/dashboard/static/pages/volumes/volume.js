@@ -15,6 +15,7 @@ import { Facts, Page, Panel, Waiting } from "../../parts/page.js";
 import { Ago, Problem, Status, prose } from "../../parts/state.js";
 import { Table } from "../../parts/table.js";
 import { Recover } from "../backups/recover.js";
+import { Mounts } from "../stacks/mounts.js";
 import { VolumeBackups } from "./backups.js";
 import { Copies, EditCopies, FOLLOW_LAGS, Promote } from "./copies.js";
 import { Files } from "./files.js";
@@ -62,6 +63,7 @@ export function Volume({ name, tab }) {
         ["Reserved by", volume.reserved_by?.length ? html`<${AppLinks} names=${volume.reserved_by} namespace=${namespace} />` : null],
       ]} />
     <//>
+    <${Mounts} mounts=${volume.mounts} namespace=${namespace} />
     ${volume.type === "local" &&
     html`<${Copies} volume=${volume} /><${KeptCopiesOf} volume=${volume} />
       <${VolumeBackups} volume=${volume} />

@@ -260,6 +260,8 @@ type StackDetail struct {
 	// Paused: the apps and scheduled jobs that a user has stopped individually. Pushes, settings changes and rollbacks
 	// leave them stopped.
 	Paused []string `json:"paused"`
+	// Mounts: the mounts of its apps and jobs, with the locations of their live files.
+	Mounts []MountLocation `json:"mounts"`
 	// Outage: why its site, or a part of it, is not running; empty if it runs.
 	Outage string `json:"outage"`
 	// NextSteps: the steps that lead to a healthy stack, in order. Empty if it is healthy, or an operation is in
@@ -354,6 +356,36 @@ type StackMember struct {
 	Volumes []string `json:"volumes"`
 	// Nodes: the nodes with its current containers; empty for a job.
 	Nodes []string `json:"nodes"`
+}
+
+// MountLocation is a mount of a service, and the location of its live files.
+type MountLocation struct {
+	Service string `json:"service"`
+	// Container: the name of a sidecar or init container. Empty for the main container.
+	Container string `json:"container"`
+	MountPath string `json:"mount_path"`
+	ReadOnly  bool   `json:"read_only"`
+	// Source: the path in the compose file, such as ./data. Empty for a named volume, or if it is not recorded.
+	Source string `json:"source"`
+	// Kind: Volume, host_path (a path of a node), config (config files), or project_files (a read-only copy that each
+	// deploy replaces).
+	Kind   string `json:"kind"`
+	Volume string `json:"volume"`
+	// Path: the path in the volume, or on the node. Empty for config files, and for a project's folder if the client
+	// may not read nodes.
+	Path string `json:"path"`
+	// NodeID: the node with the files. Null if no single node has them, or the client may not read nodes.
+	NodeID string `json:"node_id"`
+	// Location: the location in words.
+	Location string `json:"location"`
+	// IsSourceOutdated: whether containers write to the volume, so that Source is only an old copy.
+	IsSourceOutdated bool `json:"is_source_outdated"`
+	// SourceFolder: the path of that old copy, if it is on a node and the client may read nodes.
+	SourceFolder string `json:"source_folder"`
+	// ReadCommand: the command line that copies the live files to the current directory. Empty if there is none.
+	ReadCommand string `json:"read_command"`
+	// EditCommand: the command line that puts a local FILE into the mount. Empty if there is none.
+	EditCommand string `json:"edit_command"`
 }
 
 // NextStep is a recommended step. It has either a Command to run, or a task for a Person.

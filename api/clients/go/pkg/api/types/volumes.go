@@ -53,6 +53,8 @@ type StoredVolume struct {
 	// Progress: its progress towards the storage pool and the replicas that its settings require. Null once it has
 	// them.
 	Progress *ReplicationProgress `json:"progress"`
+	// Mounts: the mounts of a volume that holds a project's files, with the paths that they have in the project.
+	Mounts []MountLocation `json:"mounts"`
 	// NextSteps: the steps that bring back lost data.
 	NextSteps []NextStep `json:"next_steps"`
 }
