@@ -46,6 +46,7 @@ EXCEPTIONS = {
     "hivemind/deploying/build_context.py:list_files": "it hands on only names",
     "runtime/adoption/volume_copy.py:_update_file_index": "it lists a new copy, which nothing else changes",
     "runtime/volumes/kept/missing_file_merge.py:add_missing": "it lists a private folder, which nothing else changes",
+    "runtime/volumes/sharing/folder_merge.py:__init__": "only `lstat` and `open` use the disk, and both are guarded",
     "hivemind/deploying/manifests.py:read_documents": "applying only some of the manifests would be wrong",
     "hivemind/deploying/folder_upload.py:index_folder": "only the mounted paths themselves must stay",
     "hivemind/dashboard/__init__.py:_read": "files of the program",
