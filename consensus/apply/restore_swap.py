@@ -61,10 +61,12 @@ def begin(draft: Draft, command: BeginSwap) -> AnyOutcome:
     if row.kind != "cluster" and (obstacle := stack_restore.explain_restore_blocker(draft.state, row)):
         return conflict(obstacle)
     draft.put(replace(row, is_swapping=True))
+    if row.has_only_data:
+        # No specs replace those of a half-finished deploy, so it must finish or roll back once the services restart.
+        return Done()
     # End any rollouts: they, or their automatic rollback, would run other code on the restored data.
     reason = f"superseded by restore {row.number}"
-    if row.volumes or not row.promotions or row.paths:
-        stack_deploy.fail_deploy_for_restore(draft, row.stack, reason, row.number)
+    stack_deploy.fail_deploy_for_restore(draft, row.stack, reason, row.number)
     for key in list_keys(draft.state, "apps", row.stack):
         if strip_namespace(key) not in row.spared:
             rollout.abandon_deployments(draft, draft.state.apps[key], reason)

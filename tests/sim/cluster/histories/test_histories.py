@@ -257,9 +257,17 @@ def test_the_advice_repairs_a_restore_whose_migration_lost_its_database(outage_s
     assert (restore.status, start.name) == ("failed", "start"), describe(result)
 
 
-@pytest.mark.parametrize("volume", ["plain+", pytest.param("pooled", marks=pytest.mark.soak)])
-def test_a_recovery_replaces_the_volume_of_a_lost_node(volume):
-    text = f"3 {volume}; backup; settle; deploy; settle; power-off data; wait 30; recover; wait 40"
+@pytest.mark.parametrize(
+    "start",
+    [
+        "3 plain+; deploy db; until migrating",
+        pytest.param("3 plain+; deploy; settle", marks=pytest.mark.soak),
+        pytest.param("3 pooled; deploy; settle", marks=pytest.mark.soak),
+    ],
+)
+def test_a_recovery_replaces_the_volume_of_a_lost_node(start):
+    """In the first history, the deploy's rollback waits for the lost data."""
+    text = f"{start}; power-off data; wait 30; recover; wait 40"
     result = run_history(parse_history(text))
     check_invariants(result)
     (recovery,) = (each for each in result.record.operations if each.name == "recover")
