@@ -10,6 +10,7 @@ from hivemind.cli.main import cli
 from runtime.volumes.archives import encryption
 from tests.stored import WITH_REPOSITORY
 from tests.stored.stack_history import SECRET, VERSIONS, unpack_repository
+from tests.support.restic import run_restic
 from tests.support.simulated.cluster import SimulatedCluster
 
 pytestmark = pytest.mark.slow
@@ -39,6 +40,16 @@ def test_the_recovery_points_are_intact_and_exported_with_their_data(repository,
         assert (tmp_path / point / "secrets/writer/password").read_text() == SECRET
         found.append(read_files(tmp_path / point / "volumes/pages"))
     assert all(files in found for files in VERSIONS.values())
+
+
+@pytest.mark.needs("restic")
+@pytest.mark.parametrize("release", WITH_REPOSITORY[1:], ids=lambda path: path.name)
+def test_restic_restores_the_newest_volume(release, tmp_path):
+    """Version 0.6.0 did not write restic's format."""
+    location, *_, passphrase_file = unpack_repository(release, tmp_path)
+    (folder,), passphrase = Path(location).glob("clusters/*/restic/diary"), Path(passphrase_file).read_text().strip()
+    run_restic(folder, "restore", "latest", "--tag", "pages", "--target", tmp_path / "out", passphrase=passphrase)
+    assert read_files(tmp_path / "out/volume") == VERSIONS[NEWEST]
 
 
 def test_a_new_cluster_restores_the_code_and_data_of_a_stack(repository, tmp_path):
