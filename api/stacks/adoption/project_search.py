@@ -153,9 +153,12 @@ async def warn_about_competing_project(call: Call, stack: str) -> list[str]:
     state = call.state
     if state.find_tenant(stack) is not None and not call.author.may_grant_node_access:
         return []
-    is_first, warnings = not has_services(state, stack), dict[str, str]()
+    is_empty, warnings = not has_services(state, stack), dict[str, str]()
+    volumes = [state.volumes[key] for key in list_keys(state, "volumes", stack)]
+    # Volumes outlive `stack rm`. An adoption would replace their data with the project's, which may be older.
+    is_first = is_empty and not any(each.type == "local" and each.node_id for each in volumes)
     # Later deploys do not query every node: the old project can only reappear where the stack has its data.
-    homes = {state.volumes[key].node_id for key in list_keys(state, "volumes", stack)} | {call.deps.nodes.node_id}
+    homes = {each.node_id for each in volumes} | {call.deps.nodes.node_id}
     adopted = map_adopted_projects(state).get(stack)
     project, homes = (stack, homes) if adopted is None else (adopted.name, homes | {adopted.node_id})
 
@@ -176,7 +179,7 @@ async def warn_about_competing_project(call: Call, stack: str) -> list[str]:
 
     with trio.move_on_after(_WARNING_TIMEOUT_S):
         async with trio.open_nursery() as nursery:
-            for node_id in state.nodes if is_first else filter(state.nodes.__contains__, filter(None, homes)):
+            for node_id in state.nodes if is_empty else filter(state.nodes.__contains__, filter(None, homes)):
                 nursery.start_soon(ask, node_id)
     return [text for _, text in sorted(warnings.items()) if text]
 
@@ -199,10 +202,13 @@ def _describe_competing_project(
         )
     if not running:
         return f"{start}. Remove it with `docker rm {shlex.join(each.name for each in named)}`, which keeps its data"
-    return (
-        f"{start}."
-        f" {advise_removing_project_containers(stack, running, list_data_shared_with_stack(state, stack, running))}"
-    )
+    shared = list_data_shared_with_stack(state, stack, running)
+    if not (shared or has_services(state, stack)):
+        return (
+            f"{start}. This deploy uses the data that the stack's volumes already have, and does not free the project's"
+            f" ports: `docker stop {shlex.join(each.name for each in running)}` does"
+        )
+    return f"{start}. {advise_removing_project_containers(stack, running, shared)}"
 
 
 def _format_name_list(names: Sequence[str]) -> str:

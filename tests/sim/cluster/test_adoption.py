@@ -9,6 +9,7 @@ import shutil
 import socket
 import sqlite3
 from contextlib import closing
+from functools import partial
 
 import pytest
 import trio
@@ -194,6 +195,18 @@ def test_a_deploy_without_the_flag_warns(project):
 
     project.cluster.loop.run(lambda: project.node.engine.stop(project.containers["db"]))
     assert "is stopped, but starts at boot" in project.run("diff").stderr
+
+
+def test_a_removed_stack_is_not_advised_to_adopt_older_data(project):
+    project.add_service("db", SLEEP, ["data:/data"])
+    run(project, "deploy", "--adopt")
+    call(project, "stack", "rm", project.name)
+    wait_until(lambda: not project.list_new(), 60, "the end of the stack")
+    engine, old = project.node.engine, project.containers["db"]
+    for change in (partial(engine.start, old), partial(engine.stop, old), partial(engine.remove, old)):
+        project.cluster.loop.run(change)
+        assert "--adopt" not in run(project, "diff")
+    assert "--adopt" not in run(project, "deploy")
 
 
 def test_data_that_the_stack_had_is_retained(project):
