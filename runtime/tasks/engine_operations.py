@@ -259,13 +259,13 @@ class EngineOperationRunner:
                 return await self._create_container(operation)
             case StartContainer(_, engine_id, task_id, spec):
                 settings = spec.container if isinstance(spec, SideContainerSpec) else spec
-                await self._write_secrets_and_configs(labels.get_parent_task_id(task_id), settings)
+                data = await self._write_secrets_and_configs(labels.get_parent_task_id(task_id), settings)
                 image = self._images.name_on_engine(spec.pinned_image, spec.namespace)
                 await self._volumes.verify_mounts_before_start(engine_id, settings.volumes)
                 await self._snapshots.take_due_snapshots(labels.get_parent_task_id(task_id), settings.volumes)
                 with self._images.lent_names.use(image) as image:
                     await chown_added_volumes(self._engine, self._volumes, task_id, engine_id, image)
-                    await self._files.before_start(settings, image=image, fs_group=spec.fs_group)
+                    await self._files.before_start(settings, image=image, fs_group=spec.fs_group, delivered=data.mounts)
                 await self._engine.start(engine_id)
             case InspectContainer(_, engine_id):
                 return await self._engine.inspect(engine_id)
