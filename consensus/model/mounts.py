@@ -122,8 +122,8 @@ class DataMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         env: sets this variable instead of creating a file.
         mode: the file's octal permissions.
         uid, gid: the file's owner and group; by default root.
-        writable: gives each replica a writable in-memory copy. Changes are lost with a new replica, a reboot or a new
-            version.
+        writable: gives each replica its own writable copy. A config's copy is kept on its node. That of a secret, or
+            with `on_change` ``write`` or ``signal``, is lost with a new replica, a reboot or a new version.
         on_change: the effect of a new version, unless `version` is set: ``roll`` replaces the replicas, ``write``
             replaces the file, ``signal`` also sends `signal`, and ``none`` waits for the next deploy.
         signal: the signal to send with `on_change: signal`.
@@ -159,6 +159,11 @@ class DataMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
     def follows(self) -> bool:
         """Whether new versions are delivered to running containers without replacing the containers."""
         return self.version is None and self.on_change in ("signal", "write")
+
+    @property
+    def keeps_writes(self) -> bool:
+        """Whether a replica's copy of this config outlives the replica. Secrets are never written to disk."""
+        return self.writable and not self.follows
 
     def path(self, kind: DataKind) -> str:
         """Return the absolute path of the file in the container."""

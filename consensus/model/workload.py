@@ -223,6 +223,11 @@ class WorkloadSpec(
         return spec.map_side_containers(lambda side: replace(side, volumes=list(map(change, side.volumes))))
 
     @property
+    def has_kept_files(self) -> bool:
+        """Whether a replica's node keeps what its containers write to config files."""
+        return any(mount.keeps_writes for each in (self, *self.side_containers) for mount in each.configs)
+
+    @property
     def side_containers(self) -> list[SideContainer]:
         """The init containers and sidecars, in start order."""
         return [*self.init_containers, *self.sidecars]

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import itertools
+import math
+import os
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import partial
@@ -10,6 +13,7 @@ from typing import Protocol
 
 import structlog
 import trio
+from msgspec.structs import replace
 
 from consensus.model import secret_references
 from consensus.model.app_spec import AppSpec
@@ -23,22 +27,26 @@ from runtime.data_mounts import files
 from runtime.data_mounts.memory_folder import MemoryFolder
 from runtime.data_mounts.plan import (
     NOTHING_DELIVERED,
+    DataMountPlan,
     DeliveredMountsAndEnv,
     SecretOrConfigFile,
     SecretOrConfigVersion,
     plan_data_mounts,
 )
+from runtime.data_mounts.written_files import AttachedCopy, FileOwner, WrittenFiles
 from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import ContainerNotFound, ContainerNotRunning, EngineError, InvalidSpec
 from runtime.engine.process.task_command import resolve_user_ids
 from runtime.supervision.error_boundary import report_error
-from runtime.supervision.problems import record_problem
+from runtime.supervision.problems import end_problem, record_problem
 
 log = structlog.get_logger()
 
 _MAIN = "_main"
 """The folder name for the main container. No other container can have this name."""
 _RETRY_S = 5.0
+_SAVE_S = 5.0
+_SAVES_PER_REVIEW = 6
 _BATCH_S = 0.1
 """State changes within this time are handled together, because each check covers all tasks with files."""
 
@@ -73,6 +81,7 @@ class SecretAndConfigDelivery:
     Args:
         fsm: this node's copy of the replicated state.
         folder: contains a folder for each task with secrets or configs.
+        written: keeps the copies of writable configs. Without it, they are only in memory.
         remote: whether the engine is on another machine, and so cannot mount this machine's files.
     """
 
@@ -83,6 +92,7 @@ class SecretAndConfigDelivery:
         folder: MemoryFolder,
         values: SecretAndConfigReader,
         *,
+        written: WrittenFiles | None = None,
         remote: bool = False,
     ) -> None:
         self._fsm = fsm
@@ -98,6 +108,10 @@ class SecretAndConfigDelivery:
         # Signals to send, as (id of the container, signal).
         self._signals: dict[tuple[str, str], None] = {}
         self._lent: set[str] = set()
+        self._written = written
+        # By task and container, the copies in use by their paths in the container.
+        self._copies: dict[tuple[str, str], dict[str, AttachedCopy]] = {}
+        self._has_copies = trio.Event()
 
     async def write_container_files(self, task_id: str, settings: ContainerSettings) -> DeliveredMountsAndEnv:
         """Write the secret and config files of one container, before it is created or started.
@@ -113,8 +127,14 @@ class SecretAndConfigDelivery:
         await self._write_planned_files(task_id, settings)
         folder = self._get_container_folder(task_id, settings)
         plan = plan_data_mounts(settings, folder)
+        copies = self._copies.get((task_id, _get_folder_name(settings)), {})
         return DeliveredMountsAndEnv(
-            mounts=plan.mounts,
+            mounts=tuple(
+                replace(mount, source=str(copies[mount.target].content))
+                if mount.target in copies and not self._must_mount_memory(settings, plan, mount.target)
+                else mount
+                for mount in plan.mounts
+            ),
             env_file=str(folder / files.VARIABLES) if plan.variables else "",
             has_references=any(name.startswith(secret_references.PREFIX) for name in plan.variables),
         )
@@ -153,18 +173,63 @@ class SecretAndConfigDelivery:
         # The embedded engine's tasks are not in a container, and must be able to reach the files on the machine.
         reader = resolve_user_ids(settings.user).uid if settings.user and self._engine.name == "process" else None
 
-        def write() -> list[SecretOrConfigFile]:
+        folder, key = self._get_container_folder(task_id, settings), (task_id, _get_folder_name(settings))
+        owner = self._find_file_owner(*key) if any(file.is_kept for file in plan.files) else None
+
+        def write() -> tuple[list[SecretOrConfigFile], dict[str, AttachedCopy]]:
             self._folder.open()
-            return files.write(self._get_container_folder(task_id, settings), plan, self._read_value, reader=reader)
+            changed = files.write(folder, plan, self._read_value, reader=reader)
+            if owner is None or self._written is None:
+                return changed, {}
+            # The replica's predecessor may have written to memory since the last save.
+            self._save_copies(lambda copy: copy.owner == owner)
+            attach = partial(self._written.attach, owner, folder)
+            return changed, {
+                file.path: attach(
+                    file, self._read_value(file.value), mounts_memory=self._must_mount_memory(settings, plan, file.path)
+                )
+                for file in plan.files
+                if file.is_kept
+            }
 
         try:
             async with self._lock:
                 self._tasks.setdefault(task_id, None)
-                return await trio.to_thread.run_sync(write)
+                changed, copies = await trio.to_thread.run_sync(write)
+                if copies:
+                    self._copies[key] = copies
+                    self._has_copies.set()
+                return changed
         except (LookupError, files.NotText) as error:
             raise DataUnavailable(str(error)) from error
         except OSError as error:
             raise DataUnavailable(f"secrets and configs cannot be written: {error}") from error
+
+    def _find_file_owner(self, task_id: str, container: str) -> FileOwner | None:
+        state = self._fsm.state
+        if (task := state.tasks.get(task_id)) is None:
+            return None
+        tenant = state.find_tenant(state.specs[task.app, task.revision].namespace)
+        return FileOwner(
+            tenant="" if tenant is None else tenant.name, app=task.app, slot=task.slot, container=container
+        )
+
+    def _must_mount_memory(self, settings: ContainerSettings, plan: DataMountPlan, path: str) -> bool:
+        """Return whether a container cannot mount the copy of the file `path` from the disk.
+
+        The process engine links files. Another user cannot follow a link into the data directory, and a link inside a
+        folder of configs would replace the file.
+        """
+        if self._engine.name != "process":
+            return False
+        is_inside = any(path.startswith(f"{mount.target}/") for mount in plan.mounts)
+        return is_inside or bool(settings.user and resolve_user_ids(settings.user).uid != os.geteuid())
+
+    def _save_copies(self, is_wanted: Callable[[AttachedCopy], bool] = lambda _: True) -> None:
+        """Save what containers wrote to files in memory. Blocks, needs the lock, and raises OSError."""
+        if self._written is not None:
+            for copy in filter(is_wanted, (copy for each in self._copies.values() for copy in each.values())):
+                self._written.save(copy)
 
     def _read_value(self, version: SecretOrConfigVersion) -> bytes:
         return self._values.value(version.kind, version.name, version.version)
@@ -173,6 +238,7 @@ class SecretAndConfigDelivery:
         """Remove all files, after this node has left the cluster and its containers are gone."""
         async with self._lock:
             self._tasks.clear()
+            self._copies.clear()
             try:
                 await trio.to_thread.run_sync(self._folder.remove)
             except OSError as error:
@@ -194,6 +260,59 @@ class SecretAndConfigDelivery:
         await caught_up()
         if self._folder.path.exists():
             self._tasks = {**{path.name: None for path in self._folder.path.iterdir()}, **self._tasks}
+        async with trio.open_nursery() as nursery:
+            if self._written is not None:
+                nursery.start_soon(self._watch_written_files, self._written, node_id)
+            await self._follow_tasks(node_id, container)
+
+    async def _watch_written_files(self, written: WrittenFiles, node_id: str) -> None:
+        """Save the writes to files in memory, and report the writes that no replica uses any more."""
+        reported: set[str] = set()
+        is_idle = not written.root.exists()
+        for turn in itertools.count():
+            if is_idle:
+                await self._has_copies.wait()
+            await trio.sleep(_SAVE_S)
+            try:
+                async with self._lock:
+                    await trio.to_thread.run_sync(self._save_copies)
+                    if turn % _SAVES_PER_REVIEW == 0:
+                        reported = await self._review_unused_copies(written, node_id, reported)
+                        self._has_copies = trio.Event()
+                        is_idle = not (self._copies or any(written.root.glob("*")))
+            except OSError as error:
+                log.warning("written_files_not_saved", reason=str(error))
+                record_problem("written_files_not_saved", str(error), again_s=_SAVE_S * _SAVES_PER_REVIEW)
+
+    async def _review_unused_copies(self, written: WrittenFiles, node_id: str, reported: set[str]) -> set[str]:
+        """Report the unused copies that hold writes, end the reports that no longer apply, and return the others."""
+        state, known = self._fsm.state, {task_id for task_id, _ in self._copies}
+        # The files of these tasks have not been written yet, so it is unknown which copies they use.
+        starting = {
+            (task.app, task.slot)
+            for task in state.list_node_tasks(node_id)
+            if task.id not in known
+            and not task.is_finished_job_attempt
+            and state.specs[task.app, task.revision].has_kept_files
+        }
+        attached = {copy.content for each in self._copies.values() for copy in each.values()}
+        unused = await trio.to_thread.run_sync(
+            written.remove_unchanged, attached, lambda owner: (owner.app, owner.slot) in starting
+        )
+        current = set()
+        for record, content in unused:
+            # A stopped or deleted app gets its copies back when it returns to this node.
+            if any(task.wanted and task.node_id for task in state.list_app_tasks(record.owner.app)):
+                subject = f"{record.path} of {record.owner.app}, now in {content}"
+                if subject not in reported:
+                    log.warning("written_file_unused", app=record.owner.app, path=record.path, file=str(content))
+                    record_problem("written_file_unused", "unused", subject=subject, again_s=math.inf)
+                current.add(subject)
+        for subject in reported - current:
+            end_problem("written_file_unused", subject=subject)
+        return current
+
+    async def _follow_tasks(self, node_id: str, container: Callable[[str], ContainerState | None]) -> None:
         watch = self._fsm.watch
         while True:
             index, left = watch.index, False
@@ -266,7 +385,12 @@ class SecretAndConfigDelivery:
         self._signals.pop(key, None)
 
     async def _remove(self, task_id: str) -> None:
+        """Remove a task's files. Raises OSError, and keeps them, if the writes to them cannot be saved."""
         async with self._lock:
+            if own := [key for key in self._copies if key[0] == task_id]:
+                await trio.to_thread.run_sync(self._save_copies, lambda copy: task_id in copy.memory.parts)
+            for key in own:
+                del self._copies[key]
             self._tasks.pop(task_id, None)
             self._retry_at_s.pop(task_id, None)
             self._signals = {key: None for key in self._signals if labels.get_parent_task_id(key[0]) != task_id}

@@ -120,6 +120,16 @@ class MemoryFolder:
         self.path.rmdir()
 
 
+def label_for_containers(path: Path) -> None:
+    """Let SELinux-confined containers open a file on disk. Raises OSError, unless the policy lacks the label."""
+    if _SELINUX.exists():
+        try:
+            os.setxattr(path, "security.selinux", _SELINUX_LABEL.encode())
+        except OSError as error:
+            if error.errno not in (errno.EINVAL, errno.EOPNOTSUPP):
+                raise
+
+
 def _mount_tmpfs(path: Path) -> None:
     """Mount a tmpfs at `path`, omitting any options that the kernel or its SELinux policy rejects."""
     labels = (f",context={_SELINUX_LABEL}", "") if _SELINUX.exists() else ("",)

@@ -45,6 +45,7 @@ class SecretOrConfigFile(Struct, frozen=True, kw_only=True):
         uid, gid: the file's owner; None for the daemon's user and group, usually root.
         in_place: whether the file is mounted individually, and so must not be replaced by a rename.
         writable: whether the container may modify the file. If so, it is rewritten only when the version changes.
+        is_kept: whether the container's writes are kept on disk; see `written_files`.
         signal: the signal to send to the container after the file changes; "" for none.
     """
 
@@ -55,6 +56,7 @@ class SecretOrConfigFile(Struct, frozen=True, kw_only=True):
     gid: int | None
     in_place: bool
     writable: bool = False
+    is_kept: bool = False
     signal: str = ""
 
 
@@ -126,11 +128,13 @@ def plan_data_mounts(settings: ContainerSettings, folder: Path) -> DataMountPlan
                 gid=mount.gid,
                 in_place=shown == path,
                 writable=mount.writable,
+                is_kept=kind == "config" and mount.keeps_writes,
                 signal=mount.signal if mount.follows and mount.on_change == "signal" else "",
             )
         )
     empty = [f"{normalize_path(each.mount_path)}/{name}" for each in settings.data_directories for name in each.empty]
-    points = sorted(path for path in others.difference(empty) if _find_innermost_folder(path, mount_points) in mounts)
+    outer = mount_points.union(mounts)
+    points = sorted(path for path in others.difference(empty) if _find_innermost_folder(path, outer) in mounts)
     return DataMountPlan(
         files=tuple(files),
         variables=variables,

@@ -59,6 +59,14 @@ DESCRIPTIONS: Mapping[str, tuple[str, str]] = {
     "volume_not_limited": ("cannot enforce a volume's size limit", _DISK),
     "volume_not_removed": ("cannot remove a deleted volume", "check the container engine and the disk"),
     "voter_change_failed": ("cannot change the set of voters", "check the nodes in `hivemind cluster status`"),
+    "written_file_unused": (
+        "has writes to a mounted file that no replica sees, because the file was edited or the replica moved",
+        "copy what you need into your file and deploy, then delete the file on the node",
+    ),
+    "written_files_not_saved": (
+        "cannot keep what containers write to mounted files",
+        "check its data directory's disk",
+    ),
 }
 """For each event name: what the node fails to do, and what the operator should do."""
 

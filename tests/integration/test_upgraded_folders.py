@@ -25,6 +25,7 @@ def site(tmp_path):
         yield made
 
 
+@pytest.mark.soak
 def test_a_folder_is_filled_and_edited_before_and_after_the_upgrade(site, tmp_path):
     for stack in ("old", "new"):
         project = {"services": {"web": IDLE | {"volumes": ["./html:/html"]}}}
@@ -39,3 +40,20 @@ def test_a_folder_is_filled_and_edited_before_and_after_the_upgrade(site, tmp_pa
         if stack == "old":
             site.upgrade(1)
             assert "updating" not in site.deploy(stack)
+
+
+def test_writes_to_a_file_outlive_the_container_of_the_older_version(site, tmp_path):
+    project = {"services": {"web": IDLE | {"volumes": ["./app.ini:/app.ini"]}}}
+    write_files(tmp_path, {"shop/compose.yaml": json.dumps(project), "shop/app.ini": "first\n"})
+    site.deploy("shop")
+    site.run("exec shop/web -- sh -c 'echo before >> app.ini'")
+    containers = site.list_containers()
+    site.upgrade(1)
+    site.deploy("shop")
+    assert site.list_restarted(containers) == set()
+    expected = ["first", "before"]
+    for word in ("upgraded", "replaced"):
+        site.run(f"exec shop/web -- sh -c 'echo {word} >> app.ini'")
+        site.run("stack restart shop")
+        expected.append(word)
+        assert site.run("exec shop/web -- cat app.ini").split() == expected

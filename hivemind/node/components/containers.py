@@ -38,6 +38,7 @@ from runtime.container_gateway.client import ContainerGateway
 from runtime.container_gateway.local_handlers import LAYER_DATA, LocalContainerHandlers
 from runtime.data_mounts.delivery import SecretAndConfigDelivery
 from runtime.data_mounts.memory_folder import node_memory_folder
+from runtime.data_mounts.written_files import WrittenFiles
 from runtime.databases.helper_containers import HelperContainers
 from runtime.databases.node_component import NodeDatabases
 from runtime.databases.repository_archive import open_archive
@@ -103,6 +104,7 @@ class ContainerComponents:
             core.engine,
             node_memory_folder(core.identity.cluster_id, node_id),
             SecretAndConfigReader(fsm, keys.secret_values),
+            written=WrittenFiles(config.data_dir.resolve() / "written-files"),
             remote=not core.engine_is_local,
         )
 

@@ -295,6 +295,9 @@ class Balancer:
         # With a single replica and no health check, there is no way to know when the replacement is ready for requests.
         if len(tasks) == 1 and tasks[0].status.health is Health.NONE:
             return False
+        # Evening out the load does not justify separating an app from what it wrote to its config files.
+        if len(tasks) == 1 and spec.has_kept_files:
+            return False
         is_settled = len(tasks) == spec.replicas and all(
             task.serving and not state.is_outdated(task) and not self._move_failed_recently(task) for task in tasks
         )

@@ -5,6 +5,7 @@ The snapshot is built from a `State`. It holds only the data that placement need
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping, Sequence, Set
 from itertools import chain
 
@@ -48,7 +49,7 @@ class PendingTask(Struct, frozen=True):
         resumes: whether the task may run on `node_id` even though that node is draining, because the task's volumes are
             still there.
         preferred_node: the node to use if the task fits there, because clients could reach the task's predecessor only
-            at that node.
+            at that node, or because that node has its copies of writable config files.
         near_files: sets of nodes to prefer because of the task's host paths, the most important first.
     """
 
@@ -119,7 +120,7 @@ def attach_scheduling_requirements(state: State, found: Iterable[Task]) -> list[
         )
     )
     taken, preferences = taken_ports(state), NodePreferences(state)
-    reached_at = {name: _map_slots_to_host_port_nodes(state, name) for name in {task.app for task in tasks}}
+    reached_at = {name: _map_slots_to_preferred_nodes(state, name) for name in {task.app for task in tasks}}
     demands: dict[tuple[str, int, int], TaskRequirements] = {}
     pending = []
     for task in tasks:
@@ -181,13 +182,24 @@ def _select_node_bound_volumes(state: State, names: Iterable[str]) -> frozenset[
     return frozenset(name for name in names if (volume := state.volumes.get(name)) is not None and volume.is_bound)
 
 
-def _map_slots_to_host_port_nodes(state: State, name: str) -> dict[int, str]:
-    """Map each slot to the node of its oldest replica, if the app publishes a port in `host` mode."""
+def _map_slots_to_preferred_nodes(state: State, name: str) -> dict[int, str]:
+    """Map each slot to the node of its oldest replica, if the app publishes a port in `host` mode or keeps files there.
+
+    Kept files do not hold more than an even share of the replicas on a node, nor a replica that is being rebalanced.
+    """
     app = state.apps.get(name)
-    if app is None or not is_reached_at_own_nodes(state, app):
+    if app is None or not ((is_reached := is_reached_at_own_nodes(state, app)) or app.spec.has_kept_files):
         return {}
     tasks = sorted(state.list_app_tasks(name), key=lambda task: (task.wanted, -task.created_at_s, task.id))
-    return {task.slot: task.node_id for task in tasks if task.node_id is not None}
+    nodes = {task.slot: task.node_id for task in tasks if task.node_id is not None}
+    if is_reached:
+        return nodes
+    moving = {task.slot for task in tasks if task.id in state.moves}
+    share = math.ceil(app.spec.replicas / max(1, sum(node.schedulable for node in state.nodes.values())))
+    slots_by_node: dict[str, list[int]] = {}
+    for slot in sorted(nodes.keys() - moving):
+        slots_by_node.setdefault(nodes[slot], []).append(slot)
+    return {slot: node_id for node_id, slots in slots_by_node.items() for slot in slots[:share]}
 
 
 def build_scheduler_snapshot(

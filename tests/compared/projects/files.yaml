@@ -87,8 +87,5 @@ steps:
         service: writer
         run: cat /settings.ini
         expect: b=2
-        instead: a=1
-        announced: "writes to ./settings.ini stay in each container's own copy"
-        difference: "Each container has [its own copy](compose-mounts.md)."
       - {what: "An edit of a `:ro` folder arrives.", service: reader, run: cat /root/index.html, expect: two}
       - {what: "A changed secret and config arrive.", service: reader, run: cat /run/secrets/password; echo; cat /greeting, expect: changed hello 2}

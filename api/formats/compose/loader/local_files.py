@@ -208,9 +208,9 @@ class _FileEmbedder:
                 directories.append({"mount_path": target, **({"empty": empty} if empty else {})})
         if writable:
             self._warnings.append(
-                f"services.{name}: writes to {', '.join(writable)} stay in each container's own copy, and are lost when"
-                " it is replaced or its machine restarts. To keep them, mount the file's folder; if nothing writes,"
-                " add :ro"
+                f"services.{name}: writes to {', '.join(writable)} stay in each container's own copy, which its node"
+                " keeps until you edit the file. To share them and back them up, mount the file's folder; if nothing"
+                " writes, add :ro"
             )
         changed = {"volumes": mounts, "configs": configs, "x-directories": directories}
         return {**service, **{key: value for key, value in changed.items() if value or key in service}}
