@@ -16,8 +16,9 @@ from consensus.log.feature_levels import STORED_SOURCES
 from consensus.model.namespace import Name
 from consensus.model.pipeline import FIRST_POLL_INTERVAL, PipelineBuild, PipelineSpec
 from consensus.model.pipeline_run import PipelineRun, PipelineRunStatus
-from consensus.model.pipeline_stack import IgnoredFile, PipelineStack, StackFormat
+from consensus.model.pipeline_stack import DeployedCommit, IgnoredFile, PipelineStack, StackFormat
 from consensus.model.sizes_and_durations import Duration
+from consensus.model.stack_state import CurrentDeploy
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.queries.stacks.stack_drift import Drift, list_drift
 from consensus.queries.stacks.stack_rendering import find_rendering
@@ -102,10 +103,12 @@ class StackSource(Struct, frozen=True, kw_only=True):
         owner: the user with whose permissions the deploys run. Null if that user was deleted.
         commit_hash, commit_message, deployed_at: describe the running version. Null if that version is not known to
             come from git.
+        local_deploy: the number of the running deploy, if it was made from local files after a deploy from git.
+            Otherwise null.
         rolled_back: whether a rollback or restore returned the stack to that commit. It then stays there until the next
             push.
-        drifted: whether the stack differs from the result of that deploy. Null before the first deploy, during a
-            run, and if a settings change by version 0.7.0 may hide a difference.
+        drifted: whether the stack differs from the result of the last deploy from git, or runs local files. Null before
+            the first deploy, during a run, and if a settings change by version 0.7.0 may hide a difference.
         drift: the objects that differ.
         last_run: the newest run. Null before the first run.
         seen_at: when a poll or a deploy last read the repository, accurate to a few minutes. Null if none has.
@@ -130,6 +133,7 @@ class StackSource(Struct, frozen=True, kw_only=True):
     seen_at: str | None = None
     poll_error: str | None = None
     ignored_file: IgnoredFile | None = None
+    local_deploy: int | None = None
 
 
 def _describe_pipeline_run(state: State, run: PipelineRun) -> StackRun:
@@ -152,20 +156,31 @@ def _may_hide_drift(state: State, stack: str) -> bool:
     return is_imported and current is not None and bool(current.source.settings)
 
 
+def _find_local_deploy(state: State, stack: str, deployed: DeployedCommit) -> CurrentDeploy | None:
+    """Return the current deploy if it has replaced the commit `deployed` with files that did not come from git."""
+    current = find_current_deploy(state, stack)
+    if current is None or not current.number or current.source.commit or current.source.run_id:
+        return None
+    return current if current.created_at_s > deployed.at_s else None
+
+
 def describe_git_source(state: State, stack: str) -> StackSource | None:
     """Return the view of the stack's git source, or None if the stack is not deployed from git."""
     pipeline = find_stack_pipeline(state, stack)
     if pipeline is None or pipeline.spec.stack_config is None:
         return None
     runs, deployed = runs_of(state, pipeline.name), pipeline.running_commit
-    drift = None
-    if deployed is not None and not any(run.status is PipelineRunStatus.RUNNING for run in runs):
+    drift, is_deploying = None, any(run.status is PipelineRunStatus.RUNNING for run in runs)
+    if deployed is not None and not is_deploying:
         drift = list_drift(state, stack, deployed.objects)
         if not drift and _may_hide_drift(state, stack):
             drift = None
     # A rollback reads a specific commit, so it does not count as checking the branch.
     by_run = pipeline.deployed
     seen_at_s = max(pipeline.seen_at_s, 0.0 if by_run is None or by_run.is_rollback else by_run.at_s)
+    local = None if deployed is None else _find_local_deploy(state, stack, deployed)
+    commit = None if deployed is None or local is not None or not deployed.commit.hash else deployed.commit
+    running_since_s = None if deployed is None else deployed.at_s if local is None else local.created_at_s
     return StackSource(
         repository_url=pipeline.spec.repository_url,
         branch=pipeline.spec.branch,
@@ -173,11 +188,12 @@ def describe_git_source(state: State, stack: str) -> StackSource | None:
         owner=find_owner_name(state, "pipeline", pipeline.name),
         has_webhook=bool(pipeline.hook),
         poll_interval=pipeline.spec.poll_interval or (FIRST_POLL_INTERVAL if pipeline.is_waiting_for_webhook else None),
-        commit_hash=None if deployed is None else deployed.commit.hash or None,
-        commit_message=None if deployed is None or not deployed.commit.hash else deployed.commit.message,
-        deployed_at=None if deployed is None else format_utc(deployed.at_s),
-        rolled_back=deployed is not None and deployed.is_rollback,
-        drifted=None if drift is None else bool(drift),
+        commit_hash=None if commit is None else commit.hash,
+        commit_message=None if commit is None else commit.message,
+        deployed_at=None if running_since_s is None else format_utc(running_since_s),
+        rolled_back=deployed is not None and deployed.is_rollback and local is None,
+        drifted=True if local is not None and not is_deploying else None if drift is None else bool(drift),
+        local_deploy=None if local is None else local.number,
         drift=drift or [],
         last_run=_describe_pipeline_run(state, runs[-1]) if runs else None,
         seen_at=format_utc(seen_at_s) if seen_at_s else None,

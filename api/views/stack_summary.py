@@ -244,6 +244,8 @@ def _summarise_git_problems(state: State, stack: SummaryInputs, version: str) ->
         return replace(_make_summary("unreadable", "bad", f"{version} is running, but {reason}"), reason=reason)
     if source.rolled_back:
         return _make_summary("rolled_back", "warning", f"{version} is running after a rollback or restore; {remedy}")
+    if source.local_deploy:
+        return _make_summary("drifted", "warning", f"{version} is running, from local files instead of git; {remedy}")
     if source.drifted:
         changed = format_name_list([each.name for each in source.drift])
         return _make_summary("drifted", "warning", f"{version} is running, with manual changes to {changed}; {remedy}")
@@ -256,7 +258,8 @@ def _summarise_git_problems(state: State, stack: SummaryInputs, version: str) ->
 def _format_running_version(state: State, stack: SummaryInputs) -> str:
     current = find_current_deploy(state, stack.name)
     commit = stack.source and stack.source.commit_hash
-    if current is not None and current.source.settings and stack.source and stack.source.commit_hash is None:
+    has_no_code = stack.source is not None and not (commit or stack.source.local_deploy)
+    if current is not None and current.source.settings and has_no_code:
         return f"deploy {current.number}, which has no service from the repository,"
     if current is not None and current.number:
         return f"deploy {current.number}{f' (commit {commit[:10]})' if commit else ''}"

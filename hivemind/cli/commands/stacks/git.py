@@ -304,6 +304,8 @@ def print_git_source(source: Mapping[str, Any], explained_run: str | None = None
         "commit": source["commit_hash"] and f"{source['commit_hash'][:_SHORT_HASH]} {source['commit_message']}",
         "sync": _describe_sync_status(source),
     }
+    if number := source.get("local_deploy"):
+        facts["commit"] = f"none: deploy {number} is from local files"
     facts |= {title: source[key] for title, key in (("seen_at", "seen_at"), ("poll", "poll_error")) if source.get(key)}
     if run is not None and run["status"] != "success" and not run.get("deployed_by"):
         reason = "" if run["id"] == explained_run else run["message"].partition("\n")[0]

@@ -81,7 +81,7 @@ export function Source({ stack: { name, source } }) {
       ["URL", html`<code>${source.repository_url}</code>`],
       ["Branch", source.branch],
       ["Folder", source.path],
-      ["Commit", source.commit_hash && html`<code>${shortHash(source.commit_hash)}</code> ${source.commit_message}`],
+      ["Commit", source.local_deploy ? `None: deploy ${source.local_deploy} is from local files` : source.commit_hash && html`<code>${shortHash(source.commit_hash)}</code> ${source.commit_message}`],
       ["Deployed", source.deployed_at && html`<${Ago} at=${source.deployed_at} />`],
       ["Last read", source.seen_at && html`<${Ago} at=${source.seen_at} />`],
       ["Owner", source.owner ?? "a deleted user"],
