@@ -14,6 +14,7 @@ folder_conflict_choices.py  the user's choices for conflicts between local folde
 connection.py               the cluster connection interface that a deploy uses
 errors.py                   the exceptions of this package
 events.py                   the progress events that a deploy reports
+folder_origins.py           tells a deleted file of a mounted folder from one that this copy of the project never had
 folder_upload.py            indexes the project's mounted folders, and uploads them
 folder_sync.py              fills the volumes that replace the project's mounted folders, and syncs later edits
 generated_project.py        generates a compose file for a folder that has none

@@ -12,12 +12,14 @@ class FolderConflictChoices(Struct, frozen=True):
     """The local paths given to ``--overwrite`` and ``--keep``.
 
     Attributes:
-        command: the command line that repeats this deploy. Warnings suggest it with one of the two flags appended.
+        command: the command line that repeats this deploy. Messages suggest it with one of the two flags appended.
+        is_commit: whether the cluster deploys a git commit. The user can then run `command` only in a clone.
     """
 
     command: Sequence[str]
     overwrite: Sequence[Path] = ()
     keep: Sequence[Path] = ()
+    is_commit: bool = False
 
 
 def make_deploy_command_line(

@@ -6,6 +6,7 @@ The first deploy fills each volume, and later deploys copy the local edits.
 from __future__ import annotations
 
 import os
+import posixpath
 import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -22,6 +23,7 @@ from hivemind.client.errors import ApiError
 from hivemind.deploying.errors import DeployError, InvalidInput
 from hivemind.deploying.events import DeployWarning, Notice, Report
 from hivemind.deploying.folder_conflict_choices import FolderConflictChoices
+from hivemind.deploying.folder_origins import add_origins
 from hivemind.deploying.folder_upload import index_folder, sync_files_to_volume
 from runtime.portable_files import make_relative
 from runtime.volumes.archives.archive import ArchiveError
@@ -35,15 +37,21 @@ ALL_NODES = "*"
 """Used in place of a node ID for a volume of type `folder`, which exists on all nodes."""
 _CLEANUP_TIMEOUT_S = 30.0
 _MAX_LISTED_FILES = 10
+_MAX_SUGGESTED_PATHS = 100
 
 
 class FolderEdits(Struct, frozen=True):
-    """The differences between a local folder and its volume."""
+    """The differences between a local folder and its volume.
+
+    Attributes:
+        deleted: the files that the volume still has, and that were deleted from this copy of the project.
+    """
 
     folder: FolderBackedVolume
     index: FolderIndex
     report: SyncReport
     choices: FolderConflictChoices
+    deleted: Sequence[str] = ()
 
     @property
     def will_change_files(self) -> bool:
@@ -80,7 +88,7 @@ def _list_overlapping_paths(paths: Sequence[Path], folder: FolderBackedVolume) -
 async def compare_folders_with_volumes(
     client: Client, project: Project, homes: Mapping[str, str | None], choices: FolderConflictChoices, report: Report
 ) -> dict[str, FolderEdits]:
-    """Compare the mounted folders with their volumes, and warn about anything that the deploy will not copy.
+    """Compare the mounted folders with their volumes, and warn about differences that do not stop a deploy.
 
     `homes` maps each of the stack's volumes to its node.
 
@@ -102,18 +110,18 @@ async def compare_folders_with_volumes(
         if not homes.get(name) or not any((folder.path / part).exists() for part in folder.parts):
             continue
         try:
-            index = await trio.to_thread.run_sync(index_folder, folder)
+            index, origins = await trio.to_thread.run_sync(_index_with_origins, folder, choices.is_commit)
             index = replace(
                 index,
                 overwrite=_list_overlapping_paths(choices.overwrite, folder),
                 keep=_list_overlapping_paths(choices.keep, folder),
             )
-            found[name] = FolderEdits(
-                folder, index, await sync_files_to_volume(client, name, folder, index, None), choices
-            )
+            sync = await sync_files_to_volume(client, name, folder, index, None)
         except (OSError, ApiError) as error:
             report(DeployWarning(f"edits of {path} are not copied: it cannot be compared with volume {name}: {error}"))
             continue
+        deleted = sorted({path for origin in origins for path in sync.left_by_origin.get(origin, ())})
+        found[name] = FolderEdits(folder, index, sync, choices, deleted)
         for warning in _describe_skipped_edits(name, found[name]):
             report(DeployWarning(warning))
     for name, mount in _list_folder_mounts(project):
@@ -129,33 +137,52 @@ async def compare_folders_with_volumes(
     return found
 
 
+def _index_with_origins(
+    folder: FolderBackedVolume, is_commit: bool, *, skips_invalid_names: bool = False
+) -> tuple[FolderIndex, tuple[str, ...]]:
+    return add_origins(index_folder(folder, skips_invalid_names=skips_invalid_names), folder.path, is_commit=is_commit)
+
+
+def list_unresolved_edits(edits: Mapping[str, FolderEdits]) -> list[str]:
+    """Describe the edits that cannot be deployed until the user chooses ``--overwrite`` or ``--keep``."""
+    problems = []
+    for name, each in edits.items():
+        top, conflicts = each.folder.path, each.report.conflicts
+        if conflicts:
+            problems.append(
+                f"these files differ in volume {name}, and containers may have changed them:"
+                f" {_format_file_list(top, conflicts)}. To replace them with yours,"
+                f" {_suggest_command(each, '--overwrite', conflicts)}; to copy only your other edits,"
+                f" {_suggest_command(each, '--keep', conflicts)}"
+            )
+        if each.deleted:
+            problems.append(
+                f"volume {name} still has files that you deleted: {_format_file_list(top, each.deleted)}. To delete"
+                f" them there too, {_suggest_command(each, '--overwrite', each.deleted)}; to leave them,"
+                f" {_suggest_command(each, '--keep', each.deleted)}"
+            )
+    return problems
+
+
+def reject_unresolved_edits(edits: Mapping[str, FolderEdits]) -> None:
+    """Raise DeployError if the services would run without some of the user's edits."""
+    if problems := list_unresolved_edits(edits):
+        raise DeployError(f"{'. Also, '.join(problems)}. Nothing was changed")
+
+
 def _describe_skipped_edits(name: str, edits: FolderEdits) -> Iterator[str]:
     top, sync = edits.folder.path, edits.report
-    if sync.conflicts:
-        yield (
-            f"no edits of {_format_local_path_for_display(top)} are copied to volume {name}, because"
-            " these files differ,"
-            " and containers may"
-            f" have changed them: {_format_file_list(top, sync.conflicts)}. To replace them with yours, run"
-            f" `{_make_suggested_command(edits.choices, '--overwrite', top, sync.conflicts)}`; to copy"
-            " only your other edits,"
-            f" run `{_make_suggested_command(edits.choices, '--keep', top, sync.conflicts)}`"
-        )
     for database in sync.skipped_databases:
-        paths = [database.path]
         yield (
             f"skipping {_format_file_list(top, database.files)}: containers use the database"
             f" {_format_local_path_for_display(top / database.path)}"
-            f" ({database.kind}) in volume {name}. To stop them and replace its data with yours, run"
-            f" `{_make_suggested_command(edits.choices, '--overwrite', top, paths)}`; --keep instead"
-            " silences this warning"
+            f" ({database.kind}) in volume {name}. To stop them and replace its data with yours,"
+            f" {_suggest_command(edits, '--overwrite', [database.path])}; --keep instead silences this warning"
         )
-    if sync.left:
+    if missing := sorted(set(sync.left).difference(edits.deleted)):
         yield (
-            f"volume {name} still has files that are gone here: {_format_file_list(top, sync.left)}. To"
-            " delete them, run"
-            f" `{_make_suggested_command(edits.choices, '--overwrite', top, sync.left)}`; --keep instead"
-            " silences this warning"
+            f"volume {name} still has files that are gone here: {_format_file_list(top, missing)}. To delete them,"
+            f" {_suggest_command(edits, '--overwrite', missing)}; --keep instead silences this warning"
         )
 
 
@@ -164,12 +191,22 @@ def _format_file_list(top: Path, paths: Sequence[str]) -> str:
     return ", ".join(_format_local_path_for_display(top / path) for path in paths[:_MAX_LISTED_FILES]) + more
 
 
-def _make_suggested_command(choices: FolderConflictChoices, option: str, top: Path, paths: Sequence[str]) -> str:
-    """Return a deploy command that passes `option` for each path, or for their common folder if there are many."""
-    named = paths if len(paths) <= _MAX_LISTED_FILES else [os.path.commonpath(paths)]
-    return shlex.join(
-        [*choices.command, *(word for path in named for word in (option, _format_local_path_for_display(top / path)))]
-    )
+def _suggest_command(edits: FolderEdits, option: str, paths: Sequence[str]) -> str:
+    """Advise a deploy that passes `option` for each path, and repeats the choices that were already made.
+
+    Many paths are replaced by their common folder, unless the option would then decide about other files too.
+    """
+    choices, common = edits.choices, posixpath.commonpath(paths)
+    others = {*edits.report.conflicts, *edits.report.left}.difference(paths)
+    is_short = len(paths) > _MAX_LISTED_FILES and not any(is_within(path, [common]) for path in others)
+    flags = [
+        *(("--overwrite", path) for path in choices.overwrite),
+        *(("--keep", path) for path in choices.keep),
+        *((option, edits.folder.path / path) for path in ([common] if is_short else paths[:_MAX_SUGGESTED_PATHS])),
+    ]
+    words = (word for flag, path in flags for word in (flag, _format_local_path_for_display(path)))
+    place = " in the stack's folder of a current clone" if choices.is_commit else ""
+    return f"run `{shlex.join([*choices.command, *words])}`{place}"
 
 
 def _format_local_path_for_display(path: Path) -> str:
@@ -177,18 +214,6 @@ def _format_local_path_for_display(path: Path) -> str:
     if relative.startswith("../..") or os.path.isabs(relative):
         return str(path)
     return relative if relative.startswith(".") else f"./{relative}"
-
-
-def reject_conflicts_in_read_only_mounts(project: Project, edits: Mapping[str, FolderEdits]) -> None:
-    """Raise DeployError if sync conflicts would leave a service with outdated files that it only reads."""
-    for name, mount in _list_folder_mounts(project):
-        found, part = edits.get(mount["source"]), mount["volume"].get("subpath", "")
-        if found is None or not found.report.conflicts or not found.affects_path(part):
-            continue
-        is_inner_file = "" in found.folder.parts and (found.folder.path / part).is_file()
-        if found.folder.read_only or (part and mount.get("read_only")) or is_inner_file:
-            path = _format_local_path_for_display(found.folder.path / part)
-            raise DeployError(f"{name} would not get your {path}: use --overwrite or --keep. Nothing was changed")
 
 
 def list_services_to_restart(project: Project, edits: Mapping[str, FolderEdits]) -> set[str]:
@@ -213,14 +238,16 @@ def _list_folder_mounts(project: Project) -> Iterator[tuple[str, Mapping[str, An
 
 
 async def copy_local_edits_to_volumes(client: Client, edits: Mapping[str, FolderEdits], report: Report) -> None:
-    """Copy local edits to the volumes, skipping folders that have conflicts.
+    """Copy local edits to the volumes. Call `reject_unresolved_edits` first.
 
     Raises:
         ClientError: a request failed.
         DeployError: a file cannot be read, or a container has changed it since the comparison.
     """
     for name, each in edits.items():
-        if each.report.conflicts or each.report.up_to_date:
+        # Any sync of a `folder` volume stores a new image, which new timestamps or origins do not justify.
+        is_needless = each.folder.on_all_nodes and not (each.will_change_files or each.index.keep)
+        if each.report.up_to_date or is_needless:
             continue
         if each.will_change_files:
             files = _format_file_list(each.folder.path, [*each.report.copied, *each.report.removed])
@@ -234,13 +261,13 @@ async def copy_local_edits_to_volumes(client: Client, edits: Mapping[str, Folder
         except (OSError, ArchiveError) as error:
             raise DeployError(f"{each.folder.path}: {error}") from error
         if sync.conflicts:
-            raise DeployError(next(_describe_skipped_edits(name, replace(each, report=sync))))
+            raise DeployError(list_unresolved_edits({name: replace(each, report=sync)})[0])
         if sync.kept:
             report(Notice(f"volume {name}: {sync.kept}"))
 
 
 async def fill_empty_volumes(
-    client: Client, project: Project, present: Mapping[str, str | None], report: Report
+    client: Client, project: Project, present: Mapping[str, str | None], report: Report, *, is_commit: bool = False
 ) -> set[str]:
     """Copy `project.folders` to those of their volumes that have no data yet, and return the volumes' names.
 
@@ -261,7 +288,9 @@ async def fill_empty_volumes(
         is_initial = homes.get(name) != ALL_NODES
         report(Notice(_describe_folder_copy(project, name, on_all_nodes=not is_initial)))
         try:
-            index = await trio.to_thread.run_sync(partial(index_folder, folder, skips_invalid_names=is_initial))
+            index, _ = await trio.to_thread.run_sync(
+                partial(_index_with_origins, folder, is_commit, skips_invalid_names=is_initial)
+            )
             node = _find_co_mounted_volume_node(project, name, homes) if is_initial else None
             sync = await sync_files_to_volume(
                 client, name, folder, index, index.entries, is_initial=is_initial, node=node

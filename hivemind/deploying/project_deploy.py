@@ -156,9 +156,14 @@ def sync_folders_to_volumes(
         lambda client: folder_sync.compare_folders_with_volumes(client, project, homes, choices, report)
     )
     changes = {name: "update" for name, each in edits.items() if each.will_change_files}
-    if not dry_run:
-        folder_sync.reject_conflicts_in_read_only_mounts(project, edits)
-        filled = connection.run(lambda client: folder_sync.fill_empty_volumes(client, project, homes, report))
+    if dry_run:
+        for problem in folder_sync.list_unresolved_edits(edits):
+            report(DeployWarning(f"a deploy would fail: {problem}"))
+    else:
+        folder_sync.reject_unresolved_edits(edits)
+        filled = connection.run(
+            lambda client: folder_sync.fill_empty_volumes(client, project, homes, report, is_commit=choices.is_commit)
+        )
         changes |= {name: "update" if name in homes else "create" for name in filled}
         connection.run(lambda client: folder_sync.copy_local_edits_to_volumes(client, edits, report))
     return changes, folder_sync.list_services_to_restart(project, edits)

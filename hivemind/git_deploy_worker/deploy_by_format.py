@@ -200,7 +200,7 @@ def _deploy_compose_project(
     if (number := _find_submitted_deploy_number(connection, request)) is not None:
         return _resume_submitted_deploy(request, number)
     choices = FolderConflictChoices(
-        make_deploy_command_line(request.stack, request.config.files, request.config.profiles)
+        make_deploy_command_line(request.stack, request.config.files, request.config.profiles), is_commit=True
     )
     return deploy_project(
         connection,

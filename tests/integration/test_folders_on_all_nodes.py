@@ -1,5 +1,7 @@
 """A project's read-only folder ties its service to no machine."""
 
+import shutil
+
 import pytest
 
 from tests.support.cluster import Cluster
@@ -61,8 +63,8 @@ def test_each_node_gets_the_files_and_their_edits(tmp_path):
         wait_served("second", range(1, 6), nodes=2)
 
         # A fresh clone lacks what git ignores, and the cluster may have the only copy.
-        for photo in site.glob("*.jpg"):
-            photo.unlink()
+        clone = shutil.copytree(site.parent, tmp_path / "clone/shop", ignore=shutil.ignore_patterns("*.jpg"))
+        site = clone / "site"
         (site / "index.html").write_text("third\n")
         assert "still has files that are gone here" in deploy()
         wait_served("third", range(1, 6), nodes=2)

@@ -77,6 +77,26 @@ def test_small_folders_and_files(project: Project) -> None:
     )
     assert "update" not in project.deploy()
     assert project.shell("web", "cat app.ini") == "first saved"
+    project.deploy("stack", "deploy", "--force-recreate")
+    assert project.shell("web", "cat app.ini") == "first saved"
+
+
+def test_mounts_inside_read_only_mounts_need_no_mount_point(project: Project) -> None:
+    if project.cluster.docker_host is None:
+        pytest.skip("the process engine needs no mount points")
+    project.write({"conf/a": "a", "large/video": bytes(600_000), "app.ini": "ini", "app.db": b"\0db"})
+    inner = ["./up:{}/x/up", "./app.ini:{}/y/app.ini", "./app.db:{}/app.db"]
+    project.declare(
+        backup=["./data:/b:ro", "./data/db:/b/db:ro"],
+        db=["./data/db:/d"],
+        conf=["./conf:/m:ro", *(each.format("/m") for each in inner)],
+        large=["./large:/m:ro", *(each.format("/m") for each in inner)],
+    )
+    project.deploy()
+    project.shell("db", "echo rows > d/table")
+    assert project.shell("backup", "cat b/db/table") == "rows"
+    for service in ("conf", "large"):
+        assert project.shell(service, "touch m/x/up/new && cat m/y/app.ini && wc -c < m/app.db") == "ini3"
 
 
 def test_directories_hide_the_files_of_the_image(project: Project) -> None:
@@ -141,13 +161,11 @@ def test_nested_and_written_folders(project: Project) -> None:
     assert project.shell("backup", "cat x.conf") == "two"
     assert project.shell("app", "cat data/x.conf data/page state.db") == "two theirs first saved"
 
-    project.write({"data/page": "mine\n"})
-    said = project.deploy()
-    assert "containers may have changed them: ./data/page." in said
-    project.write({"data/x.conf": "three\n"})
+    project.write({"data/page": "mine\n", "data/x.conf": "three\n"})
     refused = project.run("stack", "deploy")
-    assert (refused.exit_code, "backup would not get your ./data/x.conf" in refused.output) == (1, True)
-    assert project.shell("app", "cat data/page") == "theirs"
+    said = refused.output
+    assert (refused.exit_code, "containers may have changed them: ./data/page." in said) == (1, True)
+    assert project.shell("app", "cat data/page data/x.conf") == "theirs two"
     project.deploy(*shlex.split(re.findall(r"`hivemind (.*?)`", said)[0]))
     assert project.shell("app", "cat data/page data/x.conf data/uploads/new") == "mine three photo"
 

@@ -326,6 +326,8 @@ class SyncReport(Struct, frozen=True, kw_only=True):
         removed: the folder's edits that are applied to the volume.
         conflicts: the files that differ and that containers may have changed.
         left: the files that were deleted from the folder but stay in the volume.
+        left_by_origin: the paths in `left`, by the copies of the project that have had them. Each list has at most
+            1,000 paths.
         complete: whether the lists include all paths. Each list is truncated at 1 MiB.
         up_to_date: whether a sync would change, record and skip nothing.
         kept: a message saying what happened to replaced or skipped files; "" if there were none.
@@ -345,6 +347,7 @@ class SyncReport(Struct, frozen=True, kw_only=True):
     skipped_databases: list[FolderDatabase] = field(default_factory=list)
     replaced_databases: list[FolderDatabase] = field(default_factory=list)
     node_id: str = ""
+    left_by_origin: dict[str, list[str]] = field(default_factory=dict)
 
 
 class NodeResources(Struct, frozen=True, kw_only=True):

@@ -138,10 +138,12 @@ class StackSource(Struct, frozen=True, kw_only=True):
         commit_hash: describe the running version. Null if that version is not known to come from git.
         commit_message: describe the running version. Null if that version is not known to come from git.
         deployed_at: describe the running version. Null if that version is not known to come from git.
+        local_deploy: the number of the running deploy, if it was made from local files after a deploy from git.
+            Otherwise null.
         rolled_back: whether a rollback or restore returned the stack to that commit. It then stays there until the next
             push.
-        drifted: whether the stack differs from the result of that deploy. Null before the first deploy, during a run,
-            and if a settings change by version 0.7.0 may hide a difference.
+        drifted: whether the stack differs from the result of the last deploy from git, or runs local files. Null before
+            the first deploy, during a run, and if a settings change by version 0.7.0 may hide a difference.
         drift: the objects that differ.
         last_run: the newest run. Null before the first run.
         seen_at: when a poll or a deploy last read the repository, accurate to a few minutes. Null if none has.
@@ -166,6 +168,7 @@ class StackSource(Struct, frozen=True, kw_only=True):
     seen_at: datetime | None = None
     poll_error: str | None = None
     ignored_file: IgnoredFile | None = None
+    local_deploy: int | None = None
 
 
 class StackSummary(Struct, frozen=True, kw_only=True):

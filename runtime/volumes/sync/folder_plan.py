@@ -13,6 +13,7 @@ from posixpath import dirname
 from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
+from msgspec.structs import replace
 
 from consensus.model.mounts import Id
 from runtime.volumes.sync.database_detection import Store
@@ -24,13 +25,23 @@ In an initial sync, they are the folder's tree instead, as in a backup.
 """
 ROOT = "."
 """Value in `FolderIndex.overwrite` meaning that the user named the folder itself, not a parent directory."""
+GIT = "git"
+"""The origin of a file that git tracks, which every checkout therefore has until it is deleted."""
+_MAX_ORIGINS = 5
+_MAX_LISTED_BY_ORIGIN = 1000
 _MAX_LISTED_STORES = 100
 _MAX_LIST_BYTES = 1024 * 1024
 """Maximum size of each list in a report. The report must fit into one frame of the peer channel."""
 
 
 class Entry(Struct, frozen=True, array_like=True):
-    """A file, directory or symbolic link. `content` is a file's SHA-256 in hexadecimal, or a link's target."""
+    """A file, directory or symbolic link.
+
+    Attributes:
+        content: a file's SHA-256 in hexadecimal, or a link's target.
+        origins: the copies of the project that have had the file: `GIT`, or the ID of a folder on some machine. Only
+            these can have deleted it; others merely lack it. Older versions ignore this field.
+    """
 
     kind: Literal["file", "directory", "link", "other"]
     content: str = ""
@@ -38,6 +49,7 @@ class Entry(Struct, frozen=True, array_like=True):
     uid: Id = 0
     gid: Id = 0
     modified_at_s: float = 0.0
+    origins: tuple[Annotated[str, Meta(max_length=16)], ...] = ()
 
 
 class FolderIndex(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -88,6 +100,8 @@ class SyncReport(Struct, frozen=True, kw_only=True):
         copied, removed: the folder's edits that are applied to the volume.
         conflicts: the files that differ and that containers may have changed.
         left: the files that were deleted from the folder but stay in the volume.
+        left_by_origin: the paths in `left`, by the copies of the project that have had them. Each list has at most
+            1,000 paths.
         complete: whether the lists include all paths. Each list is truncated at 1 MiB.
         up_to_date: whether a sync would change, record and skip nothing.
         kept: a message saying what happened to replaced or skipped files; "" if there were none.
@@ -107,6 +121,7 @@ class SyncReport(Struct, frozen=True, kw_only=True):
     skipped_databases: list[FolderDatabase] = []
     replaced_databases: list[FolderDatabase] = []
     node_id: str = ""
+    left_by_origin: dict[str, list[str]] = {}
 
 
 class DatabaseSyncPlan(Struct, kw_only=True):
@@ -155,7 +170,12 @@ class SyncPlan(Struct, frozen=True, kw_only=True):
         """Return the report for this plan. `recorded` is the base currently stored for the volume."""
         lists = (sorted({*self.copied, *self.modes}), self.removed, self.conflicts, self.left)
         copied, removed, conflicts, left = cut = tuple(map(_truncate_path_list, lists))
+        by_origin: dict[str, list[str]] = {}
+        for path in left:
+            for origin in self.base[path].origins:
+                by_origin.setdefault(origin, []).append(path)
         return SyncReport(
+            left_by_origin={origin: paths[:_MAX_LISTED_BY_ORIGIN] for origin, paths in by_origin.items()},
             copied=copied,
             removed=removed,
             conflicts=conflicts,
@@ -183,8 +203,12 @@ def plan_sync(
         look: returns the volume's entry at a path. It is called only for paths that may have been edited.
         created_at_s: when the volume was created. Files from the initial copy are older than this.
     """
-    entries = {path: entry for path, entry in index.entries.items() if path not in stores.paths}
     known = {path: entry for path, entry in (base or {}).items() if path not in stores.paths}
+    entries = {
+        path: _merge_origins(entry, known.get(path))
+        for path, entry in index.entries.items()
+        if path not in stores.paths
+    }
     copied, modes = set(stores.copied), []
     conflicts: set[str] = set()
     for path, entry in entries.items():
@@ -218,6 +242,14 @@ def plan_sync(
         base={**others, **{path: known[path] for path in left}, **entries, **stores.base},
         stores=stores,
     )
+
+
+def _merge_origins(entry: Entry, before: Entry | None) -> Entry:
+    """Add the other folders that have had the file. The newest sync decides whether git tracks or ignores it."""
+    if before is None or not entry.origins or entry.origins == before.origins:
+        return entry
+    others = (origin for origin in before.origins if origin != GIT and origin not in entry.origins)
+    return replace(entry, origins=(*entry.origins, *others)[:_MAX_ORIGINS])
 
 
 def _plan_removals(

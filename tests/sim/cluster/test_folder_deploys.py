@@ -3,6 +3,11 @@
 from __future__ import annotations
 
 import json
+import os
+import re
+import shlex
+import shutil
+from pathlib import Path
 
 import pytest
 
@@ -27,8 +32,25 @@ class FolderSite(Site):
 
     def write_files(self, files):
         for name, text in files.items():
-            (self.folder / name).parent.mkdir(parents=True, exist_ok=True)
-            (self.folder / name).write_text(text)
+            Path(name).parent.mkdir(parents=True, exist_ok=True)
+            Path(name).write_text(text)
+
+    def enter_clone(self, name):
+        self.git.clone(self.folder / name)
+        os.chdir(self.folder / name / self.name)
+
+    def deploy_folder(self, *, fails=False):
+        return self.run("stack", "deploy", self.name, fails=fails)
+
+    def follow_flag(self, message, flag):
+        command = next(each for each in re.findall(r"`hivemind ([^`]*)`", message) if each.split()[-2] == flag)
+        return self.run(*shlex.split(command))
+
+    def write_as_container(self, volume, path, text):
+        (process,) = (
+            each for each in self.cluster.list_running() if each.spec.labels["hivemind.app"] == f"{self.name}/web"
+        )
+        Path(process.volumes[f"/{volume}"], path).write_text(text)
 
     def read_file(self, volume, path):
         """Return the text of a volume's file, or None if it does not exist."""
@@ -55,3 +77,67 @@ def test_a_git_stack_fills_its_writable_folders(site):
 
     assert site.push({"html/index.html": "two"})["status"] == "success"
     assert site.read_file("html", "index.html") == "two"
+
+
+CONF = {"conf.d/a.conf": "a", "conf.d/b.conf": "b", "conf.d/c.conf": "c"}
+
+
+@pytest.mark.parametrize("flag", ["--overwrite", "--keep"])
+def test_a_deletion_or_a_conflict_fails_the_deploy_until_it_is_resolved(site, flag):
+    site.write_files(CONF | {"compose.yaml": site.make_compose_file("./conf.d:/conf.d")})
+    site.deploy_folder()
+    Path("conf.d/a.conf").unlink()
+    site.write_files({"conf.d/c.conf": "edited", "new/file": "new"})
+    site.write_files({"compose.yaml": site.make_compose_file("./conf.d:/conf.d", "./new:/new")})
+    refusal = site.deploy_folder(fails=True)
+    assert (site.read_file("conf.d", "a.conf"), site.read_file("conf.d", "c.conf")) == ("a", "c")
+    assert len(site.request("GET", f"/stacks/{site.name}/deploys")["deploys"]) == 1
+    site.follow_flag(refusal, flag)
+    assert site.read_file("conf.d", "a.conf") == (None if flag == "--overwrite" else "a")
+    assert site.read_file("conf.d", "c.conf") == "edited"
+
+    site.write_as_container("conf.d", "b.conf", "theirs")
+    site.deploy_folder()
+    site.write_files({"conf.d/b.conf": "mine"})
+    site.follow_flag(site.deploy_folder(fails=True), flag)
+    assert site.read_file("conf.d", "b.conf") == ("mine" if flag == "--overwrite" else "theirs")
+    assert "conf" not in "".join(line for line in site.deploy_folder().splitlines() if "warning" in line.lower())
+
+
+def test_another_copy_of_the_project_may_lack_files(site):
+    site.write_files({f"server/{name}": text for name, text in CONF.items()})
+    site.write_files({"server/compose.yaml": site.make_compose_file("./conf.d:/conf.d")})
+    shutil.copytree("server", "laptop", ignore=shutil.ignore_patterns("a.conf"))
+    for place in ("server", "laptop", "laptop", "server", "laptop"):
+        os.chdir(site.folder / place)
+        site.deploy_folder()
+    os.chdir(site.folder / "server")
+    Path("conf.d/b.conf").unlink()
+    assert "you deleted: ./conf.d/b.conf." in site.deploy_folder(fails=True)
+
+
+def test_a_push_may_lack_ignored_files_but_a_deletion_is_resolved_in_a_clone(site):
+    first = CONF | {"compose.yaml": site.make_compose_file("./conf.d:/conf.d"), ".gitignore": "*.key"}
+    assert site.push(first)["status"] == "success"
+    site.enter_clone("server")
+    site.write_files({"conf.d/ignored.key": "key", "conf.d/untracked": "data"})
+    site.deploy_folder()
+    source = site.stack["source"]
+    assert (source["commit_hash"], source["local_deploy"], source["drifted"]) == (None, 2, True)
+    assert "from local files" in site.check("drifted", sync="drifted")
+
+    Path("conf.d/ignored.key").unlink()
+    site.deploy_folder()
+    site.enter_clone("laptop")
+    site.deploy_folder()
+    assert site.push({"conf.d/c.conf": "edited"})["status"] == "success"
+    site.check("running", sync="in sync")
+
+    run = site.push({"conf.d/a.conf": None})
+    assert (run["status"], site.read_file("conf.d", "a.conf")) == ("failed", "a")
+    site.enter_clone("fresh")
+    site.follow_flag(run["message"], "--overwrite")
+    assert site.push({"conf.d/c.conf": "again"})["status"] == "success"
+    site.check("running", sync="in sync")
+    found = [site.read_file("conf.d", name) for name in ("a.conf", "c.conf", "ignored.key", "untracked")]
+    assert found == [None, "again", "key", "data"]

@@ -12,7 +12,7 @@ import (
 func (c *Client) FollowRepository(
 	ctx context.Context, name string, gitStack *types.StackSource,
 ) (*types.StackRun, error) {
-	body := without(gitStack, "commit_hash", "commit_message", "deployed_at", "drift", "drifted", "has_webhook", "ignored_file", "last_run", "owner", "path", "poll_error", "rolled_back", "seen_at")
+	body := without(gitStack, "commit_hash", "commit_message", "deployed_at", "drift", "drifted", "has_webhook", "ignored_file", "last_run", "local_deploy", "owner", "path", "poll_error", "rolled_back", "seen_at")
 	return one[types.StackRun](ctx, c, put, "/stacks/"+part(name)+"/source", body)
 }
 

@@ -111,8 +111,8 @@ type StackSource struct {
 	// RolledBack: whether a rollback or restore returned the stack to that commit. It then stays there until the next
 	// push.
 	RolledBack *bool `json:"rolled_back,omitempty"`
-	// Drifted: whether the stack differs from the result of that deploy. Null before the first deploy, during a run,
-	// and if a settings change by version 0.7.0 may hide a difference.
+	// Drifted: whether the stack differs from the result of the last deploy from git, or runs local files. Null before
+	// the first deploy, during a run, and if a settings change by version 0.7.0 may hide a difference.
 	Drifted *bool `json:"drifted,omitempty"`
 	// Drift: the objects that differ.
 	Drift []Drift `json:"drift,omitempty"`
@@ -125,6 +125,9 @@ type StackSource struct {
 	// IgnoredFile: a file that the last run found but ignored, because it belongs to a different build method than the
 	// stack's. Null if there is none.
 	IgnoredFile *IgnoredFile `json:"ignored_file,omitempty"`
+	// LocalDeploy: the number of the running deploy, if it was made from local files after a deploy from git. Otherwise
+	// null.
+	LocalDeploy *int `json:"local_deploy,omitempty"`
 	// RepositorySecret: the name of a secret in the stack's namespace that has the repository's credentials.
 	RepositorySecret string `json:"repository_secret,omitempty"`
 	// TriggerConfig: the events that start a run. By default, every push to the branch that changes the stack's folder

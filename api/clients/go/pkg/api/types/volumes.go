@@ -277,6 +277,9 @@ type SyncReport struct {
 	ReplacedDatabases []FolderDatabase `json:"replaced_databases"`
 	// NodeID: after an initial sync, the node that got the files; otherwise "". The lists are then empty.
 	NodeID string `json:"node_id"`
+	// LeftByOrigin: the paths in Left, by the copies of the project that have had them. Each list has at most 1,000
+	// paths.
+	LeftByOrigin map[string][]string `json:"left_by_origin"`
 }
 
 // FolderDatabase is a database in a volume that containers have written to, and whose files differ in the client's
