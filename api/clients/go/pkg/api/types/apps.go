@@ -210,8 +210,8 @@ type DataMount struct {
 	Signal string `json:"signal,omitempty"`
 	// Pinned: the version chosen at deploy time if Version is not set. Only the cluster sets this field.
 	Pinned int `json:"pinned,omitempty"`
-	// Writable: gives each replica a writable in-memory copy. Changes are lost with a new replica, a reboot or a new
-	// version.
+	// Writable: gives each replica its own writable copy. A config's copy is kept on its node. That of a secret, or
+	// with OnChange write or signal, is lost with a new replica, a reboot or a new version.
 	Writable bool `json:"writable,omitempty"`
 	// Skipped: the version that a rollback moved away from. The rollback also sets Version, which applies until a
 	// version newer than Skipped exists.
