@@ -174,4 +174,8 @@ class WrittenFiles:
 
     def _list_copies(self) -> Iterator[tuple[CopyRecord, Path]]:
         for path in sorted(self.root.glob(f"*/{_RECORD}")):
-            yield _read_record(path.parent), path.with_name(_CONTENT)
+            try:
+                record = _read_record(path.parent)
+            except FileNotFoundError:
+                continue  # A user has just deleted the copy.
+            yield record, path.with_name(_CONTENT)
