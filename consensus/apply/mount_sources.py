@@ -14,7 +14,7 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.stack_backup_contents import StackContents
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
-from consensus.queries.volumes.source_homes import map_stack_volumes
+from consensus.queries.volumes.source_homes import map_homes
 from consensus.store.state import State
 
 _KEPT_ORIGINS = 4
@@ -23,7 +23,7 @@ _KEPT_FORMER_SOURCES = 50
 
 
 def record(draft: Draft, command: RecordSources) -> AnyOutcome:
-    volumes = map_stack_volumes(draft.state, command.stack)
+    volumes = map_homes(draft.state, command.stack, command.sources)
     given = {
         name: sources
         for name, sources in command.sources.items()
@@ -42,7 +42,7 @@ def changes_records(state: State, command: RecordSources) -> bool:
     """Return whether the command has an effect, if the deploy that it belongs to creates what is missing."""
     draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("preview", 0))
     record(draft, command)
-    is_new = command.sources.keys() - map_stack_volumes(state, command.stack).keys() or (
+    is_new = command.sources.keys() - map_homes(state, command.stack, command.sources).keys() or (
         command.embedded and command.stack not in state.stack_states
     )
     return (
@@ -65,7 +65,7 @@ def bind(draft: Draft, command: BindSource) -> AnyOutcome:
         # Older versions of the project must still reach a named volume by its key.
         draft.put(replace(volume, sources=(MountSource(path=name, is_written=True),)))
     source = MountSource(path=command.source, sub_path=command.sub_path, is_written=True, is_chosen=True)
-    _merge_sources(draft, map_stack_volumes(draft.state, volume.namespace), {name: (source,)})
+    _merge_sources(draft, map_homes(draft.state, volume.namespace, [name]), {name: (source,)})
     volume = draft.state.volumes[command.name]
     others = (each for each in volume.separations if (each.stack, each.source) != (volume.namespace, command.source))
     draft.put(replace(volume, separations=tuple(others)))
@@ -83,7 +83,7 @@ def separate(draft: Draft, command: SeparateSource) -> AnyOutcome:
 
 def restore_sources(draft: Draft, contents: StackContents) -> None:
     """Give the volumes that a restore has created the sources of their backup."""
-    for name, volume in map_stack_volumes(draft.state, contents.namespace).items():
+    for name, volume in map_homes(draft.state, contents.namespace, contents.volumes).items():
         saved = contents.volumes.get(name)
         if volume.sources is None and saved is not None and saved.sources is not None:
             draft.put(replace(volume, sources=saved.sources, separations=saved.separations))

@@ -242,6 +242,9 @@ VOLUMES_BY_ORIGIN_MACHINE: SecondaryIndex[str] = _declare(
     "volumes", "origin", lambda _, row: {origin.machine for each in row.sources or () for origin in each.origins}
 )
 """Volumes by the machines from which their sources were deployed."""
+HOMES_BY_STACK: SecondaryIndex[str] = _declare(
+    "volumes", "sources", lambda _, row: (row.namespace,) if row.sources else ()
+)
 STACKS_BY_ORIGIN_MACHINE: SecondaryIndex[str] = _declare(
     "stack_states",
     "origin",

@@ -19,7 +19,7 @@ from consensus.model.mount_source import is_path_source
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import COMPOSE_NAME_LABEL, Volume
 from consensus.queries.namespace_authorization import make_namespace_lookup
-from consensus.queries.volumes.source_homes import map_stack_volumes
+from consensus.queries.volumes.source_homes import map_homes
 from consensus.store.name_resolution import find_row_key
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
@@ -38,7 +38,7 @@ def resolve_cluster_volume_names(
     named = {key: replace(each, name=each.name or f"{stack}_{key}") for key, each in own_volumes.items()}
     if not named:
         return project, []
-    existing = map_stack_volumes(state, stack)
+    existing = map_homes(state, stack, (*homes, *map(str.lower, named)))
     # Clients before 0.9.0 do not say which keys stand for folders, so their names are accepted.
     foreign = set() if project.mounts is None else _list_folder_volumes(existing, homes)
     labelled, keys, notes = dict[str, str](), dict[str, str](), []

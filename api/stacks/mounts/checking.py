@@ -21,7 +21,7 @@ from consensus.apply.mount_sources import changes_records
 from consensus.commands import AnyCommand, RecordSources
 from consensus.log.feature_levels import SOURCE_HOMES
 from consensus.model.mount_source import MountSource
-from consensus.queries.volumes.source_homes import map_stack_volumes
+from consensus.queries.volumes.source_homes import map_homes
 from consensus.store.state import State
 
 _DEEP_FOLDER = "/_" * 64
@@ -63,7 +63,7 @@ async def check_deployed_mounts(
         known = (
             None if mounts is None else replace(facts or ProjectFacts(folder=_DEEP_FOLDER, mounts=[]), mounts=mounts)
         )
-        specs = map_spec_mounts(wanted.workloads, {**wanted.volumes, **map_stack_volumes(state, stack)})
+        specs = map_spec_mounts(wanted.workloads, {**wanted.volumes, **map_homes(state, stack, wanted.volumes)})
         review = MountReview(state, stack, known, may_read, specs, wanted.volumes)
         if not is_exempt and (refusal := next(review.list_refusals(), None)) is not None:
             raise refusal
@@ -85,7 +85,7 @@ def _describe_shared_folders(mounts: Sequence[ProjectMount]) -> list[str]:
 def _plan_record(state: State, stack: str, facts: ProjectFacts, wanted: DesiredObjects) -> list[AnyCommand]:
     if state.feature_level < SOURCE_HOMES:
         return []
-    existing, origins = map_stack_volumes(state, stack), facts.origins
+    existing, origins = map_homes(state, stack, wanted.volumes), facts.origins
     sources: dict[str, tuple[MountSource, ...]] = {}
     embedded, written = [], {mount.source for mount in facts.mounts if not mount.read_only}
     for source, home in sorted({mount.source: mount.home for mount in facts.mounts}.items(), key=lambda pair: pair[0]):

@@ -32,7 +32,7 @@ from consensus.model.mount_source import (
 from consensus.model.mounts import BindMount
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import COMPOSE_NAME_LABEL, Volume
-from consensus.queries.volumes.source_homes import find_machine_node, map_stack_volumes
+from consensus.queries.volumes.source_homes import find_machine_node, map_homes
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 
@@ -60,9 +60,12 @@ class MountReview:
     ) -> None:
         self._state, self._stack, self._may_read, self._declared = state, stack, may_read, declared
         self._knows_sources, self._facts = facts is not None, facts or ProjectFacts(mounts=[])
-        self._volumes = map_stack_volumes(state, stack)
+        specs = list(list_stack_specs(state, stack))
+        names = [strip_namespace(mount.name) for spec in specs for mount in spec.all_volume_mounts]
+        names += [each.volume for each in (*wanted.values(), *(mount.home for mount in self._facts.mounts)) if each]
+        self._volumes = map_homes(state, stack, names)
         self._recorded = RecordedHomes(self._volumes, self._facts)
-        self._running = map_spec_mounts(list_stack_specs(state, stack), self._volumes)
+        self._running = map_spec_mounts(specs, self._volumes)
         self._wanted = {**wanted, **map_project_mounts(self._facts.mounts, self._volumes)}
         self._homes = {mount.source: mount.home for mount in self._facts.mounts}
         self.warnings: list[str] = []

@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import Volume
+from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.store import secondary_indexes
+from consensus.store.name_resolution import find_row_key
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
@@ -11,6 +16,17 @@ from consensus.store.tables import list_keys
 def map_stack_volumes(state: State, stack: str) -> dict[str, Volume]:
     """Return the volumes of a stack's namespace by their unqualified names."""
     return {strip_namespace(key): state.volumes[key] for key in list_keys(state, "volumes", stack)}
+
+
+def map_homes(state: State, stack: str, also: Iterable[str] = ()) -> dict[str, Volume]:
+    """Return the stack's volumes that have sources, and those of `also` that exist, by their unqualified names.
+
+    Unlike `map_stack_volumes`, this does not read the other volumes of a large namespace.
+    """
+    lookup = make_namespace_lookup(state, "volumes")
+    named = filter(None, (find_row_key(lookup, stack, name) for name in also))
+    keys = sorted({*state.find(secondary_indexes.HOMES_BY_STACK, stack), *named})
+    return {strip_namespace(key): state.volumes[key] for key in keys}
 
 
 def find_machine_node(state: State, machine: str) -> str | None:
