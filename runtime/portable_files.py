@@ -15,6 +15,11 @@ if sys.platform == "win32":
 else:
     READ_UNFOLLOWED = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
 """Flags for `os.open` that neither follow a symbolic link nor block on a pipe, on systems that support that."""
+WORK_PREFIX = ".hivemind-restore"
+"""The name prefix of the directory next to a host path in which a node keeps its new and previous contents.
+
+It may lie in a project's folder, but is no part of the project, and only root can read it.
+"""
 _WINDOWS_PERMISSIONS = 0o755
 
 

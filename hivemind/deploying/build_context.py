@@ -25,7 +25,7 @@ from runtime.builds.added_dockerfile import add_dockerfile
 from runtime.builds.dockerfile_parser import list_context_sources
 from runtime.builds.dockerignore import IGNORE_FILE, IgnoreRules
 from runtime.directory_listing import read_entries
-from runtime.portable_files import make_relative, to_portable_file_mode
+from runtime.portable_files import WORK_PREFIX, make_relative, to_portable_file_mode
 
 CHUNK_BYTES = 256 * 1024
 
@@ -71,7 +71,8 @@ class BuildContext(Struct, frozen=True, kw_only=True):
         for place, folders, names in os.walk(self.folder, onerror=refuse):
             inside = Path(place).relative_to(self.folder).as_posix()
             prefix = "" if inside == "." else f"{inside}/"
-            folders[:] = sorted(name for name in folders if not self.ignored.can_skip_folder(prefix + name))
+            own = (name for name in folders if not name.startswith(WORK_PREFIX))
+            folders[:] = sorted(name for name in own if not self.ignored.can_skip_folder(prefix + name))
             withheld.update(prefix + name for name in folders if self.ignored.ignores(prefix + name))
             for name in sorted([*folders, *names]):
                 path, name = Path(place, name), prefix + name

@@ -18,6 +18,7 @@ from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
 from hivemind.deploying.older_node_fallbacks import is_initial_sync_unsupported
 from hivemind.exception_groups import first_error
+from runtime.portable_files import WORK_PREFIX
 from runtime.volumes.archives.archive import (
     CHUNK_BYTES,
     ArchiveError,
@@ -71,7 +72,7 @@ def index_folder(folder: FolderBackedVolume, *, skips_invalid_names: bool = Fals
             if skips_invalid_names:
                 continue
             raise OSError(f"expected names in UTF-8, got {str(path)!r}")
-        waiting += [posixpath.join(name, each) for each in inner]
+        waiting += [posixpath.join(name, each) for each in inner if not each.startswith(WORK_PREFIX)]
         if name and entry.kind != "other":
             entries[name] = entry
     return FolderIndex(entries=entries, parts=parts, read_only=folder.read_only)
@@ -150,7 +151,9 @@ class _MountedTreeWriter(TarWriter):
         super().__init__(root, write)
         tops = _list_outermost(_list_existing_parts(folder))
         parents = {parent for top in tops for parent in list_parent_paths(top)}
-        self._is_excluded = lambda path: path not in parents and not is_within(path, tops)
+        self._is_excluded = lambda path: (
+            path not in parents and (not is_within(path, tops) or posixpath.basename(path).startswith(WORK_PREFIX))
+        )
         self._folder = _MountedPaths(root, tops)
 
     def write_all(self) -> str:

@@ -21,10 +21,9 @@ from consensus.store import secondary_indexes
 from consensus.store.state import State
 from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import EngineError
+from runtime.portable_files import WORK_PREFIX
 from runtime.volumes.results import VolumeError, VolumeUnreachable
 
-WORK_PREFIX = ".hivemind-restore"
-"""The name prefix of the work directory in which restores keep the new and the previous contents."""
 _MAX_LINKS = 40
 
 

@@ -330,7 +330,7 @@ def test_builds_get_plain_variables_after_the_installation_and_no_secret_ones(ma
 
 
 def test_git_data_and_variables_stay_out_of_the_image(make):
-    hidden = [".git/config", ".env", ".env.local", "in/.env", "node_modules/a/b.js"]
+    hidden = [".git/config", ".env", ".env.local", "in/.env", "node_modules/a/b.js", ".hivemind-restore-data/a"]
     folder = make({"index.html": "", ".dockerignore": "!.env\nnotes", "notes": "", **dict.fromkeys(hidden, "")})
     context = read_build_context(folder, inline=generate(folder).recipe.dockerfile)
     assert [name for name, _ in context.list_files()] == [".dockerignore", "in", "index.html"]

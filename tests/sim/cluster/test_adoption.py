@@ -134,6 +134,7 @@ def test_later_deploys_copy_code_and_leave_data_alone(project):
     for name in ("index.php", "visits.log"):
         (project.folder / "site" / name).write_text("old")
     run(project, "deploy", "--adopt")
+    assert "site is only an old copy" in call(project, "stack", "info", project.name)
     (project.locate_new("web", "/site") / "visits.log").write_text("production")
     (project.folder / "site/index.php").write_text("edited")
     run(project, "deploy")

@@ -306,12 +306,14 @@ def test_sources_may_be_nested_or_files_and_contain_the_project(start):
     assert [server.see("one", each) for each in ("/db", "/app.db")] == [project / "data/db", project / "app.db"]
     assert [(project / each).read_text() for each in ("data/db/rows", "app.db", "notes")] == ["new", "new", "mine"]
 
+    write(server.root / "two", {".hivemind-restore-data/kept": "old"})
     server.release("two", ".:/shared")
+    assert list(read(server.see("two"))) == ["compose.yaml"]
     volume, inode = server.find_volume("two"), (server.root / "two").stat().st_ino
     server.record("two", volume, ".")
     write(server.see("two"), {"log": "new"})
     server.run("volume", "share", volume, "-n", "two")
-    assert (server.see("two").stat().st_ino, sorted(read(server.root / "two"))) == (inode, ["compose.yaml", "log"])
+    assert (server.see("two").stat().st_ino, (server.root / "two/log").read_text()) == (inode, "new")
 
 
 def test_refusals_change_nothing_and_name_a_way_forward(start):
