@@ -11,10 +11,10 @@ from typing import Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.model.container_settings import ContainerSettings
 from consensus.model.mount_source import MountSource, find_relative_path, is_path_source, join_sub_paths
 from consensus.model.mounts import BindMount, VolumeMount, normalize_path
 from consensus.model.namespace import strip_namespace
+from consensus.model.side_container import SideContainer
 from consensus.model.task import TaskState
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
@@ -78,7 +78,7 @@ def locate_volume_mounts(state: State, volume: Volume, *, shows_nodes: bool) -> 
 
 class _ContainerMounts:
     def __init__(
-        self, state: State, spec: WorkloadSpec, container: ContainerSettings, name: str, shows_nodes: bool
+        self, state: State, spec: WorkloadSpec, container: WorkloadSpec | SideContainer, name: str, shows_nodes: bool
     ) -> None:
         self._state, self._spec, self._container, self._name = state, spec, container, name
         self._shows_nodes = shows_nodes

@@ -23,7 +23,7 @@ from consensus.model.mount_source import (
     is_path_source,
     paths_overlap,
 )
-from consensus.model.mounts import VolumeMount, normalize_path
+from consensus.model.mounts import VolumeMount, mount_paths, normalize_path
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import Volume
 from consensus.queries.alert_reconciliation import ObservedProblem
@@ -189,7 +189,7 @@ def _describe_blind_mounts(state: State, inner: Home, outer: Home) -> Iterator[s
     relative = find_relative_path(inner.source.path, outer.source.path) or ""
     for spec in list_mounting_specs(state, outer.volume.name):
         for _, container in spec.containers:
-            targets = [normalize_path(each.mount_path) for each in (*container.volumes, *container.binds)]
+            targets = [normalize_path(path) for _, path in mount_paths(container)]
             for mount in container.volumes:
                 if (mount.name, _get_sub_path(mount)) != (outer.volume.name, outer.source.sub_path):
                     continue

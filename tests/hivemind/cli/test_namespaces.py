@@ -61,6 +61,7 @@ REFUSED = {
     "volume restore",
     "volume rollback",
     "volume move",
+    "volume share",
     "volume undo",
     "volume backup-schedule restore",
 }
