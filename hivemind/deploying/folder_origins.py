@@ -6,15 +6,14 @@ fresh clone. Each sync therefore records the origins of its files, and only an o
 
 from __future__ import annotations
 
-import hashlib
 import os
-import socket
 import subprocess
 from collections.abc import Collection
 from pathlib import Path
 
 from msgspec.structs import replace
 
+from runtime.volumes.sync.folder_entries import identify_folder
 from runtime.volumes.sync.folder_plan import GIT, FolderIndex
 
 _GIT_TIMEOUT_S = 30.0
@@ -25,7 +24,7 @@ def add_origins(index: FolderIndex, folder: Path, *, is_commit: bool) -> tuple[F
 
     `is_commit` says that the folder has exactly the files of a git commit. Files that git ignores have no origin.
     """
-    own: tuple[str, ...] = () if is_commit else (_identify_folder(folder),)
+    own: tuple[str, ...] = () if is_commit else (identify_folder(folder),)
     tracked = index.entries.keys() if is_commit else _list_git_files(folder, "--cached")
     untracked: Collection[str] = ()
     if tracked is None:
@@ -38,11 +37,6 @@ def add_origins(index: FolderIndex, folder: Path, *, is_commit: bool) -> tuple[F
         for path, entry in index.entries.items()
     }
     return replace(index, entries=entries), own if tracked is None else (GIT, *own)
-
-
-def _identify_folder(folder: Path) -> str:
-    place = f"{socket.gethostname()}\0{folder.resolve()}\0{folder.stat().st_ino}"
-    return hashlib.sha256(os.fsencode(place)).hexdigest()[:8]
 
 
 def _is_in_work_tree(folder: Path) -> bool:

@@ -22,7 +22,7 @@ from runtime.node import disks
 from runtime.volumes.copying.tree_copy import TreeCopy
 from runtime.volumes.sizes import count_allocated_bytes
 from runtime.volumes.sync.database_detection import DatabaseFinder
-from runtime.volumes.sync.folder_entries import describe_file
+from runtime.volumes.sync.folder_entries import describe_file, identify_folder
 from runtime.volumes.sync.folder_plan import Entry
 from runtime.volumes.sync.folder_sync import VolumeFiles
 from runtime.volumes.sync.last_sync_record import write_sync_record
@@ -67,9 +67,9 @@ class AdoptedVolumeCopy:
     def record_baseline(self) -> None:
         """Record a folder's files as a baseline, so later deploys can tell the user's edits from containers' writes."""
         if not self.volume.docker_volume:
-            write_sync_record(
-                self.target, msgspec.msgpack.encode({path: each for path, (_, each) in self._entries.items()})
-            )
+            origins = (identify_folder(Path(self.volume.directory)),)
+            base = {path: replace(each, origins=origins) for path, (_, each) in self._entries.items()}
+            write_sync_record(self.target, msgspec.msgpack.encode(base))
 
     def _update_file_index(self) -> None:
         """Update the index of the target's files, reading only the files that this pass has changed."""

@@ -7,10 +7,18 @@ from __future__ import annotations
 
 import hashlib
 import os
+import socket
 import stat
+from pathlib import Path
 
 from runtime.portable_files import READ_UNFOLLOWED, to_portable_file_mode
 from runtime.volumes.sync.folder_plan import Entry
+
+
+def identify_folder(folder: Path) -> str:
+    """Return the ID of a folder on this machine, for `Entry.origins`. A copy of it has another. Raises OSError."""
+    place = f"{socket.gethostname()}\0{folder.resolve()}\0{folder.stat().st_ino}"
+    return hashlib.sha256(os.fsencode(place)).hexdigest()[:8]
 
 
 def describe_file(name: str, status: os.stat_result, folder: int | None = None, *, is_read: bool = True) -> Entry:

@@ -198,6 +198,16 @@ def test_a_deploy_without_the_flag_warns(project):
     assert "is stopped, but starts at boot" in project.run("diff").stderr
 
 
+def test_a_file_that_is_deleted_after_the_adoption_fails_the_next_deploy(project):
+    project.add_service("web", SLEEP, ["./conf.d:/conf.d"])
+    (old := project.folder / "conf.d/old.conf").write_text("old")
+    run(project, "deploy", "--adopt")
+    old.unlink()
+    assert "files that you deleted" in run(project, "deploy", code=1)
+    run(project, "deploy", "--overwrite", str(old))
+    assert not (project.locate_new("web", "/conf.d") / "old.conf").exists()
+
+
 def test_a_removed_stack_is_not_advised_to_adopt_older_data(project):
     project.add_service("db", SLEEP, ["data:/data"])
     run(project, "deploy", "--adopt")
