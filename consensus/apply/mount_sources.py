@@ -112,10 +112,13 @@ def _merge_sources(draft: Draft, volumes: dict[str, Volume], given: dict[str, tu
 
 
 def _list_renamed_paths(known: dict[str, MountSource], given: Iterable[MountSource]) -> Iterable[str]:
-    """Yield the recorded paths whose home a source gets that did not have it before."""
+    """Yield the recorded paths whose home a source gets that did not have it before.
+
+    An absolute path is only a second spelling of a folder on a node, so it renames nothing.
+    """
     for new in given:
         old = known.get(new.path)
-        if is_path_source(new.path) and (old is None or old.is_former or old.sub_path != new.sub_path):
+        if new.path.startswith(".") and (old is None or old.is_former or old.sub_path != new.sub_path):
             yield from (path for path, each in known.items() if each.sub_path == new.sub_path and is_path_source(path))
 
 

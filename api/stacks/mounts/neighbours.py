@@ -34,12 +34,14 @@ class Neighbour(Struct, frozen=True, kw_only=True):
         volume: its home, or None if it became config files.
         relation: whether that stack was deployed from the `same` project folder, from this one under the name that it
             had before it was `renamed`, or from an `other`.
+        has_moved: whether its folder was moved since that stack's last deploy.
     """
 
     stack: str
     volume: Volume | None
     record: MountSource
     relation: Relation
+    has_moved: bool
 
     @property
     def has_own_data(self) -> bool:
@@ -61,7 +63,9 @@ def map_neighbours(state: State, stack: str, facts: ProjectFacts, may_read: MayR
             is_separate = volume is not None and Separation(stack, source) in volume.separations
             if paths_overlap(own, path) and (record.is_written or source in written) and not is_separate:
                 relation = _find_relation(state, stack, origins, moved, other, origin)
-                neighbour = Neighbour(stack=other, volume=volume, record=record, relation=relation)
+                neighbour = Neighbour(
+                    stack=other, volume=volume, record=record, relation=relation, has_moved=path != origin.place.path
+                )
                 found.setdefault(source, []).append(neighbour)
     return found
 

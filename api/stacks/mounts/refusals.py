@@ -64,7 +64,8 @@ class MountReview:
         names = [strip_namespace(mount.name) for spec in specs for mount in spec.all_volume_mounts]
         names += [each.volume for each in (*wanted.values(), *(mount.home for mount in self._facts.mounts)) if each]
         self._volumes = map_homes(state, stack, names)
-        self._recorded = RecordedHomes(self._volumes, self._facts)
+        self._own_node = find_machine_node(state, self._facts.origins.machine) if self._facts.origins else None
+        self._recorded = RecordedHomes(self._volumes, self._facts, self._own_node)
         self._running = map_spec_mounts(specs, self._volumes)
         self._wanted = {**wanted, **map_project_mounts(self._facts.mounts, self._volumes)}
         self._homes = {mount.source: mount.home for mount in self._facts.mounts}
@@ -195,6 +196,8 @@ class MountReview:
             return volume is not None and (volume.type != "local" or volume.node_id is not None)
         if self._recorded.find_record(new.source) is not None:
             return True
+        if new.host_path and any(paths_overlap(new.host_path, path) for path in self._recorded.moved_in_place):
+            return True
         moved = self._recorded.find_by_origin(new.source)
         is_followed = moved is not None and moved.address == new.address and self._was_moved(new.source, moved)
         # The old home was made for a missing path, which is a file now.
@@ -204,9 +207,11 @@ class MountReview:
     def _list_steps_for_replacement(self, old: MountedData, new: MountedData, source: str) -> Iterator[NextStep]:
         is_needed = any(each.address == old.address and each.source != source for each in self._wanted.values())
         is_named = not is_path_source(source) and new.volume in self._declared
+        # If the user has moved that folder, its volume leads nowhere.
+        is_own_folder = bool(old.host_path) and self._volumes[old.volume].node_id == self._own_node
         if not self._knows_sources:
             yield steps.ask_person("Restore the mount, or deploy with version 0.9.0 or later of the command line.")
-        elif is_needed or not (new.source or (is_named and not old.sub_path)):
+        elif is_needed or is_own_folder or not (new.source or (is_named and not old.sub_path)):
             yield steps.ask_person("Restore the mount as it was.")
         else:
             yield steps.bind_source(self._stack, source, SourceHome(old.volume, old.sub_path))
@@ -242,8 +247,12 @@ class MountReview:
         if self._is_separate(mount.source, volume) or self._is_shown(mount, target, home):
             return
         record = self._recorded.find_record(source)
-        if self._is_running(mount) and not (record is not None and record.source.is_chosen):
+        is_new = volume.sources is not None if record is None else record.source.is_chosen
+        if self._is_running(mount) and not is_new:
             return  # The split exists already, and has an alert.
+        outer = self._wanted[make_container_path(mount.service, mount.target)]
+        if source not in self._homes and outer.volume and find_relative_path(home.address, outer.address) is not None:
+            return  # The source was a link to files that the mount shows.
         problem = (
             f"{mount.service}: {mount.source} contains {source}, whose data is in volume {home.address}, so {target}"
             " would show other files"
@@ -278,7 +287,7 @@ class MountReview:
                         f"{source}: stack {self._stack} gets its own data, and not that of {_describe(first)}"
                     )
                 continue
-            for neighbour in sorted(neighbours, key=lambda each: each.relation != "renamed"):
+            for neighbour in sorted(neighbours, key=lambda each: (each.relation != "renamed", each.record.is_former)):
                 yield from self._check_neighbour(source, home, neighbour, is_running=is_running)
 
     def _has_data(self, source: str, home: SourceHome) -> bool:
@@ -297,13 +306,17 @@ class MountReview:
             return
         problem = f"the data of {source} belongs to {_describe(neighbour)}"
         ways = [steps.separate_source(self._stack, source, volume)]
-        assert self._facts.origins is not None
         if neighbour.relation == "renamed":
             problem += ", which was named after this project's folder"
             ways.insert(0, steps.keep_stack_name(neighbour.stack))
         elif not neighbour.has_own_data:
             ways.insert(0, steps.ask_person("To share the folder, deploy as a user who may mount host paths."))
-        elif find_machine_node(self._state, self._facts.origins.machine) is not None:
+        elif self._own_node is not None and neighbour.has_moved:
+            text = (
+                f"To share the folder, first deploy stack {neighbour.stack} again, so that it finds the moved folder."
+            )
+            ways.insert(0, steps.ask_person(text))
+        elif self._own_node is not None:
             ways.insert(0, steps.share_volume(volume))
         else:
             ways.insert(0, steps.ask_person("To share the folder, deploy both projects as one stack, with `include:`."))

@@ -13,7 +13,7 @@ from api.stacks.mounts.checking import is_never_refused, make_volume_reader_chec
 from api.stacks.mounts.neighbours import map_neighbours, map_shared_sources
 from api.stacks.mounts.refusals import MountReview
 from consensus.log.feature_levels import SOURCE_HOMES
-from consensus.queries.volumes.source_homes import map_stack_volumes
+from consensus.queries.volumes.source_homes import find_machine_node, map_stack_volumes
 
 
 async def resolve_project_mounts(call: Call, stack: str, facts: ProjectFacts) -> ResolvedMounts:
@@ -30,7 +30,10 @@ async def resolve_project_mounts(call: Call, stack: str, facts: ProjectFacts) ->
             if may_share
             else {}
         )
-        around = replace(describe_surroundings(state, stack), shared=shared, records_homes=is_recorded)
+        own_node = find_machine_node(state, facts.origins.machine) if may_share and facts.origins else None
+        around = replace(
+            describe_surroundings(state, stack), shared=shared, own_node=own_node, records_homes=is_recorded
+        )
         homes = resolve_homes(facts, map_stack_volumes(state, stack), around)
         resolved = replace(facts, mounts=[replace(mount, home=homes.get(mount.source)) for mount in facts.mounts])
         refusals = MountReview(state, stack, resolved, may_read).list_refusals()

@@ -111,7 +111,7 @@ class MovedPaths:
     """Finds where paths that were recorded on a client's machine are now, as far as the client's report shows."""
 
     def __init__(self, origins: ProjectOrigins) -> None:
-        self._machine = origins.machine
+        self.machine = origins.machine
         self._paths = {identity: path for path, identity in origins.identities.items() if identity}
 
     def find_by_identity(self, place: Place) -> str | None:
@@ -120,7 +120,7 @@ class MovedPaths:
 
     def find_source(self, record: MountSource) -> str | None:
         """Return the present path of a recorded source, or None if it was not deployed from this machine."""
-        if (origin := record.find_origin(self._machine)) is None:
+        if (origin := record.find_origin(self.machine)) is None:
             return None
         if record.is_former:
             # Whatever is at its old path now is something else.

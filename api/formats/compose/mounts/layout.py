@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from api.formats.compose.mounts.facts import ProjectFacts, SourceHome
 from api.formats.compose.mounts.recorded import RecordedHomes
 from api.views.stack import FOLDER_LABEL
-from consensus.model.mount_source import join_sub_paths, list_parents, spell_path_source
+from consensus.model.mount_source import join_sub_paths, list_parents, paths_overlap, spell_path_source
 from consensus.model.namespace import make_valid_name
 from consensus.model.volume import Volume
 
@@ -29,12 +29,14 @@ class Surroundings(Struct, frozen=True, kw_only=True):
 
     Attributes:
         shared: the sources that others use in place on a node, each with that node.
+        own_node: the node on whose machine the project's files are, if the user may mount its folders.
         node_machines: the machines of all nodes.
         host_paths: the host paths that the stack already mounts.
         records_homes: whether the cluster records homes. If not, it finds a named volume by the name alone.
     """
 
     shared: Mapping[str, str] = {}
+    own_node: str | None = None
     node_machines: Collection[str] = ()
     host_paths: Collection[str] = ()
     records_homes: bool = True
@@ -65,8 +67,13 @@ class _Layout:
     def __init__(self, facts: ProjectFacts, volumes: Mapping[str, Volume], around: Surroundings) -> None:
         self._facts = facts
         self._volumes = volumes
-        self._around = around
-        self._recorded = RecordedHomes(volumes, facts)
+        self._recorded = RecordedHomes(volumes, facts, around.own_node)
+        moved = {
+            source: around.own_node
+            for source, path in ({} if facts.origins is None else facts.origins.paths).items()
+            if around.own_node and any(paths_overlap(path, each) for each in self._recorded.moved_in_place)
+        }
+        self._around = replace(around, shared={**moved, **around.shared})
         self._declared = set(facts.declared)
         self._homes: dict[str, SourceHome | None] = {}
         self._named: dict[str, str] = {}

@@ -32,9 +32,14 @@ class HomeRecord(Struct, frozen=True):
 
 
 class RecordedHomes:
-    """The recorded homes of one stack, as they apply to a project. `volumes` is keyed by unqualified name."""
+    """The recorded homes of one stack, as they apply to a project.
 
-    def __init__(self, volumes: Mapping[str, Volume], facts: ProjectFacts) -> None:
+    Args:
+        volumes: keyed by unqualified name.
+        own_node: the node on whose machine the project's files are, if any.
+    """
+
+    def __init__(self, volumes: Mapping[str, Volume], facts: ProjectFacts, own_node: str | None = None) -> None:
         self._facts = facts
         self._mounted = {mount.source for mount in facts.mounts}
         records = [
@@ -43,18 +48,24 @@ class RecordedHomes:
             for source in volume.sources or ()
             if is_path_source(source.path)
         ]
-        self.records = [each for each in records if each.volume.type != "folder"]
+        moved = None if facts.origins is None else MovedPaths(facts.origins)
+        new_paths = [(each, moved and _find_moved_node_folder(each, moved, own_node)) for each in records]
+        self.moved_in_place = {path for _, path in new_paths if path}
+        """The new paths of the node's folders that were moved with their live files. Their records no longer apply."""
+        self.records = [each for each, path in new_paths if each.volume.type != "folder" and not path]
         """The records of data. Volumes of type `folder` only hold copies of the project's files."""
         self._copies = {each.source.path: each for each in records if each.volume.type == "folder"}
         self._current = {each.source.path: each for each in self.records if not each.source.is_former}
         self._former = {each.source.path: each for each in self.records if each.source.is_former}
-        moved = None if facts.origins is None else MovedPaths(facts.origins)
         self._by_path = {(path[0], facts.make_absolute(path)): each for path, each in self._current.items()}
         self._by_origin: dict[str, list[HomeRecord]] = {}
         self._moved = moved
         self._real_paths = set(() if facts.origins is None else facts.origins.paths.values())
+        mounted_paths = {} if facts.origins is None else facts.origins.paths
         for each in self.records:
-            if moved is not None and (path := moved.find_source(each.source)) is not None:
+            # Until its first deploy from this machine, a source is wherever its path leads there.
+            by_path = None if each.source.is_former else mounted_paths.get(each.source.path)
+            if moved is not None and (path := moved.find_source(each.source) or by_path) is not None:
                 self._by_origin.setdefault(path, []).append(each)
 
     def find_record(self, source: str) -> HomeRecord | None:
@@ -122,6 +133,17 @@ class RecordedHomes:
         # On the machine where it was moved, the origin says whether it was moved back.
         is_seen = origins is not None and found.source.find_origin(origins.machine) is not None
         return None if is_replaced or is_seen or _is_separate(found, source) else found
+
+
+def _find_moved_node_folder(record: HomeRecord, moved: MovedPaths, own_node: str | None) -> str | None:
+    """Return the new path of a folder that is used in place on the client's machine, if it was moved."""
+    volume = record.volume
+    if volume.type != "hostpath" or own_node is None or volume.node_id != own_node:
+        return None
+    live_path = join_sub_paths(volume.path or "", record.source.sub_path)
+    origin = record.source.find_origin(moved.machine)
+    path = moved.find_source(record.source) if origin is not None and origin.place.path == live_path else None
+    return None if path == live_path else path
 
 
 def _is_separate(record: HomeRecord, source: str) -> bool:
