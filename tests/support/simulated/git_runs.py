@@ -63,7 +63,7 @@ class MemoryRepository:
         await trio.lowlevel.checkpoint()
         hash_ = self.head if known is None else known.hash
         for name, text in self._commits[hash_].items():
-            (folder / name).parent.mkdir(exist_ok=True)
+            (folder / name).parent.mkdir(parents=True, exist_ok=True)
             (folder / name).write_text(text)
         return Commit(hash=hash_, message="Change the project", author="Ada")
 

@@ -1,0 +1,73 @@
+"""Sequences of project edits that have found faults, and a few random ones. `scripts/sim edits` runs more."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.sim.cluster.edits.generation import Steps, draw_steps, format_steps, parse_steps
+from tests.sim.cluster.edits.runner import Result, run_steps
+
+pytestmark = pytest.mark.slow
+
+DATA = "create a ./data files; mount a db ./data:/d; deploy a server"
+SHARED = "create a ../shared files; mount a web ../shared:/s; deploy a server; mount b web ../shared:/s"
+INNER = "create a ./data/db files; mount a db ./data/db:/d; deploy a server; mount a backup ./data:/b:ro"
+DECISIONS = [
+    (f"{DATA}; rm a; mv-project a postgres; deploy a server deploy", "stack deploy"),
+    (f"{DATA}; rm a; mv-project a postgres; deploy a server separate", "volume separate"),
+    (f"{SHARED}; deploy b server share; deploy a server", "volume share"),
+    (f"{SHARED}; deploy b server separate; deploy a server", "volume separate"),
+    (f"{INNER}; deploy a server nest", "nested mount"),
+    (f"{INNER}; deploy a git separate", "volume separate"),
+    (f"{DATA}; mv a ./data ./storage; deploy a git bind; deploy a server", "volume bind"),
+    (f"{DATA}; mv a ./data ./storage; deploy a clone separate; deploy a laptop", "volume separate"),
+    (f"{DATA}; mount a db rows:/d; deploy a server bind; deploy a git", "volume bind"),
+    (f"{DATA}; mount a db /media:/d; deploy a laptop separate; deploy a server", "volume separate"),
+    (f"{DATA}; mount a web ./data:/w; deploy a server; mount a db ./other:/d; deploy a server", "old mount"),
+    (
+        f"{DATA}; mount a web ./logs:/l; deploy a server; mv a ./logs ./data/logs; deploy a server",
+        "volume bind, nested mount",
+    ),
+    (f"{SHARED}; deploy b server; mv a ../shared ../media; deploy b server; deploy a server", "volume share"),
+    (f"{SHARED}; mv a ../shared ../media; deploy b server", "deploy of the other stack, volume share"),
+    (
+        "mount a web ../shared:/s; deploy a server; mount b web ../shared:/s; deploy b server; mv a ../shared ../media;"
+        " deploy a server",
+        "volume share, volume separate",
+    ),
+]
+"""Sequences with refusals, and the next steps that the user takes."""
+REGRESSIONS = [
+    "mount a db rows:/r; mount a web /media:/media; deploy a server; join; touch a; deploy a server",
+    f"{DATA}; mount a cache data:/c; deploy a server",
+    f"{DATA}; mv a ./data ./storage; deploy a server",
+    "create a ./data files; mount a db ./data:/d; spell a db /d link; deploy a server; mount a web ./data:/w;"
+    " deploy a laptop",
+    "create a ./data empty; mount a web ./data:/d; spell a web /d link; mount a web .:/all; deploy a server;"
+    " unmount a web /d; mount a db .:/all; deploy a server",
+    "create a ../shared files; mount a db ../shared:/s; deploy a server; spell a db /s absolute; deploy a server;"
+    " mount a web ../shared:/s; deploy a laptop",
+]
+"""Sequences that need no decision."""
+
+
+def check(steps: Steps) -> Result:
+    result = run_steps(steps)
+    print("\n".join(result.lines))
+    assert result.violation is None, f"./scripts/sim edits --replay '{format_steps(steps)}'"
+    return result
+
+
+@pytest.mark.parametrize(("text", "followed"), DECISIONS)
+def test_the_next_steps_of_a_refusal_work(text: str, followed: str) -> None:
+    assert ", ".join(check(parse_steps(text)).followed) == followed
+
+
+@pytest.mark.parametrize("text", REGRESSIONS)
+def test_services_keep_their_data(text: str) -> None:
+    assert check(parse_steps(text)).followed == []
+
+
+@pytest.mark.parametrize("seed", [*range(10), *(pytest.param(each, marks=pytest.mark.soak) for each in range(10, 300))])
+def test_a_random_sequence(seed: int) -> None:
+    check(draw_steps(seed))
