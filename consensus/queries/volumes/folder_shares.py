@@ -93,7 +93,7 @@ def locate_folder(state: State, volume: Volume, node_id: str | None = None) -> S
     redeploy = f"run `hivemind stack deploy {stack}` in the project's folder on {node_id or 'a node'}, and try again"
     if not by_node:
         raise NotShareable(
-            f"volume {name} was not deployed from a folder on {node_id or 'a node'}: copy the project there if needed,"
+            f"volume {volume.name!r} was not deployed from a folder on {node_id or 'a node'}: copy the project there,"
             f" {redeploy}"
         )
     if len(by_node) > 1:
