@@ -85,8 +85,10 @@ class Shop:
         done = self.cluster.cli(1, *shlex.split(re.search(rf"`hivemind (volume {verb} [^`]*)`", text)[1]))
         assert done.returncode == 0, done.stdout + done.stderr
 
-    def recover(self, text: str) -> None:
-        done = self.cluster.cli(1, *shlex.split(re.search(r"`hivemind (stack recover [^`]*)`", text)[1]), "--yes")
+    def recover(self, text: str, *options: str) -> None:
+        done = self.cluster.cli(
+            1, *shlex.split(re.search(r"`hivemind (stack recover [^`]*)`", text)[1]), "--yes", *options
+        )
         assert done.returncode == 0, done.stdout + done.stderr
 
     def power_off(self) -> None:
@@ -251,7 +253,7 @@ def test_the_cluster_is_restored_from_a_backup_of_its_state(shop: Shop, tmp_path
     first.start()
     cluster.wait_ready([1])
     shop.wait(shop.kept, "the old cluster's copy")
-    shop.recover(shop.alerts("volume-missing")[0])
+    shop.recover(shop.alerts("volume-missing")[0], "--detach")
 
     def blocker() -> re.Match[str] | None:
         messages = " ".join(each["message"] or "" for each in shop.get("/containers")["containers"])
