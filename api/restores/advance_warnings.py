@@ -69,7 +69,7 @@ def warn_about_lost_nodes(state: State, row: Restore) -> Iterator[str]:
             )
 
 
-def warn_about_newer_data(state: State, row: Restore) -> Iterator[str]:
+def warn_about_newer_data(state: State, row: Restore, *, is_preview: bool) -> Iterator[str]:
     """Yield warnings about the intact volumes, replicas and archives that are newer than the restored data."""
     if row.kind not in ("restore", "rollback"):
         return
@@ -79,11 +79,15 @@ def warn_about_newer_data(state: State, row: Restore) -> Iterator[str]:
             continue
         if has_data(state, volume):
             intact.append(each.name)
-        elif warning := warn_of_unused_sources(state, volume, math.inf if each.replays_wal else row.source.at_s):
+        elif warning := warn_of_unused_sources(
+            state, volume, math.inf if each.replays_wal else row.source.at_s, is_preview=is_preview
+        ):
             yield warning
     if intact:
-        is_needless = state.feature_level >= PARTIAL_RESTORES and any(
-            has_recorded_source(state, each) for each in list_lost_data(state, row.stack)
+        is_needless = (
+            is_preview
+            and state.feature_level >= PARTIAL_RESTORES
+            and any(has_recorded_source(state, each) for each in list_lost_data(state, row.stack))
         )
         yield (
             f"this replaces the intact, newer data of {', '.join(intact)}, and discards the writes since"

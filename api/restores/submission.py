@@ -246,7 +246,10 @@ async def admit_and_commit_restore(
     plan = await dry_run_swap(call, row, [*records, BeginRestore(row)])
     warnings = [*_warn_about_reverted_deploys(call.state, row), *plan.warnings]
     if not row.is_recovery:
-        warnings += (*warn_about_lost_nodes(call.state, row), *warn_about_newer_data(call.state, row))
+        warnings += (
+            *warn_about_lost_nodes(call.state, row),
+            *warn_about_newer_data(call.state, row, is_preview=dry_run),
+        )
     row = replace(row, warnings=(*row.warnings, *warnings))
     # These blockers may be resolved before the restore ends, so they are not stored.
     obstacles = await warn_if_stack_cannot_start(call, row, asks_registries=dry_run, stored=stored)

@@ -295,7 +295,8 @@ async def _restore_database(call: Call, body: DatabaseRestoreBody, at_s: float |
     if body.history not in (None, restored.history):
         raise Conflict(f"history: node {node_id} cannot select one, because it runs an earlier version")
     warnings = [*restored.warnings, *(_warn_about_later_backups(call, data, restored) if at_s is None else ())]
-    if body.replace and (unused := warn_of_unused_sources(call.state, call.state.volumes[data.volume], math.inf)):
+    unused = warn_of_unused_sources(call.state, call.state.volumes[data.volume], math.inf, is_preview=body.dry_run)
+    if body.replace and unused:
         warnings.append(unused)
     at_s = restored.until_s if at_s is None else at_s
     when = f"{format_utc(at_s)[:19].replace('T', ' ')} UTC"

@@ -374,7 +374,7 @@ async def _replace_volume_data(
     ):
         _require_volume_unchanged(call, volume, node_id)
         note, before = describe_unreachable_data(call.state, volume), call.state.kept_copies
-        unused = warn_of_unused_sources(call.state, volume, at_s)
+        unused = warn_of_unused_sources(call.state, volume, at_s, is_preview=False)
         try:
             done = await fill()
         except VolumeStorageFull as error:
@@ -402,7 +402,7 @@ async def reset_volume(call: Call) -> Response:
     message = _join_sentences(
         "Volume starts empty.",
         describe_unreachable_data(call.state, volume),
-        warn_of_unused_sources(call.state, volume),
+        warn_of_unused_sources(call.state, volume, is_preview=False),
     )
     await call.propose(ResetVolume(volume.name))
     return Response(Message(name=strip_namespace(volume.name), message=message))

@@ -131,6 +131,11 @@ async def test_the_released_commands_name_the_newer_source(world: CopyWorld, adm
     for request in requests:
         status, response = await admin.send(*request)
         assert (status, "`hivemind stack recover default`" in str(response)) == (200, True), response
+    # After the reset, a recovery would find nothing to do.
+    await world.do(commands.StopApp("db"))
+    await world.do(commands.RemoveNode("node-1", force=True))
+    message = (await admin.send("POST", "/volumes/data/reset"))[1]["message"]
+    assert ("newer data in a replica" in message, "stack recover" in message) == (True, False), message
 
 
 async def test_a_failed_recovery_is_not_simply_advised_again(world: CopyWorld, admin: Client) -> None:

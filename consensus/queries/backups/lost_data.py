@@ -18,6 +18,7 @@ from consensus.queries.backups.host_path_backups import map_host_paths_to_nodes
 from consensus.queries.backups.recovery_options import (
     describe_missing_data_before_level_9,
     find_best_recovery_option,
+    format_wal_restore_command,
     is_known_only_from_backup,
     suggest_restore_commands,
 )
@@ -192,10 +193,11 @@ def describe_missing_data(state: State, volume: Volume, node_id: str) -> str:
     )
 
 
-def warn_of_unused_sources(state: State, volume: Volume, at_s: float = 0.0) -> str:
+def warn_of_unused_sources(state: State, volume: Volume, at_s: float = 0.0, *, is_preview: bool = True) -> str:
     """Return a sentence if a lost volume has a replica or a backup that is newer than the Unix time `at_s`, or "".
 
-    It is for commands that give the volume the data of that time, or by default none.
+    It is for commands that give the volume the data of that time, or by default none. Afterwards the volume is no
+    longer lost, so only a preview names `stack recover`.
     """
     if not is_volume_lost(state, volume):
         return ""
@@ -206,5 +208,9 @@ def warn_of_unused_sources(state: State, volume: Volume, at_s: float = 0.0) -> s
         source = f"{backup.source}, which lacks only {backup.data_loss_description}"
     else:
         return ""
-    way = next(list_ways_to_continue(state, volume))
-    return f"Volume {strip_namespace(volume.name)} has newer data in {source}. To use that, {way}."
+    fact = f"Volume {strip_namespace(volume.name)} has newer data in {source}."
+    if is_preview:
+        return f"{fact} To use that, {next(list_ways_to_continue(state, volume))}."
+    if not nodes and backup is not None and backup.kind == "archive" and not at_s:
+        return f"{fact} `{format_wal_restore_command(backup.database, volume.namespace)}` restores it."
+    return fact
