@@ -116,12 +116,12 @@ async def recover_stack(call: Call) -> Response:
     """
     stack = require_visible_stack_name(call)
     body = await call.decode_body(StackRecoveryBody) if await call.has_body() else StackRecoveryBody()
-    submission.authorise_restore(call, stack)
     state = call.state
-    if state.feature_level < PARTIAL_RESTORES:
-        raise translate_refusal(refuse_feature_level(state.feature_level, PARTIAL_RESTORES))
     if not any(list_keys(state, table, stack) for table in ("apps", "jobs", "volumes")):
         raise NotFound(f"there is no stack {stack!r}; `hivemind backup restore {stack}` restores a deleted one")
+    submission.authorise_restore(call, stack)
+    if state.feature_level < PARTIAL_RESTORES:
+        raise translate_refusal(refuse_feature_level(state.feature_level, PARTIAL_RESTORES))
     if (running := find_restore_in_progress(state, stack)) is not None:
         raise Conflict(
             f"restore {running.number} of stack {stack!r} is in progress: `hivemind backup restores {stack}` shows it,"

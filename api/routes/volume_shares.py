@@ -140,6 +140,8 @@ async def _plan_share(call: Call, volume: Volume, node_id: str | None) -> ShareR
     if volume.type != "local" or volume.snapshot:
         kind = "a snapshot" if volume.snapshot else f"of type {volume.type}"
         raise Conflict(f"volume {strip_namespace(volume.name)} is {kind}: only a local volume can become a folder")
+    if node_id is not None:
+        require_allowed_node(call.state, volume.namespace, node_id)
     try:
         folder = locate_folder(call.state, volume, node_id)
     except NotShareable as error:

@@ -40,12 +40,14 @@ class SourceOrigin(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid
         machine: identifies the machine; a node's is in `Node.machine`.
         project: the project's folder.
         names_stack: whether the project's folder has had the stack's name at any of these deploys.
+        is_unprivileged: whether a user without node access has reported it, who might have named any path.
     """
 
     machine: Identifier
     place: Place
     project: Place
     names_stack: bool = False
+    is_unprivileged: bool = False
 
 
 class MountSource(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):

@@ -25,6 +25,7 @@ from consensus import atomic_files
 from consensus.model.secret_and_config_versions import MAX_BYTES
 from runtime.data_mounts.memory_folder import label_for_containers
 from runtime.data_mounts.plan import SecretOrConfigFile, path_on_node
+from runtime.directory_listing import list_folder, read_entries
 from runtime.trees import remove_tree
 
 _CONTENT, _RECORD = "content", "record.json"
@@ -173,9 +174,6 @@ class WrittenFiles:
         return left
 
     def _list_copies(self) -> Iterator[tuple[CopyRecord, Path]]:
-        for path in sorted(self.root.glob(f"*/{_RECORD}")):
-            try:
-                record = _read_record(path.parent)
-            except FileNotFoundError:
-                continue  # A user has just deleted the copy.
-            yield record, path.with_name(_CONTENT)
+        # A user may delete a copy at any time.
+        for folder, record in read_entries(filter(Path.is_dir, list_folder(self.root)), _read_record):
+            yield record, folder / _CONTENT

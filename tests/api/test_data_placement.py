@@ -22,6 +22,8 @@ PLACING = {
     "POST /volumes/create": ("/volumes/create", {"name": "new"}),
     "PUT /volumes/{volume_name}/restore": ("/volumes/empty/restore", b"data"),
     "POST /volumes/{volume_name}/restore": ("/volumes/empty/restore", {"schedule": "nightly"}),
+    "PUT /volumes/{volume_name}/sync": ("/volumes/empty/sync", b"data"),
+    "POST /volumes/{volume_name}/share": ("/volumes/full/share", {}),
     "POST /volumes/{volume_name}/move": ("/volumes/full/move", {}),
 }
 """The path and the body without `node`. Promotions choose among copies, which the leader has placed."""
@@ -75,7 +77,8 @@ async def test_a_foreign_node_is_refused(
     await prepare(world, admin, namespace)
     (path, body), held = PLACING[operation], dict(world.volumes.held)
     if isinstance(body, bytes):
-        status, error = await put(world, admin, f"{path}?namespace={namespace}&node={foreign}", body)
+        initial = "&initial=true" * path.endswith("/sync")
+        status, error = await put(world, admin, f"{path}?namespace={namespace}&node={foreign}{initial}", body)
     else:
         status, error = await admin.send("POST", f"{path}?namespace={namespace}", {**body, "node": foreign})
     assert (status, "tenant" in error["message"]) == (409, True), error

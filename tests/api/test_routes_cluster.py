@@ -140,6 +140,8 @@ async def test_volumes(admin: Any, world: Any, data_status: str) -> None:
         "snapshot": False,
         "status": data_status,
         "message": "",
+        "mounts": [],
+        "next_steps": [],
         "reserved_by": [],
         "copies": 1,
         "pooled": False,

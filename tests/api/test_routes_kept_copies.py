@@ -96,7 +96,8 @@ async def test_a_volume_says_what_happens_to_its_data_on_a_lost_node(admin: Any,
     volume = await admin.get("/volumes/v?namespace=shop")
     assert (volume["status"], "`hivemind volume kept ls -n shop`" in volume["message"]) == ("unreachable", True)
     status, done = await admin.send("POST", "/volumes/v/reset?namespace=shop")
-    assert (status, volume["message"] in done["message"]) == (200, True)
+    note = volume["message"][volume["message"].index("Node node-2 is unreachable") :]
+    assert (status, note in done["message"]) == (200, True)
     (item,) = (await admin.get("/kept-copies"))["kept_copies"]
     assert (item["status"], item["bytes"]) == ("unreachable", None)
     assert (await admin.send("GET", f"/kept-copies/{item['id']}/backup"))[0] == 409

@@ -7,6 +7,7 @@ import pytest
 from consensus.commands import CreateVolume, RecordSources
 from consensus.model.mount_source import MountSource, Place, SourceOrigin
 from consensus.model.volume import Volume
+from consensus.queries.volumes.folder_shares import SharedFolder, list_share_losses
 from tests.api.permissions.team import Team
 
 FACTS = {
@@ -40,6 +41,21 @@ async def test_a_member_cannot_claim_that_a_folder_of_a_node_is_shared(world):
     }
     await team.refuse(team.member, ("PUT", "/stacks/shop", {"compose": compose}))
     assert not world.fsm.state.volumes
+
+
+async def test_a_folder_that_a_member_has_named_is_shared_only_after_a_confirmation(world):
+    team = await Team().start(world)
+    mount = {"service": "web", "target": "/m", "source": "../media", "home": {"volume": "media"}}
+    compose = {
+        "services": {"web": {"image": "web:1", "volumes": [{"source": "media", "target": "/m"}]}},
+        "volumes": {"media": {}},
+        "x-hivemind-mounts": [mount],
+    }
+    for user, is_asked in ((team.member, True), (team.admin, False)):
+        await team.send(user, ("PUT", "/stacks/shop", {"compose": compose, "mount_facts": FACTS}))
+        state, volume = world.fsm.state, world.fsm.state.volumes["shop/media"]
+        folder = SharedFolder(stack="shop", node_id="node-1", path="/srv/media", origins=volume.sources[0].origins)
+        assert ("without access to nodes" in " ".join(list_share_losses(state, volume, folder))) == is_asked
 
 
 @pytest.mark.parametrize(

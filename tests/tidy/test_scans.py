@@ -27,6 +27,7 @@ ABOUT_ALL = {
     "consensus/apply/cluster.py:step_ca_rotation": "has all certificates of the earlier CA renewed",
     "consensus/apply/cluster.py:rotate_member_key": "forgets the data keys that no secret uses",
     "consensus/apply/level_backfills.py:_record_hostnames": "runs once, in an upgrade",
+    "consensus/apply/host_path_home.py:derive_homes": "runs once, in an upgrade",
     "consensus/apply/overlay_encryption.py:_explain_required": (
         "any network policy may require the overlay's encryption"
     ),

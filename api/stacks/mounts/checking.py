@@ -20,7 +20,7 @@ from api.stacks.mounts.refusals import MountReview
 from consensus.apply.mount_sources import changes_records
 from consensus.commands import AnyCommand, RecordSources
 from consensus.log.feature_levels import SOURCE_HOMES
-from consensus.model.mount_source import MountSource
+from consensus.model.mount_source import MountSource, SourceOrigin
 from consensus.queries.volumes.source_homes import map_homes
 from consensus.store.state import State
 
@@ -56,7 +56,7 @@ async def check_deployed_mounts(
 ) -> CheckedMounts:
     """Check the project `compose`, which was translated to `wanted`. Raises Conflict, unless it `is_exempt`."""
     state, may_read = call.state, make_volume_reader_check(call)
-    is_exempt = is_exempt or is_never_refused(call, stack)
+    is_exempt, is_unprivileged = is_exempt or is_never_refused(call, stack), not call.author.may_grant_node_access
 
     def check() -> CheckedMounts:
         mounts = msgspec.convert(compose.get(MOUNTS_KEY), list[ProjectMount] | None, strict=False)
@@ -67,7 +67,7 @@ async def check_deployed_mounts(
         review = MountReview(state, stack, known, may_read, specs, wanted.volumes)
         if not is_exempt and (refusal := next(review.list_refusals(), None)) is not None:
             raise refusal
-        records = [] if known is None else _plan_record(state, stack, known, wanted)
+        records = [] if known is None else _plan_record(state, stack, known, wanted, is_unprivileged=is_unprivileged)
         return CheckedMounts([*_describe_shared_folders(mounts or ()), *dict.fromkeys(review.warnings)], records)
 
     return CheckedMounts() if wanted.refusals else await trio.to_thread.run_sync(check)
@@ -82,14 +82,18 @@ def _describe_shared_folders(mounts: Sequence[ProjectMount]) -> list[str]:
     ]
 
 
-def _plan_record(state: State, stack: str, facts: ProjectFacts, wanted: DesiredObjects) -> list[AnyCommand]:
+def _plan_record(
+    state: State, stack: str, facts: ProjectFacts, wanted: DesiredObjects, *, is_unprivileged: bool
+) -> list[AnyCommand]:
     if state.feature_level < SOURCE_HOMES:
         return []
     existing, origins = map_homes(state, stack, wanted.volumes), facts.origins
     sources: dict[str, tuple[MountSource, ...]] = {}
     embedded, written = [], {mount.source for mount in facts.mounts if not mount.read_only}
     for source, home in sorted({mount.source: mount.home for mount in facts.mounts}.items(), key=lambda pair: pair[0]):
-        known = (origins.make_origin(source, stack),) if origins is not None and source in origins.paths else ()
+        known: tuple[SourceOrigin, ...] = ()
+        if origins is not None and source in origins.paths:
+            known = (replace(origins.make_origin(source, stack), is_unprivileged=is_unprivileged),)
         if home is not None:
             record = MountSource(
                 path=source,

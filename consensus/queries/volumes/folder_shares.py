@@ -202,6 +202,11 @@ def plan_backup_settings(state: State, volume: Volume, folder: SharedFolder) -> 
 
 def list_share_losses(state: State, volume: Volume, folder: SharedFolder) -> Iterator[str]:
     """Yield the protections that end when the folder replaces the volume."""
+    if any(each.is_unprivileged for each in folder.origins):
+        yield (
+            f"a user without access to nodes has named that folder, and stack {folder.stack} could then change all of"
+            f" {', '.join(folder.mounted_paths)}"
+        )
     policy, group = find_replication_policy(state, volume.name), find_volume_group(state, volume.name)
     if policy.copies > 1 or (group is not None and group.mirrors):
         yield f"replication ends, so its services no longer fail over when node {folder.node_id} is lost"

@@ -46,6 +46,8 @@ OPTIONS = {
     "volume clone": "other",
     "volume snapshot": "other",
     "volume rollback": "other",
+    "volume bind": "./data",
+    "volume separate": "./data",
     "volume move": "node-1",
     "volume update": "--max-loss 30s",
     "volume backup-schedule create": "--volume {volume} --schedule @daily --directory /backups",

@@ -60,6 +60,7 @@ ELSEWHERE = {
     "build-settings": "tests/sim/cluster/test_stack_settings.py",
     "catalog": "tests/e2e/test_catalog.py",
     "cloud": "tests/integration/test_cloud.py",
+    "compose-mounts": "tests/sim/cluster/test_mount_homes.py",
     "extending": "tests/hivemind/manual/test_generated.py",
     "image-scanning": "tests/integration/test_image_scans.py",
     "lost-data": "tests/integration/test_lost_data.py",

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import itertools
 import json
+import shlex
 import shutil
 from contextlib import chdir
 
 import pytest
 
 from hivemind.terminal.notes_and_exit_codes import ExitCode
+from tests.hivemind.manual.followed import pages
+from tests.hivemind.manual.parsing import commands_in_text
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.simulated.compose_projects import ComposeProject
 from tests.support.waiting import wait_until
@@ -174,3 +177,18 @@ def test_a_host_path_that_is_the_old_copy_of_another_stack_s_folder_is_refused(s
     output = deploy(backup, f"{shop.folder}/data:/b:ro", code=ExitCode.CONFLICT)
     assert f"its data is in volume data of stack {shop.name}" in output
     assert f"has only an old copy of {shop.folder}/data" in deploy(backup, f"{shop.folder}:/b:ro")
+
+
+def test_the_commands_of_the_manual_work(cluster, tmp_path):
+    project = ComposeProject(cluster, "shop", tmp_path / "shop")
+    (project.folder / "logs").mkdir()
+    (project.folder / "logs/old").write_text("local")
+    deploy(project, "./data:/d", "./logs:/app/logs")
+    (project.locate_new("web", "/app/logs") / "new").write_text("written")
+    (page,) = pages(["compose-mounts"])
+    with chdir(project.folder):
+        for command in commands_in_text(page):
+            # The simulated engine cannot copy files, and tests/e2e/test_host_path_homes.py moves a host path.
+            if not command.startswith(("hivemind cp", "hivemind volume move")):
+                run(project, *shlex.split(command.replace("VOLUME", "logs").replace("STACK", "shop"))[1:])
+    assert sorted(each.name for each in (project.folder / "logs").iterdir()) == ["new", "old"]
