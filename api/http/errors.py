@@ -31,7 +31,6 @@ from __future__ import annotations
 import math
 import secrets
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
 
 import structlog
 import trio
@@ -41,6 +40,7 @@ from werkzeug.exceptions import HTTPException
 from api.deps import KeyRoundIncomplete, KeyRoundRefused, KeyUnknown
 from api.interfaces.cloud_types import CloudError, CloudMissing, CloudRefusal
 from api.interfaces.maintenance import LeadershipKept, LeaveRefused
+from api.interfaces.next_step import NextStep
 from api.interfaces.upgrade import UpgradeRefused
 from consensus.log import errors as consensus_errors
 from consensus.model.expansion_limits import TooLarge
@@ -62,7 +62,6 @@ from runtime.volumes.results import (
 
 log = structlog.get_logger()
 
-NextStep = Any
 STORAGE_RETRY_S = 10.0
 """Retry-After for a full disk. It is longer than the usual second, because freeing space takes a while."""
 

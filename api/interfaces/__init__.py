@@ -4,6 +4,7 @@ cloud.py        cloud provider operations, which run on the leader; `hivemind/cl
 cloud_types.py  cloud provider responses and errors
 exports.py      the status of each node's telemetry exports; `hivemind/exports` implements it
 installer.py    serves the install script and the Hivemind build to new machines
+next_step.py    the type of a recommended step, which views and errors contain
 reboots.py      the safety check before machines are rebooted; `hivemind/reboots` serves it
 tracing.py      tracing spans for requests and the work that they cause
 upgrade.py      the RPC services of the node that drives a cluster upgrade

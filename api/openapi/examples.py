@@ -14,9 +14,9 @@ from msgspec import inspect
 
 from api.deploy_engine.settings_patch import StackSettingsChange
 from api.formats.compose.mounts.facts import ProjectFacts
+from api.interfaces.next_step import NextStep
 from api.views.address import NewAddressBody
 from api.views.namespace import NamespaceItem
-from api.views.next_step import NextStep
 from api.views.reboot import RebootBody
 from api.views.stack_git_source import RepositoryInspectionBody, StackSourceBody
 from api.views.volume_replication import ReplicationView, VolumeCopyView

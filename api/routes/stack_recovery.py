@@ -12,6 +12,7 @@ from api.admission.host_access.backup_dump_commands import authorise_backup_sche
 from api.dispatch.call import Call
 from api.http.errors import Conflict, NotFound, translate_refusal
 from api.http.responses import Response
+from api.interfaces.next_step import NextStep
 from api.resources.route import Route
 from api.restores import submission
 from api.restores.recovery_plan import (
@@ -25,7 +26,6 @@ from api.restores.recovery_sources import SourceKind, find_sources
 from api.routes.restores import require_visible_stack_name
 from api.routes.volume_copies import authorise_co_mounted_volumes
 from api.views.lost_data_steps import list_steps_without_source
-from api.views.next_step import NextStep
 from api.views.stack_restore import RestoreDetail, make_restore_detail
 from consensus.authorization.access import Access
 from consensus.commands import PromoteCopy

@@ -42,7 +42,7 @@ network_restriction_warnings.py  warnings about access restrictions that a node 
 failure_impact.py                what stops if a node fails
 stack_drift.py                   a stack's unapplied commit and settings, and its manual changes
 stack_failure_cause.py           the root cause of a failed deploy, its effect on the site, and the next step
-next_step.py                     the type of a recommended step; failure_steps.py: the steps after a failed deploy
+failure_steps.py                 the steps after a failed deploy
 reconnect_step.py                the step that reconnects a restored stack to its git repository
 lost_data_steps.py               the steps for lost volumes and host paths
 stack_next_steps.py              the steps for a stack's status, and why its site is not running

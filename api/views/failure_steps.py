@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from api.views.next_step import NextStep, PersonTask, StepAction
+from api.interfaces.next_step import NextStep, PersonTask, StepAction
 from consensus.model.app_spec import AppSpec
 from consensus.model.credential_detection import is_probably_secret
 from consensus.model.database_connection_errors import (

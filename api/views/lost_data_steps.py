@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from api.views.next_step import NextStep
+from api.interfaces.next_step import NextStep
 from consensus.log.feature_levels import PARTIAL_RESTORES
 from consensus.model.mounts import normalize_path
 from consensus.model.namespace import strip_namespace

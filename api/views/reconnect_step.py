@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from api.views.next_step import NextStep
+from api.interfaces.next_step import NextStep
 from api.views.stack_summary import format_name_list
 from consensus.model.saved_git_source import SavedGitSource
 

@@ -12,13 +12,13 @@ from typing import Any
 
 from msgspec import Struct, field
 
+from api.interfaces.next_step import NextStep
 from api.views.app import AppItem, make_app_item
 from api.views.domain import make_route_url
 from api.views.durable_responses import DurabilityView, make_durability_view
 from api.views.job import JobItem, list_stack_jobs, make_job_item
 from api.views.lazy_mapping import LazyMapping
 from api.views.mount_locations import MountLocation, locate_mounts
-from api.views.next_step import NextStep
 from api.views.stack_deploy import StackDeploySummary, summarise_newest_deploy
 from api.views.stack_drift import StackManualChange, StackUnapplied, describe_manual_changes, describe_unapplied_changes
 from api.views.stack_failure_cause import StackFailureCause, describe_stack_failure_cause

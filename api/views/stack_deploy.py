@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
+from api.interfaces.next_step import NextStep
 from api.views.container import format_optional_time
 from api.views.deployment import FailedReplicaItem, deployment_message, describe_failed_replicas
-from api.views.next_step import NextStep
 from api.views.stack_failure_cause import (
     StackFailureCause,
     advise_on_database_errors_in_logs,

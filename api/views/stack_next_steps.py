@@ -6,9 +6,9 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
+from api.interfaces.next_step import NextStep
 from api.views.failure_steps import choose_steps_after_failure, make_correction_step, make_deploy_step
 from api.views.lost_data_steps import choose_lost_data_steps
-from api.views.next_step import NextStep
 from api.views.reconnect_step import make_reconnect_step
 from api.views.stack_drift import StackUnapplied
 from api.views.stack_failure_cause import compute_site_status, find_current_failure

@@ -9,10 +9,10 @@ from functools import cache
 
 from msgspec import Struct
 
+from api.interfaces.next_step import NextStep
 from api.views.lazy_mapping import LazyMapping
 from api.views.lost_data_steps import choose_volume_steps
 from api.views.mount_locations import MountLocation
-from api.views.next_step import NextStep
 from api.views.replication_progress import ReplicationProgress, make_replication_progress
 from api.views.volume_replication import ReplicationView
 from consensus.encoding.timestamp import format_utc

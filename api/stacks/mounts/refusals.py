@@ -10,6 +10,7 @@ from api.formats.compose.mounts.recorded import HomeRecord, RecordedHomes
 from api.formats.compose.translation import list_stack_specs
 from api.formats.compose.volume_names import to_named_source
 from api.http.errors import ApiError, Conflict
+from api.interfaces.next_step import NextStep
 from api.stacks.mounts import steps
 from api.stacks.mounts.container_paths import (
     ContainerPath,
@@ -19,7 +20,6 @@ from api.stacks.mounts.container_paths import (
     map_spec_mounts,
 )
 from api.stacks.mounts.neighbours import MayRead, Neighbour, is_second_stack_of_project, map_neighbours
-from api.views.next_step import NextStep
 from api.views.stack import FOLDER_LABEL
 from consensus.model.mount_source import (
     Separation,

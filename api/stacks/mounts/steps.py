@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from api.formats.compose.mounts.facts import SourceHome
 from api.http.errors import DecisionNeeded
-from api.views.next_step import NextStep
+from api.interfaces.next_step import NextStep
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import Volume
 

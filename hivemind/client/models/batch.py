@@ -7,6 +7,8 @@ from typing import Any
 
 from msgspec import Struct, field
 
+from hivemind.client.models.apps import NextStep
+
 
 class Operation(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One API operation in a batch request.
@@ -25,7 +27,7 @@ class OperationError(Struct, frozen=True, kw_only=True):
 
     code: str
     message: str
-    next_steps: list[Any] = field(default_factory=list)
+    next_steps: list[NextStep] = field(default_factory=list)
 
 
 class OperationResult(Struct, frozen=True, kw_only=True):

@@ -20,7 +20,7 @@ type OperationResult struct {
 
 // ErrorBody is an error. NextSteps is present only if the request needs a person's decision.
 type ErrorBody struct {
-	Code      string `json:"code"`
-	Message   string `json:"message"`
-	NextSteps *[]any `json:"next_steps"`
+	Code      string      `json:"code"`
+	Message   string      `json:"message"`
+	NextSteps *[]NextStep `json:"next_steps"`
 }
