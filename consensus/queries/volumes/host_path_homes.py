@@ -137,7 +137,9 @@ def _find_pin(state: State, task: Task, spec: WorkloadSpec, path: str, *, writes
         return None
     own_id = str(recorded.pop())
     # A reader that has only seen an empty directory has nothing to lose by joining the writer.
-    has_seen_nothing = not writes and state.nodes[own_id].find_path_kind(path) == "empty"
+    # The same holds if it only now becomes a writer, so that its node is no home.
+    was_reader = not writes or all(home.node_id != own_id for home in homes)
+    has_seen_nothing = was_reader and state.nodes[own_id].find_path_kind(path) == "empty"
     return home_id if home_id and has_seen_nothing and all(each.node_id == home_id for each in volumes) else own_id
 
 
