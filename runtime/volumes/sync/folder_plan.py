@@ -222,8 +222,11 @@ def plan_sync(
             is_untouched = False  # Containers may have put files there.
         elif base is not None:
             is_untouched = has_same_content(found, before)
+        elif found is None:
+            # A file that is newer than the volume was not in its initial copy, so no container has deleted it.
+            is_untouched = index.read_only or entry.modified_at_s > created_at_s
         else:
-            is_untouched = index.read_only and (found is None or found.modified_at_s < created_at_s)
+            is_untouched = index.read_only and found.modified_at_s < created_at_s
         (copied if is_untouched or is_within(path, index.overwrite) else conflicts).add(path)
     for path in {parent for each in copied for parent in list_parent_paths(each)} - copied:
         found = look(path)
