@@ -44,6 +44,11 @@ class Neighbour(Struct, frozen=True, kw_only=True):
     has_moved: bool
 
     @property
+    def is_in_place(self) -> bool:
+        """Whether its live files are in the folder itself."""
+        return self.volume is not None and self.volume.type == "hostpath"
+
+    @property
     def has_own_data(self) -> bool:
         """Whether its files live in a volume, so that the folder itself is only an old copy."""
         return self.volume is not None and self.volume.type not in ("hostpath", "folder")

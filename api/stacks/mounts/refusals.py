@@ -207,11 +207,12 @@ class MountReview:
     def _list_steps_for_replacement(self, old: MountedData, new: MountedData, source: str) -> Iterator[NextStep]:
         is_needed = any(each.address == old.address and each.source != source for each in self._wanted.values())
         is_named = not is_path_source(source) and new.volume in self._declared
+        is_other_shape = self._facts.get_source(source).kind == "file" and not old.sub_path
         # If the user has moved that folder, its volume leads nowhere.
         is_own_folder = bool(old.host_path) and self._volumes[old.volume].node_id == self._own_node
         if not self._knows_sources:
             yield steps.ask_person("Restore the mount, or deploy with version 0.9.0 or later of the command line.")
-        elif is_needed or is_own_folder or not (new.source or (is_named and not old.sub_path)):
+        elif is_needed or is_own_folder or is_other_shape or not (new.source or (is_named and not old.sub_path)):
             yield steps.ask_person("Restore the mount as it was.")
         else:
             yield steps.bind_source(self._stack, source, SourceHome(old.volume, old.sub_path))
@@ -230,13 +231,24 @@ class MountReview:
             for source, home in self._homes.items()
             if home is not None and not home.on_all_nodes
         }
+        real_paths = {} if self._facts.origins is None else self._facts.origins.paths
         by_path: dict[str, list[ProjectMount]] = {}
+        by_real_path: dict[str, list[ProjectMount]] = {}
         for mount in self._facts.mounts:
             by_path.setdefault(self._facts.make_absolute(mount.source), []).append(mount)
+            by_real_path.setdefault(real_paths.get(mount.source, ""), []).append(mount)
+
+        def list_outer_mounts(source: str) -> Iterator[tuple[ProjectMount, str | None]]:
+            """Yield the mounts around a source, each with the path between. Real paths see through links."""
+            if source in real_paths:
+                for path, between in list_parents(real_paths[source]):
+                    yield from ((each, between) for each in by_real_path.get(path, ()))
+                return
+            for path, _ in list_parents(self._facts.make_absolute(source)):
+                yield from ((each, self._facts.find_inner_path(source, each.source)) for each in by_path.get(path, ()))
+
         for source, (home, is_written) in inner.items():
-            parents = list_parents(self._facts.make_absolute(source)) if home.volume in self._volumes else ()
-            for mount in (each for path, _ in parents for each in by_path.get(path, ())):
-                between = self._facts.find_inner_path(source, mount.source)
+            for mount, between in list_outer_mounts(source) if home.volume in self._volumes else ():
                 if between and (is_written or mount.source in written):
                     yield from self._check_hidden_home(mount, source, home, between)
 

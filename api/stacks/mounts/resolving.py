@@ -25,15 +25,17 @@ async def resolve_project_mounts(call: Call, stack: str, facts: ProjectFacts) ->
     is_exempt, is_recorded = facts.adopts or is_never_refused(call, stack), state.feature_level >= SOURCE_HOMES
 
     def resolve() -> ResolvedMounts:
-        shared = (
-            map_shared_sources(state, facts, map_neighbours(state, stack, facts, may_read), may_read)
-            if may_share
-            else {}
-        )
-        own_node = find_machine_node(state, facts.origins.machine) if may_share and facts.origins else None
-        around = replace(
-            describe_surroundings(state, stack), shared=shared, own_node=own_node, records_homes=is_recorded
-        )
+        around = replace(describe_surroundings(state, stack), records_homes=is_recorded)
+        if may_share and facts.origins is not None:
+            neighbours = map_neighbours(state, stack, facts, may_read)
+            shared = map_shared_sources(state, facts, neighbours, may_read)
+            moved = [
+                facts.origins.paths[source]
+                for source in shared
+                if any(each.has_moved and each.is_in_place for each in neighbours.get(source, ()))
+            ]
+            own_node = find_machine_node(state, facts.origins.machine)
+            around = replace(around, shared=shared, moved=moved, own_node=own_node)
         homes = resolve_homes(facts, map_stack_volumes(state, stack), around)
         resolved = replace(facts, mounts=[replace(mount, home=homes.get(mount.source)) for mount in facts.mounts])
         refusals = MountReview(state, stack, resolved, may_read).list_refusals()

@@ -29,6 +29,7 @@ class Surroundings(Struct, frozen=True, kw_only=True):
 
     Attributes:
         shared: the sources that others use in place on a node, each with that node.
+        moved: the paths to which folders that other stacks use in place were moved.
         own_node: the node on whose machine the project's files are, if the user may mount its folders.
         node_machines: the machines of all nodes.
         host_paths: the host paths that the stack already mounts.
@@ -36,6 +37,7 @@ class Surroundings(Struct, frozen=True, kw_only=True):
     """
 
     shared: Mapping[str, str] = {}
+    moved: Collection[str] = ()
     own_node: str | None = None
     node_machines: Collection[str] = ()
     host_paths: Collection[str] = ()
@@ -68,12 +70,13 @@ class _Layout:
         self._facts = facts
         self._volumes = volumes
         self._recorded = RecordedHomes(volumes, facts, around.own_node)
-        moved = {
+        self._moved = {
             source: around.own_node
             for source, path in ({} if facts.origins is None else facts.origins.paths).items()
-            if around.own_node and any(paths_overlap(path, each) for each in self._recorded.moved_in_place)
+            if around.own_node
+            and any(paths_overlap(path, each) for each in (*self._recorded.moved_in_place, *around.moved))
         }
-        self._around = replace(around, shared={**moved, **around.shared})
+        self._around = replace(around, shared={**self._moved, **around.shared})
         self._declared = set(facts.declared)
         self._homes: dict[str, SourceHome | None] = {}
         self._named: dict[str, str] = {}
@@ -111,6 +114,8 @@ class _Layout:
     def _find_existing_home(self, source: str) -> SourceHome | None:
         if (record := self._recorded.find_record(source)) is not None:
             return record.make_home()
+        if source in self._moved:
+            return None
         if (claimed := self._claim_unrecorded_volume(source)) is not None:
             return claimed
         if self._facts.get_source(source).is_shared or self._can_only_be_embedded(source):
@@ -136,7 +141,9 @@ class _Layout:
                 return replace(self._make_own_home(source, ".ro"), on_all_nodes=True)
         if self._can_only_be_embedded(source):
             return None
-        if is_near_data and (enclosing := self._find_enclosing_home(source, parents)) is not None:
+        enclosing = self._find_enclosing_home(source, parents) if is_near_data else None
+        # Others still write to a moved folder, so it cannot become a part of a copy.
+        if enclosing is not None and (enclosing.host_path or source not in self._moved):
             return enclosing
         if source in self._around.shared:
             return self._make_shared_home(source)

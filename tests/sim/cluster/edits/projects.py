@@ -135,7 +135,7 @@ def _edit_mount(mounts: dict[str, Mount], edit: str, target: str, argument: str 
 
 
 def is_file(path: PurePosixPath) -> bool:
-    return path.suffix == ".db"
+    return path.suffix == ".db" and path.parent != VOLUMES
 
 
 def overlap(one: PurePosixPath, other: PurePosixPath) -> bool:

@@ -186,7 +186,7 @@ class Site:
                 if not steps and (grant := _GRANT.search(done.stdout + done.stderr)):
                     self._require(*shlex.split(grant[1]))
                     continue
-                if not steps and "use --overwrite or --keep" in done.stderr:
+                if not steps and "--overwrite" in done.stderr.rpartition("Error: ")[2] and machine != "git":
                     options += (f"--overwrite={path}" for path in re.findall(r"--overwrite ([./][^ `]*)", done.stderr))
                     continue
                 self._check_refusal(stack, uses, done.stdout + done.stderr, before)
@@ -211,7 +211,8 @@ class Site:
 
     def _check_refusal(self, stack: Stack, uses: list[Use], output: str, before: dict[str, object]) -> None:
         if not self._next_steps:
-            if len(self.model.list_nodes(stack, uses)) > 1:
+            nodes = self.model.list_nodes(stack, uses) | {each.node for each in self._find_processes(stack).values()}
+            if len(nodes) > 1 and "no node fits" in output:
                 raise DataIsApart
             raise Violation("deploy-works", f"the deploy has failed without next steps: {output}")
         after = self._take_snapshot()

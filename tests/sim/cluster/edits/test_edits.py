@@ -29,6 +29,21 @@ DECISIONS = [
         "volume bind, nested mount",
     ),
     (f"{SHARED}; deploy b server; mv a ../shared ../media; deploy b server; deploy a server", "volume share"),
+    ("mount a db rows:/d; deploy a server; create a ./a.db empty; mount a db ./a.db:/d; deploy a server", "old mount"),
+    (
+        "create a ./data/db files; mount a db ./data/db:/d; deploy a server; spell a db /d link;"
+        " mount a backup ./data:/b:ro; deploy a server",
+        "nested mount",
+    ),
+    (
+        f"{DATA}; {SHARED}; deploy b server; unmount a db /d; mv a ../shared ./data/shared; deploy a server",
+        "volume share",
+    ),
+    (
+        f"{DATA}; mount a web ../shared:/s; deploy a server; mount b web ../shared:/s; deploy b server; rm a;"
+        " mv a ../shared ./data/shared; unmount a db /d; deploy a server",
+        "volume share",
+    ),
     (f"{SHARED}; mv a ../shared ../media; deploy b server", "deploy of the other stack, volume share"),
     (
         "mount a web ../shared:/s; deploy a server; mount b web ../shared:/s; deploy b server; mv a ../shared ../media;"
@@ -39,6 +54,9 @@ DECISIONS = [
 """Sequences with refusals, and the next steps that the user takes."""
 REGRESSIONS = [
     "mount a db rows:/r; mount a web /media:/media; deploy a server; join; touch a; deploy a server",
+    "mount a db ./data:/d; deploy a git; create a ./data files; deploy a git",
+    "mount a db rows:/r; mount a web /media:/m:ro; deploy a server; join; touch a; deploy a server;"
+    " toggle-ro a web /m; mount a db /media/films:/f; deploy a server",
     f"{DATA}; mount a cache data:/c; deploy a server",
     f"{DATA}; mv a ./data ./storage; deploy a server",
     "create a ./data files; mount a db ./data:/d; spell a db /d link; deploy a server; mount a web ./data:/w;"
