@@ -463,6 +463,10 @@ install_program() {
     exit 1
   fi
   "$home/bin/python" -m compileall -q -j 0 "$home/lib" >/dev/null 2>&1 || true
+  if find_module "$home" launcher >/dev/null; then
+    quietly "$home/bin/python" -I -m hivemind.installation.launcher ||
+      warn "this installation may not survive a distribution upgrade: see \`hivemind doctor\`"
+  fi
   "$home/bin/hivemind" --version >/dev/null || fail "the new version does not run on this machine"
   # With SELinux, the files have inherited the label of libraries, and systemd starts no program with that label.
   if has restorecon; then quietly restorecon -R "$folder" || warn "the SELinux labels of $folder may be wrong"; fi
@@ -483,9 +487,9 @@ install_program() {
   done
 }
 
-# Prints the path of watcher.py in the program whose folder is $1; fails for a version without it.
-find_watcher() {
-  set -- "$1/lib"/python*/site-packages/hivemind/installation/watcher.py
+# Prints the path of the installation module $2 in the program whose folder is $1; fails for a version without it.
+find_module() {
+  set -- "$1/lib"/python*/site-packages/hivemind/installation/"$2.py"
   [ -f "$1" ] && echo "$1"
 }
 
@@ -494,12 +498,12 @@ can_roll_back() {
   [ "$rollback" ] && [ "$before" ] && [ "${before##*/}" != "${home##*/}" ] && [ -e "$unit" ] || return 1
   # A daemon that still waits to be admitted has no cluster to rejoin.
   [ -e "$data/identity" ] || has_setting 'data.dir"?:' || return 1
-  is_active hivemind.service && "$link" --version >/dev/null 2>&1 && find_watcher "$home" >/dev/null
+  is_active hivemind.service && "$link" --version >/dev/null 2>&1 && find_module "$home" watcher >/dev/null
 }
 
 # A unit of systemd does the work, so that it also ends well if this script's terminal is closed.
 swap() {
-  watcher=$(find_watcher "$folder/current" || find_watcher "$home")
+  watcher=$(find_module "$folder/current" watcher || find_module "$home" watcher)
   digest=$("$home/bin/python" -I -m hivemind.installation.program --digest) ||
     fail "the new version does not run on this machine"
   "$python" -I "$watcher" begin "$folder" "${home##*/}" "${before##*/}" "$digest" "$link" "$settings" || exit 1
@@ -661,7 +665,9 @@ offer_pool_disk() {
 
 # The API of this machine's node. The last login may have been at another one.
 own_server() {
-  "$folder/current/bin/python" -I -c '
+  own_python=$folder/current/bin/python
+  "$own_python" -I -c 'import http.client' 2>/dev/null || own_python=$folder/current/spare/python
+  "$own_python" -I -c '
 import sys
 from pathlib import Path
 from hivemind.config import load

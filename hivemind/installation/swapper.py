@@ -17,7 +17,7 @@ import structlog
 import trio
 
 from consensus.log import feature_levels
-from hivemind.installation import method, program, watcher
+from hivemind.installation import launcher, method, program, watcher
 from hivemind.installation.services import FETCH_PROGRAM, Installation, Swap, SwapRequest, SwapState
 from runtime import oom_scores
 from runtime.container_access import GatewayError
@@ -100,6 +100,9 @@ class Swapper:
     async def _find_upgrade_blocker(self) -> str:
         if self._home is None:
             return "it was not installed by the install script"
+        if launcher.runs_on_spare(self._home):
+            # The new version would depend on the copy, which is deleted with this version's folder.
+            return f"its system's Python was replaced: run `{launcher.format_repair_command(self._home)}` on it as root"
         try:
             pid = await _run_command("systemctl", "show", "--property", "MainPID", "--value", watcher.SERVICE)
         except (GatewayError, OSError) as error:

@@ -2,7 +2,7 @@
 
 `install.sh` embeds this module, since the machine has only Python 3.11 or newer and its standard library.
 
-    python3 unpack.py FOLDER SOURCE      SOURCE: an archive, or the URL of a node
+    python3 unpack.py FOLDER SOURCE      SOURCE: an archive, the URL of a node, or an installation's folder
 
 It prints the installation's folder under FOLDER, reusing one that has the same build for this Python. The exit code is
 NEEDS_PIP if the archive's libraries do not fit this machine and pip is missing.
@@ -129,6 +129,25 @@ def download(server: str, token: str, ca: str = "") -> bytes:
     return data
 
 
+def repack(home: Path) -> bytes:
+    """Pack the installation in `home` without its libraries, which fit only its own Python. Raises InstallError."""
+    for packages in home.glob("lib/python*/site-packages"):
+        installed = {each.name: each for each in importlib.metadata.distributions(path=[str(packages)])}
+        if (program := installed.pop("hivemind", None)) is None or not program.files:
+            continue
+        requirements = sorted(f"{name}=={each.version}" for name, each in installed.items())
+        about = json.dumps({"version": program.version, "abi": packages.parent.name, "requirements": requirements})
+        packed = io.BytesIO()
+        with tarfile.open(fileobj=packed, mode="w", dereference=True) as archive:
+            entry = tarfile.TarInfo("about.json")
+            entry.size = len(about)
+            archive.addfile(entry, io.BytesIO(about.encode()))
+            for file in program.files:
+                archive.add(packages / file, f"program/{file}")
+        return packed.getvalue()
+    raise InstallError(f"expected an archive or an installation of Hivemind, got the folder {home}")
+
+
 def unpack(data: bytes, folder: Path) -> Path:
     """Unpack the archive and return its folder. On failure, clean up and raise InstallError."""
     abi = sysconfig.get_config_var("SOABI")
@@ -214,7 +233,7 @@ def _get_libraries(releases: list[str], packages: Path, *, built_for: str) -> No
 
 
 def _make_command(new: Path, home: Path) -> None:
-    """Create a venv-like environment with the command `bin/hivemind`."""
+    """Create a venv-like environment with the command `bin/hivemind`, which `launcher.py` later replaces."""
     python = Path(sys.executable).resolve()
     (new / "bin").mkdir()
     (new / "bin/python").symlink_to(python)
@@ -229,7 +248,10 @@ def main() -> None:
     token = os.environ.get("HIVEMIND_JOIN_TOKEN", "")
     ca = os.environ.get("HIVEMIND_CA", "")
     try:
-        data = download(source, token, ca) if source.startswith(("http://", "https://")) else Path(source).read_bytes()
+        if source.startswith(("http://", "https://")):
+            data = download(source, token, ca)
+        else:
+            data = repack(Path(source)) if Path(source).is_dir() else Path(source).read_bytes()
         print(unpack(data, Path(folder)))
     except PipMissing as error:
         print(error, file=sys.stderr)

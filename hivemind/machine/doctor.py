@@ -22,7 +22,7 @@ import trio
 from consensus.model.overlay_network import Encryption, OverlayMode
 from hivemind.advertise_address import find_interface_with_address, own_address
 from hivemind.config import DaemonConfig
-from hivemind.machine import daemon_protection_check, doctor_findings
+from hivemind.machine import daemon_protection_check, doctor_findings, python_check
 from hivemind.machine.doctor_findings import Finding, FindingSeverity, Port
 from hivemind.machine.firewall import inspection
 from hivemind.machine.firewall.inspection import find_command_path
@@ -71,6 +71,7 @@ async def run_all_checks(config: DaemonConfig) -> list[Finding]:
         doctor_findings.evaluate_keepalived(is_installed=find_command_path("keepalived") is not None),
         doctor_findings.evaluate_lego_installed(find_command_path("lego")),
         *([doctor_findings.evaluate_git_installed(find_command_path("git"))] if docker else ()),
+        *await trio.to_thread.run_sync(python_check.check_python),
         doctor_findings.evaluate_clock(
             await trio.to_thread.run_sync(is_clock_synchronised), await _measure_clock_offsets(config)
         ),

@@ -9,14 +9,19 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+import structlog
+import trio
+
 from consensus.log import feature_levels
 from consensus.model.node import NodeStatus
 from hivemind.api_server.installer import InstallerDownloads
-from hivemind.installation import method, trial
+from hivemind.installation import launcher, method, trial
 from hivemind.installation.services import BEGIN_SWAP, FETCH_PROGRAM, INSTALLATION
 from hivemind.installation.swapper import Swapper
 from hivemind.node.core import NodeCore
 from runtime.supervision.supervisor import Component
+
+log = structlog.get_logger()
 
 
 class InstallationComponents:
@@ -36,11 +41,12 @@ class InstallationComponents:
         core.nodes.serve_streaming(FETCH_PROGRAM, self.installer.stream_archive_to_peer)
 
     def list_components(self) -> list[Component]:
-        return (
-            []
-            if self._home is None
-            else [Component("upgrade-trial", partial(self._confirm_upgrade_is_healthy, self._home), False)]
-        )
+        if self._home is None:
+            return []
+        return [
+            Component("upgrade-trial", partial(self._confirm_upgrade_is_healthy, self._home), False),
+            Component("launcher", partial(_update_launcher, self._home), False),
+        ]
 
     async def _confirm_upgrade_is_healthy(self, home: Path) -> None:
         await trial.send_heartbeats(home, self._has_rejoined_cluster)
@@ -56,3 +62,12 @@ class InstallationComponents:
         node = core.fsm.state.nodes.get(core.node_id)
         is_back = node is not None and node.boot_id == core.boot_id and node.status is NodeStatus.READY
         return is_back and core.raft.leader_id is not None
+
+
+async def _update_launcher(home: Path) -> None:
+    if launcher.runs_on_spare(home):
+        log.warning("system_python_removed", repair=launcher.format_repair_command(home))
+    try:
+        await trio.to_thread.run_sync(launcher.install, home)
+    except OSError as error:
+        log.warning("python_not_copied", reason=str(error))

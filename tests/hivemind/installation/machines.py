@@ -123,7 +123,7 @@ def pack_program(abi: str = "", more_files: Mapping[str, str] | None = None) -> 
     with tarfile.open(fileobj=packed, mode="w") as archive:
         for name, text in files.items():
             entry = tarfile.TarInfo(name)
-            entry.size = len(text)
+            entry.size = len(text.encode())
             archive.addfile(entry, io.BytesIO(text.encode()))
     return packed.getvalue()
 
@@ -191,9 +191,12 @@ class Machine:
     def install(self, package: str) -> None:
         shutil.copytree(self.root / "packages" / package, self.root, dirs_exist_ok=True)
 
-    def run(self, *options: str, shell: str = "/bin/sh") -> subprocess.CompletedProcess[str]:
-        """Run the script by way of standard input, as behind curl. Its output has the paths of a real machine."""
-        text = script(str(self.root / "program.tar"), "10.0.0.1:7946")
+    def run(self, *options: str, shell: str = "/bin/sh", text: str = "") -> subprocess.CompletedProcess[str]:
+        """Run the script by way of standard input, as behind curl. Its output has the paths of a real machine.
+
+        `text` replaces the script that a node serves.
+        """
+        text = text or script(str(self.root / "program.tar"), "10.0.0.1:7946")
         text = re.sub(r"(?<=[ =:\"])/(?=usr/|etc/|var/|run/|lib/|sbin)", f"{self.root}/", text)
         # These are the paths that it deletes.
         for name in ("folder", "link", "settings", "data", "unit", "watcher_unit"):
