@@ -124,7 +124,12 @@ def get_setting_definitions() -> Mapping[str, SettingDefinition]:
 
 
 def read_settings_section(settings: Mapping[str, Setting], section: type[T]) -> T:
-    """Return the effective settings of one section.
+    """Return the effective settings of one section."""
+    return section(**read_explicit_settings(settings, section))
+
+
+def read_explicit_settings(settings: Mapping[str, Setting], section: type[object]) -> dict[str, Any]:
+    """Return the values that an admin has set in one section, by field name.
 
     Values that were stored by another version and are invalid in this one are ignored.
     """
@@ -135,7 +140,7 @@ def read_settings_section(settings: Mapping[str, Setting], section: type[T]) -> 
                 given[kind.key.partition(".")[2]] = kind.parse_value(setting.value)
             except ValueError:
                 continue
-    return section(**given)
+    return given
 
 
 def _format_redacted(value: Value) -> str:

@@ -23,6 +23,7 @@ from runtime.images.results import RemovedImage
 from runtime.images.shared_layers import LayerReferenceCounts
 from runtime.images.usage_records import ImageRecords
 from runtime.node.disks import DiskSpace, measure_disk
+from runtime.node.image_space import compute_min_free_bytes, read_min_free
 
 log = structlog.get_logger()
 
@@ -105,10 +106,10 @@ class ImageCleaner:
             await self.list_and_record_images()
             return
         await self._limit_build_cache(settings)
-        missing = await self._measure_bytes_to_free(settings)
+        missing = await self._measure_bytes_to_free()
         if missing and self._free_cache is not None:
             await self._free_cache(0)
-            missing = await self._measure_bytes_to_free(settings)
+            missing = await self._measure_bytes_to_free()
         await self.remove(
             unused_s=settings.max_unused_s,
             want_bytes=missing,
@@ -136,7 +137,7 @@ class ImageCleaner:
             return False
         removed = await self.remove(
             unused_s=math.inf,
-            want_bytes=await self._measure_bytes_to_free(settings) or math.inf,
+            want_bytes=await self._measure_bytes_to_free() or math.inf,
             foreign=settings.prune_foreign,
             reason="a pull found the disk full",
             recheck=True,
@@ -249,10 +250,10 @@ class ImageCleaner:
             return False
         return True
 
-    async def _measure_bytes_to_free(self, settings: ImageSettings) -> float:
+    async def _measure_bytes_to_free(self) -> float:
         """Return how many bytes to free on the image disk; 0 if it has enough space or is on another machine."""
         disk = await self._measure_disk()
-        return 0.0 if disk is None else compute_bytes_to_free(disk, settings.min_free)
+        return 0.0 if disk is None else compute_bytes_to_free(disk, read_min_free(self._fsm.state.settings))
 
     async def _measure_disk(self) -> DiskSpace | None:
         if not self._local:
@@ -277,8 +278,13 @@ class ImageCleaner:
         return record is not None and not record.is_usable_by_namespace(namespace, name)
 
 
-def compute_bytes_to_free(disk: DiskSpace, min_free: float) -> float:
-    """Return the bytes to free to reach `min_free` plus `HYSTERESIS`, or 0 if `min_free` is already free."""
-    if disk.free >= min_free * disk.total:
+def compute_bytes_to_free(disk: DiskSpace, min_free: float | None) -> float:
+    """Return the bytes to free to reach the minimum plus `HYSTERESIS`, or 0 if the minimum is already free.
+
+    `min_free` is None for the default, whose cap also applies to the hysteresis.
+    """
+    minimum = compute_min_free_bytes(disk, min_free)
+    if disk.free >= minimum:
         return 0.0
-    return (min_free + HYSTERESIS) * disk.total - disk.free
+    margin = HYSTERESIS * disk.total
+    return minimum + (min(margin, minimum) if min_free is None else margin) - disk.free

@@ -21,6 +21,7 @@ from consensus import clock
 from consensus.atomic_files import sync_directory
 from runtime.directory_listing import list_folder, read_entries
 from runtime.node.disks import measure_disk
+from runtime.node.image_space import compute_min_free_bytes
 from runtime.registry.digests import DIGEST, BlobError, WrongDigest, compute_digest
 from runtime.registry.messages import Bytes
 
@@ -39,10 +40,10 @@ class DiskTooFull(BlobError):
 class BlobStore:
     """The blob store in `folder`.
 
-    `min_free` returns the fraction of the disk that must stay free.
+    `min_free` returns the fraction of the disk that must stay free, or None for the default.
     """
 
-    def __init__(self, folder: Path, min_free: Callable[[], float]) -> None:
+    def __init__(self, folder: Path, min_free: Callable[[], float | None]) -> None:
         self._folder = folder / "blobs"
         self._uploads = folder / "uploads"
         self._min_free = min_free
@@ -92,10 +93,11 @@ class BlobStore:
     def require_free_space(self, size_bytes: int) -> None:
         """Raise DiskTooFull if storing `size_bytes` more would leave too little free disk space."""
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        disk, share = measure_disk(self._folder), self._min_free()
-        if disk.free - size_bytes < share * disk.total:
+        disk = measure_disk(self._folder)
+        if disk.free - size_bytes < (minimum := compute_min_free_bytes(disk, self._min_free())):
             raise DiskTooFull(
-                f"less than {share:.0%} of the disk of {self._folder} would stay free ({disk}; setting images.min_free)"
+                f"less than {int(minimum) >> 20} MiB of the disk of {self._folder} would stay free"
+                f" ({disk}; setting images.min_free)"
             )
 
     def list_blobs(self) -> Iterator[tuple[str, float]]:

@@ -17,13 +17,12 @@ from consensus.log.errors import ConsensusError
 from consensus.log.feature_levels import BUILD_AFFINITY
 from consensus.model.cluster_image import CONTEXT_LABEL, ImageVersion, make_cluster_image_key
 from consensus.model.image import pinned
-from consensus.model.image_pruning_settings import ImageSettings
 from consensus.model.request_origin import Origin
-from consensus.model.setting import read_settings_section
 from consensus.outcomes import Refusal
 from consensus.replica.proposer import UserCommandProposer
 from consensus.replica.state_machine import StateMachine
 from runtime.container_access import GatewayError
+from runtime.node.image_space import read_min_free
 from runtime.peers.rpc import NOTHING, NodeRpc, Service
 from runtime.registry.blob_locations import BlobHolders
 from runtime.registry.blob_readers import (
@@ -118,7 +117,7 @@ class Content:
         nodes: NodeRpc,
         now_s: Callable[[], float] = clock.now_s,
     ) -> None:
-        self.blobs = BlobStore(folder, lambda: read_settings_section(fsm.state.settings, ImageSettings).min_free)
+        self.blobs = BlobStore(folder, lambda: read_min_free(fsm.state.settings))
         self.backup_lock, self.restore_lock = trio.Lock(), trio.Lock()
         self._node_id = nodes.node_id
         self._fsm = fsm

@@ -4,11 +4,16 @@ from __future__ import annotations
 
 import os
 import threading
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
 import trio
 
+from consensus.model.setting import Setting
+from runtime.images.garbage_collector import compute_bytes_to_free
+from runtime.node.disks import DiskSpace
+from runtime.node.image_space import read_min_free
 from runtime.registry.blob_store import BlobStore, DiskTooFull
 from runtime.registry.digests import BlobError, WrongDigest, compute_digest
 
@@ -47,6 +52,32 @@ def test_a_disk_without_room_is_refused_before_anything_is_written(tmp_path: Pat
     with pytest.raises(DiskTooFull, match=r"images\.min_free"):
         blobs.begin()
     assert _files(tmp_path) == [compute_digest(b"before").removeprefix("sha256:")]
+
+
+@pytest.mark.parametrize(
+    ("total_gib", "free_gib", "setting", "is_refused"),
+    [
+        (252, 37, None, False),
+        (4000, 12, None, False),
+        (4000, 10, None, True),
+        (20, 4, None, False),
+        (20, 3, None, True),
+        (252, 37, 0.15, True),
+        (252, 4, 0.01, False),
+    ],
+)
+def test_only_the_default_minimum_is_capped_on_large_disks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, total_gib: int, free_gib: int, setting: float, is_refused: bool
+) -> None:
+    disk = DiskSpace(total_gib << 30, free_gib << 30)
+    monkeypatch.setattr("runtime.registry.blob_store.measure_disk", lambda _: disk)
+    key = "images.min_free"
+    settings = {} if setting is None else {key: Setting(key=key, value=setting, set_at_s=0.0)}
+    with pytest.raises(DiskTooFull) if is_refused else nullcontext():
+        BlobStore(tmp_path, lambda: read_min_free(settings)).require_free_space(1 << 20)
+    # The cleanup starts where the refusals do.
+    after = DiskSpace(disk.total, disk.free - (1 << 20))
+    assert (0 < compute_bytes_to_free(after, read_min_free(settings)) < 21 << 30) == is_refused
 
 
 def test_old_uploads_and_unneeded_blobs_are_removed(tmp_path: Path) -> None:
