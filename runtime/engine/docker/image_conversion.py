@@ -26,8 +26,6 @@ from runtime.engine.docker_api.responses import (
 )
 from runtime.engine.image_metadata import build_image_facts
 
-_SINCE_IDENTITY = (1, 53)
-"""Since this API version, an image without `Identity` was neither pulled nor pushed."""
 _LOADED_ID = re.compile(r"^Loaded image(?: ID|\(s\))?: (sha256:[0-9a-f]{64})$", re.MULTILINE)
 _SHELL = ("/bin/sh", "-c")
 
@@ -121,10 +119,8 @@ class PresentImage(Struct, frozen=True):
     of_registry: bool | None
 
 
-def parse_present_image(
-    name: str, document: Mapping[str, Any], *, api: tuple[int, int] = (1, 41), podman: bool = False
-) -> PresentImage:
-    """Convert a response of GET /images/{name}/json, in API version `api`, to a `PresentImage`."""
+def parse_present_image(name: str, document: Mapping[str, Any], *, podman: bool = False) -> PresentImage:
+    """Convert a response of GET /images/{name}/json to a `PresentImage`."""
     image = decoded(Image, document)
     image_repository = repository(name)
     references = (reference.partition("@") for reference in image.repo_digests or [])
@@ -134,11 +130,13 @@ def parse_present_image(
     if image.identity is not None:
         host, slash, path = image_repository.partition("/")
         pulled = {pull.repository for pull in image.identity.pull or []}
-        return PresentImage(digests, host.partition(":")[0] + slash + path in pulled)
+        # Docker drops the port and then normalises the name, so `nas:5000/app` is listed as `docker.io/nas/app`. A name
+        # that is missing from such a list does not prove that the image is local.
+        return PresentImage(digests, repository(host.partition(":")[0] + slash + path) in pulled or None)
     # In Docker's classic image store, only images from registries have digests. Podman and the containerd image store
     # give a digest to every image, also to built and loaded ones. In the containerd store, that is the image's id.
     if podman or image.id in digests:
-        return PresentImage(digests, False if api >= _SINCE_IDENTITY else None)
+        return PresentImage(digests, None)
     return PresentImage(digests, True)
 
 

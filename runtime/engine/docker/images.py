@@ -46,8 +46,19 @@ from runtime.engine.errors import (
 from runtime.engine.registry_login import RegistryLogin
 
 _NOT_IN_REGISTRY = ("not found", "manifest unknown", "does not exist")
-_REFUSED = ("unauthorized", "no basic auth credentials", "access denied", "access to the resource is denied")
-"""Error phrases that mean denied access. Docker Hub also denies access to repositories that do not exist."""
+_REFUSED = (
+    "unauthorized",
+    "authentication required",
+    "no basic auth credentials",
+    "access denied",
+    "access forbidden",
+    "access to the resource is denied",
+    "error from registry: denied",
+)
+"""Error phrases that mean denied access. Docker Hub also denies access to repositories that do not exist.
+
+The containerd image store passes on only the registry's message, without its error code.
+"""
 
 _NO_PLATFORM = ("no matching manifest", "no match for platform", "no image found in")
 """The error phrases of Docker, containerd and Podman for an image index that lacks the requested platform."""
@@ -217,7 +228,7 @@ class EngineImages:
         try:
             with translate_docker_errors({404: ImageNotFound}):
                 document = await self._docker.images.inspect(image)
-                return parse_present_image(image, document, api=self._docker.api, podman=self._docker.is_podman)
+                return parse_present_image(image, document, podman=self._docker.is_podman)
         except ImageNotFound:
             return None
 
@@ -256,7 +267,7 @@ class EngineImages:
         except DockerConnectionError as error:
             raise EngineUnavailable(error.message) from error
         except DockerError as error:
-            if _is_access_denied(error.message):
+            if REGISTRY_ERRORS.get(error.status) is RegistryRefused or _is_access_denied(error.message):
                 raise RegistryRefused(error.message) from error
             message = f"cannot pull {image}: {strip_socket_addresses(error.message)}"
             if error.status == 400:

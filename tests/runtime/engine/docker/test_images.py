@@ -65,18 +65,33 @@ _BUILT = {"Id": _DIGEST, "RepoDigests": [f"127.0.0.1:5000/web@{_DIGEST}"]}
 
 
 @pytest.mark.parametrize(
-    ("document", "api", "of_registry"),
+    ("identity", "of_registry"),
     [
-        (_BUILT, (1, 51), None),
-        (_BUILT, (1, 53), False),
-        ({**_BUILT, "Identity": {"Build": [{"Ref": "b"}]}}, (1, 53), False),
-        ({**_BUILT, "Identity": {"Pull": [{"Repository": "127.0.0.1/web"}]}}, (1, 53), True),
-        ({**_BUILT, "Identity": {"Pull": [{"Repository": "docker.io/library/web"}]}}, (1, 53), False),
+        (None, None),
+        ({"Build": [{"Ref": "b"}]}, None),
+        ({"Pull": [{"Repository": "127.0.0.1/web"}]}, True),
+        ({"Pull": [{"Repository": "docker.io/library/web"}]}, None),
     ],
 )
-def test_images_in_containerd(document: dict[str, Any], api: tuple[int, int], of_registry: bool | None) -> None:
-    """Every image has a digest under its name, wherever it is from. Since API 1.53, the engine reports the origin."""
-    assert parse_present_image("127.0.0.1:5000/web:1", document, api=api).of_registry is of_registry
+def test_images_in_containerd(identity: dict[str, Any] | None, of_registry: bool | None) -> None:
+    """Every image has a digest under its name, wherever it is from. `Identity` can prove only that it was pulled."""
+    assert parse_present_image("127.0.0.1:5000/web:1", {**_BUILT, "Identity": identity}).of_registry is of_registry
+
+
+@pytest.mark.parametrize(
+    ("name", "listed"),
+    [
+        ("nas:5000/team/app", "docker.io/nas/team/app"),
+        ("nas:5000/app", "docker.io/nas/app"),
+        ("nas.test:5000/app", "nas.test/app"),
+        ("localhost:5000/app", "localhost/app"),
+        ("ghcr.io/team/app", "ghcr.io/team/app"),
+        ("nginx", "docker.io/library/nginx"),
+    ],
+)
+def test_a_pulled_image_is_recognised_by_the_name_that_docker_lists(name: str, listed: str) -> None:
+    document = {"Id": _DIGEST, "RepoDigests": [f"{name}@{_DIGEST}"], "Identity": {"Pull": [{"Repository": listed}]}}
+    assert parse_present_image(f"{name}:1", document).of_registry is True
 
 
 def test_layers_of_reproducible_images() -> None:

@@ -247,6 +247,11 @@ def test_leaving_a_stream_early_leaves_nothing_behind(fake: FakeEngine, run: Any
         (chunked(b'{"errorDetail":{"message":"manifest unknown"}}\n'), ImageNotFound, "manifest unknown"),
         (chunked(b'{"errorDetail":{"code":500}}\n'), ImagePullFailed, "without a message"),
         (whole(b"404 Not Found", b'{"message":"pull access denied for x"}'), RegistryRefused, "access denied"),
+        *(
+            (whole(b"500 Oops", b'{"message":"error from registry: %s"}' % words.encode()), RegistryRefused, words)
+            for words in ("authentication required", "denied", "access forbidden")
+        ),
+        (whole(b"401 Unauthorized", b'{"message":"error from registry: log in"}'), RegistryRefused, "log in"),
         (whole(b"500 Oops", b'{"message":"dial tcp: no route"}'), ImagePullFailed, "no route"),
         (chunked(b'{"status":"Pulling"}\n', b'{"error":"unexpected EOF"}\n'), ImagePullFailed, "unexpected EOF"),
         (whole(b"400 Bad", b'{"message":"invalid reference format"}'), InvalidSpec, "invalid reference"),
