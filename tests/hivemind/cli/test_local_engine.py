@@ -13,6 +13,7 @@ from urllib.parse import parse_qsl, urlsplit
 import pytest
 
 from hivemind.cli.commands.images.local_engine import LocalDockerClient
+from runtime.engine.docker_api.connection import NEWEST_API
 from runtime.engine.errors import EngineError, EngineUnavailable, ImageNotFound, ImagePullFailed
 from runtime.engine.registry_login import RegistryLogin
 
@@ -26,9 +27,16 @@ class Engine(BaseHTTPRequestHandler):
     images: set[str]
     names: dict[str, str]
     pushed: bytes = b""
+    newest_api, expected_prefix = "1.41", "/v1.41"
 
     def answer(self) -> None:
-        url = urlsplit(self.path)
+        if self.path == "/_ping":
+            self.send(200, b"OK")
+            return
+        if not self.path.startswith(f"{self.expected_prefix}/images/"):
+            self.reply(400, {"message": f"unexpected API version in {self.path}"})
+            return
+        url = urlsplit(self.path.removeprefix(self.expected_prefix))
         name, _, action = url.path.removeprefix("/images/").rpartition("/")
         if self.command == "DELETE":
             image = self.names.pop(url.path.removeprefix("/images/"))
@@ -59,6 +67,7 @@ class Engine(BaseHTTPRequestHandler):
     def send(self, status: int, body: bytes) -> None:
         self.send_response(status)
         self.send_header("Content-Length", str(len(body)))
+        self.send_header("Api-Version", self.newest_api)
         self.end_headers()
         self.wfile.write(body)
 
@@ -115,6 +124,31 @@ def test_errors_have_the_words_of_the_engine(engine: LocalDockerClient, monkeypa
     monkeypatch.setattr(Engine, "pushed", b'{"status": "Preparing"}\n{"error": "denied: the disk is full"}\n')
     with pytest.raises(ImagePullFailed, match="cannot store web:1: denied: the disk is full"):
         engine.push("web:1", LOGIN, print)
+
+
+@pytest.mark.parametrize(
+    "failure",
+    [
+        {"errorDetail": {"message": "denied"}},
+        {"errorDetail": {"message": "denied"}, "error": "denied"},
+        {"errorDetail": {"code": 403}, "error": "denied"},
+    ],
+)
+def test_a_failed_push_is_detected_in_every_format(
+    engine: LocalDockerClient, monkeypatch: pytest.MonkeyPatch, failure: dict[str, object]
+) -> None:
+    monkeypatch.setattr(Engine, "pushed", json.dumps(failure).encode())
+    with pytest.raises(ImagePullFailed, match=r"cannot store web:1: denied$"):
+        engine.push("web:1", LOGIN, print)
+
+
+@pytest.mark.parametrize(("newest", "prefix"), [("1.9", "/v1.9"), ("1.99", "/v{}.{}".format(*NEWEST_API)), ("", "")])
+def test_the_api_version_is_known_to_both_sides(
+    engine: LocalDockerClient, monkeypatch: pytest.MonkeyPatch, newest: str, prefix: str
+) -> None:
+    monkeypatch.setattr(Engine, "newest_api", newest)
+    monkeypatch.setattr(Engine, "expected_prefix", prefix)
+    assert engine.fetch_image_id("web:1") == "sha256:1"
 
 
 def test_an_engine_that_does_not_answer(tmp_path: Path) -> None:

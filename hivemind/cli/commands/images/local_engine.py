@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import json
 import os
+import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
@@ -26,6 +27,8 @@ DEFAULT_HOST = "unix:///var/run/docker.sock"
 _SCHEMES = {"unix": "unix", "tcp": "http", "http": "http", "https": "https"}
 _CONNECT_TIMEOUT_S = 5.0
 _RESPONSE_TIMEOUT_S = 120.0
+_NEWEST_API = (1, 53)
+"""The newest API version that this client knows. Without a version, the engine would use its own newest."""
 _LAYER_ENDS = ("Pushed", "Layer already exists")
 
 
@@ -42,6 +45,7 @@ class LocalDockerClient:
             raise EngineError(f"expected a Docker host such as unix:///path or tcp://host:port, got {self.url!r}")
         self._address = f"{_SCHEMES[scheme]}://{place}"
         self._tls = authorities() if scheme == "https" else None
+        self._version_prefix: str | None = None
 
     def fetch_image_id(self, name: str) -> str:
         """Return the id of an image. Raises ImageNotFound."""
@@ -79,8 +83,10 @@ class LocalDockerClient:
         try:
             for line in self._request_lines("POST", path, headers):
                 document = json.loads(line)
-                if "error" in document:
-                    raise EngineError(document["error"])
+                # Since API 1.48, `error` is deprecated for `errorDetail`.
+                if detail := document.get("errorDetail") or document.get("error"):
+                    message = detail.get("message") if isinstance(detail, dict) else detail
+                    raise EngineError(message or document.get("error") or str(detail))
                 if document.get("status") in _LAYER_ENDS:
                     show(f"{document.get('id')}: {document['status']}")
                 digest = (document.get("aux") or {}).get("Digest") or digest
@@ -119,6 +125,16 @@ class LocalDockerClient:
             "POST", f"/images/{_url_quote_image_name(image_id)}/tag?{urlencode({'repo': repository, 'tag': tag})}"
         )
 
+    def _negotiate_version_prefix(self) -> str:
+        """Return the path prefix of the newest API version that both sides know, or "" if the engine names none."""
+        connection = HttpConnection(self._address, _CONNECT_TIMEOUT_S, self._tls)
+        try:
+            _, headers = connection.send("GET", "/_ping", {}, None, _RESPONSE_TIMEOUT_S)
+        finally:
+            connection.close()
+        version = re.fullmatch(r"([0-9]+)\.([0-9]+)", headers.get("api-version", ""))
+        return "/v{}.{}".format(*min(_NEWEST_API, (int(version[1]), int(version[2])))) if version else ""
+
     def _request_json(self, method: str, path: str) -> Any:
         body = b"\n".join(self._request_lines(method, path, {}, timeout_s=_RESPONSE_TIMEOUT_S))
         return json.loads(body) if body else None
@@ -128,6 +144,9 @@ class LocalDockerClient:
     ) -> Iterator[bytes]:
         """Send a request, and yield the lines of the response as they arrive. `timeout_s` is the idle timeout."""
         try:
+            if self._version_prefix is None:
+                self._version_prefix = self._negotiate_version_prefix()
+            path = self._version_prefix + path
             connection = HttpConnection(self._address, _CONNECT_TIMEOUT_S, self._tls)
             try:
                 status, _ = connection.send(method, path, headers, None if method == "GET" else b"", timeout_s)
