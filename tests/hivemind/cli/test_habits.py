@@ -495,6 +495,24 @@ def test_flags_of_exec(monkeypatch: pytest.MonkeyPatch, typed: str, container: s
     assert (result.exit_code, called) == (0, [(container, command)]), result.output
 
 
+@pytest.mark.parametrize(
+    ("flags", "limit", "has_note"),
+    [
+        ("--memory 32m", None, True),
+        ("--memory=32m", None, True),
+        ("--memory 32m -m 64m", "64m", False),
+        ("--memory-reservation 32m", None, False),
+    ],
+)
+async def test_run_notes_that_memory_sets_no_limit(
+    world: Any, hivemind: Hivemind, flags: str, limit: str | None, has_note: bool
+) -> None:
+    done = await hivemind("run", "-d", *flags.split(), "nginx")
+    resources = world.fsm.state.apps["nginx"].spec.resources
+    assert (resources.memory, resources.memory_limit) == ("32m", limit)
+    assert ("sets no limit; --memory-limit" in done.stderr) == has_note
+
+
 async def test_flags_of_docker_run(world: Any, hivemind: Hivemind) -> None:
     """Docker's --memory is a limit; so is -m here."""
     flags = "-d -m 64m --cpus 0.5 --stop-timeout 5 --mount type=volume,source=data,target=/data,readonly"

@@ -28,6 +28,7 @@ _UNSUPPORTED_FLAG_HINTS = {
     "--volumes-from": "name the same volumes with -v",
 }
 """Maps unsupported flags of ``docker run`` to a hint about what to use instead."""
+_HAS_MEMORY_FLAG_KEY = "hivemind.has_memory_flag"
 
 
 class _RunCommand(EntrypointCommand):
@@ -37,6 +38,8 @@ class _RunCommand(EntrypointCommand):
     """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        # The option's other names say that it is a reservation.
+        ctx.meta[_HAS_MEMORY_FLAG_KEY] = any(arg.partition("=")[0] == "--memory" for arg in args)
         try:
             return super().parse_args(ctx, args)
         except click.NoSuchOption as error:
@@ -85,6 +88,8 @@ def run(
     flags = {flag for each in run.params for flag in each.opts if isinstance(each, click.Option)}
     if args and args[0].partition("=")[0] in flags and not click.get_current_context().meta.get(IS_DELIMITED_KEY):
         print_note(f"note: {args[0]} is an argument of the container's command, because it comes after the image")
+    if options["memory"] and not options["memory_limit"] and click.get_current_context().meta[_HAS_MEMORY_FLAG_KEY]:
+        print_note("note: unlike in Docker, --memory only reserves memory and sets no limit; --memory-limit sets one")
     if not (interactive or terminal or remove) or options["detach"]:
         if remove:
             argument = session.format_name_for_command(name or _derive_name_from_image(image))
