@@ -33,6 +33,8 @@ Amount = int | Literal["auto", "off"]
 GROUP = "hivemind"
 SLICE = "hivemind.slice"
 _BASE_BYTES = 256 << 20
+_MIN_RESERVE_BYTES = 512 << 20
+"""With 349 MiB, a machine of 3 GiB ran out of memory before its containers reached their combined limit."""
 _MAX_RESERVE_BYTES = 2 << 30
 _PIDS = 4096
 """The automatic reserve of process ids. Docker uses about 12 threads for each container, and a node runs up to 253
@@ -95,9 +97,8 @@ def default_reserve(controller: Controller, capacity: int) -> int:
     It is capped at a quarter of the capacity, which on a small machine is no more than the daemon, the engine and the
     system use anyway.
     """
-    return min(
-        capacity // 4, min(_MAX_RESERVE_BYTES, _BASE_BYTES + capacity // 32) if controller == "memory" else _PIDS
-    )
+    memory_bytes = min(_MAX_RESERVE_BYTES, max(_MIN_RESERVE_BYTES, _BASE_BYTES + capacity // 32))
+    return min(capacity // 4, memory_bytes if controller == "memory" else _PIDS)
 
 
 def compute_combined_limits(settings: ReserveSettings, placement: CgroupPlacement, cgroups: Cgroups) -> CombinedLimits:

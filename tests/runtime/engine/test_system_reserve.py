@@ -21,7 +21,7 @@ from runtime.engine.process import task_cgroups
 from runtime.engine.system_reserve import CgroupPlacement, NodeReserveLimiter, ReserveSettings, default_reserve
 
 GIB, MIB = 1 << 30, 1 << 20
-DEFAULTS = {"memory": 4 * GIB - 384 * MIB, "pids": 32768 - 4096}
+DEFAULTS = {"memory": 4 * GIB - 512 * MIB, "pids": 32768 - 4096}
 INFO = {"KernelVersion": os.uname().release, "CgroupDriver": "cgroupfs", "SecurityOptions": ["name=seccomp"]}
 
 
@@ -111,6 +111,11 @@ async def test_limits_that_systemd_accepts_without_effect_are_not_shown(tmp_path
 @given(st.integers(256 * MIB, 1 << 42))
 def test_the_default_leaves_containers_three_quarters(capacity: int) -> None:
     assert 64 * MIB <= default_reserve("memory", capacity) <= min(capacity / 4, 2 * GIB)
+
+
+@pytest.mark.parametrize(("gibibytes", "reserve_mib"), [(1, 256), (2, 512), (3, 512), (8, 512), (16, 768), (64, 2048)])
+def test_the_default_reserve_by_the_size_of_the_machine(gibibytes: int, reserve_mib: int) -> None:
+    assert default_reserve("memory", gibibytes * GIB) == reserve_mib * MIB
 
 
 @pytest.mark.parametrize(
