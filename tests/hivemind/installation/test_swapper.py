@@ -110,7 +110,7 @@ async def test_a_wrong_program_leaves_nothing_behind(node, archive, problem):
 
 
 @pytest.mark.parametrize(
-    "obstacle", ["does not run as hivemind.service", "differs from the version", "free space", "script"]
+    "obstacle", ["does not run as hivemind.service", "differs from the version", "free space", "script", "repair.sh"]
 )
 async def test_a_node_with_an_obstacle_names_it_and_refuses(node, obstacle, monkeypatch):
     assert (await node.swapper.describe()).obstacle == ""
@@ -119,6 +119,8 @@ async def test_a_node_with_an_obstacle_names_it_and_refuses(node, obstacle, monk
             monkeypatch.setattr(method, "COMMAND", node.folder / "other/bin/hivemind")
         case "free space":
             monkeypatch.setattr(swapper, "_MIN_FREE_MIB", 1 << 60)
+        case "repair.sh":
+            monkeypatch.setattr(sys, "executable", str(node.folder / "old/spare/python"))
         case "script":
             node.swapper = swapper.Swapper(node, "1.0", None)
         case _:
