@@ -93,7 +93,7 @@ def back_up(cluster: LabCluster, folder: Path) -> None:
 
 def deploy_shop(cluster: LabCluster, folder: Path) -> None:
     compose = next(block.text for block in blocks(DOCS / "three-machines.md") if block.language == "yaml")
-    compose = compose.replace("nginx:1.29", NGINX_IMAGE).replace("postgres:17", postgres_images.name_image(_MAJOR))
+    compose = compose.replace("nginx:1.30", NGINX_IMAGE).replace("postgres:17", postgres_images.name_image(_MAJOR))
     (folder / "site").mkdir(parents=True)
     for name, text in {"compose.yaml": compose, ".env": "DB_PASSWORD=example", "site/index.html": "Open"}.items():
         (folder / name).write_text(text)

@@ -38,7 +38,7 @@ def follow(three_nodes, admin_token, tmp_path):
 
     def follow(text):
         text = re.sub(r"127\.0\.0\.(\d):", lambda match: f"{three_nodes.node(int(match[1])).address}:", text)
-        text = text.replace("nginx:1.29", "hivemind/whoami")
+        text = text.replace("nginx:1.30", "hivemind/whoami")
         examples, shown = [], {}
         for language, code in re.findall(r"^```(bash|python|go|text)\n(.*?)^```", text, re.MULTILINE | re.DOTALL):
             if language == "text":

@@ -70,8 +70,8 @@ def test_from_nothing_to_a_container_on_three_machines(package: Path, lab: Debia
     for machine in lab.machines:
         machine.copy(archive, "/root")
         machine.shell(f"docker load -i {archive.name}")
-    run = "hivemind run --name web --replicas 3 --publish 8080:80 nginx:1.29"
-    typed(first, run, **{"nginx:1.29": "busybox:local httpd -f -p 80 -h /etc"})
+    run = "hivemind run --name web --replicas 3 --publish 8080:80 nginx:1.30"
+    typed(first, run, **{"nginx:1.30": "busybox:local httpd -f -p 80 -h /etc"})
     for machine in lab.machines:
         with urllib.request.urlopen(f"http://{machine.address}:8080/hostname", timeout=10) as answer:
             assert answer.read().strip()

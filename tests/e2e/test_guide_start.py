@@ -71,7 +71,7 @@ def open_machines(count, shared, *other_folders):
             "hivemind/scripts/install": f"PIP_NO_INDEX=1 PIP_FIND_LINKS={shared}/wheels hivemind/scripts/install",
             "hivemind login": "hivemind login --password $(cat /root/password)",
             "| grep password": "| grep password | awk 'END { print $NF }' | tee /root/password",
-            "nginx:1.29": NGINX_IMAGE,
+            "nginx:1.30": NGINX_IMAGE,
             "postgres:17": postgres_images.name_image(MAJOR),
             "db    17": f"db {MAJOR}",
             "busybox:1.37": BUSYBOX_IMAGE,

@@ -77,7 +77,7 @@ def walk(docker_host: str, tmp_path: Path) -> Iterator[Walk]:
     engine.load_image(nginx_archive(web))
     words = {
         "postgres:17": name_image(15),
-        "nginx:1.29": web,
+        "nginx:1.30": web,
         # Others may use the engine.
         "hivemind image prune": "hivemind image prune --dry-run",
     }

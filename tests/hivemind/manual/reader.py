@@ -37,7 +37,7 @@ _ID = re.compile(r"\b[0-9a-f]{10}\b")
 _NUMBER = re.compile(r"\d[\d:.TZ-]*")
 """Times, addresses and numbers, which differ from those in the pages, as ids do."""
 _FILE = re.compile(r"`?([\w.-]+\.(?:yaml|json))\b`?")
-_TAGS = (("nginx", "1.29"), ("postgres", "17"), ("postgres", "18"), ("alpine", "3.22"), ("busybox", "1.37"))
+_TAGS = (("nginx", "1.30"), ("postgres", "17"), ("postgres", "18"), ("alpine", "3.22"), ("busybox", "1.37"))
 """With these tags, the images in the pages stand for the same image here as without a tag."""
 
 

@@ -79,7 +79,7 @@ def run(
     returns the container's exit code instead. Options come before IMAGE, or between IMAGE and --.
 
     \b
-    hivemind run --name shop -p 8080:80 nginx:1.29
+    hivemind run --name shop -p 8080:80 nginx:1.30
     hivemind run --rm alpine:3.22 df -h
     hivemind run -it alpine:3.22                      a shell in a new container
 

@@ -37,7 +37,7 @@ def domain() -> None:
     """Manage app domains, and diagnose why one does not respond.
 
     \b
-    hivemind run --name web --domain shop.example.com=80 nginx:1.29
+    hivemind run --name web --domain shop.example.com=80 nginx:1.30
     hivemind domain info shop.example.com
     """
 

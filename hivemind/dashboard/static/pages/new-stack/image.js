@@ -55,7 +55,7 @@ export function ImageForm() {
   return html`<form class="deploy" onSubmit=${submit}>
     <${Panel} title="Image">
       <div class="pair">
-        ${field("image", "Image", { required: true, hint: "Such as nginx:1.29 or registry.example.com/shop:2.", more: { autofocus: true, onChange: suggest } })}
+        ${field("image", "Image", { required: true, hint: "Such as nginx:1.30 or registry.example.com/shop:2.", more: { autofocus: true, onChange: suggest } })}
         <${NameField} value=${name} set=${rename} />
         <${DomainField} value=${domain} set=${setDomain} />
         ${field("port", "Port", { type: "number", required: domain.trim() !== "", hint: "The container's HTTP port.", more: { min: 1, max: 65535 } })}
