@@ -25,11 +25,13 @@ def describe_exit(container: ContainerState, *, has_memory_limit: bool) -> str:
         return INTERRUPTED
     # With cgroup v1, the engine sets the OOM flag on all containers when they collectively run out of memory.
     if container.oom_killed and container.exit_code != 0:
-        cause = "it ran out of memory" if has_memory_limit else "the node ran out of memory for containers"
-        # The flag lasts for the whole run, also if only a child process was killed.
+        killed = (
+            "killed: it ran out of memory" if has_memory_limit else "killed: the node ran out of memory for containers"
+        )
         if container.exit_code in (_KILLED, None):
-            return f"killed: {cause}"
-        return f"exited with code {container.exit_code}; during its run, {cause}"
+            return killed
+        # The flag lasts for the whole run, also if only a child process was killed.
+        return f"exited with code {container.exit_code}; during its run, {killed.removeprefix('killed: ')}"
     if container.error:
         return container.error
     return "" if container.exit_code is None else f"exited with code {container.exit_code}"

@@ -5,6 +5,7 @@ An upgrade downloads the new version from another node.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -19,6 +20,7 @@ from hivemind.installation import launcher, method, trial
 from hivemind.installation.services import BEGIN_SWAP, FETCH_PROGRAM, INSTALLATION
 from hivemind.installation.swapper import Swapper
 from hivemind.node.core import NodeCore
+from runtime.supervision.problems import record_problem
 from runtime.supervision.supervisor import Component
 
 log = structlog.get_logger()
@@ -66,7 +68,9 @@ class InstallationComponents:
 
 async def _update_launcher(home: Path) -> None:
     if launcher.runs_on_spare(home):
-        log.warning("system_python_removed", repair=launcher.format_repair_command(home))
+        reason = f"the system's Python was removed; as root, run `{launcher.format_repair_command(home)}`"
+        log.warning("system_python_removed", reason=reason)
+        record_problem("system_python_removed", reason, again_s=math.inf)
     try:
         await trio.to_thread.run_sync(launcher.install, home)
     except OSError as error:
