@@ -34,6 +34,7 @@ class Neighbour(Struct, frozen=True, kw_only=True):
         volume: its home, or None if it became config files.
         relation: whether that stack was deployed from the `same` project folder, from this one under the name that it
             had before it was `renamed`, or from an `other`.
+        path: the present path of its folder.
         has_moved: whether its folder was moved since that stack's last deploy.
     """
 
@@ -41,6 +42,7 @@ class Neighbour(Struct, frozen=True, kw_only=True):
     volume: Volume | None
     record: MountSource
     relation: Relation
+    path: str
     has_moved: bool
 
     @property
@@ -69,10 +71,25 @@ def map_neighbours(state: State, stack: str, facts: ProjectFacts, may_read: MayR
             if paths_overlap(own, path) and (record.is_written or source in written) and not is_separate:
                 relation = _find_relation(state, stack, origins, moved, other, origin)
                 neighbour = Neighbour(
-                    stack=other, volume=volume, record=record, relation=relation, has_moved=path != origin.place.path
+                    stack=other,
+                    volume=volume,
+                    record=record,
+                    relation=relation,
+                    path=path,
+                    has_moved=path != origin.place.path,
                 )
                 found.setdefault(source, []).append(neighbour)
-    return found
+    return {source: _drop_outer_copies(origins.paths[source], each) for source, each in found.items()}
+
+
+def _drop_outer_copies(path: str, neighbours: list[Neighbour]) -> list[Neighbour]:
+    """Leave out the copies of folders around one that is used in place and contains `path`. They lack its files."""
+    live = [each.path for each in neighbours if each.is_in_place and find_relative_path(path, each.path) is not None]
+    return [
+        each
+        for each in neighbours
+        if not (each.has_own_data and any(find_relative_path(inner, each.path) for inner in live))
+    ]
 
 
 def _list_records_from_machine(state: State, machine: str) -> Iterator[tuple[str, Volume | None, MountSource]]:

@@ -41,7 +41,7 @@ DECISIONS = [
     ),
     (
         f"{DATA}; mount a web ../shared:/s; deploy a server; mount b web ../shared:/s; deploy b server; rm a;"
-        " mv a ../shared ./data/shared; unmount a db /d; deploy a server",
+        " mv a ../shared ./data/shared; unmount a db /d; deploy a server; deploy b server",
         "volume share",
     ),
     (f"{SHARED}; mv a ../shared ../media; deploy b server", "deploy of the other stack, volume share"),
