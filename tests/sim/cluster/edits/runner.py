@@ -189,6 +189,9 @@ class Site:
                 if not steps and "--overwrite" in done.stderr.rpartition("Error: ")[2] and machine != "git":
                     options += (f"--overwrite={path}" for path in re.findall(r"--overwrite ([./][^ `]*)", done.stderr))
                     continue
+                if not steps and self._lost and "does not respond" in done.stderr:
+                    time.sleep(_OUTAGE_S)
+                    continue
                 self._check_refusal(stack, uses, done.stdout + done.stderr, before)
                 if steps in refusals:
                     raise Violation("advice-works", f"the deploy is still refused: {done.stderr}")
