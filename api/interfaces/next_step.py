@@ -25,6 +25,8 @@ StepAction = Literal[
     "view_logs",
     "view_alerts",
 ]
+CHOOSE_A_STEP = "Choose one step, and then deploy again."
+"""Introduces the steps in the message of a refused deploy. A git deploy's run stores only that message."""
 PersonTask = Literal["correct_code", "correct_setting", "supply_value", "provide_node", "investigate"]
 
 

@@ -175,13 +175,17 @@ class _ContainerMounts:
 
 
 def _find_source(volume: Volume, inner: str) -> tuple[MountSource | None, str]:
-    """Return the nearest source whose home contains a path of the volume, and the path relative to that home."""
+    """Return the nearest source whose home contains a path of the volume, and the path relative to that home.
+
+    Of equally near ones, the last was recorded most recently. The result is None if that is a named volume.
+    """
     found = [
         (each, rest)
-        for each in list_current_sources(volume)
-        if is_path_source(each.path) and (rest := find_relative_path(inner, each.sub_path)) is not None
+        for each in reversed(list_current_sources(volume))
+        if (rest := find_relative_path(inner, each.sub_path)) is not None
     ]
-    return min(found, key=lambda pair: len(pair[1]), default=(None, ""))
+    source, rest = min(found, key=lambda pair: len(pair[1]), default=(None, ""))
+    return (source, rest) if source is not None and is_path_source(source.path) else (None, "")
 
 
 def _format_command(*words: str) -> str:

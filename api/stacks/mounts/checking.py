@@ -68,7 +68,14 @@ async def check_deployed_mounts(
         if not is_exempt and (refusal := next(review.list_refusals(), None)) is not None:
             raise refusal
         records = [] if known is None else _plan_record(state, stack, known, wanted, is_unprivileged=is_unprivileged)
-        return CheckedMounts([*_describe_shared_folders(mounts or ()), *dict.fromkeys(review.warnings)], records)
+        return CheckedMounts(
+            [
+                *_describe_shared_folders(mounts or ()),
+                *_describe_replaced_host_paths(mounts or ()),
+                *dict.fromkeys(review.warnings),
+            ],
+            records,
+        )
 
     return CheckedMounts() if wanted.refusals else await trio.to_thread.run_sync(check)
 
@@ -78,6 +85,14 @@ def _describe_shared_folders(mounts: Sequence[ProjectMount]) -> list[str]:
     return [
         f"{source}: other services use this folder, so the stack uses it in place, on node {home.node_id}. Deploys do"
         " not upload to it, and it is neither replicated nor backed up by default"
+        for source, home in homes.items()
+    ]
+
+
+def _describe_replaced_host_paths(mounts: Sequence[ProjectMount]) -> list[str]:
+    homes = {mount.source: mount.home for mount in mounts if mount.home is not None and mount.source.startswith("/")}
+    return [
+        f"{source}: its data is in volume {home.address}, so the services get that, and not the files at this host path"
         for source, home in homes.items()
     ]
 

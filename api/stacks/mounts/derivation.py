@@ -18,6 +18,7 @@ from api.formats.compose.loader.volumes_from import expand_volumes_from
 from api.formats.compose.mounts.layout import derive_names
 from api.formats.compose.translation import list_stack_specs
 from api.stacks.mounts.container_paths import ContainerPath, make_container_path, map_spec_mounts
+from api.views.stack import FOLDER_LABEL
 from consensus.commands import RecordSources
 from consensus.model.expansion_limits import ExpansionBudget
 from consensus.model.mount_source import MountSource, spell_path_source
@@ -47,6 +48,11 @@ def derive_sources(state: State, stack: str, files: ComposeFiles) -> RecordSourc
         for each, sub_path in {source: data.sub_path, **_find_root(source, data.sub_path, data.volume)}.items():
             is_written = (each == source and not data.read_only) or (each in own and own[each].is_written)
             own[each] = replace(MountSource(path=each, sub_path=sub_path), is_written=is_written)
+    for name, own in found.items():
+        is_copy = volumes[name].type == "local" and FOLDER_LABEL in volumes[name].labels and not name.endswith(".ro")
+        if is_copy and not any(each.is_written for each in own.values()):
+            # Only a path that was writable once got such a volume.
+            found[name] = {path: replace(each, is_written=True) for path, each in own.items()}
     sources = {name: tuple(own.values()) for name, own in found.items() if name not in unknown}
     return RecordSources(stack, sources, is_derived=True)
 

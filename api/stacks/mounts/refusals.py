@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import posixpath
+import shlex
 from collections.abc import Iterator, Mapping
 
 from api.formats.compose.mounts.facts import ProjectFacts, ProjectMount, SourceHome
@@ -76,8 +77,10 @@ class MountReview:
         yield from self._check_moved_folders()
         yield from self._check_replaced_homes()
         yield from self._check_hidden_homes()
+        yield from self._check_returns_to_left_homes()
         yield from self._check_other_projects()
         yield from self._check_new_host_paths()
+        self._note_left_homes()
 
     def _is_running(self, mount: ProjectMount) -> bool:
         path = make_container_path(mount.service, mount.target)
@@ -111,7 +114,7 @@ class MountReview:
                 )
                 yield steps.make_refusal(problem, [bind, keep])
             elif record is None and moved.address == home.address and (other := self._find_other_user(source, home)):
-                problem = f"{source} is the folder whose data is in {home.address}, which {other} has, too"
+                problem = f"{source} was moved, and its data in volume {home.address} overlaps with that of {other}"
                 yield steps.make_refusal(problem, [bind, steps.separate_source(self._stack, source, volume)])
 
     def _was_moved(self, source: str, home: SourceHome) -> bool:
@@ -142,8 +145,6 @@ class MountReview:
         """Refuse to change a container path from a written home to a new one."""
         for path, new in self._wanted.items():
             old = self._running.get(path)
-            if old is None and new.source and new.volume not in self._volumes:
-                self._note_home_left_by_other_service(path, new)
             if old is None or _shows_same_data(old, new) or self._has_existing_home(old, new):
                 continue
             place, volume = f"{path[0]}: {path[1]}", self._volumes.get(old.volume)
@@ -172,16 +173,29 @@ class MountReview:
                 )
                 yield steps.make_refusal(problem, list(self._list_steps_for_replacement(old, new, source)))
 
-    def _note_home_left_by_other_service(self, path: ContainerPath, new: MountedData) -> None:
-        """Name the data that is left behind if a service was renamed with its folder, which looks like any other."""
-        kept = [each.address for each in self._wanted.values() if each.volume]
-        for (service, target), old in self._running.items():
+    def _note_left_homes(self) -> None:
+        """Name the written data that loses its last mount while a new home begins.
+
+        That is how a renamed folder looks if its service or its target was renamed, too. But so does any removed and
+        added mount, which must not be refused.
+        """
+        kept = {each.address for each in self._wanted.values() if each.volume}
+        added = {
+            path: new.source
+            for path, new in self._wanted.items()
+            if new.source and new.volume and new.volume not in self._volumes and not new.host_path
+        }
+        for (service, target), old in self._running.items() if added else ():
             volume = self._volumes.get(old.volume)
-            is_left = target == path[1] and not any(find_relative_path(old.address, each) is not None for each in kept)
-            if is_left and new.volume and volume is not None and _is_written_home(volume):
+            if volume is None or not _is_written_home(volume) or (service, target) in self._wanted:
+                continue
+            if not any(find_relative_path(old.address, each) is not None for each in kept):
+                source = added[max(added, key=lambda path: (path[1] == target, path[0] == service))]
+                bind = steps.bind_source(self._stack, source, SourceHome(old.volume, old.sub_path))
                 self.warnings.append(
-                    f"{path[0]}: {new.source} starts with your local files. What {service} has written to {target}"
-                    f" stays in volume {old.address}; see `hivemind help compose-mounts`"
+                    f"{source} starts with your local files. What {service} has written to {target} stays in volume"
+                    f" {old.address}. If that folder was only renamed, run `hivemind {shlex.join(bind.command or ())}`,"
+                    " and deploy again"
                 )
 
     def _name_source(self, data: MountedData) -> str:
@@ -284,6 +298,24 @@ class MountReview:
         if volume.type == "hostpath" and outer.host_path:
             return join_sub_paths(outer.host_path, between) == join_sub_paths(volume.path or "", home.sub_path)
         return bool(outer.volume) and join_sub_paths(outer.address, between) == home.address
+
+    def _check_returns_to_left_homes(self) -> Iterator[ApiError]:
+        """Refuse a home that a user has left for a folder around it, since that folder may have newer files."""
+        in_use = {each.volume for each in self._running.values()}
+        for source in self._homes:
+            record = self._recorded.find_record(source)
+            if record is None or record.source.is_chosen or record.name in in_use:
+                continue
+            for outer in (each.source for each in record.volume.separations if each.stack == self._stack):
+                between = self._facts.find_inner_path(source, outer) if is_path_source(outer) else None
+                if between and (around := self._recorded.find_record(outer)) and around.name != record.name:
+                    old, new = record.make_home(), around.make_home(between)
+                    problem = (
+                        f"{source} has data in {new.address}, as a part of {outer}, and from before in {old.address}"
+                    )
+                    yield steps.make_refusal(
+                        problem, [steps.bind_source(self._stack, source, each) for each in (new, old)]
+                    )
 
     def _check_other_projects(self) -> Iterator[ApiError]:
         """Refuse a new home for a folder whose data lives in another project's stack."""

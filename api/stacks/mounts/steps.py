@@ -9,7 +9,8 @@ from msgspec.structs import replace
 
 from api.formats.compose.mounts.facts import SourceHome
 from api.http.errors import DecisionNeeded
-from api.interfaces.next_step import NextStep
+from api.interfaces.next_step import CHOOSE_A_STEP, NextStep
+from consensus.model.mount_source import is_path_source
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import Volume
 
@@ -20,7 +21,7 @@ def make_refusal(problem: str, steps: Sequence[NextStep]) -> DecisionNeeded:
     The message lists them, too, for older clients and for the logs of git deploys.
     """
     steps = [replace(step, is_alternative=number > 0) for number, step in enumerate(steps)]
-    lines = [f"{problem}. Nothing was changed. Choose one step, and then deploy again."]
+    lines = [f"{problem}. Nothing was changed. {CHOOSE_A_STEP}"]
     for number, step in enumerate(steps, 1):
         lines.append(
             f"Step {number}: {step.text}" + (f" Run `hivemind {shlex.join(step.command)}`" if step.command else "")
@@ -29,9 +30,10 @@ def make_refusal(problem: str, steps: Sequence[NextStep]) -> DecisionNeeded:
 
 
 def bind_source(stack: str, source: str, home: SourceHome) -> NextStep:
+    name = source if is_path_source(source) else f"the named volume {source}"
     inner = ("--subpath", home.sub_path) if home.sub_path else ()
     command = ("volume", "bind", home.volume, source, "-n", stack, *inner)
-    return NextStep(action="choose_data", text=f"Give {source} the data in {home.address}.", command=command)
+    return NextStep(action="choose_data", text=f"Use the data in volume {home.address} for {name}.", command=command)
 
 
 def create_home(stack: str, source: str, home: SourceHome) -> NextStep:

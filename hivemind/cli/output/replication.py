@@ -8,8 +8,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from hivemind.cli.output.mounts import format_mounts
-
 _DEFAULTS = {
     "reserved_by": [],
     "copies": 1,
@@ -68,6 +66,9 @@ def format_volume_details(row: Mapping[str, Any]) -> dict[str, Any]:
         key: value for key, value in row.items() if key not in _REPLICATION_FIELDS and _DEFAULTS.get(key, ...) != value
     }
     if mounts := shown.pop("mounts", None):
+        # Imported here, because frequent commands load this module.
+        from hivemind.cli.output.mounts import format_mounts
+
         shown["mounts"] = "\n".join(format_mounts(mounts))
     for key in ("recovery", "progress"):
         if detail := shown.pop(key, None):

@@ -50,6 +50,7 @@ NO_STEP = {
     "part of a deploy whose stack has no data yet": (c.StopAdoptedProject, c.BindAdoptedVolumes),
     "it only copies or reads data": (c.BeginHandover, c.BeginVerification, c.BeginRestoreTest),
     "its tasks or its deploy are checked when they start": (c.TriggerJob, c.TriggerPipeline),
+    "it changes no data, and only the next deploy reads it": (c.BindSource,),
     "it concerns no stack": (c.BeginSecondFactor, c.RenewCertificate),
 }
 OPEN_RESTORE = "restore, (fetching|stopping|loading|starting)"

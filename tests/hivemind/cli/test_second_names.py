@@ -23,7 +23,7 @@ WITHIN_ONE_NAMESPACE = {
     "pipeline update", "stack previews enable", "stack logs", "volume backup-schedule create",
     "volume backup-schedule update", "volume clone", "volume kept restore", "volume rollback", "volume snapshot",
     "stack run", "stack compose-run", "backup init", "backup set", "env set", "env unset", "env import",
-    "database add", "set",
+    "database add", "set", "backup restore",
 }  # fmt: skip
 """Their other names can only be in the namespace of their object, or their `--schedule` is a time."""
 _NAMES = {"app", "job", "service", "volume", "schedule", "pipeline", "new_name", "snapshot_name"}

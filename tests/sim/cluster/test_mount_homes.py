@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import json
+import re
 import shlex
 import shutil
 from contextlib import chdir
@@ -107,6 +108,35 @@ def test_a_named_volume_and_a_folder_exchange_their_data_only_on_request(shop):
         run(shop, "volume", "bind", "data", source, "-n", shop.name)
         deploy(shop, f"{source}:/d")
         assert list_files(shop) == ["new", "old"]
+        (shown,) = send(shop, "GET", "", None)[1]["mounts"]
+        assert shown["source"] == source.removeprefix("files")
+
+
+def test_a_host_path_that_is_bound_to_a_volume_is_shown_as_that(shop, tmp_path):
+    (shop.folder / "data").rename(moved := tmp_path / "moved")
+    run(shop, "volume", "bind", "data", moved, "-n", shop.name)
+    assert f"{moved}: its data is in volume data" in deploy(shop, f"{moved}:/d")
+    assert (list_files(shop), send(shop, "GET", "", None)[1]["mounts"][0]["source"]) == (["new", "old"], str(moved))
+
+
+@pytest.mark.parametrize(("step", "files"), [(0, ["newer", "old"]), (1, ["new", "old"])])
+def test_a_home_that_was_left_for_its_parent_returns_only_by_a_decision(shop, step, files):
+    run(shop, "volume", "separate", "data", ".", "-n", shop.name)
+    deploy(shop, ".:/all")
+    (shop.locate_new("web", "/all") / "data/newer").write_text("written")
+    output = deploy(shop, "./data:/d", code=ExitCode.CONFLICT)
+    run(shop, *shlex.split(re.findall("Run `hivemind (.*)`", output)[step]))
+    deploy(shop, "./data:/d")
+    # The simulated engine mounts a volume's root.
+    inner = send(shop, "GET", "", None)[1]["mounts"][0]["path"].strip("/")
+    assert sorted(each.name for each in (shop.locate_new("web", "/d") / inner).iterdir()) == files
+
+
+def test_a_folder_that_was_renamed_with_its_target_gets_its_data_by_the_printed_command(shop):
+    output = deploy(shop, "./media:/media")
+    run(shop, *shlex.split(re.search("only renamed, run `hivemind (.*?)`", output)[1]))
+    deploy(shop, "./media:/media")
+    assert list_files(shop, "/media") == ["new", "old"]
 
 
 def test_a_one_off_container_does_not_make_a_second_home(shop):
@@ -144,6 +174,27 @@ def test_the_leader_records_what_an_older_client_has_deployed(cluster, tmp_path)
         return homes["./data/db"], homes["./cache"]["volume"] == "cache"
 
     wait_until(lambda: resolve() == ({"volume": "data", "sub_path": "db"}, False), 30, lambda: str(resolve()))
+
+
+def test_a_folder_that_an_older_client_has_made_read_only_still_counts_as_written(cluster, tmp_path):
+    project = ComposeProject(cluster, "frozen", tmp_path / "frozen")
+    run(
+        project,
+        "volume",
+        "create",
+        "data",
+        "-n",
+        project.name,
+        "--label",
+        "hivemind.folder=true",
+        "--label",
+        "hivemind.stack=frozen",
+    )
+    body = parse(project, "./data:/d:ro")
+    del body["compose"]["x-hivemind-mounts"]
+    put(project, body)
+    renamed = parse(project, "./storage:/d:ro") | {"dry_run": True}
+    wait_until(lambda: send(project, "PUT", "", renamed)[0] == 409, 30, "the rename is refused")
 
 
 def test_a_restore_of_a_deleted_stack_brings_back_the_homes(shop, tmp_path):
