@@ -44,7 +44,7 @@ class ObservedServer(Struct, frozen=True, kw_only=True):
 
 
 class Postmaster:
-    """Access through /proc to the PostgreSQL server of one container, until that container restarts."""
+    """Access through /proc to the PostgreSQL server of one container."""
 
     def __init__(self) -> None:
         self._container: psutil.Process | None = None
@@ -55,15 +55,8 @@ class Postmaster:
         return self._container is not None
 
     def attach(self, container: ContainerState) -> None:
-        """Remember the container's init process, if it is visible to this daemon."""
-        if container.pid is None:
-            return
-        with suppress(psutil.Error, OSError):
-            first = psutil.Process(container.pid)
-            # The pid belongs to an unrelated process if the engine is on another machine or in another pid namespace.
-            is_named = container.engine_id.encode() in Path(f"/proc/{first.pid}/cgroup").read_bytes()
-            if is_named or abs(first.create_time() - (container.started_at_s or 0.0)) < _SAME_START_S:
-                self._container = first
+        """Remember the container's current init process, if it is visible to this daemon, and forget any other."""
+        self._container = _find_init_process(container)
 
     async def find_data_directory(self) -> Path | None:
         """Return a /proc path to the data directory, as seen with the container's mounts.
@@ -90,8 +83,8 @@ class Postmaster:
             return self._process
         self._process = None
         with suppress(psutil.Error):
-            if self._container is not None and self._container.is_running():
-                self._process = next(filter(_is_postmaster, _walk_process_tree(self._container)), None)
+            if (first := self._container) is not None and first.is_running():
+                self._process = next(filter(_is_postmaster, _walk_process_tree(first)), None)
         return self._process
 
     def _read_container_data_path(self) -> str:
@@ -130,6 +123,18 @@ class Postmaster:
             process.send_signal(signal.SIGHUP)
         except psutil.Error as error:
             raise OSError(f"the server cannot be signalled: {error}") from error
+
+
+def _find_init_process(container: ContainerState) -> psutil.Process | None:
+    if container.pid is None:
+        return None
+    with suppress(psutil.Error, OSError):
+        first = psutil.Process(container.pid)
+        # The pid belongs to an unrelated process if the engine is on another machine or in another pid namespace.
+        is_named = container.engine_id.encode() in Path(f"/proc/{first.pid}/cgroup").read_bytes()
+        if is_named or abs(first.create_time() - (container.started_at_s or 0.0)) < _SAME_START_S:
+            return first
+    return None
 
 
 def _walk_process_tree(first: psutil.Process) -> Iterator[psutil.Process]:

@@ -85,7 +85,11 @@ class _Postponed(Exception):
 
 
 class ServerSupervisor:
-    """The supervisor of the server in the container `engine_id`. It is replaced when the container restarts."""
+    """The supervisor of the server in the container `engine_id`.
+
+    It is replaced when the task begins a new run. A restart of the engine continues the run with new processes, so the
+    supervisor asks the engine for the container's process at every session.
+    """
 
     def __init__(self, task: Task, spec: AppSpec, engine_id: str, deps: SupervisorDeps) -> None:
         self.task_id = task.id
@@ -181,6 +185,8 @@ class ServerSupervisor:
         connect = partial(open_session, self._deps.engine, self._engine_id, await self._find_data_directory())
         async with connect() as session:
             facts = await read_server_facts(session)
+            # The container may have started while the session was being opened.
+            await self._attach_postmaster()
             server = Server(session, facts, connect)
             if self._spec.database is None:
                 await self._stop_managing_server(server)
@@ -217,11 +223,10 @@ class ServerSupervisor:
         return ""
 
     async def _attach_postmaster(self) -> None:
-        if not self._postmaster.is_attached:
-            try:
-                self._postmaster.attach(await self._deps.engine.inspect(self._engine_id))
-            except EngineError as error:
-                raise SessionLost(str(error)) from error
+        try:
+            self._postmaster.attach(await self._deps.engine.inspect(self._engine_id))
+        except EngineError as error:
+            raise SessionLost(str(error)) from error
 
     async def _explain_data_outside_volume(self, seen: Path, data: DataFacts) -> str:
         if not is_in_pool(self._deps.fsm.state, data.volume):

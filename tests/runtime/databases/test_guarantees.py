@@ -542,3 +542,12 @@ async def test_mounts_that_recovery_does_not_need_keep_the_guarantee(opened, pat
         move_out(server, path, how)
         server.start()
         await server.check_guarantee()
+
+
+async def test_the_guarantee_returns_after_a_restart_of_the_engine(synchronous):
+    """The task's run continues, so the same supervisor gets a server with new processes."""
+    async with synchronous() as server:
+        await server.stop_server()
+        await server.wait_for(lambda: server.watch.status.commits != "confirmed")
+        server.start_server()
+        await server.check_guarantee()

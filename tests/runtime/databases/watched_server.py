@@ -110,6 +110,10 @@ class WatchedServer:
     # -- the container and the daemon
 
     def start(self):
+        self.start_server()
+        self.start_daemon()
+
+    def start_server(self):
         # The programs of conda-forge look for their files where they were installed.
         libraries = re.findall(rb"\0(/[^\0 ]+)/share/zoneinfo(?=\0)", (self._programs / "postgres").read_bytes())
         shared = {"/usr", "/etc", "/dev", "/proc", str(self._programs.parent), *map(os.fsdecode, libraries)}
@@ -132,7 +136,6 @@ class WatchedServer:
             command = ["unshare", "--mount", "sh", "-ec", "\n".join(script)]
             self._server = subprocess.Popen(command, env=self.env, stdout=log, stderr=log)
         self._started_s = time.time()
-        self.start_daemon()
 
     def start_daemon(self):
         [task], link = self.site.tasks("db"), SimpleNamespace(problem="", delivered=None)
