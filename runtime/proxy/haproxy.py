@@ -135,13 +135,19 @@ class Haproxy:
         raise ProxyError("haproxy is running, but does not respond")
 
     def _read_master_pid(self) -> int | None:
-        """Return the PID of the most recently started master, or None if it has exited."""
+        """Return the PID of the most recently started master, or None if it has exited.
+
+        Another process may have the PID by now, even another HAProxy, so its arguments must name this configuration.
+        """
         try:
             pid = int(self.pid_file.read_text())
             name, state = _NAME_AND_STATE.findall(Path(f"/proc/{pid}/stat").read_text())[0]
+            arguments = Path(f"/proc/{pid}/cmdline").read_bytes()
         except (OSError, ValueError, IndexError):
             return None
-        return pid if name in ("haproxy", "sh") and state != "Z" else None
+        # A process has no arguments during `exec`, which the master calls at each reload.
+        is_own = not arguments or os.fsencode(self.config_path) in arguments
+        return pid if is_own and name in ("haproxy", "sh") and state != "Z" else None
 
     def find_access_log_path(self) -> Path | None:
         """Return the current path of the running HAProxy's access log, read from /proc, or None if not running."""

@@ -84,3 +84,15 @@ def test_scripts_are_loaded_without_a_warning(program, tmp_path):
     (tmp_path / "cfg").write_text("\n".join((*lines, write_config(1))))
     checked = subprocess.run([program, "-c", "-f", tmp_path / "cfg"], capture_output=True, text=True, check=True)
     assert "WARNING" not in checked.stderr
+
+
+@pytest.mark.parametrize("name", ["haproxy", "sh"])
+def test_a_process_that_reuses_the_pid_is_not_the_proxy(tmp_path, name):
+    proxy = Haproxy(tmp_path, tmp_path / "requests.log")
+    (tmp_path / name).symlink_to("/bin/sh")
+    for config_path, is_own in ((proxy.config_path, True), ("/etc/haproxy/haproxy.cfg", False)):
+        command = [tmp_path / name, "-c", "echo; read line", "-f", config_path]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+            process.stdout.readline()
+            proxy.pid_file.write_text(str(process.pid))
+            assert proxy.is_alive() is is_own
