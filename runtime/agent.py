@@ -67,6 +67,7 @@ from runtime.volumes.copy_reconciler import VolumeCopyReconciler, watched_tables
 from runtime.volumes.copying.update_snapshots import PreUpdateSnapshotTaker
 from runtime.volumes.layers.layer_scans import LayerScanner
 from runtime.volumes.layers.transfers import ContainerToVolumeCopier
+from runtime.volumes.mirrors.freezer import thaw_abandoned
 from runtime.volumes.mounting.anonymous import AnonymousVolumes
 from runtime.volumes.mounting.provider import ProvideFolder, VolumeProvider
 from runtime.volumes.mounting.scratch_manager import ScratchController
@@ -336,6 +337,7 @@ class Agent:
                 nursery.start_soon(run_with_restarts, "status reports", self._reporter.run)
                 self._reconcile(tasks)
                 await nursery.start(self._engine_watch.run, tasks, partial(self._sync_container_listing, tasks))
+                nursery.start_soon(run_with_restarts, "thaw of containers", self._thaw_abandoned_containers)
                 nursery.start_soon(self._follow_replica, tasks)
                 nursery.start_soon(self._allow_actions_after_catch_up, tasks)
                 nursery.start_soon(
@@ -510,6 +512,24 @@ class Agent:
             if lifecycle.idle and lifecycle.operations == before.get(lifecycle.task_id, 0):
                 tasks.send_if_lifecycle_current(lifecycle, ContainerListed(containers.get(lifecycle.task_id)))
         tasks.mark_containers_listed()
+
+    async def _thaw_abandoned_containers(self) -> None:
+        """Thaw the containers that the previous daemon left frozen, as soon as the engine responds."""
+        while True:
+            try:
+                await thaw_abandoned(self._engine, await self._list_freezable_containers())
+                return
+            except EngineError as error:
+                log.info("containers_not_thawed", reason=str(error))
+            await trio.sleep(self._config.engine_retry_last_s)
+
+    async def _list_freezable_containers(self) -> list[ContainerState]:
+        """Return this node's containers, and others that write to its volumes, since backups freeze those too."""
+        listed = await self._engine.list({})
+        own = {each.engine_id: each for each in listed if self._own.items() <= each.labels.items()}
+        volumes = {name for each in own.values() for name in each.writes | each.reads}
+        volumes.update(copy.engine_name for copy in self._fsm.state.live_copies.values())
+        return [each for each in listed if each.engine_id in own or not each.writes.isdisjoint(volumes)]
 
     async def _run_volume_cleaner(self) -> None:
         await self._caught_up()
