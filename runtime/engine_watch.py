@@ -19,6 +19,8 @@ from runtime.tasks.task_driver import TaskDriver
 
 log = structlog.get_logger()
 
+_SLOW_PING_S = 2.0
+
 
 class EngineWatch:
     """Notifies the task lifecycles of the container engine's events and of its availability.
@@ -59,7 +61,7 @@ class EngineWatch:
         first = True
         while True:
             try:
-                await self._engine.ping()
+                await self._ping(tasks)
                 async with self._engine.events(self._own) as events:
                     await list_containers()
                     self._on_engine_reachable(tasks)
@@ -97,7 +99,7 @@ class EngineWatch:
                     await self._doubted.wait()
                 self._doubted = trio.Event()
                 try:
-                    await self._engine.ping()
+                    await self._ping(tasks)
                 except EngineError as error:
                     problem = error
                     nursery.cancel_scope.cancel()
@@ -115,11 +117,33 @@ class EngineWatch:
         if problem is not None:
             raise problem
 
+    async def _ping(self, tasks: TaskDriver) -> None:
+        """Ping the engine, and report the containers that exit while it does not respond. Raises EngineError.
+
+        systemd keeps the socket of a restarting engine open, so the ping may wait for the next engine and succeed.
+        """
+        problem: EngineError | None = None
+
+        async def report_exits() -> None:
+            while True:
+                await trio.sleep(_SLOW_PING_S)
+                _report_exited_containers(tasks, self._engine)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(report_exits)
+            try:
+                await self._engine.ping()
+            except EngineError as error:
+                problem = error
+            nursery.cancel_scope.cancel()
+        if problem is not None:
+            raise problem
+
     async def _confirm_failure_with_ping(self, tasks: TaskDriver, error: EngineError) -> None:
         """Ping the engine before marking it unavailable, in case only one connection broke."""
         if self.problem is None:
             try:
-                await self._engine.ping()
+                await self._ping(tasks)
             except EngineError as confirmation:
                 error = confirmation
             else:

@@ -170,12 +170,13 @@ def _is_lost(state: State, task: Task) -> bool:
 
 
 def _is_unhealthy(task: Task) -> bool:
-    """Return whether a container has failed or cannot be placed on a node.
+    """Return whether a container has failed, has stopped with its engine, or cannot be placed on a node.
 
     A container that is pulling its image or starting counts as neither healthy nor unhealthy.
     """
     is_faulty = task.status.keeps_crashing or task.status.listens_on_wrong_port or task.is_unschedulable
-    return is_faulty or _has_ended_badly(task) or task.health in (Health.UNHEALTHY, Health.UNREADY)
+    is_down = task.status.is_interrupted or _has_ended_badly(task)
+    return is_faulty or is_down or task.health in (Health.UNHEALTHY, Health.UNREADY)
 
 
 def _has_ended_badly(task: Task) -> bool:

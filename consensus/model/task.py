@@ -122,6 +122,11 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
     ports: tuple[int, ...] | None = None
 
     @property
+    def is_interrupted(self) -> bool:
+        """Whether the container stopped with its engine or machine, and has not been started again yet."""
+        return self.state is TaskState.RUNNING and self.health is Health.UNKNOWN
+
+    @property
     def unexpected_restarts(self) -> int:
         """The number of restarts since the last clean exit, not counting the restart that followed that exit."""
         return max(0, self.restart_count - self.excused_restarts)

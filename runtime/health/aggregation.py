@@ -68,6 +68,12 @@ def make_initial_verdict(checks: ContainerChecks | None) -> HealthVerdict:
     return make_check_verdict(Health.STARTING, POST_START, f"{POST_START} is running")
 
 
+def make_verdict_after_pause(checks: ContainerChecks | None) -> HealthVerdict:
+    """Return the verdict for a container that was unpaused. Its checks must pass again, but `post_start` runs once."""
+    has_check = checks is not None and any((checks.startup, checks.health, checks.readiness))
+    return HealthVerdict(Health.STARTING if has_check else Health.HEALTHY)
+
+
 def restore_verdict_from_status(status: TaskStatus) -> HealthVerdict:
     """Recover the checks' verdict from a running task's stored status.
 

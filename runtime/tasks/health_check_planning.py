@@ -94,6 +94,10 @@ class ProbeTracker:
         self._own: _RunningChecks | None = None
         self._services: dict[str, _RunningChecks] = {}
 
+    @property
+    def is_probing(self) -> bool:
+        return self._own is not None
+
     def sync_container_probes(self, checks: ContainerChecks | None, run: int, since: HealthVerdict) -> list[Effect]:
         """Return the effects that start `checks` for container run number `run`. `since` is the result so far."""
         own = _RunningChecks(run, checks)

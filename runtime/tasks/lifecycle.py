@@ -19,7 +19,7 @@ from consensus.model.restart_policy import RestartPolicy
 from consensus.model.service import ServiceCheck
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
 from runtime.engine.base import ContainerState
-from runtime.health.aggregation import HealthVerdict, make_initial_verdict
+from runtime.health.aggregation import HealthVerdict, make_initial_verdict, make_verdict_after_pause
 from runtime.health.probe_plan import ContainerChecks
 from runtime.logs.removed_container import FormerContainer
 from runtime.tasks import status_transitions as task_status
@@ -102,6 +102,8 @@ class TaskLifecycle:
         # Whether the engine's containers have been listed. Only then does `container` being None mean that there is
         # none.
         self._listed = False
+        # Whether a listing, rather than an event, showed that the container is gone. How it ended is then unknown.
+        self._is_unlisted = False
         # Whether `container` is outdated, and must be inspected before the next decision.
         self._stale = False
         self._engine_away = False
@@ -203,11 +205,14 @@ class TaskLifecycle:
                 if not is_closed:
                     self._pauses.cancel_retry_backoff()
             case ProcessExited():
-                if self.wanted and self._resumes_after_interruption and self.status.state is TaskState.RUNNING:
+                is_running = self.status.state is TaskState.RUNNING and not isinstance(self._operation, StopContainer)
+                if self.wanted and self._resumes_after_interruption and is_running:
                     self._mark_interrupted()
+                    self._stale = True
             case ContainerListed(container):
                 if self._operation is None:
                     self.container, self._listed, self._stale = container, True, False
+                    self._is_unlisted = container is None
             case ContainerEvent():
                 self._on_engine_event(item)
             case OperationSucceeded() if self._is_current_operation(item.number):
@@ -226,7 +231,7 @@ class TaskLifecycle:
                     self._on_health_probed(item, now_s)
             case PortsProbed() if item.restart_count == self.status.restart_count:
                 self._observations.on_ports_probed(HealthVerdict(item.health, item.message, item.findings))
-                if self.status.state is TaskState.RUNNING and not task_status.is_interrupted(self.status):
+                if self.status.state is TaskState.RUNNING and not self.status.is_interrupted:
                     self._update_status(health=self._compute_health(now_s).health)
             case ListeningPortsChecked(result):
                 self.status = self._observations.on_listeners_checked(self.status, result)
@@ -321,12 +326,13 @@ class TaskLifecycle:
             # If the container will be restarted, its exit code is needed.
             self._stale = self.wanted
         else:
-            self.container = item.container
+            self.container, self._is_unlisted = item.container, False
 
     def _on_operation_failed(self, item: OperationFailed, now_s: float) -> None:
         operation, self._operation = self._operation, None
         if item.container_gone:
-            self.container = None
+            # The prune that removed the container may have removed its image, too.
+            self.container, self._image_ready = None, False
             if isinstance(operation, InspectContainer | StopContainer | Remove):
                 return
         if isinstance(operation, InspectContainer):
@@ -338,7 +344,7 @@ class TaskLifecycle:
             return
         self._mark_container_run_ended(TaskState.FAILED, item.message, item.findings)
         self._update_status(image_architecture=item.image_architecture)
-        if item.unready or isinstance(operation, EnsureImage):
+        if item.unready or item.container_gone or isinstance(operation, EnsureImage):
             # As after a failed pull, nothing has run yet, so the restart policy does not matter.
             self._effects.append(RetryAt(self._pauses.delay_retry(now_s)))
         elif item.final:
@@ -379,19 +385,16 @@ class TaskLifecycle:
         # A local state that has not caught up can contain old tasks, whose containers were removed with their apps.
         if (self._is_job_task and state.terminal) or (container is None and not self._permitted.start):
             return
-        if container is not None and container.status in _ALIVE:
+        if container is not None and container.status == "paused":
+            self._on_container_paused(container, now_s)
+        elif container is not None and container.status in _ALIVE:
             self._on_container_running(container, now_s)
             if self._may_start and self._must_stop_as_unhealthy and self._pauses.has_delay_elapsed(now_s):
                 self._begin_container_stop(container)
-        elif (
-            container is not None
-            and container.interrupted
-            and state is TaskState.RUNNING
-            and self._resumes_after_interruption
-        ):
+        elif state is TaskState.RUNNING and self._resumes_after_interruption and self._was_interrupted:
             self._mark_interrupted()
             if self._may_start and self._pauses.has_delay_elapsed(now_s):
-                self._begin_container_start(container)
+                self._resume_after_interruption(container)
         elif state is TaskState.RUNNING or task_status.exited_before_seen_running(
             self.status, container, once=self._is_job_task
         ):
@@ -412,6 +415,23 @@ class TaskLifecycle:
         replace the replica whatever the policy. So the replica is also restarted when the node comes back.
         """
         return self._task is not None and not self._is_job_task
+
+    @property
+    def _was_interrupted(self) -> bool:
+        """Whether the container, which no longer runs, stopped with its engine or machine.
+
+        A prune removes the engine's record of that. So a container that vanished unobserved counts as interrupted.
+        """
+        if self.container is None:
+            return self._is_unlisted or self.status.is_interrupted
+        return self.container.interrupted
+
+    def _resume_after_interruption(self, container: ContainerState | None) -> None:
+        if container is not None:
+            self._begin_container_start(container)
+            return
+        self.status, self._image_ready = task_status.mark_recreating(self.status), False
+        self._pull_create_or_start(None)
 
     def _mark_interrupted(self) -> None:
         self._stop_probes()
@@ -465,6 +485,15 @@ class TaskLifecycle:
             self._update_status(engine_id=container.engine_id)
             self._begin_container_start(container)
 
+    def _on_container_paused(self, container: ContainerState, now_s: float) -> None:
+        """Stop the checks of a paused container. They would fail, and the restart would undo the person's pause."""
+        if task_status.has_container_started_since(self.status, container):
+            self._on_container_running(container, now_s)
+        self._stop_probes()
+        if not self._verdict.awaits_post_start:
+            self._verdict = HealthVerdict(Health.UNREADY)
+        self.status = task_status.mark_paused(self.status, self._verdict.findings)
+
     def _on_container_running(self, container: ContainerState, now_s: float) -> None:
         assert self._spec is not None
         inputs = self._spec, self._probe_hosts
@@ -476,6 +505,9 @@ class TaskLifecycle:
             service_health = dict.fromkeys(self._service_checks, Health.STARTING)
             self.status = task_status.mark_started(self.status, container, self._verdict.health, service_health)
             self._effects += self._observations.on_start(self.status.unexpected_restarts, now_s)
+        elif self._verdict.health is Health.UNREADY and not self._verdict.findings and not self._probes.is_probing:
+            # No check has failed, so the container was paused, possibly under an earlier daemon.
+            self._verdict = make_verdict_after_pause(checks)
         elif self._service_checks.keys() != (known := self.status.health_by_service).keys():
             # A service check was added or removed. The task serves until a new check finds it unhealthy.
             results = {name: known.get(name, Health.HEALTHY) for name in self._service_checks}

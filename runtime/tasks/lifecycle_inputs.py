@@ -82,7 +82,7 @@ class FenceStateChanged(Struct, frozen=True):
 
 
 class ProcessExited(Struct, frozen=True):
-    """The container's process has exited while the engine is unreachable."""
+    """The container's process has exited while the engine does not respond."""
 
 
 class ContainerListed(Struct, frozen=True):

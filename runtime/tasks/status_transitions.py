@@ -12,6 +12,7 @@ from runtime.engine.base import ContainerState
 from runtime.tasks.container_exit import INTERRUPTED
 
 _SAME_START_S = 0.001
+PAUSED = "paused with `docker pause`; `docker unpause` resumes it"
 
 
 def enter_state(status: TaskStatus, state: TaskState) -> TaskStatus:
@@ -37,7 +38,7 @@ def has_container_started_since(status: TaskStatus, container: ContainerState) -
     other_start = status.started_at_s is not None and not is_same_start_time(
         status.started_at_s, container.started_at_s
     )
-    return status.state is not TaskState.RUNNING or other_start or is_interrupted(status)
+    return status.state is not TaskState.RUNNING or other_start or status.is_interrupted
 
 
 def pack_service_health(health_by_service: Mapping[str, Health]) -> Health | dict[str, Health] | None:
@@ -54,7 +55,7 @@ def mark_started(
 
     A start after an engine or machine outage continues the same run, so `restart_count` does not increase.
     """
-    if status.state is TaskState.RUNNING and not is_interrupted(status):
+    if status.state is TaskState.RUNNING and not status.is_interrupted:
         status = replace(status, restart_count=status.restart_count + 1)
     return replace(
         enter_state(status, TaskState.RUNNING),
@@ -76,8 +77,15 @@ def mark_interrupted(status: TaskStatus) -> TaskStatus:
     return with_message(replace(stopped, health=Health.UNKNOWN, service_health=None), INTERRUPTED)
 
 
-def is_interrupted(status: TaskStatus) -> bool:
-    return status.state is TaskState.RUNNING and status.health is Health.UNKNOWN
+def mark_paused(status: TaskStatus, findings: Findings) -> TaskStatus:
+    """Return the status of a task whose container a person has paused. It gets no requests, and is not restarted."""
+    return with_message(replace(status, health=Health.UNREADY), PAUSED, findings)
+
+
+def mark_recreating(status: TaskStatus) -> TaskStatus:
+    """Return the status of an interrupted task whose container is gone. Its next run is no unexpected restart."""
+    preparing = enter_state(status, TaskState.PREPARING)
+    return replace(with_message(preparing, ""), excused_restarts=status.excused_restarts + 1, port_map={})
 
 
 def is_running_not_serving(status: TaskStatus) -> bool:

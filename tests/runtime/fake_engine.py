@@ -112,6 +112,10 @@ class FakeEngine:
     def die(self, engine_id: str, exit_code: int = 1) -> None:
         self._end(engine_id, exit_code)
 
+    def set_paused(self, engine_id: str, *, is_paused: bool) -> None:
+        self._set(engine_id, status="paused" if is_paused else "running")
+        self._emit(engine_id, "pause" if is_paused else "unpause")
+
     def break_events(self) -> None:
         for subscriber in self._subscribers:
             subscriber.close()

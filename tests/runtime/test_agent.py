@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 import trio
 from msgspec.structs import replace
 from trio.testing import MockClock
 
+from api.views.health_counts import HealthCounts
+from consensus.authorization.namespace_scope import EVERYWHERE
 from consensus.commands import (
     DeleteApp,
     DeleteVolume,
@@ -32,6 +34,7 @@ from runtime.agent import Agent
 from runtime.agent_config import AgentConfig
 from runtime.engine.base import ContainerSpec
 from runtime.engine.errors import ImagePullFailed
+from runtime.tasks.status_transitions import PAUSED
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import CLUSTER, FACTS, NODE, LocalCluster
 from tests.support.jumping_clock import clock_without_threads
@@ -335,6 +338,61 @@ async def test_the_agent_survives_an_unavailable_engine(
         assert agent.engine_problem is None
         assert len(cluster.in_state(TaskState.RUNNING)) == 2
         assert cluster.task(task_id).status.restart_count == 1
+
+
+async def test_exits_are_reported_while_a_ping_waits_for_the_next_engine(
+    cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """systemd keeps Docker's socket open during a restart, so no request fails."""
+
+    async def hang(method: str, subject: str) -> None:
+        await trio.sleep_forever()
+
+    async with running(cluster.agent(engine)):
+        (task_id,) = await cluster.deploy(AppSpec(name="web", image="i"))
+        await trio.sleep(1)
+        counts = HealthCounts()
+        assert counts.compute_counts(cluster.fsm.state, EVERYWHERE)[1]["unhealthy"] == 0
+        monkeypatch.setattr(engine, "_call", hang)
+        engine.break_events()
+        engine.die(engine.by_task(task_id).engine_id)
+        await trio.sleep(4)
+        assert cluster.task(task_id).status.is_interrupted
+        assert counts.compute_counts(cluster.fsm.state, EVERYWHERE)[1]["unhealthy"] == 1
+
+
+@pytest.mark.parametrize("check", [None, HealthCheck(command="true", interval="1s")])
+@pytest.mark.parametrize("absence", ["none", "while paused", "while unpaused"])
+async def test_a_paused_container_is_shown_and_left_alone(
+    cluster: LocalCluster,
+    engine: FakeEngine,
+    autojump_clock: MockClock,
+    check: HealthCheck | None,
+    absence: str,
+) -> None:
+    async with AsyncExitStack() as daemon:
+        await daemon.enter_async_context(running(cluster.agent(engine)))
+        (task_id,) = await cluster.deploy(AppSpec(name="web", image="i", health_check=check, image_volumes="discard"))
+        await trio.sleep(5)
+        before = cluster.task(task_id).status
+        engine.set_paused(before.engine_id, is_paused=True)
+        engine.exec_exit_code = 1
+        await trio.sleep(1)
+        if absence == "while paused":
+            await daemon.aclose()
+            await daemon.enter_async_context(running(cluster.agent(engine)))
+        await trio.sleep(120)
+        status = cluster.task(task_id).status
+        assert (status.health, status.message, engine.count("stop")) == (Health.UNREADY, PAUSED, 0)
+        if absence == "while unpaused":
+            await daemon.aclose()
+        engine.set_paused(before.engine_id, is_paused=False)
+        engine.exec_exit_code = 0
+        if absence == "while unpaused":
+            await daemon.enter_async_context(running(cluster.agent(engine)))
+        await trio.sleep(5)
+        assert before.serves
+        assert cluster.task(task_id).status == before
 
 
 async def test_the_agent_starts_while_the_engine_is_unavailable(

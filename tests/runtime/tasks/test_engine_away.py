@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import pytest
 from msgspec.structs import replace
 
@@ -57,6 +59,60 @@ def test_a_new_daemon_starts_containers_stopped_with_the_machine() -> None:
     bench.give(AllowedActions(start=True, remove=True))
     bench.give(OperationSucceeded(bench.only(StartContainer).number, container=container(started_at_s=300.0)))
     assert (bench.status.restart_count, bench.status.health) == (0, Health.NONE)
+
+
+def _prune_without_daemon(spec: AppSpec) -> Bench:
+    bench = Bench(spec, TaskStatus(state=TaskState.RUNNING, health=Health.HEALTHY, engine_id="c1", started_at_s=100.0))
+    bench.give(TaskAssigned(bench.task, spec), ContainerListed(None), AllowedActions(start=True, remove=True))
+    return bench
+
+
+def _prune_before_the_listing(spec: AppSpec) -> Bench:
+    bench = Bench(spec)
+    bench.running()
+    bench.give(EngineUnreachable("refused"), ContainerListed(None), EngineReachable())
+    return bench
+
+
+def _prune_after_the_listing(spec: AppSpec) -> Bench:
+    bench = Bench(spec)
+    bench.running()
+    bench.give(EngineUnreachable("refused"), ProcessExited(), ContainerListed(STOPPED))
+    bench.give(ContainerEvent("c1", "destroy"), EngineReachable())
+    return bench
+
+
+def _prune_during_the_start(spec: AppSpec) -> Bench:
+    bench = Bench(spec)
+    bench.running()
+    bench.give(ContainerListed(STOPPED))
+    bench.give(OperationFailed(bench.only(StartContainer).number, "no such container", container_gone=True))
+    bench.later()
+    return bench
+
+
+@pytest.mark.parametrize("spec", [SPEC, ON_FAILURE, NEVER])
+@pytest.mark.parametrize(
+    "prune", [_prune_without_daemon, _prune_before_the_listing, _prune_after_the_listing, _prune_during_the_start]
+)
+def test_a_pruned_container_returns_whatever_its_policy(spec: AppSpec, prune: Callable[[AppSpec], Bench]) -> None:
+    bench = prune(spec)
+    assert not bench.status.serves
+    # The prune may have removed the image, too.
+    bench.give(OperationSucceeded(bench.only(EnsureImage).number, image_id="sha256:1"))
+    created = container("created", engine_id="c2", started_at_s=None)
+    bench.give(OperationSucceeded(bench.only(CreateContainer).number, created))
+    bench.give(OperationSucceeded(bench.only(StartContainer).number, container(engine_id="c2", started_at_s=300.0)))
+    assert (bench.status.state, bench.status.engine_id, bench.status.serves) == (TaskState.RUNNING, "c2", True)
+
+
+def test_a_jobs_pruned_attempt_does_not_run_again() -> None:
+    bench = Bench(NEVER)
+    bench.task = replace(bench.task, run="run-1")
+    bench.running()
+    bench.give(ContainerListed(None))
+    assert (bench.status.state, bench.status.final) == (TaskState.FAILED, True)
+    bench.none(EnsureImage, CreateContainer)
 
 
 def test_a_jobs_attempt_fails_if_its_engine_stops() -> None:

@@ -378,7 +378,15 @@ def test_replayed_old_tasks_do_not_report_a_lost_container() -> None:
         ContainerListed(None),
     )
     assert bench.status.state is TaskState.RUNNING
+    bench.none(EnsureImage)
     bench.give(AllowedActions(True, True))
+    bench.only(EnsureImage)
+
+
+def test_an_observed_removal_is_a_failure() -> None:
+    bench = Bench()
+    bench.running()
+    bench.give(ContainerEvent("c1", "destroy"))
     assert (bench.status.state, bench.status.message) == (
         TaskState.FAILED,
         "the container was removed outside of hivemind",
