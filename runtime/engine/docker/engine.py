@@ -43,6 +43,7 @@ from runtime.engine.docker.errors import (
     LOG_ERRORS,
     RUNNING_ERRORS,
     VOLUME_ERRORS,
+    is_network_gone,
     translate_docker_errors,
 )
 from runtime.engine.docker.exec import DockerExecStream, wait_for_exit_code
@@ -200,7 +201,16 @@ class DockerEngine:
 
     async def start(self, engine_id: str) -> None:
         with translate_docker_errors(CONTAINER_ERRORS):
-            await self._placer.start(self._docker.containers.container(engine_id))
+            container = self._docker.containers.container(engine_id)
+            try:
+                await self._placer.start(container)
+            except DockerError as error:
+                if not is_network_gone(error):
+                    raise
+                # The container knows its network by an id. After a prune, the network of that name has another one.
+                name = (await container.show())["HostConfig"]["NetworkMode"]
+                await (await self._docker.networks.get(name)).connect({"Container": engine_id})
+                await self._placer.start(container)
 
     async def stop(self, engine_id: str, *, grace_s: float | None = None, signal: str | None = None) -> None:
         container = self._docker.containers.container(engine_id)

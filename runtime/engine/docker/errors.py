@@ -31,6 +31,7 @@ _WITHOUT_CONTAINERD = re.compile(r"containerd\.sock.*: unavailable$")
 
 _REFUSED = re.compile(r"volume options size .* not supported|extraction point is not a directory")
 """Matches errors for which Podman and Docker respond with status 500, although a retry cannot succeed."""
+_NO_NETWORK = re.compile(r"network [0-9a-f]{64} not found")
 _NO_PATH = re.compile(r"bind source path does not exist: (\S.*)$")
 _SOCKET = re.compile(r"(?:read|write) (?:udp|tcp) \S+->\S+: (?:(?:read|write): )?")
 
@@ -49,6 +50,11 @@ VOLUME_ERRORS: Errors = {404: VolumeNotFound, 409: VolumeInUse}
 def strip_socket_addresses(message: str) -> str:
     """Strip a failed connection's socket addresses from `message`, so that every retry reports the same reason."""
     return _SOCKET.sub("", message)
+
+
+def is_network_gone(error: DockerError) -> bool:
+    """Return whether a container could not start because the network that it last ran on was removed."""
+    return _NO_NETWORK.search(error.message) is not None
 
 
 @contextmanager

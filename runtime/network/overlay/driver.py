@@ -20,7 +20,7 @@ from consensus.model.overlay_network import IPV6, Capability, OverlayMode, Overl
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
 from runtime.engine.docker.networks import DockerEngineNetworks
-from runtime.engine.errors import EngineError
+from runtime.engine.errors import EngineError, EngineUnavailable
 from runtime.network.overlay import reconciler
 from runtime.network.overlay.attachment import NetworkAttachment, NetworkNotReady
 from runtime.network.overlay.engine_network import EngineNetwork
@@ -130,6 +130,8 @@ class OverlayController:
         self._scope = trio.CancelScope()
         self._ended: trio.Event | None = None
         self._is_removed = False
+        # Whether the last reconciliation failed for another reason than an engine that did not respond.
+        self._is_set_up_refused = False
         self._capabilities: tuple[Capability, ...] = ()
         self.plan: OverlayPlan | None = None
         self.mtu: int | None = None
@@ -145,15 +147,17 @@ class OverlayController:
         """Return a new container's network configuration, or None if it must use the engine's default network.
 
         Raises:
-            NetworkNotReady: the first set-up has not ended yet.
+            NetworkNotReady: the engine's network is yet to be created, as at the first set-up or after a prune.
+            EngineError: the engine does not respond.
         """
         await self.wait_for_initial_setup()
-        if self.plan is not None and not self._has_reported.is_set() and not self._network.is_usable:
+        if (wanted := self.plan) is None or (self._is_set_up_refused and not self._network.is_usable):
+            return None
+        if not self._network.is_usable or await self._network.find() is None:
+            self.reconcile_soon()
             # A container keeps its network for life, and other nodes would never reach it in the default one.
             raise NetworkNotReady("the node's overlay network is not set up yet")
-        if self.plan is None or not self._network.is_usable:
-            return None
-        return NetworkAttachment(NETWORK, self._names.list_resolver_addresses(self.plan))
+        return NetworkAttachment(NETWORK, self._names.list_resolver_addresses(wanted))
 
     async def wait_for_initial_setup(self) -> None:
         """Wait until the initial setup has finished, for at most `first_wait_s`."""
@@ -255,7 +259,9 @@ class OverlayController:
             actual = await self._apply_changes(wanted, actual)
             self.adjacent = adjacent
         except (OverlayError, EngineError) as error:
+            self._is_set_up_refused = not isinstance(error, EngineUnavailable)
             return self._make_report(str(error))
+        self._is_set_up_refused = False
         unroutable = [
             f"{peer.node_id} is not on this node's network, use --overlay vxlan"
             for peer in reconciler.list_unroutable_peers(wanted, actual)

@@ -476,3 +476,33 @@ async def test_no_container_gets_the_default_network_because_the_set_up_is_slow(
         with pytest.raises(NetworkNotReady):
             await overlay.get_container_network()
         assert await overlay.get_container_network() == NetworkAttachment(NETWORK, ("10.244.0.1",))
+
+
+@pytest.mark.parametrize("is_daemon_new", [False, True])
+async def test_no_container_gets_another_network_after_a_prune(
+    autojump_clock: trio.abc.Clock, monkeypatch: pytest.MonkeyPatch, is_daemon_new: bool
+) -> None:
+    """The engine returns without the network, and the agent creates containers before the overlay has noticed."""
+    machine = Machine()
+    create, find = machine.create, machine.find
+
+    async def create_slowly(spec: NetworkSpec) -> None:
+        await trio.sleep(3)
+        await create(spec)
+
+    async def refuse(name: str) -> None:
+        raise EngineUnavailable("connection refused")
+
+    monkeypatch.setattr(machine, "create", create_slowly)
+    monkeypatch.setattr(machine, "find", refuse if is_daemon_new else find)
+    async with running(founded(), machine) as overlay:
+        await status(overlay)
+        machine.found.clear()
+        monkeypatch.setattr(machine, "find", find)
+        with trio.fail_after(20):
+            while NETWORK not in machine.found:
+                with pytest.raises(NetworkNotReady):
+                    await overlay.get_container_network()
+                await trio.sleep(0.07)
+        await trio.sleep(1)
+        assert await overlay.get_container_network() == NetworkAttachment(NETWORK, ("10.244.0.1",))
