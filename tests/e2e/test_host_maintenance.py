@@ -1,0 +1,71 @@
+"""After maintenance on the host of a database, every protection returns unaided. `-s` shows the times."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+
+import pytest
+
+from tests.e2e import maintained_site
+from tests.e2e.lab_cluster import LabNode
+from tests.e2e.maintained_site import EVENTS, MAJOR, Event, MaintainedSite, open_maintained_site
+from tests.support.postgres_images import why_missing
+
+_MISSING = why_missing(MAJOR)
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.btrfs,
+    pytest.mark.haproxy,
+    pytest.mark.skipif(_MISSING is not None, reason=_MISSING or ""),
+    pytest.mark.timeout(1200),
+]
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MaintainedSite]:
+    with open_maintained_site(tmp_path_factory.mktemp("maintenance")) as opened:
+        yield opened
+
+
+def check_event(site: MaintainedSite, event: Event, *, is_daemon_stopped: bool, role: str = "writer") -> None:
+    node, began_s = site.find_writer() if role == "writer" else site.find_standby(), time.monotonic()
+    if is_daemon_stopped:
+        assert node.sigterm() == 0
+    event(node)
+    if not node.is_running():
+        node.start()
+    try:
+        site.wait_protected()
+    except AssertionError:
+        print(site.cluster.log_tails(60))
+        raise
+    print(f"{event.__name__} on node {node.number}: protected after {time.monotonic() - began_s:.1f} s", flush=True)
+
+
+def test_protections_return_after_one_event_of_each_kind(site: MaintainedSite) -> None:
+    check_event(site, maintained_site.restart_docker, is_daemon_stopped=False)
+    check_event(site, maintained_site.kill_containerd, is_daemon_stopped=False)
+    check_event(site, maintained_site.kill_haproxy, is_daemon_stopped=False)
+    check_event(site, maintained_site.flush_firewall, is_daemon_stopped=False)
+    check_event(site, maintained_site.prune_docker, is_daemon_stopped=True)
+    check_event(site, maintained_site.prune_networks, is_daemon_stopped=True)
+    check_event(site, maintained_site.kill_service_during_freeze, is_daemon_stopped=False)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("daemon", ["running", "stopped"])
+@pytest.mark.parametrize("event", EVENTS)
+@pytest.mark.parametrize("role", ["writer", "standby"])
+def test_protections_return_after_every_event(site: MaintainedSite, event: Event, daemon: str, role: str) -> None:
+    check_event(site, event, is_daemon_stopped=daemon == "stopped", role=role)
+
+
+@pytest.mark.soak
+def test_protections_return_after_maintenance_that_outlasts_the_lease(site: MaintainedSite) -> None:
+    def prune_after_failover(node: LabNode) -> None:
+        maintained_site.kill_service(node)
+        site.wait_failover(node)
+        maintained_site.prune_docker(node)
+
+    check_event(site, prune_after_failover, is_daemon_stopped=False)
