@@ -25,6 +25,7 @@ from runtime.engine.errors import (
     EngineError,
     EngineUnavailable,
     ForeignImage,
+    ImageNotFound,
     NameConflict,
     PathNotFound,
 )
@@ -153,7 +154,8 @@ class EngineOperationRunner:
             return OperationSucceeded(number, container=container)
         except (VolumeBusy, NetworkNotReady) as error:
             return OperationFailed(number, str(error), not_now=True)
-        except VolumeNotHere as error:
+        except (VolumeNotHere, ImageNotFound) as error:
+            # A prune can remove an image between the pull and the creation of its container.
             return OperationFailed(number, str(error), unready=True)
         except ContainerNotFound as error:
             return OperationFailed(number, str(error), container_gone=True)

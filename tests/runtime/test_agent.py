@@ -33,7 +33,7 @@ from runtime import labels
 from runtime.agent import Agent
 from runtime.agent_config import AgentConfig
 from runtime.engine.base import ContainerSpec
-from runtime.engine.errors import ImagePullFailed
+from runtime.engine.errors import ImageNotFound, ImagePullFailed
 from runtime.tasks.status_transitions import PAUSED
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import CLUSTER, FACTS, NODE, LocalCluster
@@ -393,6 +393,22 @@ async def test_a_paused_container_is_shown_and_left_alone(
         await trio.sleep(5)
         assert before.serves
         assert cluster.task(task_id).status == before
+
+
+async def test_an_image_that_is_pruned_after_its_pull_is_pulled_again(
+    cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    create = engine.create
+
+    async def fail_once(spec: ContainerSpec) -> str:
+        monkeypatch.setattr(engine, "create", create)
+        raise ImageNotFound("No such image: i")
+
+    monkeypatch.setattr(engine, "create", fail_once)
+    async with running(cluster.agent(engine)):
+        (task_id,) = await cluster.deploy(AppSpec(name="web", image="i", restart=RestartPolicy(policy="no")))
+        await trio.sleep(5)
+        assert (cluster.task(task_id).status.state, engine.count("ensure_image")) == (TaskState.RUNNING, 2)
 
 
 async def test_the_agent_starts_while_the_engine_is_unavailable(
