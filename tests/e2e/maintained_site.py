@@ -19,7 +19,7 @@ from tests.e2e.copied_databases import NOT_YET, WAIT_S, Site
 from tests.e2e.floating_site import DOMAIN, fetch
 from tests.e2e.lab_cluster import LabNode
 from tests.e2e.managed_postgres import Postgres, open_postgres_site
-from tests.lab.commands import LabError, is_running, process_name, send_signal
+from tests.lab.commands import LabError, process_name, send_signal
 from tests.lab.host import Host
 from tests.support.images import busybox_archive
 from tests.support.postgres_images import make_archive
@@ -180,11 +180,12 @@ def _list_host_processes(host: Host) -> list[int]:
     return found
 
 
-def _end_processes(pids: list[int], number: signal.Signals) -> None:
+def _end_processes(host: Host, pids: list[int], number: signal.Signals) -> None:
     assert pids
     for pid in pids:
         send_signal(pid, number)
-    wait_until(lambda: not any(map(is_running, pids)), WAIT_S, f"the end of {pids}")
+    # A process stays in the host's cgroup until its last thread has ended, and the lab would not start another.
+    wait_until(lambda: set(pids).isdisjoint(host.all_pids()), WAIT_S, f"the end of {pids}")
 
 
 def restart_docker(node: LabNode) -> None:
@@ -198,21 +199,21 @@ def kill_docker(node: LabNode) -> None:
 
 
 def restart_containerd(node: LabNode) -> None:
-    _end_processes(node.host.pids("containerd"), signal.SIGTERM)
+    _end_processes(node.host, node.host.pids("containerd"), signal.SIGTERM)
     node.host.start_engine()
 
 
 def kill_containerd(node: LabNode) -> None:
-    _end_processes(node.host.pids("containerd"), signal.SIGKILL)
+    _end_processes(node.host, node.host.pids("containerd"), signal.SIGKILL)
     node.host.start_engine()
 
 
 def stop_haproxy(node: LabNode) -> None:
-    _end_processes(node.host.pids("haproxy"), signal.SIGTERM)
+    _end_processes(node.host, node.host.pids("haproxy"), signal.SIGTERM)
 
 
 def kill_haproxy(node: LabNode) -> None:
-    _end_processes(node.host.pids("haproxy"), signal.SIGKILL)
+    _end_processes(node.host, node.host.pids("haproxy"), signal.SIGKILL)
 
 
 def flush_firewall(node: LabNode) -> None:
@@ -243,7 +244,7 @@ def kill_service(node: LabNode) -> None:
     """Kill the daemon and all that it has started, as `systemctl kill` does."""
     pids = _list_host_processes(node.host)
     _end_processes(
-        [pid for pid in pids if not (process_name(pid) or "").startswith(_NOT_OF_THE_SERVICE)], signal.SIGKILL
+        node.host, [pid for pid in pids if not process_name(pid).startswith(_NOT_OF_THE_SERVICE)], signal.SIGKILL
     )
     node.wait()
 
