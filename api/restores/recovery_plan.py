@@ -14,14 +14,15 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.restores.recovery_sources import FoundSources, Source
-from consensus.model.affinity import parse_affinity
 from consensus.model.namespace import strip_namespace
 from consensus.model.restore import PathRestore, Restore, RestoreSource, VolumeRestore
 from consensus.model.stack_deploy import DeployAuthor
 from consensus.model.volume_copies import copy_id
 from consensus.queries.backups.lost_data import LostData, is_volume_lost
+from consensus.queries.backups.recovery_constraints import UnmetConstraint, find_unmet_constraint, list_available_nodes
 from consensus.queries.backups.restores import find_volume_key, has_data, list_data_users
 from consensus.queries.volumes.copy_records import find_live_copy, is_node_lost_or_removed, list_live_copies
+from consensus.queries.volumes.host_path_homes import may_run_on
 from consensus.queries.volumes.volume_groups import find_comounted_volumes, find_volume_group
 from consensus.store.state import State
 
@@ -34,6 +35,7 @@ class RecoveryItem(Struct, frozen=True, kw_only=True):
         node_id: the node that gets the data; "" if the leader chooses it.
         problems: why other sources are not used.
         is_blocked: whether the data has no `source` only until one of `problems` is resolved.
+        constraint: what keeps the data's apps off its node.
     """
 
     lost: LostData
@@ -41,6 +43,7 @@ class RecoveryItem(Struct, frozen=True, kw_only=True):
     node_id: str = ""
     problems: tuple[str, ...] = ()
     is_blocked: bool = False
+    constraint: UnmetConstraint | None = None
 
 
 class RecoveryPlan(Struct, frozen=True):
@@ -92,7 +95,23 @@ def plan_recovery(state: State, found: Sequence[FoundSources]) -> RecoveryPlan:
         each if each.lost.volume is None else replace(each, node_id=nodes.get(each.lost.volume.name, ""))
         for each in items
     )
-    return RecoveryPlan(tuple(placed), tuple(promotions.values()))
+    items = [_check_constraints(state, each) for each in placed]
+    waiting = {each.lost.name for each in items if each.source is None and each.constraint is not None}
+    return RecoveryPlan(tuple(items), tuple(each for each in promotions.values() if each.name not in waiting))
+
+
+def _check_constraints(state: State, item: RecoveryItem) -> RecoveryItem:
+    """Hold back data whose apps need a node label first, because the label decides which node should get the data.
+
+    If no label helps, the data is recovered anyway: the deploy that changes the constraint would wait for it.
+    """
+    if item.source is None or (unmet := find_unmet_constraint(state, item.lost, item.node_id)) is None:
+        return item
+    if not unmet.labels:
+        problem = f"{unmet.description}, so it cannot start until that allows node {unmet.node_id}"
+        return replace(item, node_id=unmet.node_id, problems=(*item.problems, problem), constraint=unmet)
+    problem = f"{item.source.title} is not used yet, because {unmet.description}"
+    return replace(item, source=None, problems=(*item.problems, problem), is_blocked=True, constraint=unmet)
 
 
 def _choose_source(found: FoundSources, node_id: str) -> Source | None:
@@ -154,19 +173,17 @@ def _plan_host_path(state: State, found: FoundSources, nodes: dict[str, str]) ->
     fixed = [nodes.get(each.name) or (each.node_id if has_data(state, each) else None) for each in local]
     # The host paths of one app must stay together too.
     fixed += (nodes.get(f"app {spec.name}") for spec in users)
-    tenant = state.find_required_tenant_label(lost.stack)
-    terms = [term for spec in users for term in parse_affinity(spec.node_affinity or "")]
-    fitting = [
-        node.id
-        for node in state.nodes.values()
-        if node.schedulable and node.is_dedicated_to_tenant(tenant) and all(t.holds(node.all_labels) for t in terms)
-    ]
+    available = list_available_nodes(state, lost.stack)
+    fitting = [node.id for node in available if all(may_run_on(state, spec, node) for spec in users)]
+    if (unmet := find_unmet_constraint(state, lost)) is not None:
+        fitting = [unmet.node_id]
     running = {task.node_id for spec in users for task in state.list_app_tasks(spec.name)}
     node_id = next(filter(None, fixed), None) or min(
         fitting, key=lambda each: (each != lost.node_id, each not in running, each), default=""
     )
     if not node_id:
-        return RecoveryItem(lost=lost, source=None, problems=(*found.problems, "no available node can run its apps"))
+        problems = (*found.problems, f"{source.title} is not used yet, because no node is available")
+        return RecoveryItem(lost=lost, source=None, problems=problems, is_blocked=True)
     nodes |= {key: node_id for each in local for key in find_comounted_volumes(state, each.name)}
     nodes |= {f"app {spec.name}": node_id for spec in users}
     return RecoveryItem(lost=lost, source=source, node_id=node_id, problems=tuple(found.problems))

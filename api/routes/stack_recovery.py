@@ -25,7 +25,7 @@ from api.restores.recovery_plan import (
 from api.restores.recovery_sources import SourceKind, find_sources
 from api.routes.restores import require_visible_stack_name
 from api.routes.volume_copies import authorise_co_mounted_volumes
-from api.views.lost_data_steps import list_steps_without_source
+from api.views.lost_data_steps import list_steps_without_source, make_constraint_step
 from api.views.stack_restore import RestoreDetail, make_restore_detail
 from consensus.authorization.access import Access
 from consensus.commands import PromoteCopy
@@ -94,7 +94,7 @@ class StackRecovery(Struct, frozen=True, kw_only=True):
         data: empty if nothing is lost.
         unfenced_nodes: the unreachable nodes whose containers may still be writing. They must be powered off.
         needs_confirmation: whether the request needs `confirm`.
-        next_steps: what to do about the data that has no source.
+        next_steps: what to do about the data that has no source, or whose apps cannot run on its node.
         restore: null for a dry run, and if nothing is lost.
     """
 
@@ -158,7 +158,7 @@ async def recover_stack(call: Call) -> Response:
             unfenced_nodes=unfenced,
             needs_confirmation=bool(losses),
             warnings=[*_warn_about_mixed_times(state, stack, plan, call.now_s), *(row.warnings if row else ())],
-            next_steps=[step for each in plan.items if each.source is None for step in _list_steps(state, each)],
+            next_steps=list(dict.fromkeys(step for each in plan.items for step in _list_steps(state, each))),
             restore=None if row is None or body.dry_run else make_restore_detail(call.state, row),
         )
     )
@@ -179,11 +179,15 @@ async def _submit(call: Call, stack: str, plan: RecoveryPlan, *, dry_run: bool) 
 
 
 def _list_steps(state: State, item: RecoveryItem) -> Iterator[NextStep]:
-    if not item.is_blocked:
+    if item.constraint is not None:
+        yield make_constraint_step(state, item.lost.stack, item.constraint)
+    elif item.source is None and item.is_blocked:
+        text = f"Resolve the problem with the source of {item.lost.title}, then recover again."
+        yield NextStep(
+            action="recover", text=text, person="investigate", template=("stack", "recover", item.lost.stack)
+        )
+    elif item.source is None:
         yield from list_steps_without_source(state, item.lost)
-        return
-    text = f"Resolve the problem with the source of {item.lost.title}, then recover again."
-    yield NextStep(action="recover", text=text, person="investigate", template=("stack", "recover", item.lost.stack))
 
 
 def _list_silent_nodes(state: State, stack: str) -> list[str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from api.interfaces.next_step import NextStep
+from api.views.failure_steps import make_correction_step
 from consensus.log.feature_levels import PARTIAL_RESTORES
 from consensus.model.mounts import normalize_path
 from consensus.model.namespace import strip_namespace
@@ -18,6 +19,7 @@ from consensus.queries.backups.lost_data import (
     is_volume_lost,
     list_lost_data,
 )
+from consensus.queries.backups.recovery_constraints import UnmetConstraint, find_unmet_constraint
 from consensus.queries.backups.restores import find_newest_restore, find_restore_in_progress, list_data_users
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed, list_tasks_using_volume
 from consensus.store.state import State
@@ -34,7 +36,7 @@ def choose_lost_data_steps(state: State, stack: str) -> list[NextStep] | None:
     lost = list_lost_data(state, stack)
     waiting = [each for each in lost if each.volume is None or not is_failover_expected(state, each.volume)]
     if recoverable := [each for each in waiting if has_recorded_source(state, each)]:
-        return [_make_recovery_step(state, stack, recoverable)]
+        return _list_recovery_steps(state, stack, recoverable)
     needed = (each for each in waiting if list_data_users(state, stack, [each.name]))
     if (first := next(needed, None)) is not None:
         return list(list_steps_without_source(state, first))
@@ -51,8 +53,28 @@ def choose_volume_steps(state: State, volume: Volume) -> list[NextStep]:
         stack=volume.namespace, name=strip_namespace(volume.name), node_id=str(volume.node_id), volume=volume
     )
     if has_recorded_source(state, lost):
-        return [_make_recovery_step(state, volume.namespace, [lost])]
+        return _list_recovery_steps(state, volume.namespace, [lost])
     return list(list_steps_without_source(state, lost))
+
+
+def make_constraint_step(state: State, stack: str, unmet: UnmetConstraint) -> NextStep:
+    """Return the step after which the apps of lost data may run on the node that gets it."""
+    fact = unmet.description[0].upper() + unmet.description[1:]
+    if not unmet.labels:
+        text = f"{fact}. After the recovery, change it to allow node {unmet.node_id}"
+        return make_correction_step(state, stack, text, "correct_code", "edit_service")
+    return NextStep(
+        action="view_nodes",
+        text=f"{fact}. Label the node that should get the data, then recover the stack.",
+        person="provide_node",
+        template=("node", "label", unmet.node_id, *unmet.labels),
+    )
+
+
+def _list_recovery_steps(state: State, stack: str, lost: list[LostData]) -> list[NextStep]:
+    constraints = (find_unmet_constraint(state, each) for each in lost)
+    labeling = (make_constraint_step(state, stack, each) for each in constraints if each is not None and each.labels)
+    return [*dict.fromkeys(labeling), _make_recovery_step(state, stack, lost)]
 
 
 def _make_recovery_step(state: State, stack: str, lost: list[LostData]) -> NextStep:

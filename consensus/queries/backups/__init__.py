@@ -10,6 +10,7 @@ host_path_backups.py       finds the node that holds each host path of a stack, 
 data_protection.py         determines whether apps' node-local data is protected by replication, backups, both or
                            neither
 lost_data.py               finds lost volumes and host paths, and words the advice that leads to their recovery
+recovery_constraints.py    finds the constraints that keep apps off the node for their recovered data
 recovery_options.py        chooses the best way to recover a volume's data from its backups, and describes what would be
                            lost
 restore_progress.py        computes the progress of a restored stack's services, using the same rules as for a deploy

@@ -89,8 +89,12 @@ def find_host_path_node(state: State, stack: str, choice: str, last: str = "") -
     if len(found) != 1:
         raise NoHolder(f"it may be on any of the nodes {', '.join(sorted(found)[:5])}: name one, as NODE:{path}")
     if is_node_lost_or_removed(state, found[0]):
-        raise NoHolder(f"node {found[0]} is not available")
+        raise NoHolder(describe_unavailable_node(found[0]))
     return found[0]
+
+
+def describe_unavailable_node(node_id: str) -> str:
+    return f"node {node_id} is not available"
 
 
 def locate_included_host_paths(state: State, row: StackBackup, now_s: float) -> tuple[dict[str, str], dict[str, str]]:

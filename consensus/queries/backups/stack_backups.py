@@ -17,7 +17,11 @@ from consensus.model.mounts import normalize_path
 from consensus.model.namespace import strip_namespace
 from consensus.model.operation import OperationStep
 from consensus.model.volume import Volume
-from consensus.queries.backups.host_path_backups import locate_included_host_paths, map_host_paths_to_nodes
+from consensus.queries.backups.host_path_backups import (
+    describe_unavailable_node,
+    locate_included_host_paths,
+    map_host_paths_to_nodes,
+)
 from consensus.queries.backups.restores import find_newest_restore, list_restores_in_progress
 from consensus.queries.stacks.operation_conflicts import describe_wait_in_status, find_conflicting_claim
 from consensus.queries.stacks.stack_deploys import find_newest_deploy
@@ -282,5 +286,12 @@ def map_data_without_good_backup(state: State, stack: str, now_s: float) -> dict
         if not has_backup(state, volume)
     }
     homes, problems = locate_included_host_paths(state, row, now_s)
-    missing |= {path: reason for path in homes if row.last_good is None or path not in row.last_good.report.host_paths}
+    saved = {} if row.last_good is None else row.last_good.report.host_paths
+    missing |= {path: reason for path in homes if path not in saved}
+    # Like a volume, a path keeps its backup when its node is lost.
+    problems = {
+        path: problem
+        for path, problem in problems.items()
+        if path not in saved or problem != describe_unavailable_node(saved[path])
+    }
     return dict(list_data_not_backed_up(state, stack)) | missing | problems

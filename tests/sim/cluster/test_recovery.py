@@ -288,3 +288,78 @@ def test_a_bind_mount_and_a_volume_of_one_service_are_recovered_on_one_node(simu
     assert [(each / "version").read_text() for each in (path, process.volumes["/data"])] == ["saved"] * 2
     assert shop.read("stack", "info", "shop")["next_steps"] == []
     assert shop.read("backup", "run", "shop")[0]["status"] == "succeeded"
+
+
+class PinnedStack(Owner):
+    """The stack `shop`, whose service `web` has `mounts` and a constraint that only node 2 matches."""
+
+    def __init__(self, cluster, home, constraint, mounts):
+        super().__init__(cluster, home)
+        wait_all_voting(cluster)
+        self.names, self.path = {each: cluster.node(each).name for each in (1, 2, 3)}, home / "srv/media"
+        self.path.mkdir(parents=True)
+        (home / "project").mkdir()
+        self.mounts = [{"volume": "uploads:/data", "path": f"{self.path}:/media"}[each] for each in mounts]
+        self.run("node", "label", self.names[2], "disk=ssd")
+        for number in (1, 3):
+            self.run("node", "label", self.names[number], "role=edge")
+        self.release(constraint.format(self.names[2]))
+        for file in self.list_files():
+            file.write_text("saved")
+        self.init("--schedule", "off")
+        if "path" in mounts:
+            self.run("backup", "set", "shop", "--include", self.path)
+        self.run("backup", "run", "shop")
+        Faults(cluster).power_off(2)
+        (self.path / "version").unlink(missing_ok=True)
+        wait_until(self.list_steps, 120, "the advice", poll_s=5)
+        time.sleep(20)
+
+    def release(self, constraint):
+        web = SERVICE | {"volumes": self.mounts, "deploy": {"placement": {"constraints": [constraint]}}}
+        file = self.home / "project/compose.yaml"
+        file.write_text(yaml.safe_dump({"services": {"web": web}, "volumes": {"uploads": {}}}))
+        self.run("stack", "deploy", "-f", file, "shop")
+
+    def list_steps(self):
+        return self.read("stack", "info", "shop")["next_steps"]
+
+    def list_files(self):
+        (process,) = self.cluster.list_running()
+        return [(self.path if "/media" in each else process.volumes["/data"]) / "version" for each in self.mounts]
+
+    def check_recovered(self):
+        assert {each.read_text() for each in self.list_files()} == {"saved"}
+        assert self.list_steps() == []
+
+
+@pytest.mark.parametrize(
+    ("constraint", "mounts"),
+    [
+        ("node.labels.disk == ssd", ["volume", "path"]),
+        ("node.labels.disk == ssd", ["path"]),
+        ("node.labels.role != edge", ["volume"]),
+    ],
+)
+def test_a_recovery_waits_for_the_label_that_its_service_needs(simulate, tmp_path, constraint, mounts):
+    shop = PinnedStack(simulate(nodes=3, seed=1), tmp_path, constraint, mounts)
+    assert "no backup of" not in shop.cluster.cli(1, "status").stderr
+    label, recover = shop.list_steps()
+    refusal = shop.run(*recover["command"], "--yes", fails=True)
+    assert f"hivemind {shlex.join(label['template'])}" in refusal
+    assert "No replica or backup" not in refusal
+    assert shop.list_steps() == [label, recover]
+
+    shop.run(*(word.replace(shop.names[1], shop.names[3]) for word in label["template"]))
+    assert shop.list_steps() == [recover]
+    shop.run(*recover["command"], "--yes")
+    shop.check_recovered()
+
+
+def test_a_service_that_is_pinned_to_the_lost_node_is_told_the_node_of_its_data(simulate, tmp_path):
+    shop = PinnedStack(simulate(nodes=3, seed=1), tmp_path, "node.hostname == {}", ["volume", "path"])
+    (recover,) = shop.list_steps()
+    output = shop.run(*recover["command"], "--yes")
+    (node,) = set(re.findall(r"change it to allow node ([^,]+), then deploy", output))
+    shop.release(f"node.hostname == {node}")
+    shop.check_recovered()
