@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from api.interfaces.next_step import CHOOSE_A_STEP, NextStep, PersonTask, StepAction
+from api.interfaces.next_step import CHOOSE_A_STEP, FOLLOW_THE_STEPS, NextStep, PersonTask, StepAction
 from consensus.model.app_spec import AppSpec
 from consensus.model.credential_detection import is_probably_secret
 from consensus.model.database_connection_errors import (
@@ -306,6 +306,8 @@ class _Failure:
             return "Check the lost node and the data", "investigate", "view_nodes"
         if CHOOSE_A_STEP in cause.reason:
             return "Take one of the steps in the failure's message", "investigate", "choose_data"
+        if FOLLOW_THE_STEPS in cause.reason:
+            return "Follow the steps in the failure's message", "investigate", "choose_data"
         if reports_newer_schema(cause.last_lines):
             text = "The database has a migration that this code lacks. Put that migration's file back into the code"
             return text, "correct_code", "view_logs"

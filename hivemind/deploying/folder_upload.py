@@ -75,7 +75,8 @@ def index_folder(folder: FolderBackedVolume, *, skips_invalid_names: bool = Fals
         waiting += [posixpath.join(name, each) for each in inner if not each.startswith(WORK_PREFIX)]
         if name and entry.kind != "other":
             entries[name] = entry
-    return FolderIndex(entries=entries, parts=parts, read_only=folder.read_only)
+    protected = sorted(folder.protected) or msgspec.UNSET
+    return FolderIndex(entries=entries, parts=parts, read_only=folder.read_only, protected=protected)
 
 
 async def sync_files_to_volume(

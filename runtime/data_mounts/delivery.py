@@ -23,6 +23,7 @@ from consensus.model.side_container import SideContainer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime import labels
+from runtime.container_access import GatewayError
 from runtime.data_mounts import files
 from runtime.data_mounts.memory_folder import MemoryFolder
 from runtime.data_mounts.plan import (
@@ -33,7 +34,7 @@ from runtime.data_mounts.plan import (
     SecretOrConfigVersion,
     plan_data_mounts,
 )
-from runtime.data_mounts.written_files import AttachedCopy, FileOwner, WrittenFiles
+from runtime.data_mounts.written_files import AttachedCopy, CopyQuery, CopyRecord, FileOwner, WrittenCopy, WrittenFiles
 from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import ContainerNotFound, ContainerNotRunning, EngineError, InvalidSpec
 from runtime.engine.process.task_command import resolve_user_ids
@@ -230,6 +231,26 @@ class SecretAndConfigDelivery:
         if self._written is not None:
             for copy in filter(is_wanted, (copy for each in self._copies.values() for copy in each.values())):
                 self._written.save(copy)
+
+    async def find_written_copies(self, query: CopyQuery) -> list[WrittenCopy]:
+        """Return the copies of a config file that containers have written to. Raises GatewayError."""
+        state = self._fsm.state
+        row = state.apps.get(query.app) or state.jobs.get(query.app)
+        if self._written is None or row is None:
+            return []
+        tenant = state.find_tenant(row.spec.namespace)
+        wanted = ("" if tenant is None else tenant.name, query.app, query.container or _MAIN, query.path, query.digest)
+
+        def is_wanted(record: CopyRecord) -> bool:
+            owner = record.owner
+            return (owner.tenant, owner.app, owner.container, record.path, record.digest) == wanted
+
+        try:
+            async with self._lock:
+                await trio.to_thread.run_sync(self._save_copies)
+            return await trio.to_thread.run_sync(self._written.list_written, is_wanted)
+        except OSError as error:
+            raise GatewayError(f"the copies of {query.path} cannot be read: {error}") from error
 
     def _read_value(self, version: SecretOrConfigVersion) -> bytes:
         return self._values.value(version.kind, version.name, version.version)

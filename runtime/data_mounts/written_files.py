@@ -26,6 +26,7 @@ from consensus.model.secret_and_config_versions import MAX_BYTES
 from runtime.data_mounts.memory_folder import label_for_containers
 from runtime.data_mounts.plan import SecretOrConfigFile, path_on_node
 from runtime.directory_listing import list_folder, read_entries
+from runtime.peers.rpc import Service
 from runtime.trees import remove_tree
 
 _CONTENT, _RECORD = "content", "record.json"
@@ -70,6 +71,37 @@ class AttachedCopy(Struct, frozen=True, kw_only=True):
     content: Path
     memory: Path
     marker: Path
+
+
+class CopyQuery(Struct, frozen=True, kw_only=True):
+    """Selects the copies of one config file of an app or job.
+
+    Attributes:
+        container: the name of an init container or sidecar; "" for the main container.
+        digest: the SHA-256 of the config.
+    """
+
+    app: str
+    container: str
+    path: str
+    digest: str
+
+
+class WrittenCopy(Struct, frozen=True, kw_only=True):
+    """A copy that differs from its config.
+
+    Attributes:
+        file: its path relative to the node's data directory.
+        digest: the SHA-256 of its present content.
+    """
+
+    slot: int
+    file: str
+    digest: str
+
+
+FIND_WRITTEN_COPIES = Service("node.find_written_copies", CopyQuery, list[WrittenCopy])
+"""Peer service that returns the copies of a config file that containers have written to."""
 
 
 def _digest(data: bytes) -> str:
@@ -151,6 +183,18 @@ class WrittenFiles:
             _write_record(directory, replace(_read_record(directory), is_from_memory=True))
             _overwrite(copy.content, data)
             copy.marker.write_text(_digest(data))
+
+    def list_written(self, is_wanted: Callable[[CopyRecord], bool]) -> list[WrittenCopy]:
+        """Return the selected copies that differ from their configs."""
+        found = []
+        for record, content in self._list_copies():
+            if is_wanted(record) and content.exists():
+                with content.open("rb") as file:
+                    digest = hashlib.file_digest(file, "sha256").hexdigest()
+                if digest != record.digest:
+                    name = str(content.relative_to(self.root.parent))
+                    found.append(WrittenCopy(slot=record.owner.slot, file=name, digest=digest))
+        return found
 
     def remove_unchanged(
         self, attached: Collection[Path], may_be_used: Callable[[FileOwner], bool]

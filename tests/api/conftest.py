@@ -64,6 +64,7 @@ from runtime.container_access import (
     NodeUnreachable,
 )
 from runtime.container_gateway.local_handlers import FORMER, NODE_HISTORY
+from runtime.data_mounts.written_files import FIND_WRITTEN_COPIES
 from runtime.databases import peer_calls as databases
 from runtime.engine.image_metadata import ImageFacts
 from runtime.images import rpc_services as images
@@ -334,6 +335,7 @@ class FakeNodes:
             READ_LOG: self._fail,
             POLL_ONCE: self._fail,
             FIND_PATHS: self._fail,
+            FIND_WRITTEN_COPIES: self._list_nothing,
             **dict.fromkeys((CHECK_FOLDER, MERGE_INTO_FOLDER, FINISH_SHARE), self._list_nothing),
             FIND_PROJECT: self._fail,
             FIND_VOLUMES: self._fail,

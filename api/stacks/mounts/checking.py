@@ -12,15 +12,20 @@ from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import DesiredObjects
 from api.dispatch.call import Call
+from api.formats.compose.extensions.routes import EXTENSION
 from api.formats.compose.mounts.facts import MOUNTS_KEY, ProjectFacts, ProjectMount
 from api.resources.name_resolution import get_read_permission
 from api.stacks.mounts.container_paths import map_spec_mounts
+from api.stacks.mounts.moved_backups import map_moved_folders, move_backup_paths
 from api.stacks.mounts.neighbours import MayRead
 from api.stacks.mounts.refusals import MountReview
+from api.stacks.mounts.written_files import check_written_files
 from consensus.apply.mount_sources import changes_records
-from consensus.commands import AnyCommand, RecordSources
+from consensus.commands import AnyCommand, RecordSources, SetStackBackupSettings
 from consensus.log.feature_levels import SOURCE_HOMES
 from consensus.model.mount_source import MountSource, SourceOrigin
+from consensus.model.ownership import Person
+from consensus.queries.backups.stack_backups import get_stack_backup_state
 from consensus.queries.volumes.source_homes import map_homes
 from consensus.store.state import State
 
@@ -58,8 +63,11 @@ async def check_deployed_mounts(
     state, may_read = call.state, make_volume_reader_check(call)
     is_exempt, is_unprivileged = is_exempt or is_never_refused(call, stack), not call.author.may_grant_node_access
 
+    if wanted.refusals:
+        return CheckedMounts()
+    mounts = msgspec.convert(compose.get(MOUNTS_KEY), list[ProjectMount] | None, strict=False)
+
     def check() -> CheckedMounts:
-        mounts = msgspec.convert(compose.get(MOUNTS_KEY), list[ProjectMount] | None, strict=False)
         known = (
             None if mounts is None else replace(facts or ProjectFacts(folder=_DEEP_FOLDER, mounts=[]), mounts=mounts)
         )
@@ -68,16 +76,33 @@ async def check_deployed_mounts(
         if not is_exempt and (refusal := next(review.list_refusals(), None)) is not None:
             raise refusal
         records = [] if known is None else _plan_record(state, stack, known, wanted, is_unprivileged=is_unprivileged)
-        return CheckedMounts(
-            [
-                *_describe_shared_folders(mounts or ()),
-                *_describe_replaced_host_paths(mounts or ()),
-                *dict.fromkeys(review.warnings),
-            ],
-            records,
-        )
+        moves = {} if known is None else map_moved_folders(state, stack, known, specs)
+        backups = _follow_moves_in_backups(call, stack, compose, moves)
+        warnings = [*_describe_shared_folders(mounts or ()), *_describe_replaced_host_paths(mounts or ()), *dict.fromkeys(review.warnings), *backups.warnings]
+        return CheckedMounts(warnings, [*records, *backups.records])
 
-    return CheckedMounts() if wanted.refusals else await trio.to_thread.run_sync(check)
+    checked = await trio.to_thread.run_sync(check)
+    left = await check_written_files(call, stack, wanted, mounts or (), is_exempt=is_exempt)
+    return replace(checked, warnings=[*checked.warnings, *left])
+
+
+def _follow_moves_in_backups(
+    call: Call, stack: str, compose: Mapping[str, Any], moves: Mapping[str, str]
+) -> CheckedMounts:
+    """Plan the change of the included host paths, or say how to make it if the deploy cannot."""
+    present = get_stack_backup_state(call.state, stack).settings
+    moved = move_backup_paths(present, moves)
+    is_in_file = (compose.get(EXTENSION) or {}).get("backup") is not None
+    if moved != present and not (is_in_file or present.from_file) and call.author.may_grant_node_access:
+        return CheckedMounts(records=[SetStackBackupSettings(stack, moved, Person(user_id=call.identity.user_id))])
+    where = f"in {EXTENSION}.backup" if is_in_file else f"with `hivemind backup set {stack}`"
+    return CheckedMounts(
+        [
+            f"{old} was moved, so backups must include {new} instead: set that {where}"
+            for old, new in moves.items()
+            if old in present.included_host_paths
+        ]
+    )
 
 
 def _describe_shared_folders(mounts: Sequence[ProjectMount]) -> list[str]:

@@ -253,9 +253,12 @@ def list_data_not_backed_up(state: State, stack: str, *, read_only: bool = False
     """
     settings = get_stack_backup_state(state, stack).settings
     advice = f"an admin can add host paths with `hivemind backup set {stack} --include PATH`"
+    mounted = {mount.name for row in list_workloads(state, stack) for mount in row.spec.all_volume_mounts}
     for volume in list_data_volumes(state, stack):
         if volume.type == "hostpath":
-            if normalize_path(volume.path or "") not in settings.included_host_paths:
+            # The volume of a project's folder outlives its mount, as after the folder was moved.
+            is_left = volume.sources and volume.name not in mounted
+            if not is_left and normalize_path(volume.path or "") not in settings.included_host_paths:
                 yield strip_namespace(volume.name), f"it is the host path {volume.path}; {advice}"
         elif volume.type != "local":
             yield strip_namespace(volume.name), f"volumes of type {volume.type} are not backed up"

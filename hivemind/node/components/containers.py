@@ -38,7 +38,7 @@ from runtime.container_gateway.client import ContainerGateway
 from runtime.container_gateway.local_handlers import LAYER_DATA, LocalContainerHandlers
 from runtime.data_mounts.delivery import SecretAndConfigDelivery
 from runtime.data_mounts.memory_folder import node_memory_folder
-from runtime.data_mounts.written_files import WrittenFiles
+from runtime.data_mounts.written_files import FIND_WRITTEN_COPIES, WrittenFiles
 from runtime.databases.helper_containers import HelperContainers
 from runtime.databases.node_component import NodeDatabases
 from runtime.databases.repository_archive import open_archive
@@ -169,6 +169,7 @@ class ContainerComponents:
             local=core.engine_is_local,
             requests=partial(proxy.figures.read, max_age_s=0.5),
         )
+        core.nodes.serve(FIND_WRITTEN_COPIES, self.data_delivery.find_written_copies)
         core.nodes.serve(READ_USAGE, self.usage.read)
         core.nodes.serve(LAYER_DATA, self.agent.layers.get_scan_result)
         self.local = LocalContainerHandlers(self.agent, core.engine, lambda: list(self.vitals.history), kept_logs)

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Mapping
 from posixpath import dirname
 from typing import Annotated, Literal
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
 
 from consensus.model.mounts import Id
@@ -60,6 +60,8 @@ class FolderIndex(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
         read_only: whether all containers mount the volume read-only.
         overwrite, keep: paths at or below which conflicts are resolved in favour of the folder (`overwrite`) or the
             volume (`keep`). A database in use is overwritten only if it is named explicitly.
+        protected: paths that hold the files of other folders, so that their absence from this one is no deletion.
+            Versions before 0.9.0 reject this field.
     """
 
     entries: dict[str, Entry]
@@ -67,6 +69,18 @@ class FolderIndex(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
     read_only: bool = False
     overwrite: list[str] = []
     keep: list[str] = []
+    protected: list[str] | UnsetType = UNSET
+
+    def omit_protected(self, base: dict[str, Entry]) -> dict[str, Entry]:
+        """Return `base` without the protected paths, and their parents, that the folder lacks."""
+        if not (tops := self.protected or ()):
+            return base
+        parents = {parent for top in tops for parent in list_parent_paths(top)}
+        return {
+            path: entry
+            for path, entry in base.items()
+            if path in self.entries or not (path in parents or is_within(path, tops))
+        }
 
     def validate(self) -> None:
         """Raise ValueError if a path escapes the folder or has no parent entry, or if an entry is invalid."""

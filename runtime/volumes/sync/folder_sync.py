@@ -85,7 +85,7 @@ def sync_folder(
         read_archive(staging, read)
         index, recorded = _read_folder_index(staging), load_last_sync_entries(directory)
         is_empty, sent = not os.listdir(directory), set(os.listdir(staging))
-        base = {} if recorded is None and is_empty else recorded
+        base = {} if recorded is None and is_empty else recorded and index.omit_protected(recorded)
 
         def is_sent(entry: Entry) -> bool:
             return dry_run or entry.content in sent

@@ -432,3 +432,41 @@ def test_recovery_points_from_before_and_after_sharing_can_be_restored(start):
     server.run("backup", "restore", "one", "--point", before)
     server.run("stack", "start", "one")
     assert (read(server.see("one")), read(folder)) == ({"file": "before"}, {"file": "after"})
+
+
+def test_backups_follow_a_shared_folder_that_was_moved(start):
+    server = start()
+    server.machine = "machine-1"
+    server.init("--schedule", "off")
+    write(server.root / "media", {"movies/film": "film"})
+    server.release("one", "../media:/shared")
+    server.run("backup", "set", "one", "--exclude", "media:*.tmp")
+    server.run("volume", "share", "media", "-n", "one")
+    server.release("two", "../media/movies:/shared:ro")
+    for old, new in (("media", "library"), ("library", "media")):
+        folder = (server.root / old).rename(server.root / new)
+        server.release("one", f"../{new}:/shared")
+        server.release("two", f"../{new}/movies:/shared:ro")
+        server.read("backup", "run", "one")
+        status = server.get_status("one")
+        assert (status["settings"]["include"], status["settings"]["exclude"]) == ([str(folder)], [f"{folder}:*.tmp"])
+        assert (status["unprotected"], server.see("one")) == ([], folder)
+        assert [each["name"] for each in server.get_status("two")["unprotected"]] == [f"{new}.movies"]
+
+
+def test_a_sync_leaves_the_files_of_a_folder_that_was_moved_out_of_its_parent(start, monkeypatch):
+    server = start()
+    project = server.root / "one"
+    write(project, {"data/db/rows": "rows", "data/in/up/photo": "photo", "data/old": "old"})
+    monkeypatch.chdir(project)
+    server.release("one", "./data:/d")
+    server.release("one", "./data/db:/d/db", "./data/in/up:/up")
+    (project / "data/in/up").rename(project / "uploads")
+    (project / "data/in").rmdir()
+    server.release("one", "./data/db:/d/db", "./uploads:/up")
+    (project / "data/old").unlink()
+    refusal = server.release("one", "./data:/d", "./uploads:/up", fails=True)
+    assert ("./data/old" in refusal, "photo" in refusal) == (True, False)
+    server.follow(refusal.partition("to leave them")[0], "stack deploy")
+    assert "photo" not in server.run("stack", "deploy", "one", "--overwrite", "./data")
+    assert read(server.see("one", "/d")) == {"db/rows": "rows", "in/up/photo": "photo"}

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 from pathlib import Path
 
 import pytest
 
+from runtime.data_mounts.written_files import WrittenFiles
+from tests.sim.cluster.test_host_path_backups import read, write
+from tests.sim.cluster.test_shared_folders import Server
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
 
@@ -42,7 +46,7 @@ def test_writes_survive_until_the_file_is_edited_and_return_with_a_rollback(clus
         mounts = (mount for each in cluster.list_running() for mount in each.spec.mounts)
         return [Path(mount.source) for mount in mounts if mount.target == "/app.ini"]
 
-    def read():
+    def read_all():
         return sorted(path.read_text() for path in list_files())
 
     def list_reported():
@@ -56,17 +60,17 @@ def test_writes_survive_until_the_file_is_edited_and_return_with_a_rollback(clus
         path.write_text(text)
     for _ in range(2):
         run("stack", "restart", "shop")
-        assert read() == written
+        assert read_all() == written
     deploy("first", 2)
-    assert read() == written
+    assert read_all() == written
 
     deploy("second", 2)
-    assert read() == ["second"] * replicas
+    assert read_all() == ["second"] * replicas
     wait_until(lambda: len(list_reported()) == replicas, 120, "the alerts", poll_s=10)
     assert sorted(path.read_text() for path in list_reported()) == written
 
     run("stack", "rollback", "shop")
-    assert read() == written
+    assert read_all() == written
     wait_until(lambda: not list_reported(), 120, "the end of the alerts", poll_s=10)
     assert len(list((tmp_path / "cluster").rglob("written-files/*/content"))) == replicas
 
@@ -75,3 +79,83 @@ def test_writes_survive_until_the_file_is_edited_and_return_with_a_rollback(clus
     for path in list_reported():
         path.unlink()
     wait_until(lambda: not list_reported(), 120, "the end of the alerts", poll_s=10)
+
+
+def test_a_deploy_never_replaces_a_written_file_silently(simulate, tmp_path, monkeypatch):
+    server = Server(simulate, tmp_path, monkeypatch)
+    project = server.root / "shop"
+    write(project, {"conf/app.ini": "first", "other.ini": "other", "third.ini": "third"})
+    monkeypatch.chdir(project)
+
+    def see():
+        return server.see("shop", "/d/app.ini")
+
+    def list_steps(refusal):
+        return re.findall(r"Step [0-9]+: .*?Run `hivemind ([^`]+)`", " ".join(refusal.split()))
+
+    def follow(*commands):
+        for command in commands:
+            words = shlex.split(command)
+            if words[0] == "cp":
+                # The simulated engine has no file system to copy from.
+                assert (words[1], words[3:]) == ("web:/d/app.ini", ["-n", "shop"])
+                Path(words[2]).write_bytes(see().read_bytes())
+            else:
+                server.run(*words)
+
+    server.release("shop", "./other.ini:/d/app.ini")
+    assert "written-files" not in server.release("shop", "./conf/app.ini:/d/app.ini"), "nothing was written"
+
+    # A new version of the same file.
+    (copy := see()).write_text("rewritten at the start")
+    assert "written-files" not in server.release("shop", "./conf/app.ini:/d/app.ini")
+    write(project, {"conf/app.ini": "second"})
+    assert f"written-files/{copy.parent.name}/content" in server.release("shop", "./conf/app.ini:/d/app.ini")
+
+    # Another file.
+    see().write_text("written")
+    follow(*list_steps(server.release("shop", "./other.ini:/d/app.ini", fails=True)))
+    server.release("shop", "./other.ini:/d/app.ini")
+    assert see().read_text() == "written"
+    see().write_text("unwanted")
+    assert "`:ro`" in server.release("shop", "./third.ini:/d/app.ini", fails=True)
+    for mount in ("./other.ini:/d/app.ini:ro", "./third.ini:/d/app.ini"):
+        server.release("shop", mount)
+    assert see().read_text() == "third"
+
+    see().write_text("before the rollback")
+    server.run("stack", "rollback", "shop")
+    assert see().read_text() == "written"
+    server.release("shop", "./third.ini:/d/app.ini")
+
+    # Removing the mount.
+    see().write_text("latest")
+    server.release("shop")
+    server.release("shop", "./third.ini:/d/app.ini")
+
+    # The file's folder, also while the stack is stopped.
+    server.run("stack", "stop", "shop")
+    refusal = server.release("shop", "./conf:/d", fails=True)
+    assert not server.state.volumes
+    follow(*list_steps(refusal)[:3])
+    server.release("shop", "./conf:/d")
+    assert read(server.see("shop", "/d")) == {"app.ini": "latest"}
+
+    # Going on without the writes.
+    write(project, {"etc/app.ini": "local"})
+    server.release("shop", "./third.ini:/etc/app/app.ini")
+    server.see("shop", "/etc/app/app.ini").write_text("unwanted")
+    follow(list_steps(server.release("shop", "./etc:/etc/app", fails=True))[-1])
+    assert "written-files/" in server.release("shop", "./etc:/etc/app")
+    assert read(server.see("shop", "/etc/app")) == {"app.ini": "local"}
+
+
+def test_a_deploy_warns_if_a_node_cannot_say_whether_a_file_was_written(simulate, tmp_path, monkeypatch):
+    def fail(*_):
+        raise OSError(5, "Input/output error")
+
+    server = Server(simulate, tmp_path, monkeypatch)
+    write(server.root / "shop", {"conf/app.ini": "first"})
+    server.release("shop", "./conf/app.ini:/d/app.ini")
+    monkeypatch.setattr(WrittenFiles, "list_written", fail)
+    assert "not every node could be asked" in " ".join(server.release("shop", "./conf:/d").split())

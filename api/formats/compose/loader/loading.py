@@ -61,12 +61,14 @@ class FolderBackedVolume(Struct, frozen=True):
         parts: the relative paths that services mount; "" is the whole directory.
         read_only: whether all of those paths are mounted read-only.
         on_all_nodes: whether the volume should be of type `folder`, which every node can mount.
+        protected: the relative paths that are homes of sources elsewhere in the project, as after a move.
     """
 
     path: Path
     parts: frozenset[str] = frozenset({""})
     read_only: bool = False
     on_all_nodes: bool = False
+    protected: frozenset[str] = frozenset()
 
 
 class Project(Struct, frozen=True, kw_only=True):

@@ -209,8 +209,8 @@ class _FileEmbedder:
         if writable:
             self._warnings.append(
                 f"services.{name}: writes to {', '.join(writable)} stay in each container's own copy, which its node"
-                " keeps until you edit the file. To share them and back them up, mount the file's folder; if nothing"
-                " writes, add :ro"
+                " keeps until you edit the file. To share them and back them up, mount the file's folder, after"
+                " fetching any writes with `hivemind cp`; if nothing writes, add :ro"
             )
         changed = {"volumes": mounts, "configs": configs, "x-directories": directories}
         return {**service, **{key: value for key, value in changed.items() if value or key in service}}
@@ -295,9 +295,21 @@ class _FileEmbedder:
                 " it are not copied; use `hivemind cp`"
             )
             return
-        known = self._folders.get(home.volume, FolderBackedVolume(root, frozenset(), True, home.on_all_nodes))
+        known = self._folders.get(home.volume) or FolderBackedVolume(
+            root, frozenset(), True, home.on_all_nodes, self._list_homes_of_other_paths(home.volume, root)
+        )
         self._folders[home.volume] = replace(
             known, parts=known.parts | {home.sub_path}, read_only=known.read_only and read_only
+        )
+
+    def _list_homes_of_other_paths(self, volume: str, root: Path) -> frozenset[str]:
+        """Return the paths in a volume that belong to sources which are not at the same place below `root`."""
+        return frozenset(
+            home.sub_path
+            for source, home in self._homes.items()
+            # An absolute path to the root is the folder's name on a node.
+            if home.volume == volume and (home.sub_path or not source.startswith("/"))
+            if os.path.realpath(root / home.sub_path) != os.path.realpath(self._folder / source)
         )
 
     def _find_local_root(self, volume: str) -> Path | None:

@@ -52,6 +52,10 @@ class RecordedHomes:
         new_paths = [(each, moved and _find_moved_node_folder(each, moved, own_node)) for each in records]
         self.moved_in_place = {path for _, path in new_paths if path}
         """The new paths of the node's folders that were moved with their live files. Their records no longer apply."""
+        self.in_place_moves = {
+            join_sub_paths(each.volume.path or "", each.source.sub_path): path for each, path in new_paths if path
+        }
+        """The new path of each of those folders, by its old path."""
         self.records = [each for each, path in new_paths if each.volume.type != "folder" and not path]
         """The records of data. Volumes of type `folder` only hold copies of the project's files."""
         self._copies = {each.source.path: each for each in records if each.volume.type == "folder"}
