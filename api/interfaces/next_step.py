@@ -27,9 +27,9 @@ StepAction = Literal[
 ]
 CHOOSE_A_STEP = "Choose one step, and then deploy again."
 """Introduces the steps in the message of a refused deploy. A git deploy's run stores only that message."""
-PersonTask = Literal["correct_code", "correct_setting", "supply_value", "provide_node", "investigate"]
 FOLLOW_THE_STEPS = "Take all steps but the last, or only the last, and then deploy again."
 """Used in place of `CHOOSE_A_STEP` if the first way forward has several steps."""
+PersonTask = Literal["correct_code", "correct_setting", "supply_value", "provide_node", "investigate"]
 
 
 class NextStep(Struct, frozen=True, kw_only=True):

@@ -6,7 +6,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from api.interfaces.next_step import CHOOSE_A_STEP
+from api.interfaces.next_step import CHOOSE_A_STEP, FOLLOW_THE_STEPS
 from api.views.app import make_app_item
 from api.views.domain import count_serving_replicas
 from consensus.model.alert import Alert, AlertKind
@@ -265,6 +265,8 @@ def _recommend_next_step(
     kind, summary = _STEPS[cause.stage]
     if CHOOSE_A_STEP in cause.reason:
         summary = "Take one of the steps in the failure's message, and deploy again."
+    elif FOLLOW_THE_STEPS in cause.reason:
+        summary = "Follow the steps in the failure's message, and deploy again."
     text = summary[0].lower() + summary[1:-1]
     if row is None:
         return StackNextStep(

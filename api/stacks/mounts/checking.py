@@ -78,7 +78,12 @@ async def check_deployed_mounts(
         records = [] if known is None else _plan_record(state, stack, known, wanted, is_unprivileged=is_unprivileged)
         moves = {} if known is None else map_moved_folders(state, stack, known, specs)
         backups = _follow_moves_in_backups(call, stack, compose, moves)
-        warnings = [*_describe_shared_folders(mounts or ()), *_describe_replaced_host_paths(mounts or ()), *dict.fromkeys(review.warnings), *backups.warnings]
+        warnings = [
+            *_describe_shared_folders(mounts or ()),
+            *_describe_replaced_host_paths(mounts or ()),
+            *dict.fromkeys(review.warnings),
+            *backups.warnings,
+        ]
         return CheckedMounts(warnings, [*records, *backups.records])
 
     checked = await trio.to_thread.run_sync(check)

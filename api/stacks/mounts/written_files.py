@@ -199,9 +199,7 @@ def _list_steps(state: State, stack: str, file: _ReplacedFile) -> Iterator[NextS
 
 
 def _make_refusal(problem: str, ways: Sequence[NextStep]) -> DecisionNeeded:
-    lines = [
-        f"{problem}, and the deploy would replace it with another file. Nothing was changed. {FOLLOW_THE_STEPS}"
-    ]
+    lines = [f"{problem}, and the deploy would replace it with another file. Nothing was changed. {FOLLOW_THE_STEPS}"]
     for number, step in enumerate(ways, 1):
         command = f" Run `hivemind {shlex.join(step.command)}`" if step.command else ""
         lines.append(f"Step {number}: {step.text}{command}")
