@@ -155,13 +155,15 @@ def test_a_clone_without_the_data_deletes_none(tmp_path, read_only, deleted, goe
 
 
 @pytest.mark.parametrize(
-    ("read_only", "modified_at_s", "conflicts"), [(True, 50, []), (True, 150, ["page"]), (False, 50, ["new", "page"])]
+    ("read_only", "modified_at_s", "conflicts"),
+    [(True, 50, []), (True, 150, ["page"]), (False, 50, ["new", "page"]), (False, 150, ["page"])],
 )
 def test_a_volume_that_an_earlier_version_has_filled(tmp_path, read_only, modified_at_s, conflicts):
     pair = Pair(tmp_path, {"page": "one", "same": "x"}, read_only=read_only)
     write_sync_record(pair.volume, None)
     os.utime(pair.volume / "page", (modified_at_s, modified_at_s))
     write(pair.local, {"page": "two", "new": "x"})
+    os.utime(pair.local / "new", (modified_at_s, modified_at_s))
     assert pair.sync(created_at_s=100.0).conflicts == conflicts
     assert read(pair.volume)["page"] == ("one" if conflicts else "two")
 
