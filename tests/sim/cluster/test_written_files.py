@@ -9,7 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from runtime.container_gateway.client import ContainerGateway
 from runtime.data_mounts.written_files import WrittenFiles
+from tests.hivemind.cli.test_cp import Files
 from tests.sim.cluster.test_host_path_backups import read, write
 from tests.sim.cluster.test_shared_folders import Server
 from tests.support.simulated.cluster import SimulatedCluster
@@ -86,6 +88,7 @@ def test_a_deploy_never_replaces_a_written_file_silently(simulate, tmp_path, mon
     project = server.root / "shop"
     write(project, {"conf/app.ini": "first", "other.ini": "other", "third.ini": "third"})
     monkeypatch.chdir(project)
+    monkeypatch.setattr(ContainerGateway, "read_files", Files(tmp_path / "container").read_files)
 
     def see():
         return server.see("shop", "/d/app.ini")
@@ -95,13 +98,11 @@ def test_a_deploy_never_replaces_a_written_file_silently(simulate, tmp_path, mon
 
     def follow(*commands):
         for command in commands:
-            words = shlex.split(command)
-            if words[0] == "cp":
+            if command.startswith("cp "):
                 # The simulated engine has no file system to copy from.
-                assert (words[1], words[3:]) == ("web:/d/app.ini", ["-n", "shop"])
-                Path(words[2]).write_bytes(see().read_bytes())
-            else:
-                server.run(*words)
+                (path,) = re.findall(r"web:/(\S+)", command)
+                write(tmp_path / "container", {path: server.see("shop", f"/{path}").read_text()})
+            server.run(*shlex.split(command))
 
     server.release("shop", "./other.ini:/d/app.ini")
     assert "written-files" not in server.release("shop", "./conf/app.ini:/d/app.ini"), "nothing was written"
