@@ -6,9 +6,13 @@ import json
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
+import msgspec
 import pytest
 
+from api.formats.compose.mounts.facts import ProjectFacts, ResolvedMounts
+from api.formats.compose.mounts.layout import resolve_homes
 from api.formats.detection.formats import detect_format
 from api.formats.detection.project_folder import BoundedProjectFolder
 from consensus.model.pipeline_stack import PipelineStack
@@ -75,12 +79,18 @@ class Sent(Exception):
     """The files were read, and a change was about to be sent."""
 
 
+def resolve_mounts(path, body):
+    return msgspec.to_builtins(ResolvedMounts(resolve_homes(msgspec.convert(body, ProjectFacts), {})))
+
+
 class Offline(Session, frozen=True):
     def ask(self, work, **_):
         if "fetch_all_rows" in work.__qualname__:
             return []
         if "fetch_stack_variables" in work.__qualname__:
             return {"variables": {}}
+        if ".resolve." in work.__qualname__:
+            return work(SimpleNamespace(post=resolve_mounts))
         raise Sent
 
 
