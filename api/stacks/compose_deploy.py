@@ -44,8 +44,9 @@ from api.http.errors import ApiError, Conflict, InvalidRequest, PermissionDenied
 from api.resources.name_resolution import get_read_permission
 from api.stacks.adoption.messages import AdoptionPlan, AdoptionRequest
 from api.stacks.adoption.project_search import warn_about_competing_project
-from api.stacks.host_path_warnings import warn_about_host_paths
+from api.stacks.host_path_warnings import find_host_paths, warn_about_host_paths
 from api.stacks.mounts.checking import check_deployed_mounts
+from api.stacks.mounts.upload_nodes import choose_upload_nodes
 from api.stacks.project_collisions import exempt_other_projects_from_prune
 from api.stacks.shared_volumes import warn_about_same_name_volumes
 from api.views.stack import (
@@ -120,6 +121,7 @@ class StackAnswer(Struct, frozen=True, kw_only=True):
         deploy: the deploy's number, for reading its progress and result at `GET /stacks/NAME/deploys/NUMBER`; null for
             a dry run, or if nothing had to change.
         adoption: the plan for taking over a compose project; null if the deploy adopts none.
+        volume_nodes: in a dry run, the node on which to fill each new volume whose services cannot run on every node.
     """
 
     name: str
@@ -130,6 +132,7 @@ class StackAnswer(Struct, frozen=True, kw_only=True):
     checkpoint: str | None = None
     deploy: int | None = None
     adoption: AdoptionPlan | None = None
+    volume_nodes: dict[str, str] = {}
 
 
 async def deploy_project(
@@ -256,7 +259,10 @@ async def _attempt_deploy(
         raise Conflict(f"{to_api_error(errors).message}; {advice}") from None
     warnings = [*mounts.warnings, *storage.warnings, *([advice] if strangers else [])]
     # This must follow the deploy, which checks that the user may mount host paths.
-    warnings += await warn_about_host_paths(call, objects.workloads)
+    host_paths = await find_host_paths(call, objects.workloads)
+    warnings += warn_about_host_paths(call.state, objects.workloads, host_paths)
+    choose = partial(choose_upload_nodes, call.state, name, objects, host_paths.by_node, call.deps.cluster.node_id)
+    volume_nodes = await trio.to_thread.run_sync(choose) if body.dry_run and objects.volumes else {}
     if call.identity.run is None and find_stack_pipeline(call.state, name) is not None:
         warnings.append(
             f"stack {name} follows a repository, whose next push undoes this deploy; `hivemind stack detach {name}`"
@@ -265,7 +271,7 @@ async def _attempt_deploy(
     message = "Stack deploy started" if body.atomic else "Stack deployed successfully"
     message = "Nothing was changed" if body.dry_run else message
     done = replace(done, warnings=[*rivals, *done.warnings, *warnings])
-    return StackAnswer(name=name, message=message, adoption=plan, **asdict(done))
+    return StackAnswer(name=name, message=message, adoption=plan, volume_nodes=volume_nodes, **asdict(done))
 
 
 def _list_external_objects(wanted: DesiredObjects) -> set[str]:

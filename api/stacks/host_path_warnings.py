@@ -10,6 +10,7 @@ import shlex
 from collections.abc import Iterable
 
 import trio
+from msgspec import Struct
 
 from api.containers.fan_out import call_service_on_nodes
 from api.dispatch.call import Call
@@ -30,28 +31,36 @@ _SYSTEM_PATH = re.compile(r"/|/(dev|etc|lib|proc|run|sys|usr|var/(lib/docker|log
 _LOOKUP_TIMEOUT_S = 2.0
 
 
-async def warn_about_host_paths(call: Call, apps: Iterable[WorkloadSpec]) -> list[str]:
-    """Check which nodes have the host paths that `apps` mount, and return warnings about likely surprises."""
+class FoundHostPaths(Struct, frozen=True):
+    """The host paths that exist on each node. `is_complete` says whether all nodes have responded."""
+
+    by_node: dict[str, list[str]] = {}
+    is_complete: bool = False
+
+
+async def find_host_paths(call: Call, apps: Iterable[WorkloadSpec]) -> FoundHostPaths:
+    """Ask the nodes which of the host paths that `apps` mount they have."""
+    if paths := list(dict.fromkeys(path for app in apps for path in sorted(app.host_paths)))[:MAX_HOST_PATHS]:
+        with trio.move_on_after(_LOOKUP_TIMEOUT_S):
+            found, silent = await call_service_on_nodes(call.state, call.deps.nodes, None, FIND_PATHS, paths)
+            return FoundHostPaths(found, not silent)
+    return FoundHostPaths()
+
+
+def warn_about_host_paths(state: State, apps: Iterable[WorkloadSpec], found: FoundHostPaths) -> list[str]:
+    """Return warnings about likely surprises with the host paths that `apps` mount."""
     users: dict[str, list[WorkloadSpec]] = {}
     for app in apps:
         for path in sorted(app.host_paths):
             users.setdefault(path, []).append(app)
-    if not users:
-        return []
-    paths = list(users)[:MAX_HOST_PATHS]
-    found: dict[str, list[str]] = {}
-    is_known = False
-    with trio.move_on_after(_LOOKUP_TIMEOUT_S):
-        found, silent = await call_service_on_nodes(call.state, call.deps.nodes, None, FIND_PATHS, paths)
-        is_known = not silent
     warnings = []
-    for path in paths:
+    for path in list(users)[:MAX_HOST_PATHS]:
         names = ", ".join(strip_namespace(app.name) for app in users[path])
-        having = [node for node, existing in found.items() if path in existing]
+        having = [node for node, existing in found.by_node.items() if path in existing]
         start = f"{path} is a path of the nodes, and its files on your machine are not sent"
         way_out = f"run `mkdir -p {shlex.quote(path)}` on the node that is to keep the files, or use a volume"
         is_of_system = _SYSTEM_PATH.fullmatch(normalize_path(path)) is not None
-        if not having and is_known:
+        if not having and found.is_complete:
             warnings.append(f"{start}. No node has it, so {names} will wait" + ("" if is_of_system else f": {way_out}"))
         elif is_of_system:
             continue
@@ -60,7 +69,7 @@ async def warn_about_host_paths(call: Call, apps: Iterable[WorkloadSpec]) -> lis
         else:
             by_place: dict[str, list[str]] = {}
             for app in users[path]:
-                place = _describe_place(call.state, app, normalize_path(path), having)
+                place = _describe_place(state, app, normalize_path(path), having)
                 by_place.setdefault(place, []).append(strip_namespace(app.name))
             warnings.append(
                 ". ".join([start, *(f"{', '.join(apps)} will {place}" for place, apps in by_place.items())])

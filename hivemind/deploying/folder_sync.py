@@ -291,7 +291,7 @@ async def fill_empty_volumes(
             index, _ = await trio.to_thread.run_sync(
                 partial(_index_with_origins, folder, is_commit, skips_invalid_names=is_initial)
             )
-            node = _find_co_mounted_volume_node(project, name, homes) if is_initial else None
+            node = (_find_co_mounted_volume_node(project, name, homes) or folder.node_id) if is_initial else None
             sync = await sync_files_to_volume(
                 client, name, folder, index, index.entries, is_initial=is_initial, node=node
             )

@@ -79,7 +79,10 @@ def deploy_project(
     plan = check(project, report) if project.folders or has_binds or force_recreate or adopt else {"objects": []}
     apps = {each["name"] for each in plan["objects"] if each["kind"] == "app" and each["change"] != "delete"}
     report_adoption_plan(plan, report)
-    project = omit_folders_adopted_by_node(project, plan)
+    project, nodes = omit_folders_adopted_by_node(project, plan), plan.get("volume_nodes", {})
+    project = replace(
+        project, folders={key: replace(it, node_id=nodes.get(key)) for key, it in project.folders.items()}
+    )
     has_folders = project.folders or choices.overwrite or choices.keep
     copied, readers = (
         sync_folders_to_volumes(own, project, choices, report, dry_run=False) if has_folders else ({}, set())

@@ -2,13 +2,15 @@
 
 `api/formats/compose/mounts` chooses the homes.
 
-resolving.py    resolves a project's mounts, for a client that is about to upload its files
-checking.py     checks the mounts of a deploy, and plans their record
-refusals.py     the changes of mounts that need a person's decision, each with its ways forward
-written_files.py  checks the deploys that replace a writable config file
-moved_backups.py  makes the backup settings follow a moved folder that is used in place
-steps.py        the wording and the commands of those ways forward
+resolving.py        resolves a project's mounts, for a client that is about to upload its files
+checking.py         checks the mounts of a deploy, and plans their record
+refusals.py         the changes of mounts that need a person's decision, each with its ways forward
+verdict.py          completes that review with what only the nodes know
+written_files.py    checks the deploys that replace a writable config file
+moved_backups.py    makes the backup settings follow a moved folder that is used in place
+steps.py            the wording and the commands of those ways forward
 container_paths.py  what each path of a stack's containers has now, and what a deploy would give it
-neighbours.py   the other stacks that use a project's folders
-derivation.py   derives the records of a stack that an earlier version has deployed
+upload_nodes.py     chooses the node of a folder's new volume
+neighbours.py       the other stacks that use a project's folders
+derivation.py       derives the records of a stack that an earlier version has deployed
 """

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from api.formats.compose.mounts.facts import ProjectMount
-from consensus.model.mount_source import join_sub_paths, spell_path_source
+from consensus.model.mount_source import join_sub_paths, list_parents, spell_path_source
 from consensus.model.mounts import normalize_path
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import Volume
@@ -38,6 +39,23 @@ class MountedData(Struct, frozen=True, kw_only=True):
 
 def make_container_path(service: str, target: str) -> ContainerPath:
     return service.lower(), normalize_path(target)
+
+
+def find_enclosing_mount(
+    mounts: Mapping[ContainerPath, MountedData], path: ContainerPath
+) -> tuple[MountedData, MountedData] | None:
+    """Return the mount that contains a container path which is no mount point, and the data that the path has in it."""
+    service, target = path
+    for top, rest in list_parents(target):
+        if (outer := mounts.get((service, top))) is not None:
+            inner = replace(
+                outer,
+                sub_path=outer.volume and join_sub_paths(outer.sub_path, rest),
+                host_path=outer.host_path and join_sub_paths(outer.host_path, rest),
+                source=outer.source and spell_path_source(join_sub_paths(outer.source, rest)),
+            )
+            return (outer, inner) if rest else None
+    return None
 
 
 def map_spec_mounts(specs: Iterable[WorkloadSpec], volumes: Mapping[str, Volume]) -> dict[ContainerPath, MountedData]:

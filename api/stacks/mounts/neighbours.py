@@ -18,6 +18,7 @@ from consensus.model.mount_source import (
     spell_path_source,
 )
 from consensus.model.volume import Volume
+from consensus.queries.volumes.host_path_homes import find_home_node
 from consensus.queries.volumes.source_homes import find_machine_node
 from consensus.store import secondary_indexes
 from consensus.store.state import State
@@ -128,13 +129,18 @@ def map_shared_sources(
     binds, shared = list(_list_host_paths(state, may_read)) if own_node else [], {}
     for source, path in origins.paths.items():
         own = neighbours.get(source, [])
-        is_bound = any(
-            (is_written or source in written) and _is_same_folder(path, top, origins.project, is_written=is_written)
+        # A host path is another folder on each node, so the source is the same one only if it is inside or at home.
+        bound_nodes = [
+            node_id
             for top, is_written in binds
-        )
+            if (is_written or source in written) and _is_same_folder(path, top, origins.project, is_written=is_written)
+            if (node_id := find_home_node(state, top) or own_node) == own_node
+            or find_relative_path(path, top) is not None
+        ]
         in_place = [each.volume for each in own if not each.has_own_data]
-        node_id = next((each.node_id for each in in_place if each is not None and each.node_id), own_node)
-        if node_id and (is_bound or in_place) and not is_second_stack_of_project(own):
+        node_id = next((each.node_id for each in in_place if each is not None and each.node_id), None)
+        node_id = node_id or next(iter(bound_nodes), own_node)
+        if node_id and (bound_nodes or in_place) and not is_second_stack_of_project(own):
             shared[source] = node_id
     return shared
 
@@ -152,7 +158,7 @@ def _is_same_folder(path: str, host_path: str, project: str, *, is_written: bool
 def _list_host_paths(state: State, may_read: MayRead) -> Iterator[tuple[str, bool]]:
     """Yield each host path that an app or job mounts, and whether that mount is writable."""
     index = secondary_indexes.SPECS_BY_HOST_PATH
-    for name in {name for path in state.list_terms(index) for name, _ in state.find(index, path)}:
+    for name in sorted({name for path in state.list_terms(index) for name, _ in state.find(index, path)}):
         row = state.apps.get(name) or state.jobs.get(name)
         if row is not None and may_read(row.spec.namespace):
             binds = (bind for _, container in row.spec.containers for bind in container.binds)

@@ -6,7 +6,7 @@ import posixpath
 import shlex
 from collections.abc import Iterator, Mapping
 
-from api.formats.compose.mounts.facts import ProjectFacts, ProjectMount, SourceHome
+from api.formats.compose.mounts.facts import MovedPaths, ProjectFacts, ProjectMount, SourceHome
 from api.formats.compose.mounts.recorded import HomeRecord, RecordedHomes
 from api.formats.compose.translation import list_stack_specs
 from api.formats.compose.volume_names import to_named_source
@@ -16,6 +16,7 @@ from api.stacks.mounts import steps
 from api.stacks.mounts.container_paths import (
     ContainerPath,
     MountedData,
+    find_enclosing_mount,
     make_container_path,
     map_project_mounts,
     map_spec_mounts,
@@ -29,6 +30,7 @@ from consensus.model.mount_source import (
     join_sub_paths,
     list_parents,
     paths_overlap,
+    spell_path_source,
 )
 from consensus.model.mounts import BindMount
 from consensus.model.namespace import strip_namespace
@@ -75,6 +77,7 @@ class MountReview:
     def list_refusals(self) -> Iterator[ApiError]:
         """Yield the refusals. Only the first matters, because its decision may settle the others."""
         yield from self._check_moved_folders()
+        yield from self._check_folders_moved_into_mounts()
         yield from self._check_replaced_homes()
         yield from self._check_hidden_homes()
         yield from self._check_returns_to_left_homes()
@@ -143,7 +146,7 @@ class MountReview:
 
     def _check_replaced_homes(self) -> Iterator[ApiError]:
         """Refuse to change a container path from a written home to a new one."""
-        for path, new in self._wanted.items():
+        for path, new in (*self._wanted.items(), *self._list_paths_taken_by_new_mounts()):
             old = self._running.get(path)
             if old is None or _shows_same_data(old, new) or self._has_existing_home(old, new):
                 continue
@@ -172,6 +175,48 @@ class MountReview:
                     f"{place} has written data in volume {old.address}, and {source} would replace it with other files"
                 )
                 yield steps.make_refusal(problem, list(self._list_steps_for_replacement(old, new, source)))
+
+    def _list_paths_taken_by_new_mounts(self) -> Iterator[tuple[ContainerPath, MountedData]]:
+        """Yield each volume's mount point that is removed, and lies in a new source instead."""
+        for path, old in self._running.items():
+            if old.volume and (found := find_enclosing_mount(self._wanted, path)) is not None:
+                outer, inner = found
+                is_new = outer.source.startswith(".") and self._recorded.find_record(outer.source) is None
+                yield from [(path, inner)] if is_new else []
+
+    def list_covered_folders(self) -> Iterator[tuple[Volume, str, ApiError]]:
+        """Yield each folder of a written home that a new home would cover, with the refusal if it has files."""
+        for path, new in self._wanted.items():
+            is_new = new.source.startswith(".") and new.volume and new.volume not in self._volumes
+            if not is_new or new.read_only or (found := find_enclosing_mount(self._running, path)) is None:
+                continue
+            _, old = found
+            volume = self._volumes.get(old.volume)
+            if volume is None or volume.type != "local" or volume.node_id is None or not _is_written_home(volume):
+                continue
+            if not self._is_separate(new.source, volume):
+                problem = f"{path[0]}: {path[1]} has files in volume {old.address}, and {new.source} would hide them"
+                bind = steps.bind_source(self._stack, new.source, SourceHome(old.volume, old.sub_path))
+                ways = [bind, steps.separate_source(self._stack, new.source, volume)]
+                yield volume, old.sub_path, steps.make_refusal(problem, ways)
+
+    def _check_folders_moved_into_mounts(self) -> Iterator[ApiError]:
+        """Refuse a mount into which a written folder was moved that is no longer mounted by itself."""
+        if (origins := self._facts.origins) is None:
+            return
+        moved, sources = MovedPaths(origins), {path: source for source, path in origins.paths.items()}
+        for record in self._recorded.records:
+            origin, home = record.source.find_origin(origins.machine), record.make_home()
+            now = None if origin is None or origin.place.rest else moved.find_by_identity(origin.place)
+            if now is None or now in sources or record.source.is_former or not record.source.is_written:
+                continue
+            for outer, between in ((sources[top], rest) for top, rest in list_parents(now) if top in sources):
+                source, around = spell_path_source(join_sub_paths(outer, between)), self._homes.get(outer)
+                is_known = self._recorded.find_record(source) is not None or self._is_separate(source, record.volume)
+                if not is_known and (around is None or around.volume != home.volume):
+                    problem = f"{record.source.path} was moved to {source}, and has its data in volume {home.address}"
+                    bind = steps.bind_source(self._stack, source, home)
+                    yield steps.make_refusal(problem, [bind, steps.separate_source(self._stack, source, record.volume)])
 
     def _note_left_homes(self) -> None:
         """Name the written data that loses its last mount while a new home begins.
@@ -274,7 +319,7 @@ class MountReview:
             return
         record = self._recorded.find_record(source)
         is_new = volume.sources is not None if record is None else record.source.is_chosen
-        if self._is_running(mount) and not is_new:
+        if self._is_running(mount) and not is_new and not _has_inner_mount(self._running, mount, target):
             return  # The split exists already, and has an alert.
         outer = self._wanted[make_container_path(mount.service, mount.target)]
         if source not in self._homes and outer.volume and find_relative_path(home.address, outer.address) is not None:
@@ -288,11 +333,10 @@ class MountReview:
 
     def _is_shown(self, mount: ProjectMount, target: str, home: SourceHome) -> bool:
         """Return whether `target` has the data of `home`, or belongs to another mount, which is checked by itself."""
+        if _has_inner_mount(self._wanted, mount, target):
+            return True
         service, top = make_container_path(mount.service, mount.target)
         _, path = make_container_path(service, target)
-        deeper = (other for other, _ in list_parents(path) if find_relative_path(other, top))
-        if any((service, other) in self._wanted for other in deeper):
-            return True
         outer = self._wanted[service, top]
         between, volume = find_relative_path(path, top) or "", self._volumes[home.volume]
         if volume.type == "hostpath" and outer.host_path:
@@ -363,7 +407,10 @@ class MountReview:
         elif self._own_node is not None:
             ways.insert(0, steps.share_volume(volume))
         else:
-            ways.insert(0, steps.ask_person("To share the folder, deploy both projects as one stack, with `include:`."))
+            ways.insert(
+                0,
+                steps.ask_person(f"To share the folder, add this project to stack {neighbour.stack}, with `include:`."),
+            )
         if is_running:
             self.warnings.append(
                 f"{problem}, and this stack has only a copy of the folder; see `hivemind help compose-mounts`"
@@ -398,6 +445,13 @@ class MountReview:
                 origins = filter(None, (each.find_origin(machine) for each in records))
                 if volume.type == "local" and self._may_read(volume.namespace):
                     yield from ((volume, each.place.path) for each in origins)
+
+
+def _has_inner_mount(mounts: Mapping[ContainerPath, MountedData], outer: ProjectMount, target: str) -> bool:
+    """Return whether a path within the target of `outer` belongs to another mount of its service."""
+    service, top = make_container_path(outer.service, outer.target)
+    paths = (path for path, _ in list_parents(make_container_path(service, target)[1]))
+    return any((service, path) in mounts for path in paths if find_relative_path(path, top))
 
 
 def _is_written_home(volume: Volume) -> bool:

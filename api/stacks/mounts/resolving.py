@@ -12,6 +12,7 @@ from api.formats.compose.translation import describe_surroundings
 from api.stacks.mounts.checking import is_never_refused, make_volume_reader_check
 from api.stacks.mounts.neighbours import map_neighbours, map_shared_sources
 from api.stacks.mounts.refusals import MountReview
+from api.stacks.mounts.verdict import raise_first_refusal
 from consensus.log.feature_levels import SOURCE_HOMES
 from consensus.queries.volumes.source_homes import find_machine_node, map_stack_volumes
 
@@ -24,7 +25,7 @@ async def resolve_project_mounts(call: Call, stack: str, facts: ProjectFacts) ->
     state, may_read, may_share = call.state, make_volume_reader_check(call), call.author.may_grant_node_access
     is_exempt, is_recorded = facts.adopts or is_never_refused(call, stack), state.feature_level >= SOURCE_HOMES
 
-    def resolve() -> ResolvedMounts:
+    def resolve() -> tuple[ResolvedMounts, MountReview]:
         around = replace(describe_surroundings(state, stack), records_homes=is_recorded)
         if may_share and facts.origins is not None:
             neighbours = map_neighbours(state, stack, facts, may_read)
@@ -38,9 +39,9 @@ async def resolve_project_mounts(call: Call, stack: str, facts: ProjectFacts) ->
             around = replace(around, shared=shared, moved=moved, own_node=own_node)
         homes = resolve_homes(facts, map_stack_volumes(state, stack), around)
         resolved = replace(facts, mounts=[replace(mount, home=homes.get(mount.source)) for mount in facts.mounts])
-        refusals = MountReview(state, stack, resolved, may_read).list_refusals()
-        if is_recorded and not is_exempt and (refusal := next(refusals, None)) is not None:
-            raise refusal
-        return ResolvedMounts(homes, is_recorded)
+        return ResolvedMounts(homes, is_recorded), MountReview(state, stack, resolved, may_read)
 
-    return await trio.to_thread.run_sync(resolve)
+    answer, review = await trio.to_thread.run_sync(resolve)
+    if is_recorded and not is_exempt:
+        await raise_first_refusal(call, review)
+    return answer

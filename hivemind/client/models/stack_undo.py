@@ -27,6 +27,7 @@ class StackUndo(Struct, frozen=True, kw_only=True):
     checkpoint: str | None = None
     deploy: int | None = None
     adoption: AdoptionPlan | None = None
+    volume_nodes: dict[str, str] = field(default_factory=dict)
     restores: int
     undoes: str
     changes: list[str]

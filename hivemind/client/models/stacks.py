@@ -226,6 +226,7 @@ class Stack(Struct, frozen=True, kw_only=True):
         deploy: the deploy's number, for reading its progress and result at `GET /stacks/NAME/deploys/NUMBER`; null for
             a dry run, or if nothing had to change.
         adoption: the plan for taking over a compose project; null if the deploy adopts none.
+        volume_nodes: in a dry run, the node on which to fill each new volume whose services cannot run on every node.
     """
 
     name: str
@@ -249,6 +250,7 @@ class Stack(Struct, frozen=True, kw_only=True):
     checkpoint: str | None = None
     deploy: int | None = None
     adoption: AdoptionPlan | None = None
+    volume_nodes: dict[str, str] = field(default_factory=dict)
 
 
 class MountLocation(Struct, frozen=True, kw_only=True):

@@ -139,6 +139,41 @@ def test_a_folder_that_was_renamed_with_its_target_gets_its_data_by_the_printed_
     assert list_files(shop, "/media") == ["new", "old"]
 
 
+def test_the_inner_mount_that_shows_a_home_cannot_be_dropped_silently(shop):
+    deploy(shop, ".:/all", "./data:/all/data")
+    assert "Add the mount `./data:/all/data`" in deploy(shop, ".:/all", code=ExitCode.CONFLICT)
+
+
+def follow_first_step(project, output):
+    run(project, *shlex.split(re.search("Step 1: .* Run `hivemind (.*)`", output)[1]))
+
+
+@pytest.mark.parametrize("is_moved", [True, False])
+def test_a_written_folder_that_becomes_a_part_of_a_new_mount_keeps_its_data(shop, is_moved):
+    deploy(shop, "./data:/app/data")
+    if is_moved:
+        (shop.folder / "app").mkdir()
+        (shop.folder / "data").rename(shop.folder / "app/data")
+    target = "/all" if is_moved else "/app"
+    follow_first_step(shop, deploy(shop, f"./app:{target}", code=ExitCode.CONFLICT))
+    inner = f"./app/data:{target}/data"
+    assert f"Add the mount `{inner}`" in deploy(shop, f"./app:{target}", code=ExitCode.CONFLICT)
+    deploy(shop, f"./app:{target}", inner)
+    assert list_files(shop, f"{target}/data") == ["new", "old"]
+
+
+def test_a_new_mount_covers_a_folder_of_a_home_only_if_that_has_no_files(shop):
+    (uploads := shop.locate_new("web", "/d") / "uploads").mkdir()
+    (uploads / "photo").write_text("written")
+    deploy(shop, "./data:/d", "./cache:/d/cache")
+    follow_first_step(shop, deploy(shop, "./data:/d", "./uploads:/d/uploads", code=ExitCode.CONFLICT))
+    deploy(shop, "./data:/d", "./uploads:/d/uploads")
+    assert [(each["volume"], each["path"]) for each in send(shop, "GET", "", None)[1]["mounts"]][1] == (
+        "data",
+        "/uploads",
+    )
+
+
 def test_a_one_off_container_does_not_make_a_second_home(shop):
     shutil.copytree(shop.folder / "data", shop.folder / "storage")
     mount(shop, "./storage:/d")

@@ -470,3 +470,23 @@ def test_a_sync_leaves_the_files_of_a_folder_that_was_moved_out_of_its_parent(st
     server.follow(refusal.partition("to leave them")[0], "stack deploy")
     assert "photo" not in server.run("stack", "deploy", "one", "--overwrite", "./data")
     assert read(server.see("one", "/d")) == {"db/rows": "rows", "in/up/photo": "photo"}
+
+
+def test_a_new_folder_goes_to_the_node_that_its_service_needs(start):
+    server = start(nodes=2)
+    write(server.root / "one", {"files/photo": "local"})
+    other = server.cluster.node(2).name
+    service = {"image": "busybox:local", "pull_policy": "never", "command": ["sleep", "99999"]}
+    service |= {"volumes": ["./files:/shared"], "deploy": {"placement": {"constraints": [f"node.hostname == {other}"]}}}
+    server.release("one", top={"services": {"web": service}})
+    assert (server.state.volumes["one/files"].node_id, read(server.see("one"))) == (other, {"photo": "local"})
+
+
+def test_a_host_path_that_is_spelled_relatively_stays_on_its_node(start):
+    server = start(nodes=2)
+    write(server.root / "media", {"film": "written"})
+    server.release("one", f"{server.root}/media:/shared")
+    (task,) = server.state.list_app_tasks("one/web")
+    server.machine = f"machine-{2 if task.node_id == server.cluster.node(1).name else 1}"
+    server.release("one", "../media:/shared")
+    assert server.state.volumes["one/media"].node_id == task.node_id

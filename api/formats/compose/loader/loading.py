@@ -62,6 +62,7 @@ class FolderBackedVolume(Struct, frozen=True):
         read_only: whether all of those paths are mounted read-only.
         on_all_nodes: whether the volume should be of type `folder`, which every node can mount.
         protected: the relative paths that are homes of sources elsewhere in the project, as after a move.
+        node_id: the node on which the cluster wants a new volume, if it matters.
     """
 
     path: Path
@@ -69,6 +70,7 @@ class FolderBackedVolume(Struct, frozen=True):
     read_only: bool = False
     on_all_nodes: bool = False
     protected: frozenset[str] = frozenset()
+    node_id: str | None = None
 
 
 class Project(Struct, frozen=True, kw_only=True):

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 from typing import Any, Literal
@@ -20,6 +21,7 @@ from runtime.portable_files import WORK_PREFIX, make_relative
 _MAX_FILES = 200
 _MAX_ENTRIES = 1000
 """The maximum number of files and directories in a folder that becomes configs."""
+_MAX_INNER_IDENTITIES, _MAX_ENTRIES_PER_FOLDER = 500, 50
 VALUES_PER_FILE = 20
 """The cost of inspecting one file, counted against the project's size limit."""
 _DATABASE_SUFFIXES = (".db", ".sqlite", ".sqlite3")
@@ -111,6 +113,7 @@ class MountedPaths:
         project = Path(os.path.realpath(self._folder))
         paths = {source: Path(os.path.realpath(path)) for source, path in self._paths.items()}
         seen = {each for path in (project, *paths.values()) for each in (path, *path.parents)}
+        seen.update(islice(_list_near_entries(sorted(set(paths.values()))), _MAX_INNER_IDENTITIES))
         return ProjectOrigins(
             machine=read_machine_id(),
             project=_to_posix(project),
@@ -128,6 +131,20 @@ class MountedPaths:
         sizes = [status.st_size for _, status in read_entries(filter(Path.is_file, found), Path.stat)]
         fits = len(found) <= _MAX_ENTRIES and 0 < len(sizes) <= _MAX_FILES and sum(sizes) <= MAX_BYTES
         return sorted(found) if fits else None
+
+
+def _list_near_entries(folders: Sequence[Path]) -> Iterator[Path]:
+    """Yield the first entries of the folders, and then those of their subfolders. A mounted path may be there now."""
+    for _ in range(2):
+        entries: list[Path] = []
+        for folder in folders:
+            # A file, or a folder that only its container may read, has no entries to report.
+            with suppress(OSError), os.scandir(folder) as listing:
+                entries += (
+                    Path(each.path) for each in islice(listing, _MAX_ENTRIES_PER_FOLDER) if not each.is_symlink()
+                )
+        yield from entries
+        folders = entries[:_MAX_INNER_IDENTITIES]
 
 
 def _to_posix(path: Path) -> str:

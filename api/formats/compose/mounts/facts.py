@@ -89,7 +89,8 @@ class ProjectOrigins(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         project: the project's folder.
         name: the stack name that the folder's name gives.
         paths: the path of each source.
-        identities: for each of these paths and their parents that exists, its inode and birth time, or "".
+        identities: for each of these paths and their parents that exists, and for some entries near the top of each,
+            its inode and birth time, or "".
     """
 
     machine: Identifier

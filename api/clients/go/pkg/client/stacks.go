@@ -20,7 +20,7 @@ func (c *Client) Stack(ctx context.Context, name string) (*types.StackDetail, er
 
 // DeployStack deploys a Compose project as a stack, creating, updating and deleting objects to match its files.
 func (c *Client) DeployStack(ctx context.Context, name string, stack *types.Stack) (*types.Stack, error) {
-	body := without(stack, "adoption", "apps", "blocks_outbound", "checkpoint", "clone_of", "deferred", "deploy", "deployed_at", "failed_updates", "last_deploy", "message", "name", "objects", "protection", "running_apps", "status", "summary", "updated_at", "urls", "warnings")
+	body := without(stack, "adoption", "apps", "blocks_outbound", "checkpoint", "clone_of", "deferred", "deploy", "deployed_at", "failed_updates", "last_deploy", "message", "name", "objects", "protection", "running_apps", "status", "summary", "updated_at", "urls", "volume_nodes", "warnings")
 	return one[types.Stack](ctx, c, put, "/stacks/"+part(name), body)
 }
 

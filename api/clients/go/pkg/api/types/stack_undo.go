@@ -17,14 +17,15 @@ type StackChangeUndo struct {
 
 // StackUndo is the result of rolling back a whole stack.
 type StackUndo struct {
-	Name       string           `json:"name"`
-	Message    string           `json:"message"`
-	Objects    []DeployedObject `json:"objects"`
-	Warnings   []string         `json:"warnings"`
-	Deferred   []DeployedObject `json:"deferred"`
-	Checkpoint string           `json:"checkpoint"`
-	Deploy     *int             `json:"deploy"`
-	Adoption   *AdoptionPlan    `json:"adoption"`
+	Name        string            `json:"name"`
+	Message     string            `json:"message"`
+	Objects     []DeployedObject  `json:"objects"`
+	Warnings    []string          `json:"warnings"`
+	Deferred    []DeployedObject  `json:"deferred"`
+	Checkpoint  string            `json:"checkpoint"`
+	Deploy      *int              `json:"deploy"`
+	Adoption    *AdoptionPlan     `json:"adoption"`
+	VolumeNodes map[string]string `json:"volume_nodes"`
 	// Restores: the number of the deploy that the stack is rolled back to.
 	Restores int `json:"restores"`
 	// Undoes: a sentence that describes the change being undone.

@@ -83,6 +83,8 @@ type Stack struct {
 	Deploy *int `json:"deploy,omitempty"`
 	// Adoption: the plan for taking over a compose project; null if the deploy adopts none.
 	Adoption *AdoptionPlan `json:"adoption,omitempty"`
+	// VolumeNodes: in a dry run, the node on which to fill each new volume whose services cannot run on every node.
+	VolumeNodes map[string]string `json:"volume_nodes,omitempty"`
 
 	rest string // of a newer server
 }
@@ -548,7 +550,8 @@ type ProjectOrigins struct {
 	Name string `json:"name,omitempty"`
 	// Paths: the path of each source.
 	Paths map[string]string `json:"paths,omitempty"`
-	// Identities: for each of these paths and their parents that exists, its inode and birth time, or "".
+	// Identities: for each of these paths and their parents that exists, and for some entries near the top of each, its
+	// inode and birth time, or "".
 	Identities map[string]string `json:"identities,omitempty"`
 }
 
