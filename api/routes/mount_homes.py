@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import shlex
+
 from msgspec import Struct
 
 from api.dispatch.batch import run_atomically
 from api.dispatch.call import Call
 from api.formats.compose.mounts.facts import ProjectFacts, ResolvedMounts
-from api.http.errors import InvalidRequest, NotFound
+from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.responses import Message, Response
 from api.resources.route import Route
 from api.resources.subject import RouteTargetRow
@@ -98,6 +100,10 @@ async def separate_source(call: Call) -> Response:
     body = await call.decode_body(SeparateSourceBody)
     volume = call.require_row_named_in_path(call.state.volumes, "volume_name", "volume")
     separation = Separation(body.stack or volume.namespace, _normalise_source(body.source))
+    own = (each.path for each in volume.sources or () if not (each.is_former or each.is_chosen))
+    if separation.stack == volume.namespace and separation.source in own:
+        command = f"hivemind volume bind NEW_NAME {shlex.quote(separation.source)} -n {volume.namespace} --create"
+        raise Conflict(f"source: this volume is the home of {separation.source}. To give it new data, run `{command}`")
     await call.propose(SeparateSource(volume.name, separation), about=("volumes", volume.name))
     name = strip_namespace(volume.name)
     message = f"{separation.source} of stack {separation.stack} may go on without the data in volume {name}"

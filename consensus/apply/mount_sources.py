@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from consensus.apply.draft import Draft
 from consensus.commands import BindSource, RecordSources, SeparateSource
 from consensus.log.entry import CommandId
-from consensus.model.mount_source import MountSource, SourceOrigin, find_relative_path, is_path_source
+from consensus.model.mount_source import MountSource, Separation, SourceOrigin, find_relative_path, is_path_source
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_backup_contents import StackContents
 from consensus.model.volume import Volume
@@ -76,8 +76,15 @@ def separate(draft: Draft, command: SeparateSource) -> AnyOutcome:
     volume = draft.state.volumes.get(command.name)
     if volume is None:
         return not_found("volume", command.name)
-    if command.separation not in volume.separations:
-        draft.put(replace(volume, separations=(*volume.separations, command.separation)))
+    separation = command.separation
+    # This revokes a binding that no deploy has used yet.
+    sources = volume.sources and tuple(
+        replace(each, is_former=True, is_chosen=False)
+        if each.is_chosen and Separation(volume.namespace, each.path) == separation
+        else each
+        for each in volume.sources
+    )
+    draft.put(replace(volume, sources=sources, separations=tuple(dict.fromkeys((*volume.separations, separation)))))
     return Done()
 
 

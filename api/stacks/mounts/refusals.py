@@ -6,6 +6,8 @@ import posixpath
 import shlex
 from collections.abc import Iterator, Mapping
 
+from msgspec import Struct
+
 from api.formats.compose.mounts.facts import MovedPaths, ProjectFacts, ProjectMount, SourceHome
 from api.formats.compose.mounts.recorded import HomeRecord, RecordedHomes
 from api.formats.compose.translation import list_stack_specs
@@ -38,6 +40,15 @@ from consensus.model.volume import COMPOSE_NAME_LABEL, Volume
 from consensus.queries.volumes.source_homes import find_machine_node, map_homes
 from consensus.store import secondary_indexes
 from consensus.store.state import State
+
+
+class ConditionalRefusal(Struct, frozen=True):
+    """A refusal that holds if a volume has files in `old_path`, and none in `new_path`, if that is given."""
+
+    error: ApiError
+    volume: Volume
+    old_path: str
+    new_path: str | None = None
 
 
 class MountReview:
@@ -184,21 +195,27 @@ class MountReview:
                 is_new = outer.source.startswith(".") and self._recorded.find_record(outer.source) is None
                 yield from [(path, inner)] if is_new else []
 
-    def list_covered_folders(self) -> Iterator[tuple[Volume, str, ApiError]]:
-        """Yield each folder of a written home that a new home would cover, with the refusal if it has files."""
+    def list_conditional_refusals(self) -> Iterator[ConditionalRefusal]:
+        """Yield the refusals that depend on the files in a volume."""
         for path, new in self._wanted.items():
-            is_new = new.source.startswith(".") and new.volume and new.volume not in self._volumes
-            if not is_new or new.read_only or (found := find_enclosing_mount(self._running, path)) is None:
+            if not new.source.startswith(".") or not new.volume or self._recorded.find_record(new.source) is not None:
                 continue
-            _, old = found
-            volume = self._volumes.get(old.volume)
-            if volume is None or volume.type != "local" or volume.node_id is None or not _is_written_home(volume):
+            covered = find_enclosing_mount(self._running, path)
+            old = self._running.get(path) or (None if covered is None else covered[1])
+            volume = None if old is None else self._volumes.get(old.volume)
+            if old is None or volume is None or volume.type != "local" or volume.node_id is None:
                 continue
-            if not self._is_separate(new.source, volume):
-                problem = f"{path[0]}: {path[1]} has files in volume {old.address}, and {new.source} would hide them"
-                bind = steps.bind_source(self._stack, new.source, SourceHome(old.volume, old.sub_path))
+            if not _is_written_home(volume) or self._is_separate(new.source, volume):
+                continue
+            problem = f"{path[0]}: {path[1]} has files in volume {old.address}, and {new.source} would hide them"
+            bind = steps.bind_source(self._stack, new.source, SourceHome(old.volume, old.sub_path))
+            if covered is not None and new.volume not in self._volumes and not new.read_only:
                 ways = [bind, steps.separate_source(self._stack, new.source, volume)]
-                yield volume, old.sub_path, steps.make_refusal(problem, ways)
+                yield ConditionalRefusal(steps.make_refusal(problem, ways), volume, old.sub_path)
+            elif covered is None and find_relative_path(new.address, old.address):
+                # The user may have moved the files down into that subfolder, which the volume has not seen.
+                ways = [bind, steps.bind_source(self._stack, new.source, SourceHome(new.volume, new.sub_path))]
+                yield ConditionalRefusal(steps.make_refusal(problem, ways), volume, old.sub_path, new.sub_path)
 
     def _check_folders_moved_into_mounts(self) -> Iterator[ApiError]:
         """Refuse a mount into which a written folder was moved that is no longer mounted by itself."""
@@ -370,7 +387,7 @@ class MountReview:
             is_running = all(self._is_running(each) for each in self._facts.mounts if each.source == source)
             if is_second_stack_of_project(neighbours):
                 first = next(each for each in neighbours if each.relation == "same")
-                if home is not None and not is_running and first.volume is not None and first.record.is_written:
+                if not is_running and first.volume is not None and first.record.is_written:
                     self.warnings.append(
                         f"{source}: stack {self._stack} gets its own data, and not that of {_describe(first)}"
                     )

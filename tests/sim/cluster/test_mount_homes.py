@@ -174,6 +174,36 @@ def test_a_new_mount_covers_a_folder_of_a_home_only_if_that_has_no_files(shop):
     )
 
 
+def test_a_mount_is_narrowed_without_a_decision_only_to_a_subfolder_with_files(shop):
+    follow_first_step(shop, deploy(shop, "./data/app:/d", code=ExitCode.CONFLICT))
+    (uploads := shop.locate_new("web", "/d") / "uploads").mkdir()
+    (uploads / "photo").write_text("written")
+    for source, path in (("./data/app", "/"), ("./data/app/uploads", "/uploads")):
+        deploy(shop, f"{source}:/d")
+        assert [(each["volume"], each["path"]) for each in send(shop, "GET", "", None)[1]["mounts"]] == [("data", path)]
+
+
+def test_a_source_is_not_separated_from_its_own_home_but_gets_a_new_one(shop):
+    done = shop.cluster.cli(1, "volume", "separate", "data", "./data", "-n", shop.name)
+    run(shop, *shlex.split(re.search("`hivemind (.*)`", done.stderr)[1].replace("NEW_NAME", "fresh")))
+    deploy(shop, "./data:/d")
+    assert (done.returncode, list_files(shop)) == (ExitCode.CONFLICT, ["old"])
+
+
+def test_a_second_stack_that_only_reads_the_folder_is_told_of_its_separate_data(shop, cluster):
+    second = ComposeProject(cluster, f"{shop.name}-backup", shop.folder)
+    assert f"not that of volume data of stack {shop.name}" in deploy(second, "./data:/b:ro")
+
+
+def test_a_separation_revokes_a_binding_that_was_not_deployed(shop):
+    for verb in ("bind", "separate"):
+        run(shop, "volume", verb, "data", "./storage", "-n", shop.name)
+    deploy(shop, "./storage:/d")
+    assert list_files(shop) == []
+    deploy(shop, "./data:/d")
+    assert list_files(shop) == ["new", "old"]
+
+
 def test_a_one_off_container_does_not_make_a_second_home(shop):
     shutil.copytree(shop.folder / "data", shop.folder / "storage")
     mount(shop, "./storage:/d")
