@@ -19,6 +19,7 @@ from api.stacks.mounts.container_paths import map_spec_mounts
 from api.stacks.mounts.moved_backups import map_moved_folders, move_backup_paths
 from api.stacks.mounts.neighbours import MayRead
 from api.stacks.mounts.refusals import MountReview
+from api.stacks.mounts.verdict import raise_first_refusal
 from api.stacks.mounts.written_files import check_written_files
 from consensus.apply.mount_sources import changes_records
 from consensus.commands import AnyCommand, RecordSources, SetStackBackupSettings
@@ -66,29 +67,27 @@ async def check_deployed_mounts(
     if wanted.refusals:
         return CheckedMounts()
     mounts = msgspec.convert(compose.get(MOUNTS_KEY), list[ProjectMount] | None, strict=False)
+    known = None if mounts is None else replace(facts or ProjectFacts(folder=_DEEP_FOLDER, mounts=[]), mounts=mounts)
 
-    def check() -> CheckedMounts:
-        known = (
-            None if mounts is None else replace(facts or ProjectFacts(folder=_DEEP_FOLDER, mounts=[]), mounts=mounts)
-        )
+    def prepare() -> tuple[MountReview, list[AnyCommand], CheckedMounts]:
         specs = map_spec_mounts(wanted.workloads, {**wanted.volumes, **map_homes(state, stack, wanted.volumes)})
         review = MountReview(state, stack, known, may_read, specs, wanted.volumes)
-        if not is_exempt and (refusal := next(review.list_refusals(), None)) is not None:
-            raise refusal
-        records = [] if known is None else _plan_record(state, stack, known, wanted, is_unprivileged=is_unprivileged)
-        moves = {} if known is None else map_moved_folders(state, stack, known, specs)
-        backups = _follow_moves_in_backups(call, stack, compose, moves)
-        warnings = [
-            *_describe_shared_folders(mounts or ()),
-            *_describe_replaced_host_paths(mounts or ()),
-            *dict.fromkeys(review.warnings),
-            *backups.warnings,
-        ]
-        return CheckedMounts(warnings, [*records, *backups.records])
+        if known is None:
+            return review, [], CheckedMounts()
+        backups = _follow_moves_in_backups(call, stack, compose, map_moved_folders(state, stack, known, specs))
+        return review, _plan_record(state, stack, known, wanted, is_unprivileged=is_unprivileged), backups
 
-    checked = await trio.to_thread.run_sync(check)
-    left = await check_written_files(call, stack, wanted, mounts or (), is_exempt=is_exempt)
-    return replace(checked, warnings=[*checked.warnings, *left])
+    review, records, backups = await trio.to_thread.run_sync(prepare)
+    if not is_exempt:
+        await raise_first_refusal(call, review)
+    warnings = [
+        *_describe_shared_folders(mounts or ()),
+        *_describe_replaced_host_paths(mounts or ()),
+        *dict.fromkeys(review.warnings),
+        *backups.warnings,
+        *await check_written_files(call, stack, wanted, mounts or (), is_exempt=is_exempt),
+    ]
+    return CheckedMounts(warnings, [*records, *backups.records])
 
 
 def _follow_moves_in_backups(

@@ -204,6 +204,15 @@ def test_a_separation_revokes_a_binding_that_was_not_deployed(shop):
     assert list_files(shop) == ["new", "old"]
 
 
+def test_a_separate_inner_volume_is_merged_as_the_manual_says(shop):
+    deploy(shop, ".:/all", "./data:/all/data")
+    shutil.copytree(shop.locate_new("web", "/all/data"), shop.folder / "data", dirs_exist_ok=True)
+    run(shop, "volume", "bind", "folder", "./data", "--subpath", "data", "-n", shop.name)
+    deploy(shop, ".:/all", "./data:/all/data")
+    deploy(shop, ".:/all")
+    assert (shop.locate_new("web", "/all") / "data/new").read_text() == "written"
+
+
 def test_a_one_off_container_does_not_make_a_second_home(shop):
     shutil.copytree(shop.folder / "data", shop.folder / "storage")
     mount(shop, "./storage:/d")
