@@ -21,7 +21,7 @@ def choose_upload_nodes(
     """
     known = {**wanted.volumes, **map_homes(state, stack, (*wanted.volumes, *wanted.external))}
     volumes = {name: volume for name, volume in known.items() if volume.is_bound}
-    nodes, chosen = {node.id: node for node in state.nodes.values() if node.schedulable}, {}
+    nodes, chosen = {node.id: node for node in state.nodes.values() if node.schedulable}, dict[str, str]()
     for names, specs in _group_by_shared_volumes(wanted.workloads, volumes):
         bound = {volumes[name].node_id for name in names} - {None}
         fitting = sorted(

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 from typing import Any, Literal
@@ -136,15 +135,17 @@ class MountedPaths:
 def _list_near_entries(folders: Sequence[Path]) -> Iterator[Path]:
     """Yield the first entries of the folders, and then those of their subfolders. A mounted path may be there now."""
     for _ in range(2):
-        entries: list[Path] = []
-        for folder in folders:
-            # A file, or a folder that only its container may read, has no entries to report.
-            with suppress(OSError), os.scandir(folder) as listing:
-                entries += (
-                    Path(each.path) for each in islice(listing, _MAX_ENTRIES_PER_FOLDER) if not each.is_symlink()
-                )
-        yield from entries
-        folders = entries[:_MAX_INNER_IDENTITIES]
+        paths = (folder / name for folder in folders[:_MAX_INNER_IDENTITIES] for name in _list_first_names(folder))
+        folders = [path for path in paths if not os.path.islink(path)]
+        yield from folders
+
+
+def _list_first_names(folder: Path) -> list[str]:
+    try:
+        with os.scandir(folder) as listing:
+            return list(islice((each.name for each in listing), _MAX_ENTRIES_PER_FOLDER))
+    except OSError:
+        return []  # It is a file or missing, or only its container may read it.
 
 
 def _to_posix(path: Path) -> str:
