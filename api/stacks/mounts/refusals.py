@@ -95,6 +95,7 @@ class MountReview:
         yield from self._check_other_projects()
         yield from self._check_new_host_paths()
         self._note_left_homes()
+        self._note_other_folders_in_place()
 
     def _is_running(self, mount: ProjectMount) -> bool:
         path = make_container_path(mount.service, mount.target)
@@ -234,6 +235,26 @@ class MountReview:
                     problem = f"{record.source.path} was moved to {source}, and has its data in volume {home.address}"
                     bind = steps.bind_source(self._stack, source, home)
                     yield steps.make_refusal(problem, [bind, steps.separate_source(self._stack, source, record.volume)])
+
+    def _note_other_folders_in_place(self) -> None:
+        """Name the folder of a node that services use, if the project has another one, as after a copy or a clone."""
+        paths = {} if self._facts.origins is None else self._facts.origins.paths
+        for source, home in self._homes.items():
+            volume = None if home is None else self._volumes.get(home.volume)
+            if (
+                home is None
+                or volume is None
+                or volume.type != "hostpath"
+                or not self._facts.get_source(source).has_files
+            ):
+                continue
+            live_path = join_sub_paths(volume.path or "", home.sub_path)
+            is_same = paths.get(source) == live_path and self._own_node in (None, volume.node_id)
+            if source in paths and not is_same:
+                self.warnings.append(
+                    f"{source}: the services use {live_path} on node {volume.node_id} in place, and not"
+                    f" {paths[source]}, which is not uploaded. Keep that folder, or see `hivemind help compose-mounts`"
+                )
 
     def _note_left_homes(self) -> None:
         """Name the written data that loses its last mount while a new home begins.

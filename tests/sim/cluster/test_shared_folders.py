@@ -5,6 +5,7 @@ from __future__ import annotations
 import posixpath
 import re
 import shlex
+import shutil
 import tarfile
 from pathlib import Path
 
@@ -490,3 +491,18 @@ def test_a_host_path_that_is_spelled_relatively_stays_on_its_node(start):
     server.machine = f"machine-{2 if task.node_id == server.cluster.node(1).name else 1}"
     server.release("one", "../media:/shared")
     assert server.state.volumes["one/media"].node_id == task.node_id
+
+
+def test_a_copy_of_the_projects_is_told_that_the_services_stay_on_the_shared_folder(start):
+    server = start()
+    server.machine = "machine-1"
+    write(old := server.root / "media", {"film": "film"})
+    server.release("one", "../media:/shared")
+    server.run("volume", "share", "media", "-n", "one")
+    assert "in place" not in server.release("one", "../media:/shared")
+    server.root = shutil.copytree(server.root, server.root.with_name("copied"))
+    assert f"the services use {old} on node" in " ".join(server.release("one", "../media:/shared").split())
+    server.run("volume", "bind", "moved", "../media", "-n", "one", "--create")
+    server.release("one", "../media:/shared")
+    server.run("volume", "share", "moved", "-n", "one")
+    assert server.see("one") == server.root / "media"
