@@ -4,11 +4,14 @@
 
 resolving.py        resolves a project's mounts, for a client that is about to upload its files
 checking.py         checks the mounts of a deploy, and plans their record
-refusals.py         the changes of mounts that need a person's decision, each with its ways forward
-verdict.py          completes that review with what only the nodes know
+review.py           the facts that the checks share; verdict.py: runs the checks, and raises the first refusal
+moved_folders.py    the refusals for folders that were moved on the client's machine
+replaced_homes.py   the refusals for container paths that would change from written data to other files
+nested_homes.py     the refusals for a source inside another one that has a separate home
+other_stacks.py     the refusals for folders whose data lives in another stack
 written_files.py    checks the deploys that replace a writable config file
 moved_backups.py    makes the backup settings follow a moved folder that is used in place
-steps.py            the wording and the commands of those ways forward
+steps.py            the wording and the commands of the ways forward after a refusal
 container_paths.py  what each path of a stack's containers has now, and what a deploy would give it
 upload_nodes.py     chooses the node of a folder's new volume
 neighbours.py       the other stacks that use a project's folders

@@ -18,7 +18,7 @@ from api.resources.name_resolution import get_read_permission
 from api.stacks.mounts.container_paths import map_spec_mounts
 from api.stacks.mounts.moved_backups import map_moved_folders, move_backup_paths
 from api.stacks.mounts.neighbours import MayRead
-from api.stacks.mounts.refusals import MountReview
+from api.stacks.mounts.review import MountReview
 from api.stacks.mounts.verdict import raise_first_refusal
 from api.stacks.mounts.written_files import check_written_files
 from consensus.apply.mount_sources import changes_records

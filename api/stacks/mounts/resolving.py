@@ -11,7 +11,7 @@ from api.formats.compose.mounts.layout import resolve_homes
 from api.formats.compose.translation import describe_surroundings
 from api.stacks.mounts.checking import is_never_refused, make_volume_reader_check
 from api.stacks.mounts.neighbours import map_neighbours, map_shared_sources
-from api.stacks.mounts.refusals import MountReview
+from api.stacks.mounts.review import MountReview
 from api.stacks.mounts.verdict import raise_first_refusal
 from consensus.log.feature_levels import SOURCE_HOMES
 from consensus.queries.volumes.source_homes import find_machine_node, map_stack_volumes

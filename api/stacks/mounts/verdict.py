@@ -1,13 +1,16 @@
-"""Completes the review of a deploy's mounts with what only the nodes know."""
+"""Runs the checks of a deploy's mounts, and raises the first refusal."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from itertools import islice
 
 import trio
 
 from api.dispatch.call import Call
-from api.stacks.mounts.refusals import MountReview
+from api.http.errors import ApiError
+from api.stacks.mounts import moved_folders, nested_homes, other_stacks, replaced_homes
+from api.stacks.mounts.review import MountReview
 from consensus.model.volume import Volume
 from runtime.volumes.gateway import LIST_FILES, FileRequest
 from runtime.volumes.results import PathMissing, PathRefused, VolumeNotHere
@@ -17,13 +20,28 @@ _MAX_LISTINGS = 100
 
 async def raise_first_refusal(call: Call, review: MountReview) -> None:
     """Raise the review's first refusal, if any. Also raises the error of a node that cannot be asked."""
-    if (refusal := await trio.to_thread.run_sync(lambda: next(review.list_refusals(), None))) is not None:
+    if (refusal := await trio.to_thread.run_sync(lambda: next(_list_refusals(review), None))) is not None:
         raise refusal
-    doubts = await trio.to_thread.run_sync(lambda: list(islice(review.list_conditional_refusals(), _MAX_LISTINGS)))
+    doubts = await trio.to_thread.run_sync(
+        lambda: list(islice(replaced_homes.list_conditional_refusals(review), _MAX_LISTINGS))
+    )
     for each in doubts:
         keeps_files = each.new_path is not None and await _has_files(call, each.volume, each.new_path, if_file=True)
         if not keeps_files and await _has_files(call, each.volume, each.old_path):
             raise each.error
+
+
+def _list_refusals(review: MountReview) -> Iterator[ApiError]:
+    """Yield the refusals. Only the first matters, because its decision may settle the others."""
+    yield from moved_folders.check_moved_folders(review)
+    yield from moved_folders.check_folders_moved_into_mounts(review)
+    yield from replaced_homes.check_replaced_homes(review)
+    yield from nested_homes.check_hidden_homes(review)
+    yield from nested_homes.check_returns_to_left_homes(review)
+    yield from other_stacks.check_other_projects(review)
+    yield from other_stacks.check_new_host_paths(review)
+    replaced_homes.note_left_homes(review)
+    other_stacks.note_other_folders_in_place(review)
 
 
 async def _has_files(call: Call, volume: Volume, path: str, *, if_file: bool = False) -> bool:

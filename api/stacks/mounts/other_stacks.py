@@ -1,0 +1,123 @@
+"""The refusals for folders whose data lives in another stack, and the notes on shared folders."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from api.formats.compose.mounts.facts import SourceHome
+from api.http.errors import ApiError
+from api.stacks.mounts import steps
+from api.stacks.mounts.neighbours import Neighbour, is_second_stack_of_project, map_neighbours
+from api.stacks.mounts.review import MountReview
+from consensus.model.mount_source import (
+    find_relative_path,
+    join_sub_paths,
+)
+from consensus.model.namespace import strip_namespace
+from consensus.model.volume import Volume
+from consensus.store import secondary_indexes
+
+
+def check_other_projects(review: MountReview) -> Iterator[ApiError]:
+    """Refuse a new home for a folder whose data lives in another project's stack."""
+    for source, neighbours in map_neighbours(review.state, review.stack, review.facts, review.may_read).items():
+        home = review.homes.get(source)
+        if home is not None and not home.on_all_nodes and _has_data(review, source, home):
+            continue
+        is_running = all(review.is_running(each) for each in review.facts.mounts if each.source == source)
+        if is_second_stack_of_project(neighbours):
+            first = next(each for each in neighbours if each.relation == "same")
+            if not is_running and first.volume is not None and first.record.is_written:
+                review.warnings.append(
+                    f"{source}: stack {review.stack} gets its own data, and not that of {_describe(first)}"
+                )
+            continue
+        for neighbour in sorted(neighbours, key=lambda each: (each.relation != "renamed", each.record.is_former)):
+            yield from _check_neighbour(review, source, home, neighbour, is_running=is_running)
+
+
+def _has_data(review: MountReview, source: str, home: SourceHome) -> bool:
+    volume = review.volumes.get(home.volume)
+    return volume is not None and (volume.is_bound or review.recorded.find_record(source) is not None)
+
+
+def _check_neighbour(
+    review: MountReview, source: str, home: SourceHome | None, neighbour: Neighbour, *, is_running: bool
+) -> Iterator[ApiError]:
+    volume, is_in_place = neighbour.volume, home is not None and bool(home.host_path)
+    if volume is None or volume.type == "folder":
+        advice = "deploy that stack again to share the folder" if is_in_place else "it will not see what is written"
+        review.warnings.append(f"{source}: stack {neighbour.stack} has a copy of {neighbour.record.path}: {advice}")
+        return
+    if is_in_place and not neighbour.has_own_data:
+        return
+    problem = f"the data of {source} belongs to {_describe(neighbour)}"
+    ways = [steps.separate_source(review.stack, source, volume)]
+    if neighbour.relation == "renamed":
+        problem += ", which was named after this project's folder"
+        ways.insert(0, steps.keep_stack_name(neighbour.stack))
+    elif not neighbour.has_own_data:
+        ways.insert(0, steps.ask_person("To share the folder, deploy as a user who may mount host paths."))
+    elif review.own_node is not None and neighbour.has_moved:
+        text = f"To share the folder, first deploy stack {neighbour.stack} again, so that it finds the moved folder."
+        ways.insert(0, steps.ask_person(text))
+    elif review.own_node is not None:
+        ways.insert(0, steps.share_volume(volume))
+    else:
+        ways.insert(
+            0,
+            steps.ask_person(f"To share the folder, add this project to stack {neighbour.stack}, with `include:`."),
+        )
+    if is_running:
+        review.warnings.append(
+            f"{problem}, and this stack has only a copy of the folder; see `hivemind help compose-mounts`"
+        )
+    else:
+        yield steps.make_refusal(f"{problem}, and stack {review.stack} would get a separate copy", ways)
+
+
+def _describe(neighbour: Neighbour) -> str:
+    assert neighbour.volume is not None
+    return f"volume {strip_namespace(neighbour.volume.name)} of stack {neighbour.stack}"
+
+
+def check_new_host_paths(review: MountReview) -> Iterator[ApiError]:
+    """Refuse a host path that is only the old copy of a project folder, whose data lives in a volume."""
+    old = {each.host_path for each in review.running.values()}
+    paths = sorted({each.host_path for each in review.wanted.values() if each.host_path and not each.volume} - old)
+    for volume, top in _list_copied_node_folders(review) if paths else ():
+        owner = f"volume {strip_namespace(volume.name)} of stack {volume.namespace}"
+        for path in (each for each in paths if not review.is_separate(each, volume)):
+            if find_relative_path(path, top) is not None:
+                ways = [steps.share_volume(volume), steps.separate_source(review.stack, path, volume)]
+                yield steps.make_refusal(f"the host path {path} has only old files, since its data is in {owner}", ways)
+            elif find_relative_path(top, path) is not None and path != "/":
+                review.warnings.append(f"the host path {path} has only an old copy of {top}, whose data is in {owner}")
+
+
+def _list_copied_node_folders(review: MountReview) -> Iterator[tuple[Volume, str]]:
+    """Yield each volume with written data of a folder on a node, and that folder."""
+    for machine in sorted({node.machine for node in review.state.nodes.values() if node.machine}):
+        for volume in map(
+            review.state.volumes.__getitem__, review.state.find(secondary_indexes.VOLUMES_BY_ORIGIN_MACHINE, machine)
+        ):
+            records = (each for each in volume.sources or () if each.is_written and not each.is_former)
+            origins = filter(None, (each.find_origin(machine) for each in records))
+            if volume.type == "local" and review.may_read(volume.namespace):
+                yield from ((volume, each.place.path) for each in origins)
+
+
+def note_other_folders_in_place(review: MountReview) -> None:
+    """Name the folder of a node that services use, if the project has another one, as after a copy or a clone."""
+    paths = {} if review.facts.origins is None else review.facts.origins.paths
+    for source, home in review.homes.items():
+        volume = None if home is None else review.volumes.get(home.volume)
+        if home is None or volume is None or volume.type != "hostpath" or not review.facts.get_source(source).has_files:
+            continue
+        live_path = join_sub_paths(volume.path or "", home.sub_path)
+        is_same = paths.get(source) == live_path and review.own_node in (None, volume.node_id)
+        if source in paths and not is_same:
+            review.warnings.append(
+                f"{source}: the services use {live_path} on node {volume.node_id} in place, and not"
+                f" {paths[source]}, which is not uploaded. Keep that folder, or see `hivemind help compose-mounts`"
+            )

@@ -1,0 +1,81 @@
+"""The facts that the checks of a deploy's mounts share."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from api.formats.compose.mounts.facts import ProjectFacts, ProjectMount, SourceHome
+from api.formats.compose.mounts.recorded import RecordedHomes
+from api.formats.compose.translation import list_stack_specs
+from api.stacks.mounts.container_paths import (
+    ContainerPath,
+    MountedData,
+    make_container_path,
+    map_project_mounts,
+    map_spec_mounts,
+)
+from api.stacks.mounts.neighbours import MayRead
+from consensus.model.mount_source import (
+    Separation,
+)
+from consensus.model.namespace import strip_namespace
+from consensus.model.volume import Volume
+from consensus.queries.volumes.source_homes import find_machine_node, map_homes
+from consensus.store.state import State
+
+
+class MountReview:
+    """The mounts of a deploy, beside what the stack mounts now and its recorded homes.
+
+    Args:
+        facts: the facts with the resolved mounts, or None if the client has only sent volume names.
+        wanted: what the deploy's specs mount, if they are known yet.
+        declared: the volumes that the deploy defines.
+
+    Attributes:
+        volumes: the stack's homes, and its other volumes that are or would be mounted.
+        homes: the resolved home of each source.
+        own_node: the node on whose machine the project's files are, if any.
+        warnings: what the checks have noted, but not refused.
+    """
+
+    def __init__(
+        self,
+        state: State,
+        stack: str,
+        facts: ProjectFacts | None,
+        may_read: MayRead,
+        wanted: Mapping[ContainerPath, MountedData] = {},
+        declared: Mapping[str, Volume] = {},
+    ) -> None:
+        self.state, self.stack, self.may_read, self.declared = state, stack, may_read, declared
+        self.knows_sources, self.facts = facts is not None, facts or ProjectFacts(mounts=[])
+        specs = list(list_stack_specs(state, stack))
+        names = [strip_namespace(mount.name) for spec in specs for mount in spec.all_volume_mounts]
+        names += [each.volume for each in (*wanted.values(), *(mount.home for mount in self.facts.mounts)) if each]
+        self.volumes = map_homes(state, stack, names)
+        self.own_node = find_machine_node(state, self.facts.origins.machine) if self.facts.origins else None
+        self.recorded = RecordedHomes(self.volumes, self.facts, self.own_node)
+        self.running = map_spec_mounts(specs, self.volumes)
+        self.wanted = {**wanted, **map_project_mounts(self.facts.mounts, self.volumes)}
+        self.homes = {mount.source: mount.home for mount in self.facts.mounts}
+        self.warnings: list[str] = []
+
+    def is_running(self, mount: ProjectMount) -> bool:
+        path = make_container_path(mount.service, mount.target)
+        old, new = self.running.get(path), self.wanted[path]
+        return old is not None and (old.address, old.host_path) == (new.address, new.host_path)
+
+    def is_separate(self, source: str, volume: Volume) -> bool:
+        return Separation(self.stack, source) in volume.separations
+
+    def was_moved(self, source: str, home: SourceHome) -> bool:
+        """Return whether `home` belongs to another path, and not just to a parent that still contains `source`."""
+        own = (each for each in self.recorded.records if each.name == home.volume and not each.source.is_former)
+        between = ((each, self.facts.find_inner_path(source, each.source.path)) for each in own)
+        return not any(inner is not None and each.make_home(inner).address == home.address for each, inner in between)
+
+
+def is_written_home(volume: Volume) -> bool:
+    """Return whether containers could write to a home. Those of other stacks can, if it is a folder of a node."""
+    return any(each.is_written or volume.type == "hostpath" for each in volume.sources or ())
