@@ -305,6 +305,10 @@ async def _find_recovery_points(call: Call, stack: str, found: Sequence[FoundSou
         with use_repository(call) as repository:
             listing = await repository.list_points(stack)
             choice = await read_cluster_choice(repository, listing.points, state.cluster)
+            points = [each for each in choice.filter_points(listing.points) if is_owned_by_same_tenant(state, each)]
+            newest = max(points, key=lambda each: each.at_s, default=None)
+            incarnation = repository.incarnation if newest is None else newest.incarnation
+            absent = await repository.warn_of_absent(stack, incarnation, "" if newest is None else newest.id, math.inf)
     except Conflict as error:
         for each in found:
             volume, last = each.lost.volume, get_stack_backup_state(state, stack).last_good
@@ -312,12 +316,11 @@ async def _find_recovery_points(call: Call, stack: str, found: Sequence[FoundSou
             last_s = 0.0 if _is_in_directory(call, POLICY_ARCHIVE) else _estimate_last_backup_s(call, each.lost, last)
             each.add_unreadable(f"the backup repository cannot be read: {error.message}", last_s)
         return
-    points = [each for each in choice.filter_points(listing.points) if is_owned_by_same_tenant(state, each)]
     loaded: dict[str, LoadedRecoveryPoint | str] = dict.fromkeys(
         list_damaged_points(get_stack_backup_state(state, stack)), "a verification has found it damaged"
     )
     for each in found:
-        each.problems += listing.manifest_errors
+        each.problems += (*listing.manifest_errors, *absent)
         holding = [(point, entry) for point in points if (entry := _find_entry(call, point, each.lost)) is not None]
         for point, entry in holding[:_MAX_TRIED_POINTS]:
             if any(not other.is_last_resort and other.rank[1] > point.at_s for other in each.sources):

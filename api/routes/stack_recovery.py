@@ -25,7 +25,7 @@ from api.restores.recovery_plan import (
 from api.restores.recovery_sources import SourceKind, find_sources
 from api.routes.restores import require_visible_stack_name
 from api.routes.volume_copies import authorise_co_mounted_volumes
-from api.views.lost_data_steps import list_steps_without_source, make_constraint_step
+from api.views.lost_data_steps import list_steps_without_source, make_constraint_step, make_folder_update_step
 from api.views.stack_restore import RestoreDetail, make_restore_detail
 from consensus.authorization.access import Access
 from consensus.commands import PromoteCopy
@@ -94,7 +94,7 @@ class StackRecovery(Struct, frozen=True, kw_only=True):
         data: empty if nothing is lost.
         unfenced_nodes: the unreachable nodes whose containers may still be writing. They must be powered off.
         needs_confirmation: whether the request needs `confirm`.
-        next_steps: what to do about the data that has no source, or whose apps cannot run on its node.
+        next_steps: what remains to do, such as for data that has no source.
         restore: null for a dry run, and if nothing is lost.
     """
 
@@ -150,6 +150,8 @@ async def recover_stack(call: Call) -> Response:
         if losses and not body.confirm:
             raise Conflict(f"{'; '.join(losses)}: confirm this with --yes (`confirm` in the API)")
     row = await _submit(call, stack, plan, dry_run=body.dry_run) if plan.sources else None
+    steps = [step for each in plan.items for step in _list_steps(state, each)]
+    steps += filter(None, [make_folder_update_step(state, stack, row.volumes if row else (), call.now_s)])
     return Response(
         StackRecovery(
             stack=stack,
@@ -158,7 +160,7 @@ async def recover_stack(call: Call) -> Response:
             unfenced_nodes=unfenced,
             needs_confirmation=bool(losses),
             warnings=[*_warn_about_mixed_times(state, stack, plan, call.now_s), *(row.warnings if row else ())],
-            next_steps=list(dict.fromkeys(step for each in plan.items for step in _list_steps(state, each))),
+            next_steps=list(dict.fromkeys(steps)),
             restore=None if row is None or body.dry_run else make_restore_detail(call.state, row),
         )
     )

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from api.interfaces.next_step import NextStep
-from api.views.failure_steps import make_correction_step
+from api.views.failure_steps import make_correction_step, make_deploy_step
 from consensus.log.feature_levels import PARTIAL_RESTORES
 from consensus.model.mounts import normalize_path
 from consensus.model.namespace import strip_namespace
-from consensus.model.restore import RestoreStatus
+from consensus.model.restore import RestoreStatus, VolumeRestore
 from consensus.model.volume import Volume
 from consensus.queries.apps.lost_replicas import list_superseded_replicas
 from consensus.queries.backups.lost_data import (
@@ -20,7 +20,13 @@ from consensus.queries.backups.lost_data import (
     list_lost_data,
 )
 from consensus.queries.backups.recovery_constraints import UnmetConstraint, find_unmet_constraint
-from consensus.queries.backups.restores import find_newest_restore, find_restore_in_progress, list_data_users
+from consensus.queries.backups.restores import (
+    find_newest_restore,
+    find_restore_in_progress,
+    find_volume,
+    list_data_users,
+)
+from consensus.queries.stacks.stack_deploys import list_deploys
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed, list_tasks_using_volume
 from consensus.store.state import State
 from consensus.store.tables import list_keys
@@ -71,6 +77,26 @@ def make_constraint_step(state: State, stack: str, unmet: UnmetConstraint) -> Ne
     )
 
 
+def make_folder_update_step(
+    state: State, stack: str, volumes: Iterable[VolumeRestore], recovered_at_s: float
+) -> NextStep | None:
+    """Return the step for project folders that are recovered from before the last deploy of files, if there are any."""
+    last = next((each for each in reversed(list_deploys(state, stack)) if not each.source.settings), None)
+    # Only a deploy of files fills folders, and one after the recovery has done so.
+    if last is None or last.source.kind == "rollback" or last.created_at_s > recovered_at_s:
+        return None
+    folders = [
+        each.name
+        for each in volumes
+        if each.backup is not None and each.backup.at_s < last.created_at_s
+        if (volume := find_volume(state, stack, each.name)) is not None and volume.sources
+    ]
+    if not folders:
+        return None
+    text = f"The data of {', '.join(folders)} is from before deploy {last.number}. To add its files, deploy again"
+    return make_deploy_step(state, stack, text)
+
+
 def _list_recovery_steps(state: State, stack: str, lost: list[LostData]) -> list[NextStep]:
     constraints = (find_unmet_constraint(state, each) for each in lost)
     labeling = (make_constraint_step(state, stack, each) for each in constraints if each is not None and each.labels)
@@ -89,17 +115,17 @@ def _make_recovery_step(state: State, stack: str, lost: list[LostData]) -> NextS
             action="recover", text=text, person="investigate", template=("stack", "recover", stack), loses=_LOSES
         )
     away = sorted({each.node_id for each in lost if is_node_lost_or_removed(state, each.node_id)})
-    return NextStep(
-        action="recover",
-        text=f"{f'Unless node {away[0]} can be started, recover' if away else 'Recover'} {titles}.",
-        command=("stack", "recover", stack),
-        loses=_LOSES,
-    )
+    if away:
+        text = f"Unless node {away[0]} can be started, recover {titles}."
+    else:
+        text = f"Unless a disk of node {lost[0].node_id} is only unmounted, recover {titles}."
+    return NextStep(action="recover", text=text, command=("stack", "recover", stack), loses=_LOSES)
 
 
 def list_steps_without_source(state: State, lost: LostData) -> Iterator[NextStep]:
     """Yield the steps for data that has no reachable replica and no backup."""
-    remedy = "Start that machine" if is_node_lost_or_removed(state, lost.node_id) else "Check that its disk is mounted"
+    remedy = "Check that its disk is mounted" + ", or create the path again" * (lost.volume is None)
+    remedy = "Start that machine" if is_node_lost_or_removed(state, lost.node_id) else remedy
     text = f"No replica or backup can replace {lost.title} of node {lost.node_id}. {remedy}."
     yield NextStep(action="view_nodes", text=text, person="provide_node")
     if lost.volume is not None:

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from api.interfaces.next_step import NextStep
 from api.views.failure_steps import choose_steps_after_failure, make_correction_step, make_deploy_step
-from api.views.lost_data_steps import choose_lost_data_steps
+from api.views.lost_data_steps import choose_lost_data_steps, make_folder_update_step
 from api.views.reconnect_step import make_reconnect_step
 from api.views.stack_drift import StackUnapplied
 from api.views.stack_failure_cause import compute_site_status, find_current_failure
@@ -192,6 +192,8 @@ def _list_reasons_to_deploy(state: State, stack: SummaryInputs, entries: Sequenc
         yield make_deploy_step(state, name, text)
     if deleted := _list_deleted_services(state, name):
         yield make_deploy_step(state, name, f"To bring back {format_name_list(deleted)}, deploy")
+    if (last := find_newest_restore(state, name)) is not None and last.is_swapped and last.is_recovery:
+        yield from filter(None, [make_folder_update_step(state, name, last.volumes, last.created_at_s)])
     if kinds & {"variable", "update", "setting"} or stack.failed_updates:
         yield make_deploy_step(state, name, "To apply the pending changes, deploy")
     if source is not None and source.drifted:

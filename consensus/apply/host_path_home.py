@@ -20,6 +20,7 @@ from consensus.model.alert import AlertKind, Severity
 from consensus.model.backup_selection import is_within
 from consensus.model.host_path_home import HostPathHome
 from consensus.model.node import Node
+from consensus.model.restore import PathRestore
 from consensus.model.task import Task
 from consensus.outcomes import AnyOutcome, Done
 from consensus.queries.volumes.host_path_homes import (
@@ -198,6 +199,14 @@ def report_split(draft: Draft, home: HostPathHome) -> None:
         places.append(f"{node_id} ({names})" if names else node_id)
     cause = f"host path {home.path} is used on several nodes, each with its own files: {', '.join(places)}"
     _raise_alert(draft, home.path, home.node_id or min(home.node_ids), cause)
+
+
+def report_left_by_restore(draft: Draft, stack: str, restored: PathRestore) -> None:
+    cause = (
+        f"a restore of stack {stack} has moved host path {restored.path} to node {restored.node_id}. The files on node"
+        f" {restored.lost_node} stay there, and may have later writes"
+    )
+    _raise_alert(draft, restored.path, restored.lost_node, cause)
 
 
 def _raise_alert(draft: Draft, path: str, node_id: str, cause: str) -> None:

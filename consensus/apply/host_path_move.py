@@ -14,7 +14,7 @@ from consensus.model.mounts import normalize_path
 from consensus.model.restore import PathRestore
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, conflict, invalid
-from consensus.queries.volumes.copy_records import is_node_lost_or_removed
+from consensus.queries.volumes.copy_records import is_member, is_node_lost_or_removed
 from consensus.queries.volumes.host_path_homes import (
     find_home_node,
     has_several_replicas,
@@ -77,6 +77,8 @@ def record_restore(draft: Draft, stack: str, restored: PathRestore) -> str:
     stranded = [name for name, each in nodes.items() if each is None or is_node_lost_or_removed(state, each)]
     followers = sorted({*own, *set(stranded).intersection(plan_path_move(state, path, node_id).followers)})
     _record(draft, PathMove(path, node_id, None, [], followers, {}))
+    if restored.lost_node and is_member(state, restored.lost_node):
+        host_path_home.report_left_by_restore(draft, stack, restored)
     return min(filter(None, {nodes[name] for name in own} - {node_id}), default="")
 
 

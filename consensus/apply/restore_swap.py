@@ -15,6 +15,7 @@ from consensus.apply import (
     cluster_image,
     content_drift,
     database_reports,
+    host_path_move,
     migration_records,
     rollout,
     stack_deploy,
@@ -107,6 +108,9 @@ def finish(draft: Draft, command: FinishSwap) -> AnyOutcome:
     for task in restores.list_tasks_to_stop(draft.state, row):
         delete_task_record(draft, task, recreate=False)
     bind_restored_host_volumes(draft, row)
+    # An undo that returns a path to its former node replaces no files, so no node reports it.
+    for path in (each for each in row.paths if each.lost_node and each.is_applied):
+        host_path_move.record_restore(draft, row.stack, path)
     volumes = tuple(_swap_in_restored_volume_data(draft, row, each) for each in row.volumes)
     if row.contents is not None:
         _restore_state_not_in_specs(draft, row.contents.objects)

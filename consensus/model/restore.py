@@ -154,7 +154,7 @@ class PathRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
         origin: for an undo, the `token` of the restore whose previous contents are put back.
         keeps: lists of exclude patterns. Live files that any list excludes from backups are carried over into the
             restored contents.
-        lost_node: the lost node that had the path, if this restore moves the path away from it.
+        lost_node: the node that had the path, if this recovery, or its undo, moves the path away from it.
         former_home: the node on which the stack used the path until the restore moved its home, or "". An undo moves
             the home back.
     """

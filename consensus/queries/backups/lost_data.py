@@ -68,8 +68,18 @@ def list_lost_data(state: State, stack: str) -> list[LostData]:
         if each.node_id and ((name := strip_namespace(each.name)) in incomplete or is_volume_lost(state, each))
     ]
     homes = map_host_path_homes(state, stack)
-    paths = (path for path in sorted(homes) if path in incomplete or is_node_lost_or_removed(state, homes[path]))
+    paths = (path for path in sorted(homes) if path in incomplete or _is_path_lost(state, stack, path, homes[path]))
     return [*lost, *(LostData(stack=stack, name=path, node_id=homes[path]) for path in paths)]
+
+
+def _is_path_lost(state: State, stack: str, path: str, node_id: str) -> bool:
+    """Return whether a host path's node is out of service, or no longer finds a path that was used or backed up."""
+    if is_node_lost_or_removed(state, node_id):
+        return True
+    if all(exists or normalize_path(each) != path for each, exists in state.nodes[node_id].host_paths.items()):
+        return False
+    good = get_stack_backup_state(state, stack).last_good
+    return (good is not None and path in good.report.host_paths) or find_home_node(state, path) == node_id
 
 
 def is_volume_lost(state: State, volume: Volume) -> bool:
@@ -102,8 +112,10 @@ def map_host_path_homes(state: State, stack: str) -> dict[str, str]:
             found = ((path, find_home_node(state, path, spec.name)) for path in map(normalize_path, spec.host_paths))
             homes |= {path: node_id for path, node_id in found if node_id}
     for volume in (state.volumes[key] for key in sorted(list_keys(state, "volumes", stack))):
-        if volume.type == "hostpath" and volume.path and volume.node_id:
-            homes[normalize_path(volume.path)] = volume.node_id
+        if volume.type == "hostpath" and volume.path:
+            path = normalize_path(volume.path)
+            if node_id := volume.node_id or find_home_node(state, path):
+                homes[path] = node_id
     return homes
 
 

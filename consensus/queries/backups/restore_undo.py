@@ -45,6 +45,11 @@ def explain_why_not_undoable(state: State, row: Restore) -> str:
         unreachable.append(f"the previous contents of {path.path} are on node {path.node_id}, which is unreachable")
         if is_strict or not path.is_applied:
             return unreachable[-1]
+    unreachable += (
+        f"the earlier contents of {each.path} are on node {each.lost_node}, which is unreachable"
+        for each in row.paths
+        if each.lost_node and is_node_lost_or_removed(state, each.lost_node)
+    )
     if reachable or _list_undoable_paths(state, row) or not (row.has_only_data or row.has_only_paths or unreachable):
         return ""
     return unreachable[0] if unreachable else "it has only replaced data that was lost"
@@ -74,8 +79,29 @@ def _would_separate(state: State, stack: str, name: str, returning: Mapping[str,
 
 
 def _list_undoable_paths(state: State, row: Restore) -> list[PathRestore]:
-    # The earlier contents of a path that has left a lost node are not on the node that has it now.
-    return [each for each in row.paths if not each.lost_node and not is_node_lost_or_removed(state, each.node_id)]
+    return [
+        each
+        for each in row.paths
+        if (_can_return(state, row, each) if each.lost_node else not is_node_lost_or_removed(state, each.node_id))
+    ]
+
+
+def _can_return(state: State, row: Restore, path: PathRestore) -> bool:
+    """Return whether the node that a path has left is back, with the path and the volumes that were replaced there."""
+    if not path.is_applied or is_node_lost_or_removed(state, path.lost_node):
+        return False
+    copies = (state.kept_copies.get(each.kept_copy) for each in _list_changed_volumes(row))
+    has_volumes = all(each.found for each in copies if each is not None and each.node_id == path.lost_node)
+    return has_volumes and state.nodes[path.lost_node].host_paths.get(path.path, True)
+
+
+def _make_path_undo(path: PathRestore) -> PathRestore:
+    undo = replace(path, origin=path.token, keeps=(), backup=None)
+    if path.lost_node:
+        # The earlier contents are still in place on that node, so only the home moves.
+        return replace(undo, node_id=path.lost_node, former_home=path.lost_node, lost_node=path.node_id)
+    # A path that was never applied may have no previous contents to check.
+    return replace(undo, is_fetched=not path.is_applied, is_applied=False)
 
 
 def _describe_data_left_by_undo(state: State, row: Restore) -> Iterator[str]:
@@ -113,11 +139,7 @@ def make_undo_restore(state: State, row: Restore, author: DeployAuthor | None) -
         source=RestoreSource(stack=row.stack, at_s=row.swapped_at_s or 0.0, undoes=row.number),
         volumes=tuple(volumes),
         contents=None if row.has_only_paths or row.has_only_data else row.previous,
-        paths=tuple(
-            # A path that was never applied may have no previous contents to check.
-            replace(each, origin=each.token, keeps=(), backup=None, is_fetched=not each.is_applied, is_applied=False)
-            for each in _list_undoable_paths(state, row)
-        ),
+        paths=tuple(map(_make_path_undo, _list_undoable_paths(state, row))),
         has_only_data=row.has_only_data,
         has_only_paths=row.has_only_paths,
         removes=row.created,

@@ -44,7 +44,7 @@ class StackRecovery(Struct, frozen=True, kw_only=True):
         data: empty if nothing is lost.
         unfenced_nodes: the unreachable nodes whose containers may still be writing. They must be powered off.
         needs_confirmation: whether the request needs `confirm`.
-        next_steps: what to do about the data that has no source, or whose apps cannot run on its node.
+        next_steps: what remains to do, such as for data that has no source.
         restore: null for a dry run, and if nothing is lost.
     """
 

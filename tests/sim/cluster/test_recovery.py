@@ -310,7 +310,8 @@ class PinnedStack(Owner):
         if "path" in mounts:
             self.run("backup", "set", "shop", "--include", self.path)
         self.run("backup", "run", "shop")
-        Faults(cluster).power_off(2)
+        self.faults = Faults(cluster)
+        self.faults.power_off(2)
         (self.path / "version").unlink(missing_ok=True)
         wait_until(self.list_steps, 120, "the advice", poll_s=5)
         time.sleep(20)
@@ -341,7 +342,9 @@ class PinnedStack(Owner):
         ("node.labels.role != edge", ["volume"]),
     ],
 )
-def test_a_recovery_waits_for_the_label_that_its_service_needs(simulate, tmp_path, constraint, mounts):
+def test_a_recovery_waits_for_the_label_that_its_service_needs_and_can_be_undone(
+    simulate, tmp_path, constraint, mounts
+):
     shop = PinnedStack(simulate(nodes=3, seed=1), tmp_path, constraint, mounts)
     assert "no backup of" not in shop.cluster.cli(1, "status").stderr
     label, recover = shop.list_steps()
@@ -354,6 +357,19 @@ def test_a_recovery_waits_for_the_label_that_its_service_needs(simulate, tmp_pat
     assert shop.list_steps() == [recover]
     shop.run(*recover["command"], "--yes")
     shop.check_recovered()
+    if "path" not in mounts:
+        return
+
+    (alert,) = (each for each in shop.read("alert", "ls") if each["kind"] == "host-path-split")
+    assert f"on node {shop.names[2]} stay there" in alert["message"]
+    assert "unreachable" in shop.run("backup", "undo", "shop", fails=True)
+    shop.faults.heal_all()
+    wait_until(lambda: shop.read("backup", "restores", "shop")[0]["undo_until"], 120, "the node's return", poll_s=5)
+    for number in (2, 3):
+        shop.run("backup", "undo", "shop")
+        wait_until(lambda: len(shop.cluster.list_running()) == 1, 60, "one replica", poll_s=2)
+        assert {each["node_id"] for each in shop.read("ps", "-n", "shop")} == {shop.names[number]}
+        shop.check_recovered()
 
 
 def test_a_service_that_is_pinned_to_the_lost_node_is_told_the_node_of_its_data(simulate, tmp_path):
@@ -363,3 +379,71 @@ def test_a_service_that_is_pinned_to_the_lost_node_is_told_the_node_of_its_data(
     (node,) = set(re.findall(r"change it to allow node ([^,]+), then deploy", output))
     shop.release(f"node.hostname == {node}")
     shop.check_recovered()
+
+
+@pytest.mark.parametrize("has_backups", [True, False], ids=["backups", "no-backups"])
+@pytest.mark.parametrize("kind", ["bind", "volume"])
+def test_a_host_path_that_is_gone_from_its_running_node_is_lost(simulate, tmp_path, kind, has_backups):
+    shop = Owner(simulate(nodes=1), tmp_path)
+    (path := tmp_path / "srv/media").mkdir(parents=True)
+    (path / "version").write_text("saved")
+    (tmp_path / "project").mkdir()
+    web = SERVICE | {"volumes": [f"{path}:/media" if kind == "bind" else "media:/media"]}
+    project = {"services": {"web": web, "other": SERVICE}}
+    if kind == "volume":
+        shop.run("volume", "create", "media", "--type", "hostpath", "--path", path, "-n", "shop")
+        project["volumes"] = {"media": {"external": True}}
+    (file := tmp_path / "project/compose.yaml").write_text(yaml.safe_dump(project))
+    shop.run("stack", "deploy", "-f", file, "shop")
+    if has_backups:
+        shop.init("--schedule", "off")
+        shop.run("backup", "set", "shop", "--include", path)
+        shop.run("backup", "run", "shop")
+    shop.run("stop", "web", "-n", "shop")
+    (other,) = shop.cluster.list_running()
+    shutil.rmtree(path)
+    time.sleep(5)
+    shop.cluster.cli(1, "start", "web", "-n", "shop", "--detach")
+
+    step = shop.read("stack", "info", "shop")["next_steps"][0]
+    if has_backups:
+        shop.run(*step["command"], "--yes")
+        assert (path / "version").read_text() == "saved"
+    else:
+        assert "create the path again" in step["text"]
+        assert "no usable source" in shop.run("stack", "recover", "shop", "--yes", fails=True)
+        path.mkdir()
+    wait_until(lambda: len(shop.cluster.list_running()) == 2, 120, "the service", poll_s=2)
+    assert other in shop.cluster.list_running()
+    assert "no lost data" in shop.run("stack", "recover", "shop")
+
+
+def test_a_project_folder_from_an_older_point_gets_the_files_of_later_deploys(simulate, tmp_path, monkeypatch):
+    shop = Owner(cluster := simulate(nodes=3, seed=1), tmp_path)
+    wait_all_voting(cluster)
+    (folder := tmp_path / "project/content").mkdir(parents=True)
+    monkeypatch.chdir(folder.parent)
+    web = SERVICE | {"volumes": ["./content:/data"]}
+    (folder.parent / "compose.yaml").write_text(yaml.safe_dump({"name": "shop", "services": {"web": web}}))
+    shop.init("--schedule", "off")
+    for name in ("first", "second"):
+        (folder / name).write_text(name)
+        shop.run("stack", "deploy", "shop")
+        shop.run("backup", "run", "shop")
+        time.sleep(5)
+    (newest, _) = sorted((each["id"] for each in shop.read("backup", "ls", "shop")), reverse=True)
+    (manifest,) = shop.target.rglob(f"points/shop.{newest}")
+    manifest.unlink()
+    home = shop.read("volume", "info", "content", "-n", "shop")["node_id"]
+    lost, shop.at, _ = sorted((1, 2, 3), key=lambda number: cluster.node(number).name != home)
+    Faults(cluster).power_off(lost)
+    time.sleep(40)
+
+    output = shop.run("stack", "recover", "shop", "--yes")
+    assert f"recovery point {newest} of stack shop was skipped" in output
+    (step,) = shop.read("stack", "info", "shop")["next_steps"]
+    assert step["text"] in output
+    shop.run(*step["command"])
+    (process,) = cluster.list_running()
+    assert (process.volumes["/data"] / "second").read_text() == "second"
+    assert shop.read("stack", "info", "shop")["next_steps"] == []

@@ -20,7 +20,7 @@ type StackRecovery struct {
 	// NeedsConfirmation: whether the request needs Confirm.
 	NeedsConfirmation *bool    `json:"needs_confirmation,omitempty"`
 	Warnings          []string `json:"warnings,omitempty"`
-	// NextSteps: what to do about the data that has no source, or whose apps cannot run on its node.
+	// NextSteps: what remains to do, such as for data that has no source.
 	NextSteps []NextStep `json:"next_steps,omitempty"`
 	// Restore: null for a dry run, and if nothing is lost.
 	Restore *RestoreDetail `json:"restore,omitempty"`
