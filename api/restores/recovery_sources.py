@@ -19,6 +19,7 @@ from api.http.errors import Conflict, NotFound
 from api.restores.default_point_checks import is_owned_by_same_tenant
 from api.restores.selected_volumes import explain_other_major_version, select_volumes
 from api.restores.submission import LoadedRecoveryPoint, load_recovery_point
+from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import BackupResult, BackupSchedule, DirectoryTarget
 from consensus.model.backup_policy import POLICY_ARCHIVE, PointResult
 from consensus.model.namespace import strip_namespace
@@ -29,6 +30,7 @@ from consensus.model.volume_copies import KeptCopy
 from consensus.queries.backups.backup_checks import list_damaged_points
 from consensus.queries.backups.lost_data import LostData, is_unused, list_usable_kept_copies
 from consensus.queries.backups.recovery_options import format_wal_restore_command, is_known_only_from_backup
+from consensus.queries.backups.restores import find_discarding_restore
 from consensus.queries.backups.stack_backups import find_last_backup_of_volume, get_stack_backup_state
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
 from consensus.queries.volumes.databases import (
@@ -116,7 +118,17 @@ async def find_sources(call: Call, stack: str, lost: Sequence[LostData]) -> list
                     nursery.start_soon(_find_scheduled_backup, call, volume, schedule, each)
     if found and call.state.backup_policy is not None:
         await _find_recovery_points(call, stack, found)
+    for each in found:
+        each.sources = [_mark_if_discarded(call, each.lost, source) for source in each.sources]
     return found
+
+
+def _mark_if_discarded(call: Call, lost: LostData, source: Source) -> Source:
+    """Make a backup the last resort if a restore has since replaced the data that it holds."""
+    row = find_discarding_restore(call.state, lost.stack, lost.name, source.at_s)
+    if row is None or source.kind not in ("point", "backup"):
+        return source
+    return replace(source, title=f"{source.title} (whose data restore {row.number} had replaced)", is_last_resort=True)
 
 
 def _make_source(kind: SourceKind, title: str, restore: VolumeRestore, backup: BackupReference) -> Source:
@@ -314,7 +326,10 @@ async def _find_recovery_points(call: Call, stack: str, found: Sequence[FoundSou
             volume, last = each.lost.volume, get_stack_backup_state(state, stack).last_good
             last = last if volume is None else find_last_backup_of_volume(state, volume)
             last_s = 0.0 if _is_in_directory(call, POLICY_ARCHIVE) else _estimate_last_backup_s(call, each.lost, last)
-            each.add_unreadable(f"the backup repository cannot be read: {error.message}", last_s)
+            problem = f"the backup repository cannot be read: {error.message}"
+            if last is not None and not last_s:
+                problem += f"; it has data of {format_utc(last.started_at_s)}, so mount it first unless it is lost too"
+            each.add_unreadable(problem, last_s)
         return
     loaded: dict[str, LoadedRecoveryPoint | str] = dict.fromkeys(
         list_damaged_points(get_stack_backup_state(state, stack)), "a verification has found it damaged"
@@ -322,7 +337,11 @@ async def _find_recovery_points(call: Call, stack: str, found: Sequence[FoundSou
     for each in found:
         each.problems += (*listing.manifest_errors, *absent)
         holding = [(point, entry) for point in points if (entry := _find_entry(call, point, each.lost)) is not None]
-        for point, entry in holding[:_MAX_TRIED_POINTS]:
+        discarded = [one for one in holding if find_discarding_restore(state, stack, each.lost.name, one[0].at_s)]
+        current = [one for one in holding if one not in discarded]
+        if current and holding[0] in discarded:
+            each.problems.append(f"recovery point {holding[0][0].id} is newer, but a restore has replaced its data")
+        for point, entry in (*current[:_MAX_TRIED_POINTS], *discarded[:1]):
             if any(not other.is_last_resort and other.rank[1] > point.at_s for other in each.sources):
                 break
             if point.id not in loaded:

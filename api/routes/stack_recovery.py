@@ -11,6 +11,7 @@ from msgspec import Meta, Struct
 from api.admission.host_access.backup_dump_commands import authorise_backup_schedule_dump, authorise_dump_commands
 from api.dispatch.call import Call
 from api.http.errors import Conflict, NotFound, translate_refusal
+from api.http.leader_contact import is_cut_off_from_leader
 from api.http.responses import Response
 from api.interfaces.next_step import NextStep
 from api.resources.route import Route
@@ -131,6 +132,9 @@ async def recover_stack(call: Call) -> Response:
     with trio.move_on_after(_DETECTION_TIMEOUT_S):
         await call.deps.replica.watch.wait_until(lambda: not _list_silent_nodes(call.deps.replica.state, stack))
     lost = list_lost_data(state := call.state, stack)
+    if not lost and is_cut_off_from_leader(call.deps.cluster):
+        # Only a leader marks nodes as lost, so not even a dry run may report that nothing is.
+        await call.deps.cluster.read_barrier()
     if not lost and (silent := _list_silent_nodes(state, stack)):
         raise Conflict(
             f"node {silent[0]} has data of stack {stack!r}, and is not marked as lost yet: try again shortly"

@@ -41,11 +41,15 @@ def choose_lost_data_steps(state: State, stack: str) -> list[NextStep] | None:
     """
     lost = list_lost_data(state, stack)
     waiting = [each for each in lost if each.volume is None or not is_failover_expected(state, each.volume)]
-    if recoverable := [each for each in waiting if has_recorded_source(state, each)]:
-        return _list_recovery_steps(state, stack, recoverable)
-    needed = (each for each in waiting if list_data_users(state, stack, [each.name]))
-    if (first := next(needed, None)) is not None:
+    recoverable = [each for each in waiting if has_recorded_source(state, each)]
+    needed = (each for each in waiting if each not in recoverable and list_data_users(state, stack, [each.name]))
+    first, last = next(needed, None), find_newest_restore(state, stack)
+    # A recovery fails if it would stop a serving replica, which could not start again without the remaining data.
+    is_blocked = last is not None and last.status is RestoreStatus.FAILED and not last.is_swapped and last.unrecovered
+    if first is not None and (is_blocked or not recoverable):
         return list(list_steps_without_source(state, first))
+    if recoverable:
+        return _list_recovery_steps(state, stack, recoverable)
     return [] if len(waiting) < len(lost) else None
 
 

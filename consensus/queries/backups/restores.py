@@ -5,6 +5,7 @@ A restore fetches the data, stops the stack, and then replaces its volumes and s
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterator
 
 from msgspec.structs import replace
@@ -80,6 +81,21 @@ def list_incomplete_data(row: Restore) -> list[str]:
         return list_replaced_data(row)
     names = [each.name for each in row.volumes if each.awaits_dump_load]
     return [*names, *(each.path for each in row.paths if not each.is_applied)]
+
+
+def find_discarding_restore(state: State, stack: str, name: str, at_s: float) -> Restore | None:
+    """Return the restore that has discarded what a volume or host path contained at the Unix time `at_s`, if any."""
+    until_s = math.inf
+    for row in reversed(list_restores(state, stack)):
+        volume = row.find_volume(name)
+        restored = volume or next((each for each in row.paths if each.path == name and each.is_applied), None)
+        # A later restore of older data, such as an undo, cancels this one.
+        if restored is None or row.swapped_at_s is None or row.swapped_at_s >= until_s:
+            continue
+        until_s = max(row.get_source(restored.backup).at_s, 0.0 if volume is None else volume.until_s)
+        if until_s < at_s <= row.swapped_at_s:
+            return row
+    return None
 
 
 def list_replaced_data(row: Restore) -> list[str]:

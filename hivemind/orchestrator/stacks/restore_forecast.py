@@ -10,6 +10,7 @@ from consensus.log.feature_levels import STARTABLE_SUCCESSORS
 from consensus.model.image import repository
 from consensus.model.namespace import strip_namespace
 from consensus.model.restore import Restore, VolumeRestore
+from consensus.queries.apps.dependencies import list_transitive_dependencies
 from consensus.queries.backups.restores import would_interrupt_serving
 from consensus.queries.nodes.restart_during_drain import explain_unschedulable_node
 from consensus.queries.stacks.stack_deploys import find_row_by_name
@@ -68,6 +69,10 @@ def predict_restore_blocker_and_pulls(state: State, row: Restore) -> tuple[str, 
 def _evaluate_volume_placement(state: State, row: Restore, volumes: tuple[VolumeRestore, ...]) -> RestoreForecast:
     starts = simulate_restored_app_starts(state, row, volumes)
     awaited = {strip_namespace(each.app) for start in starts for each in start.spec.depends_on}
+    if row.is_recovery:
+        # A recovery must not fail for a service that is down anyway, such as one whose other data stays lost.
+        needed = _list_services_needed_for_serving(state, row.stack, starts)
+        starts = [each for each in starts if strip_namespace(each.spec.name) in needed]
     for start in starts:
         name = strip_namespace(start.spec.name)
         if start.problem and (name in awaited or not _is_service_unplaced_now(state, row.stack, name)):
@@ -76,6 +81,13 @@ def _evaluate_volume_placement(state: State, row: Restore, volumes: tuple[Volume
                 volumes, f"{name} could not start again: {next(filter(None, closed), start.problem)}"
             )
     return RestoreForecast(volumes, pulls=tuple(dict.fromkeys(_list_image_pulls(state, row, starts))))
+
+
+def _list_services_needed_for_serving(state: State, stack: str, starts: Sequence[SimulatedAppStart]) -> set[str]:
+    """Return the restarted services that are serving now, and all that they wait for when they start."""
+    apps = filter(None, (find_row_by_name(state, "apps", stack, strip_namespace(each.spec.name)) for each in starts))
+    serving = [app.name for app in apps if any(map(state.serves, state.list_app_tasks(app.name)))]
+    return set(map(strip_namespace, (*serving, *(each.app for each in list_transitive_dependencies(state, serving)))))
 
 
 def _list_image_pulls(

@@ -447,3 +447,102 @@ def test_a_project_folder_from_an_older_point_gets_the_files_of_later_deploys(si
     (process,) = cluster.list_running()
     assert (process.volumes["/data"] / "second").read_text() == "second"
     assert shop.read("stack", "info", "shop")["next_steps"] == []
+
+
+def test_a_recovery_without_a_quorum_names_the_forced_recovery(simulate, tmp_path):
+    shop = MixedStack(simulate(nodes=3, seed=1), tmp_path, replica=3, has_backups=False)
+    shop.lose(2, 3)
+    time.sleep(20)
+    for options in ((), ("--dry-run",)):
+        assert "admin recover" in shop.run("stack", "recover", "shop", *options, fails=True)
+
+
+@pytest.mark.parametrize("awaited", [["db"], ["db", "files"]])
+def test_a_volume_without_a_backup_holds_back_only_what_needs_it(simulate, tmp_path, awaited):
+    shop = Owner(cluster := simulate(nodes=3, seed=1), tmp_path)
+    wait_all_voting(cluster)
+
+    def release(*names):
+        for name in names[-1:] if "fresh" in names else ("rows", *names):
+            shop.run("volume", "create", name, "--node", cluster.node(2).name, "-n", "shop")
+        services = {
+            "db": SERVICE | {"volumes": ["rows:/rows"]},
+            "files": SERVICE | {"volumes": [f"{name}:/{name}" for name in names]},
+            "web": SERVICE | {"depends_on": awaited},
+        }
+        volumes = {name: {"external": True} for name in ("rows", *names)}
+        (tmp_path / "compose.yaml").write_text(yaml.safe_dump({"services": services, "volumes": volumes}))
+        shop.run("stack", "deploy", "-f", tmp_path / "compose.yaml", "shop")
+
+    def map_files():
+        return {name: path / "version" for each in cluster.list_running() for name, path in each.volumes.items()}
+
+    release("uploads")
+    for file in map_files().values():
+        file.write_text("saved")
+    shop.init("--schedule", "off")
+    shop.run("backup", "run", "shop")
+    release("uploads", "fresh")
+    Faults(cluster).power_off(2)
+    time.sleep(60)
+
+    assert "hivemind volume reset fresh" in shop.run("stack", "recover", "shop", "--yes", fails=True)
+    if "files" in awaited:
+        assert len(cluster.list_running()) == 1, "web could not start again, so it must keep running"
+    else:
+        wait_until(lambda: len(cluster.list_running()) == 2, 60, "db and web", poll_s=2)
+    for step in shop.read("stack", "info", "shop")["next_steps"][1:]:
+        shop.run(*step["command"], *["--detach"] * (step["action"] == "start"))
+    if "files" in awaited:
+        (step,) = shop.read("stack", "info", "shop")["next_steps"]
+        shop.run(*step["template"], "--yes")
+    wait_until(lambda: len(cluster.list_running()) == 3, 120, "all services", poll_s=2)
+    assert [map_files()[name].read_text() for name in ("/rows", "/uploads")] == ["saved"] * 2
+
+
+@pytest.mark.parametrize(
+    ("history", "expected"),
+    [
+        ("restore", "first"),
+        ("restore backup", "third"),
+        ("restore backup undo", "second"),
+        ("restore backup undo undo", "third"),
+    ],
+)
+def test_a_recovery_does_not_bring_back_data_that_a_restore_has_replaced(simulate, tmp_path, history, expected):
+    shop = Owner(simulate(nodes=1), tmp_path)
+    shop.deploy("shop", uploads=1)
+    shop.init("--schedule", "off")
+
+    def locate():
+        (process,) = shop.cluster.list_running()
+        return process.volumes["/data"]
+
+    def back_up(version):
+        (locate() / "version").write_text(version)
+        time.sleep(5)
+        shop.run("backup", "run", "shop")
+
+    back_up("first")
+    (first,) = shop.read("backup", "ls", "shop")
+    back_up("second")
+    for step in history.split():
+        time.sleep(5)
+        if step == "backup":
+            back_up("third")
+        else:
+            shop.run("backup", step, "shop", *("--point", first["id"]) * (step == "restore"))
+    folder = locate()
+    shop.run("stop", "uploads", "-n", "shop")
+    shutil.rmtree(folder)
+    engine = shop.cluster.node(1).engine
+    (key,) = (each for each in engine.volumes if each in str(folder))
+    del engine.volumes[key]
+    shop.cluster.cli(1, "start", "uploads", "-n", "shop", "--detach")
+    wait_until(lambda: shop.read("volume", "info", "uploads", "-n", "shop")["next_steps"], 120, "the advice", poll_s=5)
+
+    shop.target.rename(away := tmp_path / "unmounted")
+    assert "mount it first" in shop.run("stack", "recover", "shop", "--dry-run")
+    away.rename(shop.target)
+    shop.run("stack", "recover", "shop", "--yes")
+    assert (locate() / "version").read_text() == expected

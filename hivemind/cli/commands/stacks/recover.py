@@ -41,14 +41,19 @@ def recover(session: Session, stack: str, dry_run: bool, detach: bool, yes: bool
         click.echo(escape_control_characters(line), err=session.output != "table")
     for warning in plan["warnings"]:
         warn(escape_control_characters(warning))
-    if not dry_run and any(each["source"] for each in plan["data"]):
+    steps = typed(plan["next_steps"], list[NextStep])
+    if dry_run or not any(each["source"] for each in plan["data"]):
+        print_next_steps(steps)
+    else:
         if plan["needs_confirmation"]:
             confirm_if_interactive("Continue?", yes=yes)
         body = {"plan": plan["plan"], "confirm": yes or may_ask(yes=yes)}
         started = session.ask(lambda client: post_with_long_timeout(client, path, body))
         names = ", ".join(each["name"] for each in plan["data"] if each["source"])
-        follow_restore(session, started["restore"], detach=detach, summary=f"Recovered {names} of stack {stack}.")
-    print_next_steps(typed(plan["next_steps"], list[NextStep]))
+        try:
+            follow_restore(session, started["restore"], detach=detach, summary=f"Recovered {names} of stack {stack}.")
+        finally:
+            print_next_steps(steps)
     if not dry_run and (remaining := [each["name"] for each in plan["data"] if not each["source"]]):
         raise click.ClickException(escape_control_characters(f"not recovered: {', '.join(remaining)}"))
 
