@@ -321,7 +321,7 @@ _CASES = {
     "POST /stacks/{stack_name}/rollback-data": Case({"point": "$point"}, before=_BACKUPS),
     "POST /stacks/{stack_name}/clone": Case({"target": "new", "point": "$point"}, before=[*_BACKUPS, _UNGUARDED]),
     "POST /backups/verify": Case({"stacks": ["shop"], "point": "$point"}, before=_BACKUPS),
-    "POST /stacks/{stack_name}/recover": Case({"dry_run": True}),
+    "POST /stacks/{stack_name}/recover": Case({"confirm": True}),
     "POST /stacks/{stack_name}/restores/undo": Case({"dry_run": False}, before=_RESTORING),
     "GET /stacks/{stack_name}/restores": Case(before=_RESTORING),
     "GET /stacks/{stack_name}/restores/{number}": Case(before=_RESTORING),
