@@ -108,7 +108,7 @@ def test_links_in_the_folder_are_not_followed(tmp_path):
     assert read(tmp_path / "outside") == {"file": "outside"}
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="changes owners")
+@pytest.mark.needs("root")
 def test_files_get_the_owner_that_containers_chose_but_never_root(tmp_path):
     scene = Scene(tmp_path, {"same": "1", "changed": "1", "owned/file": "1"})
     for path in (scene.folder, *scene.folder.rglob("*")):
