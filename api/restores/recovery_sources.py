@@ -251,6 +251,8 @@ async def _find_wal_archive(call: Call, volume: Volume, found: FoundSources) -> 
             errors.append(f"it has several histories, of which `{command} --dry-run` lets you choose one")
     if by_node:
         found.sources.append(_choose_newest(by_node, asked))
+        gaps = sorted({each.latest_gap for each in responses.values() if each.latest_gap})
+        found.problems += (f"in the WAL archive of {restore.app}, {each}" for each in gaps)
     elif errors:
         found.add_unreadable(f"the WAL archive of {restore.app} cannot be used: {errors[0]}")
     elif absent:

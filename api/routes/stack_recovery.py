@@ -155,7 +155,8 @@ async def recover_stack(call: Call) -> Response:
             raise Conflict(f"{'; '.join(losses)}: confirm this with --yes (`confirm` in the API)")
     row = await _submit(call, stack, plan, dry_run=body.dry_run) if plan.sources else None
     steps = [step for each in plan.items for step in _list_steps(state, each)]
-    steps += filter(None, [make_folder_update_step(state, stack, row.volumes if row else (), call.now_s)])
+    if row is not None and (update := make_folder_update_step(state, row, call.now_s)) is not None:
+        steps.append(update)
     return Response(
         StackRecovery(
             stack=stack,

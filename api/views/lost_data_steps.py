@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 
 from api.interfaces.next_step import NextStep
 from api.views.failure_steps import make_correction_step, make_deploy_step
 from consensus.log.feature_levels import PARTIAL_RESTORES
 from consensus.model.mounts import normalize_path
 from consensus.model.namespace import strip_namespace
-from consensus.model.restore import RestoreStatus, VolumeRestore
+from consensus.model.restore import Restore, RestoreStatus
 from consensus.model.volume import Volume
 from consensus.queries.apps.lost_replicas import list_superseded_replicas
 from consensus.queries.backups.lost_data import (
@@ -81,17 +81,16 @@ def make_constraint_step(state: State, stack: str, unmet: UnmetConstraint) -> Ne
     )
 
 
-def make_folder_update_step(
-    state: State, stack: str, volumes: Iterable[VolumeRestore], recovered_at_s: float
-) -> NextStep | None:
+def make_folder_update_step(state: State, row: Restore, recovered_at_s: float) -> NextStep | None:
     """Return the step for project folders that are recovered from before the last deploy of files, if there are any."""
+    stack = row.stack
     last = next((each for each in reversed(list_deploys(state, stack)) if not each.source.settings), None)
     # Only a deploy of files fills folders, and one after the recovery has done so.
     if last is None or last.source.kind == "rollback" or last.created_at_s > recovered_at_s:
         return None
     folders = [
         each.name
-        for each in volumes
+        for each in {each.name: each for each in (*row.promotions, *row.volumes)}.values()
         if each.backup is not None and each.backup.at_s < last.created_at_s
         if (volume := find_volume(state, stack, each.name)) is not None and volume.sources
     ]

@@ -81,10 +81,12 @@ class Ranges(Struct, frozen=True):
     """The restorable time ranges of a database, oldest first.
 
     `problems` maps a backup schedule's key to the reason why its target, or part of it, cannot be used.
+    `latest_gap` describes the missing WAL at which a restore to the latest time would end, if there is any.
     """
 
     ranges: list[TimeRange]
     problems: dict[str, str]
+    latest_gap: str = ""
 
 
 class RestoreRequest(Struct, frozen=True, kw_only=True):

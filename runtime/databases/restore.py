@@ -150,7 +150,11 @@ class Restorer:
         latest = max(chosen, key=lambda each: each.last_s, default=None)
         latest = None if latest is None else latest.trim_damaged()
         ranges = [_make_range(each, is_latest=each == latest) for each in survey.list_usable_spans()]
-        return Ranges(ranges, survey.explain_unusable())
+        if latest is None:
+            return Ranges(ranges, survey.explain_unusable())
+        gaps = await trio.to_thread.run_sync(survey.sources[latest.schedule].catalog.list_gaps, latest.history)
+        final = (each.describe() for each in gaps if each.is_final and each.after_ms)
+        return Ranges(ranges, survey.explain_unusable(), next(final, ""))
 
     async def restore(self, request: RestoreRequest) -> Restored:
         """Handle the RESTORE peer call: restore the database into a new volume copy.

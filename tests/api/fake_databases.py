@@ -24,6 +24,7 @@ class FakeDatabases:
         self.statuses: dict[str, ServerStatus] = {}
         self.ranges: list[TimeRange] = []
         self.problems: dict[str, str] = {}
+        self.latest_gap = ""
         self.image: ServerImage | None = None
         self.until_s = 0.0
         self.migrations: MigrationRecords = ()
@@ -40,7 +41,7 @@ class FakeDatabases:
 
     async def list_ranges(self, node_id: str, app: str) -> Ranges:
         self._fail_if_told()
-        return Ranges(self.ranges, self.problems)
+        return Ranges(self.ranges, self.problems, self.latest_gap)
 
     async def restore(self, node_id: str, request: RestoreRequest) -> Restored:
         self._fail_if_told()

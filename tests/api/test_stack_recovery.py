@@ -105,6 +105,16 @@ async def test_an_older_source_is_not_used_while_a_newer_one_may_only_be_unreada
     assert (await admin.send("POST", PATH, {"confirm": True}))[0] == 409
 
 
+async def test_the_plan_names_a_gap_in_the_wal_archive(world: CopyWorld, admin: Client) -> None:
+    await add_database(world, "none")
+    await schedule(world, "nightly")
+    archive_until(world, "nightly", NOW_S - 600)
+    world.databases.latest_gap = "WAL is missing"
+    await world.lose("node-1")
+    (found,) = (await plan(admin))["data"]
+    assert (found["source"], found["problems"]) == ("wal", ["in the WAL archive of db, WAL is missing"])
+
+
 async def test_an_archive_in_a_directory_of_the_lost_node_blocks_nothing(world: CopyWorld, admin: Client) -> None:
     await add_database(world, "none")
     await schedule(world, "local", DirectoryTarget(path="/backups"))

@@ -418,7 +418,8 @@ def test_a_host_path_that_is_gone_from_its_running_node_is_lost(simulate, tmp_pa
     assert "no lost data" in shop.run("stack", "recover", "shop")
 
 
-def test_a_project_folder_from_an_older_point_gets_the_files_of_later_deploys(simulate, tmp_path, monkeypatch):
+@pytest.mark.parametrize("deploys_in_outage", [False, True])
+def test_a_recovered_project_folder_gets_the_files_of_later_deploys(simulate, tmp_path, monkeypatch, deploys_in_outage):
     shop = Owner(cluster := simulate(nodes=3, seed=1), tmp_path)
     wait_all_voting(cluster)
     (folder := tmp_path / "project/content").mkdir(parents=True)
@@ -433,19 +434,25 @@ def test_a_project_folder_from_an_older_point_gets_the_files_of_later_deploys(si
         time.sleep(5)
     (newest, _) = sorted((each["id"] for each in shop.read("backup", "ls", "shop")), reverse=True)
     (manifest,) = shop.target.rglob(f"points/shop.{newest}")
-    manifest.unlink()
+    if not deploys_in_outage:
+        manifest.unlink()
     home = shop.read("volume", "info", "content", "-n", "shop")["node_id"]
     lost, shop.at, _ = sorted((1, 2, 3), key=lambda number: cluster.node(number).name != home)
     Faults(cluster).power_off(lost)
     time.sleep(40)
+    if deploys_in_outage:
+        (folder / (name := "third")).write_text(name)
+        web["environment"] = {"RELEASE": name}
+        (folder.parent / "compose.yaml").write_text(yaml.safe_dump({"name": "shop", "services": {"web": web}}))
+        shop.run("stack", "deploy", "shop", "--detach")
 
     output = shop.run("stack", "recover", "shop", "--yes")
-    assert f"recovery point {newest} of stack shop was skipped" in output
-    (step,) = shop.read("stack", "info", "shop")["next_steps"]
+    assert (f"recovery point {newest} of stack shop was skipped" in output) != deploys_in_outage
+    (step,) = wait_until(lambda: shop.read("stack", "info", "shop")["next_steps"], 120, "the advice", poll_s=5)
     assert step["text"] in output
     shop.run(*step["command"])
     (process,) = cluster.list_running()
-    assert (process.volumes["/data"] / "second").read_text() == "second"
+    assert (process.volumes["/data"] / name).read_text() == name
     assert shop.read("stack", "info", "shop")["next_steps"] == []
 
 
