@@ -45,6 +45,8 @@ class Elections(SyncObjBase):
         self._undisturbed_until_s = 0.0
         """The time before which no new election should start, because other voters may still be syncing."""
         self._leaderless_terms = 0
+        self._leader_commit_index = 0
+        """The commit index in the last message from a leader."""
         self.elections = 0
         super().__init__(**parts)
 
@@ -132,6 +134,7 @@ class Elections(SyncObjBase):
         if message["term"] > self.raftCurrentTerm or self._isLeader():
             self.step_down(message["term"], "a newer leader exists")
         self._contact_s = now_s = self.clock()
+        self._leader_commit_index = message["commit_index"]
         self._pre_votes = self._suspicion_s = None
         if self._leaderless_terms or self._undisturbed_until_s or self._syncing:
             self._end_election()
@@ -247,7 +250,12 @@ class Elections(SyncObjBase):
 
         A node being removed may be the only one that has the removal entry, and then no other node can be elected
         (Ongaro's dissertation, 4.2.2).
+
+        A node that lacks committed entries must never lead. The current voters would refuse it, but its log may name
+        former ones: a replacement machine replays the time when its name was the only voter.
         """
+        if self.journal.last.index < self._leader_commit_index:
+            return False
         history = self.voter_history
         if self.is_voter():
             return True

@@ -164,3 +164,20 @@ def test_only_a_refused_redial_of_the_leader_starts_an_election_before_the_timeo
     bench.append("b", 1, (1, 0), [])
     bench.receive("c", "pre_vote_answer", term=2, granted=True, current=1)
     assert bench.core.raftCurrentTerm == 1
+
+
+@pytest.mark.parametrize("voters", [("a",), ("a", "c")])
+def test_a_node_that_is_catching_up_does_not_campaign_among_former_voters(bench, voters):
+    """A replacement machine replays the entries from a time when its name was the only voter, or one of few."""
+    former = encode_voter_change(VoterChange("rem", "b", voters))
+    append = {"term": 5, "commit_index": 3, "exchange": 1}
+    bench.receive("b", "append_entries", prevLogIdx=1, prevLogTerm=0, entries=[[former, 2, 1]], **append)
+    for _ in range(5):
+        bench.flush()
+        bench.tick(2.0)
+    assert (bench.core.raftCurrentTerm, bench.take("pre_vote")) == (5, [])
+
+    bench.receive("b", "append_entries", prevLogIdx=2, prevLogTerm=1, entries=[[b"\0x", 3, 5]], **append)
+    bench.flush()
+    bench.tick(20.0)
+    assert bench.core.raftCurrentTerm == 6 if len(voters) == 1 else bench.take("pre_vote")
