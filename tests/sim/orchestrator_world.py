@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 import trio
 from msgspec.structs import replace
 
-from consensus.commands import AddNode, AnyCommand, ReportTasks, StartNode, TaskReport
+from consensus.commands import AddNode, AnyCommand, ReportPaths, ReportTasks, StartNode, TaskReport
 from consensus.log.feature_levels import LEVEL
 from consensus.model.node import NodeStatus
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
@@ -19,6 +19,7 @@ from consensus.model.task_wait_reasons import AwaitsWriter, format_wait_reason
 from consensus.outcomes import AnyOutcome
 from consensus.queries.volumes.single_writer_rule import find_contested_volume
 from consensus.replica.proposer import RaftlessTestProposer
+from consensus.store.secondary_indexes import SPECS_BY_HOST_PATH, VOLUMES_BY_PATH
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.deps import OrchestratorDeps
 from hivemind.orchestrator.loop import Orchestrator
@@ -184,7 +185,15 @@ class Machinery:
                     seen = self.world.version
                     if not self.paused:
                         await self._work(nursery)
+                        await self._report_paths()
                     await self.world.newer_than(seen)
+
+    async def _report_paths(self) -> None:
+        """Report the mounted host paths, as runtime.volumes.mounting.host_paths does. Every node has all of them."""
+        state = self.world.fsm.state
+        found = dict.fromkeys(sorted({*state.list_terms(SPECS_BY_HOST_PATH), *state.list_terms(VOLUMES_BY_PATH)}), True)
+        if found and self.answers and state.nodes[self.id].host_paths != found:
+            await self.world.propose(ReportPaths(self.id, self.boot_id, found))
 
     async def _work(self, nursery: trio.Nursery) -> None:
         state = self.world.fsm.state
