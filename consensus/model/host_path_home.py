@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from pathlib import PurePosixPath
 from typing import Literal
 
@@ -62,6 +63,15 @@ def list_index_terms(path: str) -> list[str]:
     """Return the terms under which a row with this path is indexed, so that `list_overlap_terms` finds it."""
     path = normalize_path(path)
     return [path, *(f"{parent}/" for parent in list_parents(path)[:-1])] if can_have_home(path) else []
+
+
+def index_mounts(mounts: Iterable[tuple[str, bool]]) -> dict[str, bool]:
+    """Map each index term of the mounts, given as path and read-only flag, to whether one of its mounts is writable."""
+    index: dict[str, bool] = {}
+    for path, read_only in mounts:
+        for term in list_index_terms(path):
+            index[term] = index.get(term, False) or not read_only
+    return index
 
 
 def list_overlap_terms(path: str) -> list[str]:

@@ -23,6 +23,7 @@ from consensus.model.container_value_parsers import (
     search_domain,
 )
 from consensus.model.devices import DeviceRequest, is_cdi_name
+from consensus.model.host_path_home import index_mounts
 from consensus.model.image import Architectures, Digest, digest_problems, pinned
 from consensus.model.image_and_env_validation import env_problems, image_problems
 from consensus.model.mounts import BindMount, Id, VolumeMount, find_shared_scratch_problems, mount_paths, mount_problems
@@ -177,6 +178,11 @@ class WorkloadSpec(
         if not (self.binds or self.init_containers or self.sidecars):
             return _NO_PATHS
         return frozenset(bind.host_path for _, container in self.containers for bind in container.binds)
+
+    @cached_property
+    def bind_index(self) -> dict[str, bool]:
+        """The `index_mounts` of a replica's bind mounts."""
+        return index_mounts((bind.host_path, bind.read_only) for _, each in self.containers for bind in each.binds)
 
     @property
     def device_requests(self) -> tuple[DeviceRequest, ...]:

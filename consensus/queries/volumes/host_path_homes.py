@@ -10,14 +10,14 @@ new user whose node affinity or tenant excludes the home, since it asks for anot
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 from shlex import quote
 
 from consensus.log.feature_levels import HOST_PATH_HOMES
 from consensus.model.affinity import make_affinity_labels, parse_affinity
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup_selection import is_within
-from consensus.model.host_path_home import HostPathHome, can_have_home, list_overlap_terms
+from consensus.model.host_path_home import HostPathHome, can_have_home, index_mounts, list_overlap_terms
 from consensus.model.mounts import normalize_path
 from consensus.model.namespace import strip_namespace
 from consensus.model.node import MAX_HOST_PATHS, Node, NodeStatus
@@ -56,13 +56,18 @@ def _collect_home_nodes(homes: list[HostPathHome], path: str) -> set[str | None]
     return {home.node_id for home in containing[-1:] or homes}
 
 
-def map_data_paths(state: State, spec: WorkloadSpec) -> dict[str, bool]:
-    """Map each normalized host path that `spec` mounts and that can have a home to whether it is mounted writable."""
-    mounts = [(bind.host_path, bind.read_only) for _, each in spec.containers for bind in each.binds]
+def _list_volume_paths(state: State, spec: WorkloadSpec) -> Iterator[tuple[str, bool]]:
+    """Yield the host path and the read-only flag of each mount of a `hostpath` volume."""
     for mount in spec.all_volume_mounts:
         volume = state.volumes.get(mount.name)
         if volume is not None and volume.type == "hostpath":
-            mounts.append((f"{volume.path}/{mount.sub_path or ''}", mount.read_only))
+            yield f"{volume.path}/{mount.sub_path or ''}", mount.read_only
+
+
+def map_data_paths(state: State, spec: WorkloadSpec) -> dict[str, bool]:
+    """Map each normalized host path that `spec` mounts and that can have a home to whether it is mounted writable."""
+    mounts = [(bind.host_path, bind.read_only) for _, each in spec.containers for bind in each.binds]
+    mounts += _list_volume_paths(state, spec)
     paths: dict[str, bool] = {}
     for text, read_only in mounts:
         if can_have_home(path := normalize_path(text)):
@@ -116,12 +121,15 @@ def map_pinned_paths(state: State, task: Task) -> dict[str, str]:
     paths = map_data_paths(state, spec)
     if not paths or find_adoption_in_progress(state, spec.namespace) is not None:
         return {}  # An adopted project's files are on the node on which it ran.
-    pins = {path: _find_pin(state, task, spec, path, writes=writes) for path, writes in paths.items()}
+    volumes = list_bound_volumes(state, spec)
+    pins = {path: _find_pin(state, task, spec, volumes, path, writes=writes) for path, writes in paths.items()}
     return {path: node_id for path, node_id in pins.items() if node_id is not None}
 
 
-def _find_pin(state: State, task: Task, spec: WorkloadSpec, path: str, *, writes: bool) -> str | None:
-    volumes, homes = list_bound_volumes(state, spec), list_overlapping_homes(state, path)
+def _find_pin(
+    state: State, task: Task, spec: WorkloadSpec, volumes: list[Volume], path: str, *, writes: bool
+) -> str | None:
+    homes = list_overlapping_homes(state, path)
     if any(each.type == "hostpath" and is_within(path, normalize_path(each.path or "")) for each in volumes):
         return None  # The volume names its own node.
     owner = get_owner(state, task)
@@ -170,9 +178,9 @@ def map_path_users(state: State, path: str) -> dict[str, WorkloadSpec]:
 
 
 def list_overlapping_mounts(state: State, spec: WorkloadSpec, path: str) -> list[bool]:
-    """Return whether `spec` writes, for each of its host paths that is `path`, contains it or lies inside it."""
-    paths = map_data_paths(state, spec)
-    return [writes for each, writes in paths.items() if is_within(each, path) or is_within(path, each)]
+    """Return whether `spec` writes, for each way in which it mounts `path`: itself, a parent or the paths inside it."""
+    indexes = spec.bind_index, index_mounts(_list_volume_paths(state, spec))
+    return [index[term] for term in list_overlap_terms(path) for index in indexes if term in index]
 
 
 def list_placed_tasks(state: State, owner: str, path: str) -> list[Task]:
