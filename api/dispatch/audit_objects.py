@@ -10,7 +10,7 @@ from functools import cache
 
 from msgspec import Struct
 
-from consensus.commands import AnyCommand, Batch, ChangeSettings, ForgetRuns, MoveHostPath
+from consensus.commands import AnyCommand, Batch, ChangeSettings, ForgetRuns, MoveHostPath, RemoveTasks
 from consensus.model.namespace import DEFAULT, qualify_name, split
 
 _MAX_OBJECTS = 20
@@ -39,6 +39,8 @@ def _find_object_name(value: Struct) -> str:
         return ", ".join(sorted(value.values))
     if isinstance(value, ForgetRuns):
         return ", ".join(value.run_ids)
+    if isinstance(value, RemoveTasks):
+        return ", ".join(value.task_ids) or "(none)"
     if isinstance(value, MoveHostPath):
         return f"{value.path} to {value.node_id}"
     fields = value.__struct_fields__

@@ -124,9 +124,9 @@ async def share_volume(call: Call) -> Response:
     if body.dry_run:
         return Response(answer)
     if losses and not body.accept_losses:
-        target = format_for_command(volume.name, volume.namespace) + (f" --node {body.node}" if body.node else "")
+        argument = format_for_command(volume.name, volume.namespace) + (f" --node {body.node}" if body.node else "")
         raise Conflict(
-            f"{message}, but {'; '.join(losses)}. To accept that, run `hivemind volume share {target} --yes`"
+            f"{message}, but {'; '.join(losses)}. To accept that, run `hivemind volume share {argument} --yes`"
         )
     is_backed_up = not is_excluded(call.state, volume) and plan_backup_settings(call.state, volume, folder) is not None
     message = f"Volume {name} is now the folder {folder.path} on node {folder.node_id}"

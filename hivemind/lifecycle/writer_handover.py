@@ -63,11 +63,11 @@ def describe_volume(group: VolumeGroup) -> str:
 
 def describe_refused_upgrade(state: State, group: VolumeGroup, problem: str) -> str:
     """Return the message for an upgrade that does not restart a writer, because `problem` prevents the handover."""
-    volume = format_for_command(merge_policies(state, group.volumes).volume, group.namespace)
+    argument = format_for_command(merge_policies(state, group.volumes).volume, group.namespace)
     return (
         f"{describe_volume(group)} cannot move off node {group.writer} ({problem}), and would lose writes if the new"
-        f" version failed there. Fix that, or run `hivemind volume update {volume} --failover manual` until the upgrade"
-        " has ended"
+        f" version failed there. Fix that, or run `hivemind volume update {argument} --failover manual` until the"
+        " upgrade has ended"
     )
 
 

@@ -30,9 +30,9 @@ def list_handover_warnings(state: State, planned: Iterable[NodeUpgrade]) -> Iter
     for node in planned:
         for group in list_groups_that_fail_over(state, node.node_id):
             if node.status is NodeUpgradeStatus.MANUAL:
-                volume = format_for_command(group.volumes[0], group.namespace)
+                argument = format_for_command(group.volumes[0], group.namespace)
                 yield (
-                    f"before you upgrade node {node.node_id}, run `hivemind volume move {volume}"
+                    f"before you upgrade node {node.node_id}, run `hivemind volume move {argument}"
                     f" {group.mirror_ids[0]}`: otherwise a new version that does not start can lose writes"
                 )
             elif node.status is NodeUpgradeStatus.WAITING and (problem := explain_handover_blocker(state, group)):

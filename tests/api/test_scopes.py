@@ -27,6 +27,8 @@ ROUTES = all_routes()
 SCOPED = [route for route in ROUTES if route.required_permission.resource in NAMESPACED]
 OF_BACKUPS = [route for route in SCOPED if route.path.startswith("/backups/")]
 """They need a repository, so test_backup_scopes.py tests them."""
+NEEDS_NODE_ACCESS = ("POST /volumes/{volume_name}/share",)
+"""The writes in a namespace that give it a folder of a node."""
 STREAMS = ("GET /stream/events",)
 
 
@@ -97,7 +99,7 @@ async def test_every_route_keeps_a_scoped_permission_within_its_scope(world: Any
     if route.media_type != "application/json":
         return
     status, text = await status_of(client, route, ours)
-    assert status != 403, text
+    assert (status == 403) == (route.name in NEEDS_NODE_ACCESS), text
 
 
 async def test_objects_outside_namespaces_need_an_unscoped_permission(world: Any) -> None:

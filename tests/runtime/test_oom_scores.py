@@ -24,6 +24,7 @@ PROTECTED = {
     "runtime/engine/process/exec.py": "`_wrap_in_launcher` sets the score",
     "runtime/engine/system_reserve.py": "systemctl",
     "runtime/network/": "the helpers of the network, which carry traffic or configure the kernel",
+    "hivemind/deploying/folder_origins.py": "runs in the CLI, or in a git deploy's process, which has its own score",
     "runtime/proxy/haproxy.py": "HAProxy carries traffic",
     "runtime/scanning/sandbox.py": "runs `true`",
     "runtime/trees.py": "rm",

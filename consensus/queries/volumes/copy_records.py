@@ -130,11 +130,11 @@ def describe_kept_copy(state: State, copy: KeptCopy) -> str:
     name, rest = strip_namespace(copy.volume), f"-n {copy.namespace}"
     volume = state.volumes.get(copy.volume)
     is_folder = state.feature_level >= SOURCE_HOMES and volume is not None and volume.type == "hostpath"
-    target = f"--volume {name}-old {rest}" if is_folder else rest
+    option = f"--volume {name}-old {rest}" if is_folder else rest
     return (
         f"node {copy.node_id} has a copy of volume {name} that is not in use ({describe_why_kept(copy)}):"
         f" read it with `hivemind volume kept backup {copy.id} {name}.backup {rest}`,"
-        f" use it with `hivemind volume kept restore {copy.id} {target}`,"
+        f" use it with `hivemind volume kept restore {copy.id} {option}`,"
         f" or delete it with `hivemind volume kept rm {copy.id} {rest}`"
     )
 

@@ -132,7 +132,6 @@ def _find_root(source: MountSource, origin: SourceOrigin) -> str | None:
 def list_share_obstacles(state: State, volume: Volume, node_id: str) -> Iterator[str]:
     """Yield the reasons why a local volume cannot become a directory of a node now."""
     name, stack, specs = strip_namespace(volume.name), volume.namespace, list_mounting_specs(state, volume.name)
-    target = format_for_command(volume.name, stack)
     if (tenant := state.find_tenant(stack)) is not None and tenant.isolation_level == "hard":
         yield f"stack {stack} is in tenant {tenant.id}, whose isolation_level hard does not allow access to nodes"
     if is_managed(state, volume.name):
@@ -144,7 +143,8 @@ def list_share_obstacles(state: State, volume: Volume, node_id: str) -> Iterator
             yield f"node {each} is not available: try again when it is back"
     copy = find_live_copy(state, volume.name, volume.node_id)
     if copy is not None and copy.status == "missing":
-        yield f"the data of volume {name} is missing: `hivemind volume info {target}` shows how to recover it"
+        argument = format_for_command(volume.name, stack)
+        yield f"the data of volume {name} is missing: `hivemind volume info {argument}` shows how to recover it"
     for schedule in state.list_backup_schedules(volume.name):
         yield (
             f"backup schedule {strip_namespace(schedule.name)} cannot read a folder: remove it with"
@@ -171,7 +171,7 @@ def _list_ties_to_other_nodes(state: State, volume: Volume, spec: WorkloadSpec, 
         if each.type == "local" and each.node_id != node_id
     }
     if elsewhere:
-        moves = ", ".join(f"`hivemind volume move {each}`" for each in elsewhere.values())
+        moves = ", ".join(f"`hivemind volume move {rest}`" for rest in elsewhere.values())
         yield (
             f"{needs} another node has its {' and '.join(elsewhere)}. Run `hivemind stack stop {stack}`, {moves},"
             f" `hivemind volume share {format_for_command(volume.name, stack)}` and `hivemind stack start {stack}`"

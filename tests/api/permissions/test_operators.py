@@ -25,7 +25,7 @@ from tests.api.permissions.team import (
     make_workload,
     upgrade_chart,
 )
-from tests.api.test_scopes import scoped
+from tests.api.test_scopes import NEEDS_NODE_ACCESS, scoped
 from tests.api.valid_requests import ValidRequest, prepare_request
 
 NAMESPACES = ("default", "demo", "shop", "new")
@@ -71,7 +71,10 @@ async def test_an_operator_succeeds_with_every_write_in_a_namespace(route: Route
             if "{point_id}" in route.path:
                 request = replace(request, variables=["shop", request.world.values["point"]])
         response = await request.send(**login)
-        assert response.status_code < 300, await response.get_data()
+        if route.name in NEEDS_NODE_ACCESS:
+            assert (response.status_code, b"nodes:update" in await response.get_data()) == (403, True)
+        else:
+            assert response.status_code < 300, await response.get_data()
 
 
 def deploy_stack(image: str) -> Request:

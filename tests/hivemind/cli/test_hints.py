@@ -19,8 +19,10 @@ from tests.tidy.sources import PACKAGES, read_texts
 NAMESPACED = re.compile(
     r"(app|job|pipeline|volume|service|secret|config-file|certificate|logs|wait|stop|start|restart|rm) "
 )
-CARRIERS = re.compile(r"format_(name_)?for_command\(|\b(app|argument|full|option|rest|scope|where)\b|busy\[2]")
-"""Expressions whose value has `-n NAMESPACE` or ``NAMESPACE/`` where that is needed."""
+CARRIERS = re.compile(
+    r"format_(name_)?for_command\(|\b(app|argument|full|option|rest|scope|where)\b|busy\[2]|quote\(path\)"
+)
+"""Expressions whose value has `-n NAMESPACE` or ``NAMESPACE/`` where that is needed. A host path has no namespace."""
 NOT_COMMANDS = re.compile(r"cluster ca$|(program|progress|vouch) 1|helm repo index")
 """The name of the CA, the prefixes of signed messages, and a command of Helm itself."""
 
