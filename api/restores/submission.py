@@ -19,7 +19,6 @@ from api.dispatch.batch import run_atomically
 from api.dispatch.call import Call
 from api.http.errors import Conflict, NotFound, PermissionDenied, translate_refusal
 from api.resources.name_resolution import get_read_permission
-from api.restores.advance_warnings import warn_about_lost_nodes, warn_about_newer_data, warn_if_stack_cannot_start
 from api.restores.contents import collect_namespace_contents
 from api.restores.default_point_checks import explain_unsafe_default_point, is_owned_by_same_tenant
 from api.restores.stack_replacement import SwapPlan, dry_run_swap
@@ -236,6 +235,8 @@ async def admit_and_commit_restore(
     Returns the row, and the changes that its swap (the final replacement of objects and data) would make. `stored`
     lists the images that the recovery point contains.
     """
+    from api.restores.advance_warnings import warn_about_lost_nodes, warn_about_newer_data, warn_if_stack_cannot_start
+
     authorise_restore(call, row.stack)
     for each in row.volumes:
         origin = call.state.volumes.get(each.origin) if each.source == "snapshot" else None

@@ -8,8 +8,6 @@ from typing import Any
 from api.dispatch.call import Call
 from api.dispatch.websocket_routes import SocketRoute
 from api.http.responses import JSON, RawResponse, encode
-from api.openapi.document import build_openapi_document
-from api.openapi.html_page import render
 from api.resources.route import Route, RouteTable
 from consensus.authorization.access import Access
 
@@ -19,6 +17,8 @@ def make_routes(sockets: tuple[SocketRoute, ...]) -> tuple[Route[Call], ...]:
 
     @lru_cache(maxsize=4)
     def _document(table: RouteTable[Any], version: str) -> dict[str, Any]:
+        from api.openapi.document import build_openapi_document
+
         return build_openapi_document(table.routes, version=version, sockets=sockets)
 
     @lru_cache(maxsize=4)
@@ -27,6 +27,8 @@ def make_routes(sockets: tuple[SocketRoute, ...]) -> tuple[Route[Call], ...]:
 
     @lru_cache(maxsize=4)
     def _page(table: RouteTable[Any], version: str) -> bytes:
+        from api.openapi.html_page import render
+
         return render(_document(table, version)).encode()
 
     async def get_openapi(call: Call) -> RawResponse:

@@ -14,7 +14,6 @@ from api.http.responses import Message, Response
 from api.resources.route import Route
 from api.resources.subject import RouteTargetRow
 from api.routes.stacks import parse_stack_name
-from api.stacks.mounts.resolving import resolve_project_mounts
 from api.views.stack import FOLDER_LABEL, LABEL
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.commands import AnyCommand, BindSource, CreateVolume, SeparateSource
@@ -64,6 +63,8 @@ async def resolve_mounts(call: Call) -> Response:
 
     The response is 409, with `next_steps`, if a deploy would strand or split written data.
     """
+    from api.stacks.mounts.resolving import resolve_project_mounts
+
     body = await call.decode_body(ProjectFacts)
     stack = parse_stack_name(call.path["stack_name"])
     call.identity.authorise_in_namespace(VIEW_ENV, stack)
@@ -97,8 +98,8 @@ async def bind_source(call: Call) -> Response:
 
 async def separate_source(call: Call) -> Response:
     """Let a source go on without a volume's data, although a deploy would otherwise be refused. No data is deleted."""
-    body = await call.decode_body(SeparateSourceBody)
     volume = call.require_row_named_in_path(call.state.volumes, "volume_name", "volume")
+    body = await call.decode_body(SeparateSourceBody)
     separation = Separation(body.stack or volume.namespace, _normalise_source(body.source))
     own = (each.path for each in volume.sources or () if not (each.is_former or each.is_chosen))
     if separation.stack == volume.namespace and separation.source in own:

@@ -43,10 +43,7 @@ from api.formats.compose.translation import ExistingObjects, list_existing_stack
 from api.http.errors import ApiError, Conflict, InvalidRequest, PermissionDenied, to_api_error
 from api.resources.name_resolution import get_read_permission
 from api.stacks.adoption.messages import AdoptionPlan, AdoptionRequest
-from api.stacks.adoption.project_search import warn_about_competing_project
 from api.stacks.host_path_warnings import find_host_paths, warn_about_host_paths
-from api.stacks.mounts.checking import check_deployed_mounts
-from api.stacks.mounts.upload_nodes import choose_upload_nodes
 from api.stacks.project_collisions import exempt_other_projects_from_prune
 from api.stacks.shared_volumes import warn_about_same_name_volumes
 from api.views.stack import (
@@ -182,7 +179,10 @@ async def _attempt_deploy(
     *,
     is_rehearsal: bool,
 ) -> StackAnswer:
+    from api.stacks.adoption.project_search import warn_about_competing_project
     from api.stacks.build_settings import warn_if_client_ignored_settings
+    from api.stacks.mounts.checking import check_deployed_mounts
+    from api.stacks.mounts.upload_nodes import choose_upload_nodes
 
     if adopting := explain_block_by_adoption(call.state, name):
         raise Conflict(adopting)

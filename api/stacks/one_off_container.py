@@ -29,7 +29,6 @@ from api.formats.compose.translation import translate_stack
 from api.http.errors import InvalidRequest
 from api.seeded_random import RANDOM
 from api.specs.retained_digests import RunningImageDigests
-from api.stacks.mounts.checking import check_deployed_mounts
 from api.stacks.project_collisions import exempt_other_projects_from_prune
 from api.views.stack import LABEL
 from consensus.apply.stack_change_blockers import find_target_spec
@@ -98,6 +97,8 @@ async def prepare_one_off_container(
 
     Raises ApiError, in which case nothing was changed.
     """
+    from api.stacks.mounts.checking import check_deployed_mounts
+
     values = authorize_and_select_secret_values(call, stack, body.compose, secret_variables)
     whole = await trio.to_thread.run_sync(
         lambda: translate_stack(call.state, body.compose, stack, secret_values=values)

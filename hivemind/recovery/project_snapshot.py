@@ -6,7 +6,6 @@ from msgspec.structs import replace
 
 from consensus.model.recovery_point import RecoveryPoint
 from hivemind.recovery.export.exportable_point import ExportError
-from hivemind.recovery.export.stacks import StackRecoveryPoint
 from runtime.backups.repository.repository import Repository
 from runtime.volumes.backups.retries import StoreUnavailable
 from runtime.volumes.backups.store import StoreError
@@ -19,6 +18,8 @@ async def add_compose_project_snapshot(
 
     Hivemind's own restores do not need the snapshot, so most errors only produce the warning. Raises StoreUnavailable.
     """
+    from hivemind.recovery.export.stacks import StackRecoveryPoint
+
     try:
         files = await StackRecoveryPoint(repository, point).build_restic_project(contents)
         return replace(point, project=await repository.write_compose_project(point, files)), ""

@@ -15,7 +15,6 @@ from msgspec.structs import replace
 from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.notes import DeployNote
 from api.formats.compose.loader.errors import ComposeError
-from api.formats.compose.loader.normalisation import convert_field_after_substitution
 from api.formats.compose.loader.secret_references import FieldPath, format_field_path, map_strings_with_references
 from api.formats.compose.unsupported_keys import IGNORED_KEYS
 from consensus.model.app_spec import AppSpec
@@ -83,6 +82,8 @@ def substitute_secret_values(
     `labels_make_routes` says whether Traefik labels are translated into routes, which expose their contents. It is
     false if an app runs Traefik itself. Raises TooLarge.
     """
+    from api.formats.compose.loader.normalisation import convert_field_after_substitution
+
     notes: list[DeployNote] = []
     missing: list[UnresolvedSecretReference] = []
     used: dict[str, str] = {}

@@ -10,12 +10,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import DesiredObjects, MountPaths
-from api.formats.compose.aliases import add_dns_aliases_to_apps
 from api.formats.compose.extensions.schedules import check_schedule_feature_level
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.mounts.facts import ProjectMount
 from api.formats.compose.mounts.layout import Surroundings
-from api.formats.compose.project import translate_project
 from api.formats.compose.secret_fields import substitute_secret_values
 from api.formats.compose.traefik.service_detection import runs_traefik
 from api.formats.compose.volume_names import resolve_cluster_volume_names
@@ -65,6 +63,11 @@ def translate_stack(
 
 
 def _translate_substituted_project(state: State, compose: Mapping[str, Any], stack: str, proxy: str) -> DesiredObjects:
+    from api.formats.compose.aliases import add_dns_aliases_to_apps
+
+    # Imported here, in the worker thread, so that a daemon that deploys no project saves the memory.
+    from api.formats.compose.project import translate_project
+
     try:
         project = msgspec.convert(compose, ComposeProject, strict=False)
     except msgspec.ValidationError as error:

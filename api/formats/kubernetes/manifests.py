@@ -18,9 +18,6 @@ from api.formats.kubernetes.configmap_and_secret_keys import (
     Kind,
     read_configmap_or_secret_values,
 )
-from api.formats.kubernetes.ingress import VERSION, deduplicate_routes, translate_ingress
-from api.formats.kubernetes.ingress_annotations import refuse_service_access_annotations
-from api.formats.kubernetes.network_policies import NotCarried, translate_policy
 from api.formats.kubernetes.objects import (
     AutoscalerSpec,
     ClaimSettings,
@@ -39,7 +36,6 @@ from api.formats.kubernetes.objects import (
     UpdateStrategySettings,
     Workload,
 )
-from api.formats.kubernetes.pod import PodTranslator
 from api.formats.kubernetes.previous_manifests import (
     convert_app_to_fields,
     drop_service_settings,
@@ -307,6 +303,8 @@ class _ManifestTranslator:
     # -- apps and jobs
 
     def _map_pod(self, place: str, template: PodTemplate, claims: frozenset[str] = frozenset()) -> dict[str, Any]:
+        from api.formats.kubernetes.pod import PodTranslator
+
         self._pods.append(template.spec)
         labels: Labels = (template.metadata.labels if template.metadata is not None else None) or {}
         contents = ChainMap(cast("dict[Any, Any]", self._contents), cast("dict[Any, Any]", self._existing))
@@ -469,6 +467,9 @@ class _ManifestTranslator:
         return settings
 
     def _add_routes(self, apps: Mapping[str, dict[str, Any]]) -> None:
+        from api.formats.kubernetes.ingress import VERSION, deduplicate_routes, translate_ingress
+        from api.formats.kubernetes.ingress_annotations import refuse_service_access_annotations
+
         routes: dict[str, list[dict[str, Any]]] = {}
         behind: set[str] = set()
 
@@ -579,6 +580,8 @@ class _ManifestTranslator:
                     yield share.name, share
 
     def _map_network_policies(self, apps: Mapping[str, Mapping[str, Any]]) -> Iterator[tuple[str, NetworkPolicy]]:
+        from api.formats.kubernetes.network_policies import NotCarried, translate_policy
+
         def port_numbers(protocol: str, name: str) -> list[int]:
             ports = (port for app in apps.values() for port in app["ports"])
             return sorted(

@@ -13,7 +13,6 @@ import msgspec
 from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import OWNER
-from api.formats.kubernetes.ingress import translate_ingress
 from api.formats.kubernetes.objects import AutoscalerSpec, DisruptionBudgetSpec, IngressSettings
 from api.views.stack import LABEL
 from consensus.apply.name_resolution import to_user_facing_spec
@@ -169,6 +168,7 @@ def drop_settings_from_manifests(app: AppSpec, documents: Sequence[Mapping[str, 
 
     Raises msgspec.ValidationError if one of them is malformed.
     """
+    from api.formats.kubernetes.ingress import translate_ingress
 
     def specs(kind: str) -> Iterator[tuple[str, Any]]:
         found = (each for each in documents if each.get("kind") == kind)

@@ -36,7 +36,6 @@ from runtime.backups.repository.restic.restoring import holds_interrupted_restor
 from runtime.backups.repository_opener import RepositoryOpener
 from runtime.backups.restore.excluded_files import keep_excluded, warn_of_lost_excluded_files
 from runtime.backups.restore.schedule_sources import ScheduleSources
-from runtime.databases.recovery_point_replay import plan_replay, run_replay
 from runtime.databases.workbench import Workbench
 from runtime.engine.base import VolumeState
 from runtime.node import disks
@@ -142,6 +141,8 @@ class VolumeFetcher:
         return ""
 
     async def _download(self, row: Restore, volume: VolumeRestore, copy: VolumeState, tally: FetchProgress) -> None:
+        from runtime.databases.recovery_point_replay import plan_replay, run_replay
+
         repository, point, entry = await self._find_backup_entry(row, volume)
         if entry.dump:
             self._reserve_disk_space(copy, (await _inspect_dump(repository, point, entry))[0], tally)

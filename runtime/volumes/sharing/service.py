@@ -31,7 +31,6 @@ from runtime.volumes.disk_errors import translate_disk_errors
 from runtime.volumes.gateway import BACKUP, SYNC_BASE, VOLUME_ERRORS, BackupRequest
 from runtime.volumes.pool import btrfs
 from runtime.volumes.results import VolumeError
-from runtime.volumes.sharing.folder_merge import FolderMerge
 from runtime.volumes.sync.folder_plan import Entry
 from runtime.volumes.thread_streams import BlockingChunkReader
 
@@ -177,6 +176,8 @@ def _merge_unpacked(
     uploaded: dict[str, Entry],
     written: Collection[str],
 ) -> None:
+    from runtime.volumes.sharing.folder_merge import FolderMerge
+
     folder = request.folder
     if not os.path.lexists(place.parent / place.name):
         (place.parent / place.name).mkdir()

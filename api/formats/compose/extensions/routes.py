@@ -13,9 +13,6 @@ from api.deploy_engine.desired_state import ComposeContent, convert_or_note
 from api.deploy_engine.notes import DeployNote
 from api.formats.compose.loader.value_parsers import FLAGS
 from api.formats.compose.model import ComposeService
-from api.formats.compose.traefik import routers as traefik
-from api.formats.compose.traefik.exposure_check import RouterRequestMatch, TranslatedRoute, restrict_overlapping_routes
-from api.formats.compose.traefik.labels import read_label_definitions
 from api.formats.compose.traefik.static_config import StaticConfig, read_static_config
 from api.http.body_values import get_cached_type_info
 from consensus.model.app_spec import AppSpec, Port
@@ -86,6 +83,14 @@ def add_routes_to_apps(
         has_route_rules: whether the cluster's feature level supports route rules.
         unselected: the services that this deploy leaves unchanged. Their labels still affect other services' routes.
     """
+    from api.formats.compose.traefik import routers as traefik
+    from api.formats.compose.traefik.exposure_check import (
+        RouterRequestMatch,
+        TranslatedRoute,
+        restrict_overlapping_routes,
+    )
+    from api.formats.compose.traefik.labels import read_label_definitions
+
     result, secrets = dict(apps), dict[str, ComposeContent]()
     static, refusals = _read_traefik_config(proxies, contents)
     declared = read_label_definitions((app.labels for app in apps.values()), static, has_route_rules=has_route_rules)

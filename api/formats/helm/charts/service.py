@@ -5,7 +5,7 @@ from __future__ import annotations
 import trio
 
 from api.deps import Deps
-from api.formats.helm.charts import dependencies, repository
+from api.formats.helm.charts import repository
 from api.formats.helm.charts.child import render_in_child_process
 from api.formats.helm.charts.model import (
     ChartRenderRequest,
@@ -38,7 +38,9 @@ class HelmChartService:
 
     async def complete(self, archive: bytes, repository_at: RepositoryResolver) -> bytes:
         """Return the chart archive after adding the subcharts that Chart.yaml lists but `charts/` lacks."""
-        return await dependencies.add_missing_subcharts(archive, repository_at, self.fetch)
+        from api.formats.helm.charts.dependencies import add_missing_subcharts
+
+        return await add_missing_subcharts(archive, repository_at, self.fetch)
 
     async def search(self, source: ChartRepository, search: ChartSearchCriteria) -> list[ChartVersion]:
         """Return the matching chart versions in a repository, sorted by name and then newest first."""
