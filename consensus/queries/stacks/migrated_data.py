@@ -129,8 +129,8 @@ def list_migrations_behind_data(state: State, stack: str) -> list[str]:
         reached = {target.volume for each in tasks if each.migration for target in each.migration.targets}
         for volume in (state.volumes[each] for each in list_keys(state, "volumes", stack)):
             records = [each for each in volume.migrations if each.migration == name]
-            # A backup from before the migration's first run has no record of it.
-            is_target = bool(records) or volume.name in reached
+            # The run's targets decide: a backup may predate the first run, and a volume may no longer be in use.
+            is_target = volume.name in reached if reached else bool(records)
             if volume.restored_line and is_target and not any(each.has_done(version) for each in records):
                 behind.append(name)
                 break

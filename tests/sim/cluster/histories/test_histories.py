@@ -183,12 +183,18 @@ DRAWN_REGRESSIONS = [
     "1 pooled git broken seed=24107; deploy secret db; until building; deploy secret rename-db; until building;"
     " deploy no-migration secret migration; wait 3; freeze spare; deploy-again; until building; deploy bad-migration;"
     " until migrating",
+    "1 plain seed=41188; restore; settle; deploy pool slow-migration bad-migration webhook;"
+    " deploy rename-db other-volume; until migrating; restore; undo; own-source",
 ]
 """These depend on the time that passes while a step waits for a phase that never comes."""
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("text", DRAWN_REGRESSIONS, ids=["source of a failed migration", "repairing rollout"])
+@pytest.mark.parametrize(
+    "text",
+    DRAWN_REGRESSIONS,
+    ids=["source of a failed migration", "repairing rollout", "migration of an unused volume"],
+)
 def test_drawn_regression(text):
     check_invariants(run_history(parse_history(text)))
 
