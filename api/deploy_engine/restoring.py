@@ -17,6 +17,7 @@ from api.deploy_engine.changes import (
     to_request_spec,
 )
 from api.deploy_engine.desired_state import ComposeContent, DesiredObjects
+from api.deploy_engine.moved_homes import follow_moved_homes
 from api.deploy_engine.pauses import describe_pauses, list_resumed_services, select_pauses_for_rollback
 from api.deploy_engine.second_writers import check_writers
 from api.deploy_engine.stages import DeployPlan
@@ -142,7 +143,7 @@ def plan_rollback(
             warnings.append(f"job {name} is not run again: what it has done, such as a migration, is not rolled back")
             del jobs[name]
     apps = {name: spec and convert_pinned_versions_for_request(state, spec) for name, spec in apps.items()}
-    objects = replace(replaced, apps=apps, jobs=jobs)
+    objects = follow_moved_homes(state, stack, replace(replaced, apps=apps, jobs=jobs))
     paused = select_pauses_for_rollback(state, stack, is_requested=is_requested, scaled=unsized)
     make_plan = partial(
         plan_object_restore,

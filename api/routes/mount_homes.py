@@ -76,13 +76,14 @@ async def bind_source(call: Call) -> Response:
     body = await call.decode_body(BindSourceBody)
     stack, source = parse_stack_name(call.path["stack_name"]), _normalise_source(body.source)
     call.identity.authorise_in_namespace(RequiredPermission(Access.OPERATE, "volumes:update"), stack)
-    sub_path = spell_path_source(body.sub_path).removeprefix("./") if body.sub_path else "."
-    if sub_path.split("/")[0] in ("", "..") or not (sub_path == "." or is_path_source(source)):
+    sub_path = spell_path_source(body.sub_path).removeprefix("./")
+    sub_path = "" if sub_path == "." else sub_path
+    if sub_path and (sub_path.split("/")[0] in ("", "..") or not is_path_source(source)):
         raise InvalidRequest(
             f"sub_path: expected a path inside the volume, and none for a named volume, got {body.sub_path[:80]!r}"
         )
     key = find_or_make_row_key(make_namespace_lookup(call.state, "volumes"), stack, body.volume)
-    commands: list[AnyCommand] = [BindSource(key, source, "" if sub_path == "." else sub_path)]
+    commands: list[AnyCommand] = [BindSource(key, source, sub_path)]
     if key not in call.state.volumes:
         if not body.create:
             raise NotFound(f"there is no volume {body.volume!r} in stack {stack!r}")
@@ -92,7 +93,7 @@ async def bind_source(call: Call) -> Response:
             0, CreateVolume(Volume(name=body.volume, namespace=stack, labels=labels, created_at_s=call.now_s))
         )
     await run_atomically(call, [], titles=[f"volume {body.volume}"] * len(commands), last=commands)
-    home = join_sub_paths(body.volume, "" if sub_path == "." else sub_path)
+    home = join_sub_paths(body.volume, sub_path)
     return Response(Message(name=body.volume, message=f"From the next deploy on, {source} has the data in {home}"))
 
 
@@ -102,7 +103,8 @@ async def separate_source(call: Call) -> Response:
     body = await call.decode_body(SeparateSourceBody)
     separation = Separation(body.stack or volume.namespace, _normalise_source(body.source))
     own = (each.path for each in volume.sources or () if not (each.is_former or each.is_chosen))
-    if separation.stack == volume.namespace and separation.source in own:
+    # A folder that is used in place can be left for a copy of it.
+    if separation.stack == volume.namespace and separation.source in own and volume.type != "hostpath":
         command = f"hivemind volume bind NEW_NAME {shlex.quote(separation.source)} -n {volume.namespace} --create"
         raise Conflict(f"source: this volume is the home of {separation.source}. To give it new data, run `{command}`")
     await call.propose(SeparateSource(volume.name, separation), about=("volumes", volume.name))

@@ -137,4 +137,11 @@ def _update_source(old: MountSource, new: MountSource, node_machines: set[str]) 
         origins[each.machine] = replace(each, names_stack=each.names_stack or earlier.names_stack)
     forgotten = [machine for machine in origins if machine not in node_machines][:-_KEPT_ORIGINS]
     kept = tuple(each for machine, each in origins.items() if machine not in forgotten)
-    return replace(new, is_written=new.is_written or old.is_written, origins=kept)
+    former_homes = tuple(dict.fromkeys((*(old.former_homes if is_same_home else ()), *new.former_homes)))
+    return replace(
+        new,
+        is_written=new.is_written or old.is_written,
+        origins=kept,
+        samples=new.samples or old.samples,
+        former_homes=former_homes[-_KEPT_FORMER_SOURCES:],
+    )

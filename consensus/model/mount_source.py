@@ -16,6 +16,8 @@ from msgspec import Meta, Struct
 SourcePath = Annotated[str, Meta(min_length=1, max_length=4096)]
 PathText = Annotated[str, Meta(max_length=4096)]
 Identifier = Annotated[str, Meta(max_length=64)]
+MAX_SAMPLES = 8
+Samples = Annotated[tuple[Identifier, ...], Meta(max_length=MAX_SAMPLES)]
 
 
 class Place(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -60,6 +62,9 @@ class MountSource(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         is_former: whether the data has another source now. Older versions of the project still reach it by this one.
         is_chosen: whether a user has bound the source to this home since its last deploy.
         origins: one for each recent machine, the newest last.
+        samples: digests of some of the files that the source had in the project, at the last deploy with any.
+        former_homes: the volumes, each with the path in it, by which the stack has mounted this folder of a node before
+            it was moved.
     """
 
     path: SourcePath
@@ -69,6 +74,8 @@ class MountSource(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
     is_former: bool = False
     is_chosen: bool = False
     origins: tuple[SourceOrigin, ...] = ()
+    samples: Samples = ()
+    former_homes: tuple[PathText, ...] = ()
 
     def find_origin(self, machine: str) -> SourceOrigin | None:
         return next((each for each in self.origins if each.machine == machine), None)

@@ -74,8 +74,12 @@ def validate_conflict_choices(project: Project, choices: FolderConflictChoices) 
 def _list_overlapping_paths(paths: Sequence[Path], folder: FolderBackedVolume) -> list[str]:
     """Return the local `paths` that overlap with `folder`, made relative to it."""
     top, related = Path(os.path.abspath(folder.path)), []
+    moved = {part: Path(os.path.abspath(each)) for part, each in folder.moved.items()}
     for path in (Path(os.path.abspath(each)) for each in paths):
-        if top.is_relative_to(path):
+        related += [part for part, each in moved.items() if each.is_relative_to(path)]
+        if inner := [Path(part, path.relative_to(each)) for part, each in moved.items() if each in path.parents]:
+            related += [each.as_posix() for each in inner]
+        elif top.is_relative_to(path):
             related += ["", ROOT] if path == top else [""]
         elif path.is_relative_to(top):
             name = path.relative_to(top).as_posix()
@@ -107,7 +111,7 @@ async def compare_folders_with_volumes(
         elif name not in homes and not folder.read_only and not _should_copy_folder(project, name):
             text = f"{path} has no files, so its volume {name} begins with those that the image has there"
             report(DeployWarning(text))
-        if not homes.get(name) or not any((folder.path / part).exists() for part in folder.parts):
+        if not homes.get(name) or not any(folder.locate(part).exists() for part in folder.parts):
             continue
         try:
             index, origins = await trio.to_thread.run_sync(_index_with_origins, folder, choices.is_commit)
@@ -140,24 +144,35 @@ async def compare_folders_with_volumes(
 def _index_with_origins(
     folder: FolderBackedVolume, is_commit: bool, *, skips_invalid_names: bool = False
 ) -> tuple[FolderIndex, tuple[str, ...]]:
-    return add_origins(index_folder(folder, skips_invalid_names=skips_invalid_names), folder.path, is_commit=is_commit)
+    index = index_folder(folder, skips_invalid_names=skips_invalid_names)
+    entries, origins = dict(index.entries), dict[str, None]()
+    for part in (None, *folder.moved):
+        top = folder.path if part is None else folder.moved[part]
+        if (top := top.parent if top.is_file() else top).exists():
+            own = [name for name in index.entries if folder.find_moved_part(name) == part]
+            names = {name if part is None else folder.locate(name).relative_to(top).as_posix(): name for name in own}
+            local = replace(index, entries={path: entries[name] for path, name in names.items()})
+            local, found = add_origins(local, top, is_commit=is_commit)
+            entries |= {names[path]: entry for path, entry in local.entries.items()}
+            origins |= dict.fromkeys(found)
+    return replace(index, entries=entries), tuple(origins)
 
 
 def list_unresolved_edits(edits: Mapping[str, FolderEdits]) -> list[str]:
     """Describe the edits that cannot be deployed until the user chooses ``--overwrite`` or ``--keep``."""
     problems = []
     for name, each in edits.items():
-        top, conflicts = each.folder.path, each.report.conflicts
+        folder, conflicts = each.folder, each.report.conflicts
         if conflicts:
             problems.append(
                 f"these files differ in volume {name}, and containers may have changed them:"
-                f" {_format_file_list(top, conflicts)}. To replace them with yours,"
+                f" {_format_file_list(folder, conflicts)}. To replace them with yours,"
                 f" {_suggest_command(each, '--overwrite', conflicts)}; to copy only your other edits,"
                 f" {_suggest_command(each, '--keep', conflicts)}"
             )
         if each.deleted:
             problems.append(
-                f"volume {name} still has files that you deleted: {_format_file_list(top, each.deleted)}. To delete"
+                f"volume {name} still has files that you deleted: {_format_file_list(folder, each.deleted)}. To delete"
                 f" them there too, {_suggest_command(each, '--overwrite', each.deleted)}; to leave them,"
                 f" {_suggest_command(each, '--keep', each.deleted)}"
             )
@@ -171,24 +186,24 @@ def reject_unresolved_edits(edits: Mapping[str, FolderEdits]) -> None:
 
 
 def _describe_skipped_edits(name: str, edits: FolderEdits) -> Iterator[str]:
-    top, sync = edits.folder.path, edits.report
+    folder, sync = edits.folder, edits.report
     for database in sync.skipped_databases:
         yield (
-            f"skipping {_format_file_list(top, database.files)}: containers use the database"
-            f" {_format_local_path_for_display(top / database.path)}"
+            f"skipping {_format_file_list(folder, database.files)}: containers use the database"
+            f" {_format_local_path_for_display(folder.locate(database.path))}"
             f" ({database.kind}) in volume {name}. To stop them and replace its data with yours,"
             f" {_suggest_command(edits, '--overwrite', [database.path])}; --keep instead silences this warning"
         )
     if missing := sorted(set(sync.left).difference(edits.deleted)):
         yield (
-            f"volume {name} still has files that are gone here: {_format_file_list(top, missing)}. To delete them,"
+            f"volume {name} still has files that are gone here: {_format_file_list(folder, missing)}. To delete them,"
             f" {_suggest_command(edits, '--overwrite', missing)}; --keep instead silences this warning"
         )
 
 
-def _format_file_list(top: Path, paths: Sequence[str]) -> str:
+def _format_file_list(folder: FolderBackedVolume, paths: Sequence[str]) -> str:
     more = f" and {len(paths) - _MAX_LISTED_FILES} more" if len(paths) > _MAX_LISTED_FILES else ""
-    return ", ".join(_format_local_path_for_display(top / path) for path in paths[:_MAX_LISTED_FILES]) + more
+    return ", ".join(_format_local_path_for_display(folder.locate(path)) for path in paths[:_MAX_LISTED_FILES]) + more
 
 
 def _suggest_command(edits: FolderEdits, option: str, paths: Sequence[str]) -> str:
@@ -202,7 +217,7 @@ def _suggest_command(edits: FolderEdits, option: str, paths: Sequence[str]) -> s
     flags = [
         *(("--overwrite", path) for path in choices.overwrite),
         *(("--keep", path) for path in choices.keep),
-        *((option, edits.folder.path / path) for path in ([common] if is_short else paths[:_MAX_SUGGESTED_PATHS])),
+        *((option, edits.folder.locate(path)) for path in ([common] if is_short else paths[:_MAX_SUGGESTED_PATHS])),
     ]
     words = (word for flag, path in flags for word in (flag, _format_local_path_for_display(path)))
     place = " in the stack's folder of a current clone" if choices.is_commit else ""
@@ -225,7 +240,7 @@ def list_services_to_restart(project: Project, edits: Mapping[str, FolderEdits])
     for name, mount in _list_folder_mounts(project):
         found, part = edits.get(mount["source"]), mount["volume"].get("subpath", "")
         if found is not None and found.will_change_files and found.affects_path(part):
-            readers |= {name.lower()} if mount.get("read_only") or (found.folder.path / part).is_file() else set()
+            readers |= {name.lower()} if mount.get("read_only") or found.folder.locate(part).is_file() else set()
     return readers
 
 
@@ -250,10 +265,10 @@ async def copy_local_edits_to_volumes(client: Client, edits: Mapping[str, Folder
         if each.report.up_to_date or is_needless:
             continue
         if each.will_change_files:
-            files = _format_file_list(each.folder.path, [*each.report.copied, *each.report.removed])
+            files = _format_file_list(each.folder, [*each.report.copied, *each.report.removed])
             report(Notice(f"updating volume {name}: {files}"))
         for database in each.report.replaced_databases:
-            path = _format_local_path_for_display(each.folder.path / database.path)
+            path = _format_local_path_for_display(each.folder.locate(database.path))
             report(Notice(f"stopping the containers that write to volume {name}, to replace the database {path}"))
         paths = each.report.copied if each.report.complete else each.index.entries
         try:
@@ -288,13 +303,20 @@ async def fill_empty_volumes(
         is_initial = homes.get(name) != ALL_NODES
         report(Notice(_describe_folder_copy(project, name, on_all_nodes=not is_initial)))
         try:
+            # The exact copy takes one local folder, so the moved parts follow as edits.
+            unmoved = replace(folder, parts=folder.parts.difference(folder.moved), moved={})
             index, _ = await trio.to_thread.run_sync(
-                partial(_index_with_origins, folder, is_commit, skips_invalid_names=is_initial)
+                partial(_index_with_origins, unmoved, is_commit, skips_invalid_names=is_initial)
             )
             node = (_find_co_mounted_volume_node(project, name, homes) or folder.node_id) if is_initial else None
             sync = await sync_files_to_volume(
-                client, name, folder, index, index.entries, is_initial=is_initial, node=node
+                client, name, unmoved, index, index.entries, is_initial=is_initial, node=node
             )
+            if folder.moved:
+                index, _ = await trio.to_thread.run_sync(_index_with_origins, folder, is_commit)
+                await sync_files_to_volume(
+                    client, name, folder, replace(index, overwrite=[*folder.moved]), index.entries
+                )
         except BaseException as error:
             if name not in present:
                 # Ignore API errors: pipeline runs are not allowed to delete volumes, and the next deploy fills an empty
@@ -341,7 +363,7 @@ def _describe_folder_copy(project: Project, name: str, *, on_all_nodes: bool) ->
 
 
 def _list_mounted_paths(folder: FolderBackedVolume) -> Collection[Path]:
-    return [folder.path] if "" in folder.parts else [folder.path / part for part in sorted(folder.parts)]
+    return [folder.locate(part) for part in sorted({"", *folder.moved} if "" in folder.parts else folder.parts)]
 
 
 def _should_copy_folder(project: Project, name: str) -> bool:

@@ -38,7 +38,7 @@ Write = Callable[[bytes], None]
 
 
 def _list_existing_parts(folder: FolderBackedVolume) -> list[str]:
-    return sorted(part for part in folder.parts if (folder.path / part).exists())
+    return sorted(part for part in folder.parts if folder.locate(part).exists())
 
 
 def _list_outermost(parts: Collection[str]) -> list[str]:
@@ -52,14 +52,16 @@ def index_folder(folder: FolderBackedVolume, *, skips_invalid_names: bool = Fals
     """
     entries: dict[str, Entry] = {}
     parts = _list_existing_parts(folder)
-    waiting = _list_outermost(parts)
-    tops = set(waiting)
+    tops = {*_list_outermost(parts), *folder.moved.keys() & parts}
+    waiting = sorted(tops)
     for parent in {parent.as_posix() for part in tops for parent in Path(part).parents[:-1]}:
-        entries[parent] = describe_file(str(folder.path / parent), (folder.path / parent).stat())
+        # The former parent of a moved part may be gone.
+        path = folder.locate(parent) if folder.locate(parent).is_dir() else folder.path
+        entries[parent] = describe_file(str(path), path.stat())
     while waiting:
         name = waiting.pop()
         # As with Docker, a symlink that is itself mounted is followed.
-        path = (folder.path / name).resolve() if name in tops else folder.path / name
+        path = folder.locate(name).resolve() if name in tops else folder.locate(name)
         try:
             entry = describe_file(str(path), path.lstat())
             inner = os.listdir(path) if entry.kind == "directory" else []
@@ -72,10 +74,11 @@ def index_folder(folder: FolderBackedVolume, *, skips_invalid_names: bool = Fals
             if skips_invalid_names:
                 continue
             raise OSError(f"expected names in UTF-8, got {str(path)!r}")
-        waiting += [posixpath.join(name, each) for each in inner if not each.startswith(WORK_PREFIX)]
+        names = (posixpath.join(name, each) for each in inner if not each.startswith(WORK_PREFIX))
+        waiting += [each for each in names if each not in folder.moved]
         if name and entry.kind != "other":
             entries[name] = entry
-    protected = sorted(folder.protected) or msgspec.UNSET
+    protected = sorted(folder.protected - folder.moved.keys() | folder.moved.keys() - parts) or msgspec.UNSET
     return FolderIndex(entries=entries, parts=parts, read_only=folder.read_only, protected=protected)
 
 
@@ -105,7 +108,7 @@ async def sync_files_to_volume(
             return
         files = {index.entries[path].content: path for path in paths or () if index.entries[path].kind == "file"}
         for digest, path in files.items():
-            _write_file(digest, folder.path / path, write)
+            _write_file(digest, folder.locate(path), write)
         write(bytes(2 * tarfile.BLOCKSIZE))
 
     url, placement = f"/volumes/{path_part(name)}", {} if node is None else {"node": node}

@@ -236,7 +236,9 @@ RULES: Mapping[type[Struct], Mapping[str, FieldAccessRule]] = {
         **_map_fields_to_rule(UNRESTRICTED, "sources separations"),
         "access": CONFINED,
     },
-    MountSource: _map_fields_to_rule(UNRESTRICTED, "path sub_path is_written is_file is_former is_chosen origins"),
+    MountSource: _map_fields_to_rule(
+        UNRESTRICTED, "path sub_path is_written is_file is_former is_chosen origins samples former_homes"
+    ),
     Separation: _map_fields_to_rule(UNRESTRICTED, "stack source"),
     # A client reports them. A node acts on one only in `volume share`, which needs node access.
     SourceOrigin: _map_fields_to_rule(UNRESTRICTED, "machine place project names_stack is_unprivileged"),

@@ -9,6 +9,7 @@ moved_folders.py    the refusals for folders that were moved on the client's mac
 replaced_homes.py   the refusals for container paths that would change from written data to other files
 nested_homes.py     the refusals for a source inside another one that has a separate home
 other_stacks.py     the refusals for folders whose data lives in another stack
+folders_in_place.py the refusal for a copy of a folder that services use in place
 written_files.py    checks the deploys that replace a writable config file
 moved_backups.py    makes the backup settings follow a moved folder that is used in place
 steps.py            the wording and the commands of the ways forward after a refusal

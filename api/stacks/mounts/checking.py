@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from api.deploy_engine.desired_state import DesiredObjects
 from api.dispatch.call import Call
 from api.formats.compose.extensions.routes import EXTENSION
-from api.formats.compose.mounts.facts import MOUNTS_KEY, ProjectFacts, ProjectMount
+from api.formats.compose.mounts.facts import MOUNTS_KEY, ProjectFacts, ProjectMount, SourceHome
 from api.resources.name_resolution import get_read_permission
 from api.stacks.mounts.container_paths import map_spec_mounts
 from api.stacks.mounts.moved_backups import map_moved_folders, move_backup_paths
@@ -28,7 +28,6 @@ from consensus.model.mount_source import MountSource, SourceOrigin
 from consensus.model.ownership import Person
 from consensus.queries.backups.stack_backups import get_stack_backup_state
 from consensus.queries.volumes.source_homes import map_homes
-from consensus.store.state import State
 
 _DEEP_FOLDER = "/_" * 64
 """Stands for an unknown project folder, so that sources with ``..`` stay apart."""
@@ -74,8 +73,8 @@ async def check_deployed_mounts(
         review = MountReview(state, stack, known, may_read, specs, wanted.volumes)
         if known is None:
             return review, [], CheckedMounts()
-        backups = _follow_moves_in_backups(call, stack, compose, map_moved_folders(state, stack, known, specs))
-        return review, _plan_record(state, stack, known, wanted, is_unprivileged=is_unprivileged), backups
+        backups = _follow_moves_in_backups(call, stack, compose, map_moved_folders(review, specs))
+        return review, _plan_record(review, wanted, is_unprivileged=is_unprivileged), backups
 
     review, records, backups = await trio.to_thread.run_sync(prepare)
     if not is_exempt:
@@ -126,9 +125,20 @@ def _describe_replaced_host_paths(mounts: Sequence[ProjectMount]) -> list[str]:
     ]
 
 
-def _plan_record(
-    state: State, stack: str, facts: ProjectFacts, wanted: DesiredObjects, *, is_unprivileged: bool
-) -> list[AnyCommand]:
+def _inherit_moved_records(review: MountReview, new: MountSource, home: SourceHome) -> list[MountSource]:
+    """Return `new` and, if it is a node's folder that was moved, its former paths. Earlier versions need those."""
+    path = new.origins[0].place.path if new.origins and home.host_path else None
+    moved = [record for record, now in review.recorded.in_place_moves if now == path]
+    homes = (address for each in moved for address in (*each.source.former_homes, each.make_home().address))
+    former_paths = sorted({each.source.path for each in moved}.difference(review.homes))
+    return [
+        *(replace(new, path=each, is_former=True) for each in former_paths),
+        replace(new, former_homes=tuple(dict.fromkeys(homes))),
+    ]
+
+
+def _plan_record(review: MountReview, wanted: DesiredObjects, *, is_unprivileged: bool) -> list[AnyCommand]:
+    state, stack, facts = review.state, review.stack, review.facts
     if state.feature_level < SOURCE_HOMES:
         return []
     existing, origins = map_homes(state, stack, wanted.volumes), facts.origins
@@ -145,8 +155,9 @@ def _plan_record(
                 is_written=source in written,
                 is_file=facts.get_source(source).kind == "file",
                 origins=known,
+                samples=facts.get_source(source).samples,
             )
-            sources[home.volume] = (*sources.get(home.volume, ()), record)
+            sources[home.volume] = (*sources.get(home.volume, ()), *_inherit_moved_records(review, record, home))
         elif source.startswith(".."):
             embedded.append(MountSource(path=source, origins=known))
     for name in wanted.volumes.keys() - sources.keys():

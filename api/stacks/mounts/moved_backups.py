@@ -6,27 +6,16 @@ from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
-from api.formats.compose.mounts.facts import ProjectFacts
-from api.formats.compose.mounts.recorded import RecordedHomes
-from api.formats.compose.translation import list_stack_specs
-from api.stacks.mounts.container_paths import ContainerPath, MountedData, map_spec_mounts
+from api.stacks.mounts.container_paths import ContainerPath, MountedData
+from api.stacks.mounts.review import MountReview
 from consensus.model.backup_policy import StackBackupSettings
 from consensus.model.backup_selection import list_host_path_problems, split_node_and_path
-from consensus.queries.volumes.source_homes import find_machine_node, map_homes
-from consensus.store.state import State
 
 
-def map_moved_folders(
-    state: State, stack: str, facts: ProjectFacts, wanted: Mapping[ContainerPath, MountedData]
-) -> dict[str, str]:
+def map_moved_folders(review: MountReview, wanted: Mapping[ContainerPath, MountedData]) -> dict[str, str]:
     """Map the old path of each moved folder that the stack mounts to the new one, if the deploy mounts that instead."""
-    if facts.origins is None:
-        return {}
-    volumes = map_homes(state, stack)
-    moves = RecordedHomes(volumes, facts, find_machine_node(state, facts.origins.machine)).in_place_moves
-    if not moves:
-        return {}
-    before = {each.host_path for each in map_spec_mounts(list_stack_specs(state, stack), volumes).values()}
+    moves = {record.live_path: path for record, path in review.recorded.in_place_moves}
+    before = {each.host_path for each in review.running.values()}
     after = {each.host_path for each in wanted.values()}
     return {old: new for old, new in moves.items() if old in before and old not in after and new in after}
 

@@ -39,7 +39,7 @@ def check_moved_folders(review: MountReview) -> Iterator[ApiError]:
             )
             yield steps.make_refusal(problem, [bind, keep])
         elif record is None and moved.address == home.address and (other := _find_other_user(review, source, home)):
-            problem = f"{source} was moved, and its data in volume {home.address} overlaps with that of {other}"
+            problem = f"{source} was moved, and its data in volume {home.address} overlaps with the data of {other}"
             yield steps.make_refusal(problem, [bind, steps.separate_source(review.stack, source, volume)])
 
 
@@ -63,8 +63,35 @@ def _find_other_user(review: MountReview, source: str, home: SourceHome) -> str 
     return next((each for each in others if each in paths and not paths_overlap(paths[each], paths[source])), None)
 
 
+def check_folders_with_known_files(review: MountReview) -> Iterator[ApiError]:
+    """Refuse a new source that has the project files of a written one which is no longer mounted.
+
+    This finds a rename that the origins do not show, as from git or after a copy, whatever its service and target.
+    """
+    mounted = {each.address for each in review.wanted.values() if each.volume}
+    by_sample: dict[str, list[HomeRecord]] = {}
+    for record in review.recorded.records:
+        if record.source.is_written and not record.source.is_former and record.source.path not in review.homes:
+            parents = (top[1:] for top, _ in list_parents(f"/{record.make_home().address}"))
+            for sample in record.source.samples if mounted.isdisjoint(parents) else ():
+                by_sample.setdefault(sample, []).append(record)
+    for source, home in review.homes.items():
+        volume, samples = home and review.volumes.get(home.volume), set(review.facts.get_source(source).samples)
+        if volume and volume.sources:
+            continue
+        for record in (each for sample in sorted(samples) for each in by_sample.get(sample, ())):
+            is_same = 2 * len(samples.intersection(record.source.samples)) > len(record.source.samples)
+            if is_same and not review.is_separate(source, record.volume):
+                old = record.make_home()
+                problem = (
+                    f"{source} has the files of {record.source.path}, whose written data is in volume {old.address}"
+                )
+                bind = steps.bind_source(review.stack, source, old)
+                yield steps.make_refusal(problem, [bind, steps.separate_source(review.stack, source, record.volume)])
+
+
 def check_folders_moved_into_mounts(review: MountReview) -> Iterator[ApiError]:
-    """Refuse a mount into which a written folder was moved that is no longer mounted by itreview."""
+    """Refuse a mount into which a written folder was moved that no longer has a mount of its own."""
     if (origins := review.facts.origins) is None:
         return
     moved, sources = MovedPaths(origins), {path: source for source, path in origins.paths.items()}

@@ -79,7 +79,7 @@ def _check_hidden_home(
 
 
 def _is_shown(review: MountReview, mount: ProjectMount, target: str, home: SourceHome) -> bool:
-    """Return whether `target` has the data of `home`, or belongs to another mount, which is checked by itreview."""
+    """Return whether `target` has the data of `home`, or belongs to another mount, which is checked separately."""
     if _has_inner_mount(review.wanted, mount, target):
         return True
     service, top = make_container_path(mount.service, mount.target)

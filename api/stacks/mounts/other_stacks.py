@@ -1,4 +1,4 @@
-"""The refusals for folders whose data lives in another stack, and the notes on shared folders."""
+"""The refusals for folders whose data lives in another stack."""
 
 from __future__ import annotations
 
@@ -11,7 +11,6 @@ from api.stacks.mounts.neighbours import Neighbour, is_second_stack_of_project, 
 from api.stacks.mounts.review import MountReview
 from consensus.model.mount_source import (
     find_relative_path,
-    join_sub_paths,
 )
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import Volume
@@ -29,7 +28,7 @@ def check_other_projects(review: MountReview) -> Iterator[ApiError]:
             first = next(each for each in neighbours if each.relation == "same")
             if not is_running and first.volume is not None and first.record.is_written:
                 review.warnings.append(
-                    f"{source}: stack {review.stack} gets its own data, and not that of {_describe(first)}"
+                    f"{source}: stack {review.stack} gets its own data, separate from {_describe(first)}"
                 )
             continue
         for neighbour in sorted(neighbours, key=lambda each: (each.relation != "renamed", each.record.is_former)):
@@ -105,19 +104,3 @@ def _list_copied_node_folders(review: MountReview) -> Iterator[tuple[Volume, str
             origins = filter(None, (each.find_origin(machine) for each in records))
             if volume.type == "local" and review.may_read(volume.namespace):
                 yield from ((volume, each.place.path) for each in origins)
-
-
-def note_other_folders_in_place(review: MountReview) -> None:
-    """Name the folder of a node that services use, if the project has another one, as after a copy or a clone."""
-    paths = {} if review.facts.origins is None else review.facts.origins.paths
-    for source, home in review.homes.items():
-        volume = None if home is None else review.volumes.get(home.volume)
-        if home is None or volume is None or volume.type != "hostpath" or not review.facts.get_source(source).has_files:
-            continue
-        live_path = join_sub_paths(volume.path or "", home.sub_path)
-        is_same = paths.get(source) == live_path and review.own_node in (None, volume.node_id)
-        if source in paths and not is_same:
-            review.warnings.append(
-                f"{source}: the services use {live_path} on node {volume.node_id} in place, and not"
-                f" {paths[source]}, which is not uploaded. Keep that folder, or see `hivemind help compose-mounts`"
-            )

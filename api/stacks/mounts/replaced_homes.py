@@ -41,9 +41,17 @@ def check_replaced_homes(review: MountReview) -> Iterator[ApiError]:
     """Refuse to change a container path from a written home to a new one."""
     for path, new in (*review.wanted.items(), *_list_paths_taken_by_new_mounts(review)):
         old = review.running.get(path)
-        if old is None or _shows_same_data(old, new) or _has_existing_home(review, old, new):
+        if old is None or _shows_same_data(old, new):
             continue
         place, volume = f"{path[0]}: {path[1]}", review.volumes.get(old.volume)
+        if _has_existing_home(review, old, new):
+            record = review.recorded.find_record(new.source)
+            if volume is not None and is_written_home(volume) and record is not None and not record.source.is_chosen:
+                review.warnings.append(
+                    f"{place} changes from the data in volume {old.address} to the data of {new.source}, in volume"
+                    f" {new.address}"
+                )
+            continue
         gets_new_home = bool(new.source and new.volume and not new.host_path)
         if volume is None:
             is_data = BindMount(host_path=old.host_path or "/", mount_path="/").may_hold_corruptible_data
@@ -149,8 +157,8 @@ def list_conditional_refusals(review: MountReview) -> Iterator[ConditionalRefusa
 def note_left_homes(review: MountReview) -> None:
     """Name the written data that loses its last mount while a new home begins.
 
-    That is how a renamed folder looks if its service or its target was renamed, too. But so does any removed and
-    added mount, which must not be refused.
+    That is how a renamed folder looks if the project has none of its files, and its service or its target was renamed,
+    too. But so does any removed and added mount, which must not be refused.
     """
     kept = {each.address for each in review.wanted.values() if each.volume}
     added = {

@@ -9,7 +9,7 @@ import trio
 
 from api.dispatch.call import Call
 from api.http.errors import ApiError
-from api.stacks.mounts import moved_folders, nested_homes, other_stacks, replaced_homes
+from api.stacks.mounts import folders_in_place, moved_folders, nested_homes, other_stacks, replaced_homes
 from api.stacks.mounts.review import MountReview
 from consensus.model.volume import Volume
 from runtime.volumes.gateway import LIST_FILES, FileRequest
@@ -36,12 +36,13 @@ def _list_refusals(review: MountReview) -> Iterator[ApiError]:
     yield from moved_folders.check_moved_folders(review)
     yield from moved_folders.check_folders_moved_into_mounts(review)
     yield from replaced_homes.check_replaced_homes(review)
+    yield from moved_folders.check_folders_with_known_files(review)
     yield from nested_homes.check_hidden_homes(review)
     yield from nested_homes.check_returns_to_left_homes(review)
     yield from other_stacks.check_other_projects(review)
     yield from other_stacks.check_new_host_paths(review)
+    yield from folders_in_place.check_copies_of_folders_in_place(review)
     replaced_homes.note_left_homes(review)
-    other_stacks.note_other_folders_in_place(review)
 
 
 async def _has_files(call: Call, volume: Volume, path: str, *, if_file: bool = False) -> bool:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
+from consensus.model.mount_source import join_sub_paths
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import Volume
 from consensus.queries.namespace_authorization import make_namespace_lookup
@@ -27,6 +28,18 @@ def map_homes(state: State, stack: str, also: Iterable[str] = ()) -> dict[str, V
     named = filter(None, (find_row_key(lookup, stack, name) for name in also))
     keys = sorted({*state.find(secondary_indexes.HOMES_BY_STACK, stack), *named})
     return {strip_namespace(key): state.volumes[key] for key in keys}
+
+
+def map_moved_homes(volumes: Mapping[str, Volume]) -> dict[str, str]:
+    """Map the former homes of moved folders to their present ones, both as a volume's name and the path in it."""
+    current = [
+        (join_sub_paths(name, each.sub_path), each)
+        for name, volume in sorted(volumes.items())
+        for each in volume.sources or ()
+        if not each.is_former
+    ]
+    in_use = {address for address, _ in current}
+    return {old: address for address, each in current for old in each.former_homes if old not in in_use}
 
 
 def find_machine_node(state: State, machine: str) -> str | None:

@@ -180,7 +180,8 @@ def _describe_projects(state: State, inner: Home, outer: Home, around: Sequence[
         shares = [_format_command("stack", "stop", stack), *shares, _format_command("stack", "start", stack)]
     return (
         f"{problem}. To merge them in the folder, run {', then '.join(shares)}. This ends their replication. Where both"
-        f" have a file, that of stack {inner.stack} is used, and the other is kept. {_suggest_separation(inner, outer)}"
+        f" have a file, stack {inner.stack}'s version is used, and the other is kept."
+        f" {_suggest_separation(inner, outer)}"
     )
 
 

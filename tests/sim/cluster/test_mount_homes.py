@@ -139,6 +139,34 @@ def test_a_folder_that_was_renamed_with_its_target_gets_its_data_by_the_printed_
     assert list_files(shop, "/media") == ["new", "old"]
 
 
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_a_copy_of_a_folder_is_refused_at_any_target_even_with_an_edited_file(shop, is_removed):
+    for name in ("a", "b"):
+        (shop.folder / "data" / name).write_text("local")
+    deploy(shop, "./data:/d")
+    shutil.copytree(shop.folder / "data", shop.folder / "media")
+    (shop.folder / "media/a").write_text("edited")
+    if is_removed:
+        run(shop, "stack", "rm", shop.name)
+    follow_first_step(shop, deploy(shop, "./media:/media", code=ExitCode.CONFLICT))
+    deploy(shop, "./media:/media")
+    assert (list_files(shop, "/media"), list_volumes(shop)) == (["a", "b", "new", "old"], ["data"])
+
+
+@pytest.mark.parametrize("mounts", [("./data:/d", "./copy:/c"), ("./other:/c",)])
+def test_a_copy_beside_its_original_and_a_folder_with_other_contents_are_new(shop, mounts):
+    shutil.copytree(shop.folder / "data", shop.folder / "copy")
+    (shutil.copytree(shop.folder / "data", shop.folder / "other") / "old").write_text("other")
+    deploy(shop, *mounts)
+    assert list_files(shop, "/c") == ["old"]
+
+
+def test_a_switch_between_two_homes_is_named(shop):
+    deploy(shop, "./data:/d", "./other:/o")
+    assert "/d changes from the data in volume data to the data of ./other" in deploy(shop, "./other:/d")
+    assert "changes from" not in deploy(shop, "./other:/d")
+
+
 def test_the_inner_mount_that_shows_a_home_cannot_be_dropped_silently(shop):
     deploy(shop, ".:/all", "./data:/all/data")
     assert "Add the mount `./data:/all/data`" in deploy(shop, ".:/all", code=ExitCode.CONFLICT)
@@ -192,7 +220,7 @@ def test_a_source_is_not_separated_from_its_own_home_but_gets_a_new_one(shop):
 
 def test_a_second_stack_that_only_reads_the_folder_is_told_of_its_separate_data(shop, cluster):
     second = ComposeProject(cluster, f"{shop.name}-backup", shop.folder)
-    assert f"not that of volume data of stack {shop.name}" in deploy(second, "./data:/b:ro")
+    assert f"separate from volume data of stack {shop.name}" in deploy(second, "./data:/b:ro")
 
 
 def test_a_separation_revokes_a_binding_that_was_not_deployed(shop):

@@ -493,16 +493,94 @@ def test_a_host_path_that_is_spelled_relatively_stays_on_its_node(start):
     assert server.state.volumes["one/media"].node_id == task.node_id
 
 
-def test_a_copy_of_the_projects_is_told_that_the_services_stay_on_the_shared_folder(start):
-    server = start()
+def copy_shared_projects(server):
+    """Let two stacks share a folder, copy all projects, and return the old folder and the refusal of the copy."""
     server.machine = "machine-1"
     write(old := server.root / "media", {"film": "film"})
     server.release("one", "../media:/shared")
     server.run("volume", "share", "media", "-n", "one")
+    server.release("two", "../media:/shared")
     assert "in place" not in server.release("one", "../media:/shared")
     server.root = shutil.copytree(server.root, server.root.with_name("copied"))
-    assert f"the services use {old} on node" in " ".join(server.release("one", "../media:/shared").split())
+    return old, server.release("one", "../media:/shared", fails=True)
+
+
+def test_a_copy_of_the_projects_stays_on_the_shared_folder_only_by_a_decision(start):
+    server = start()
+    old, refusal = copy_shared_projects(server)
+    server.follow(refusal, "volume bind")
+    for _ in range(2):
+        assert f"the services use {old} on node" in " ".join(server.release("one", "../media:/shared").split())
+    assert server.see("one") == old
     server.run("volume", "bind", "moved", "../media", "-n", "one", "--create")
     server.release("one", "../media:/shared")
     server.run("volume", "share", "moved", "-n", "one")
     assert server.see("one") == server.root / "media"
+
+
+def test_the_stacks_move_to_a_copy_of_their_shared_folder_and_stay_there_in_a_rollback(start):
+    server = start()
+    old, refusal = copy_shared_projects(server)
+    server.follow(refusal, "volume separate")
+    server.release("one", "../media:/shared")
+    server.follow(server.release("two", "../media:/shared", fails=True), "volume separate")
+    server.release("two", "../media:/shared", command=("sleep", "88888"))
+    shutil.rmtree(old.parent)
+    server.run("stack", "rollback", "two")
+    assert "in place" not in server.release("one", "../media:/shared")
+    assert [server.see("one"), server.see("two")] == [server.root / "media"] * 2
+
+
+def test_another_machine_or_a_clone_without_the_files_reaches_a_shared_folder(start):
+    server = start()
+    old, _ = copy_shared_projects(server)
+    server.machine = "laptop"
+    server.release("one", "../media:/shared")
+    server.machine = "machine-1"
+    (server.root / "media/film").rename(server.root / "media/.gitkeep")
+    server.release("one", "../media:/shared")
+    assert server.see("one") == old
+
+
+def test_earlier_versions_reach_a_shared_folder_that_was_moved_twice(start):
+    server = start()
+    server.machine = "machine-1"
+    write(server.root / "media", {"movies/film": "film"})
+    server.release("one", "../media:/shared", "../media/movies:/movies")
+    server.run("volume", "share", "media", "-n", "one")
+    for old, new in (("media", "library"), ("library", "films")):
+        folder = (server.root / old).rename(server.root / new)
+        server.release("one", f"../{new}:/shared", f"../{new}/movies:/movies", command=("sleep", str(len(new) * 9999)))
+    server.run("stack", "rollback", "one", "--to", "1")
+    assert (server.see("one"), server.see("one", "/movies")) == (folder, folder / "movies")
+    server.machine = "laptop"
+    server.release("one", "../media:/shared", command=("sleep", "77777"))
+    assert (server.see("one"), (server.root / "media").exists()) == (folder, False)
+
+
+@pytest.mark.parametrize("outer", [(), ("./data:/d",)])
+def test_edits_of_a_folder_that_was_moved_out_of_its_parent_are_copied(start, monkeypatch, outer):
+    server = start()
+    write(project := server.root / "one", {"data/in/up/logo": "old", "data/in/up/unused": "old", "data/a.db": "old"})
+    monkeypatch.chdir(project)
+    server.release("one", "./data:/d", "./data/in/up:/up", "./data/a.db:/a.db")
+    write(live := server.see("one", "/up"), {"photo": "written"})
+    (project / "data/in/up").rename(project / "uploads")
+    (project / "data/a.db").rename(project / "b.db")
+    (project / "data/in").rmdir()
+    server.release("one", "./uploads:/up", "./b.db:/a.db")
+    write(project, {"uploads/logo": "edited", "uploads/new/icon": "added"})
+    (project / "uploads/unused").unlink()
+    refusal = server.release("one", *outer, "./uploads:/up", "./b.db:/a.db", fails=True)
+    assert "./uploads/unused" in refusal
+    server.follow(refusal.partition("to leave them")[0], "stack deploy")
+    assert read(live) == {"logo": "edited", "new/icon": "added", "photo": "written"}
+    assert server.see("one", "/a.db").read_text() == "old"
+
+
+def test_a_new_volume_is_filled_from_a_folder_that_is_bound_to_a_subpath(start):
+    server = start()
+    write(server.root / "one", {"uploads/logo": "logo"})
+    server.run("volume", "bind", "files", "./uploads", "--subpath", "in/up", "--create", "-n", "one")
+    server.release("one", "./uploads:/up")
+    assert read(server.see("one", "/up")) == {"logo": "logo"}

@@ -62,6 +62,7 @@ class FolderBackedVolume(Struct, frozen=True):
         read_only: whether all of those paths are mounted read-only.
         on_all_nodes: whether the volume should be of type `folder`, which every node can mount.
         protected: the relative paths that are homes of sources elsewhere in the project, as after a move.
+        moved: the local path of each of `parts` that is elsewhere.
         node_id: the node on which the cluster wants a new volume, if it matters.
     """
 
@@ -71,6 +72,16 @@ class FolderBackedVolume(Struct, frozen=True):
     on_all_nodes: bool = False
     protected: frozenset[str] = frozenset()
     node_id: str | None = None
+    moved: Mapping[str, Path] = {}
+
+    def find_moved_part(self, name: str) -> str | None:
+        """Return the innermost moved part that contains a relative path."""
+        return max((part for part in self.moved if f"{name}/".startswith(f"{part}/")), key=len, default=None)
+
+    def locate(self, name: str) -> Path:
+        """Return the local path of a relative path in the volume."""
+        part = self.find_moved_part(name)
+        return self.path / name if part is None else self.moved[part] / name[len(part) + 1 :]
 
 
 class Project(Struct, frozen=True, kw_only=True):

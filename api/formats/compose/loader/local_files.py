@@ -285,19 +285,25 @@ class _FileEmbedder:
         return _encode_content_fields(data)
 
     def _add_folder_to_upload(self, home: SourceHome, source: Path, *, read_only: bool) -> None:
-        """Note that the files of `source` are synced to its home. That needs one local folder for the volume's root."""
+        """Note that the files of `source` are synced to its home."""
         if home.host_path:
             return
         root = self._find_local_root(home.volume)
-        if root is None or os.path.realpath(root / home.sub_path) != os.path.realpath(source):
-            self._warnings.append(
-                f"{self._format_relative_path(source)} has another path in its volume, {home.address}, so your edits of"
-                " it are not copied; use `hivemind cp`"
-            )
-            return
         known = self._folders.get(home.volume) or FolderBackedVolume(
             root, frozenset(), True, home.on_all_nodes, self._list_homes_of_other_paths(home.volume, root)
         )
+        if os.path.realpath(known.locate(home.sub_path)) != os.path.realpath(source):
+            if home.sub_path in known.moved or any(
+                os.path.realpath(self._folder / other) == os.path.realpath(root / home.sub_path)
+                for other, its in self._homes.items()
+                if its.address == home.address
+            ):
+                self._warnings.append(
+                    f"{self._format_relative_path(source)} has the same home as"
+                    f" {self._format_relative_path(known.locate(home.sub_path))}, and only that path's edits are copied"
+                )
+                return
+            known = replace(known, moved={**known.moved, home.sub_path: source})
         self._folders[home.volume] = replace(
             known, parts=known.parts | {home.sub_path}, read_only=known.read_only and read_only
         )
@@ -312,8 +318,8 @@ class _FileEmbedder:
             if os.path.realpath(root / home.sub_path) != os.path.realpath(self._folder / source)
         )
 
-    def _find_local_root(self, volume: str) -> Path | None:
-        """Return the local folder that corresponds to a volume's root, according to its outermost source."""
+    def _find_local_root(self, volume: str) -> Path:
+        """Return the local folder that corresponds to a volume's root, or the project's if all sources have moved."""
         if volume in self._folders:
             return self._folders[volume].path
         own = (pair for pair in self._homes.items() if pair[1].volume == volume and not pair[0].startswith("/"))
@@ -321,7 +327,7 @@ class _FileEmbedder:
             path, inner = Path(os.path.abspath(self._folder / source)), PurePosixPath(home.sub_path).parts
             if path.parts[len(path.parts) - len(inner) :] == inner:
                 return path.parents[len(inner) - 1] if inner else path
-        return None
+        return self._folder
 
     def _reserve_object_name(self, name: str, path: Path) -> str:
         other = self._paths.setdefault(name, path)

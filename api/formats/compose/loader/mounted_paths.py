@@ -8,6 +8,9 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, Literal
 
+from msgspec.structs import replace
+
+from api.formats.compose.loader.file_samples import sample_files
 from api.formats.compose.loader.loading import Project
 from api.formats.compose.mounts.facts import ProjectFacts, ProjectMount, ProjectOrigins, SourceFacts
 from consensus.model.expansion_limits import ExpansionBudget
@@ -70,7 +73,7 @@ class MountedPaths:
         return ProjectFacts(
             folder=_to_posix(self._folder),
             mounts=self._mounts,
-            sources={source: self._inspect(path) for source, path in self._paths.items()},
+            sources={source: self._add_samples(self._inspect(path), path) for source, path in self._paths.items()},
             declared=[key.lower() for key in self._project.document.get("volumes", {})],
             can_copy=can_copy,
             adopts=self._project.adoption is not None,
@@ -103,6 +106,11 @@ class MountedPaths:
             # A container's user may own it. That is an error only if its files are needed, and the upload reports it.
             kind: Literal["file", "folder"] = "file" if os.path.isfile(path) else "folder"
             return SourceFacts(kind=kind, has_files=True, looks_like_data=True, is_shared=shared, link=link)
+
+    def _add_samples(self, facts: SourceFacts, path: Path) -> SourceFacts:
+        samples = sample_files(path) if facts.has_files else ()
+        self._allowance.spend(values=len(samples))
+        return replace(facts, samples=samples)
 
     def _find_deepest_link(self, path: Path) -> str:
         steps = (each for each in (path, *path.parents) if not self._folder.is_relative_to(each))

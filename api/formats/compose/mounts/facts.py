@@ -12,6 +12,7 @@ from consensus.model.mount_source import (
     MountSource,
     PathText,
     Place,
+    Samples,
     SourceOrigin,
     SourcePath,
     find_relative_path,
@@ -71,6 +72,7 @@ class SourceFacts(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         looks_like_data: whether it is a file in which an application seems to store data.
         is_shared: in an adoption, whether other containers use it, too.
         link: the deepest symbolic link on the way to it, as a source.
+        samples: digests of its first files.
     """
 
     kind: Literal["file", "folder", "missing"] = "missing"
@@ -79,6 +81,7 @@ class SourceFacts(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
     looks_like_data: bool = False
     is_shared: bool = False
     link: PathText = ""
+    samples: Samples = ()
 
 
 class ProjectOrigins(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -218,7 +218,16 @@ class _Layout:
         # A volume's own path must be a folder that exists.
         inner = posixpath.basename(place.path) if home.sub_path else place.rest
         top = PurePosixPath(place.path).parents[len(PurePosixPath(inner).parts) - 1] if inner else place.path
-        return replace(home, sub_path=inner, host_path=str(top), node_id=self._around.shared[source])
+        node_id = self._around.shared[source]
+        # A folder that was moved back gets the volume that it has left.
+        left = (
+            name
+            for name, each in sorted(self._volumes.items())
+            if (each.type, each.path, each.node_id) == ("hostpath", str(top), node_id)
+            and each.sources
+            and all(record.is_former for record in each.sources)
+        )
+        return SourceHome(next(left, home.volume), inner, host_path=str(top), node_id=node_id)
 
     def _choose_free_name(self, source: str, suffix: str) -> str:
         numbered = (derive_names(source, f"{suffix}-{number}")[0] for number in count(2))

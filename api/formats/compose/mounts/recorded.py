@@ -17,6 +17,7 @@ from consensus.model.mount_source import (
     paths_overlap,
 )
 from consensus.model.volume import Volume
+from consensus.queries.volumes.source_homes import map_moved_homes
 
 
 class HomeRecord(Struct, frozen=True):
@@ -25,6 +26,11 @@ class HomeRecord(Struct, frozen=True):
     name: str
     volume: Volume
     source: MountSource
+
+    @property
+    def live_path(self) -> str:
+        """The source's folder on the node, if the volume is used in place."""
+        return join_sub_paths(self.volume.path or "", self.source.sub_path)
 
     def make_home(self, inner: str = "") -> SourceHome:
         """Return the home of the source, or of the path `inner` within it."""
@@ -42,20 +48,24 @@ class RecordedHomes:
     def __init__(self, volumes: Mapping[str, Volume], facts: ProjectFacts, own_node: str | None = None) -> None:
         self._facts = facts
         self._mounted = {mount.source for mount in facts.mounts}
+        left = map_moved_homes(volumes)
         records = [
             HomeRecord(name, volume, source)
             for name, volume in sorted(volumes.items())
             for source in volume.sources or ()
-            if is_path_source(source.path)
+            if is_path_source(source.path) and join_sub_paths(name, source.sub_path) not in left
         ]
+        mounted_paths = {} if facts.origins is None else facts.origins.paths
         moved = None if facts.origins is None else MovedPaths(facts.origins)
-        new_paths = [(each, moved and _find_moved_node_folder(each, moved, own_node)) for each in records]
-        self.moved_in_place = {path for _, path in new_paths if path}
-        """The new paths of the node's folders that were moved with their live files. Their records no longer apply."""
-        self.in_place_moves = {
-            join_sub_paths(each.volume.path or "", each.source.sub_path): path for each, path in new_paths if path
-        }
-        """The new path of each of those folders, by its old path."""
+        new_paths = [
+            (each, moved and _find_moved_node_folder(each, moved, mounted_paths, own_node)) for each in records
+        ]
+        self.in_place_moves = [(each, path) for each, path in new_paths if path]
+        """The records of the node's folders that were moved with their live files, each with the new path.
+
+        These records no longer apply.
+        """
+        self.moved_in_place = {path for _, path in self.in_place_moves}
         self.records = [each for each, path in new_paths if each.volume.type != "folder" and not path]
         """The records of data. Volumes of type `folder` only hold copies of the project's files."""
         self._copies = {each.source.path: each for each in records if each.volume.type == "folder"}
@@ -64,8 +74,7 @@ class RecordedHomes:
         self._by_path = {(path[0], facts.make_absolute(path)): each for path, each in self._current.items()}
         self._by_origin: dict[str, list[HomeRecord]] = {}
         self._moved = moved
-        self._real_paths = set(() if facts.origins is None else facts.origins.paths.values())
-        mounted_paths = {} if facts.origins is None else facts.origins.paths
+        self._real_paths = set(mounted_paths.values())
         for each in self.records:
             # Until its first deploy from this machine, a source is wherever its path leads there.
             by_path = None if each.source.is_former else mounted_paths.get(each.source.path)
@@ -139,15 +148,22 @@ class RecordedHomes:
         return None if is_replaced or is_seen or _is_separate(found, source) else found
 
 
-def _find_moved_node_folder(record: HomeRecord, moved: MovedPaths, own_node: str | None) -> str | None:
-    """Return the new path of a folder that is used in place on the client's machine, if it was moved."""
+def _find_moved_node_folder(
+    record: HomeRecord, moved: MovedPaths, mounted_paths: Mapping[str, str], own_node: str | None
+) -> str | None:
+    """Return the new path of a folder that is used in place on the client's machine.
+
+    It has one if it was moved, or if a user has decided to leave it for the project's copy.
+    """
     volume = record.volume
     if volume.type != "hostpath" or own_node is None or volume.node_id != own_node:
         return None
-    live_path = join_sub_paths(volume.path or "", record.source.sub_path)
-    origin = record.source.find_origin(moved.machine)
-    path = moved.find_source(record.source) if origin is not None and origin.place.path == live_path else None
-    return None if path == live_path else path
+    source, origin = record.source, record.source.find_origin(moved.machine)
+    if _is_separate(record, source.path) and not source.is_former:
+        path = mounted_paths.get(source.path)
+    else:
+        path = moved.find_source(source) if origin is not None and origin.place.path == record.live_path else None
+    return None if path == record.live_path else path
 
 
 def _is_separate(record: HomeRecord, source: str) -> bool:

@@ -31,7 +31,7 @@ def bind(session: Session, name: str, source: str, subpath: str, create: bool) -
 @click.command()
 @click.argument("name")
 @click.argument("source")
-@click.option("--stack", help="The stack that mounts SOURCE (default: that of the volume).")
+@click.option("--stack", help="The stack that mounts SOURCE (default: the volume's stack).")
 @pass_session
 def separate(session: Session, name: str, source: str, stack: str | None) -> None:
     """Let a mount's SOURCE go on without a volume's data, which is kept.

@@ -55,7 +55,7 @@ class Machines:
         """Make the same change on the server and the laptop."""
         for machine in _OWN_MACHINES:
             if isinstance(change, Create):
-                _create(self.locate(machine, change.path), has_files=change.has_files)
+                _create(self.locate(machine, change.path), f"{change.path} {len(self._moves)}\n" * change.has_files)
             elif (old := self.locate(machine, change.old)).exists():
                 self.locate(machine, change.new).parent.mkdir(parents=True, exist_ok=True)
                 old.rename(self.locate(machine, change.new))
@@ -169,14 +169,14 @@ def _name_disk(node: int) -> str:
     return "server" if node == 1 else f"node-{node}"
 
 
-def _create(path: Path, *, has_files: bool) -> None:
+def _create(path: Path, settings: str) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
     if is_file(PurePosixPath(path)):
         path.touch()
         return
     path.mkdir(exist_ok=True)
-    if has_files:
-        (path / "settings.txt").write_text("from the project\n")
+    if settings:
+        (path / "settings.txt").write_text(settings)
 
 
 def write_row(mounted: Path, name: str) -> None:

@@ -143,6 +143,9 @@ class Model:
             )
             if old.spelled != new.spelled and was_written:
                 return True
+        moved = [new for new in uses if any(new.source.is_relative_to(each.new) for each in self._old_names)]
+        if any(old.source == new.source and old.spelled != new.spelled for old in stack.history for new in moved):
+            return True
         if any(overlap(bound, use.source) for bound in stack.bindings for use in uses):
             return True
         for new in (each for each in uses if each.source.is_relative_to(HOME)):

@@ -537,6 +537,8 @@ type SourceFacts struct {
 	IsShared bool `json:"is_shared,omitempty"`
 	// Link: the deepest symbolic link on the way to it, as a source.
 	Link string `json:"link,omitempty"`
+	// Samples: digests of its first files.
+	Samples []string `json:"samples,omitempty"`
 }
 
 // ProjectOrigins is part of what PUT /stacks/{stack_name} takes. Where a project's files are. All paths are without
