@@ -4,6 +4,9 @@ An engine's packages are unpacked with their dependencies into a directory in th
 (`~/.cache/hivemind/engines`, 250 MB each). Docker's programs are linked to the libraries there, and see the host's
 files as the Hivemind daemon does. Podman has that directory as its root file system.
 
+HIVEMIND_TEST_DOCKER_PROGRAMS names a directory with another Docker's programs, such as its static binaries. That adds
+the engines `custom` and `custom-nftables`.
+
 As a program, this prints the directory with the programs of the default engine; nothing for the installed one.
 """
 
@@ -36,16 +39,28 @@ class EngineRelease:
     Attributes:
         suite: the Debian suite of the packages; empty for the engine that is installed on this machine.
         containerd_store: Docker stores images in containerd, which is the default from Docker 29 on.
+        folder: the directory with the programs of a Docker that is not packaged.
+        firewall_backend: the setting of that name, which Docker 29 has added; empty for the default.
     """
 
     name: str
     suite: str = ""
     containerd_store: bool = False
     podman: bool = False
+    folder: Path | None = None
+    firewall_backend: str = ""
 
     @property
     def packages(self) -> tuple[str, ...]:
         return _PODMAN if self.podman else _DOCKER
+
+    @property
+    def settings(self) -> dict[str, object]:
+        """The content of Docker's daemon.json."""
+        store = (
+            {"features": {"containerd-snapshotter": True}} if self.containerd_store else {"storage-driver": "overlay2"}
+        )
+        return {**store, **({"firewall-backend": self.firewall_backend} if self.firewall_backend else {})}
 
     def root(self) -> Path | None:
         """The directory with the engine, which is filled at the first use; None for the installed one. Raises
@@ -53,7 +68,9 @@ class EngineRelease:
         return _unpacked(self.suite, self.packages) if self.suite else None
 
     def programs(self) -> Path | None:
-        """The directory to put first in PATH for a Docker of another suite; None for other engines. Raises LabError."""
+        """The directory to put first in PATH for a Docker that is not installed, or else None. Raises LabError."""
+        if self.folder:
+            return self.folder
         root = None if self.podman else self.root()
         return None if root is None else _make_once(f"{root.name}-programs", lambda work: _link_programs(root, work))
 
@@ -69,6 +86,11 @@ RELEASES = {
         EngineRelease("podman-5", "trixie", podman=True),
     )
 }
+if _folder := os.environ.get("HIVEMIND_TEST_DOCKER_PROGRAMS"):
+    RELEASES |= {
+        name: EngineRelease(name, containerd_store=True, folder=Path(_folder), firewall_backend=backend)
+        for name, backend in (("custom", ""), ("custom-nftables", "nftables"))
+    }
 INSTALLED = RELEASES["installed"]
 
 

@@ -218,14 +218,12 @@ class Host:
         if not self.pids("dockerd"):
             # Pids repeat in a pid namespace, so a stale pid file may name an existing process.
             (self.folder / "run" / "docker.pid").unlink(missing_ok=True)
-            settings = {"features": {"containerd-snapshotter": True}} if self.release.containerd_store else {}
-            (self.folder / "run" / "daemon.json").write_text(json.dumps(settings))
+            (self.folder / "run" / "daemon.json").write_text(json.dumps(self.release.settings))
             self._spawn(
                 "dockerd -H unix:///run/docker.sock --containerd /run/containerd/containerd.sock"
                 " --config-file /run/daemon.json"
                 " --data-root /var/lib/docker --exec-root /run/docker --pidfile /run/docker.pid"
                 f" --bip 172.30.{self.number}.1/24 --mtu 1450 --ip-masq=false --ip6tables=false"
-                f" {'' if self.release.containerd_store else '--storage-driver overlay2'}"
                 " --exec-opt native.cgroupdriver=cgroupfs"
                 f" {' '.join(self._dockerd_args)}"
             )
