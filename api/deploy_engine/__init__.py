@@ -41,6 +41,7 @@ pipeline_variables.py         stores the variables that a client writes into a s
 variable_secrets.py           reads the secrets that variables refer to; legacy_variable_import.py: imports 0.7.0's Git
                               variables
 stack_jobs.py                 stops and starts a stack's scheduled jobs with the stack
+moved_homes.py                makes a rollback follow the folders that were moved on their node
 pauses.py                     the paused services that a deploy keeps or resumes
 stages.py                     the changes that a deploy defers until its new services are healthy
 submission.py                 commits the first changes of a stack deploy together with its record

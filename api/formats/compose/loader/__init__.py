@@ -7,6 +7,7 @@ secret_references.py  the placeholders that stand for secret variables
 merging.py            merges override files
 local_files.py        embeds files from the project's folder, since nodes do not have them
 mounted_paths.py      inspects the mounted paths, for the facts from which the cluster resolves them
+file_samples.py       samples the files of a mounted path, by which a renamed one is recognised
 source_files.py       the unparsed source files, kept for later changes
 build_secrets.py      the secrets that builds mount
 built_images.py       the names of the images that services build
