@@ -9,6 +9,5 @@ risky_value_warnings.py  warns about values that would immediately delete histor
                          limit
 image_checks.py          checks a request's images against the security policies
 pipeline_run_limits.py   restricts the API calls of a stack's pipeline run
-revocation_warnings.py   warns that a change of access does not reach the nodes that are cut off
 secret_references.py     rejects secret references that a container would receive as literal text
 """

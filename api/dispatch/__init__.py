@@ -15,6 +15,7 @@ leader_term_guard.py    lets the leader confirm its leadership by committing the
 backup_repository.py    gives handlers access to the backup repository
 crud_resource.py        CRUD routes for resource types that are created, replaced and deleted as a whole
 idempotency_context.py  what is stored about an idempotent request, and who may replay its response
+revocation_report.py    reports the nodes that have not confirmed a revocation
 response_store.py       replicates the responses for retries
 request_socket.py       API requests over one WebSocket
 websocket_routes.py     the WebSocket routes, and the checks before a WebSocket is accepted

@@ -26,6 +26,7 @@ from api.dispatch.dispatcher import (
     check_query_parameters,
     format_audit_target,
     make_idempotent_write,
+    make_name_resolver,
     pop_namespace_parameter,
     run_handler,
 )
@@ -328,7 +329,7 @@ def _make_operation_call(
     variables: Mapping[str, str] = {name: unquote(value) for name, value in path.items()}
     names = None
     if route.access is not Access.PUBLIC:
-        names = NameResolver(batch.identity, route.required_permission, namespace or query.text(NAMESPACE.name), after)
+        names = make_name_resolver(route, batch.identity, namespace or query.text(NAMESPACE.name), batch.now_s, after)
     body = b"" if operation.body is None else encode(operation.body)
 
     async def read_body() -> bytes:
@@ -355,7 +356,7 @@ def _make_operation_call(
         state_before=after,
     )
     call.depth, call.warnings, call.is_recovery = batch.depth + 1, batch.warnings, batch.is_recovery
-    call.usable_secrets = batch.usable_secrets
+    call.usable_secrets, call.revocations = batch.usable_secrets, batch.revocations
     if isinstance(operation, DeployMetadataWrite):
         call.writes_record, call.record_rights = True, operation.author_rights
     return call, names

@@ -19,7 +19,6 @@ from api.admission.data_placement import check_volume_placement
 from api.admission.host_access.admission import authorise_command_host_access
 from api.admission.host_access.privileged_containers import RequestAuthor
 from api.admission.pipeline_run_limits import admit_commit, authorise_run_network_policy, authorise_stack_variables
-from api.admission.revocation_warnings import list_revocation_warnings
 from api.admission.secret_references import check_secret_references
 from api.auth.audit_journal import AuditJournal
 from api.auth.authenticator import Authenticator
@@ -32,6 +31,7 @@ from api.dispatch.idempotent_attempt import IdempotentAttempt
 from api.dispatch.leader_term_guard import LeaderTermGuard
 from api.dispatch.optimistic_write import OptimisticWrite
 from api.dispatch.response_store import ResponseStore
+from api.dispatch.revocation_report import may_revoke_access
 from api.events.frames import FrameCache
 from api.http import body as bodies
 from api.http.errors import InvalidRequest, NotFound, ResponseLost, UnsupportedMediaType, translate_refusal
@@ -144,6 +144,7 @@ class Call:
         span: identifies the request's trace span, or "" if the request is not traced.
         warnings: warnings from admission checks. They are added to the response, and shared by the operations of a
             batch.
+        revocations: the committed commands that may have revoked access. Also shared by the operations of a batch.
         attempt: set while the request runs as an idempotent `IdempotentWrite`.
         decision: the rows that the handler's command depends on; set while `conflict_retry.run_with_conflict_retry`
             runs a handler that commits at most once.
@@ -211,6 +212,7 @@ class Call:
         self.writes_record = False
         self.record_rights: AuthorRights | None = None
         self.warnings: list[str] = []
+        self.revocations: list[AnyCommand] = []
 
     @property
     def identity(self) -> Identity:
@@ -320,11 +322,20 @@ class Call:
         namespace = (split(key)[0] if before is None else None) or given or (before or body).namespace
         return cast("N", replace(cast("Any", body), name=key, namespace=namespace))
 
-    def resolve_name_to_row_key(self, table: str, name: str) -> str:
-        """Resolve a client-supplied `name` to a row key in `table`. Raises `InvalidRequest` or `NotFound`."""
+    def resolve_name_to_row_key(self, table: str, name: str, *, is_destructive: bool = False) -> str:
+        """Resolve a client-supplied `name` to a row key in `table`. Raises `InvalidRequest` or `NotFound`.
+
+        `is_destructive` marks the request as destructive although its route is not.
+        """
         if self._names is None:
             raise RuntimeError(f"{self.route.name} is public, so it cannot resolve names")
-        return self._names.key(self.committed_state, table, name)
+        names = replace(self._names, destroys_at_s=self.now_s) if is_destructive else self._names
+        return names.key(self.committed_state, table, name)
+
+    @property
+    def implied_namespace(self) -> str | None:
+        """The namespace in which the request's unqualified name was found, unless that is `default`."""
+        return None if self._names is None else next(iter(self._names.implied_namespaces), None)
 
     async def read_raw_body(self) -> bytes:
         """Return the body exactly as it was sent, for verifying signatures."""
@@ -448,7 +459,6 @@ class Call:
         authorise_command_host_access(self.state, self.author, command)
         check_volume_placement(self.state, command)
         self.warnings += risky_value_warnings.list_setting_warnings(command)
-        self.warnings += list_revocation_warnings(self.state, command)
         authorise_run_network_policy(self.state, self.identity, command)
         admit_commit(self.state, self.author, command)
         authorise_stack_variables(self.state, self.author, command, self.now_s)
@@ -491,6 +501,8 @@ class Call:
         with self.deps.tracer.open_child_span("commit", self.span):
             outcome = await (self._propose or self._propose_now)(command, self.identity.bind(origin, self.state))
         self._state_before = None
+        if not isinstance(outcome, Refusal) and may_revoke_access(command):
+            self.revocations.append(command)
         return outcome
 
     @property

@@ -22,6 +22,7 @@ from api.dispatch.conflict_retry import run_with_conflict_retry
 from api.dispatch.idempotency import REPLAYED, IdempotentWrite, is_idempotent_write
 from api.dispatch.leader_term_guard import LeaderTermGuard
 from api.dispatch.leaderless import LEADERLESS_ROUTES, works_without_leader
+from api.dispatch.revocation_report import warn_of_unconfirmed_nodes
 from api.http import api_version, compression
 from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied
 from api.http.longpoll import LongPoll
@@ -32,6 +33,7 @@ from api.http.responses import RawResponse, Reply, Response, StreamedResponse, e
 from api.http.sliding_window import RateLimitBudget
 from api.http.streamed_bodies import StreamedByteBody
 from api.resources import etags, listing
+from api.resources.destructive_routes import is_destructive
 from api.resources.name_resolution import NameResolver
 from api.resources.route import Route
 from api.resources.subject import RouteTargetRow
@@ -44,6 +46,7 @@ from consensus.store.state import State
 from consensus.store.tables import TABLES, find_namespace
 
 INDEX = "X-Hivemind-Index"
+IMPLIED_NAMESPACE = "X-Hivemind-Namespace"
 BARRIER_PAUSE_S = 0.1
 
 
@@ -183,7 +186,9 @@ class Dispatcher(Struct, frozen=True):
                     self.switch_to_own_client_rate_limit(caller, "reads")
                 cost = 0 if route.probe or free or is_watching else 1
                 self.charge_user_rate_limit(caller, identity, "reads" if route.reads else "writes", cost=cost)
-            names = NameResolver(identity, route.required_permission, namespace or query.text(NAMESPACE.name))
+            names = make_name_resolver(
+                route, identity, namespace or query.text(NAMESPACE.name), self.services.deps.now_s()
+            )
             still_allowed = self.services.authenticator.watch(
                 identity, parse_bearer(authorization), route.required_permission
             )
@@ -280,7 +285,13 @@ class Dispatcher(Struct, frozen=True):
             budget,
             self.services.deps.tracer.open_request_span(call.route.name, call.headers.get("traceparent")) as call.span,
         ):
-            return _add_warnings(await run_handler(call), call.warnings)
+            response = await run_handler(call)
+        if call.revocations:
+            may_see_nodes = call.read_context.may_read_nodes
+            call.warnings += await warn_of_unconfirmed_nodes(
+                call.deps.replica, call.deps.nodes, may_see_nodes=may_see_nodes
+            )
+        return _add_warnings(response, call.warnings)
 
     async def _run_read(self, call: Call) -> Response | RawResponse | StreamedResponse:
         """Run the handler of a read, and return its result.
@@ -371,6 +382,13 @@ def pop_namespace_parameter(route: Route[Call], query: Query) -> str | None:
     if given is not None and not re.fullmatch(NAME_PATTERN, given):
         raise InvalidRequest(f"parameter {NAMESPACE.name!r}: expected a name, got {given[:70]!r}")
     return namespace
+
+
+def make_name_resolver(
+    route: Route[Call], identity: Identity, namespace: str | None, now_s: float, after: State | None = None
+) -> NameResolver:
+    """Return the resolver for the names in a request to `route`."""
+    return NameResolver(identity, route.required_permission, namespace, after, now_s if is_destructive(route) else None)
 
 
 def format_audit_target(path: str, namespace: str | None) -> str:
@@ -485,20 +503,28 @@ def check_query_parameters(route: Route[Call], query: Query) -> Query:
 async def run_handler(call: Call) -> Response | RawResponse | StreamedResponse:
     """Run the route's handler, and apply the `fields` parameter to a single-object result.
 
-    Lists apply that parameter to their items themselves.
+    Lists apply that parameter to their items themselves. If an unqualified name was found outside `default`, the result
+    of a write or a list names that namespace. An object that is read has only the fields of its type.
     """
     route = call.route
     fields = listing.parse_selected_fields(call.query, route.answer) if route.supports_field_selection else None
     response = await run_with_conflict_retry(call)
-    if fields is None or not isinstance(response, Response):
+    if not isinstance(response, Response):
         return response
-    return replace(response, data=listing.select_fields([response.data], fields, route.answer)[0])
+    if fields is not None:
+        return replace(response, data=listing.select_fields([response.data], fields, route.answer)[0])
+    namespace = call.implied_namespace
+    if namespace is None or route.supports_field_selection or getattr(response.data, "namespace", None):
+        return response
+    data = to_builtins(response.data)
+    return replace(response, data={"namespace": namespace, **data}) if isinstance(data, dict) else response
 
 
 async def render_reply(answer: Response | RawResponse | StreamedResponse, call: Call) -> Reply:
     """Convert a handler's result into an HTTP reply, with an ETag for reads and compression where worthwhile."""
+    added: dict[str, str] = {} if call.implied_namespace is None else {IMPLIED_NAMESPACE: call.implied_namespace}
     if isinstance(answer, StreamedResponse):
-        headers = {"Content-Type": answer.content_type, "Cache-Control": "no-store", "X-Accel-Buffering": "no"}
+        headers = added | {"Content-Type": answer.content_type, "Cache-Control": "no-store", "X-Accel-Buffering": "no"}
         if answer.content_type == "application/octet-stream":
             # It may be a user's file, which must never run as a page of the dashboard's origin.
             headers |= {"X-Content-Type-Options": "nosniff", "Content-Disposition": "attachment"}
@@ -509,7 +535,6 @@ async def render_reply(answer: Response | RawResponse | StreamedResponse, call: 
         return Reply(200, headers, b"" if call.is_head else stream)
     raw = encode_response(answer) if isinstance(answer, Response) else answer
     body, status = raw.body, raw.status
-    added: dict[str, str] = {}
     if call.route.reads and status == 200:
         row = etags.digest_route_row(call.route, call.path, call.state)
         tag = etags.make_etag(raw.digest or etags.digest_body(body), row)

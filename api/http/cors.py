@@ -17,7 +17,7 @@ from consensus.store.state import State
 _METHODS = "GET, HEAD, POST, PUT, PATCH, DELETE"
 _EXPOSED = (
     "ETag, Idempotency-Replayed, Retry-After, X-RateLimit-Limit, X-RateLimit-Remaining, X-RateLimit-Reset,"
-    " X-Hivemind-Index, X-Hivemind-Leader, X-Hivemind-Last-Contact-Ms, X-Hivemind-Stale"
+    " X-Hivemind-Index, X-Hivemind-Leader, X-Hivemind-Last-Contact-Ms, X-Hivemind-Namespace, X-Hivemind-Stale"
 )
 _PREFLIGHT_MAX_AGE_S = 7200
 """How long browsers may cache a preflight response. This is the longest time that they honour."""

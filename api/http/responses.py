@@ -52,11 +52,13 @@ class Message(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The result of a change: a message, and the `name` or `id` of the changed resource.
 
     Attributes:
+        namespace: the namespace in which an unqualified name was found, unless that is `default`.
         warnings: effects of the change that the user may not have intended.
     """
 
     name: str | None = None
     id: str | None = None
+    namespace: str | None = None
     message: str
     warnings: list[str] = []
 

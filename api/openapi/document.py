@@ -56,6 +56,10 @@ _RESPONSE_HEADERS = {
         "schema": {"type": "integer"},
     },
     "X-Hivemind-Leader": {"description": "the leader's id; empty if there is none", "schema": {"type": "string"}},
+    "X-Hivemind-Namespace": {
+        "description": "the namespace in which an unqualified name was found, unless that is `default`",
+        "schema": {"type": "string"},
+    },
     "X-Hivemind-Stale": {
         "description": "true if this node has no leader or cannot catch up with it; otherwise absent",
         "schema": {"type": "boolean"},

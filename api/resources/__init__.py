@@ -4,6 +4,7 @@ floating_address_status.py  queries nodes for the floating addresses that they h
 container_names.py          resolves short container names
 database_status.py          queries nodes for the state of their database servers
 route_side_effects.py       classifies a route's side effects, which decides how it is retried
+destructive_routes.py       classifies the routes that delete, stop or overwrite what they name
 etags.py                    ETags (RFC 9110, 8.8.3): ``"<row>.<content>"``
 listing.py                  filters, sorting, pagination and field selection for all lists
 identity_cache.py           caches values derived from frozen objects, for as long as the source is the same object

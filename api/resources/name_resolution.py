@@ -6,6 +6,9 @@
 Rows that the client may not see are reported as missing, so that it cannot probe for names in other namespaces:
 `NameResolver.find_visible_key` finds only visible rows, and the result of `NameResolver.key` never depends on hidden
 rows.
+
+An unqualified name that is not in `default` resolves to the only visible match. For a destructive request, a match is
+refused if a namesake was recently deleted, because the request is probably a repeat that was meant for that one.
 """
 
 from __future__ import annotations
@@ -26,6 +29,7 @@ from consensus.authorization.access import Access, RequiredPermission
 from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.model.floating_address import canonicalize_ip_address
 from consensus.model.namespace import DEFAULT, qualify_name, split, strip_namespace
+from consensus.queries.deleted_namesakes import find_deleted_namesake
 from consensus.queries.namespace_authorization import NAMED_TABLES, WORKLOADS, make_namespace_lookup
 from consensus.store.name_resolution import AmbiguousName, parse_name_filter, resolve_user_given_name
 from consensus.store.state import State
@@ -78,12 +82,16 @@ class NameResolver(Struct, frozen=True):
         after: the state after the earlier operations of an atomic batch, so that their new rows can be named too. Rows
             that the batch deletes keep their names until it ends, so that a repeated `delete web` does not delete
             another `web`.
+        destroys_at_s: the request's time if the request is destructive, otherwise None.
+        implied_namespaces: collects the namespaces other than `default` in which unqualified names were found.
     """
 
     identity: Identity
     need: RequiredPermission
     namespace: str | None = None
     after: State | None = None
+    destroys_at_s: float | None = None
+    implied_namespaces: list[str] = []
 
     def get_visible_namespaces(self, table: str) -> NamespaceScope:
         """Return the namespaces in which the client may read the rows of `table` or perform the requested operation."""
@@ -96,6 +104,7 @@ class NameResolver(Struct, frozen=True):
 
         Raises:
             InvalidRequest: the name exists in several namespaces.
+            NotFound: the request is destructive, and a namesake of the row was recently deleted.
         """
         key = self._resolve_including_hidden(state, table, reference)
         return (
@@ -110,7 +119,8 @@ class NameResolver(Struct, frozen=True):
 
         Raises:
             InvalidRequest: the name exists in several namespaces.
-            NotFound: the client may see no rows of the namespace that it names.
+            NotFound: the client may see no rows of the namespace that it names, or the request is destructive and a
+                namesake of the row was recently deleted.
         """
         key, visible = self._resolve_including_hidden(state, table, reference), self.get_visible_namespaces(table)
         if visible.everywhere or (
@@ -163,7 +173,7 @@ class NameResolver(Struct, frozen=True):
             raise _make_not_found(table, row_id)
 
     def _resolve_including_hidden(self, state: State, table: str, reference: str) -> str:
-        """Resolve `reference` to a key, even if the client may not see that row. Raises InvalidRequest."""
+        """Resolve `reference` to a key, even if the client may not see that row. Raises like `key`."""
         # Also search the namespaces that the client may only read. Otherwise `delete web` could delete a different
         # `web` from the one that the client sees.
         visible = self.get_visible_namespaces(table)
@@ -175,7 +185,25 @@ class NameResolver(Struct, frozen=True):
             return next((namespace for find in known if (namespace := find(key)) is not None), None)
 
         with _translate_ambiguous_name_error():
-            return resolve_user_given_name(home, rows, reference, namespace=self.namespace, sees=visible.holds)
+            key = resolve_user_given_name(home, rows, reference, namespace=self.namespace, sees=visible.holds)
+        if self.namespace is None and split(reference)[0] is None:
+            namespace = home(key)
+            if namespace is not None and namespace != DEFAULT and visible.holds(namespace):
+                self._reject_namesake_of_deleted_row(state, table, namespace, reference)
+                self.implied_namespaces.append(namespace)
+        return key
+
+    def _reject_namesake_of_deleted_row(self, state: State, table: str, namespace: str, name: str) -> None:
+        """Raise NotFound if a destructive request may have been meant for a deleted row instead of this one."""
+        if self.destroys_at_s is None:
+            return
+        visible = self.get_visible_namespaces(table)
+        deleted = find_deleted_namesake(state, table, namespace, name, visible=visible, now_s=self.destroys_at_s)
+        if deleted is not None:
+            raise NotFound(
+                f"the {TABLES[table].kind.replace('-', ' ')} {name!r} in namespace {deleted.namespace!r} was deleted;"
+                f" for the one in {namespace!r}, add ?namespace={namespace}, or `-n {namespace}` in the CLI"
+            )
 
     def _exists(self, state: State, table: str, key: str) -> bool:
         return key in getattr(state, table) or (self.after is not None and key in getattr(self.after, table))

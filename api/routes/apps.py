@@ -189,6 +189,8 @@ async def scale(call: Call) -> Response:
     """Change the number of replicas of an app."""
     body = await call.decode_body(ScaleBody)
     name = call.resolve_name_to_row_key("apps", body.name)
+    if (app := call.state.apps.get(name)) is not None and body.replicas < app.spec.replicas:
+        name = call.resolve_name_to_row_key("apps", body.name, is_destructive=True)
     return await _propose_replica_change(
         call, ScaleApp(name=name, replicas=body.replicas), "Application scaled successfully"
     )

@@ -38,6 +38,7 @@ join_token.py               join tokens
 login_provider.py           OpenID Connect providers, and the groups and tenants of their users
 replica_move.py             moves of running replicas
 namespace_isolation.py      isolation between the objects of different namespaces
+name_change.py              records deleted names that also exist in another namespace
 name_resolution.py          resolves the names in a command to row keys
 network_policy.py           network policies
 node.py                     nodes; subnets.py: their subnets in the overlay network

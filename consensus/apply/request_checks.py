@@ -15,6 +15,7 @@ from consensus.apply import (
     apply_resolved_command,
     batch,
     container_file_transfer,
+    name_change,
     name_resolution,
     ownership,
     stack_clone,
@@ -106,6 +107,7 @@ def update_derived_rows(draft: Draft) -> None:
     stack_deploy.update_deploys_after_entry(draft)
     stack_clone.delete_emptied_clones(draft)
     unserved_domains.update_alerts_after_entry(draft)
+    name_change.record_after_entry(draft)
 
 
 def _apply_within_permission_scope(draft: Draft, command: AnyCommand, reach: Sequence[Reach | None]) -> AnyOutcome:

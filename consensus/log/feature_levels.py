@@ -298,6 +298,8 @@ SOURCE_HOMES = 9
 """From this level on, a volume records the mounted sources whose data it holds."""
 HOST_PATH_HOMES = 9
 """From this level on, a written host path has a recorded home, to which its users are pinned."""
+NAME_CHANGES = 9
+"""From this level on, the deletion of a name that also exists in another namespace is recorded."""
 RECORDED_RECOVERIES = 9
 """From this level on, a forced recovery records the nodes that have yet to rejoin, and advances the API's index."""
 PARTIAL_RESTORES = 9

@@ -9,6 +9,7 @@ security/                   queries about users, object owners, tenant confineme
 stacks/                     queries about stacks: deploys, history, git sources, and conflicts between long operations
 volumes/                    queries about volumes: writers, mirrors, moves and managed databases
 alert_reconciliation.py     computes the commands that raise and resolve alerts, to match the observed problems
+deleted_namesakes.py        finds the recently deleted row that an unqualified name may have been meant for
 future_timestamps.py        finds and corrects stored timestamps that lie in the future because a clock was wrong
 namespace_authorization.py  finds the namespaces that a command touches, and checks the permissions for them
 namespace_history.py        decides how much of a namespace's history a user may read

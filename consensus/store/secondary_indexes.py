@@ -19,6 +19,7 @@ from consensus.model.host_path_home import list_index_terms
 from consensus.model.http_route import AUTO, wildcard_of
 from consensus.model.image import repository
 from consensus.model.image_pin import iter_pinned_images
+from consensus.model.name_change import EXPIRY_BUCKET_S
 from consensus.model.namespace import split, strip_namespace
 from consensus.model.secret import RELEASE_PREFIX
 from consensus.model.secret_and_config_versions import HELM_KIND, SecretOrConfigMetadata, find_kubernetes_origin
@@ -131,6 +132,13 @@ BY_BARE_NAME: Mapping[str, SecondaryIndex[str]] = {
     for table in (*_NAMED, "backup_schedules")
 }
 """For each table, the namespace-qualified keys by their bare name."""
+DELETIONS_BY_NAME: SecondaryIndex[str] = _declare(
+    "name_changes", "deleted name", lambda _, row: ((row.table, row.name),) if row.deleted_index else ()
+)
+"""The records of deleted names, by (table, bare name)."""
+NAME_CHANGES_BY_AGE: SecondaryIndex[str] = _declare(
+    "name_changes", "age", lambda _, row: (row.updated_at_s // EXPIRY_BUCKET_S,)
+)
 BY_LABEL: Mapping[str, SecondaryIndex[str]] = _declare_all(
     ("apps", "jobs", "volumes", "secrets", "network_policies"), "label", _list_hivemind_labels
 )

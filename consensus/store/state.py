@@ -44,6 +44,7 @@ from consensus.model.job import Job
 from consensus.model.job_run import Run
 from consensus.model.join_token import JoinToken
 from consensus.model.login_provider import LoginProvider, ProviderUser
+from consensus.model.name_change import NameChange
 from consensus.model.namespace import qualify_name, strip_namespace
 from consensus.model.network_isolation import Isolation
 from consensus.model.network_policy import NetworkPolicy, Selector
@@ -262,6 +263,7 @@ class State(Struct, frozen=True, kw_only=True):
     stack_states: Annotated[Map[str, StackState], TableDeclaration(key="stack", level=7)] = Map()
     data_transfers: Annotated[Map[str, DataTransfer], TableDeclaration(key="task_id", level=8)] = Map()
     host_path_homes: Annotated[Map[str, HostPathHome], TableDeclaration(key="path", level=9)] = Map()
+    name_changes: Annotated[Map[str, NameChange], TableDeclaration(key="id", level=9)] = Map()
 
     specs: Map[tuple[str, int], AppSpec] = Map()
     task_ids_by_app: Map[str, Keys] = Map()

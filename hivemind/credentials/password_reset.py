@@ -40,6 +40,7 @@ class PasswordResetHandler:
     """The daemon's handler for the password reset peer service, `SERVICE`.
 
     `catch_up` waits until this node's state has caught up with the leader's. It raises Unavailable.
+    `warn_of_unconfirmed_nodes` returns warnings about the nodes that may still accept the old password.
     """
 
     def __init__(
@@ -49,13 +50,15 @@ class PasswordResetHandler:
         *,
         hash_password: Callable[[str], Awaitable[str]],
         catch_up: Callable[[], Awaitable[None]],
+        warn_of_unconfirmed_nodes: Callable[[], Awaitable[list[str]]],
     ) -> None:
         self._fsm = fsm
         self._proposer = proposer
         self._hash_password = hash_password
         self._catch_up = catch_up
+        self._warn_of_unconfirmed_nodes = warn_of_unconfirmed_nodes
 
-    async def serve(self, peer: str, body: Any) -> dict[str, str]:
+    async def serve(self, peer: str, body: Any) -> dict[str, list[str]]:
         """Set the user's password and remove their two-factor authentication.
 
         Raises PeerRefusal with the code ``invalid``, ``not_found``, ``conflict`` or ``unavailable``.
@@ -83,11 +86,11 @@ class PasswordResetHandler:
             raise PeerRefusal("unavailable", str(error)) from error
         if isinstance(committed.outcome, Refusal):
             raise PeerRefusal("conflict", committed.outcome.message)
-        return {}
+        return {"warnings": await self._warn_of_unconfirmed_nodes()}
 
 
-async def reset(data_dir: Path, username: str) -> str:
-    """Give the user a new random password and return it. Their tokens, API keys and 2FA are removed.
+async def reset(data_dir: Path, username: str) -> tuple[str, list[str]]:
+    """Give the user a new random password, and return it with any warnings. Their tokens, API keys and 2FA are removed.
 
     Raises:
         PeerUnreachable: the daemon of `data_dir` does not respond.
@@ -95,5 +98,6 @@ async def reset(data_dir: Path, username: str) -> str:
         IdentityMissing, IdentityBroken: `data_dir` does not belong to a member, or cannot be read.
     """
     password = secrets.token_urlsafe(_PASSWORD_BYTES)
-    await call_own_daemon(data_dir, SERVICE, msgspec.to_builtins(_PasswordResetRequest(username, password)))
-    return password
+    response = await call_own_daemon(data_dir, SERVICE, msgspec.to_builtins(_PasswordResetRequest(username, password)))
+    # A daemon of an earlier version sends no warnings.
+    return password, response.get("warnings", [])

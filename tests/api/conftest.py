@@ -15,6 +15,7 @@ from api import state_catch_up
 from api.app import Api, create_app
 from api.deps import DeployPlan, Deps, KeyUnknown, MemberKeyrings, MemberView, Settings
 from api.formats.helm.charts.service import HelmChartService
+from api.interfaces.applied_index import CONFIRM_APPLIED, confirm_applied
 from api.interfaces.cloud_types import (
     CloudError,
     CloudNetwork,
@@ -328,6 +329,7 @@ class FakeNodes:
         self.handlers: dict[Service[Any, Any], Callable[[str, Any], Awaitable[Any]]] = {
             NODE_HISTORY: self._read_history,
             CHECK_REBOOT: self._check_reboot,
+            CONFIRM_APPLIED: lambda node, index: confirm_applied(world.fsm, index),
             FORMER: lambda node, request: world.containers.former(node, **asdict(request)),
             READ_USAGE: lambda node, query: world.usage.read(node, query),
             READ_REQUESTS: lambda node, query: world.requests.read(node, query),

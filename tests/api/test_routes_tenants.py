@@ -163,6 +163,8 @@ async def test_revoking_access_warns_of_lost_nodes(world: Any, admin: Any, owner
         return (await owner.send("DELETE", "/tenants/finance/members/joe"))[1].get("warnings", [])
 
     assert await add_and_remove_member() == []
-    await world.propose(commands.SetNodeStatus("node-1", NodeStatus.READY, NodeStatus.LOST))
+    await world.add_node("node-2")
+    await world.propose(commands.SetNodeStatus("node-2", NodeStatus.READY, NodeStatus.LOST))
     (warning,) = await add_and_remove_member()
-    assert warning.startswith("this change has not reached 1 lost node. ")
+    # A tenant's owner may not see the names of nodes.
+    assert warning.startswith("1 node has not confirmed this change. ")

@@ -88,6 +88,9 @@ async def run_with_namespace_guard(
         missing.args = (f"{place}: `{context.command_path} -n {namespace} {typed or name}`",)
         raise missing
     _confirm_or_print_note(place)
+    if not sys.stdin.isatty():
+        # Nobody has chosen the namespace, so the cluster must still be able to refuse a repeated deletion.
+        return await change()
     return await _run_in_namespace(client, namespace, change)
 
 

@@ -25,9 +25,10 @@ class Page(Struct, Generic[T], frozen=True):
 
 
 class Done(Struct, frozen=True, kw_only=True):
-    """The result of a change, with the `id` or `name` of the changed resource. Only volumes get `warnings`."""
+    """The result of a change, with the `id` or `name` of the changed resource."""
 
     message: str
     id: str | None = None
+    namespace: str | None = None
     name: str | None = None
     warnings: tuple[str, ...] = ()

@@ -7,6 +7,8 @@ from functools import partial
 
 import trio
 
+from api.dispatch.revocation_report import warn_of_unconfirmed_nodes
+from api.interfaces.applied_index import CONFIRM_APPLIED, confirm_applied
 from consensus.clock import CLOCK
 from consensus.commands import StartNode, TaskReport
 from consensus.log.feature_levels import FIELDS_SINCE
@@ -178,11 +180,16 @@ class ClusterComponents:
         channel.register_secret_proof_handler(admissions.prove_join_secret)
         channel.serve(view.INDEX_SERVICE, self.view.serve_read_index)
         channel.serve(view.BARRIER_SERVICE, self.view.serve_read_barrier)
+        core.nodes.serve(CONFIRM_APPLIED, partial(confirm_applied, fsm))
         channel.serve(orchestrator_deps.PING_SERVICE, self.ping.serve)
         channel.serve(partition_watch.PROBE_SERVICE, self._link_watch.serve_reachability_probe)
         channel.serve(leaving.SERVICE, self.leaving.serve)
         reset = password_reset.PasswordResetHandler(
-            fsm, core.proposer, hash_password=core.passwords.hash, catch_up=self.view.catch_up
+            fsm,
+            core.proposer,
+            hash_password=core.passwords.hash,
+            catch_up=self.view.catch_up,
+            warn_of_unconfirmed_nodes=partial(warn_of_unconfirmed_nodes, fsm, core.nodes, may_see_nodes=True),
         )
         channel.serve(password_reset.SERVICE, reset.serve)
         channel.serve(TRANSFER_SERVICE, self.upkeep.serve_leadership_transfer)

@@ -293,6 +293,15 @@ async def test_what_is_in_another_namespace_is_not_deleted_by_its_bare_name(worl
     assert (await hivemind("rm", "db")).stderr == "hivemind: there is no app 'db'\n"
 
 
+async def test_a_script_that_repeats_a_deletion_spares_the_namesake(world: Any, hivemind: Hivemind) -> None:
+    for namespace in ("default", "shop"):
+        await world.deploy("db", namespace=namespace)
+    assert (await hivemind("app", "delete", "db")).exit_code == 0
+    again = await hivemind("app", "delete", "db")
+    assert (again.exit_code, "`-n shop`" in again.stderr) == (ExitCode.NOT_FOUND, True), again.output
+    assert (await hivemind("app", "delete", "db", "-n", "shop")).exit_code == 0
+
+
 async def test_a_restore_says_that_its_schedule_is_in_another_namespace(world: Any, hivemind: Hivemind) -> None:
     await Alike(world, "shop").make()
     result = await hivemind("volume", "backup-schedule", "restore", "db")

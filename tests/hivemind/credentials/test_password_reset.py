@@ -28,8 +28,14 @@ async def reset(feed: Feed, catch_up: Callable[[], Awaitable[None]]) -> None:
     async def hash_password(password: str) -> str:
         return f"hash of {password}"
 
-    service = PasswordResetHandler(feed, Proposer(), hash_password=hash_password, catch_up=catch_up)
-    await service.serve("n1", {"username": ADMIN.username, "password": "new"})
+    async def warn() -> list[str]:
+        return [feed.state.users[ADMIN.id].password_hash]
+
+    service = PasswordResetHandler(
+        feed, Proposer(), hash_password=hash_password, catch_up=catch_up, warn_of_unconfirmed_nodes=warn
+    )
+    response = await service.serve("n1", {"username": ADMIN.username, "password": "new"})
+    assert response == {"warnings": ["hash of new"]}, "the nodes are asked after the commit"
 
 
 def without_the_user() -> Feed:

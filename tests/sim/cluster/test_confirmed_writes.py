@@ -87,3 +87,19 @@ def test_the_entry_of_a_deposed_leader_takes_effect_once(
             response = client.post("/api/security/secrets/create", json={"name": "two", "value": "text"})
         assert response.status_code == 201, response.text
         assert client.get("/api/security/secrets/two", params={"consistent": "true"}).is_success
+
+
+def test_a_revocation_at_once_names_a_node_that_is_cut_off(simulate: Callable[..., SimulatedCluster]) -> None:
+    cluster = start(simulate)
+    asked, isolated = followers(cluster)
+    with cluster.client(asked.number) as client:
+
+        def create_key() -> str:
+            key = client.post("/api/auth/api-keys", json={"name": "ci"}).raise_for_status().json()["data"]
+            return f"/api/auth/api-keys/{key['id']}"
+
+        assert "warnings" not in client.delete(create_key()).raise_for_status().json()["data"]
+        path = create_key()
+        Faults(cluster).isolate(isolated.number)
+        (warning,) = client.delete(path).raise_for_status().json()["data"]["warnings"]
+        assert warning.startswith(f"1 node has not confirmed this change: {isolated.name}. ")

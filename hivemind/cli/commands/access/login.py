@@ -27,7 +27,7 @@ from hivemind.cli.inputs.password_input import (
     read_password_from_stdin,
 )
 from hivemind.client import ApiError, ServerUnreachable, UntrustedServer
-from hivemind.terminal.printing import print_in_output_format
+from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
 
 
 @click.command()
@@ -145,7 +145,7 @@ def whoami(session: Session) -> None:
 def logout(session: Session) -> None:
     """Log out: revoke the token and delete the saved copy."""
     try:
-        session.ask(lambda client: client.post("/auth/logout"))
+        extract_and_print_warnings("table", session.ask(lambda client: client.post("/auth/logout")))
     except ApiError as error:
         if error.status != 401:
             raise

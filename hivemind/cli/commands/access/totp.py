@@ -17,7 +17,7 @@ from hivemind.cli.inputs.password_input import (
 )
 from hivemind.cli.templates.request_commands import add_request
 from hivemind.client import ApiError
-from hivemind.terminal.printing import print_in_output_format
+from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
 
 
 @click.group()
@@ -97,5 +97,6 @@ def _show_recovery_codes(session: Session, answer: dict[str, Any]) -> None:
     if session.output != "table":
         print_in_output_format(session.output, answer)
         return
+    extract_and_print_warnings(session.output, answer)
     click.echo(f"{answer['message']}. Each of these recovery codes works once; they are shown only now:", err=True)
     click.echo("\n".join(answer["recovery_codes"]))

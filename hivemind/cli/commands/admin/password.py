@@ -9,7 +9,7 @@ import click
 
 from hivemind.cli.commands.admin.linux import require_linux
 from hivemind.interruptible import run_interruptible
-from hivemind.terminal.notes_and_exit_codes import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode, warn
 
 
 @click.command()
@@ -30,8 +30,10 @@ def reset_password(data_dir: Path | None, user: str) -> None:
     from runtime.peers.errors import PeerError
 
     try:
-        password = run_interruptible(password_reset.reset, data_dir or default_data_dir(), user)
+        password, warnings = run_interruptible(password_reset.reset, data_dir or default_data_dir(), user)
     except PeerError as error:
         click.echo(f"hivemind: {error}", err=True)
         sys.exit(ExitCode.GENERAL)
+    for text in warnings:
+        warn(text)
     click.echo(f"Password of {user} (shown only now): {password}")

@@ -10,7 +10,7 @@ from hivemind.cli.commands.cluster.install_source import find_install_source
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.request_commands import add_list_command, add_request
 from hivemind.terminal.notes_and_exit_codes import print_note
-from hivemind.terminal.printing import print_in_output_format
+from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
 
 _COLUMNS = {
     "ID": "id",
@@ -76,7 +76,8 @@ def rotate(session: Session) -> None:
 
     The old token and the `cluster_secret` setting no longer admit new nodes. Existing nodes are not affected.
     """
-    click.echo(session.ask(lambda client: client.post("/cluster/token/rotate"))["token"])
+    response = session.ask(lambda client: client.post("/cluster/token/rotate"))
+    click.echo(extract_and_print_warnings("table", response)["token"])
 
 
 @token.command()

@@ -1110,9 +1110,11 @@ type Severities struct {
 
 // Done is the result of a change: a message, and the Name or ID of the changed resource.
 type Done struct {
-	Name    string `json:"name"`
-	ID      string `json:"id"`
-	Message string `json:"message"`
+	Name string `json:"name"`
+	ID   string `json:"id"`
+	// Namespace: the namespace in which an unqualified name was found, unless that is default.
+	Namespace string `json:"namespace"`
+	Message   string `json:"message"`
 	// Warnings: the parts of the request that cannot be fulfilled, and the side effects on apps and other volumes.
 	Warnings *[]string `json:"warnings"`
 }
