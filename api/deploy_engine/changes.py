@@ -34,7 +34,7 @@ from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps import secret_and_config_usage
 from consensus.queries.apps.dependencies import count_replicas_before_stop, is_app_stopped, list_ended_replicas
-from consensus.queries.apps.secret_and_config_rollouts import has_pending_version
+from consensus.queries.apps.secret_and_config_rollouts import follows_newest_version, has_pending_version
 from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.stacks.database_passwords import find_auto_rotating_server
 from consensus.queries.stacks.migrations import must_not_rerun_after_abort
@@ -223,7 +223,9 @@ def to_request_spec(state: State, stored: W) -> W:
     app = state.apps.get(stored.name)
 
     def release(table: str, mount: DataMount) -> DataMount:
-        return _unpin_mount(mount) if app is not None and has_pending_version(state, app, table, mount) else mount
+        if app is None:
+            return _unpin_mount(mount) if mount.skipped and follows_newest_version(state, table, mount) else mount
+        return _unpin_mount(mount) if has_pending_version(state, app, table, mount) else mount
 
     return convert_pinned_versions_for_request(
         state,

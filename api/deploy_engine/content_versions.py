@@ -97,7 +97,8 @@ def record_content_versions(
     source = rendering.source
     for table, field in FIELDS.items():
         # An add-on database's password does not come from the files.
-        own = {mount.name for spec in source.apps.values() for mount in list_secret_or_config_mounts(spec, table)}
+        specs = (*source.apps.values(), *source.jobs.values())
+        own = {mount.name for spec in specs for mount in list_secret_or_config_mounts(spec, table)}
         found = {name: versions[table, name] for name in sorted(own) if (table, name) in versions}
         source = replace(source, **{field: getattr(source, field) | found})
     return replace(wanted, rendering=replace(rendering, source=source))

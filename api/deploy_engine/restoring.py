@@ -91,6 +91,7 @@ def plan_rollback(
     is_requested: bool,
     unsized: Collection[str] = (),
     secrets: Mapping[str, ComposeContent] = {},
+    keeps_secrets: bool = False,
 ) -> tuple[DeployPlan, list[str]]:
     """Return the changes that roll a stack back to `replaced`, and warnings about what they cannot undo.
 
@@ -101,7 +102,10 @@ def plan_rollback(
             that was down.
         unsized: the apps that keep their current replica counts.
         secrets: the secrets that get new versions.
+        keeps_secrets: whether the secrets that only jobs mount keep their current values.
     """
+    from api.deploy_engine.job_mount_versions import pin_scheduled_jobs
+
     apps, jobs, warnings = dict(replaced.apps), dict(replaced.jobs), []
     completed = frozenset(
         name
@@ -144,6 +148,7 @@ def plan_rollback(
             del jobs[name]
     apps = {name: spec and convert_pinned_versions_for_request(state, spec) for name, spec in apps.items()}
     objects = follow_moved_homes(state, stack, replace(replaced, apps=apps, jobs=jobs))
+    objects = replace(objects, jobs=dict(pin_scheduled_jobs(state, stack, objects, keeps_secrets=keeps_secrets)))
     paused = select_pauses_for_rollback(state, stack, is_requested=is_requested, scaled=unsized)
     make_plan = partial(
         plan_object_restore,

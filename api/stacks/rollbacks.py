@@ -122,6 +122,7 @@ async def prepare_checkpoint_rollback(
             is_requested=failed is None,
             unsized=row.scaled if row else (),
             secrets=settings.secrets,
+            keeps_secrets=keep_secrets,
         )
     )
     if is_by_person:
@@ -257,6 +258,7 @@ async def prepare_rollback_to_deploy(
             # Like a deploy, this starts all services of a stopped stack.
             unsized=set(row.unsized).difference(settings.sized, map_stopped_replica_counts(state, stack)),
             secrets=settings.secrets,
+            keeps_secrets=keep_secrets,
         )
     )
     if all(each.verb == "none" for each in plan.changes):

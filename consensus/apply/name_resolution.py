@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from consensus import commands
 from consensus.apply.draft import Draft
 from consensus.commands.base import CreateRow
-from consensus.log.feature_levels import NAMES_PER_NAMESPACE
+from consensus.log.feature_levels import JOB_MOUNT_PINS, NAMES_PER_NAMESPACE
 from consensus.model.affinity import map_affinity_values
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.http_route import HttpRoute
@@ -264,7 +264,7 @@ def to_user_facing_spec(state: State, spec: W, *, pins: bool = False) -> W:
     """Return a stored `spec` as a user would write it, with keys turned back into names. Inverts `resolve_names`.
 
     If `pins` is true, keep the secret and config versions that the cluster chose, so that a rollback can return to
-    them.
+    them. A job always keeps them: it has versions only from a rollback, which would otherwise look fixed by a user.
     """
     namespace = spec.namespace
 
@@ -278,7 +278,7 @@ def to_user_facing_spec(state: State, spec: W, *, pins: bool = False) -> W:
         service=written("services"),
         data=lambda table, name, path: strip_namespace(name),
     )
-    if not pins:
+    if not pins and (isinstance(spec, AppSpec) or state.feature_level < JOB_MOUNT_PINS):
         shown = secret_and_config_usage.transform_secret_and_config_mounts(
             shown, lambda _, mount: replace(mount, pinned=0, skipped=0)
         )

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from consensus.apply import deployed_commit
 from consensus.apply.draft import Draft
+from consensus.apply.manual_changes import unpin_secret_and_config_versions
 from consensus.apply.stack_migrations import list_migrations
 from consensus.apply.stack_objects import (
     capture_last_completed_members,
@@ -155,11 +156,12 @@ def _find_rollback_target(state: State, row: StackDeploy) -> StackDeploy | None:
     """
     current = find_current_deploy(state, row.stack)
     present = capture_members_after_rollouts(state, row.stack, ReplacedObjects())
+    unpinned = {name: spec and unpin_secret_and_config_versions(spec) for name, spec in present.jobs.items()}
     for each in reversed(list_deploys(state, row.stack)):
         if current is not None and each.number <= current.number:
             break
         is_target = each.status is StackDeployStatus.SUPERSEDED and each.mode != "atomic" and not each.changes_nothing
-        if is_target and (each.objects.apps, each.objects.jobs) == (present.apps, present.jobs):
+        if is_target and each.objects.apps == present.apps and each.objects.jobs in (present.jobs, unpinned):
             return each
     return None
 

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from api.deploy_engine.changes import convert_pinned_versions_for_request, to_request_spec
 from api.deploy_engine.decrypted import NAME_PREFIX
 from api.deploy_engine.desired_state import ComposeContent
+from api.deploy_engine.job_mount_versions import pin_scheduled_jobs
 from api.deploy_engine.render.settings import map_generated_secrets
 from api.deploy_engine.rollback_settings import list_changed_secret_variables
 from api.deploy_engine.secret_rows import find_secret
@@ -40,6 +41,7 @@ from consensus.queries.apps.secret_and_config_usage import (
     list_secret_or_config_mounts,
     transform_secret_and_config_mounts,
 )
+from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.store.state import State
 
 
@@ -180,6 +182,14 @@ def _list_reverted_mounts(call: Call, stack: str, objects: ReplacedObjects) -> I
         for mount in list_secret_or_config_mounts(restored, "secrets") if restored else ():
             if (now := running.find_current(service, mount)) != mount and read(now) != read(mount):
                 yield mount
+    for service, job in pin_scheduled_jobs(state, stack, objects).items():
+        if job is not None and (row := find_row_by_name(state, "jobs", stack, service)) is not None:
+            present = {
+                each.name: each for each in list_secret_or_config_mounts(to_request_spec(state, row.spec), "secrets")
+            }
+            for mount in list_secret_or_config_mounts(job, "secrets"):
+                if (now := present.get(mount.name, mount)) != mount and read(now) != read(mount):
+                    yield mount
 
 
 def warn_of_reverted_secrets(

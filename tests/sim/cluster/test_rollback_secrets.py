@@ -299,3 +299,42 @@ def test_a_plan_keeps_nothing_that_it_removes_and_a_deploy_of_only_a_database_is
     assert ("delete worker" in plans[0]["changes"], plans[0]["keeps"]) == (True, [database])
     kept = [database, "service worker", "volume uploads at /uploads in web", f"domain {shop.domain}"]
     assert plans[1]["keeps"] == kept
+
+
+@pytest.mark.parametrize("way", ["rollback", "stack rollback", "automatic", f"rollback {KEEP}"])
+def test_a_cron_job_follows_a_rollback_of_its_files(shop, way):
+    """`shared` and `conf` are also mounted by an app, and `own` only by the job."""
+
+    def deploy(version, *, fails=False):
+        mounts = {"secrets": ["shared"], "configs": [{"source": "conf", "target": "/run/secrets/conf"}]}
+        web = BOX | mounts | {"command": ["serve", "web"], "environment": {"CRASH": "1" * fails, "V": str(version)}}
+        tick = BOX | mounts | {"command": ["serve", "tick"], "secrets": ["shared", "own"], "restart": "no"}
+        tick["x-hivemind"] = {"schedule": "@yearly", "concurrency_policy": "replace"}
+        project = {"services": {"web": web, "tick": tick}, "configs": {"conf": {"content": f"conf-{version}"}}}
+        project["secrets"] = {name: {"file": name} for name in ("shared", "own")}
+        for name in project["secrets"]:
+            (shop.folder / name).write_text(f"{name}-{version}")
+        shop.file.write_text(json.dumps(project))
+        return shop.run("stack", "deploy", shop.name, "-f", shop.file, fails=fails)
+
+    def read_next_run():
+        STARTS.clear()
+        shop.run("job", "run", "tick", "-n", shop.name)
+        wait_until(lambda: any(name == "tick" for name, _ in STARTS), 60, "the job's run")
+        assert KEEP in way or shop.request("GET", f"/stacks/{shop.name}")["manual_changes"] == []
+        return shop.read("shared", "own", "conf", service="files")
+
+    deploy(1)
+    output = deploy(2, fails=way == "automatic")
+    if way != "automatic":
+        output = shop.run(*way.split(), shop.name)
+        assert list_named(output) == (set() if KEEP in way else {"secret shared", "secret own"})
+    expected = ["shared-2", "own-2", "conf-1"] if KEEP in way else ["shared-1", "own-1", "conf-1"]
+    assert read_next_run() == expected
+    shop.env("set", "--service", "tick", "OTHER=changed")
+    assert read_next_run() == expected
+    shop.run("secret", "update", "own", "-", "-n", shop.name, stdin="rotated")
+    shop.env("set", "--service", "tick", "OTHER=again")
+    assert read_next_run() == [expected[0], "rotated", "conf-1"]
+    deploy(2)
+    assert read_next_run() == ["shared-2", "own-2", "conf-2"]
