@@ -21,6 +21,26 @@ class InsertedLogNotice(LogLine, frozen=True):
     """A message that the API inserts into the stream. It belongs to no container's log, so it has no position."""
 
 
+class MissingLog(Struct, frozen=True, kw_only=True):
+    """A log that could not be read.
+
+    Attributes:
+        container_id: null for the removed containers of a node that did not respond.
+        message: the reason.
+    """
+
+    container_id: str | None
+    node_id: str
+    message: str
+
+
+class MissingLogNotice(InsertedLogNotice, frozen=True):
+    """The notice in place of a log that could not be read. `is_temporary` is set if a retry may succeed."""
+
+    missing: MissingLog | None = None
+    is_temporary: bool = False
+
+
 class ContainerLogPosition(Struct, frozen=True, array_like=True):
     """The last line that a client has received from one container.
 

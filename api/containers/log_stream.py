@@ -39,6 +39,7 @@ class _LogEvent(Struct, frozen=True, omit_defaults=True):
     timestamp: str
     message: str
     container: str = ""
+    notice: bool = False
 
 
 def format_text(lines: Iterable[LogLine]) -> str:
@@ -64,11 +65,12 @@ def _encode_plain(lines: Iterable[LogLine]) -> bytes:
 
 
 def encode_sse(lines: Iterable[LogLine]) -> bytes:
-    return b"".join(
-        b"event: log\ndata: %b\n\n"
-        % encode(_LogEvent(line.stream, format_utc(line.timestamp_s), line.text.decode(errors="replace"), line.source))
-        for line in lines
-    )
+    return b"".join(b"event: log\ndata: %b\n\n" % encode(_make_event(line)) for line in lines)
+
+
+def _make_event(line: LogLine) -> _LogEvent:
+    text, is_notice = line.text.decode(errors="replace"), isinstance(line, InsertedLogNotice)
+    return _LogEvent(line.stream, format_utc(line.timestamp_s), text, line.source, is_notice)
 
 
 def encode_multiplexed_frames(lines: Iterable[LogLine]) -> bytes:

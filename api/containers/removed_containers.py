@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from api.containers.fan_out import query_nodes
-from api.containers.log_cursor import InsertedLogNotice
+from api.containers.log_cursor import MissingLog, MissingLogNotice
 from api.dispatch.call import Call
 from consensus.model.task import Task
 from consensus.queries.namespace_history import find_history_start
@@ -34,8 +34,11 @@ async def find_removed_app_containers(call: Call, apps: Iterable[tuple[str, str]
         tasks += [task for task in readable if task.id not in call.state.tasks]
         silent.update({problem.node_id: problem.message for problem in problems})
     notices: list[LogLine] = [
-        InsertedLogNotice(
-            "stderr", call.now_s, f"[hivemind: the removed containers of {node_id} are missing: {why}]".encode()
+        MissingLogNotice(
+            "stderr",
+            call.now_s,
+            f"[hivemind: the removed containers of {node_id} are missing: {why}]".encode(),
+            missing=MissingLog(container_id=None, node_id=node_id, message=why),
         )
         for node_id, why in silent.items()
     ]

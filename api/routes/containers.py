@@ -12,7 +12,8 @@ from msgspec.structs import replace
 
 from api.containers import removed_containers
 from api.containers.app_logs import LogQuery, LogSource, make_app_log_source, merge_logs
-from api.containers.log_cursor import HEADER, LogCursor
+from api.containers.log_cursor import HEADER, LogCursor, MissingLog, MissingLogNotice
+from api.containers.log_reader import LogReader
 from api.containers.log_stream import (
     EVENTS,
     FRAMES,
@@ -46,7 +47,7 @@ from api.views.container import (
     make_container_detail,
     make_container_item,
 )
-from consensus.authorization.access import Access, RequiredPermission
+from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.namespace import split, strip_namespace
@@ -58,6 +59,7 @@ from runtime.container_access import GatewayError, LogLine, LogSearch
 MAX_LOG_BYTES = 8 * 1024 * 1024
 LAST_CHECK_WAIT_S = 1.0
 MAX_SEARCH_LENGTH = 1000
+_EXEC = RequiredPermission(Access.OPERATE, "containers:exec")
 
 
 class LogsAnswer(Struct, frozen=True):
@@ -65,10 +67,12 @@ class LogsAnswer(Struct, frozen=True):
 
     Attributes:
         truncated: whether older lines were left out because the logs exceed 8 MiB.
+        missing: the logs that could not be read. `logs` has a notice in the place of each.
     """
 
     logs: str
     truncated: bool
+    missing: list[MissingLog] = []
 
 
 class StatsAnswer(Struct, frozen=True, kw_only=True):
@@ -123,7 +127,7 @@ CONTAINER = ResourceType(
     listing=ListEndpointSpec("containers", ContainerItem, {"node": "node_id", "health": "health.status"}),
     type=ContainerDetail,
     strings={"app": "app_name"},
-    env_need=RequiredPermission(Access.OPERATE, "containers:exec"),
+    env_need=_EXEC,
 )
 
 
@@ -230,28 +234,49 @@ def make_log_stream(call: Call, lines: AbstractAsyncContextManager[AsyncIterator
 async def collect_newest_log_lines(
     lines: AbstractAsyncContextManager[AsyncIterator[list[LogLine]]],
 ) -> tuple[list[LogLine], int]:
-    """Collect the newest log lines, up to `MAX_LOG_BYTES`, and also return the number of older lines dropped."""
+    """Collect the newest log lines, up to `MAX_LOG_BYTES`, and also return the number of older lines dropped.
+
+    Notices of missing logs are never dropped.
+    """
     kept: deque[LogLine] = deque()
+    notices: list[LogLine] = []
     size, left_out = 0, 0
     async with lines as iterator:
         async for batch in iterator:
+            if batch and isinstance(batch[0], MissingLogNotice):
+                notices += batch
+                continue
             kept += batch
             size += sum(len(line.text) + 1 for line in batch)
             while size > MAX_LOG_BYTES:
                 size -= len(kept.popleft().text) + 1
                 left_out += 1
-    return list(kept), left_out
+    return [*kept, *notices], left_out
 
 
 def _format_logs_response(call: Call, lines: list[LogLine], left_out: int) -> Response | RawResponse:
     if call.query.boolean("timestamps"):
         lines = prefix_timestamps(lines)
     if _choose_log_format(call) is not FRAMES:
-        return Response(LogsAnswer(format_text(lines), left_out > 0))
+        missing = [line.missing for line in lines if isinstance(line, MissingLogNotice) and line.missing]
+        return Response(LogsAnswer(format_text(lines), left_out > 0, missing))
     if left_out:
         words = f"[hivemind: {left_out} older lines are left out: --tail or --since show fewer, and --follow all]"
         lines = [LogLine("stderr", lines[0].timestamp_s, words.encode()), *lines]
     return RawResponse(encode_multiplexed_frames(lines), MULTIPLEXED)
+
+
+def _choose_log_reader(call: Call) -> LogReader:
+    """Return a log reader that masks secrets, except in namespaces where the client can read them anyway."""
+    from api.containers.masked_logs import MaskedLogReader
+
+    trusted = [call.identity.get_allowed_namespaces(each) for each in (VIEW_ENV, _EXEC)]
+    return MaskedLogReader(
+        call.deps.containers,
+        call.deps.replica,
+        call.deps.secret_values.open,
+        shows_secrets=lambda namespace: any(each.holds(namespace) for each in trusted),
+    )
 
 
 async def _find_task_with_logs(call: Call) -> Task:
@@ -281,7 +306,7 @@ async def get_logs(call: Call) -> Response | RawResponse | StreamedResponse:
     query = parse_log_query(call)
     task = await _find_task_with_logs(call)
     spec = call.state.specs.get((task.app, task.revision))
-    lines = call.deps.containers.logs(
+    lines = _choose_log_reader(call).logs(
         task,
         tail=query.tail,
         since_s=query.since_s,
@@ -341,14 +366,25 @@ async def _respond_with_merged_logs(
     call: Call, source: LogSource, query: LogQuery, former: Sequence[Task], notices: Sequence[LogLine]
 ) -> Response | RawResponse | StreamedResponse:
     lines = merge_logs(
-        call.deps.replica, call.deps.containers, source, query, now_s=call.now_s, former=former, notices=notices
+        call.deps.replica, _choose_log_reader(call), source, query, now_s=call.now_s, former=former, notices=notices
     )
     if query.follow:
         return make_log_stream(call, lines)
     kept, left_out = await collect_newest_log_lines(lines)
+    _require_some_log(kept, {task.id for task in (*source.list_tasks_with_logs(call.state), *former)})
     # The sort is stable, so each container's lines keep their order.
     kept.sort(key=lambda line: line.timestamp_s)
     return _format_logs_response(call, kept, left_out)
+
+
+def _require_some_log(lines: Sequence[LogLine], container_ids: set[str]) -> None:
+    """Raise GatewayError if all containers are unreachable, as the request for a single container's log does."""
+    if not all(isinstance(line, MissingLogNotice) for line in lines):
+        return
+    failed = [line.missing for line in lines if isinstance(line, MissingLogNotice) and line.is_temporary]
+    reasons = {each.container_id: each.message for each in failed if each is not None}
+    if container_ids and container_ids <= reasons.keys():
+        raise GatewayError(f"no container's log can be read: {'; '.join(sorted(set(reasons.values())))}")
 
 
 async def get_stats(call: Call) -> Response:
@@ -373,7 +409,7 @@ async def get_stats(call: Call) -> Response:
 LOG_STREAMS = ("text/plain", "text/event-stream", MULTIPLEXED)
 LOG_PARAMETERS = (
     CONTAINER_NAME,
-    Parameter("tail", Kind.INTEGER, "number of lines to return from the end"),
+    Parameter("tail", Kind.INTEGER, "number of lines to return from the end of each container's log"),
     Parameter("since", Kind.TIME, "lines since this time: RFC 3339 or unix seconds"),
     Parameter("until", Kind.TIME, "lines until this time: RFC 3339 or unix seconds"),
     Parameter("timestamps", Kind.BOOLEAN, "begin each line with its time"),

@@ -14,7 +14,7 @@ import trio
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from api.containers.app_logs import LogSource
+from api.containers.app_logs import LogSource, list_logged_tasks
 from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.execution import DeployedObject
 from api.deploy_engine.pipeline_variables import plan_secret_variable_removal
@@ -446,7 +446,7 @@ async def get_stack_logs(call: Call) -> Response | RawResponse | StreamedRespons
 
     def tasks(state: State) -> list[Task]:
         owners: list[App | Job] = [*apps_by_stack(state).get(name, ()), *list_stack_jobs(state, name)]
-        return [task for owner in owners for task in state.list_app_tasks(owner.name)]
+        return [task for owner in owners for task in list_logged_tasks(state, owner.name)]
 
     source = LogSource(tasks, lambda state: name not in apps_by_stack(state))
     apps = [(app.spec.namespace, strip_namespace(app.name)) for app in apps_by_stack(call.state).get(name, ())]

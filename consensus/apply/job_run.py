@@ -10,8 +10,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from consensus.apply.draft import Draft
+from consensus.log.feature_levels import LOST_ATTEMPTS
 from consensus.model.event import EventType
-from consensus.model.job_run import JobRunStatus, Run, RunPolicy
+from consensus.model.job_run import MAX_LOST_ATTEMPTS, JobRunStatus, LostAttempt, Run, RunPolicy
 from consensus.model.namespace import strip_namespace
 from consensus.model.task import DesiredState, Task, TaskState
 
@@ -118,6 +119,14 @@ def on_task_lost(draft: Draft, task: Task) -> None:
     if _was_task_stopped_by_cluster(run, task):
         return
     _record_failed_attempt(draft, run, f"attempt {task.id} was lost with node {task.node_id}")
+
+
+def record_lost_attempt(draft: Draft, task: Task) -> None:
+    """Record which node has the log of `task`, before the task is detached from that lost node."""
+    run = draft.state.runs.get(task.run)
+    if run is not None and task.node_id is not None and draft.state.feature_level >= LOST_ATTEMPTS:
+        lost = (*run.lost_attempts, LostAttempt(task_id=task.id, slot=task.slot, node_id=task.node_id))
+        draft.put_run(replace(run, lost_attempts=lost[-MAX_LOST_ATTEMPTS:]))
 
 
 def _record_failed_attempt(draft: Draft, run: Run, message: str) -> None:

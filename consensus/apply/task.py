@@ -247,6 +247,7 @@ def release(draft: Draft, task: Task) -> None:
 
     A permanently finished task is kept without a node. Any other task is deleted, and replaced if it is still desired.
     """
+    job_run.record_lost_attempt(draft, task)
     if not draft.state.is_permanently_finished(task):
         delete_task_record(draft, task, recreate=task.wanted)
         return

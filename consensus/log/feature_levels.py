@@ -599,6 +599,8 @@ PAUSES = 9
 """Stacks record the services that a user has paused, and automatic deploys leave these stopped."""
 BUILD_SETTINGS = 8
 """From this level on, a stack's settings can specify how it is built. Older nodes would drop that."""
+LOST_ATTEMPTS = 9
+"""From this level on, a run records the attempts whose logs are on a lost node."""
 JOB_MOUNT_PINS = 9
 """From this level on, a rollback also returns scheduled jobs to earlier versions of secrets and config files."""
 INITIAL_SYNCS = 9

@@ -13,6 +13,8 @@ from msgspec import Struct
 
 MAX_RETRY_DELAY_S = 360.0
 """The same limit as for Kubernetes jobs."""
+MAX_LOST_ATTEMPTS = 200
+"""A node retains no more logs than this."""
 
 
 class JobRunStatus(enum.StrEnum):
@@ -48,6 +50,14 @@ class RunPolicy(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return min(MAX_RETRY_DELAY_S, self.retry_delay_s * 2.0 ** min(failures - 1, 30))
 
 
+class LostAttempt(Struct, frozen=True, kw_only=True):
+    """An attempt whose container was left on a lost node, which has its log if it returns."""
+
+    task_id: str
+    slot: int
+    node_id: str
+
+
 class Run(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The state of one run of a job or hook.
 
@@ -60,6 +70,7 @@ class Run(Struct, frozen=True, kw_only=True, omit_defaults=True):
         free_at_s: when the earlier runs that blocked this run ended; infinity while it is still waiting.
         retry_at_s: the earliest start of the next attempt.
         message: why the run failed or was stopped, what it is waiting for, or the message of the last failed attempt.
+        lost_attempts: the newest attempts whose tasks no longer say which node has their logs.
     """
 
     id: str
@@ -77,6 +88,7 @@ class Run(Struct, frozen=True, kw_only=True, omit_defaults=True):
     completed: tuple[int, ...] = ()
     retry_at_s: float = 0.0
     finished_at_s: float | None = None
+    lost_attempts: tuple[LostAttempt, ...] = ()
 
     @property
     def timeout_at_s(self) -> float:

@@ -11,7 +11,9 @@ import structlog
 import trio
 
 from consensus.model.task import Task
+from consensus.queries.apps.unresolved_secret_references import OpenSecret
 from consensus.raft import RaftNode
+from consensus.replica.state_machine import StateMachine
 from hivemind.cluster import gossip_meta
 from hivemind.cluster.gossip_meta import DaemonIntent
 from hivemind.orchestrator.membership_view import MemberState, MemberView
@@ -138,14 +140,21 @@ class CpuCounterReader:
 
 
 class LogTailReader:
-    """Reads the last lines of a task's log from the node that runs it. Implements `Deps.last_lines`."""
+    """Reads the last lines of a task's log from the node that runs it. Implements `Deps.last_lines`.
 
-    def __init__(self, gateway: ContainerGateway) -> None:
+    Secrets are masked, because the lines are stored unencrypted, shown to viewers and sent to alert receivers.
+    """
+
+    def __init__(self, gateway: ContainerGateway, fsm: StateMachine, open_secret: OpenSecret) -> None:
         self._gateway = gateway
+        self._fsm = fsm
+        self._open_secret = open_secret
 
     async def __call__(self, task: Task, count: int) -> Sequence[str]:
+        from api.containers.masked_logs import MaskedLogReader
+
         try:
-            async with self._gateway.logs(task, tail=count) as lines:
+            async with MaskedLogReader(self._gateway, self._fsm, self._open_secret).logs(task, tail=count) as lines:
                 return [line.text.decode(errors="replace") async for found in lines for line in found]
         except (GatewayError, EngineError) as error:
             log.info("log_not_read", task=task.id, reason=str(error))

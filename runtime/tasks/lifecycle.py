@@ -579,7 +579,8 @@ class TaskLifecycle:
                 self._begin_container_stop(container)
             else:
                 self._enter_stop_state(TaskState.STOPPED)
-                failed = self.task_id if self._has_failed else ""
+                is_lost_attempt = self._task is None and self._last_task is not None and bool(self._last_task.run)
+                failed = self.task_id if self._has_failed or is_lost_attempt else ""
                 self._begin_operation(
                     Remove(self._next_operation_number(), container.engine_id, failed, self._log_retention_metadata)
                 )

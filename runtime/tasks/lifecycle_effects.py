@@ -73,8 +73,8 @@ class Remove(Struct, frozen=True):
     """Remove the container.
 
     Attributes:
-        failed: the task's id if the task has failed, and otherwise "". The end of a failed task's log is always
-            retained.
+        failed: the task's id if the task has failed or is a job's attempt that the cluster gave up, and otherwise "".
+            The end of such a task's log is always retained.
         former: identifies the container so that its log can be retained if that is cheap. None to discard the log.
     """
 

@@ -27,12 +27,22 @@ async def test_each_line_names_its_replica(admin: Any, world: Any) -> None:
     assert (await admin.send("GET", "/apps/none/logs"))[0] == 404
 
 
-async def test_a_replica_that_cannot_be_read_does_not_hide_the_others(admin: Any, world: Any, unreachable: Any) -> None:
+async def test_a_log_of_only_unreachable_replicas_is_an_error(admin: Any, world: Any, unreachable: Any) -> None:
     await world.deploy("web", replicas=1)
     world.containers.fault = unreachable("node-1 is away")
-    assert (await admin.get("/apps/web/logs"))[
-        "logs"
-    ] == "web-1 | cannot read the log of this container: node-1 is away\n"
+    status, error = await admin.send("GET", "/apps/web/logs")
+    assert (status, error["message"]) == (503, "no container's log can be read: node-1 is away")
+
+
+async def test_a_container_that_is_gone_is_reported_unless_it_is_being_removed(admin: Any, world: Any) -> None:
+    await world.deploy("web", replicas=2)
+    world.containers.fault = ContainerGone("it is gone")
+    await world.propose(commands.ScaleApp("web", 1))
+    (kept,) = (task for task in world.fsm.state.tasks.values() if task.wanted)
+    assert len(world.fsm.state.tasks) == 2
+    data = await admin.get("/apps/web/logs?tail=1")
+    assert data["logs"] == f"{kept.name} | cannot read the log of this container: it is gone\n"
+    assert data["missing"] == [{"container_id": kept.id, "node_id": "node-1", "message": "it is gone"}]
 
 
 async def test_following_includes_replicas_created_later(world: Any) -> None:

@@ -61,7 +61,10 @@ async def wait_for_hook(
 
 
 async def _fetch_last_log_lines(deps: Deps, run: Run) -> Sequence[str]:
-    """Return the last log lines of the run's latest attempt."""
+    """Return the last log lines of the run's latest attempt, with secrets masked."""
+    from api.containers.masked_logs import MaskedLogReader
+
+    reader = MaskedLogReader(deps.containers, deps.replica, deps.secret_values.open)
     tasks = [task for task in deps.replica.state.list_run_tasks(run) if task.node_id is not None]
     if not tasks:
         return ()
@@ -69,7 +72,7 @@ async def _fetch_last_log_lines(deps: Deps, run: Run) -> Sequence[str]:
     lines: list[str] = []
     with trio.move_on_after(_LOG_TIMEOUT_S):
         try:
-            async with deps.containers.logs(last, tail=LINES, follow=False) as found:
+            async with reader.logs(last, tail=LINES, follow=False) as found:
                 async for some in found:
                     lines += [line.text.decode(errors="replace") for line in some]
         except GatewayError as error:

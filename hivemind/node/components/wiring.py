@@ -236,7 +236,10 @@ class NodeComponents:
             self.api.services.deps, core.leader_proposer, RaftViewAdapter(core.raft)
         )
         self._deploy_driver = DeployDriver(
-            self.api.services, core.leader_proposer, RaftViewAdapter(core.raft), LogTailReader(self.containers.gateway)
+            self.api.services,
+            core.leader_proposer,
+            RaftViewAdapter(core.raft),
+            LogTailReader(self.containers.gateway, core.fsm, keys.secret_values.open),
         )
         self.upgrader = Upgrader(
             core.fsm,
@@ -304,7 +307,7 @@ def _make_orchestrator(
             members=cluster.members,
             ping=cluster.ping,
             cpu_times=CpuCounterReader(core.nodes),
-            last_lines=LogTailReader(containers),
+            last_lines=LogTailReader(containers, core.fsm, open_secret),
             open_secret=open_secret,
         ),
         OrchestratorConfig(

@@ -192,3 +192,12 @@ type RunContainer struct {
 	StartedAt  *time.Time `json:"started_at"`
 	FinishedAt *time.Time `json:"finished_at"`
 }
+
+// MissingLog is a log that could not be read.
+type MissingLog struct {
+	// ContainerID: null for the removed containers of a node that did not respond.
+	ContainerID string `json:"container_id"`
+	NodeID      string `json:"node_id"`
+	// Message: the reason.
+	Message string `json:"message"`
+}
