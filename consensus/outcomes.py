@@ -31,12 +31,14 @@ class Done(Outcome, frozen=True):
 class Refusal(Outcome, frozen=True):
     """The command was rejected and changed nothing.
 
-    `operation` is the zero-based position of the rejected command in a `Batch`.
+    `operation` is the zero-based position of the rejected command in a `Batch`. `is_blocked` is true if another
+    operation is the only obstacle; it is false below feature level 9.
     """
 
     code: RefusalCode
     message: str
     operation: int | None = None
+    is_blocked: bool = False
 
 
 class Deployed(Outcome, frozen=True):
@@ -88,6 +90,11 @@ def not_found(kind: str, name: str) -> Refusal:
 
 def conflict(message: str) -> Refusal:
     return Refusal(code=RefusalCode.CONFLICT, message=message)
+
+
+def blocked(message: str) -> Refusal:
+    """Return a conflict with another operation, such as a restore. The command can succeed after that has ended."""
+    return Refusal(code=RefusalCode.CONFLICT, message=message, is_blocked=True)
 
 
 def invalid(message: str) -> Refusal:

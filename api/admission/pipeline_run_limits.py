@@ -99,10 +99,10 @@ def admit_commit(state: State, author: RequestAuthor, command: commands.AnyComma
     is_owner = owner in (None, client) and not owner_authorization.is_privileged_pipeline(state, pipeline)
     if is_owner or not author.reach.holds(pipeline.namespace):
         return
-    chosen = [(each.commit, each.created_at_s) for each in runs_of(state, pipeline.name)]
+    chosen = [(each.commit, each.creation) for each in runs_of(state, pipeline.name)]
     if pipeline.deployed is not None:
-        chosen.append((pipeline.deployed.commit, pipeline.deployed.at_s))
-    if not any(each == commit and at_s >= pipeline.updated_at_s for each, at_s in chosen):
+        chosen.append((pipeline.deployed.commit, pipeline.deployed.moment))
+    if not any(each == commit and not pipeline.last_update.is_after(moment) for each, moment in chosen):
         raise PermissionDenied(
             "this commit is from before the last change of the settings or the webhook of stack"
             f" {pipeline.namespace!r}, so only its owner or an admin can deploy it again;"

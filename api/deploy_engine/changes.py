@@ -9,11 +9,11 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.desired_state import HOOK, ComposeContent, DesiredObjects, Owner
+from api.deploy_engine.desired_state import HOOK, OWNER, ComposeContent, DesiredObjects, Owner
 from api.deploy_engine.notes import DeployNote
 from api.deploy_engine.route_and_port_moves import RoutesAndPorts, map_moving_routes_and_ports
 from api.deploy_engine.volume_policies import list_policy_changes, to_policy_request
-from api.dispatch.batch import Operation
+from api.dispatch.batch import CertificateUpload, Operation
 from api.specs.image_digest_pinning import strip_image_digests
 from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.apply.stack_change_blockers import find_running_deployment, find_target_spec
@@ -141,7 +141,7 @@ def plan_changes(
     yield from _plan_volumes(state, namespace, wanted)
     contents = list(_plan_secrets_and_configs(state, namespace, wanted, same_secrets))
     yield from contents
-    yield from _plan_certificates(state, namespace, wanted)
+    yield from _plan_certificates(state, namespace, wanted, owner)
     renewed = {(each.kind, each.name) for each in contents if each.verb == "update"}
     yield from _plan_network_policies(state, namespace, wanted, owner, prune=prune)
     moving = map_moving_routes_and_ports({name: app.spec for name, app in present.items()}, wanted.apps)
@@ -403,7 +403,7 @@ def _plan_volumes(state: State, namespace: str, wanted: DesiredObjects) -> Itera
         if _find_or_make_row_key(state, "volumes", namespace, name) in state.volumes:
             yield updates.pop(name, PlannedChange("volume", name, "none"))
         else:
-            body = {key: value for key, value in _make_body(volume).items() if key != "created_at_s"}
+            body = {key: value for key, value in _make_body(volume).items() if not key.startswith("created_")}
             if "node_id" in body:
                 body["node"] = body.pop("node_id")
             body |= _make_body(wanted.volume_policies.get(name, PolicyRequest()))
@@ -505,15 +505,18 @@ def _plan_secrets_and_configs(
                 yield PlannedChange(kind, name, "create", _make_operation("POST", creation, namespace, body))
 
 
-def _plan_certificates(state: State, namespace: str, wanted: DesiredObjects) -> Iterator[PlannedChange]:
+def _plan_certificates(
+    state: State, namespace: str, wanted: DesiredObjects, owner: Owner | None
+) -> Iterator[PlannedChange]:
+    release = owner.name if owner is not None and owner.label == OWNER else ""
     for name, pem in wanted.certificates.items():
         row = state.certificates.get(_find_or_make_row_key(state, "certificates", namespace, name))
         body = {"certificate": pem.chain, "key": pem.key}
         if row is None or row.source != "uploaded":
             body |= {"name": name, "namespace": namespace}
-            yield PlannedChange(
-                "certificate", name, "create", _make_operation("POST", "/certificates", namespace, body)
-            )
+            path = f"/certificates?namespace={namespace}"
+            upload = CertificateUpload("POST", path, body, wanted.certificate_releases.get(name, release))
+            yield PlannedChange("certificate", name, "create", upload)
         elif row.issued is not None and _split_pem_blocks(row.issued.chain) <= _split_pem_blocks(pem.chain):
             yield PlannedChange("certificate", name, "none")
         else:

@@ -11,9 +11,10 @@ from api.admission.host_access.privileged_containers import RequestAuthor
 from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.held_services import find_applied_rendering
 from api.deploy_engine.stages import DeployPlan, FirstStage
+from api.deploy_engine.variable_secrets import find_referenced_secrets
 from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.commands import BeginStackDeploy, SetStackRendering
-from consensus.log.feature_levels import STORED_SOURCES
+from consensus.log.feature_levels import STORED_DECISIONS, STORED_SOURCES
 from consensus.model.namespace import strip_namespace
 from consensus.model.ownership import Person
 from consensus.model.stack_checkpoint import ReplacedObjects
@@ -44,6 +45,8 @@ def make_deploy_record(
         commit = "" if run.commit is None else run.commit.hash
         source = DeploySource(kind="git", commit=commit, pipeline=run.pipeline, run_id=run.id)
     person = Person(user_id=identity.user_id, key_id=identity.key_id or "")
+    settings = plan.wanted.settings if plan.state.feature_level >= STORED_DECISIONS else None
+    secrets = [] if settings is None else find_referenced_secrets(plan.state, plan.stack, settings)
     return StackDeploy(
         stack=plan.stack,
         number=1 if newest is None else newest.number + 1,
@@ -51,6 +54,7 @@ def make_deploy_record(
         source=source,
         changes=describe_changes(plan.state, plan.changes, deferred),
         unsized=tuple(sorted(plan.wanted.unsized)),
+        secret_versions={each.name: each.version for each in secrets},
         **fields,
     )
 

@@ -107,6 +107,7 @@ class DesiredObjects(Struct, frozen=True, kw_only=True):
         settings: the stack's settings, to be stored with the deploy. By default, the stored settings are used.
         rendering: the record of the deploy's source and rendered specs. None if only part of a stack is deployed.
         kept: the apps whose running replicas are equivalent to the desired ones, and so are not replaced.
+        certificate_releases: the saved owners of certificates that a restore brings back; see `Certificate.release`.
     """
 
     apps: Mapping[str, AppSpec]
@@ -135,6 +136,7 @@ class DesiredObjects(Struct, frozen=True, kw_only=True):
     settings: StackSettings | None = None
     rendering: Rendering | None = None
     kept: frozenset[str] = frozenset()
+    certificate_releases: Mapping[str, str | None] = {}
 
     def set_owner(self, owner: Owner) -> DesiredObjects:
         """Return a copy with the label of `owner` on all apps, jobs and network policies."""

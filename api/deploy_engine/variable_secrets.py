@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import math
-
 from msgspec.structs import replace
 
 from api.deploy_engine.secret_rows import find_secret
@@ -12,6 +10,7 @@ from api.formats.compose.loader.errors import ComposeError
 from consensus.model.expansion_limits import TooLarge
 from consensus.model.secret import Secret
 from consensus.model.secret_and_config_versions import make_version_row_key
+from consensus.model.stack_deploy import StackDeploy
 from consensus.model.stack_settings import StackSettings
 from consensus.queries.apps.unresolved_secret_references import OpenSecret
 from consensus.store.state import State
@@ -23,12 +22,17 @@ def find_referenced_secrets(state: State, namespace: str, settings: StackSetting
     return [row for name in dict.fromkeys(names) if name and (row := find_secret(state, namespace, name))]
 
 
-def list_versions_until(state: State, row: Secret, at_s: float) -> list[int]:
-    """Return the stored versions of a secret that existed at the time `at_s`, the newest first."""
-    versions = sorted(row.versions, reverse=True)
-    return [
-        each for each in versions if state.secret_versions[make_version_row_key(row.name, each)].created_at_s <= at_s
-    ]
+def find_version_read_by(state: State, row: Secret, deploy: StackDeploy) -> int | None:
+    """Return the version of a secret that `deploy` read, or None if that version is no longer stored.
+
+    If the deploy did not record a version, this is the newest one that existed when it was submitted.
+    """
+    read = deploy.secret_versions.get(row.name)
+    stored = (
+        state.secret_versions[make_version_row_key(row.name, each)] for each in row.versions if read in (None, each)
+    )
+    # A secret that was deleted and created again reuses the numbers.
+    return max((each.number for each in stored if not each.creation.is_after(deploy.creation)), default=None)
 
 
 def resolve_secret_variables(
@@ -38,12 +42,12 @@ def resolve_secret_variables(
     settings: StackSettings,
     age: int = 0,
     *,
-    at_s: float = math.inf,
+    read_by: StackDeploy | None = None,
 ) -> StackSettings:
     """Return `settings` with the values of the referenced secrets filled in. Raises `SecretUnavailable`.
 
-    `age` is the number of versions to go back in each secret, limited to the versions that it has. With `at_s`, it
-    counts from the version that was current at that time, if that one is still stored.
+    `age` is the number of versions to go back in each secret, limited to the versions that it has. With
+    `read_by`, it counts from the version which that deploy read, if that version is still stored.
     """
     unreadable: dict[str, str] = {}
 
@@ -51,7 +55,8 @@ def resolve_secret_variables(
         if (row := find_secret(state, namespace, name)) is None:
             unreadable[field] = f"there is no secret {name!r} in namespace {namespace!r}"
             return ""
-        versions = list_versions_until(state, row, at_s) or list_versions_until(state, row, math.inf)
+        newest = (read_by and find_version_read_by(state, row, read_by)) or row.version
+        versions = [each for each in reversed(row.versions) if each <= newest]
         try:
             text = open_secret(state, row.name, versions[min(age, len(versions) - 1)]).decode("utf-8-sig")
         except UnicodeDecodeError:

@@ -78,6 +78,12 @@ class DeployMetadataWrite(Operation, frozen=True):
     permission: str = ""
 
 
+class CertificateUpload(Operation, frozen=True):
+    """An internal operation with which a deploy or a restore creates a certificate. See `Certificate.release`."""
+
+    release: str | None = None
+
+
 class Result(Struct, frozen=True, kw_only=True):
     """The result of one operation in a batch: its `data`, or an `error`."""
 
@@ -359,6 +365,8 @@ def _make_operation_call(
     call.usable_secrets, call.revocations = batch.usable_secrets, batch.revocations
     if isinstance(operation, DeployMetadataWrite):
         call.writes_record, call.record_rights = True, operation.author_rights
+    if isinstance(operation, CertificateUpload):
+        call.release = operation.release
     return call, names
 
 

@@ -156,6 +156,7 @@ class Call:
             secrets.
         has_dump: whether the user has confirmed having a dump of a database that is protected from being stopped
             without one.
+        release: the owner of a certificate that the operation creates; see `Certificate.release`.
         writes_record, record_rights: whether the operation is a deploy's internal write of its own files, variables or
             revision (`DeployMetadataWrite`), and that operation's `author_rights`.
     """
@@ -210,6 +211,7 @@ class Call:
         self.usable_secrets: frozenset[tuple[str, str]] = frozenset()
         self.has_dump = False
         self.writes_record = False
+        self.release: str | None = ""
         self.record_rights: AuthorRights | None = None
         self.warnings: list[str] = []
         self.revocations: list[AnyCommand] = []

@@ -12,6 +12,7 @@ ApiError
 ├── NotAcceptable           406 not_acceptable
 ├── Conflict                409 resource_conflict
 │   ├── Overtaken
+│   ├── Blocked
 │   ├── DecisionNeeded
 │   └── ResponseLost        409 response_lost
 ├── PreconditionFailed      412 precondition_failed
@@ -138,6 +139,13 @@ class Overtaken(Conflict):
     """A concurrent write changed the state that a request was based on. The dispatcher reruns the handler."""
 
 
+class Blocked(Conflict):
+    """Another operation, such as a restore, is in the way. A header says so, because error codes are stable."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message, headers={"X-Hivemind-Blocked": "true"})
+
+
 class DecisionNeeded(Conflict):
     """A request was refused because only a person can decide what is right. `next_steps` are the ways forward."""
 
@@ -218,7 +226,7 @@ _BY_REFUSAL = {
 
 def translate_refusal(refusal: Refusal) -> ApiError:
     """Return the error for a command that the cluster refused."""
-    return _BY_REFUSAL[refusal.code](refusal.message)
+    return Blocked(refusal.message) if refusal.is_blocked else _BY_REFUSAL[refusal.code](refusal.message)
 
 
 def _make_unavailable(error: Exception) -> ApiError:

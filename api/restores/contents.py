@@ -83,13 +83,15 @@ def collect_namespace_contents(
     if records.get(SETTINGS_SECRET) == 0:
         # That deploy predates the stack's first settings.
         secrets.pop(SETTINGS_SECRET, None)
-    issued = {name: row.issued for name, row in rows("certificates").items() if row.source == "uploaded" and row.issued}
+    uploaded = {name: row for name, row in rows("certificates").items() if row.source == "uploaded"}
+    issued = {name: row.issued for name, row in uploaded.items() if row.issued}
     options = {name: row.mount_options_sealed for name, row in rows("volumes").items() if row.mount_options_sealed}
     contents = replace(
         contents,
         secrets=save_all("secret", secrets, partial(save_data, "secrets")),
         configs=save_all("config file", rows("config_files"), partial(save_data, "config_files")),
         certificates=save_all("certificate", issued, lambda _, each: keys.certificates.open(state, each)),
+        certificate_releases={name: row.release for name, row in uploaded.items() if row.release is not None},
         mount_options=save_all("the password of volume", options, lambda _, each: keys.unseal(each).decode()),
         omitted=tuple(omitted),
     )

@@ -75,7 +75,7 @@ def _find_restore_undoing_deploys(state: State, undone: Sequence[StackDeploy]) -
     if current is None or current.number >= undone[0].number:
         return 0
     row = state.restores.get(make_restore_id(undone[0].stack, current.restore))
-    return row.number if row is not None and (row.swapped_at_s or 0.0) >= undone[-1].created_at_s else 0
+    return row.number if row is not None and not undone[-1].creation.is_after(row.swap) else 0
 
 
 async def prepare_rollback_from_backup(call: Call, stack: str, point: str) -> Restore:

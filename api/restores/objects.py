@@ -54,7 +54,7 @@ def collect_namespace_objects(state: State, namespace: str, objects: ReplacedObj
     keys = {name: app.name for name, app in apps.items() if name in contents.apps}
     mounted = {mount.name for spec in contents.workloads for mount in spec.all_volume_mounts}
     volumes = {
-        name: row
+        name: replace(row, created_index=0)  # A log index means nothing in another cluster.
         for name, row in map_namespace_rows(state, "volumes", namespace).items()
         if not row.snapshot and (row.type != "folder" or name in mounted)
     }

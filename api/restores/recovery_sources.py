@@ -6,7 +6,7 @@ A source that cannot be read is reported as a problem of its data. It is never s
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from typing import Literal, TypeVar
 
 import trio
@@ -22,6 +22,7 @@ from api.restores.submission import LoadedRecoveryPoint, load_recovery_point
 from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import BackupResult, BackupSchedule, DirectoryTarget
 from consensus.model.backup_policy import POLICY_ARCHIVE, PointResult
+from consensus.model.moment import Moment
 from consensus.model.namespace import strip_namespace
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from consensus.model.restore import BackupReference, VolumeRestore
@@ -116,16 +117,18 @@ async def find_sources(call: Call, stack: str, lost: Sequence[LostData]) -> list
                 nursery.start_soon(_find_wal_archive, call, volume, each)
                 for schedule in call.state.list_backup_schedules(volume.name):
                     nursery.start_soon(_find_scheduled_backup, call, volume, schedule, each)
+    point_indexes: dict[str, int] = {}
     if found and call.state.backup_policy is not None:
-        await _find_recovery_points(call, stack, found)
+        point_indexes = await _find_recovery_points(call, stack, found)
     for each in found:
-        each.sources = [_mark_if_discarded(call, each.lost, source) for source in each.sources]
+        each.sources = [_mark_if_discarded(call, each.lost, source, point_indexes) for source in each.sources]
     return found
 
 
-def _mark_if_discarded(call: Call, lost: LostData, source: Source) -> Source:
+def _mark_if_discarded(call: Call, lost: LostData, source: Source, point_indexes: Mapping[str, int]) -> Source:
     """Make a backup the last resort if a restore has since replaced the data that it holds."""
-    row = find_discarding_restore(call.state, lost.stack, lost.name, source.at_s)
+    data = Moment(source.at_s, 0 if source.backup is None else point_indexes.get(source.backup.point, 0))
+    row = find_discarding_restore(call.state, lost.stack, lost.name, data, point_indexes)
     if row is None or source.kind not in ("point", "backup"):
         return source
     return replace(source, title=f"{source.title} (whose data restore {row.number} had replaced)", is_last_resort=True)
@@ -312,7 +315,7 @@ async def _find_scheduled_backup(call: Call, volume: Volume, schedule: BackupSch
         found.problems.append(f"no available node has the backups of {title}")
 
 
-async def _find_recovery_points(call: Call, stack: str, found: Sequence[FoundSources]) -> None:
+async def _find_recovery_points(call: Call, stack: str, found: Sequence[FoundSources]) -> dict[str, int]:
     """Add the newest readable recovery point that has each volume or path. Backups since the loss lack them."""
     state = call.state
     try:
@@ -332,14 +335,19 @@ async def _find_recovery_points(call: Call, stack: str, found: Sequence[FoundSou
             if last is not None and not last_s:
                 problem += f"; it has data of {format_utc(last.started_at_s)}, so mount it first unless it is lost too"
             each.add_unreadable(problem, last_s)
-        return
+        return {}
+    # Only this cluster's log indexes can be compared with its restores.
+    indexes = {each.id: each.index for each in points if each.incarnation == repository.incarnation}
+    moments = {each.id: Moment(each.at_s, indexes.get(each.id, 0)) for each in points}
     loaded: dict[str, LoadedRecoveryPoint | str] = dict.fromkeys(
         list_damaged_points(get_stack_backup_state(state, stack)), "a verification has found it damaged"
     )
     for each in found:
         each.problems += (*listing.manifest_errors, *absent)
         holding = [(point, entry) for point in points if (entry := _find_entry(call, point, each.lost)) is not None]
-        discarded = [one for one in holding if find_discarding_restore(state, stack, each.lost.name, one[0].at_s)]
+        discarded = [
+            one for one in holding if find_discarding_restore(state, stack, each.lost.name, moments[one[0].id], indexes)
+        ]
         current = [one for one in holding if one not in discarded]
         if current and holding[0] in discarded:
             each.problems.append(f"recovery point {holding[0][0].id} is newer, but a restore has replaced its data")
@@ -357,6 +365,7 @@ async def _find_recovery_points(call: Call, stack: str, found: Sequence[FoundSou
                 each.sources.append(source)
                 break
             each.problems.append(f"recovery point {point.id} cannot be used: {source}")
+    return indexes
 
 
 def _find_entry(call: Call, point: RecoveryPoint, lost: LostData) -> VolumeEntry | None:

@@ -146,6 +146,9 @@ class _SwapPlanner:
             jobs={spec.name: values.renumber_mount_versions(spec) for spec in self._list_job_specs_to_restore()},
             policies=self._choose_network_policies(),
             certificates=self._contents.certificates,
+            certificate_releases={
+                name: self._contents.certificate_releases.get(name) for name in self._contents.certificates
+            },
             volumes={},
             secrets={},
             configs={},

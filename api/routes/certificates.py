@@ -18,6 +18,7 @@ from api.resources.subject import RouteTargetRow
 from api.views.certificate import CertificateDetail, CertificateItem, make_certificate_detail, make_certificate_item
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import CreateCertificate, DeleteCertificate, RenewCertificate, ReplaceCertificate
+from consensus.log.feature_levels import STORED_DECISIONS
 from consensus.model.certificate import Certificate, IssuedCertificate
 from consensus.model.namespace import DEFAULT, Name, Reference, strip_namespace
 from consensus.model.secret import DataKey
@@ -64,7 +65,12 @@ async def create(call: Call) -> Response:
     _require_admin_for_api_domain(call, body.name)
     issued, data_key = await _parse_certificate(call, body)
     row = Certificate(
-        name=body.name, namespace=body.namespace, issued=issued, created_at_s=call.now_s, updated_at_s=call.now_s
+        name=body.name,
+        namespace=body.namespace,
+        issued=issued,
+        created_at_s=call.now_s,
+        updated_at_s=call.now_s,
+        release=call.release if call.state.feature_level >= STORED_DECISIONS else None,
     )
     await call.propose(CreateCertificate(row=row, data_key=data_key))
     return Response(Message(id=body.name, name=body.name, message="Certificate created successfully"), status=201)

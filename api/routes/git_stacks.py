@@ -172,7 +172,7 @@ async def _warn_about_unrestored_variables(
     if rows and call.identity.get_allowed_namespaces(VIEW_ENV).holds(stack):
         row = rows[-1]
         names = await list_variables_changed_since_deploy(call, stack, row.objects)
-        rotated = map_rotated_secrets(call.state, pipeline, row.created_at_s)
+        rotated = map_rotated_secrets(call.state, pipeline, row.creation)
         names += (name or f"those in secret {secret}" for name, secret in rotated.items())
         if names:
             text = f"these variables differ from deploy {row.number}, and keep their current values: {', '.join(names)}"

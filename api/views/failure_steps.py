@@ -23,7 +23,9 @@ from consensus.model.database_connection_errors import (
 from consensus.model.failure_advice import CANNOT_RUN_IMAGE
 from consensus.model.host_advice import ADD_HEADER, SEND_DOMAIN, make_host_command
 from consensus.model.http_route import AUTO, OFF, HttpRoute
+from consensus.model.moment import Moment
 from consensus.model.namespace import strip_namespace
+from consensus.model.secret_and_config_versions import make_version_row_key
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.stack_rendering import StoredSource
@@ -172,8 +174,11 @@ class _Failure:
         if row is not None and self._is_in_place and self._source.deferred:
             return True
         settings = find_row_by_name(self._state, "secrets", self._stack, SETTINGS_SECRET)
-        tried_at_s = row.finished_at_s if row is not None else run and run.created_at_s
-        return settings is not None and tried_at_s is not None and settings.updated_at_s > tried_at_s
+        tried = row.end if row is not None else None if run is None else run.creation
+        if settings is None or tried is None or (row is not None and not row.status.is_final):
+            return False
+        newest = self._state.secret_versions[make_version_row_key(settings.name, settings.version)]
+        return Moment(settings.updated_at_s, newest.created_index).is_after(tried)
 
     def _roll_back_without_migration(self) -> NextStep | None:
         """Return the step after a rebuild of an earlier commit whose migration has failed, as on a newer schema."""

@@ -201,7 +201,8 @@ def _list_last_deployments(state: State, apps: Sequence[App], stored_at_s: float
         each for key in by_key for each in state.list_deployments(key) if each.status is not DeploymentStatus.PENDING
     )
     own = [each for each in started if each.created_at_s >= by_key[each.app].created_at_s]
-    newest = {each.app: each for each in sorted(own, key=lambda each: (each.created_at_s, each.status.active))}
+    own.sort(key=lambda each: (each.created_index, each.created_at_s, each.status.active))
+    newest = {each.app: each for each in own}
 
     def is_current(deployment: Deployment) -> bool:
         has_failed = deployment.id == by_key[deployment.app].failed_rollout

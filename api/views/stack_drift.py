@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from consensus.apply.content_drift import map_manual_edits_by_service
 from consensus.apply.manual_changes import map_manual_changes
+from consensus.model.moment import Moment, find_latest
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import PipelineRunStatus
 from consensus.model.stack_rendering import Unapplied
@@ -79,7 +80,7 @@ def describe_unapplied_changes(state: State, stack: str, *, shows_variables: boo
         for each in list_unserved_domains(state, stack)
     )
     others = [] if rendering is None else [each for each in rendering.unapplied if each.kind != "domain"]
-    rotated = {} if pipeline is None else map_rotated_secrets(state, pipeline, _find_secrets_read_at_s(state, pipeline))
+    rotated = {} if pipeline is None else map_rotated_secrets(state, pipeline, _find_last_secret_read(state, pipeline))
     remedy = f"{suggest_deploy_command(state, stack)} deploys it" if others or rotated else ""
     for each in others:
         if each.kind in ("service", "volume"):
@@ -138,23 +139,23 @@ def _describe_undeployed_commit(state: State, pipeline: Pipeline) -> Iterator[St
     yield StackUnapplied(kind="commit", name=wanted, message=f"{subject} is not deployed, because {cause}")
 
 
-def _find_secrets_read_at_s(state: State, pipeline: Pipeline) -> float:
+def _find_last_secret_read(state: State, pipeline: Pipeline) -> Moment:
     """Return when the secrets that the stack's variables refer to were last read for the running version.
 
-    Returns infinity if nothing runs.
+    Its time is infinite if nothing runs.
     """
     stack, deployed = pipeline.namespace, pipeline.deployed
     if (current := find_current_deploy(state, stack)) is None or deployed is None:
-        return math.inf
+        return Moment(math.inf)
     rows = list_deploys(state, stack)
     # The deploy of the last run may have been pruned.
     run = next((each for each in list_runs_newest_first(state, pipeline) if each.has_deployed), None)
-    at_s = next((row.created_at_s for row in rows if run and row.source.run_id == run.id), deployed.at_s)
+    read = next((row.creation for row in rows if run and row.source.run_id == run.id), deployed.moment)
     reader, target = find_deploy_that_read_secrets(rows, current.number, find_rendering(state, stack))
     if reader is not None and (target != current.number or reader.source.settings or reader.source.keeps_secrets):
-        at_s = reader.created_at_s
+        read = reader.creation
     # A restore writes the secrets together with the services that use them.
-    return max([at_s, *(row.swapped_at_s or 0.0 for row in list_restores(state, stack))])
+    return find_latest([read, *(row.swap for row in list_restores(state, stack))])
 
 
 def _describe_unapplied_setting(setting: Unapplied, name: str) -> str:

@@ -22,7 +22,7 @@ from consensus.model.stack_state import CurrentDeploy
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.queries.stacks.stack_drift import Drift, list_drift
 from consensus.queries.stacks.stack_rendering import find_rendering
-from consensus.queries.stacks.stack_state import find_current_deploy
+from consensus.queries.stacks.stack_state import find_creation, find_current_deploy
 from consensus.store.state import State
 
 
@@ -161,7 +161,7 @@ def _find_local_deploy(state: State, stack: str, deployed: DeployedCommit) -> Cu
     current = find_current_deploy(state, stack)
     if current is None or not current.number or current.source.commit or current.source.run_id:
         return None
-    return current if current.created_at_s > deployed.at_s else None
+    return current if find_creation(state, stack, current).is_after(deployed.moment) else None
 
 
 def describe_git_source(state: State, stack: str) -> StackSource | None:

@@ -154,7 +154,14 @@ def _create_anonymous_volume(draft: Draft, task: Task, container: str, path: str
     if STACK_LABEL in spec.labels:
         # Inherit the stack label, so that `stack rm --volumes` deletes the volume.
         labels[STACK_LABEL] = spec.labels[STACK_LABEL]
-    volume = Volume(name=name, namespace=namespace, labels=labels, created_at_s=draft.time_s, node_id=task.node_id)
+    volume = Volume(
+        name=name,
+        namespace=namespace,
+        labels=labels,
+        created_at_s=draft.time_s,
+        created_index=draft.moment_index,
+        node_id=task.node_id,
+    )
     created = create_volume(draft, CreateVolume(volume), per_node=bool(task.bound_to))
     assert isinstance(created, Done), created
     return AnonymousMount(container, path, name)

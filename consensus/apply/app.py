@@ -32,7 +32,18 @@ from consensus.model.overlay_network import Network, in_ranges
 from consensus.model.priority import BUILT_IN, DEFAULT, PriorityClass
 from consensus.model.published_port import PublishedPort
 from consensus.model.workload import WorkloadSpec
-from consensus.outcomes import AnyOutcome, Deployed, Done, Refusal, RefusalCode, Scaled, conflict, invalid, not_found
+from consensus.outcomes import (
+    AnyOutcome,
+    Deployed,
+    Done,
+    Refusal,
+    RefusalCode,
+    Scaled,
+    blocked,
+    conflict,
+    invalid,
+    not_found,
+)
 from consensus.queries.apps.dependencies import count_replicas_before_stop, is_app_stopped, list_ended_replicas
 from consensus.queries.apps.dependency_restarts import record_dependency_versions
 from consensus.queries.apps.stop_order import has_dependents
@@ -237,7 +248,7 @@ def scale(draft: Draft, command: ScaleApp, *, by_leader: bool = False) -> AnyOut
         upgrading := explain_database_change_refusal(draft.state, app.name)
         or legacy_conflicts.explain_upgrade_conflict(draft.state, app.name)
     ):
-        return conflict(upgrading)
+        return blocked(upgrading)
     if command.reason:
         noted = _with_autoscaler_decision(draft, app, command)
         if isinstance(noted, Refusal):

@@ -129,7 +129,7 @@ def begin_stack_backup(draft: Draft, command: commands.BeginStackBackup) -> AnyO
     if row.running is not None or command.number != row.next_number:
         return conflict(f"backup {command.number} of stack {row.stack} is not the next one")
     point = make_point_id(draft.time_s, f"{cluster.id} {row.stack} {draft.index}")
-    run = PointRun(number=command.number, point=point, started_at_s=draft.time_s)
+    run = PointRun(number=command.number, point=point, started_at_s=draft.time_s, started_index=draft.moment_index)
     draft.put(replace(row, running=run, next_number=run.number + 1, is_requested=False))
     _emit_stack_backup_event(draft, EventType.STACK_BACKUP_STARTED, row.stack, point, "")
     return Done()
@@ -139,7 +139,7 @@ def end_stack_backup(draft: Draft, command: commands.EndStackBackup) -> AnyOutco
     row, report, stack = get_stack_backup_state(draft.state, command.stack), command.report, command.stack
     if row.running is None or row.running.point != command.point:
         return conflict(f"backup {command.point} of stack {stack} is not running")
-    result = PointResult(**asdict(row.running), ended_at_s=draft.time_s, report=report)
+    result = PointResult(**asdict(row.running), ended_at_s=draft.time_s, ended_index=draft.moment_index, report=report)
     if draft.state.feature_level >= RECORDED_FAILURES:
         # Bound the list: during a storage outage, only the first and the latest failures can have left data.
         earlier = (

@@ -6,8 +6,7 @@ fingerprint is reported as drift.
 
 from __future__ import annotations
 
-import math
-
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from consensus.apply import alert
@@ -18,6 +17,7 @@ from consensus.log.feature_levels import PAUSES, STACK_INTENT
 from consensus.model.alert import AlertKind
 from consensus.model.app_spec import AppSpec
 from consensus.model.job import JobSpec
+from consensus.model.moment import NEVER
 from consensus.model.namespace import strip_namespace
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineRun
@@ -34,7 +34,7 @@ from consensus.queries.stacks.git_stacks import (
 from consensus.queries.stacks.stack_deploys import list_deploys
 from consensus.queries.stacks.stack_drift import fingerprint_spec, fingerprint_stack_objects
 from consensus.queries.stacks.stack_rendering import find_rendering
-from consensus.queries.stacks.stack_state import find_current_deploy
+from consensus.queries.stacks.stack_state import find_creation, find_current_deploy
 from consensus.store.state import State
 
 
@@ -63,7 +63,11 @@ def record_deployed_commit(draft: Draft, stack: str, current: CurrentDeploy) -> 
         }
     commit = find_commit(state, pipeline, source.commit) or Commit(hash=source.commit)
     installed = DeployedCommit(
-        commit=commit, is_rollback=_is_pipeline_rollback(state, pipeline, current), at_s=draft.time_s, objects=objects
+        commit=commit,
+        is_rollback=_is_pipeline_rollback(state, pipeline, current),
+        at_s=draft.time_s,
+        index=draft.moment_index or UNSET,
+        objects=objects,
     )
     draft.put(replace(pipeline, installed=installed))
     resolve_failed_run_if_deployed(draft, stack)
@@ -76,10 +80,10 @@ def _compute_expected_fingerprints(
 
     Objects that were changed manually must still differ from their hashes, so that they show as drift.
     """
-    old, since_s = (present, 0.0) if before is None else (before.objects, before.at_s)
+    old, since = (present, NEVER) if before is None else (before.objects, before.moment)
     changed: dict[str, set[str]] = {}
     for row in list_deploys(state, stack):
-        if (row.finished_at_s or math.inf) > since_s and row.status is not StackDeployStatus.ROLLED_BACK:
+        if (row.finished_at_s is None or row.end.is_after(since)) and row.status is not StackDeployStatus.ROLLED_BACK:
             for each in (each for each in row.changes if each.change != "none"):
                 changed.setdefault(f"{each.kind}/{each.name}", set()).update(each.fields)
     expected = {key: each for key, each in old.items() if key not in changed}
@@ -124,7 +128,12 @@ def resolve_failed_run_if_deployed(draft: Draft, stack: str) -> None:
         return
     draft.put(replace(run, deployed_by=current.number))
     # Keep the run's own time, because it decides who may redeploy its commit with the owner's permissions.
-    deployed = DeployedCommit(commit=run.commit, at_s=run.ended_at_s, objects=pipeline.installed.objects)
+    deployed = DeployedCommit(
+        commit=run.commit,
+        at_s=run.ended_at_s,
+        index=run.ended_index or UNSET,
+        objects=pipeline.installed.objects,
+    )
     draft.put(replace(pipeline, deployed=deployed, installed=replace(pipeline.installed, is_rollback=False)))
     if (checkpoint := state.last_deploys.get(stack)) is not None and checkpoint.is_of_run:
         delete_checkpoint_if_unneeded(draft, stack)
@@ -141,11 +150,12 @@ def _is_failed_commit_deployed(state: State, run: PipelineRun, current: CurrentD
         # The run failed before its deploy, or that deploy was pruned. Then only a commit that is new to the stack
         # proves a repair.
         deployed = state.pipelines[run.pipeline].deployed
-        return current.created_at_s > run.created_at_s and (deployed is None or deployed.commit.hash != run.commit.hash)
+        is_later = find_creation(state, run.namespace, current).is_after(run.creation)
+        return is_later and (deployed is None or deployed.commit.hash != run.commit.hash)
     if own.status is StackDeployStatus.SUCCEEDED:
         # If the run ended after its deploy, a Helm hook failed, which only a new run repeats. If it ended before, it
         # merely timed out.
-        return (own.finished_at_s or 0.0) > (run.ended_at_s or 0.0)
+        return own.end.is_after(run.end)
     return current.number > own.number
 
 

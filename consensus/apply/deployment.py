@@ -36,6 +36,7 @@ from consensus.log.feature_levels import (
     FIELDS_SINCE,
     OBSERVED_DATABASES,
     REPEATED_ROLLBACKS,
+    STORED_DECISIONS,
     WHOLE_DEPLOYS,
 )
 from consensus.model.app import App
@@ -44,7 +45,7 @@ from consensus.model.deployment import Deployment, DeploymentAction, DeploymentS
 from consensus.model.event import EventType
 from consensus.model.mounts import VolumeMount
 from consensus.model.update_strategy import ABTesting, Canary, RollingUpdate
-from consensus.outcomes import AnyOutcome, Done, Recorded, Refusal, conflict, invalid, not_found
+from consensus.outcomes import AnyOutcome, Done, Recorded, Refusal, blocked, conflict, invalid, not_found
 from consensus.queries.backups.restores import is_swapping_in_restored_data
 from consensus.queries.security.process_engine_confinement import should_confine_workload
 from consensus.queries.stacks.migrations import find_lost_migration_node
@@ -91,6 +92,9 @@ def create(draft: Draft, command: CreateDeployment) -> AnyOutcome:
         replicas=replicas,
         created_at_s=draft.time_s,
         reason=command.reason,
+        created_index=draft.moment_index,
+        revision_at_creation=app.revision if draft.state.feature_level >= STORED_DECISIONS else 0,
+        triggers=command.triggers,
     )
     draft.put_deployment(deployment)
     if command.execute:
@@ -115,7 +119,7 @@ def _store_as_failed(draft: Draft, app: App, deployment: Deployment, reason: str
 
 def _cancel_oldest_pending(draft: Draft, app: App) -> None:
     waiting = [each for each in draft.state.list_deployments(app.name) if each.status is DeploymentStatus.PENDING]
-    waiting.sort(key=lambda deployment: (deployment.created_at_s, deployment.id))
+    waiting.sort(key=lambda deployment: (deployment.created_index, deployment.created_at_s, deployment.id))
     for deployment in waiting[: max(0, len(waiting) - MAX_PENDING_DEPLOYMENTS)]:
         _cancel_pending(draft, deployment, f"never executed, and {MAX_PENDING_DEPLOYMENTS} newer ones wait")
 
@@ -191,7 +195,7 @@ def _check_database_compatibility(draft: Draft, spec: AppSpec) -> Refusal | None
     if upgrading := explain_database_change_refusal(
         draft.state, spec.name
     ) or legacy_conflicts.explain_upgrade_conflict(draft.state, spec.name):
-        return conflict(upgrading)
+        return blocked(upgrading)
     if draft.state.feature_level >= OBSERVED_DATABASES and (
         slots := explain_replication_slot_conflict(draft.state, spec)
     ):

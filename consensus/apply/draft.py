@@ -17,7 +17,7 @@ from msgspec import Struct
 from consensus.cooperative_steps import Steps
 from consensus.encoding.timestamp import format_utc
 from consensus.log.entry import CommandId
-from consensus.log.feature_levels import ENDING_APPS
+from consensus.log.feature_levels import ENDING_APPS, STORED_DECISIONS
 from consensus.model.app import App, ObservedPorts, StoppedApp
 from consensus.model.app_spec import AppSpec
 from consensus.model.audit import MAX_AUDIT_RECORDS, AuditNote, AuditRecord
@@ -105,6 +105,11 @@ class Draft:
         self._command_id = command_id
         self._minted = 0
         self._timestamp = ""
+
+    @property
+    def moment_index(self) -> int:
+        """The log index to store beside a timestamp (see `Moment`). It is 0 while older nodes would not store it."""
+        return self.index if self.state.feature_level >= STORED_DECISIONS else 0
 
     def make_fresh_draft(self) -> Draft:
         """Return a fresh draft based on the same initial state."""
@@ -449,7 +454,8 @@ class Draft:
         finished = self.state.get_indexed_keys(secondary_indexes.DEPLOYMENTS_BY_END, True)
         if (excess := len(finished) - MAX_FINISHED_DEPLOYMENTS) > 0:
             rows = self.state.deployments
-            for _, key in nsmallest(excess, ((rows[key].created_at_s, key) for key in finished)):
+            ages = ((rows[key].created_index, rows[key].created_at_s, key) for key in finished)
+            for *_, key in nsmallest(excess, ages):
                 self._delete("deployments", key)
 
     def put_service(self, service: Service) -> None:

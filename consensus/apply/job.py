@@ -62,6 +62,7 @@ def create(draft: Draft, command: CreateJob) -> AnyOutcome:
         revision=revision,
         created_at_s=draft.time_s,
         updated_at_s=draft.time_s,
+        updated_index=draft.moment_index,
         scheduled_until_s=draft.time_s,
         confined=should_confine_workload(draft.state, draft.reach),
     )
@@ -121,7 +122,15 @@ def update(draft: Draft, command: UpdateJob) -> AnyOutcome:
     revision = draft.put_spec(spec.task_spec)
     confined = job.confined or should_confine_workload(draft.state, draft.reach)
     is_paused = job.is_paused and spec.suspended
-    job = replace(job, spec=spec, revision=revision, updated_at_s=draft.time_s, confined=confined, is_paused=is_paused)
+    job = replace(
+        job,
+        spec=spec,
+        revision=revision,
+        updated_at_s=draft.time_s,
+        updated_index=draft.moment_index,
+        confined=confined,
+        is_paused=is_paused,
+    )
     if (spec.schedule, spec.time_zone, spec.suspended) != (
         before.spec.schedule,
         before.spec.time_zone,
@@ -143,7 +152,14 @@ def set_suspended(draft: Draft, command: SuspendJob) -> AnyOutcome:
         return Done()
     spec = replace(job.spec, suspended=command.suspended)
     is_paused = command.suspended and draft.state.feature_level >= SCHEDULED_SERVICES
-    job = replace(job, spec=spec, updated_at_s=draft.time_s, scheduled_until_s=draft.time_s, is_paused=is_paused)
+    job = replace(
+        job,
+        spec=spec,
+        updated_at_s=draft.time_s,
+        updated_index=draft.moment_index,
+        scheduled_until_s=draft.time_s,
+        is_paused=is_paused,
+    )
     draft.put_job(job)
     return _begin_run_if_unscheduled(draft, job, "created") or Done()
 

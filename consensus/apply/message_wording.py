@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.log.feature_levels import STANDARD_TERMS
+from consensus.log.feature_levels import STANDARD_TERMS, STORED_DECISIONS
 from consensus.outcomes import Refusal
 
 REWORDED_SINCE = 3
@@ -99,6 +99,9 @@ def apply_standard_wording(message: str, feature_level: int) -> str:
 
 def reword_for_feature_level(refusal: Refusal, feature_level: int) -> Refusal:
     """Return `refusal` in the wording of the cluster's feature level."""
+    if refusal.is_blocked and feature_level < STORED_DECISIONS:
+        # Outcomes are stored for retries, and so must be the same on older nodes.
+        refusal = replace(refusal, is_blocked=False)
     message = apply_standard_wording(refusal.message, feature_level)
     if feature_level < REWORDED_SINCE:
         for today, released in RELEASED.items():

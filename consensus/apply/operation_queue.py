@@ -12,7 +12,7 @@ from consensus.apply import database_restore_upgrade
 from consensus.apply.draft import Draft
 from consensus.commands import BeginOperation, EndOperation, ResumeOperations
 from consensus.model.operation import Operation
-from consensus.outcomes import AnyOutcome, Done, conflict
+from consensus.outcomes import AnyOutcome, Done, blocked
 from consensus.queries.stacks.operation_claims import is_alive, list_operations
 from consensus.queries.stacks.operation_conflicts import (
     explain_step_refusal,
@@ -26,7 +26,7 @@ def enqueue_operation(draft: Draft, command: BeginOperation) -> AnyOutcome:
     if row.id in state.operations:
         return Done()
     if reason := explain_step_refusal(state, row.step, row.stack, make_operation_scope(row)):
-        return conflict(reason)
+        return blocked(reason)
     draft.put(replace(row, since_s=draft.time_s, is_waiting=find_operation_conflict(state, row) is not None))
     return Done()
 

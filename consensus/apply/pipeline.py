@@ -51,7 +51,9 @@ _MAX_READ_PATHS = 200
 
 def create(draft: Draft, command: CreatePipeline) -> AnyOutcome:
     now_s = draft.time_s
-    row = replace(command.row, created_at_s=now_s, updated_at_s=now_s, scheduled_until_s=now_s)
+    row = replace(
+        command.row, created_at_s=now_s, updated_at_s=now_s, updated_index=draft.moment_index, scheduled_until_s=now_s
+    )
     if row.spec.stack_config is not None and strip_namespace(row.name) != row.namespace:
         return invalid(f"namespace: expected {strip_namespace(row.name)!r}: a stack lives in the namespace of its name")
     if row.spec.stack_config is not None:
@@ -75,7 +77,7 @@ def update(draft: Draft, command: UpdatePipeline) -> AnyOutcome:
     row = replace(known, spec=command.spec, author_rights=command.author_rights, owner=command.owner)
     if not command.only_variables:
         # Commits from before this time can be redeployed only by the owner.
-        row = replace(row, updated_at_s=draft.time_s)
+        row = replace(row, updated_at_s=draft.time_s, updated_index=draft.moment_index)
     if draft.state.feature_level >= OWNERS:
         row = _cap_permissions_after_edit(draft, known, row)
     if row.spec.trigger_config != known.spec.trigger_config:
@@ -155,7 +157,7 @@ def set_ownership(draft: Draft, command: SetOwnership) -> AnyOutcome:
     draft.put(row)
     if pipeline is not None and (row != before or command.author_rights is not None):
         rights = command.author_rights or pipeline.author_rights
-        pipeline = replace(pipeline, author_rights=rights, updated_at_s=draft.time_s)
+        pipeline = replace(pipeline, author_rights=rights, updated_at_s=draft.time_s, updated_index=draft.moment_index)
         draft.put(pipeline)
         _cancel_runs_of_former_owner(draft, pipeline.name)
         _propagate_settings_to_previews(draft, pipeline)
@@ -257,7 +259,9 @@ def set_webhook(draft: Draft, command: SetPipelineHook) -> AnyOutcome:
         return not_found("pipeline", command.name)
     if pipeline.preview_of is not None:
         return _refuse_preview_change(pipeline.preview_of)
-    draft.put(replace(pipeline, hook=command.hook, deliveries=[], updated_at_s=draft.time_s))
+    draft.put(
+        replace(pipeline, hook=command.hook, deliveries=[], updated_at_s=draft.time_s, updated_index=draft.moment_index)
+    )
     return Done()
 
 

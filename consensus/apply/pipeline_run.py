@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import cast
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from consensus.apply import alert, app, deployed_commit, deployment, name_resolution, ownership
@@ -146,6 +147,7 @@ def queue_run(draft: Draft, pipeline: Pipeline, reason: str, commit: Commit | No
         number=pipeline.next_number,
         reason=reason,
         created_at_s=draft.time_s,
+        created_index=draft.moment_index,
         commit=commit,
     )
     draft.put(run)
@@ -192,7 +194,7 @@ def delete_delivered_notification(draft: Draft, command: EndPipelineNotice) -> A
 
 
 def end_with_status(draft: Draft, run: PipelineRun, status: PipelineRunStatus, message: str) -> Done:
-    ended = replace(run, status=status, message=message, ended_at_s=draft.time_s)
+    ended = replace(run, status=status, message=message, ended_at_s=draft.time_s, ended_index=draft.moment_index)
     if _needs_stack_history_entry(draft.state, ended):
         ended = replace(ended, position=find_next_history_position(draft.state, run.namespace))
     _store_run_and_notify(draft, ended)
@@ -243,7 +245,7 @@ def find_commit_deployed_since(state: State, pipeline: Pipeline, at_s: float) ->
     deployed = pipeline.deployed
     if deployed is None or not good or good[-1].source.commit != deployed.commit.hash:
         return None
-    return deployed if deployed.at_s > at_s and deployed.at_s >= pipeline.updated_at_s else None
+    return deployed if deployed.at_s > at_s and not pipeline.last_update.is_after(deployed.moment) else None
 
 
 def _record_stack_commit(draft: Draft, run: PipelineRun) -> None:
@@ -260,7 +262,11 @@ def _record_stack_commit(draft: Draft, run: PipelineRun) -> None:
         # Use the deploy's fingerprints, so that a manual change between its end and the run's end counts as drift.
         objects, installed = installed.objects, None
     deployed = DeployedCommit(
-        commit=run.commit, is_rollback=run.reason == "rollback", at_s=draft.time_s, objects=objects
+        commit=run.commit,
+        is_rollback=run.reason == "rollback",
+        at_s=draft.time_s,
+        index=draft.moment_index or UNSET,
+        objects=objects,
     )
     draft.put(replace(pipeline, deployed=deployed, installed=installed))
     delete_checkpoint_if_unneeded(draft, pipeline.namespace)
@@ -428,9 +434,8 @@ def end(draft: Draft, command: EndPipelineRun) -> AnyOutcome:
     run = _find_active_run_or_refuse(draft, command.run_id, command.attempt)
     if isinstance(run, Refusal):
         return run
-    return end_with_status(
-        draft, run, PipelineRunStatus.FAILED if command.reason else PipelineRunStatus.SUCCESS, command.reason
-    )
+    status = PipelineRunStatus.FAILED if command.reason else PipelineRunStatus.SUCCESS
+    return end_with_status(draft, replace(run, failure=command.failure), status, command.reason)
 
 
 def cancel(draft: Draft, command: CancelPipelineRun) -> AnyOutcome:

@@ -174,7 +174,14 @@ def _create_preview(draft: Draft, row: Preview) -> AnyOutcome:
     row = replace(row, status="active", message="", has_namespace=True, since_s=now_s, retry_at_s=0.0)
     draft.put(row)
     key = make_row_key(make_namespace_lookup(state, "pipelines"), row.id, row.id)
-    child = Pipeline(name=key, namespace=row.id, spec=parent.spec, created_at_s=now_s, updated_at_s=now_s)
+    child = Pipeline(
+        name=key,
+        namespace=row.id,
+        spec=parent.spec,
+        created_at_s=now_s,
+        updated_at_s=now_s,
+        updated_index=draft.moment_index,
+    )
     outcome = generic_rows.create(
         draft, commands.CreatePipeline(previews.derive_preview_pipeline(state, parent, row, child))
     )

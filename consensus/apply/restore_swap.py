@@ -136,6 +136,7 @@ def finish(draft: Draft, command: FinishSwap) -> AnyOutcome:
         created=tuple(created),
         is_swapping=False,
         swapped_at_s=draft.time_s,
+        swapped_index=draft.moment_index,
         warnings=tuple(dict.fromkeys((*row.warnings, *command.warnings))),
         completed=() if row.contents is None else _list_skipped_one_shots(draft.state, row, row.contents.objects),
     )

@@ -31,7 +31,14 @@ def _add_secret_version(draft: Draft, row: Secret, by: str, value: SealedValue, 
     if value.data_key.id not in draft.state.data_keys:
         draft.put(value.data_key)
     return secret_config_versions.add_version(
-        draft, row, by, SecretVersion, sealed=value.sealed, data_key=value.data_key.id, author_rights=rights
+        draft,
+        row,
+        by,
+        SecretVersion,
+        sealed=value.sealed,
+        data_key=value.data_key.id,
+        author_rights=rights,
+        created_index=draft.moment_index,
     )
 
 

@@ -54,7 +54,7 @@ from consensus.model.stack_deploy import (
     make_deploy_id,
 )
 from consensus.model.stack_settings import SETTINGS_SECRET
-from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
+from consensus.outcomes import AnyOutcome, Done, Refusal, blocked, conflict
 from consensus.queries.apps.dependencies import is_app_stopped
 from consensus.queries.backups.deploy_recovery_points import (
     continues_failed_deploy,
@@ -91,7 +91,7 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
     )
     reason = explain_step_refusal(draft.state, step, row.stack) or explain_block_by_adoption(draft.state, row.stack)
     if reason := legacy_conflicts.explain_restore_conflict(draft.state, row.stack) or reason:
-        return conflict(reason)
+        return blocked(reason)
     is_queued = row.status is StackDeployStatus.QUEUED
     if (
         not is_queued
@@ -137,6 +137,7 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
     row = replace(
         row,
         created_at_s=draft.time_s,
+        created_index=draft.moment_index,
         step_at_s=draft.time_s,
         changes=_attach_rollout_ids(draft.state, row.stack, row.changes, only_unchanged=is_queued),
         objects=capture_members_after_rollouts(draft.state, row.stack, command.pending),
@@ -184,7 +185,7 @@ def _check_no_running_migration(draft: Draft, stack: str, changes: Iterable[Obje
     if draft.state.feature_level < STACK_STATES or not is_changing:
         return None
     for task in list_running_migrations(draft.before, stack):
-        return conflict(f"the migration {strip_namespace(task.app)} of stack {stack!r} is running: wait for its end")
+        return blocked(f"the migration {strip_namespace(task.app)} of stack {stack!r} is running: wait for its end")
     return None
 
 
@@ -194,7 +195,7 @@ def advance_deploy_step(draft: Draft, command: AdvanceStackDeploy) -> AnyOutcome
         return conflict(f"deploy {command.number} of stack {command.stack!r} has changed meanwhile")
     is_start = row.status is StackDeployStatus.QUEUED and command.status is StackDeployStatus.APPLYING
     if is_start and (claim := find_conflicting_claim(draft.before, OperationStep.DEPLOY, row.stack)) is not None:
-        return conflict(describe_wait(claim))
+        return blocked(describe_wait(claim))
     if is_start and command.applied is not None and was_restored_while_queued(draft.state, row):
         row = _rebase_onto_restore(draft, row, command.applied)
     is_rollback = command.status is StackDeployStatus.ROLLING_BACK
@@ -267,7 +268,9 @@ def store_deploy_changes(draft: Draft, row: StackDeploy, **changes: Any) -> None
         row = replace(row, adoption=_advance_compose_adoption(draft, before, row, row.adoption))
     if row.status.is_final or row.status is StackDeployStatus.ROLLING_BACK:
         row = deploy_recovery_point.close_recovery_point(draft, row)
-    draft.put(replace(row, finished_at_s=draft.time_s) if row.status.is_final else row)
+    draft.put(
+        replace(row, finished_at_s=draft.time_s, finished_index=draft.moment_index) if row.status.is_final else row
+    )
     if row.status is not before.status:
         trigger_migration_replan(draft, row)
     if row.status.is_final:

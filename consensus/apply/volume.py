@@ -20,7 +20,7 @@ from consensus.model.operation import OperationStep
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
-from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
+from consensus.outcomes import AnyOutcome, Done, Refusal, blocked, conflict, invalid, not_found
 from consensus.queries.stacks.operation_claims import ClaimedObjects
 from consensus.queries.stacks.operation_conflicts import explain_step_refusal
 from consensus.queries.volumes.copy_records import find_live_copy
@@ -35,7 +35,14 @@ def create_missing_volumes(draft: Draft, spec: WorkloadSpec) -> None:
     """
     for mount in spec.all_volume_mounts:
         if mount.name not in draft.state.volumes and not mount.per_replica:
-            draft.put(Volume(name=mount.name, namespace=spec.namespace, created_at_s=draft.time_s))
+            draft.put(
+                Volume(
+                    name=mount.name,
+                    namespace=spec.namespace,
+                    created_at_s=draft.time_s,
+                    created_index=draft.moment_index,
+                )
+            )
     if isinstance(spec, AppSpec) and spec.database is not None:
         database_reports.set_default_volume_policies(draft, spec)
 
@@ -53,7 +60,7 @@ def create(draft: Draft, command: CreateVolume, *, per_node: bool = False) -> An
         return conflict(f"volume {volume.name!r} already exists")
     if volume.node_id is not None and volume.node_id not in draft.state.nodes:
         return invalid(f"node: there is no node {volume.node_id!r}")
-    draft.put(volume)
+    draft.put(replace(volume, created_index=draft.moment_index))
     if command.policy is not None:
         outcome = volume_group.set_policy(draft, SetVolumePolicy(replace(command.policy, volume=volume.name)))
         if isinstance(outcome, Refusal):
@@ -94,6 +101,7 @@ def bind_unbound_volumes(draft: Draft, task: Task) -> None:
                 namespace=spec.namespace,
                 labels={OWNER: strip_namespace(task.app)},
                 created_at_s=draft.time_s,
+                created_index=draft.moment_index,
             )
             if mount.policy is not None:
                 draft.put(mount.policy.apply_to(make_default_policy(draft.state, name)))
@@ -127,7 +135,7 @@ def delete(draft: Draft, command: DeleteVolume) -> AnyOutcome:
     if not command.force and (
         reason := explain_step_refusal(draft.state, OperationStep.VOLUME_DELETE, volume.namespace, scope)
     ):
-        return refusal or conflict(f"volume {strip_namespace(volume.name)!r} is in use, because {reason}")
+        return refusal or blocked(f"volume {strip_namespace(volume.name)!r} is in use, because {reason}")
     if refusal is None:
         volume_backup.delete_volume_schedules(draft, volume.name)
         database_reports.reset_for_deleted_volume(draft, volume.name)

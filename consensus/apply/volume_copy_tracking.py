@@ -350,6 +350,7 @@ def _create_kept_copy(
         engine_name=found.engine_name,
         reason=found.reason,
         kept_at_s=draft.time_s,
+        kept_index=draft.moment_index,
         # An expiring undo copy counts as found: the node had it a moment ago, and an undo must not wait for the node's
         # report.
         found=undo is not None and undo.expires,

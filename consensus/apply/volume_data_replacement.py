@@ -105,7 +105,11 @@ def restore_kept(draft: Draft, command: RestoreKeptCopy) -> AnyOutcome:
         return conflict(f"kept copy {copy.id} is on node {copy.node_id}, which is away or has not reported it yet")
     name = find_or_make_row_key(make_namespace_lookup(state, "volumes"), copy.namespace, command.volume)
     volume = state.volumes.get(name) or Volume(
-        name=name, namespace=copy.namespace, labels=make_owner_labels(state, name), created_at_s=draft.time_s
+        name=name,
+        namespace=copy.namespace,
+        labels=make_owner_labels(state, name),
+        created_at_s=draft.time_s,
+        created_index=draft.moment_index,
     )
     if volume.type != "local" or (volume.snapshot and strip_namespace(copy.volume) != command.volume):
         kind = "a snapshot" if volume.snapshot else f"of type {volume.type}"

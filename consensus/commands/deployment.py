@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec import field
+
 from consensus.commands.base import Command
 from consensus.model.deployment import Change, DeploymentAction, FailedReplica
 from consensus.model.update_strategy import Strategy
@@ -15,6 +17,8 @@ class CreateDeployment(Command, frozen=True):
     Attributes:
         reason: why the leader creates the deployment. If such a deployment cannot start, it is stored as failed, so
             that it is not retried.
+        triggers: the new versions of secrets and configs for which the leader creates it, keyed as in
+            `App.data_versions`. Empty below feature level 9.
     """
 
     app: str
@@ -22,6 +26,7 @@ class CreateDeployment(Command, frozen=True):
     strategy: Strategy | None = None
     execute: bool = False
     reason: str = ""
+    triggers: dict[str, int] = field(default_factory=dict)
 
 
 class ExecuteDeployment(Command, frozen=True):

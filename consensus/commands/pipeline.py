@@ -5,7 +5,7 @@ from __future__ import annotations
 from consensus.commands.base import Command, CreateRow
 from consensus.model.ownership import AuthorRights, Person
 from consensus.model.pipeline import Pipeline, PipelineSpec
-from consensus.model.pipeline_run import BuiltImage, CaseCounts, Commit, PipelineRunStatus
+from consensus.model.pipeline_run import BuiltImage, CaseCounts, Commit, PipelineRunStatus, RunFailure
 from consensus.model.pipeline_stack import IgnoredFile
 from consensus.model.ssh import PinnedHostKey
 
@@ -152,6 +152,7 @@ class EndPipelineRun(Command, frozen=True):
     run_id: str
     attempt: int
     reason: str = ""
+    failure: RunFailure = ""
 
 
 class EndPipelineNotice(Command, frozen=True):

@@ -265,7 +265,7 @@ from consensus.model.overlay_network import Network
 from consensus.model.ownership import Ownership
 from consensus.model.pipeline import Pipeline, PipelineBuild, PipelineSpec
 from consensus.model.pipeline_run import PipelineRun
-from consensus.model.pipeline_stack import PipelineStack
+from consensus.model.pipeline_stack import DeployedCommit, PipelineStack
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.recovery_point import RepositoryAccess
 from consensus.model.request_origin import Once, Origin
@@ -294,6 +294,8 @@ MIGRATION_RECORDS = 9
 """From this level on, data records which versions of a migration have started on it, and older ones are skipped."""
 SAVED_GIT_SOURCES = 9
 """From this level on, recovery points name a git stack's repository, and a restore remembers to reconnect it."""
+STORED_DECISIONS = 9
+"""From this level on, rows record log positions and other facts that were inferred from timestamps or messages."""
 SOURCE_HOMES = 9
 """From this level on, a volume records the mounted sources whose data it holds."""
 HOST_PATH_HOMES = 9
@@ -834,6 +836,15 @@ _REPLICA = (
 )
 FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Placement, "migrates"): MIGRATION_RECORDS,
+    (CreateDeployment, "triggers"): STORED_DECISIONS,
+    (Certificate, "release"): STORED_DECISIONS,
+    (StackContents, "certificate_releases"): STORED_DECISIONS,
+    (EndPipelineRun, "failure"): STORED_DECISIONS,
+    (DeployedCommit, "index"): STORED_DECISIONS,
+    (Pipeline, "updated_index"): STORED_DECISIONS,
+    (Restore, "swapped_index"): STORED_DECISIONS,
+    (Volume, "created_index"): STORED_DECISIONS,
+    **{(StackDeploy, name): STORED_DECISIONS for name in ("created_index", "finished_index", "secret_versions")},
     (ReportPaths, "kinds"): HOST_PATH_HOMES,
     (PathRestore, "former_home"): HOST_PATH_HOMES,
     (Operation, "holds_tasks"): SOURCE_HOMES,

@@ -19,6 +19,7 @@ container_findings.py          problems that a node has found in a container, su
 database_connection_errors.py  detects an app that lacks its database's URL, or requires TLS from its database
 failure_advice.py              advice on how to fix a failing container
 legacy_messages.py             recovers state from the messages of older nodes
+moment.py                      orders stored events by their log positions
 deployment.py                  deployments; update_strategy.py: update strategies; deployment_hook.py: deployment hooks
 autoscale.py                   autoscaling by CPU usage
 dependency.py                  the order in which apps start

@@ -20,6 +20,7 @@ from consensus.model.backup_selection import (
 )
 from consensus.model.clone import StackRestoreTestState
 from consensus.model.cron_schedule import schedule_problems
+from consensus.model.moment import Moment
 from consensus.model.ownership import Person
 from consensus.model.path_patterns import PatternError
 from consensus.model.recovery_point import Consistency, PointRetention, RepositoryAccess
@@ -157,12 +158,21 @@ class StackBackupSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
             yield "max_freeze", f"expected at most {_MAX_FREEZE_S:g}s, got {self.max_freeze}"
 
 
-class PointRun(Struct, frozen=True, kw_only=True):
-    """A running backup. `point` is the id of the recovery point that it will write."""
+class PointRun(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A running backup. `point` is the id of the recovery point that it will write.
+
+    Attributes:
+        started_index: see `Moment`.
+    """
 
     number: int
     point: str
     started_at_s: float
+    started_index: int = 0
+
+    @property
+    def start(self) -> Moment:
+        return Moment(self.started_at_s, self.started_index)
 
 
 class PointReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -197,11 +207,15 @@ class PointResult(PointRun, frozen=True, kw_only=True, omit_defaults=True):
 
     `postdated_s` is for volumes that, because of a wrong clock, appear to have been created after the backup ended. It
     lists their creation times.
+
+    Attributes:
+        ended_index: see `Moment`.
     """
 
     ended_at_s: float
     report: PointReport
     postdated_s: tuple[float, ...] = ()
+    ended_index: int = 0
 
 
 class LostBackup(Struct, frozen=True):

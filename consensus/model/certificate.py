@@ -112,6 +112,8 @@ class Certificate(Struct, frozen=True, kw_only=True, omit_defaults=True):
         renewal_asked: whether a user has requested an early renewal.
         updated_at_s: when `issued` last changed.
         directory: the directory URL of the issuing ACME server; "" for other sources, and before feature level 4.
+        release: the Helm release that uploaded it, or "" if none did; None if that was not recorded, as below feature
+            level 9.
     """
 
     name: str
@@ -124,6 +126,7 @@ class Certificate(Struct, frozen=True, kw_only=True, omit_defaults=True):
     created_at_s: float
     updated_at_s: float
     directory: str = ""
+    release: str | None = None
 
     @property
     def data_keys(self) -> tuple[str, ...]:

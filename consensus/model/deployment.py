@@ -10,6 +10,7 @@ from msgspec import Meta, Struct, field
 from consensus.model.app import App
 from consensus.model.app_spec import MAX_REPLICAS, AppSpec
 from consensus.model.image import Architectures, Digest
+from consensus.model.moment import Moment
 from consensus.model.namespace import DEFAULT
 from consensus.model.update_strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Strategy
 
@@ -118,6 +119,9 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
         stopped_at_s: when a replaced replica last finished stopping; 0 if none has, and below feature level 6.
         serving_at_rollback: by revision, the replicas that were receiving requests when the rollback began. These
             counts cap the share of requests that goes to the revisions being rolled back. Empty below feature level 8.
+        created_index: see `Moment`.
+        revision_at_creation: the app's revision when the deployment was created; 0 below feature level 9.
+        triggers: see `CreateDeployment`.
     """
 
     id: str
@@ -153,6 +157,9 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
     data_versions: dict[str, int] = field(default_factory=dict)
     stopped_at_s: float = 0.0
     serving_at_rollback: tuple[RevisionReplicaCount, ...] = ()
+    created_index: int = 0
+    revision_at_creation: int = 0
+    triggers: dict[str, int] = field(default_factory=dict)
 
     def find_hook_run_id(self, name: str) -> str | None:
         """Return the run ID of the hook `name`, or None if the hook has not started."""
@@ -179,6 +186,10 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
     def new_revision(self) -> int:
         """The deployed revision; after an A/B test, the winning revision."""
         return self.new_revisions[0]
+
+    @property
+    def creation(self) -> Moment:
+        return Moment(self.created_at_s, self.created_index)
 
 
 def count_rollout_steps(strategy: Strategy, replicas: int) -> int:

@@ -12,6 +12,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.cron_schedule import schedule_problems
 from consensus.model.dependency import Dependency, dependency_problems
 from consensus.model.job_run import RunPolicy
+from consensus.model.moment import Moment
 from consensus.model.sizes_and_durations import Duration, catch_parse_problems, duration_s
 from consensus.model.workload import WorkloadSpec
 
@@ -133,6 +134,7 @@ class Job(Struct, frozen=True, kw_only=True, omit_defaults=True):
             up.
         is_paused: whether `suspended` was set by a suspend request rather than by a submitted spec. If so, starting the
             job's stack resumes the job.
+        updated_index: see `Moment`.
     """
 
     spec: JobSpec
@@ -145,6 +147,7 @@ class Job(Struct, frozen=True, kw_only=True, omit_defaults=True):
     confined: bool = False
     released_for: str = ""
     is_paused: bool = False
+    updated_index: int = 0
 
     @property
     def name(self) -> str:
@@ -157,3 +160,7 @@ class Job(Struct, frozen=True, kw_only=True, omit_defaults=True):
         If a rollback restored the pause as part of the spec, starting the stack would not resume the job.
         """
         return replace(self.spec, suspended=False) if self.is_paused else self.spec
+
+    @property
+    def last_update(self) -> Moment:
+        return Moment(self.updated_at_s, self.updated_index)

@@ -12,6 +12,7 @@ import re
 from functools import lru_cache
 
 from consensus.model.container_findings import FindingKind, Findings, TaskFinding
+from consensus.model.pipeline_run import DEPLOY, RunFailure
 from consensus.model.task_wait_reasons import AwaitsApps, AwaitsRoom, AwaitsWriter, Wait
 
 _FENCED = "fenced: its traffic is paused until the leader renews the lease on its volumes"
@@ -89,3 +90,16 @@ def parse_deployment_awaits_field(message: str) -> str | None:
     """Parse the `awaits` field from a deployment status sent by a node older than version 0.5.0."""
     decisions = {"Waiting for promotion": "promotion", "Waiting for the name of the winner": "winner"}
     return next((decision for beginning, decision in decisions.items() if message.startswith(beginning)), None)
+
+
+def is_rollout_of_secret(reason: str, secret: str, version: int) -> bool:
+    """Return whether the `reason` of a deployment from below feature level 9 names this version of a secret."""
+    return f"secret {secret} has version {version}" in reason.split(", ")
+
+
+def parse_run_failure(step: str, reason: str) -> RunFailure:
+    """Parse the kind of failure from the message of a pipeline run that has stored none."""
+    if " was not built: " in reason:
+        return "build"
+    refusal = r": (?:try again after `|wait for that|wait for its end)|stays stopped, because its data"
+    return "conflict" if step == DEPLOY and re.search(refusal, reason) else "other"

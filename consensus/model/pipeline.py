@@ -16,6 +16,7 @@ from consensus.model.address_validation import url_problems
 from consensus.model.app_spec import MAX_REPLICAS
 from consensus.model.commit_status import CommitStatus
 from consensus.model.image_and_env_validation import image_problems
+from consensus.model.moment import Moment
 from consensus.model.namespace import DEFAULT, Name, strip_namespace
 from consensus.model.ownership import AuthorRights, Person
 from consensus.model.pipeline_cache import PipelineCache
@@ -309,6 +310,7 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
         poll_error: why the latest polls failed; "" if they succeeded.
         read_paths: the paths outside the stack's folder that its deploys have read; ``.`` means the whole repository.
         ignored_file: a file for a different build method that the stack's last run found and ignored.
+        updated_index: see `Moment`.
     """
 
     name: str
@@ -331,6 +333,7 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
     read_paths: tuple[str, ...] = ()
     installed: DeployedCommit | None = None
     ignored_file: IgnoredFile | None = None
+    updated_index: int = 0
 
     @property
     def running_commit(self) -> DeployedCommit | None:
@@ -389,3 +392,7 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """The name of the app that the pipeline deploys, without a namespace."""
         config = self.spec.deployment_config
         return (config.app if config is not None else None) or strip_namespace(self.name)
+
+    @property
+    def last_update(self) -> Moment:
+        return Moment(self.updated_at_s, self.updated_index)

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import enum
 import re
+from typing import Literal
 
 from msgspec import Struct, field
 
 from consensus.model.image import Architectures, Digest
+from consensus.model.moment import Moment
 from consensus.model.namespace import DEFAULT
 
 CLONE, IMAGE, DEPLOY = "clone", "image", "deploy"
@@ -20,6 +22,13 @@ _COMMIT_ID = re.compile("[0-9a-f]{40}|[0-9a-f]{64}")
 def is_commit_id(text: str) -> bool:
     """Return whether `text` is a full git commit id, either SHA-1 or SHA-256."""
     return _COMMIT_ID.fullmatch(text) is not None
+
+
+RunFailure = Literal["", "build", "conflict", "other"]
+"""The kind of a run's failure: an image was not built, another operation refused the deploy, or anything else.
+
+It is "" if the run has not failed on its node, or has failed below feature level 9.
+"""
 
 
 class PipelineRunStatus(enum.StrEnum):
@@ -86,6 +95,7 @@ class PipelineRun(Struct, frozen=True, kw_only=True, omit_defaults=True):
         position: the run's `HistoryPosition` in its stack's history, if the run ended without submitting a deploy.
         deployed_by: for a failed or cancelled run, the number of a later deploy that installed the same commit; 0 if
             none.
+        created_index, ended_index: see `Moment`.
     """
 
     id: str
@@ -105,6 +115,9 @@ class PipelineRun(Struct, frozen=True, kw_only=True, omit_defaults=True):
     ended_at_s: float | None = None
     position: tuple[int, int] | None = None
     deployed_by: int = 0
+    created_index: int = 0
+    ended_index: int = 0
+    failure: RunFailure = ""
 
     @property
     def has_deployed(self) -> bool:
@@ -123,6 +136,14 @@ class PipelineRun(Struct, frozen=True, kw_only=True, omit_defaults=True):
         A run that deploys a stack needs its node until the end.
         """
         return self.deployed is not None and bool(self.deployed.image)
+
+    @property
+    def creation(self) -> Moment:
+        return Moment(self.created_at_s, self.created_index)
+
+    @property
+    def end(self) -> Moment:
+        return Moment(self.ended_at_s or 0.0, self.ended_index)
 
 
 class PipelineNotice(Struct, frozen=True, kw_only=True):

@@ -10,9 +10,10 @@ import re
 from collections.abc import Iterator
 from typing import Annotated, Literal
 
-from msgspec import Meta, Struct, field
+from msgspec import UNSET, Meta, Struct, UnsetType, field
 
 from consensus.model.image_and_env_validation import env_problems
+from consensus.model.moment import Moment
 from consensus.model.namespace import Name
 from consensus.model.pipeline_run import Commit
 from consensus.model.pipeline_step import find_repo_path_problems, variable_problems
@@ -133,9 +134,17 @@ class DeployedCommit(Struct, frozen=True, kw_only=True):
     """The commit and object fingerprints from the last successful run of a stack's pipeline.
 
     The stack has drifted if it differs from `objects`.
+
+    Attributes:
+        index: see `Moment`. It is unset instead of 0, because this struct stores its defaults.
     """
 
     commit: Commit
     is_rollback: bool = False
     at_s: float
     objects: Fingerprints
+    index: int | UnsetType = UNSET
+
+    @property
+    def moment(self) -> Moment:
+        return Moment(self.at_s, self.index or 0)

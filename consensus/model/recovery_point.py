@@ -194,6 +194,7 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
         contents: the object that holds the specs and secrets. Set by the repository.
         project: the snapshot of the compose project, from feature level 8 on. It is needed only to restore with restic
             itself.
+        index: the log index at which the backup began, which is meaningful only within `incarnation`; see `Moment`.
     """
 
     id: Annotated[str, Meta(pattern=f"^{POINT_ID}$")]
@@ -211,6 +212,7 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
     sequence: int = 0
     contents: BackupDataReference | None = None
     project: BackupDataReference | None = None
+    index: int = 0
 
     @property
     def size_bytes(self) -> int:

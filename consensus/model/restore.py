@@ -17,6 +17,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.migration_record import MigrationRecords
+from consensus.model.moment import Moment
 from consensus.model.recovery_point import RepositoryAccess
 from consensus.model.stack_backup_contents import SealedContents
 from consensus.model.stack_deploy import DeployAuthor, DeployFailure, HistoryPosition
@@ -203,6 +204,7 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
             that use them, and their dependents, are stopped.
         promotions: the volumes that fail over to a replica before any other volume is placed.
         unrecovered: the lost volumes and host paths for which a recovery found no source.
+        swapped_index: see `Moment`.
     """
 
     stack: str
@@ -240,6 +242,7 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
     has_only_data: bool = False
     promotions: tuple[VolumeRestore, ...] = ()
     unrecovered: tuple[str, ...] = ()
+    swapped_index: int = 0
 
     @property
     def is_recovery(self) -> bool:
@@ -304,6 +307,10 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """Return whether the restore currently prevents this app or job from running. `name` has no namespace."""
         is_loading = self.status is RestoreStatus.LOADING and name in self.loaders
         return self.blocks_containers and name not in self.spared and not is_loading
+
+    @property
+    def swap(self) -> Moment:
+        return Moment(self.swapped_at_s or 0.0, self.swapped_index)
 
 
 def make_restore_id(stack: str, number: int) -> str:

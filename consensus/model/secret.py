@@ -12,6 +12,7 @@ from typing import Literal
 
 from msgspec import Struct
 
+from consensus.model.moment import Moment
 from consensus.model.ownership import AuthorRights
 from consensus.model.secret_and_config_versions import SecretOrConfigMetadata
 
@@ -65,6 +66,7 @@ class SecretVersion(Struct, frozen=True, kw_only=True, omit_defaults=True):
         data_key: the id of the key that decrypts `sealed`.
         author_rights: the permission level of the request that wrote or approved the version; None before feature level
             6.
+        created_index: see `Moment`.
     """
 
     id: str
@@ -74,6 +76,11 @@ class SecretVersion(Struct, frozen=True, kw_only=True, omit_defaults=True):
     sealed: bytes
     data_key: str
     author_rights: AuthorRights | None = None
+    created_index: int = 0
+
+    @property
+    def creation(self) -> Moment:
+        return Moment(self.created_at_s, self.created_index)
 
 
 class SecretAccess(Struct, frozen=True, kw_only=True):

@@ -89,6 +89,7 @@ class StackContents(Struct, frozen=True, kw_only=True, omit_defaults=True):
         rendering: the stack's source and rendered specs; None in recovery points of versions before 0.8.0.
         migrations: see `StackState`. Each volume has its own.
         git: the repository that the stack followed; None in recovery points of versions before 0.9.0.
+        certificate_releases: `Certificate.release` of those `certificates` that have one.
     """
 
     namespace: Name
@@ -121,6 +122,7 @@ class StackContents(Struct, frozen=True, kw_only=True, omit_defaults=True):
     pauses: tuple[Name, ...] = ()
     migrations: MigrationRecords = ()
     git: SavedGitSource | None = None
+    certificate_releases: dict[str, str] = {}
 
     @property
     def git_source(self) -> SavedGitSource | None:

@@ -9,6 +9,7 @@ from msgspec import Struct, field
 
 from consensus.model.compose_adoption import Adoption
 from consensus.model.deployment import FailedReplica
+from consensus.model.moment import Moment
 from consensus.model.ownership import AuthorRights, Person
 from consensus.model.stack_checkpoint import ReplacedObjects
 
@@ -208,6 +209,9 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
         replaces: the number of the deploy that was current before this one, which a restore may have made current. It
             is 0 if that deploy is not in this stack's history. It is None if this deploy has not succeeded, is the
             stack's first, or ran below feature level 8.
+        created_index, finished_index: see `Moment`.
+        secret_versions: the versions that the deploy read of the secrets that its variables refer to, by row key. Empty
+            below feature level 9.
     """
 
     stack: str
@@ -241,6 +245,9 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
     migrations: dict[str, Migration] = field(default_factory=dict)
     previous_settings: int | None = None
     replaces: int | None = None
+    created_index: int = 0
+    finished_index: int = 0
+    secret_versions: dict[str, int] = field(default_factory=dict)
 
     @property
     def id(self) -> str:
@@ -267,6 +274,14 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def changes_nothing(self) -> bool:
         return all(each.change in ("none", "start") for each in self.changes)
+
+    @property
+    def creation(self) -> Moment:
+        return Moment(self.created_at_s, self.created_index)
+
+    @property
+    def end(self) -> Moment:
+        return Moment(self.finished_at_s or 0.0, self.finished_index)
 
 
 def make_deploy_id(stack: str, number: int) -> str:

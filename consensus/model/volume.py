@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from consensus.model.image_and_env_validation import HIDDEN
 from consensus.model.migration_record import MigrationRecords
+from consensus.model.moment import Moment
 from consensus.model.mount_passwords import hide_passwords
 from consensus.model.mount_source import MountSource, Separation
 from consensus.model.namespace import DEFAULT, strip_namespace
@@ -70,6 +71,7 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
         sources: the mounted sources whose home it is. Empty for a named volume, and None if that is not recorded, as
             for a volume that an earlier version has created.
         separations: the sources that a user has decided to keep apart from this data.
+        created_index: see `Moment`.
     """
 
     name: str
@@ -91,6 +93,7 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
     migrations: MigrationRecords = ()
     sources: tuple[MountSource, ...] | None = None
     separations: tuple[Separation, ...] = ()
+    created_index: int = 0
 
     @property
     def mount_options_sealed(self) -> bytes | None:
@@ -187,3 +190,7 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
                 yield name, f"expected text without spaces, got {hide_passwords(text)!r}"
         if HIDDEN in (self.mount_options or "") and self.mount_options_sealed is None:
             yield "mount_options", f"expected the password, got {HIDDEN}"
+
+    @property
+    def creation(self) -> Moment:
+        return Moment(self.created_at_s, self.created_index)

@@ -187,6 +187,7 @@ class KeptCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):
         size: None until the copy is found, and if the daemon cannot read the engine's files.
         comparison: the result of comparing the copy with `base`; None until the node has done so.
         migrations: the volume's `migrations` when the copy was replaced.
+        kept_index: see `Moment`.
     """
 
     id: str
@@ -202,6 +203,7 @@ class KeptCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):
     base: FailoverBaseline | None = None
     comparison: Comparison | None = None
     migrations: MigrationRecords = ()
+    kept_index: int = 0
 
     @property
     def is_partial(self) -> bool:

@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from consensus.model.alert import AlertKind
 from consensus.model.deployment import DeploymentStatus, FailedReplica
+from consensus.model.legacy_messages import parse_run_failure
 from consensus.model.namespace import strip_namespace
 from consensus.model.pipeline_run import CLONE, DEPLOY, IMAGE, PipelineRun, PipelineRunStatus
 from consensus.model.stack_deploy import DeployFailure, ObjectChange, StackDeploy, StackDeployStatus
@@ -43,8 +44,6 @@ _DEPENDENCY = re.compile(r"(\S+), which it depends on, has (?:failed|ended): (.*
 """Matches the text of `describe_failed_dependency`."""
 _ADVICE = re.compile(r"\. (?=If the new|Fix the cause)|; (?=`hivemind stack rollback )")
 """Matches where the leader has appended the next step to a deploy's message."""
-_CONFLICT = re.compile(r": (?:try again after `|wait for that|wait for its end)|stays stopped, because its data")
-"""Matches the refusal of a deploy because of another operation; see `OperationClaim.explain_refusal`."""
 _STAGES: tuple[tuple[Stage, re.Pattern[str]], ...] = (
     ("pull", re.compile(r"\bpull|no image")),
     ("placement", re.compile("no node fits|never will")),
@@ -126,9 +125,8 @@ def find_root_cause(state: State, entry: HistoryEntry) -> RootCause | None:
 def _find_run_root_cause(run: PipelineRun) -> RootCause:
     first, *lines = run.message.split("\n")
     reason = first.removeprefix(f"{run.step}: ")
-    stage: Stage = "build" if " was not built: " in reason else _STEPS.get(run.step, "test")
-    if stage == "config" and _CONFLICT.search(reason):
-        stage = "conflict"
+    failure = run.failure or parse_run_failure(run.step, reason)
+    stage: Stage = failure if failure in ("build", "conflict") else _STEPS.get(run.step, "test")
     message = f"the step {run.step} failed: {reason}" if stage == "test" else reason
     return RootCause(stage=stage, message=message, reason=reason, last_lines=[each[2:] for each in lines])
 

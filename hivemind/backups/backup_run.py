@@ -285,6 +285,7 @@ class StackBackupRun:
             name=stack,
             number=self._run.number,
             at_s=at_s,
+            index=self._run.started_index,
             uncovered=uncovered | excluded | unread,
         )
 

@@ -29,7 +29,13 @@ from hivemind.git_deploy_worker.deploy_by_format import deploy_checkout_and_wait
 from hivemind.interruptible import run_interruptible
 from hivemind.terminal.control_escaping import escape_control_sequences
 from hivemind.terminal.notes_and_exit_codes import ExitCode, suppress_repeated_warnings
-from runtime.pipelines.deploy_process_protocol import REASON_PREFIX, RETRY_EXIT_CODE, DeployRequest
+from runtime.pipelines.deploy_process_protocol import (
+    BLOCKED_EXIT_CODE,
+    BUILD_EXIT_CODE,
+    REASON_PREFIX,
+    RETRY_EXIT_CODE,
+    DeployRequest,
+)
 
 T = TypeVar("T")
 _MEMORY_BYTES = 4 * 1024**3
@@ -81,7 +87,7 @@ def deploy_and_get_exit_code(connection: LoopbackConnection, request: DeployRequ
         # Strip the checkout's path, which differs in each run and means nothing to the user.
         reason = _describe_error(error).replace(f"{request.checkout}/", "").replace(request.checkout, ".")
         click.echo(REASON_PREFIX + escape_control_sequences(" ".join(reason.splitlines())))
-        code = RETRY_EXIT_CODE if _is_temporary_error(error) else ExitCode.GENERAL
+        code = _choose_exit_code(error)
     else:
         code = 0
     return code
@@ -93,5 +99,9 @@ def _describe_error(error: BaseException) -> str:
     return error.summary if isinstance(error, ImageNotBuilt) else str(error)
 
 
-def _is_temporary_error(error: BaseException) -> bool:
-    return isinstance(error, ServerUnreachable) or (isinstance(error, ApiError) and error.status in RETRYABLE)
+def _choose_exit_code(error: BaseException) -> int:
+    if isinstance(error, ServerUnreachable) or (isinstance(error, ApiError) and error.status in RETRYABLE):
+        return RETRY_EXIT_CODE
+    if isinstance(error, ApiError) and error.headers.get("X-Hivemind-Blocked") == "true":
+        return BLOCKED_EXIT_CODE
+    return BUILD_EXIT_CODE if isinstance(error, ImageNotBuilt) else ExitCode.GENERAL

@@ -1,16 +1,22 @@
 """The protocol between a node and the child process that deploys a stack from a git checkout.
 
-This defines the process's input, the markers in its output, and its exit code for a retry.
+This defines the process's input, the markers in its output, and its exit codes.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from msgspec import Struct
 
+from consensus.model.pipeline_run import RunFailure
 from consensus.model.pipeline_stack import PipelineStack
 
 RETRY_EXIT_CODE = 75
 """The exit code if the cluster did not respond, as during an election: EX_TEMPFAIL of sysexits.h."""
+BUILD_EXIT_CODE, BLOCKED_EXIT_CODE = 80, 81
+FAILURES: Mapping[int, RunFailure] = {BUILD_EXIT_CODE: "build", BLOCKED_EXIT_CODE: "conflict"}
+"""The kinds of failure that have their own exit code."""
 REASON_PREFIX = "\x1e"
 """The prefix of the output line that says why the deploy failed."""
 READ_PATH_PREFIX = "\x1f"

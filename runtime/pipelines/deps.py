@@ -11,6 +11,7 @@ from msgspec import Struct
 from consensus.commands import AnyCommand, PinHostKey
 from consensus.model.namespace import format_for_command
 from consensus.model.pipeline import Pipeline
+from consensus.model.pipeline_run import RunFailure
 from consensus.model.ssh import PinnedHostKey, parse_ssh_address
 from consensus.replica.watch import AppliedIndexWatch
 from runtime.data_mounts.memory_folder import MemoryFolder
@@ -28,6 +29,10 @@ from runtime.tasks.image_pulls import ImagePuller
 
 class StepFailed(Exception):
     """A step failed, which ends the pipeline run. The message says why."""
+
+    def __init__(self, message: str, failure: RunFailure = "other") -> None:
+        super().__init__(message)
+        self.failure: RunFailure = failure
 
 
 class Builder(Protocol):

@@ -66,7 +66,7 @@ class PipelineAttempt:
             raise self._progress.make_step_failure(f"a disk of node {self._tools.node_id} is nearly full")
         if failure is not None:
             # Mask secrets, because the reason is stored in the cluster and sent to external servers.
-            raise StepFailed(self._progress.mask_secrets(str(failure)))
+            raise StepFailed(self._progress.mask_secrets(str(failure)), failure.failure)
 
     async def _cancel_when_disk_is_full(self, steps: trio.CancelScope) -> None:
         await self._tools.conditions.wait_until_set(ConditionKind.DISK_FULL)

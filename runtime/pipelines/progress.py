@@ -12,7 +12,7 @@ from consensus.commands import (
     ReportIgnoredFile,
     WatchStackFiles,
 )
-from consensus.model.pipeline_run import CLONE, CaseCounts, Commit, PipelineRun
+from consensus.model.pipeline_run import CLONE, CaseCounts, Commit, PipelineRun, RunFailure
 from consensus.model.pipeline_stack import IgnoredFile
 from runtime.pipelines.deps import PipelineDeps, StepFailed
 
@@ -93,7 +93,7 @@ class AttemptProgress:
     async def append_log_line(self, line: str) -> None:
         await self.append_log([line])
 
-    def make_step_failure(self, reason: str) -> StepFailed:
+    def make_step_failure(self, reason: str, failure: RunFailure = "other") -> StepFailed:
         """Return the exception for a failure of the current step, including the step's last log lines."""
         lines = "".join(f"\n  {line[:300]}" for line in self._last if line.strip())
-        return StepFailed(f"{self.step}: {reason}{lines}")
+        return StepFailed(f"{self.step}: {reason}{lines}", failure)

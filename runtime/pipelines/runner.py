@@ -15,7 +15,8 @@ import structlog
 import trio
 
 from consensus.commands import AnyCommand, EndPipelineRun
-from consensus.model.pipeline_run import PipelineRun
+from consensus.log.feature_levels import STORED_DECISIONS
+from consensus.model.pipeline_run import PipelineRun, RunFailure
 from consensus.outcomes import Refusal
 from consensus.replica.background_proposals import retry_until_committed
 from consensus.replica.proposer import Proposer
@@ -150,11 +151,14 @@ class PipelineRunner:
             return  # The pipeline and its runs were just deleted.
         log.info("pipeline_run_begins", pipeline=pipeline.name, run=run.id, attempt=run.attempt)
         reason = ""
+        failure: RunFailure = "other"
         try:
             await self._tools.logs.begin(run.id)
             await trio.to_thread.run_sync(lambda: (folder / "source").mkdir(mode=0o700, parents=True))
             await PipelineAttempt(pipeline, run, self._tools, self._stacks, folder)()
-        except (StepFailed, OSError) as error:
+        except StepFailed as error:
+            reason, failure = str(error)[:_MAX_REASON_LENGTH], error.failure
+        except OSError as error:
             reason = str(error)[:_MAX_REASON_LENGTH]
         except Exception as error:
             reason = f"internal error: {type(error).__name__}: {error}"[:_MAX_REASON_LENGTH]
@@ -164,7 +168,9 @@ class PipelineRunner:
         now = self._fsm.state.pipeline_runs.get(run.id)
         if not reason and now is not None and now.has_begun_deployment:
             return  # The leader ends the run when its deployment ends.
+        if not reason or self._fsm.state.feature_level < STORED_DECISIONS:
+            failure = ""
         try:
-            await self._tools.report(EndPipelineRun(run_id=run.id, attempt=run.attempt, reason=reason))
+            await self._tools.report(EndPipelineRun(run_id=run.id, attempt=run.attempt, reason=reason, failure=failure))
         except StepFailed as refusal:
             log.info("pipeline_run_ended_elsewhere", run=run.id, reason=str(refusal))

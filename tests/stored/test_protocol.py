@@ -31,6 +31,8 @@ HARMLESS_TEXTS = {
         "consensus.queries.network.unserved_domains.suggest_deploy_command",
         "`hivemind stack deploy {}` in the project's directory",
     ),
+    # Only the leader composes this text now. `is_rollout_of_secret` still recognises it in old deployments.
+    ("consensus.queries.apps.secret_and_config_rollouts._describe_new_version", "{} {} has version {}"),
     # A part of a regular expression in 0.5.0. Later releases parse escapes in character classes, and that must stay.
     ("consensus.model.path_patterns._translate", "[{}]"),
 }

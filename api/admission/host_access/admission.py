@@ -235,8 +235,9 @@ def _reject_if_node_access_gained(state: State, deployment: Deployment) -> None:
     app = state.apps.get(deployment.app)
     if app is None or not has_node_privileges(state, app.spec):
         return
+    # A deployment from below feature level 9 has only its time.
     earlier = [entry.revision for entry in app.history if entry.created_at_s <= deployment.created_at_s]
-    then = state.specs.get((app.name, max(earlier, default=0)))
+    then = state.specs.get((app.name, deployment.revision_at_creation or max(earlier, default=0)))
     if then is None or not has_node_privileges(state, then):
         raise Conflict(
             f"{strip_namespace(app.name)!r} may have had no access to its node when this deployment was"

@@ -231,7 +231,7 @@ RULES: Mapping[type[Struct], Mapping[str, FieldAccessRule]] = {
         **_map_fields_to_rule(
             UNRESTRICTED, "name namespace size labels created_at_s node_id without_quota cloned_from snapshot"
         ),
-        **_map_fields_to_rule(UNRESTRICTED, "restored_line migrations"),
+        **_map_fields_to_rule(UNRESTRICTED, "restored_line migrations created_index"),
         # No request sets them on a new volume, and they only choose among the volumes of a namespace.
         **_map_fields_to_rule(UNRESTRICTED, "sources separations"),
         "access": CONFINED,

@@ -103,5 +103,5 @@ def _has_newly_configured_files(pipeline: Pipeline, method: Format) -> bool:
     Doing so selects the deploy method, just as `--type` does.
     """
     assert pipeline.spec.stack_config is not None
-    is_edited = pipeline.deployed is None or pipeline.deployed.at_s < pipeline.updated_at_s
+    is_edited = pipeline.deployed is None or pipeline.last_update.is_after(pipeline.deployed.moment)
     return bool(pipeline.spec.stack_config.files) and (is_edited or method == "dockerfile")

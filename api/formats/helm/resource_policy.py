@@ -20,6 +20,7 @@ from api.dispatch.call import Call
 from api.formats.helm.releases import VIEW_VALUES_PERMISSION, Revision, get_release_name
 from api.formats.kubernetes.manifests import Document, read_metadata
 from api.specs.stored_input_guard import limit_to_author_permissions
+from consensus.model.certificate import Certificate
 from consensus.model.secret import Secret
 from consensus.model.secret_and_config_versions import OBJECT, SecretOrConfigMetadata, find_kubernetes_origin
 from consensus.queries.namespace_authorization import make_namespace_lookup
@@ -64,6 +65,13 @@ def is_created_by_release(row: SecretOrConfigMetadata, release: Secret) -> bool:
     return OBJECT in row.labels and row.created_at_s >= release.created_at_s
 
 
+def _is_uploaded_by_release(row: Certificate, release: Secret) -> bool:
+    """Return whether the release created a certificate. One without a recorded owner must be no older than it."""
+    if row.release is None:
+        return row.created_at_s >= release.created_at_s
+    return row.release == get_release_name(release)
+
+
 def select_owned_objects(state: State, release: Secret, wanted: DesiredObjects) -> DesiredObjects:
     """Narrow `wanted` to the existing objects that the release created, ignoring others with the same names."""
     name = get_release_name(release)
@@ -87,7 +95,7 @@ def select_owned_objects(state: State, release: Secret, wanted: DesiredObjects) 
         jobs=own(wanted.jobs, "jobs", lambda job: job.spec.labels.get(OWNER) == name),
         secrets=own(wanted.secrets, "secrets", lambda row: is_created_by_release(row, release)),
         configs=own(wanted.configs, "config_files", lambda row: is_created_by_release(row, release)),
-        certificates=own(wanted.certificates, "certificates", lambda row: row.created_at_s >= release.created_at_s),
+        certificates=own(wanted.certificates, "certificates", lambda row: _is_uploaded_by_release(row, release)),
         policies={each: row for each, row in policies.items() if row is not None and row.labels.get(OWNER) == name},
     )
 

@@ -31,7 +31,7 @@ from api.deploy_engine.variable_validation import check_variable_references, use
 from api.dispatch.call import Call, raise_for_problems
 from api.formats.compose.stored.rendered_specs import collect_deployed_objects, load_source_and_rendered_specs
 from api.formats.compose.stored.secret_variables import mark_secret_overrides
-from api.http.errors import Conflict, InvalidRequest, NotFound, translate_refusal
+from api.http.errors import Blocked, Conflict, InvalidRequest, NotFound, translate_refusal
 from api.stacks.compose_deploy import StackAnswer
 from api.stacks.settings.rendering import has_non_database_services, render_settings_change
 from api.views.stack import LABEL
@@ -68,7 +68,7 @@ async def _attempt_settings_change(call: Call, stack: str, body: StackSettingsCh
 
     state = call.state
     if reason := explain_step_refusal(state, OperationStep.SETTINGS_CHANGE, stack):
-        raise Conflict(reason)
+        raise Blocked(reason)
     call.require_named_row_unchanged("secrets", stack, SETTINGS_SECRET)
     newest = find_newest_deploy(state, stack)
     submission = SubmitOptions(

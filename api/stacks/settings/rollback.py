@@ -33,7 +33,7 @@ from api.deploy_engine.settings_store import (
     plan_settings_update,
     translate_secret_unavailable,
 )
-from api.deploy_engine.variable_secrets import find_referenced_secrets, list_versions_until, resolve_secret_variables
+from api.deploy_engine.variable_secrets import find_referenced_secrets, find_version_read_by, resolve_secret_variables
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.compose.stored.legacy_stack_import import import_legacy_rollback_target
@@ -187,18 +187,20 @@ def _with_secret_values_of_deploy(
 ) -> tuple[StackSettings, list[str]]:
     """Return `settings` with the values that their referenced secrets had for the deploy `row`. Raises ApiError.
 
-    Also returns the names of the secrets whose version from that time is no longer stored.
+    Also returns the names of the secrets whose version from that deploy is no longer stored.
     """
     state, stack = call.state, row.stack
     reader, _ = find_deploy_that_read_secrets(list_deploys(state, stack), row.number, row.objects.rendering)
-    at_s = (reader or row).created_at_s
+    reader = reader or row
     unrestored = [
         strip_namespace(each.name)
         for each in find_referenced_secrets(state, stack, settings)
-        if not list_versions_until(state, each, at_s)
+        if find_version_read_by(state, each, reader) is None
     ]
     with translate_secret_unavailable():
-        return resolve_secret_variables(state, call.deps.secret_values.open, stack, settings, at_s=at_s), unrestored
+        return resolve_secret_variables(
+            state, call.deps.secret_values.open, stack, settings, read_by=reader
+        ), unrestored
 
 
 async def plan_exact_settings_restore(call: Call, stack: str, objects: ReplacedObjects) -> RestoredSettings:

@@ -75,6 +75,6 @@ def _has_failed_update(state: State, job: Job, name: str) -> bool:
     """Return whether the app is still at its old version because the update deployed with the job has failed."""
     app = state.apps[name]
     last = state.find_active_deployment(app) or state.deployments.get(app.failed_rollout or "")
-    if last is None or last.created_at_s < job.updated_at_s:
+    if last is None or job.last_update.is_after(last.creation):
         return False
     return last.id == app.failed_rollout or last.status is DeploymentStatus.ROLLING_BACK

@@ -10,11 +10,12 @@ from __future__ import annotations
 from msgspec import Struct
 
 from consensus.model.app import App
-from consensus.model.deployment import DeploymentStatus
+from consensus.model.deployment import Deployment, DeploymentStatus
+from consensus.model.legacy_messages import is_rollout_of_secret
 from consensus.model.mounts import DataMount
 from consensus.model.namespace import strip_namespace
 from consensus.model.secret import Secret
-from consensus.model.secret_and_config_versions import SecretOrConfigMetadata
+from consensus.model.secret_and_config_versions import SecretOrConfigMetadata, make_version_row_key
 from consensus.queries.apps import secret_and_config_usage
 from consensus.queries.stacks.database_passwords import find_auto_rotating_server, is_outdated
 from consensus.queries.stacks.stack_deploys import is_app_down
@@ -32,10 +33,12 @@ class PendingSecretAndConfigVersions(Struct, frozen=True):
     """The new versions that are pending for an app.
 
     `texts` describes them, as in ``secret db-password has version 3``. `since_s` is the Unix time of the latest one.
+    `versions` has their numbers, keyed as in `App.data_versions`.
     """
 
     texts: list[str]
     since_s: float
+    versions: dict[str, int]
 
 
 def follows_newest_version(state: State, table: str, mount: DataMount) -> bool:
@@ -63,10 +66,19 @@ def has_pending_version(state: State, app: App, table: str, mount: DataMount) ->
 def _awaits_database_password_rollout(state: State, app: App, secret: Secret) -> bool:
     if not is_outdated(app, secret):
         return False
-    reason = _describe_new_version("secrets", secret)
-    attempts = (each for each in state.list_deployments(app.name) if reason in each.reason.split(", "))
+    attempts = (each for each in state.list_deployments(app.name) if _is_attempt_for(state, each, secret))
     failures = sum(each.status.finished and each.status is not DeploymentStatus.COMPLETED for each in attempts)
     return failures < PASSWORD_ATTEMPTS
+
+
+def _is_attempt_for(state: State, deployment: Deployment, secret: Secret) -> bool:
+    """Return whether the leader created `deployment` for the secret's newest version."""
+    if not deployment.triggers:
+        return is_rollout_of_secret(deployment.reason, strip_namespace(secret.name), secret.version)
+    version = state.secret_versions[make_version_row_key(secret.name, secret.version)]
+    is_same_number = deployment.triggers.get(f"secrets/{secret.name}") == secret.version
+    # A secret that was deleted and created again reuses the numbers.
+    return is_same_number and version.created_index <= deployment.created_index
 
 
 def awaits_database_server(state: State, app: App) -> bool:
@@ -96,6 +108,7 @@ def _describe_new_version(table: str, row: SecretOrConfigMetadata) -> str:
 def find_versions_to_roll_out(state: State, app: App) -> PendingSecretAndConfigVersions | None:
     """Return the new versions for which the leader will redeploy `app`, or None if there are none."""
     texts: dict[str, None] = {}
+    versions: dict[str, int] = {}
     since_s = 0.0
     for table in _RESOURCE_TYPES:
         rows = getattr(state, table)
@@ -103,5 +116,6 @@ def find_versions_to_roll_out(state: State, app: App) -> PendingSecretAndConfigV
             if has_pending_version(state, app, table, mount):
                 row = rows[mount.name]
                 texts[_describe_new_version(table, row)] = None
+                versions[f"{table}/{mount.name}"] = row.version
                 since_s = max(since_s, row.updated_at_s)
-    return PendingSecretAndConfigVersions(list(texts), since_s) if texts else None
+    return PendingSecretAndConfigVersions(list(texts), since_s, versions) if texts else None

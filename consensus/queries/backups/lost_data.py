@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterator
 from msgspec import Struct
 
 from consensus.log.feature_levels import PARTIAL_RESTORES
+from consensus.model.moment import Moment
 from consensus.model.mounts import normalize_path
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import Volume
@@ -103,7 +104,7 @@ def map_host_path_homes(state: State, stack: str) -> dict[str, str]:
     if good is not None and good.report.host_paths:
         homes |= good.report.host_paths
         for row in list_restores(state, stack):
-            if row.swapped_at_s is not None and row.swapped_at_s > good.started_at_s:
+            if row.swap.is_after(good.start):
                 homes |= {each.path: each.node_id for each in row.paths}
         mounted = map_host_paths_to_nodes(state, stack)
         homes = {path: node_id for path, node_id in homes.items() if path in mounted}
@@ -125,7 +126,7 @@ def list_usable_kept_copies(state: State, volume: Volume) -> list[KeptCopy]:
         copy
         for copy in list_kept_copies(state, volume)
         if copy.found and not copy.is_partial and not is_node_lost_or_removed(state, copy.node_id)
-        if copy.reason != "deleted" and copy.kept_at_s >= volume.created_at_s
+        if copy.reason != "deleted" and not volume.creation.is_after(Moment(copy.kept_at_s, copy.kept_index))
     ]
 
 

@@ -6,13 +6,14 @@ A restore fetches the data, stops the stack, and then replaces its volumes and s
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 
 from msgspec.structs import replace
 
 from consensus.model.app_spec import HOOK_LABEL, RELEASE_LABEL, STACK_LABEL
 from consensus.model.backup_selection import paths_overlap
 from consensus.model.cluster_image import ClusterImage, ImageVersion
+from consensus.model.moment import Moment
 from consensus.model.mounts import normalize_path
 from consensus.model.namespace import strip_namespace
 from consensus.model.recovery_point import RecoveryPoint
@@ -83,17 +84,26 @@ def list_incomplete_data(row: Restore) -> list[str]:
     return [*names, *(each.path for each in row.paths if not each.is_applied)]
 
 
-def find_discarding_restore(state: State, stack: str, name: str, at_s: float) -> Restore | None:
-    """Return the restore that has discarded what a volume or host path contained at the Unix time `at_s`, if any."""
-    until_s = math.inf
+def find_discarding_restore(
+    state: State, stack: str, name: str, data: Moment, point_indexes: Mapping[str, int]
+) -> Restore | None:
+    """Return the restore that has discarded what a volume or host path contained at the moment `data`, if any.
+
+    `point_indexes` has the known log indexes of recovery points, by id.
+    """
+    until = Moment(math.inf)
     for row in reversed(list_restores(state, stack)):
         volume = row.find_volume(name)
         restored = volume or next((each for each in row.paths if each.path == name and each.is_applied), None)
         # A later restore of older data, such as an undo, cancels this one.
-        if restored is None or row.swapped_at_s is None or row.swapped_at_s >= until_s:
+        if restored is None or not row.is_swapped or not until.is_after(row.swap):
             continue
-        until_s = max(row.get_source(restored.backup).at_s, 0.0 if volume is None else volume.until_s)
-        if until_s < at_s <= row.swapped_at_s:
+        source = row.get_source(restored.backup)
+        undone = state.restores.get(make_restore_id(stack, source.undoes))
+        until = Moment(source.at_s, point_indexes.get(source.point, 0)) if undone is None else undone.swap
+        if volume is not None and volume.until_s > source.at_s:
+            until = Moment(volume.until_s)
+        if data.is_after(until) and not data.is_after(row.swap):
             return row
     return None
 
@@ -141,7 +151,7 @@ def _list_workloads_unaffected_by_data(state: State, row: Restore) -> tuple[str,
 def was_restored_while_queued(state: State, deploy: StackDeploy) -> bool:
     """Return whether a restore replaced the stack while the deploy was waiting for that restore."""
     row = state.restores.get(make_restore_id(deploy.stack, deploy.follows_restore))
-    return row is not None and row.swapped_at_s is not None and row.swapped_at_s >= deploy.created_at_s
+    return row is not None and row.is_swapped and not deploy.creation.is_after(row.swap)
 
 
 def is_held(state: State, spec: WorkloadSpec) -> bool:

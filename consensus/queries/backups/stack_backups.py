@@ -111,6 +111,8 @@ def find_last_backup_of_volume(state: State, volume: Volume) -> PointResult | No
     good = get_stack_backup_state(state, volume.namespace).last_good
     if good is None or strip_namespace(volume.name) not in good.report.volumes:
         return None
+    if volume.created_index and good.ended_index:
+        return good if good.ended_index >= volume.created_index else None
     return good if good.ended_at_s >= volume.created_at_s or volume.created_at_s in good.postdated_s else None
 
 
@@ -192,11 +194,11 @@ def compute_next_backup_s(state: State, stack: str, now_s: float) -> float:
     # Likewise, if the cluster is lost, a stack without data should come back with its newest deploy.
     needs_code = list_keys(state, "databases", stack) or (not volumes and _has_images_not_backed_up(state, stack, last))
     deploy = find_newest_deploy(state, stack) if needs_code else None
-    if deploy is not None and deploy.finished_at_s is not None and deploy.finished_at_s > last.started_at_s:
+    if deploy is not None and deploy.finished_at_s is not None and deploy.end.is_after(last.start):
         changes.append(deploy.finished_at_s)
     # Otherwise the newest recovery point would still contain the data that a restore has replaced.
     restore = find_newest_restore(state, stack)
-    if restore is not None and restore.swapped_at_s is not None and restore.swapped_at_s > last.started_at_s:
+    if restore is not None and restore.swapped_at_s is not None and restore.swap.is_after(last.start):
         changes.append(restore.swapped_at_s)
     return min([scheduled_s, *(max(at_s, last.ended_at_s) + FIRST_DELAY_S for at_s in changes)])
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import chain
 
 from consensus.log.feature_levels import SAVED_GIT_SOURCES
+from consensus.model.moment import Moment
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineRun, PipelineRunStatus
 from consensus.model.pipeline_stack import PipelineStack
@@ -65,8 +66,8 @@ def find_run_of_desired_commit(state: State, pipeline: Pipeline) -> PipelineRun 
     return next((run for run in runs if run.commit is not None and run.commit.hash), None)
 
 
-def map_rotated_secrets(state: State, pipeline: Pipeline, since_s: float) -> dict[str, str]:
-    """Return the pipeline's variable secrets that got a new value after `since_s`, by variable name.
+def map_rotated_secrets(state: State, pipeline: Pipeline, since: Moment) -> dict[str, str]:
+    """Return the pipeline's variable secrets that got a new value after `since`, by variable name.
 
     The key "" stands for `variables_secret`.
     """
@@ -75,9 +76,8 @@ def map_rotated_secrets(state: State, pipeline: Pipeline, since_s: float) -> dic
 
     def is_rotated(secret: str) -> bool:
         key = find_row_key(home, pipeline.secret_namespace, secret)
-        return (
-            key is not None
-            and state.secret_versions[make_version_row_key(key, state.secrets[key].version)].created_at_s > since_s
-        )
+        return key is not None and state.secret_versions[
+            make_version_row_key(key, state.secrets[key].version)
+        ].creation.is_after(since)
 
     return {variable: secret for variable, secret in named.items() if is_rotated(secret)}

@@ -6,8 +6,9 @@ from collections.abc import Iterator
 
 from consensus.model.added_database import find_added_database_volume
 from consensus.model.app import App
+from consensus.model.moment import Moment
 from consensus.model.namespace import strip_namespace
-from consensus.model.stack_deploy import Migration, MigrationStatus, StackDeploy, StackDeployStatus
+from consensus.model.stack_deploy import Migration, MigrationStatus, StackDeploy, StackDeployStatus, make_deploy_id
 from consensus.model.stack_state import CurrentDeploy
 from consensus.store import secondary_indexes
 from consensus.store.state import State
@@ -88,3 +89,9 @@ def _awaits_rollback(row: StackDeploy) -> bool:
     if row.is_queued_rollback:
         return not row.follows_restore
     return row.status is StackDeployStatus.ROLLING_BACK and row.rollback_changes is None
+
+
+def find_creation(state: State, stack: str, current: CurrentDeploy) -> Moment:
+    """Return when the stack's current deploy was submitted. Only the time is known if it is not in the history."""
+    row = state.stack_deploys.get(make_deploy_id(stack, current.number))
+    return Moment(current.created_at_s) if row is None else row.creation

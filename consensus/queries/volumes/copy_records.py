@@ -35,7 +35,7 @@ def list_kept_copies(state: State, volume: Volume) -> list[KeptCopy]:
     """Return the kept copies of a volume and of earlier volumes with the same name, newest first."""
     name = volume.namespace, strip_namespace(volume.name)
     copies = (state.kept_copies[key] for key in state.find(secondary_indexes.KEPT_COPIES_BY_VOLUME, name))
-    return sorted(copies, key=lambda copy: (-copy.kept_at_s, copy.id))
+    return sorted(copies, key=lambda copy: (-copy.kept_index, -copy.kept_at_s, copy.id))
 
 
 def list_full_volumes(state: State) -> list[tuple[str, str]]:

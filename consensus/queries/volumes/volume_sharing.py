@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Literal
 
 from consensus.model.app import revision_to_log_index
+from consensus.model.moment import find_latest
 from consensus.model.mounts import BindMount, VolumeMount
 from consensus.model.namespace import strip_namespace
 from consensus.model.task import Task
@@ -48,14 +49,14 @@ def find_sharing_in_history(
     has been a writer but never together with the other.
     """
     # A restore may have brought back a version that no retained deploy has.
-    restored_at_s = max((row.swapped_at_s or 0.0 for row in list_restores(state, stack)), default=0.0)
+    restored = find_latest(row.swap for row in list_restores(state, stack))
     alone = set[str]()
     for row in list_deploys(state, stack):
         specs = {name: row.objects.apps.get(name) or row.objects.jobs.get(name) for name in (one, other)}
         writers = {name for name, spec in specs.items() if volume in map_writable_mounts(spec)}
         if len(writers) == len(specs):
             return "shared"
-        if row.created_at_s >= restored_at_s:
+        if not restored.is_after(row.creation):
             alone |= writers
     return "apart" if alone == {one, other} else "unknown"
 

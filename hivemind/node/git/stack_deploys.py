@@ -42,7 +42,7 @@ from hivemind.deploying.sops import KEY_VARIABLE
 from hivemind.git_deploy_worker.start import COMMAND
 from hivemind.orchestrator.stacks.stack_deploys import make_rollback_or_fail_command
 from runtime.backoff import Backoff
-from runtime.pipelines.deploy_process_protocol import RETRY_EXIT_CODE, DeployRequest
+from runtime.pipelines.deploy_process_protocol import FAILURES, RETRY_EXIT_CODE, DeployRequest
 from runtime.pipelines.deps import StepFailed
 from runtime.pipelines.progress import AttemptProgress
 from runtime.pipelines.stack_deploy_process import run_deploy_process
@@ -132,7 +132,8 @@ class GitStackDeployer:
             if code == 0:
                 return
             if code != RETRY_EXIT_CODE or tries == _MAX_ATTEMPTS:
-                raise progress.make_step_failure(reason or f"the deploy process exited with code {code}")
+                reason = reason or f"the deploy process exited with code {code}"
+                raise progress.make_step_failure(reason, FAILURES.get(code, "other"))
             await progress.append_log_line(f"{reason}; trying again")
             await trio.sleep(backoff.next_delay_s())
 

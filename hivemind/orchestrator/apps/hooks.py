@@ -49,7 +49,7 @@ def plan_hook_run_pruning(state: State) -> list[ForgetRuns]:
         elif deployment.status.finished:
             by_app.setdefault(deployment.app, []).append(deployment)
     for deployments in by_app.values():
-        deployments.sort(key=lambda deployment: (-deployment.created_at_s, deployment.id))
+        deployments.sort(key=lambda each: (-each.created_index, -each.created_at_s, each.id))
         stale += (deployment.id for deployment in deployments[KEPT_DEPLOYMENTS:])
     run_ids = sorted(run.id for owner in stale for run in state.list_runs(owner) if run.status.finished)
     return [ForgetRuns(run_ids)] if run_ids else []

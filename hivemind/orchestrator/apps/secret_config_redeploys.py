@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from consensus.commands import CreateDeployment
+from consensus.log.feature_levels import STORED_DECISIONS
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.deployment import Change
 from consensus.queries.apps.secret_and_config_rollouts import (
@@ -70,7 +71,13 @@ class SecretConfigRedeployPlanner:
         later = [news.since_s + SETTLE_S for news in waiting.values() if news.since_s + SETTLE_S > wall_s]
         self.due_at_s = min(self.due_at_s, *later, _INF)
         return [
-            CreateDeployment(app=name, change=Change(), execute=True, reason=", ".join(news.texts))
+            CreateDeployment(
+                app=name,
+                change=Change(),
+                execute=True,
+                reason=", ".join(news.texts),
+                triggers=news.versions if state.feature_level >= STORED_DECISIONS else {},
+            )
             for name, news in sorted(waiting.items())
             if news.since_s + SETTLE_S <= wall_s and name not in self._held
         ]

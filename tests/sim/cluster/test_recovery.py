@@ -514,10 +514,11 @@ def test_a_volume_without_a_backup_holds_back_only_what_needs_it(simulate, tmp_p
         ("restore backup", "third"),
         ("restore backup undo", "second"),
         ("restore backup undo undo", "third"),
+        ("restore backup set-clock-back undo", "second"),
     ],
 )
 def test_a_recovery_does_not_bring_back_data_that_a_restore_has_replaced(simulate, tmp_path, history, expected):
-    shop = Owner(simulate(nodes=1), tmp_path)
+    shop = Owner(simulate(nodes=1, seed=1), tmp_path)
     shop.deploy("shop", uploads=1)
     shop.init("--schedule", "off")
 
@@ -537,6 +538,8 @@ def test_a_recovery_does_not_bring_back_data_that_a_restore_has_replaced(simulat
         time.sleep(5)
         if step == "backup":
             back_up("third")
+        elif step == "set-clock-back":
+            Faults(shop.cluster).step_clock(1, -600)
         else:
             shop.run("backup", step, "shop", *("--point", first["id"]) * (step == "restore"))
     folder = locate()

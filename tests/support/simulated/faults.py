@@ -16,6 +16,7 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 
 from tests.support.simulated.cluster import SimulatedCluster, SimulatedNode, current_node
+from tests.support.simulated.host import current_host
 from tests.support.simulated.network import Link
 
 
@@ -94,6 +95,20 @@ class Faults:
         """Set the wall clock of a node's daemon and containers ahead, or with negative `seconds` back."""
         shifts_s = self._cluster.node(number).host.clock_shifts_s
         return self._begin(f"shift the clock of node {number} by {seconds:+g} s", _add(shifts_s, seconds))
+
+    def step_clock(self, number: int, seconds: float) -> None:
+        """Shift a node's clock as the first time synchronisation does, so that its daemon follows at once."""
+        self.shift_clock(number, seconds)
+        host = self._cluster.node(number).host
+
+        def adopt() -> None:
+            token = current_host.set(host)
+            try:
+                host.clock.adopt_system_time()
+            finally:
+                current_host.reset(token)
+
+        self._cluster.loop.call(adopt)
 
     def block_backup_target(self, *numbers: int) -> Fault:
         """Fail all operations on backup targets that are directories, on some nodes or by default on all."""
