@@ -9,15 +9,15 @@ import re
 from collections.abc import Callable
 
 from hivemind.client import ApiError, ClientError
+from hivemind.client.error_text import find_missing_object
 
-_MISSING = re.compile(r"there is no (?:app|container|service|volume|secret|config file)[a-z, ]* '(?:[^/']+/)?([^']+)'$")
 _REPLICA = re.compile(r"[-_](.+)[-_](\d+)")
 
 
 def suggest_unprefixed_name(error: ApiError, list_namespaces: Callable[[], list[str]]) -> str | None:
     """Return a hint if a name that was not found starts with a namespace prefix, and otherwise None."""
-    missing = _MISSING.match(error.message) if error.status == 404 else None
-    if missing is None or not ("_" in (name := missing[1]) or _REPLICA.search(name)):
+    kinds, name = find_missing_object(error) or ("", "")
+    if not ("_" in name or _REPLICA.search(name)):
         return None
     try:
         namespaces = list_namespaces()
@@ -27,7 +27,7 @@ def suggest_unprefixed_name(error: ApiError, list_namespaces: Callable[[], list[
         if not name.startswith((f"{namespace}_", f"{namespace}-")):
             continue
         rest = name.removeprefix(namespace)
-        replica = _REPLICA.fullmatch(rest) if "container" in error.message.partition("'")[0] else None
+        replica = _REPLICA.fullmatch(rest) if "container" in kinds else None
         own = rest[1:] if replica is None else f"{replica[1]}-{replica[2]}"
         return f"names have no project prefix here: try `-n {namespace} {own}`"
     return None

@@ -39,12 +39,6 @@ _UNKNOWN_CA_HINT = (
     "hivemind: at a node's own address, the certificate is from the cluster's CA. To trust it, log in with"
     " `hivemind login`, or set HIVEMIND_CA_FINGERPRINT to the output of `hivemind admin ca --fingerprint` on a node"
 )
-# Not compiled here, because only errors need them, and all commands import this module.
-_SERVICE_OF_APPS = r"service '\S+' is that of (\S+): it goes with its last app"
-_BUSY = r"deployment '(\S+)' of app '(\S+)' (?:goes on; wait for it|is paused; promote it) or roll it back"
-_MOUNTED = r"(volume '(?:(\S+)/)?\S+' is used by (.+?)): scale its apps to 0 first"
-_ABSENT = r"(secret|config file|certificate) '\S+' does not exist in namespace '(\S+)'$"
-_CALL = r"PUT /(?:security/)?([a-z-]+)/([^\s/?]+)(?:\?namespace=(\S+))?"
 _COMMANDS = {
     "apps": "app update {}",
     "jobs": "job update --name {}",
@@ -59,6 +53,7 @@ _COMMANDS = {
 
 def rewrite_api_hints_for_cli(message: str) -> str:
     """Rewrite an API error message to recommend CLI commands instead of API requests."""
+    from hivemind.client import error_text
 
     def command(call: re.Match[str]) -> str:
         noun, name, namespace = call.groups()
@@ -67,14 +62,14 @@ def rewrite_api_hints_for_cli(message: str) -> str:
         scope = f" -n {namespace}" if namespace else ""
         return f"`hivemind {_COMMANDS[noun].format(name)}{scope}`"
 
-    message = message.replace("with namespace=", "with -n")
-    if (busy := re.search(_BUSY, message)) is not None:
-        wait = f"wait {busy[2]}" if "wait for it" in busy[0] else f"deployment promote {busy[1]}"
+    message = message.replace(error_text.ADVISED_NAMESPACE, "with -n")
+    if (busy := re.search(error_text.BUSY_APP, message)) is not None:
+        wait = f"wait {busy[2]}" if busy[3] else f"deployment promote {busy[1]}"
         message = message.replace(busy[0], f"{busy[0]}: `hivemind {wait}` or `hivemind app rollback {busy[2]}`")
-    message = re.sub(_MOUNTED, _suggest_stop_command, message)
-    message = re.sub(_ABSENT, _suggest_list_command, message)
-    message = re.sub(_SERVICE_OF_APPS, r"\g<0>: `hivemind rm \1` deletes both", message)
-    return re.sub(_CALL, command, message)
+    message = re.sub(error_text.MOUNTED_VOLUME, _suggest_stop_command, message)
+    message = re.sub(error_text.ABSENT_OBJECT, _suggest_list_command, message)
+    message = re.sub(error_text.SERVICE_OF_APPS, r"\g<0>: `hivemind rm \1` deletes both", message)
+    return re.sub(error_text.ADVISED_REQUEST, command, message)
 
 
 def _suggest_stop_command(mounted: re.Match[str]) -> str:

@@ -7,13 +7,12 @@ from collections.abc import Callable
 
 from hivemind.cli.installed_version import read_installed_version
 from hivemind.client import ApiError, ClientError
-
-_UNKNOWN = re.compile(r"unknown field|unknown parameter|nothing at this path")
+from hivemind.client.error_text import is_anything_unknown
 
 
 def explain_older_node(error: ApiError, read_node_version: Callable[[], tuple[str, str]]) -> str | None:
     """Return a hint if an older node has rejected a field, parameter or path that it does not know, or else None."""
-    if error.status not in (400, 404, 422) or not _UNKNOWN.search(error.message):
+    if not is_anything_unknown(error):
         return None
     try:
         node_id, version = read_node_version()

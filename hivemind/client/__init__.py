@@ -37,7 +37,7 @@ continuity.py   state shared by the clients of one long command, so that it surv
 answers.py      decodes responses; sse.py: Server-Sent Events; multiplexed.py: stdout and stderr streams
 events.py       streams the events of one server
 exec.py         runs a command in a container (trio only)
-errors.py       the client's exceptions
+errors.py       the client's exceptions; error_text.py: recognises the errors that have no code of their own
 """
 
 from __future__ import annotations

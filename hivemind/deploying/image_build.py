@@ -9,6 +9,7 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote_plus
 
+from hivemind.client.error_text import is_unknown_parameter
 from hivemind.client.errors import ApiError
 from hivemind.deploying.errors import ImageNotBuilt
 from hivemind.deploying.events import OutputLine, Report
@@ -77,7 +78,7 @@ async def run_build(
     try:
         last = await send(options_in_body=size > _SAFE_URL_OPTIONS_SIZE)
     except ApiError as error:
-        if "unknown parameter 'options_in_body'" not in error.message:
+        if not is_unknown_parameter(error, "options_in_body"):
             raise
         if size > _MAX_URL_OPTIONS_SIZE:
             raise ImageNotBuilt(

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from hivemind.client.error_text import is_unknown_field, is_unknown_parameter, needs_feature_level
 from hivemind.client.errors import ApiError
 from hivemind.deploying.events import DeployWarning, Report
 
@@ -13,23 +13,18 @@ if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
 
 T = TypeVar("T")
-_WRITABLE_MOUNTS_UNSUPPORTED = re.compile(r"\.access: unknown field|unknown field\W+(access|x-writable)\b")
-_STAGES_UNSUPPORTED = re.compile(r"\bstage: unknown field|unknown field\W+stage\b")
-_DECRYPTED_UNSUPPORTED = re.compile(r"\bdecrypted: unknown field|unknown field\W+decrypted\b")
-_INITIAL_SYNC_UNSUPPORTED = re.compile(r"unknown parameter '(initial|node)'|needs feature level 9\b")
-_STACK_DEPLOYS_UNSUPPORTED = re.compile(
-    r"\b(atomic|timeout|restart): unknown field|unknown field\W+(atomic|timeout|restart)\b|needs feature level 6\b"
-)
 
 
 def is_stack_deploy_unsupported(error: ApiError) -> bool:
     """Return whether a request was rejected, without any effect, because the cluster is below feature level 6."""
-    return error.status in (400, 409) and _STACK_DEPLOYS_UNSUPPORTED.search(str(error)) is not None
+    return needs_feature_level(error, 6) or (
+        error.status == 400 and is_unknown_field(error, "atomic", "timeout", "restart")
+    )
 
 
 def is_initial_sync_unsupported(error: ApiError) -> bool:
     """Return whether the initial sync of a volume was rejected, without any effect, because a node is too old."""
-    return error.status in (400, 409) and _INITIAL_SYNC_UNSUPPORTED.search(str(error)) is not None
+    return needs_feature_level(error, 9) or is_unknown_parameter(error, "initial", "node")
 
 
 def drop_decrypted_field_if_rejected(body: Mapping[str, Any], error: ApiError, report: Report) -> dict[str, Any] | None:
@@ -37,7 +32,7 @@ def drop_decrypted_field_if_rejected(body: Mapping[str, Any], error: ApiError, r
 
     Otherwise return None.
     """
-    if "decrypted" not in body or not _DECRYPTED_UNSUPPORTED.search(str(error)):
+    if "decrypted" not in body or not is_unknown_field(error, "decrypted"):
         return None
     report(DeployWarning("decrypted values are stored as plain text until the nodes are upgraded"))
     return _without_field(body, "decrypted")
@@ -48,7 +43,7 @@ def send_with_optional_param(send: Callable[..., T], name: str) -> T:
     try:
         return send(**{name: "true"})
     except ApiError as error:
-        if f"unknown parameter {name!r}" not in error.message:
+        if not is_unknown_parameter(error, name):
             raise
     return send()
 
@@ -62,11 +57,11 @@ async def put_stack_with_fallbacks(client: AsyncRequests, path: str, body: Mappi
     try:
         return await client.put(path, body)
     except ApiError as error:
-        if "stage" in body and _STAGES_UNSUPPORTED.search(str(error)):
+        if "stage" in body and is_unknown_field(error, "stage"):
             return await put_stack_with_fallbacks(client, path, _without_field(body, "stage"), report)
         if (plain := drop_decrypted_field_if_rejected(body, error, report)) is not None:
             return await put_stack_with_fallbacks(client, path, plain, report)
-        if not _WRITABLE_MOUNTS_UNSUPPORTED.search(str(error)):
+        if not is_unknown_field(error, "access", "x-writable"):
             raise
     services, source = body["compose"]["services"], body["source"]
     older = {name: _drop_writable_flag_from_configs(service) for name, service in services.items()}

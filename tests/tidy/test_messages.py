@@ -5,7 +5,7 @@ Only consensus/model/legacy_messages.py reads sentences: those of older nodes, w
 
 import ast
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import pytest
 
@@ -23,7 +23,7 @@ EXCEPTIONS = {
     "hivemind/progress/diagnosis.py": _CHOOSES_ADVICE,
     "hivemind/dashboard/static/pages/app/next-step.js": _CHOOSES_ADVICE,
     "hivemind/dashboard/static/parts/alerts.js": _CHOOSES_ADVICE,
-    "hivemind/cli/error_handling.py": "rewords the errors of requests, which are not stored",
+    "hivemind/cli/error_handling.py": "rewords the errors of requests, by the patterns of client/error_text.py",
     "hivemind/dashboard/static/pages/deploy/compose-files.js": "finds the line that an error of a request names",
     "hivemind/dashboard/static/pages/stacks/atomic.js": "the refusal for a feature level has no code of its own",
     "hivemind/dashboard/static/parts/workloads.js": "nor has the refusal of a preview's settings",
@@ -57,7 +57,11 @@ def is_fixed_text(node: ast.AST) -> bool:
     return name.isupper() or (isinstance(node, ast.Constant) and bool(node.value))
 
 
-def list_parsers(tree: ast.AST) -> Iterator[int]:
+def is_error_text(node: ast.AST) -> bool:
+    return isinstance(node, ast.Attribute | ast.Call) and ast.unparse(node) in ("error.message", "str(error)")
+
+
+def list_parsers(tree: ast.AST, is_message: Callable[[ast.AST], bool] = is_message) -> Iterator[int]:
     """Yield the lines that look into a message. Cutting it to its first line is no parsing."""
     for node in ast.walk(tree):
         match node:
@@ -85,6 +89,16 @@ def test_no_code_parses_a_message() -> None:
         found[path.relative_to(ROOT).as_posix()] = [n for n, line in enumerate(lines, 1) if _IN_SCRIPT.search(line)]
     assert {name: lines for name, lines in found.items() if lines and name not in EXCEPTIONS} == {}
     assert [name for name in EXCEPTIONS if not found[name]] == []
+
+
+@pytest.mark.slow
+def test_clients_match_the_text_of_api_errors_in_one_module() -> None:
+    clients = ("hivemind/cli/", "hivemind/client/", "hivemind/deploying/", "hivemind/git_deploy_worker/")
+    modules = (each for each in sources(*PACKAGES) if each.name.startswith((*clients, "hivemind/progress/")))
+    assert sorted(each.name for each in modules if any(list_parsers(ast.parse(each.text), is_error_text))) == [
+        "hivemind/cli/commands/images/push.py",  # an error of the local container engine
+        "hivemind/client/error_text.py",
+    ]
 
 
 @pytest.mark.parametrize(

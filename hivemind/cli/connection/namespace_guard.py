@@ -57,13 +57,14 @@ async def run_with_namespace_guard(
         click.Abort: the user declined.
     """
     from hivemind.client import ApiError
+    from hivemind.client.error_text import is_unknown_parameter
 
     if client.namespace is not None or "%2F" in path:
         return await change()
     try:
         return await _run_in_namespace(client, DEFAULT, change)
     except ApiError as error:
-        if error.status == 400 and "unknown parameter 'namespace'" in error.message:
+        if is_unknown_parameter(error, "namespace"):
             return await change()  # a first-version server, which has no namespaces
         if error.status != 404:
             raise

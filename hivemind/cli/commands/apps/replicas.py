@@ -12,6 +12,7 @@ from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.duration_type import DurationType
 from hivemind.cli.templates.request_commands import MULTIPLE_NAMES, run_for_each_name
 from hivemind.client.address import path_part
+from hivemind.client.error_text import is_unknown_path
 from hivemind.deploying.connection import fetch_all_rows
 
 if TYPE_CHECKING:
@@ -175,7 +176,7 @@ async def _post_if_node_supports(client: AsyncRequests, path: str) -> Any:
     try:
         return await client.post(path)
     except ApiError as error:
-        if error.status == 404 and "nothing at this path" in error.message:
+        if is_unknown_path(error):
             return None
         raise
 

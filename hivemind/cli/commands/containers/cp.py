@@ -15,13 +15,12 @@ from typing import TYPE_CHECKING, Any, NamedTuple, cast
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
+from hivemind.client.error_text import is_missing_file
 
 if TYPE_CHECKING:
     from hivemind.client import Client
 
 _IN_CONTAINER = re.compile(r"(?P<container>[\w][\w./-]*):(?P<path>.*)", re.DOTALL)
-_NO_FILE = "no such file or directory"
-"""The text in the API's 404 error when the container exists but the file does not."""
 _MAX_SYMLINKS = 40
 """The maximum number of symbolic links to follow, as in Linux."""
 
@@ -148,7 +147,7 @@ async def _resolve_container_symlinks(
             async with _open_container_tar_stream(client, _ContainerPath(place.container, path), plain) as (_, root):
                 entry: tarfile.TarInfo = root
         except ApiError as error:
-            if error.status != 404 or _NO_FILE not in str(error):
+            if not is_missing_file(error):
                 raise
             return path, None
         if not entry.issym():

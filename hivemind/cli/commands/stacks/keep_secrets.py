@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from hivemind.cli.connection.session import Session
+from hivemind.client.error_text import is_unknown_field
 from hivemind.client.errors import ApiError
 
 keep_secrets_option = click.option(
@@ -21,6 +22,6 @@ def post_rollback(session: Session, path: str, body: Mapping[str, Any] | None, *
     try:
         return dict(session.ask(lambda client: client.post(path, sent)))
     except ApiError as error:
-        if error.status == 400 and "keep_secrets: unknown field" in error.message:
+        if is_unknown_field(error, "keep_secrets"):
             error.args = ("--keep-secrets needs version 0.9.0 on all nodes; nothing was changed",)
         raise

@@ -14,6 +14,7 @@ from hivemind.cli.compat.translation_rules import strip_kubectl_kind
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.duration_type import DurationType
 from hivemind.client.address import path_part
+from hivemind.client.error_text import is_unknown_path
 from hivemind.client.errors import ApiError
 from hivemind.deploying.compose_files import resolve_stack_name
 from hivemind.deploying.submission import DeployMode, SubmittedDeploy
@@ -121,7 +122,7 @@ def _roll_back_stack(
         try:
             return post_rollback(session, f"/stacks/{path_part(stack)}/undo", body, keep_secrets=keep_secrets)
         except ApiError as error:
-            if error.status == 404 and "nothing at this path" in error.message:
+            if is_unknown_path(error):
                 error.args = (f"this needs version 0.8.0 on the nodes; use `hivemind stack rollback {stack}`",)
             raise
 

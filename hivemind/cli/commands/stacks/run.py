@@ -17,11 +17,11 @@ from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.trailing_command import EntrypointCommand
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
+from hivemind.client.error_text import is_unknown_path
 from hivemind.deploying.compose_files import find_default_compose_files, resolve_stack_name
 from hivemind.terminal.notes_and_exit_codes import print_note, warn
 
 _FILE = click.Path(path_type=Path)
-_NO_SUCH_ROUTE = ("there is nothing at this path", "/prepare-run")
 _PATHS = {"secret": "/security/secrets", "config-file": "/config-files"}
 
 
@@ -126,7 +126,7 @@ def compose_run(
                 inspect=interactive,
             )
         except ApiError as error:
-            if error.status != 404 or not any(text in str(error) for text in _NO_SUCH_ROUTE):
+            if not is_unknown_path(error, "/prepare-run"):
                 raise
             warn(f"this node is too old to run the files, so this runs {flags.service} as it is deployed")
             answer = {"spec": _fetch_deployed_spec(own, flags.service), "objects": [], "temporary": []}

@@ -29,6 +29,7 @@ from hivemind.cli.templates.request_commands import run_for_each_name
 from hivemind.cli.waits.waiting_operations import describe_waiting_operations
 from hivemind.client.address import path_part
 from hivemind.client.answers import typed
+from hivemind.client.error_text import is_unknown_parameter
 from hivemind.deploying.compose_adoption import prepare_adoption
 from hivemind.deploying.compose_files import resolve_stack_name
 from hivemind.deploying.connection import fetch_all_rows
@@ -501,7 +502,7 @@ def rm(session: Session, name: Sequence[str], volumes: bool) -> None:
         try:
             return (await client.request("DELETE", path, params={**params, "secrets": volumes or None})).data
         except ApiError as error:
-            if error.status != 400 or "unknown parameter 'secrets'" not in str(error):
+            if not is_unknown_parameter(error, "secrets"):
                 raise
         warn(f"the secrets and config files of {name} are kept, because the server is older than 0.7.0")
         return (await client.request("DELETE", path, params=params)).data

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.client.address import path_part
+from hivemind.client.error_text import quotes_path
 from hivemind.terminal.notes_and_exit_codes import print_note
 
 if TYPE_CHECKING:
@@ -90,7 +91,7 @@ async def confirm_data_loss(
     except ApiError as error:
         if error.status == 401:
             raise
-        if error.status >= 500 or "/replacement" in error.message:
+        if error.status >= 500 or quotes_path(error, "/replacement"):
             confirm_if_interactive(f"The amount of data loss is unknown ({error.message}). {question}", yes=yes)
         return {}
     if preview["loses_data"]:
