@@ -57,16 +57,22 @@ apt_install() {
   run_apt install -y --no-install-recommends "$@"
 }
 
+# Installs pinned releases from npm into a folder, unless it has them. Fails without npm.
+ensure_npm_packages() {
+  local place=$1
+  shift
+  [ "$(cat "$place/.installed" 2>/dev/null)" = "$*" ] && return
+  command -v npm >/dev/null || return
+  say "installing $* into $place"
+  mkdir -p "$place"
+  quietly npm install --prefix "$place" --no-save --no-audit --no-fund "$@" && printf '%s' "$*" >"$place/.installed"
+}
+
 # Sets $tsc and $biome to TypeScript's compiler and to a linter, which check the dashboard's scripts. Fails without npm.
 ensure_script_checks() {
-  local releases="typescript@7.1.2 @biomejs/biome@2.6.11" place=$root/.venv-scripts
+  local place=$root/.venv-scripts
   tsc=$place/node_modules/.bin/tsc biome=$place/node_modules/.bin/biome
-  [ "$(cat "$place/.installed" 2>/dev/null)" = "$releases" ] && return
-  command -v npm >/dev/null || return
-  say "installing TypeScript and Biome into $place"
-  mkdir -p "$place"
-  # shellcheck disable=SC2086
-  quietly npm install --prefix "$place" --no-save --no-audit --no-fund $releases && printf '%s' "$releases" >"$place/.installed"
+  ensure_npm_packages "$place" typescript@7.1.2 @biomejs/biome@2.6.11
 }
 
 find_python() {

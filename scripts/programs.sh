@@ -25,6 +25,7 @@ full wg wireguard-tools
 full patchelf patchelf
 full ssh-keygen openssh-client
 full go golang-go
+full npm npm
 full chromium,chromium-browser,google-chrome chromium
 full keepalived keepalived
 full btrfs btrfs-progs
@@ -64,6 +65,9 @@ soak mc minio-client mc
 soak rclone rclone
 soak compose docker-compose=5.5
 '
+
+# The tools of tests/clients that generate a TypeScript client. The generator needs TypeScript 5.
+typescript_packages=(openapi-typescript@7.13.0 openapi-fetch@0.17.0 typescript@5.9.3)
 
 # Prints the lines of a table that the tier needs, without their first column.
 select_programs() { awk -v tier="$1" '$1 == "full" || $1 == tier { $1 = ""; print }' <<<"$2"; }
@@ -130,4 +134,8 @@ ensure_programs() {
     quietly micromamba create --yes --quiet --prefix "$root/.venv-$name" --channel conda-forge "$release" ||
       fail "$release cannot be installed"
   done
+  if command -v npm >/dev/null; then
+    ensure_npm_packages "$root/.venv-typescript" "${typescript_packages[@]}" ||
+      fail "${typescript_packages[*]} cannot be installed"
+  fi
 }

@@ -46,6 +46,7 @@ from tests.support.steady_clock import run_steadily
 from tests.support.stray_cancellation import StrayCancellation
 from tests.support.tiers import TIERS, Tiers
 from tests.support.trivy import why_no_trivy
+from tests.support.typescript import why_no_typescript
 
 DOCKER_HOST_VARIABLE = "HIVEMIND_TEST_DOCKER_HOST"
 _STEADY = ("tests/api", "tests/consensus", "tests/hivemind", "tests/membership", "tests/runtime", "tests/support")
@@ -107,6 +108,7 @@ def pytest_configure(config: pytest.Config) -> None:
         "prometheus": ("Prometheus", why_no_prometheus),
         "sops": ("SOPS", why_no_sops),
         "trivy": ("Trivy", why_no_trivy),
+        "typescript": ("openapi-typescript", why_no_typescript),
     }
     for marker, (what, _) in requirements.items():
         config.addinivalue_line("markers", f"{marker}: needs {what}")

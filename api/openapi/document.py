@@ -17,7 +17,7 @@ from api.http.parameter import NAMESPACE, Kind, Parameter
 from api.http.query import COMMON_GET_PARAMETERS
 from api.http.responses import JSON
 from api.openapi.examples import make_example
-from api.openapi.schemas import build_schemas
+from api.openapi.schemas import build_schemas, make_partial_schema
 from api.resources.listing import DEFAULT_LIMIT, FIELDS, MAX_LIMIT, ListEndpointSpec, Pagination, map_filterable_fields
 from api.resources.route import Route
 from api.resources.route_side_effects import RouteSideEffects, classify_effects
@@ -86,6 +86,10 @@ def build_openapi_document(
         types += [kind for _, kind in route.other_answers]
     schema_of, components = build_schemas(types)
     components |= _build_known_event_schema(schema_of)
+    for listing in (route.listing for route in table if route.listing is not None):
+        whole = schema_of[listing.item]
+        # The whole item comes first, because generated clients take the first schema that fits.
+        schema_of[ListEndpointSpec, listing.item] = {"anyOf": [whole, make_partial_schema(whole, components)]}
     paths: dict[str, dict[str, Any]] = {}
     for route in table:
         paths.setdefault(route.path, {})[route.method.lower()] = _describe_operation(route, schema_of)
@@ -293,12 +297,11 @@ def _wrap_in_envelope(data: Any) -> dict[str, Any]:
 
 
 def _build_list_page_schema(listing: ListEndpointSpec, schema_of: Mapping[Any, Any]) -> dict[str, Any]:
-    items = {"anyOf": [schema_of[listing.item], {"type": "object", "description": "the selected `fields`"}]}
     return {
         "type": "object",
         "required": [listing.key, "total", "pagination"],
         "properties": {
-            listing.key: {"type": "array", "items": items},
+            listing.key: {"type": "array", "items": schema_of[ListEndpointSpec, listing.item]},
             "total": {"type": "integer"},
             "pagination": schema_of[Pagination],
             "warnings": {"type": "array", "items": {"type": "string"}},

@@ -69,3 +69,27 @@ def _make_schema_title(name: str) -> str:
     """Return a schema's title. Some released names have dots: ``api.routes.auth.KeyItem`` is ``AuthKeyItem``."""
     prefix, _, last = name.rpartition(".")
     return prefix.rpartition(".")[2].title().replace("_", "") + last
+
+
+def make_partial_schema(schema: Mapping[str, Any], components: dict[str, Any]) -> dict[str, Any]:
+    """Return a schema for what the `fields` parameter leaves of `schema`, which is any subset of its fields.
+
+    The partial schemas of structs, such as ``PartialContainerItem``, are added to `components`. Like the parameter,
+    this descends into structs, lists and optional values, but not into maps or unions.
+    """
+    partial = {key: value for key, value in schema.items() if key not in ("description", "default", "required")}
+    if "$ref" in schema and "properties" in components[name := schema["$ref"].removeprefix(_PREFIX)]:
+        title = f"Partial{components[name]['title']}"
+        if title not in components:
+            components[title] = {}  # Ends the recursion of a struct that contains itself.
+            components[title] = make_partial_schema(components[name], components) | {"title": title}
+        partial["$ref"] = _PREFIX + title
+    if "properties" in schema:
+        partial["properties"] = {
+            key: make_partial_schema(each, components) for key, each in schema["properties"].items()
+        }
+    if isinstance(schema.get("items"), dict):
+        partial["items"] = make_partial_schema(schema["items"], components)
+    if len(options := schema.get("anyOf", ())) == 2 and {"type": "null"} in options:
+        partial["anyOf"] = [make_partial_schema(each, components) for each in options]
+    return partial

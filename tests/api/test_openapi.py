@@ -16,6 +16,7 @@ from api.catalog import all_routes, list_websocket_routes
 from api.http.responses import JSON
 from api.openapi.document import build_openapi_document
 from api.openapi.examples import make_example
+from api.resources.listing import _list_selectable_field_names, select_fields
 from api.resources.route import Route
 from tests.api.valid_requests import prepare_request
 
@@ -126,3 +127,21 @@ async def test_every_list_takes_the_documented_sort_keys_and_filters() -> None:
             filters = {key: item[key] for key in keys if isinstance(item.get(key), str) and item[key]}
             found = await request.world.send("GET", f"{request.path}?{urlencode(filters | {'sort': keys[0]})}")
             assert item in found[route.listing.key], route.name
+
+
+@pytest.mark.slow
+async def test_every_list_is_valid_with_each_selected_field() -> None:
+    for route in (route for route in ROUTES if route.listing):
+        page = dict(contents(route))["200"]["schema"]["properties"]["data"]["properties"][route.listing.key]
+        validator = Draft202012Validator({**page, "components": DOCUMENT["components"]})
+        async with prepare_request(route) as request:
+            real = (await request.world.send("GET", request.path))[route.listing.key]
+        items = [*real[:1], make_example(route.listing.item)]
+        for name in _list_selectable_field_names(route.listing.item):
+            assert validator.is_valid(select_fields(items, [name], route.listing.item)), (route.name, name)
+        assert not validator.is_valid([{name: [[]] for name in real[0]}]), route.name
+
+
+def test_no_struct_has_the_name_of_a_partial_schema() -> None:
+    schemas = DOCUMENT["components"]["schemas"]
+    assert [name for name in schemas if name.startswith("Partial") and "required" in schemas[name]] == []

@@ -12,10 +12,11 @@ from pathlib import Path
 import pytest
 
 from tests.clients.go_toolchain import ROOT, make_environment
+from tests.support.typescript import MODULES
 
 pytestmark = [pytest.mark.needs("curl", "jq"), pytest.mark.timeout(900)]
 SEPARATOR = "--- next example ---\n"
-COMMANDS = {"python": "python -c {}\n", "go": "printf %s {} > main.go\n"}
+COMMANDS = {"python": "python -c {}\n", "go": "printf %s {} > main.go\n", "typescript": "printf %s {} > main.mts\n"}
 
 
 def read_page(topic, heading=None):
@@ -40,7 +41,9 @@ def follow(three_nodes, admin_token, tmp_path):
         text = re.sub(r"127\.0\.0\.(\d):", lambda match: f"{three_nodes.node(int(match[1])).address}:", text)
         text = text.replace("nginx:1.30", "hivemind/whoami")
         examples, shown = [], {}
-        for language, code in re.findall(r"^```(bash|python|go|text)\n(.*?)^```", text, re.MULTILINE | re.DOTALL):
+        for language, code in re.findall(
+            r"^```(bash|python|go|typescript|text)\n(.*?)^```", text, re.MULTILINE | re.DOTALL
+        ):
             if language == "text":
                 shown[len(examples) - 1] = code
             else:
@@ -84,6 +87,12 @@ def test_the_python_client(follow):
 @pytest.mark.go
 def test_the_go_client_from_another_module(follow):
     follow(read_page("api-clients", "Go"))
+
+
+@pytest.mark.typescript
+def test_a_generated_typescript_client_lists_deploys_and_scales(follow, tmp_path):
+    (tmp_path / "node_modules").symlink_to(MODULES)
+    follow(read_page("api-clients", "TypeScript"))
 
 
 def test_a_generator_accepts_the_document_without_warnings(follow):
