@@ -73,6 +73,7 @@ class RaftNode(StateTransfer):
         self._config = config
         self._rng = rng
         self._first_voters: tuple[str, ...] | None = None
+        self._joined_at = (0, 0)
         self._hints: set[str] = set()
         self.image_failed: Callable[[str], None] = lambda reason: None
         """Called if the state machine finds its state corrupt while taking a snapshot. Must not raise."""
@@ -97,9 +98,12 @@ class RaftNode(StateTransfer):
         """Bootstrap a new cluster at the next `run`, with this node as the only voter."""
         self._first_voters = (self.node_id,)
 
-    def join_as_learner(self, voters: Sequence[str]) -> None:
-        """Join the cluster of `voters` as a learner at the next `run`."""
-        self._first_voters = tuple(voters)
+    def join_as_learner(self, voters: Sequence[str], joined_at: tuple[int, int] = (0, 0)) -> None:
+        """Join the cluster of `voters` as a learner at the next `run`.
+
+        `joined_at` is a member's `applied_position` from a time when this node's id was no voter.
+        """
+        self._first_voters, self._joined_at = tuple(voters), joined_at
         self.add_voter_hints(voters)
 
     def add_voter_hints(self, voters: Sequence[str]) -> None:
@@ -137,6 +141,9 @@ class RaftNode(StateTransfer):
             durability.flushed, core.pump_soon = self._on_flush, pump.request_tick
             async with trio.open_nursery() as nursery:
                 core.start_soon = nursery.start_soon
+                if core.predates_admission(storage.journal.last.index):
+                    # The catch-up was interrupted, so the voters in the log may all be former ones.
+                    self.add_voter_hints(storage.admission.voters)
                 self._core, self._storage = core, storage
                 self._links.listen(self)
                 core.transport.start()
@@ -168,7 +175,7 @@ class RaftNode(StateTransfer):
 
     def _open_storage(self) -> Storage:
         if self._first_voters is not None:
-            create_storage(self._data_dir, self.node_id, self._first_voters)
+            create_storage(self._data_dir, self.node_id, self._first_voters, self._joined_at)
             self._first_voters = None
         return open_storage(self._data_dir, self.node_id, self._config.segment_bytes)
 
@@ -187,6 +194,7 @@ class RaftNode(StateTransfer):
             applied_index=storage.applied_index,
             commit_index=commit_index,
             committed_voters=storage.committed_voters,
+            admission=storage.admission,
         )
         durability.full = core.set_storage_full
         core.image_failed = lambda reason: self.image_failed(reason)

@@ -75,6 +75,17 @@ class RaftNodeStatus:
         return 0 if self._core is None else self._core.raftLastApplied
 
     @property
+    def applied_position(self) -> tuple[int, int]:
+        """The term and the index of the last applied entry."""
+        index = self.applied_index
+        return 0 if self._core is None else self._core.journal.entry_at(index).term, index
+
+    @property
+    def is_state_from_before_join(self) -> bool:
+        """Whether this node is still replaying the entries from before it joined."""
+        return self._core is not None and self._core.predates_admission(self.applied_index)
+
+    @property
     def last_leader_contact_s(self) -> float:
         """Seconds since the last contact with the leader: 0 on the leader, infinite while the node is stopped."""
         if self._core is None:

@@ -108,11 +108,10 @@ def make_sole_voter(data_dir: Path, commands: Sequence[bytes] = ()) -> DataDirSu
     storage = _open_node_storage(data_dir)
     try:
         identity = load_identity(data_dir / "identity")
-        if storage.voters.latest != (identity.node_id,):
-            journal, term = (
-                storage.journal,
-                max(storage.journal.last.term, load_vote_file(data_dir / "votes").votes.term),
-            )
+        journal = storage.journal
+        has_caught_up = identity.admission.is_reached_by(journal.last.term, journal.last.index)
+        if storage.voters.latest != (identity.node_id,) or not has_caught_up:
+            term = max(journal.last.term, load_vote_file(data_dir / "votes").votes.term, identity.admission.term)
             change = VoterChange("add", identity.node_id, (identity.node_id,))
             journal.setCurrentTerm(term + _RECOVERY_TERM_JUMP, None)
             for command in commands:

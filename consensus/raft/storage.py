@@ -1,6 +1,6 @@
 """Creates and opens a Raft node's data directory, and checks that its files are consistent.
 
-- `identity`: the node's id and the voters.
+- `identity`: the node's id, the voters, and its admission.
 - `votes`: term and vote.
 - `log`: a folder with the log's segments.
 - `snapshot`: the state at some index.
@@ -16,6 +16,8 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from consensus.atomic_files import sync_directory
 from consensus.raft.commit_index_file import read_commit_mark, write_commit_mark
 from consensus.raft.legacy_journal_migration import convert_one_file_journal
@@ -27,7 +29,7 @@ from .journal import Journal
 from .journal_segments import SEGMENT_BYTES, JournalSegments, create_segmented_log, open_segmented_log
 from .snapshot import Snapshot, make_snapshot_base_entry, read_snapshot
 from .snapshot_store import SnapshotStore
-from .voter_set import Identity, VoterHistory, VoterSet, decode_change, load_identity, save_identity
+from .voter_set import Admission, Identity, VoterHistory, VoterSet, decode_change, load_identity, save_identity
 
 
 class Storage:
@@ -69,9 +71,13 @@ class Storage:
             return self._identity.index, self._identity.voters
         return self.applied_index, self.snapshots.header.voters
 
+    @property
+    def admission(self) -> Admission:
+        return self._identity.admission
+
     def save_voters(self, index: int, voters: VoterSet) -> None:
         """Save the committed voter set for the next start."""
-        self._identity = Identity(self._identity.node_id, voters, index)
+        self._identity = replace(self._identity, voters=voters, index=index)
         save_identity(self._data_dir / "identity", self._identity)
 
     def close(self) -> None:
@@ -88,8 +94,10 @@ def _has_log(data_dir: Path) -> bool:
     return (data_dir / "log").exists() or (data_dir / "journal").exists()
 
 
-def create_storage(data_dir: Path, node_id: str, voters: Sequence[str]) -> None:
+def create_storage(data_dir: Path, node_id: str, voters: Sequence[str], joined_at: tuple[int, int] = (0, 0)) -> None:
     """Create the files for a first start: an empty log, no vote, and the known `voters`.
+
+    `joined_at` is the term and the index of the node's `Admission`.
 
     Raises:
         StorageMisused: the directory already has a node's files.
@@ -107,7 +115,8 @@ def create_storage(data_dir: Path, node_id: str, voters: Sequence[str]) -> None:
     create_vote_file(data_dir / "votes", TermAndVote())
     write_commit_mark(data_dir, 0, 0)
     create_segmented_log(data_dir / "log", [Entry(NO_OP, 1, 0)])
-    save_identity(data_dir / "identity", Identity(node_id, tuple(sorted(voters))))
+    admission = Admission(tuple(sorted(voters)), *joined_at)
+    save_identity(data_dir / "identity", Identity(node_id, admission.voters, admission=admission))
     sync_directory(data_dir.parent)
 
 

@@ -89,6 +89,25 @@ class VoterHistory:
         self._steps = [(index, tuple(sorted(voters)))]
 
 
+class Admission(msgspec.Struct, frozen=True):
+    """A committed entry from the time when a node joined with an empty log, and the voters of that time.
+
+    Earlier voter sets may contain the node's id, but then mean an earlier machine with that name. The entry is zero
+    if the node did not join, or if an older version admitted it.
+    """
+
+    voters: VoterSet = ()
+    term: int = 0
+    index: int = 0
+
+    def is_reached_by(self, term: int, index: int) -> bool:
+        """Return whether a log that ends at this position is at least as up to date as the entry (Raft paper, 5.4.1).
+
+        The terms are compared first, because a forced recovery can continue the log from an earlier index.
+        """
+        return (term, index) >= (self.term, self.index)
+
+
 class Identity(msgspec.Struct, frozen=True):
     """The node that owns a data directory, and the newest voter set known to be committed.
 
@@ -98,6 +117,7 @@ class Identity(msgspec.Struct, frozen=True):
     node_id: str
     voters: VoterSet
     index: int = 0
+    admission: Admission = Admission()
 
 
 def save_identity(path: Path, identity: Identity) -> None:

@@ -215,9 +215,10 @@ class ClusterView:
     def explain_node_removal(self, node_id: str) -> str | None:
         """Return the rejection message for a node that was removed from the cluster but still has a certificate.
 
-        Return None for a member, and for a node that this node does not know yet.
+        Return None for a member, and for a node that this node does not know yet. A state from before this
+        node joined decides nothing: the name may have rejoined since, and be the leader that has the later entries.
         """
-        if node_id not in self._fsm.state.removed_nodes:
+        if node_id not in self._fsm.state.removed_nodes or self._raft.is_state_from_before_join:
             return None
         return f"node {node_id} was removed from the cluster; move its data-dir aside and join it again with a token"
 

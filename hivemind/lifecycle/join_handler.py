@@ -51,6 +51,7 @@ class JoinHandler:
     Args:
         identity: returns this node's current identity.
         voters: returns the current Raft voters.
+        position: returns the term and the index of the last applied log entry.
         voteless: waits until the given node is not a voter.
     """
 
@@ -61,12 +62,14 @@ class JoinHandler:
         *,
         identity: Callable[[], Identity],
         voters: Callable[[], Sequence[str]],
+        position: Callable[[], tuple[int, int]],
         voteless: Callable[[str], Awaitable[None]],
     ) -> None:
         self._fsm = fsm
         self._proposer = proposer
         self._identity = identity
         self._voters = voters
+        self._position = position
         self._voteless = voteless
 
     async def admit_node(self, address: str, request: Any) -> dict[str, Any]:
@@ -105,6 +108,7 @@ class JoinHandler:
             other_member_keys=identity.other_member_keys,
             keyring=identity.keyring,
             voters=list(self._voters()),
+            joined_at=self._position(),
             peers=[
                 (node.id, node.facts.address, node.facts.peer_port)
                 for node in self._fsm.state.nodes.values()

@@ -30,7 +30,10 @@ class JoinRefused(Exception):
 
 
 class JoinAcceptance(Struct, frozen=True):
-    """A member's response to a successful join request: the new node's certificate, keys and peers."""
+    """A member's response to a successful join request: the new node's certificate, keys and peers.
+
+    `joined_at` is the term and the index of a log entry at which the node was admitted and had no vote.
+    """
 
     cluster_id: str
     certificate_pem: str
@@ -41,6 +44,7 @@ class JoinAcceptance(Struct, frozen=True):
     peers: list[tuple[str, str, int]]
     other_member_keys: tuple[bytes, ...] = ()
     ca_step: int = 0
+    joined_at: tuple[int, int] = (0, 0)
 
 
 async def join_cluster(

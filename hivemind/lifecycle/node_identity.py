@@ -247,7 +247,7 @@ async def _join_and_save_identity(
     except JoinRefused as error:
         raise StartupError(str(error)) from error
     if not known:
-        steps = StartAsLearner(admission.voters, admission.peers)
+        steps = StartAsLearner(admission.voters, admission.peers, admission.joined_at)
         await trio.to_thread.run_sync(post_join.save, config.data_dir, steps)
     await trio.to_thread.run_sync(identity.save, config.data_dir)
     return identity

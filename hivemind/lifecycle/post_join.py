@@ -23,14 +23,16 @@ class StartAsFounder(Struct, frozen=True, tag="Found"):
     command: FoundCluster
 
 
-class StartAsLearner(Struct, frozen=True, tag="Learn"):
+class StartAsLearner(Struct, frozen=True, tag="Learn", omit_defaults=True):
     """Start Raft as a learner that follows `voters`.
 
-    `peers` lists the members to gossip with, as (node id, address, peer port).
+    `peers` lists the members to gossip with, as (node id, address, peer port). `joined_at` is the term and the
+    index of the admission in the log.
     """
 
     voters: list[str]
     peers: list[tuple[str, str, int]]
+    joined_at: tuple[int, int] = (0, 0)
 
 
 class StartFromBackup(Struct, frozen=True, tag="Restored", omit_defaults=True):

@@ -189,8 +189,8 @@ class Daemon:
             match self._steps:
                 case StartAsFounder():
                     raft.found()
-                case StartAsLearner(voters=voters):
-                    raft.join_as_learner(voters)
+                case StartAsLearner(voters=voters, joined_at=joined_at):
+                    raft.join_as_learner(voters, joined_at)
                 case StartFromBackup() | None:
                     data_dir = self.core.config.data_dir
                     raise StartupError(

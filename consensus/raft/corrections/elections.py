@@ -18,6 +18,7 @@ import structlog
 
 from consensus.raft.pysyncobj_adapter import SyncObjBase
 from consensus.raft.pysyncobj_types import CANDIDATE, FOLLOWER, Message, Node
+from consensus.raft.voter_set import Admission
 
 _log = structlog.get_logger()
 _MAX_DOUBLINGS = 3
@@ -30,7 +31,8 @@ _MAX_ALLOWANCE_S = 10.0
 class Elections(SyncObjBase):
     """Mixin that moves this node between the follower, candidate and leader roles."""
 
-    def __init__(self, **parts: Any) -> None:
+    def __init__(self, *, admission: Admission, **parts: Any) -> None:
+        self._admission = admission
         clock = parts["clock"]
         self._contact_s: float = clock()
         self._timeout_s: float = parts["config"].election_timeout_max_s
@@ -54,6 +56,10 @@ class Elections(SyncObjBase):
     def leader_contact_age_s(self) -> float:
         """Time since this node last heard from a leader."""
         return self.clock() - self._contact_s
+
+    def predates_admission(self, index: int) -> bool:
+        """Return whether the log's entry `index` is from before this node joined."""
+        return not self._admission.is_reached_by(self.journal.entry_at(index).term, index)
 
     def start_election_if_due(self) -> None:
         """Forget a silent leader, and start an election after the timeout. Does nothing on the leader."""
@@ -252,9 +258,11 @@ class Elections(SyncObjBase):
         (Ongaro's dissertation, 4.2.2).
 
         A node that lacks committed entries must never lead. The current voters would refuse it, but its log may name
-        former ones: a replacement machine replays the time when its name was the only voter.
+        former ones: a replacement machine replays the time when its name was the only voter. The stored
+        admission shows this even after a restart. The leader's commit index covers admissions by older versions.
         """
-        if self.journal.last.index < self._leader_commit_index:
+        last = self.journal.last.index
+        if self.predates_admission(last) or last < self._leader_commit_index:
             return False
         history = self.voter_history
         if self.is_voter():

@@ -249,6 +249,7 @@ def _make_join_handler(core: NodeCore, cluster_view: ClusterView) -> JoinHandler
         core.proposer,
         identity=lambda: core.identity_keeper.identity,
         voters=lambda: core.raft.voters,
+        position=lambda: core.raft.applied_position,
         voteless=cluster_view.wait_until_non_voter,
     )
 

@@ -300,6 +300,7 @@ class Bench:
             clock=lambda: self.now_s,
             applied_index=self.storage.applied_index,
             committed_voters=self.storage.committed_voters,
+            admission=self.storage.admission,
         )
         self.core.transport.start()
         for voter in voters:

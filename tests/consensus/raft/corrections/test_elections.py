@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from consensus.raft.storage import create_storage
 from consensus.raft.voter_set import VoterChange, encode_voter_change
+from tests.consensus.raft.conftest import Bench
 
 LAST = {"last_log_index": 1, "last_log_term": 0}
 
@@ -181,3 +183,22 @@ def test_a_node_that_is_catching_up_does_not_campaign_among_former_voters(bench,
     bench.flush()
     bench.tick(20.0)
     assert bench.core.raftCurrentTerm == 6 if len(voters) == 1 else bench.take("pre_vote")
+
+
+@pytest.mark.parametrize(("term", "index", "leads"), [(1, 2, False), (1, 4, False), (5, 3, True), (1001, 2, True)])
+def test_a_restarted_node_leads_only_with_a_log_as_new_as_its_admission(tmp_path, term, index, leads):
+    """The node joined at entry 3 of term 5. The last case is a forced recovery from an earlier entry."""
+    create_storage(tmp_path, "a", ["b", "c"], (5, 3))
+    bench = Bench(tmp_path)
+    commands = [encode_voter_change(VoterChange("add", "a", ("a",))), *[b"\0x"] * (index - 2)]
+    bench.append("b", max(term, 5), (1, 0), [[each, at, term] for at, each in enumerate(commands, 2)], commit=9)
+    bench.flush()
+    bench.storage.save_voters(2, ("a",))
+    bench.storage.close()
+
+    bench = Bench(tmp_path)
+    for _ in range(3):
+        bench.tick(20.0)
+        bench.flush()
+    bench.storage.close()
+    assert bench.core._isLeader() == leads

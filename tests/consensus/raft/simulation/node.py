@@ -107,6 +107,7 @@ class SimulatedNode:
             clock=lambda: world.now_s,
             applied_index=applied,
             committed_voters=(applied, header.voters) if header else (identity.index, identity.voters),
+            admission=identity.admission,
         )
         self.core.snapshot_lock = _Lock()  # type: ignore[assignment]
         self.core.in_thread = self._in_thread
