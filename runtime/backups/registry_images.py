@@ -13,6 +13,7 @@ import trio
 
 from consensus.commands import Holders, ReportImageHolders
 from consensus.model.cluster_image import ImageVersion
+from consensus.queries.volumes.copy_records import is_member
 from consensus.replica.background_proposals import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -21,7 +22,7 @@ from runtime.backups.repository.repository import Repository
 from runtime.registry.blob_readers import BlobUnavailable
 from runtime.registry.cluster_store import Content
 from runtime.registry.digests import BlobError
-from runtime.registry.maintenance_plan import is_orphaned
+from runtime.registry.maintenance_plan import is_unavailable
 from runtime.volumes.backups.store import StoreError
 
 log = structlog.get_logger()
@@ -77,9 +78,9 @@ async def restore_lost_images(
     keys: Iterable[str],
     load: Callable[[Sequence[ImageVersion]], Awaitable[None]],
 ) -> bool:
-    """Restore to this node those images in `keys` that no node holds, and return whether all were loaded."""
+    """Restore to this node those images in `keys` whose nodes are all lost or removed. Return whether all loaded."""
     state, is_complete = fsm.state, True
-    lost = [(key, each) for key in keys for each in state.cluster_images[key].versions if is_orphaned(state, each)]
+    lost = [(key, each) for key in keys for each in state.cluster_images[key].versions if is_unavailable(state, each)]
     # The current versions come first, because apps wait for them.
     for key, version in sorted(lost, key=lambda pair: pair[1].replaced_at_s):
         try:
@@ -89,7 +90,9 @@ async def restore_lost_images(
             log.warning("image_not_restored", image=key, digest=version.digest, reason=str(error))
             is_complete = False
         else:
-            await retry_until_committed(proposer, ReportImageHolders([Holders(key, version.digest, [node_id])]))
+            # A lost node may return with its copy.
+            holders = sorted({node_id, *(each for each in version.holders if is_member(state, each))})
+            await retry_until_committed(proposer, ReportImageHolders([Holders(key, version.digest, holders)]))
     return is_complete
 
 

@@ -200,6 +200,12 @@ def is_orphaned(state: State, version: ImageVersion) -> bool:
     return all(node is None or node.status is NodeStatus.LEFT for node in holders)
 
 
+def is_unavailable(state: State, version: ImageVersion) -> bool:
+    """Return whether all of the image's holders are lost or have left the cluster."""
+    holders = (state.nodes.get(node_id) for node_id in version.holders)
+    return all(node is None or node.status in (NodeStatus.LOST, NodeStatus.LEFT) for node in holders)
+
+
 def plan_orphan_adoption(state: State, node_id: str, stored: Collection[str]) -> Iterator[Holders]:
     """Yield holder updates for orphaned images that `node_id` still stores completely.
 

@@ -5,6 +5,7 @@ import trio
 
 from consensus import commands
 from consensus.model.backup import DirectoryTarget
+from consensus.model.node import NodeStatus
 from consensus.model.recovery_point import RepositoryAccess
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.recovery.lost_images import LostImageReloader
@@ -16,7 +17,17 @@ from tests.support.repositories import back_up, make_repository
 
 
 @pytest.mark.slow
-async def test_images_are_kept_while_a_point_or_the_cluster_has_them_and_lost_ones_come_back(tmp_path, nursery):
+@pytest.mark.parametrize(
+    ("loss", "holders"),
+    [
+        (commands.RemoveNode("n1", force=True), ["n2"]),
+        (commands.SetNodeStatus(node_id="n1", expected=NodeStatus.READY, status=NodeStatus.LOST), ["n1", "n2"]),
+    ],
+    ids=["removed", "lost"],
+)
+async def test_images_are_kept_while_a_point_or_the_cluster_has_them_and_lost_ones_come_back(
+    tmp_path, nursery, loss, holders
+):
     world, repository = Registries(tmp_path, nursery), await make_repository(tmp_path / "repository")
     propose, first, second = world.proposer.propose, world.nodes["n1"], world.nodes["n2"]
     await propose(commands.SetBackupPolicy(RepositoryAccess(target=DirectoryTarget(path="/b"), key_sealed=b""), "id"))
@@ -40,10 +51,10 @@ async def test_images_are_kept_while_a_point_or_the_cluster_has_them_and_lost_on
     assert await ImageBlobReader(repository).list_digests() == blobs["current"] | blobs["in-point"]
 
     await world.join("n2")
-    await propose(commands.RemoveNode("n1", force=True))
+    await propose(loss)
     nursery.start_soon(
         LostImageReloader("n2", world.fsm, world.proposer, lambda: repository, second.content).run_as_leader, 1
     )
     with trio.fail_after(30):
-        await world.fsm.watch.wait_until(lambda: world.holders("current:1") == ["n2"])
+        await world.fsm.watch.wait_until(lambda: world.holders("current:1") == holders)
     assert second.blobs == blobs["current"]
