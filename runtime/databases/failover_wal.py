@@ -37,10 +37,14 @@ def is_unbroken(folder: Path, segment_bytes: int) -> bool:
 def add_wal_to_data_directory(volume: Path, directory: str, folders: Iterable[Path], segment_bytes: int) -> None:
     """Add the segments in `folders` to the data `directory` of a volume that no container has mounted.
 
+    Changed files and directories get the time of the received WAL. The copy may be an outdated one that is only kept,
+    and its newest modification time tells users and recoveries how old its data is.
+
     This is idempotent. Raises OSError, PathMissing and PathRefused.
     """
     names = file_access.split_path(directory)
     with file_access.open_directory(volume, [*names, "pg_wal"]) as wal:
+        newest_s = os.fstat(wal).st_mtime
         for folder in folders:
             for segment, file in list_segments(folder).items():
                 with (
@@ -52,12 +56,24 @@ def add_wal_to_data_directory(volume: Path, directory: str, folders: Iterable[Pa
                         page = received.read(_PAGE_BYTES)
                         if is_received_page_newer(page, os.pread(own.fileno(), _PAGE_BYTES, start)):
                             os.pwrite(own.fileno(), page, start)
+                    received_s = os.fstat(received.fileno()).st_mtime
+                    newest_s = max(newest_s, received_s)
+                    _set_time(own.fileno(), received_s)
+        _set_time(wal, newest_s)
     with file_access.open_directory(volume, names) as data:
         with os.fdopen(_open_or_create(data, config_files.AUTO_CONF), "r+b") as automatic:
             automatic.seek(0, os.SEEK_END)
             automatic.write(config_files.REPLAY_SETTINGS.encode())
+            automatic.flush()
+            _set_time(automatic.fileno(), newest_s)
         # This file makes the server replay WAL even after a clean shutdown, and then start a new timeline.
-        os.close(_open_or_create(data, "recovery.signal"))
+        with os.fdopen(_open_or_create(data, "recovery.signal"), "rb") as signal:
+            _set_time(signal.fileno(), newest_s)
+        _set_time(data, newest_s)
+
+
+def _set_time(descriptor: int, modified_s: float) -> None:
+    os.utime(descriptor, (modified_s, modified_s))
 
 
 def is_received_page_newer(received: bytes, own: bytes) -> bool:

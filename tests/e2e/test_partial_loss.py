@@ -4,9 +4,14 @@ from __future__ import annotations
 
 import re
 import shlex
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import datetime
 from pathlib import Path
+from typing import Any
+
+import pytest
 
 from tests.e2e.archived_shop import Shop, find_commands, open_shop_lab
 from tests.e2e.lab_cluster import LabCluster
@@ -108,6 +113,36 @@ def test_the_loss_of_two_nodes_costs_no_row(tmp_path: Path) -> None:
         cluster.wait_ready([shop.door])
         recover(shop)
         assert (shop.count_orders(), list_uploads(shop)) == (count, ["saved"])
+
+
+@pytest.mark.soak
+def test_an_outdated_replica_is_passed_over_and_kept_with_the_time_of_its_data(tmp_path: Path) -> None:
+    with open_shop(tmp_path, database_copies=2, uploads_node=1) as shop:
+        shop.wait_for(lambda: shop.read("/databases/db")["protection"] == "synchronous", "the standby")
+        cluster = shop.cluster
+        replica = cluster.number_of(shop.read("/databases/db")["confirmed_by"])
+        (shop.door,) = set(cluster.numbers) - {2, replica}
+        cut_power(shop, replica)
+        outdated_s = time.time()
+        # In maintenance, the third node gets no new replica.
+        shop.type(f"hivemind node maintenance {cluster.node(shop.door).name} --no-drain")
+        count = shop.add_orders(10)
+        shop.wait_archived()
+        cut_power(shop, 2)
+        cluster.restart_host(replica)
+        cluster.wait_ready([shop.door, replica])
+        shop.type(f"hivemind node activate {cluster.node(shop.door).name}")
+        shop.wait_for(lambda: shop.read("/volumes/data")["next_steps"], "the advice")
+        assert "from the WAL archive of db" in recover(shop)
+        assert shop.count_orders() == count
+
+        def list_measured() -> list[dict[str, Any]]:
+            return [each for each in shop.read("/kept-copies")["kept_copies"] if each["changed_at"]]
+
+        (copy,) = shop.wait_for(list_measured, "the kept copy")
+        shop.type("hivemind volume kept ls -n shop")
+        assert datetime.fromisoformat(copy["changed_at"]).timestamp() < outdated_s
+        assert copy["reason"] == "the volume got other data"
 
 
 def test_an_unreplicated_database_returns_from_its_wal_archive_and_the_uploads_stay(tmp_path: Path) -> None:

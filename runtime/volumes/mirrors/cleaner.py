@@ -13,8 +13,10 @@ import structlog
 
 from consensus.commands import ForgetMirrors, ReportCopies
 from consensus.model.namespace import DEFAULT, split
-from consensus.model.volume_copies import FoundCopy
+from consensus.model.volume_copies import FoundCopy, KeptReason
 from consensus.model.volume_group import mirror_id
+from consensus.queries.backups.restores import has_data
+from consensus.queries.volumes.volume_groups import find_volume_group
 from consensus.replica.background_proposals import try_propose, try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.store.state import State
@@ -36,6 +38,12 @@ def list_used_keys(state: State, node_id: str) -> set[str]:
 def list_discarded_volume_keys(state: State, node_id: str) -> set[str]:
     """Return the keys of the volumes whose snapshots the cluster has asked the node to remove."""
     return {order.key for order in state.mirror_discards.values() if order.node_id == node_id}
+
+
+def _has_other_data(state: State, name: str, key: str) -> bool:
+    """Return whether the volume now has other data than was replicated under `key`, as after a recovery."""
+    volume, group = state.volumes.get(name), find_volume_group(state, name)
+    return volume is not None and has_data(state, volume) and (group is None or group.keys[name] != key)
 
 
 class MirrorCleaner:
@@ -91,6 +99,8 @@ class MirrorCleaner:
     async def _retain_as_kept_copy(self, key: str, held: StoredRound) -> FoundCopy:
         engine_name = await self._promoter.create_volume(key, held, "without a record")
         log.warning("copy_kept", volume=held.volume, engine_name=engine_name)
-        volume = self._state().volumes.get(held.volume)
+        state = self._state()
+        volume = state.volumes.get(held.volume)
         namespace = split(held.volume)[0] or (DEFAULT if volume is None else volume.namespace)
-        return FoundCopy(volume=held.volume, namespace=namespace, engine_name=engine_name, reason="unknown")
+        reason: KeptReason = "replaced" if _has_other_data(state, held.volume, key) else "unknown"
+        return FoundCopy(volume=held.volume, namespace=namespace, engine_name=engine_name, reason=reason)

@@ -16,6 +16,7 @@ from runtime.databases.major_version_conversion import choose_data_mount_layout
 from runtime.databases.wal_positions import Timeline
 from runtime.engine.errors import InvalidSpec
 from runtime.volumes.results import DatabaseFailed, VolumeError
+from runtime.volumes.sizes import measure
 from tests.consensus.making import spec
 
 PAGE = 8192
@@ -121,6 +122,17 @@ def test_new_segments_are_whole_and_the_next_start_replays_them(tmp_path):
     assert files == {FIRST: _WAL, SECOND: _WAL[:90].ljust(SEGMENT, b"\0")}
     assert (data / "recovery.signal").exists()
     assert (data / config_files.AUTO_CONF).read_text() == "work_mem = '8MB'" + config_files.REPLAY_SETTINGS
+
+
+def test_the_copy_is_as_old_as_its_received_wal(tmp_path):
+    """An outdated replica that becomes a kept copy must not look newer than a backup."""
+    data, received = make_copy(tmp_path)
+    for file in (data / "pg_wal" / FIRST, received / FIRST, received / f"{SECOND}.partial"):
+        file.write_bytes(_WAL)
+    for path in tmp_path.rglob("*"):
+        os.utime(path, (0, 2000 if path.suffix == ".partial" else 1000))
+    add_wal(tmp_path)
+    assert measure(tmp_path / "volume").changed_at_s == 2000
 
 
 @pytest.mark.parametrize(
