@@ -3,7 +3,8 @@
 API requests raise ClientError instead.
 
 DeployError       a step has failed, such as a build or the copy of a folder
-└── InvalidInput  a file or an option is wrong; nothing was changed
+├── InvalidInput  a file or an option is wrong; nothing was changed
+└── SyncBlocked   a volume cannot take its folder's edits now; nothing was changed
 """
 
 
@@ -18,6 +19,10 @@ class ImageNotBuilt(DeployError):
         prefix, suffix = f"{image} was not built: ", f"; {advice}" if advice else ""
         super().__init__(prefix + reason + suffix)
         self.summary = prefix + reason.partition("\n")[0] + suffix
+
+
+class SyncBlocked(DeployError):
+    """A folder's volume is unreachable, missing or busy. A later attempt may succeed."""
 
 
 class InvalidInput(DeployError):

@@ -19,8 +19,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.views.stack import FOLDER_LABEL, LABEL
+from hivemind.client.answers import RETRYABLE
 from hivemind.client.errors import ApiError
-from hivemind.deploying.errors import DeployError, InvalidInput
+from hivemind.deploying.errors import DeployError, InvalidInput, SyncBlocked
 from hivemind.deploying.events import DeployWarning, Notice, Report
 from hivemind.deploying.folder_conflict_choices import FolderConflictChoices
 from hivemind.deploying.folder_origins import add_origins
@@ -90,14 +91,22 @@ def _list_overlapping_paths(paths: Sequence[Path], folder: FolderBackedVolume) -
 
 
 async def compare_folders_with_volumes(
-    client: Client, project: Project, homes: Mapping[str, str | None], choices: FolderConflictChoices, report: Report
+    client: Client,
+    project: Project,
+    homes: Mapping[str, str | None],
+    choices: FolderConflictChoices,
+    report: Report,
+    *,
+    lost: Collection[str],
+    dry_run: bool,
 ) -> dict[str, FolderEdits]:
     """Compare the mounted folders with their volumes, and warn about differences that do not stop a deploy.
 
-    `homes` maps each of the stack's volumes to its node.
+    `homes` maps each of the stack's volumes to its node. `lost` names those whose data is missing or unreachable.
 
     Raises:
         ClientError: the server does not respond.
+        SyncBlocked: a volume cannot take the edits now, unless this is a `dry_run`.
     """
     found = {}
     mounted = {mount["source"] for _, mount in _list_folder_mounts(project)}
@@ -122,7 +131,15 @@ async def compare_folders_with_volumes(
             )
             sync = await sync_files_to_volume(client, name, folder, index, None)
         except (OSError, ApiError) as error:
-            report(DeployWarning(f"edits of {path} are not copied: it cannot be compared with volume {name}: {error}"))
+            problem = f"edits of {path} are not copied: it cannot be compared with volume {name}: {error}"
+            is_unavailable = isinstance(error, ApiError) and (name in lost or error.status in {409, *RETRYABLE})
+            if is_unavailable and _has_files(folder) and "" not in _list_overlapping_paths(choices.keep, folder):
+                # Nothing would copy the edits once the volume is back, so the deploy must not count as done.
+                problem = _explain_unavailable_volume(name, folder, choices, error)
+                if not dry_run:
+                    raise SyncBlocked(f"{problem}. Nothing was changed") from error
+                problem = f"a deploy would fail: {problem}"
+            report(DeployWarning(problem))
             continue
         deleted = sorted({path for origin in origins for path in sync.left_by_origin.get(origin, ())})
         found[name] = FolderEdits(folder, index, sync, choices, deleted)
@@ -139,6 +156,16 @@ async def compare_folders_with_volumes(
                 )
             )
     return found
+
+
+def _explain_unavailable_volume(
+    name: str, folder: FolderBackedVolume, choices: FolderConflictChoices, error: Exception
+) -> str:
+    skipping = _format_deploy_advice(choices, [("--keep", folder.path)])
+    return (
+        f"edits of {_format_local_path_for_display(folder.path)} cannot be copied to volume {name} now: {error}. Deploy"
+        f" again once the volume is available or recovered; to deploy without them, {skipping}"
+    )
 
 
 def _index_with_origins(
@@ -214,11 +241,12 @@ def _suggest_command(edits: FolderEdits, option: str, paths: Sequence[str]) -> s
     choices, common = edits.choices, posixpath.commonpath(paths)
     others = {*edits.report.conflicts, *edits.report.left}.difference(paths)
     is_short = len(paths) > _MAX_LISTED_FILES and not any(is_within(path, [common]) for path in others)
-    flags = [
-        *(("--overwrite", path) for path in choices.overwrite),
-        *(("--keep", path) for path in choices.keep),
-        *((option, edits.folder.locate(path)) for path in ([common] if is_short else paths[:_MAX_SUGGESTED_PATHS])),
-    ]
+    chosen = [common] if is_short else paths[:_MAX_SUGGESTED_PATHS]
+    return _format_deploy_advice(choices, [(option, edits.folder.locate(path)) for path in chosen])
+
+
+def _format_deploy_advice(choices: FolderConflictChoices, added: Sequence[tuple[str, Path]]) -> str:
+    flags = [*(("--overwrite", it) for it in choices.overwrite), *(("--keep", it) for it in choices.keep), *added]
     words = (word for flag, path in flags for word in (flag, _format_local_path_for_display(path)))
     place = " in the stack's folder of a current clone" if choices.is_commit else ""
     return f"run `{shlex.join([*choices.command, *words])}`{place}"

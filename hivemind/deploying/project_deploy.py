@@ -155,8 +155,11 @@ def sync_folders_to_volumes(
     # The cluster does not manage the files in other types of volume.
     others = {volume["name"] for volume in volumes if volume["type"] not in ("local", "folder")}
     project = replace(project, folders={name: each for name, each in project.folders.items() if name not in others})
+    lost = {volume["name"] for volume in volumes if volume.get("status") in ("missing", "unreachable")}
     edits = connection.run(
-        lambda client: folder_sync.compare_folders_with_volumes(client, project, homes, choices, report)
+        lambda client: folder_sync.compare_folders_with_volumes(
+            client, project, homes, choices, report, lost=lost, dry_run=dry_run
+        )
     )
     changes = {name: "update" for name, each in edits.items() if each.will_change_files}
     if dry_run:

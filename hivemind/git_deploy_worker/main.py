@@ -21,7 +21,7 @@ from hivemind.client import ApiError, Client, ClientError, ServerUnreachable, To
 from hivemind.client._async.requests import AsyncRequests
 from hivemind.client.answers import RETRYABLE
 from hivemind.client.plain import PlainClient, finished
-from hivemind.deploying.errors import DeployError, ImageNotBuilt
+from hivemind.deploying.errors import DeployError, ImageNotBuilt, SyncBlocked
 from hivemind.exception_groups import first_error
 from hivemind.git_deploy_worker import sandbox
 from hivemind.git_deploy_worker.checkout_confinement import HOME
@@ -100,7 +100,8 @@ def _describe_error(error: BaseException) -> str:
 
 
 def _choose_exit_code(error: BaseException) -> int:
-    if isinstance(error, ServerUnreachable) or (isinstance(error, ApiError) and error.status in RETRYABLE):
+    is_retryable = isinstance(error, ApiError) and error.status in RETRYABLE
+    if is_retryable or isinstance(error, ServerUnreachable | SyncBlocked):
         return RETRY_EXIT_CODE
     if isinstance(error, ApiError) and error.headers.get("X-Hivemind-Blocked") == "true":
         return BLOCKED_EXIT_CODE

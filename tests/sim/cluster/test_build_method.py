@@ -44,13 +44,15 @@ async def build(run_id, commit):
 
 
 @contextmanager
-def start(folder):
+def start(folder, nodes=1):
     repository = MemoryRepository()
     with pytest.MonkeyPatch.context() as patch:
         simulate_runs(patch, repository, build)
         patch.setattr(builds, "find_outdated_builds", lambda *_, **__: ())
         patch.setattr("consensus.model.process_engine_support._runs_program_from_image", lambda _: False)
-        with SimulatedCluster(data_dir=folder, nodes=1, seed=1, programs={"serve": serve}, options=OPTIONS) as cluster:
+        with SimulatedCluster(
+            data_dir=folder, nodes=nodes, seed=1, programs={"serve": serve}, options=OPTIONS
+        ) as cluster:
             yield cluster, repository
 
 

@@ -11,13 +11,17 @@ import re
 import shlex
 import shutil
 import time
+from unittest.mock import AsyncMock
 
 import pytest
 import yaml
 from click.testing import CliRunner
 
 from hivemind.cli.main import cli
+from runtime.volumes.data import VolumeData
+from runtime.volumes.results import VolumeBusy
 from tests.sim.cluster.test_backup_policy import Owner
+from tests.sim.cluster.test_build_method import start as start_git_site
 from tests.support.leaders import wait_all_voting
 from tests.support.simulated.faults import Faults
 from tests.support.waiting import wait_until
@@ -444,7 +448,9 @@ def test_a_recovered_project_folder_gets_the_files_of_later_deploys(simulate, tm
         (folder / (name := "third")).write_text(name)
         web["environment"] = {"RELEASE": name}
         (folder.parent / "compose.yaml").write_text(yaml.safe_dump({"name": "shop", "services": {"web": web}}))
-        shop.run("stack", "deploy", "shop", "--detach")
+        assert "a deploy would fail" in shop.cluster.cli(shop.at, "stack", "diff", "shop").stderr
+        refusal = shop.run("stack", "deploy", "shop", fails=True)
+        shop.run(*shlex.split(re.search(r"to deploy without them, run `hivemind (.*?)`", refusal)[1]), "--detach")
 
     output = shop.run("stack", "recover", "shop", "--yes")
     assert (f"recovery point {newest} of stack shop was skipped" in output) != deploys_in_outage
@@ -454,6 +460,64 @@ def test_a_recovered_project_folder_gets_the_files_of_later_deploys(simulate, tm
     (process,) = cluster.list_running()
     assert (process.volumes["/data"] / name).read_text() == name
     assert shop.read("stack", "info", "shop")["next_steps"] == []
+
+
+@pytest.mark.parametrize("outage_s", [40, 400], ids=["retried", "failed"])
+@pytest.mark.parametrize("ending", ["recovery", "return"])
+def test_a_push_is_not_deployed_without_the_files_of_a_lost_folder(tmp_path, ending, outage_s):
+    with start_git_site(tmp_path / "cluster", nodes=3) as (cluster, repository):
+        wait_all_voting(cluster)
+        shop, web = Owner(cluster, tmp_path), SERVICE | {"volumes": ["./content:/data"]}
+        files = {"compose.yaml": yaml.safe_dump({"services": {"web": web}}), "content/first": "first"}
+        repository.push(files)
+        shop.run("stack", "deploy", "shop", "--repository", "https://git.test/shop")
+        shop.init("--schedule", "off")
+        shop.run("backup", "run", "shop")
+        home = shop.read("volume", "info", "content", "-n", "shop")["node_id"]
+        lost, shop.at, _ = sorted((1, 2, 3), key=lambda number: cluster.node(number).name != home)
+        outage, first = Faults(cluster).power_off(lost), shop.read("stack", "info", "shop")["source"]["commit_hash"]
+        time.sleep(40)
+        repository.push(files | {"content/second": "second"})
+        shop.run("pipeline", "trigger", "shop", "-n", "shop")
+        time.sleep(outage_s)
+        assert shop.read("stack", "info", "shop")["source"]["commit_hash"] == first
+
+        if ending == "recovery":
+            shop.run("stack", "recover", "shop", "--yes")
+        else:
+            outage.heal()
+        time.sleep(120)
+        steps = shop.read("stack", "info", "shop")["next_steps"]
+        assert len(steps) == (outage_s == 400)
+        for step in steps:
+            assert "edits of content cannot be copied" in shop.run("stack", "info", "shop")
+            shop.run(*step["template"])
+        (process,) = cluster.list_running()
+        assert (process.volumes["/data"] / "second").read_text() == "second"
+        stack = shop.read("stack", "info", "shop")
+        assert (stack["source"]["commit_hash"] != first, stack["next_steps"]) == (True, [])
+
+
+@pytest.mark.parametrize("cause", ["missing", "busy"])
+def test_a_deploy_does_not_skip_the_edits_for_an_unavailable_volume(simulate, tmp_path, monkeypatch, cause):
+    shop = Owner(simulate(nodes=1), tmp_path)
+    (folder := tmp_path / "project/content").mkdir(parents=True)
+    monkeypatch.chdir(folder.parent)
+    project = {"name": "shop", "services": {"web": SERVICE | {"volumes": ["./content:/data"]}}}
+    (folder.parent / "compose.yaml").write_text(yaml.safe_dump(project))
+    (folder / "first").write_text("first")
+    shop.run("stack", "deploy", "shop")
+    if cause == "busy":
+        monkeypatch.setattr(VolumeData, "sync", AsyncMock(side_effect=VolumeBusy("it is being moved")))
+    else:
+        shop.run("stop", "web", "-n", "shop")
+        volumes = shop.cluster.node(1).engine.volumes
+        (key,) = (each for each in volumes if "-content-IN-" in each)
+        del volumes[key]
+        wait_until(lambda: shop.read("volume", "info", "content", "-n", "shop")["next_steps"], 120, "advice", poll_s=5)
+    (folder / "second").write_text("second")
+    assert "--keep ./content" in shop.run("stack", "deploy", "shop", fails=True)
+    assert "are not copied" in shop.run("stack", "deploy", "shop", "--keep", "./content", "--detach")
 
 
 def test_a_recovery_without_a_quorum_names_the_forced_recovery(simulate, tmp_path):
