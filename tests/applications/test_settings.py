@@ -84,11 +84,11 @@ def visit(platform, domain):
     return Visitor(domain, platform.lab.host(1).address, platform.folder / "ca.pem")
 
 
-def follow_readme(platform, git):
+def follow_readme(platform, git, files=NEEDS_DATABASE):
     """Type the README's commands for a Flask project that needs a database, and visit the site."""
     section = (ROOT / "README.md").read_text().partition("## From a repository to a site")[2]
     commands = re.search(r"```sh\n(.*?)```", section, re.DOTALL)[1]
-    git.push("The first release", NEEDS_DATABASE)
+    git.push("The first release", files)
     for line in commands.replace("https://github.com/acme/shop", git.url).splitlines():
         assert "which is not set" not in run(platform, *shlex.split(line, comments=True)[1:])
     with visit(platform, "shop.example.com") as visitor:
