@@ -570,13 +570,25 @@ class Call:
         self._fingerprint = hashlib.blake2b(request, digest_size=12, key=secret).hexdigest()
         return self._fingerprint
 
+    def check_if_match_header(self) -> None:
+        """Reject a write whose If-Match is outdated or cannot apply, before its handler has any effect.
+
+        The state machine checks the condition again when it applies the command. Raises `ApiError`.
+        """
+        if "if-match" not in self.headers or self.route.name in etags.ROUTES_NAMING_ROW_IN_BODY:
+            return
+        guard = self._make_if_match_precondition(None)
+        # The first attempt has changed the row itself.
+        if not self.is_idempotent_retry and (refusal := check_if_match(self.state, guard)):
+            raise translate_refusal(refusal)
+
     def _make_if_match_precondition(self, about: tuple[str, str] | None) -> Guard | None:
         if_match, subject = self.headers.get("if-match"), self.route.subject
         if if_match is None:
             return self._own_guard
         if about is None:
             if subject is None:
-                raise InvalidRequest("header If-Match: this operation does not change a single resource")
+                raise etags.make_unconditional_error(self.route)
             about = (subject.table, self.path[subject.variable])
         return etags.parse_if_match_guard(if_match, *about)
 

@@ -278,6 +278,7 @@ class Dispatcher(Struct, frozen=True):
                 return reply
 
     async def _run_write(self, call: Call) -> Response | RawResponse | StreamedResponse:
+        call.check_if_match_header()
         # No limit without a body: such a request uses only input that was already accepted, and deletions must always
         # work.
         budget = nullcontext() if call.route.body is None else limit_request_expansion()

@@ -20,6 +20,8 @@ from consensus.model.request_origin import Guard
 from consensus.store.state import State
 
 _TAG = re.compile(r'(?:W/)?"([^"]*)"')
+ROUTES_NAMING_ROW_IN_BODY = frozenset({"POST /restart", "POST /scale", "POST /volumes/delete"})
+"""The routes without a `subject` that support If-Match. Their handlers pass the row to `Call.propose`."""
 
 
 def digest_body(body: bytes) -> str:
@@ -44,6 +46,13 @@ def matches_if_none_match(if_none_match: str | None, tag: str) -> bool:
     if not if_none_match:
         return False
     return if_none_match.strip() == "*" or tag.strip('"') in _TAG.findall(if_none_match)
+
+
+def make_unconditional_error(route: Route[Any]) -> InvalidRequest:
+    """Return the error for an If-Match header on a route that has no row to which it could refer."""
+    has_version = any(each.name == "version" for each in route.parameters)
+    advice = "; pass the file's `version` as a parameter" if has_version else ""
+    return InvalidRequest(f"header If-Match: this operation does not change a single resource with an ETag{advice}")
 
 
 def parse_if_match_guard(if_match: str | None, table: str, key: str) -> Guard | None:
