@@ -89,6 +89,10 @@ class VolumeBusy(VolumeError):
     code: ClassVar[str] = "busy"
 
 
+class VolumeNotRecorded(VolumeUnreachable, VolumeBusy):
+    """No leader has responded to a command about the volume. Other nodes receive this as `VolumeUnreachable`."""
+
+
 class ArchiveRefused(VolumeError):
     code: ClassVar[str] = "archive"
 

@@ -48,7 +48,7 @@ from runtime.volumes.mounting.engine_mounts import build_local_driver_options, n
 from runtime.volumes.mounting.usage_tracker import ALIVE, VolumeUsageTracker
 from runtime.volumes.pool.pool import StoragePool
 from runtime.volumes.pool.volumes import PooledVolumes, PoolFailed
-from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere
+from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere, VolumeNotRecorded
 from runtime.volumes.sync.folder_undo import has_unfinished_sync, roll_back_unfinished
 
 log = structlog.get_logger()
@@ -312,9 +312,10 @@ class VolumeProvider:
     async def commit_volume_command(self, name: str, command: AnyCommand) -> None:
         """Commit a command about a volume's data to the cluster. Raises VolumeBusy unless it is accepted."""
         attempt = await try_propose(self._proposer, command)
+        if not attempt.is_answered:
+            raise VolumeNotRecorded(f"the data of volume {name!r} cannot be recorded now: {attempt.problem}")
         if not attempt.is_accepted:
-            when = "" if attempt.is_answered else " now"
-            raise VolumeBusy(f"the data of volume {name!r} cannot be recorded{when}: {attempt.problem}")
+            raise VolumeBusy(f"the data of volume {name!r} cannot be recorded: {attempt.problem}")
 
     async def _find_legacy_engine_volume(self, name: str) -> VolumeState | None:
         volumes = await self._engine.list_volumes({**self._own, labels.VOLUME: name})

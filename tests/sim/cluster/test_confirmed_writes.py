@@ -10,6 +10,9 @@ from itertools import count
 import pytest
 import trio
 
+from runtime.volumes.gateway import VOLUME_ERRORS
+from runtime.volumes.results import VolumeNotRecorded, VolumeUnreachable
+from tests.support.apps import deploy
 from tests.support.leaders import catch_up, followers, leader, wait_all_voting
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.simulated.faults import Faults
@@ -103,3 +106,29 @@ def test_a_revocation_at_once_names_a_node_that_is_cut_off(simulate: Callable[..
         Faults(cluster).isolate(isolated.number)
         (warning,) = client.delete(path).raise_for_status().json()["data"]["warnings"]
         assert warning.startswith(f"1 node has not confirmed this change: {isolated.name}. ")
+
+
+def test_replacing_a_file_without_a_leader_is_a_temporary_error(simulate: Callable[..., SimulatedCluster]) -> None:
+    """The replaced file is kept for an undo, which must be recorded in the log."""
+    cluster = start(simulate)
+    home, path = followers(cluster)[0], "/api/volumes/data/file?path=/a"
+    spec = {
+        "name": "web",
+        "image": "web",
+        "command": ["sleep", "600"],
+        "replicas": 1,
+        "volumes": [{"name": "data", "mount_path": "/data"}],
+    }
+    with cluster.client(home.number, timeout_s=60) as client:
+        client.post("/api/volumes/create", json={"name": "data", "node": home.name}).raise_for_status()
+        deploy(cluster, home.number, spec)
+        client.put(path, content=b"old").raise_for_status()
+        fault = Faults(cluster).isolate(home.number)
+        time.sleep(5)
+        refused = client.put(path, content=b"new")
+        assert (refused.status_code, "Retry-After" in refused.headers) == (503, True), refused.text
+        assert client.get(path).content == b"old"
+        fault.heal()
+        catch_up(cluster)
+        client.put(path, content=b"new").raise_for_status()
+    assert VOLUME_ERRORS.encode_error(VolumeNotRecorded()).error == VolumeUnreachable.code, "also from another node"
