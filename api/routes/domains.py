@@ -6,6 +6,7 @@ Domains have no table of their own, because they are derived from the routes of 
 from __future__ import annotations
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from api.dispatch.call import Call
 from api.http.errors import InvalidRequest, NotFound
@@ -23,7 +24,8 @@ from api.views.domain import (
     make_domain_detail,
     make_domain_item,
 )
-from consensus.authorization.access import Access
+from api.views.env_redaction import without_env_values
+from consensus.authorization.access import VIEW_ENV, Access
 from consensus.commands import SetDomainPage
 from consensus.model.domain_page import MAX_PAGE_BYTES
 from consensus.model.http_route import normalize_domain_to_ascii
@@ -35,7 +37,14 @@ def _make_domain_item(context: ReadContext, key: str) -> DomainItem:
 
 
 def _make_domain_detail(context: ReadContext, key: str) -> DomainDetail:
-    return make_domain_detail(context.state, key, context.routes_by_domain[key], context.now_s)
+    return _hide_headers(context, make_domain_detail(context.state, key, context.routes_by_domain[key], context.now_s))
+
+
+def _hide_headers(context: ReadContext, detail: DomainDetail) -> DomainDetail:
+    """Hide the request headers of the routes whose namespace's variables the client may not see."""
+    allowed = context.identity.get_allowed_namespaces(VIEW_ENV)
+    routes = [route if allowed.holds(route.namespace) else without_env_values(route) for route in detail.routes]
+    return replace(detail, routes=routes)
 
 
 DOMAIN = ResourceType(
@@ -113,7 +122,10 @@ async def update_domain(call: Call) -> Response:
     await call.propose(SetDomainPage(domain, tuple(apps), body.page, body.maintenance))
     context = call.read_context
     return Response(
-        make_domain_detail(context.state, domain, context.routes_by_domain.get(domain, routed), context.now_s)
+        _hide_headers(
+            context,
+            make_domain_detail(context.state, domain, context.routes_by_domain.get(domain, routed), context.now_s),
+        )
     )
 
 

@@ -8,6 +8,7 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, Struct, field
 
+from consensus.model.image_and_env_validation import HIDDEN, describe_hidden_value
 from consensus.model.sizes_and_durations import Duration, duration_problems, duration_s
 
 PORT_NAME_PATTERN = r"^[0-9]*[a-z]([a-z0-9-]*[a-z0-9])?$"
@@ -190,5 +191,7 @@ def find_http_probe_problems(probe: HttpProbe) -> Iterator[tuple[str, str]]:
         elif not _HEADER_VALUE.fullmatch(value) or value != value.strip():
             hint = " (müller.test is xn--mller-kva.test)" if name.lower() == "host" and not value.isascii() else ""
             yield "http.headers", f"expected one line of ASCII without spaces around it in {name}{hint}"
+        elif value == HIDDEN:
+            yield "http.headers", describe_hidden_value(name)
         elif name.lower() == "content-length" and value != "0":
             yield "http.headers", f"expected no {name}: the request has no body"

@@ -19,7 +19,12 @@ def image_problems(field: str, image: str) -> Iterator[tuple[str, str]]:
 
 
 HIDDEN = "<hidden>"
-"""The placeholder that read-only users see instead of an environment variable's value."""
+"""The placeholder that read-only users see instead of the value of an environment variable or a request header."""
+
+
+def describe_hidden_value(name: str) -> str:
+    """Return the problem with a spec in which `name` has the value `HIDDEN`."""
+    return f"expected the value of {name}, got {HIDDEN}: this spec is from a user who may only view it"
 
 
 def env_problems(field: str, env: Mapping[str, str]) -> Iterator[tuple[str, str]]:
@@ -29,4 +34,4 @@ def env_problems(field: str, env: Mapping[str, str]) -> Iterator[tuple[str, str]
         elif "\0" in value:
             yield field, f"expected values without zero bytes, got one in {name}"
         elif value == HIDDEN:
-            yield field, f"expected the value of {name}, got {HIDDEN}: this spec is from a user who may only view it"
+            yield field, describe_hidden_value(name)

@@ -9,6 +9,7 @@ from typing import Annotated
 from msgspec import Meta, Struct, field
 
 from consensus.model.forward_auth import FRAMING_HEADERS
+from consensus.model.image_and_env_validation import HIDDEN, describe_hidden_value
 from consensus.model.sizes_and_durations import Duration, catch_parse_problems, duration_s
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,127}")
@@ -64,6 +65,8 @@ def find_header_problem(name: str, value: str, *, is_request: bool) -> str:
         return f"expected the name of a header, such as X-Frame-Options, got {name[:100]!r}"
     if name.lower().replace("_", "-") in FRAMING_HEADERS and not (is_request and value and name.lower() == "host"):
         return f"expected another header than {name}, which belongs to the connection"
+    if is_request and value == HIDDEN:
+        return describe_hidden_value(name)
     if _CONTROL.search(value):
         return f"expected a value without control characters for {name}"
     return ""

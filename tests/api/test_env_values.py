@@ -5,12 +5,17 @@ from __future__ import annotations
 import json
 from typing import Any
 
+import pytest
 from msgspec import convert
 
+from api.catalog import all_routes
 from consensus import commands
+from consensus.authorization.access import Access
+from consensus.model.app_spec import STACK_LABEL
 from consensus.model.deployment import Change
 from consensus.model.job import JobSpec
 from tests.api.conftest import Client
+from tests.api.seeding import Seeded
 from tests.api.test_scopes import scoped
 
 ENV = {"TOKEN": "hunter2"}
@@ -55,3 +60,51 @@ async def test_only_users_who_may_change_an_app_see_the_values(world: Any, admin
 async def test_a_spec_with_hidden_values_is_refused(admin: Any) -> None:
     status, error = await admin.send("POST", "/deploy", {"name": "web", "image": "x", "env": {"TOKEN": "<hidden>"}})
     assert (status, error["message"].partition(",")[0]) == (400, "env: expected the value of TOKEN")
+
+
+def make_spec_with_headers(value: str) -> dict[str, Any]:
+    headers = {"Authorization": value}
+    probe = {"http": {"port": 80, "headers": headers}}
+    return {
+        "name": "web",
+        "image": "x",
+        "ports": [{"container_port": 80}],
+        "routes": [{"domain": "shop.example", "headers": {"request": headers}}],
+        "sidecars": [{"name": "proxy", "image": "x", "readiness_check": probe}],
+        **dict.fromkeys(("health_check", "startup_check", "readiness_check"), probe),
+        "pre_stop": probe,
+    }
+
+
+@pytest.mark.slow
+async def test_no_route_shows_a_viewer_the_request_headers(world: Any, admin: Client) -> None:
+    seeded = await Seeded(world, "default").make()
+    spec = make_spec_with_headers("Bearer hunter2") | {"labels": {STACK_LABEL: "default"}}
+    status, made = await admin.send("POST", "/deploy", spec)
+    assert status == 201, made
+    updated = (await admin.send("PUT", "/apps/web", spec | {"image": "y"}))[1]
+    seeded.app, seeded.container, seeded.deployment = "web", made["container_ids"][0], updated["deployment_id"]
+    paths = [
+        seeded.path(route, domain="shop.example", service_name="web")
+        for route in all_routes()
+        if route.reads
+        and route.media_type == "application/json"
+        and route.access > Access.PUBLIC
+        and "{volume_name}/" not in route.path
+    ]
+    query = {"query": "{ apps { history { spec } } domains { routes { settings { headers { request } } } } }"}
+
+    async def list_revealing_paths(client: Client) -> set[str]:
+        found = {path: await client.request("GET", path) for path in paths}
+        found["/graphql"] = await client.request("POST", "/graphql", query)
+        return {path for path, (_, body, _) in found.items() if "hunter2" in json.dumps(body)}
+
+    assert await list_revealing_paths(admin) >= {"/apps/web", "/apps/web/history", "/graphql"}
+    assert await list_revealing_paths(Client(world, await world.login("vera"))) == set()
+
+
+async def test_a_spec_with_hidden_headers_is_refused(admin: Client) -> None:
+    status, error = await admin.send("POST", "/deploy", make_spec_with_headers("<hidden>"))
+    assert status == 400
+    for field in ("health_check.http.headers", "routes[0].headers.request"):
+        assert f"{field}: expected the value of Authorization" in error["message"]
