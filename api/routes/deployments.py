@@ -58,6 +58,7 @@ from consensus.model.update_strategy import (
     RollingUpdate,
     Strategy,
 )
+from consensus.store import secondary_indexes
 
 
 class DeploymentBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -143,6 +144,8 @@ DEPLOYMENT = ResourceType(
     permission="deployments:read",
     table="deployments",
     rank=lambda row: (-row.created_at_s,),
+    # The index omits the deployments of an earlier app with the same name.
+    finders={"app_name": lambda state, name: state.find(secondary_indexes.DEPLOYMENTS_BY_APP_NAME, name)},
     item=lambda context, key: make_deployment_item(context.state, context.state.deployments[key], context.now_s),
     detail=lambda context, key: make_deployment_detail(context.state, context.state.deployments[key], context.now_s),
     listing=ListEndpointSpec("deployments", DeploymentItem),
@@ -231,6 +234,8 @@ async def promote(call: Call) -> Response:
 
 async def update_app(call: Call) -> Response:
     """Replace an app's spec. The change is rolled out according to its `update_strategy`.
+
+    Omitted fields get their defaults. So without `replicas`, the app is scaled to one replica, with a warning.
 
     Without `image_digest`, the tag is resolved to its current digest in the registry. The running digest is kept in
     three cases: the app comes from the catalogue, only the routes of a stack's service change, or the new digest was

@@ -37,6 +37,8 @@ class CreateBody(Struct, frozen=True, forbid_unknown_fields=True):
 
     Attributes:
         node: the node of a volume of type `local` or `hostpath`.
+        size: the size limit. For a local volume, it is enforced only in the storage pool (see `pooled`), or on a file
+            system with project quotas.
         copies: the number of nodes that hold a local volume's data, including the writer. Defaults to the setting
             `volumes.copies`.
         pooled: whether to keep the data in the storage pool even if the volume is not replicated.

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from msgspec import Struct
 from msgspec.structs import replace
 
 from api.dispatch.call import Call
+from api.http import body as bodies
 from api.http.errors import InternalError
 from api.specs import image_digest_pinning
 from api.specs.anonymous_volume_warnings import warn_of_anonymous_volumes, warn_of_forced_rolling_update
@@ -17,6 +20,7 @@ from api.specs.secret_and_config_access import authorise_secret_and_config_use
 from consensus.commands import CreateDeployment
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.deployment import Change
+from consensus.model.namespace import strip_namespace
 from consensus.model.update_strategy import Strategy
 from consensus.outcomes import Recorded
 from consensus.queries.volumes.single_writer_rule import warn_of_violated_update_limit
@@ -27,6 +31,12 @@ class AppUpdateResult(Struct, frozen=True):
 
     deployment_id: str
     warnings: list[str]
+
+
+class _GivenReplicas(Struct, frozen=True):
+    """The optional `replicas` field of a request body."""
+
+    replicas: Any = None
 
 
 async def pin_images_to_digests(
@@ -68,7 +78,21 @@ async def update(
     recorded = await propose_deployment(call, command)
     warnings = list_update_warnings(call, recorded, pins, spec.update_strategy)
     warnings += [*list_engine_warnings(call, spec), *await warn_of_anonymous_volumes(call, state, [spec])]
+    warnings += await _warn_of_omitted_replicas(call, spec, before)
     return AppUpdateResult(recorded.deployment_id, warnings)
+
+
+async def _warn_of_omitted_replicas(call: Call, spec: AppSpec, before: AppSpec | None) -> list[str]:
+    # The operations of a stack deploy omit all defaults, also those that the files state.
+    is_of_stack_deploy = call.depth > 0 and STACK_LABEL in spec.labels
+    if before is None or before.replicas == spec.replicas or before.is_global or spec.is_global or is_of_stack_deploy:
+        return []
+    if bodies.decode(await call.read_raw_body(), _GivenReplicas).replicas is not None:
+        return []
+    return [
+        f"replicas: omitted, so {strip_namespace(spec.name)} is scaled from {before.replicas} to the default of"
+        f" {spec.replicas}; to keep the number, give `replicas: {before.replicas}`"
+    ]
 
 
 async def propose_deployment(call: Call, command: CreateDeployment) -> Recorded:

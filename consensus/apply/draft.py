@@ -17,7 +17,7 @@ from msgspec import Struct
 from consensus.cooperative_steps import Steps
 from consensus.encoding.timestamp import format_utc
 from consensus.log.entry import CommandId
-from consensus.log.feature_levels import ENDING_APPS, STORED_DECISIONS
+from consensus.log.feature_levels import EARLIER_DEPLOYMENTS, ENDING_APPS, STORED_DECISIONS
 from consensus.model.app import App, ObservedPorts, StoppedApp
 from consensus.model.app_spec import AppSpec
 from consensus.model.audit import MAX_AUDIT_RECORDS, AuditNote, AuditRecord
@@ -263,6 +263,9 @@ class Draft:
         """Store `app`, and update the indexes and rows that derive from it."""
         self.touched_apps.add(app.name)
         old = self.state.apps.get(app.name)
+        if old is None and self.state.feature_level >= EARLIER_DEPLOYMENTS:
+            for each in self.state.list_deployments(app.name):
+                self._put_row_and_index("deployments", each.id, msgspec.structs.replace(each, is_of_earlier_app=True))
         changing = self.state.changing_apps
         if app.rollout or app.standby:
             changing = changing.set(app.name, None)

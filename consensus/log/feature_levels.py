@@ -300,6 +300,8 @@ SOURCE_HOMES = 9
 """From this level on, a volume records the mounted sources whose data it holds."""
 HOST_PATH_HOMES = 9
 """From this level on, a written host path has a recorded home, to which its users are pinned."""
+EARLIER_DEPLOYMENTS = 9
+"""From this level on, a new app does not inherit the deployments of a deleted app with the same name."""
 NAME_CHANGES = 9
 """From this level on, the deletion of a name that also exists in another namespace is recorded."""
 RECORDED_RECOVERIES = 9

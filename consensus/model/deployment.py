@@ -108,6 +108,7 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
         steps: the number of steps, which stays the same if the app is scaled meanwhile.
         step_at_s: when the current step or the rollback began.
         approved_step: the last step that a user approved by promoting the deployment.
+        is_of_earlier_app: whether the app was deleted, and another one now has its key.
         promoted: whether the new spec has become the app's current spec.
         forgiven: the number of failing replicas that a user accepted by promoting the deployment.
         hook_runs: the runs of the hooks that have started.
@@ -147,6 +148,7 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
     steps: int = 0
     step_at_s: float = 0.0
     approved_step: int = 0
+    is_of_earlier_app: bool = False
     promoted: bool = False
     forgiven: int = 0
     forced: bool = False

@@ -265,7 +265,12 @@ UNRECORDED_VOLUMES_BY_STACK: SecondaryIndex[str] = _declare(
 )
 """The volumes of stacks that have no record of their sources."""
 REMOTE_VOLUMES: SecondaryIndex[str] = _declare("volumes", "remoteness", lambda _, row: (True,) if row.is_remote else ())
-DEPLOYMENTS_BY_APP: SecondaryIndex[str] = _declare("deployments", "app", lambda _, row: (row.app,))
+DEPLOYMENTS_BY_APP: SecondaryIndex[str] = _declare(
+    "deployments", "app", lambda _, row: () if row.is_of_earlier_app else (row.app,)
+)
+DEPLOYMENTS_BY_APP_NAME: SecondaryIndex[str] = _declare(
+    "deployments", "app name", lambda _, row: () if row.is_of_earlier_app else (strip_namespace(row.app),)
+)
 DEPLOYMENTS_BY_END: SecondaryIndex[str] = _declare("deployments", "end", lambda _, row: (row.status.finished,))
 """Deployments by whether they have finished."""
 DEPLOYMENTS_BY_FAILED_REPLICA: SecondaryIndex[str] = _declare(

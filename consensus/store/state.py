@@ -671,7 +671,7 @@ class State(Struct, frozen=True, kw_only=True):
         return self.deployments.get(app.rollout)
 
     def list_deployments(self, app: str) -> list[Deployment]:
-        """Return the retained deployments of `app`, including those of deleted apps with the same key, by id."""
+        """Return the retained deployments of `app`, by id. Those of a deleted app count until its key is reused."""
         return [self.deployments[key] for key in self.find(secondary_indexes.DEPLOYMENTS_BY_APP, app)]
 
     def list_backup_schedules(self, volume: str) -> list[BackupSchedule]:

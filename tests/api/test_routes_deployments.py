@@ -191,3 +191,31 @@ async def test_the_history_lists_revisions_that_a_rollback_can_choose(admin: Any
     assert status == 404
     status, data = await admin.send("POST", "/apps/web/rollback", {"to": 1})
     assert (status, data["message"]) == (200, "Rollback to revision 1 started")
+
+
+@pytest.mark.parametrize(("method", "path"), [("PUT", "/apps/web"), ("POST", "/deploy?update=true")])
+@pytest.mark.parametrize("given", [{}, {"replicas": 1}, {"replicas": 3}])
+async def test_an_update_warns_if_it_scales_only_because_replicas_is_omitted(
+    world: Any, admin: Any, method: str, path: str, given: dict[str, int]
+) -> None:
+    await world.deploy("web", replicas=3)
+    _, answer = await admin.send(method, path, {"name": "web", "image": "other", **given})
+    assert any("scaled from 3 to the default of 1" in each for each in answer.get("warnings", ())) is (not given)
+
+
+async def test_a_new_app_does_not_list_the_deployments_of_a_deleted_namesake(world: Any, admin: Any) -> None:
+    async def deploy_and_update() -> str:
+        await world.deploy("web", namespace="shop")
+        return str((await admin.send("PUT", "/apps/web", {"name": "web", "image": "other"}))[1]["deployment_id"])
+
+    async def list_ids(query: str) -> set[str]:
+        return {each["id"] for each in (await admin.get(f"/deployments?{query}"))["deployments"]}
+
+    old = await deploy_and_update()
+    assert (await admin.send("DELETE", "/apps/web"))[0] == 200
+    assert await list_ids("app_name=web") == {old}
+    new = await deploy_and_update()
+    assert await list_ids("app_name=web") == await list_ids("app_name=shop/web") == {new}
+    assert await list_ids("") == {old, new}
+    _, body, _ = await admin.request("POST", "/graphql", {"query": "{ apps { deployments { id } } }"})
+    assert body["data"]["apps"] == [{"deployments": [{"id": new}]}]

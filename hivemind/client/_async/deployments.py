@@ -84,6 +84,8 @@ class AsyncDeploymentMethods(AsyncOperations):
     async def update_app(self, app: Spec) -> models.Updated:
         """Replace an app's spec. The change is rolled out according to its `update_strategy`.
 
+        Omitted fields get their defaults. So without `replicas`, the app is scaled to one replica, with a warning.
+
         Without `image_digest`, the tag is resolved to its current digest in the registry. The running digest is kept
         in three cases: the app comes from the catalogue, only the routes of a stack's service change, or the new
         digest was rolled back before. See `pull` to override this.

@@ -177,11 +177,13 @@ type ReplicationProgress struct {
 
 // NewVolume is the request to create a volume.
 type NewVolume struct {
-	Name      string            `json:"name"`
-	Namespace string            `json:"namespace,omitempty"`
-	Size      Quantity          `json:"size,omitempty"`
-	Type      string            `json:"type,omitempty"`
-	Labels    map[string]string `json:"labels,omitempty"`
+	Name      string `json:"name"`
+	Namespace string `json:"namespace,omitempty"`
+	// Size: the size limit. For a local volume, it is enforced only in the storage pool (see Pooled), or on a file
+	// system with project quotas.
+	Size   Quantity          `json:"size,omitempty"`
+	Type   string            `json:"type,omitempty"`
+	Labels map[string]string `json:"labels,omitempty"`
 	// Node: the node of a volume of type local or hostpath.
 	Node         string `json:"node,omitempty"`
 	Path         string `json:"path,omitempty"`
