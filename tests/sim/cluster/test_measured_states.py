@@ -120,9 +120,7 @@ def list_ids(cluster: SimulatedCluster) -> list[str]:
 
 
 def list_alerts(cluster: SimulatedCluster) -> str:
-    """Without those about the proxy: whether a real HAProxy starts here depends on the length of its socket's path."""
-    alerts = call(cluster, "GET", "/alerts")["alerts"]
-    return "\n".join(alert["message"] for alert in alerts if not alert["id"].startswith("domains-closed"))
+    return "\n".join(alert["message"] for alert in call(cluster, "GET", "/alerts")["alerts"])
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from runtime.proxy.haproxy import ProxyError
 from tests.sim.cluster.test_repeated_deploys import PROGRAMS, STORY, Stack, service
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
@@ -46,15 +45,9 @@ def server(version, *, is_broken=False, port=None, domain=None, **keys):
 
 @pytest.fixture(scope="module")
 def one(tmp_path_factory):
-    def find_none():
-        raise ProxyError("haproxy is not installed")
-
     programs, folder = {**PROGRAMS, "serve": serve}, tmp_path_factory.mktemp("cluster")
-    with pytest.MonkeyPatch.context() as patch:
-        # A real HAProxy would outlive the simulated daemon.
-        patch.setattr("runtime.proxy.driver.find_haproxy_binary", find_none)
-        with SimulatedCluster(nodes=1, programs=programs, data_dir=folder) as cluster:
-            yield cluster
+    with SimulatedCluster(nodes=1, programs=programs, data_dir=folder) as cluster:
+        yield cluster
 
 
 @pytest.fixture

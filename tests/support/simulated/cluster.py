@@ -57,6 +57,7 @@ from tests.support.addresses import free_addresses
 from tests.support.cluster import PROGRAM, Cluster, Node, clean_environment
 from tests.support.pools import remove_pools
 from tests.support.simulated.engine import SimulatedEngine
+from tests.support.simulated.haproxy import replace_haproxy
 from tests.support.simulated.host import Host, current_host
 from tests.support.simulated.kernel import replace_kernel
 from tests.support.simulated.lockstep import LockstepLoop
@@ -326,7 +327,7 @@ def _delay_peer_messages(patch: pytest.MonkeyPatch) -> None:
 
 
 def _replace_machine(patch: pytest.MonkeyPatch, folder: Path) -> None:
-    """Replace the engine and the pace of the disk. Leave this process's settings and the mounts alone."""
+    """Replace the engine, HAProxy and the pace of the disk. Leave this process's settings and the mounts alone."""
 
     async def open_engine(*_: object, **__: object) -> SimulatedEngine:
         return current_node.get().engine
@@ -338,6 +339,7 @@ def _replace_machine(patch: pytest.MonkeyPatch, folder: Path) -> None:
     patch.setattr(memory_folder.MemoryFolder, "open", open_without_mount)
     patch.setattr(engine_choice, "select_engine", open_engine)
     patch.setattr(engine_choice, "open_engine", open_engine)
+    replace_haproxy(patch)
     patch.setattr(waiting, "PAUSE_SHARE", 0.25)
     patch.setattr(group_commit, "FlushThread", lambda ended: SimulatedFlushes(current_node.get().loop.nursery, ended))
     patch.setattr(raft_node, "CommitMarkWriter", SimulatedCommitMark)

@@ -1,4 +1,4 @@
-"""Stands in for HAProxy, which cannot reach the simulated network, and whose timing no seed controls."""
+"""Stands in for HAProxy, which would outlive its simulated daemon, and follows neither simulated time nor a seed."""
 
 from __future__ import annotations
 

@@ -31,7 +31,6 @@ from runtime.volumes.mirrors import freezer, lag_clock
 from tests.support.simulated.btrfs import SimulatedBtrfs
 from tests.support.simulated.engine import SimulatedEngine
 from tests.support.simulated.fence import SimulatedFence
-from tests.support.simulated.haproxy import replace_haproxy
 from tests.support.simulated.host import current_host, get_host
 from tests.support.simulated.lockstep import LockstepLoop
 from tests.support.simulated.programs import Process
@@ -73,7 +72,6 @@ def replace_kernel(stack: ExitStack, loop: LockstepLoop, get_engine: Callable[[]
     patch.setattr(fences, "reset_connections", reset_connections)
     for name in ("fsync", "fdatasync", "sync"):
         patch.setattr(os, name, sync)
-    replace_haproxy(patch)
     _replace_clocks(patch, loop)
     _fix_metrics(patch)
     _sort_directories(patch)
