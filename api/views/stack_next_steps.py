@@ -112,15 +112,25 @@ def _list_stopped_services(state: State, stack: SummaryInputs) -> list[str]:
     apps = _list_apps(state, stack.name)
     stopped = [app for app in apps if (record := state.stopped_apps.get(app.name)) and not record.by_spec]
     awaited = {each.app for app in apps if app not in stopped for each in app.spec.depends_on}
+    is_all_stopped = stack.status == "scaled_down" or _runs_only_added_databases(state, stack)
     return [
         strip_namespace(app.name)
         for app in stopped
-        if stack.status == "scaled_down"
+        if is_all_stopped
         or app.name in awaited
         or app.spec.routes
         or any(app.spec.published_container_ports.values())
         or find_added_database_volume(app.spec) is not None
     ]
+
+
+def _runs_only_added_databases(state: State, stack: SummaryInputs) -> bool:
+    """Return whether all other services are idle, as after adding a database to a stopped stack."""
+    apps = _list_apps(state, stack.name)
+    added = {strip_namespace(app.name) for app in apps if find_added_database_volume(app.spec) is not None}
+    jobs = (state.jobs[key].spec for key in state.find(secondary_indexes.JOBS_BY_STACK, stack.name))
+    is_idle = all(each.status in ("scaled_down", "completed") for each in stack.services if each.name not in added)
+    return bool(added) and is_idle and not any(each.schedule and not each.suspended for each in jobs)
 
 
 def _list_deleted_services(state: State, stack: str) -> list[str]:
