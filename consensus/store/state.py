@@ -97,6 +97,7 @@ It is defined here because `features` imports this module.
 """
 _SAFE_RESTARTS = 7
 _STACK_STATES = 7
+_LATER_ROLLOUTS_ON_DRAINED_NODES = 9
 
 
 def _get_own_namespace(_state: State, row: _WithNamespace) -> str:
@@ -518,10 +519,24 @@ class State(Struct, frozen=True, kw_only=True):
 
     def _is_exempt_from_drain(self, node: Node, app: App | None, task: Task) -> bool:
         """Return whether the task may stay on its draining node until an operation in progress has finished."""
-        if app is None or (deployment_id := node.interrupted.get(app.name)) is None:
+        if app is None or app.name not in node.interrupted:
             return False
         has_served = task.serving_since_s is not None or task.first_served_at_s is not None
-        return not has_served or (bool(deployment_id) and deployment_id == app.rollout)
+        return not has_served or self.is_rollout_ahead_of_drain(node, app, task)
+
+    def is_rollout_ahead_of_drain(self, node: Node, app: App, task: Task) -> bool:
+        """Return whether the app's rollout must finish before a drain of the node replaces the task.
+
+        That is so if it began before the drain, or has had to start the task on that node. The rollout would otherwise
+        not count a replica that serves, and roll it back.
+        """
+        if not app.rollout or app.name not in node.interrupted:
+            return False
+        if node.interrupted[app.name] == app.rollout:
+            return True
+        deployment = self.find_active_deployment(app)
+        is_own = deployment is not None and not deployment.in_place and task.revision in deployment.new_revisions
+        return is_own and self.feature_level >= _LATER_ROLLOUTS_ON_DRAINED_NODES
 
     def is_task_initializing_data(self, task: Task) -> bool:
         """Return whether the task is a stateful replica that has never been ready, and so must not be moved.

@@ -185,7 +185,7 @@ def _explain_remaining_task(state: State, task: Task) -> RemainingDrainItem:
         return RemainingDrainItem(
             task.id, task.app, f"it is a migration, which runs to completion{advice}", stack=stack
         )
-    if app is not None and app.rollout and state.nodes[str(task.node_id)].interrupted.get(app.name) == app.rollout:
+    if app is not None and state.is_rollout_ahead_of_drain(state.nodes[str(task.node_id)], app, task):
         return RemainingDrainItem(task.id, task.app, f"its deployment {app.rollout} finishes first")
     if state.is_task_initializing_data(task):
         return RemainingDrainItem(
