@@ -36,8 +36,16 @@ from consensus.apply.stack_objects import (
     list_stack_members,
 )
 from consensus.commands import AdvanceStackDeploy, BeginStackDeploy
-from consensus.log.feature_levels import OPERATIONS, PAUSES, STACK_INTENT, STACK_STATES, STORED_SOURCES
+from consensus.log.feature_levels import (
+    OPERATIONS,
+    PAUSES,
+    QUEUED_ROLLBACK_FILES,
+    STACK_INTENT,
+    STACK_STATES,
+    STORED_SOURCES,
+)
 from consensus.model.app import App
+from consensus.model.app_spec import STACK_LABEL
 from consensus.model.compose_adoption import Adoption, AdoptionStage
 from consensus.model.job import Job
 from consensus.model.namespace import strip_namespace
@@ -213,6 +221,8 @@ def advance_deploy_step(draft: Draft, command: AdvanceStackDeploy) -> AnyOutcome
         mark_one_shots_completed(draft, row.stack, command.completed)
         if is_rollback or row.is_queued_rollback:
             _mark_restored_secrets_seen(draft, row.stack)
+        if row.is_queued_rollback and draft.state.feature_level >= QUEUED_ROLLBACK_FILES:
+            row = _record_restored_files(draft.state, row)
         applied = _attach_rollout_ids(draft.state, row.stack, command.applied)
         row = (
             replace(row, rollback_changes=applied)
@@ -236,6 +246,20 @@ def advance_deploy_step(draft: Draft, command: AdvanceStackDeploy) -> AnyOutcome
         message=command.message or row.message,
     )
     return Done()
+
+
+def _record_restored_files(state: State, row: StackDeploy) -> StackDeploy:
+    """Return a queued rollback with the files and settings that its start has just restored.
+
+    At its submission, the stack still had those of the deploy that it undoes.
+    """
+    files = find_row_by_name(state, "secrets", row.stack, STACK_LABEL)
+    objects = replace(
+        row.objects,
+        files_version=0 if files is None else files.version,
+        settings_version=find_newest_settings_version(state, row.stack),
+    )
+    return replace(row, objects=objects)
 
 
 def _rebase_onto_restore(draft: Draft, row: StackDeploy, changes: tuple[ObjectChange, ...]) -> StackDeploy:

@@ -314,6 +314,8 @@ RECOVERY_GAP_ALERTS = 9
 """From this level on, a disaster recovery that loses archived commits raises an alert."""
 REDIRECT_ADVICE = 9
 """From this level on, the alert about an unserved redirect advises a command without a port."""
+QUEUED_ROLLBACK_FILES = 9
+"""From this level on, a queued rollback records the versions of the files and settings that it restores."""
 UDP_ALERTS = 8
 """From this level on, a node raises an alert while its gossip works only over TCP."""
 RESTIC_FORMAT = 7

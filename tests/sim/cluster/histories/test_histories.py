@@ -45,6 +45,10 @@ REGRESSIONS = [
     "1 plain; set variable; settle; restore first; rollback",
 ]
 SLOW_REGRESSIONS = [
+    "1 plain; stop; set postgres; advice",
+    "1 plain+; deploy; rollback; own-source; advice; own-source",
+    "1 plain+; deploy rename-db; until migrating; rollback; own-source; advice; own-source",
+    "1 plain+ broken; deploy slow-migration; until migrating; deploy; wait 8; drain web; advice",
     "3 pooled+; restore; settle; leave data",
     "1 plain git; deploy migration; until migrating; rollback-data; git-variable secret",
     "1 plain git; deploy migration; until migrating; rollback; git-variable variable",
