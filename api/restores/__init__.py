@@ -7,6 +7,7 @@ selected_volumes.py      restores only some volumes of a recovery point
 recovery_sources.py      finds the replicas, kept copies and backups of lost data; recovery_plan.py: chooses the newest
 image_overrides.py       overrides the images that a recovery point saved
 host_paths.py            plans which host paths a restore replaces, and which files excluded from backups it keeps
+shared_folders.py        leaves or replaces a folder that was a local volume at the recovery point
 advance_warnings.py      warns if the restored stack would be unable to start
 default_point_checks.py  safety checks when the newest recovery point is chosen by default
 misplaced_data.py        repairs saved databases that were writing outside their volumes

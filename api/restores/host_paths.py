@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, PermissionDenied
+from api.restores.shared_folders import map_folder_entries
 from consensus.model.backup_selection import (
     is_within,
     list_exclusion_patterns,
@@ -15,6 +16,7 @@ from consensus.model.backup_selection import (
     paths_overlap,
     split_node_and_path,
 )
+from consensus.model.host_path_home import list_overlap_terms
 from consensus.model.mounts import normalize_path
 from consensus.model.namespace import strip_namespace
 from consensus.model.path_patterns import PatternError
@@ -29,6 +31,7 @@ from consensus.queries.backups.host_path_backups import (
 )
 from consensus.queries.backups.restores import find_volume, has_data
 from consensus.queries.backups.stack_backups import get_stack_backup_state, list_exclude_patterns
+from consensus.queries.volumes.folder_shares import list_mounting_specs
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 
@@ -43,7 +46,8 @@ def plan_host_path_restores(
     state: State, point: RecoveryPoint, contents: StackContents, choices: Sequence[str]
 ) -> tuple[PathRestore, ...]:
     """Plan the restore of each host path in `choices`. Raises InvalidRequest and Conflict."""
-    entries, planned = {each.host_path: each for each in point.volumes if each.host_path}, []
+    entries = map_folder_entries(state, point) | {each.host_path: each for each in point.volumes if each.host_path}
+    planned = []
     mounted = {normalize_path(path) for spec in contents.workloads for path in spec.host_paths}
     mounted.update(
         normalize_path(each.path) for each in contents.volumes.values() if each.type == "hostpath" and each.path
@@ -65,7 +69,12 @@ def plan_host_path_restores(
         )
         planned.append(
             PathRestore(
-                path=path, node_id=node_id, is_file=entry.is_file, size_bytes=entry.data.size_bytes, keeps=keeps
+                path=path,
+                node_id=node_id,
+                is_file=entry.is_file,
+                size_bytes=entry.data.size_bytes,
+                keeps=keeps,
+                volume="" if entry.host_path else entry.name,
             )
         )
     return tuple(planned)
@@ -126,5 +135,7 @@ def warn_about_host_paths(state: State, point: RecoveryPoint, paths: Sequence[Pa
         keys = state.find(
             secondary_indexes.SPECS_BY_HOST_PATH, *(path for path in sources if normalize_path(path) != "/")
         )
-        if others := sorted({state.specs[key].namespace for key in keys} - {point.name}):
+        volumes = state.find(secondary_indexes.VOLUMES_BY_PATH_TREE, *list_overlap_terms(each.path))
+        users = (spec for name in volumes for spec in list_mounting_specs(state, name))
+        if others := sorted({it.namespace for it in (*(state.specs[key] for key in keys), *users)} - {point.name}):
             yield f"host path {each.path} is also mounted by {', '.join(others[:10])}, which this restore does not stop"

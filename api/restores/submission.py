@@ -21,6 +21,7 @@ from api.http.errors import Conflict, NotFound, PermissionDenied, translate_refu
 from api.resources.name_resolution import get_read_permission
 from api.restores.contents import collect_namespace_contents
 from api.restores.default_point_checks import explain_unsafe_default_point, is_owned_by_same_tenant
+from api.restores.shared_folders import leave_shared_folders
 from api.restores.stack_replacement import SwapPlan, dry_run_swap
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.commands import AnyCommand, BeginRestore
@@ -238,6 +239,7 @@ async def admit_and_commit_restore(
     from api.restores.advance_warnings import warn_about_lost_nodes, warn_about_newer_data, warn_if_stack_cannot_start
 
     authorise_restore(call, row.stack)
+    row = leave_shared_folders(call.state, row)
     for each in row.volumes:
         origin = call.state.volumes.get(each.origin) if each.source == "snapshot" else None
         if node_id := each.node_id or (origin and origin.node_id):

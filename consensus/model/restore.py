@@ -158,6 +158,7 @@ class PathRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
         lost_node: the node that had the path, if this recovery, or its undo, moves the path away from it.
         former_home: the node on which the stack used the path until the restore moved its home, or "". An undo moves
             the home back.
+        volume: the saved volume that has the contents, if the path was a local volume at the recovery point.
     """
 
     path: str
@@ -172,6 +173,7 @@ class PathRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
     backup: BackupReference | None = None
     lost_node: str = ""
     former_home: str = ""
+    volume: str = ""
 
 
 class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -55,7 +55,12 @@ class HostPathRestorer:
             repository, source = self._repositories.open(row.source.access), row.get_source(wanted.backup)
             await repository.check()
             point = await repository.find_point(source.stack, source.point, source.incarnation)
-            if (entry := next((each for each in point.volumes if each.host_path == wanted.path), None)) is None:
+            entries = (
+                each
+                for each in point.volumes
+                if (each.name == wanted.volume if wanted.volume else each.host_path == wanted.path)
+            )
+            if (entry := next(entries, None)) is None:
                 raise RepositoryDamaged(f"recovery point {point.id} has changed during the restore")
             new = await trio.to_thread.run_sync(_prepare_download, work, wanted)
             lost: list[str] | None = [] if source.salvages else None

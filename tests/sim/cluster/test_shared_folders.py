@@ -427,12 +427,35 @@ def test_recovery_points_from_before_and_after_sharing_can_be_restored(start):
     write(folder, {"file": "latest"})
     server.run("backup", "restore", "one", "--point", after, "--host-path", folder)
     assert read(server.see("one")) == {"file": "after"}
-    assert "delete it first" in server.run("backup", "restore", "one", "--point", before, fails=True)
-    server.run("stack", "stop", "one")
-    server.run("volume", "rm", "shared", "-n", "one")
-    server.run("backup", "restore", "one", "--point", before)
-    server.run("stack", "start", "one")
-    assert (read(server.see("one")), read(folder)) == ({"file": "before"}, {"file": "after"})
+    server.release("two", "../shared:/shared")
+    for options in ((), ("--volume", "shared")):
+        output = server.run("backup", "restore", "one", "--point", before, *options, fails=bool(options))
+        assert (server.see("one"), read(folder)) == (folder, {"file": "after"})
+        (command,) = re.findall(r"to replace them too, run `hivemind ([^`]+)`", " ".join(output.split()))
+        assert "also mounted by two" in " ".join(server.run(*shlex.split(command)).split())
+        assert (server.see("one"), server.see("two"), read(folder)) == (folder, folder, {"file": "before"})
+        server.run("backup", "undo", "one")
+        assert read(folder) == {"file": "after"}
+
+
+def test_a_restore_never_replaces_a_folder_of_which_the_volume_had_only_a_part(start):
+    server = start()
+    project, server.machine = server.root / "one", "machine-1"
+    server.init("--schedule", "off")
+    write(project, {"app.db": "old", "notes": "mine"})
+    server.release("one", "./app.db:/shared")
+    server.see("one").write_text("before")
+    before = server.read("backup", "run", "one")[0]["point"]
+    volume = server.find_volume("one")
+    server.run("volume", "share", volume, "-n", "one", "--yes")
+    server.see("one").write_text("after")
+    restore = ("backup", "restore", "one", "--point", before)
+    assert "expected a host path of recovery point" in server.run(*restore, "--host-path", project, fails=True)
+    (command,) = re.findall(r"`hivemind (stack clone [^`]+)`", " ".join(server.run(*restore).split()))
+    server.run("node", "label", server.cluster.node(1).name, "hivemind.unguarded=earlier")
+    server.run(*shlex.split(command.replace("NAME", "earlier")))
+    assert [each.read_text() for each in (project / "app.db", project / "notes")] == ["after", "mine"]
+    assert server.see("earlier").read_text() == "before"
 
 
 def test_backups_follow_a_shared_folder_that_was_moved(start):
