@@ -45,6 +45,7 @@ stack_failure_cause.py           the root cause of a failed deploy, its effect o
 failure_steps.py                 the steps after a failed deploy
 reconnect_step.py                the step that reconnects a restored stack to its git repository
 lost_data_steps.py               the steps for lost volumes and host paths
+stranded_steps.py                the steps for replicas whose data is on a drained or cordoned node
 stack_next_steps.py              the steps for a stack's status, and why its site is not running
 stack_topology.py                the domains, services, databases and volumes of a stack, and their connections
 writable_layer_data.py           the data that a stack's services have outside their volumes, and how to keep it

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from api.interfaces.next_step import NextStep
 from api.views.failure_steps import make_correction_step, make_deploy_step
+from api.views.stranded_steps import make_path_move_step
 from consensus.log.feature_levels import PARTIAL_RESTORES
 from consensus.model.mounts import normalize_path
 from consensus.model.namespace import strip_namespace
@@ -137,13 +138,7 @@ def list_steps_without_source(state: State, lost: LostData) -> Iterator[NextStep
     volumes = (state.volumes[key] for key in sorted(list_keys(state, "volumes", lost.stack)))
     own = (each for each in volumes if each.type == "hostpath" and normalize_path(each.path or "") == lost.name)
     volume = next((strip_namespace(each.name) for each in own), "")
-    yield NextStep(
-        action="view_nodes",
-        text=f"Or stop the apps that use {lost.name}, put its files on another node, and move it there.",
-        person="supply_value",
-        template=("volume", "move", *((volume, "NODE", "-n", lost.stack) if volume else (lost.name, "NODE"))),
-        is_alternative=True,
-    )
+    yield make_path_move_step(lost.name, (volume, "NODE", "-n", lost.stack) if volume else (lost.name, "NODE"))
 
 
 def _list_reset_steps(state: State, lost: LostData, volume: Volume) -> Iterator[NextStep]:

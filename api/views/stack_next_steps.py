@@ -13,6 +13,7 @@ from api.views.reconnect_step import make_reconnect_step
 from api.views.stack_drift import StackUnapplied
 from api.views.stack_failure_cause import compute_site_status, find_current_failure
 from api.views.stack_summary import SummaryInputs, find_entry_in_progress, format_name_list
+from api.views.stranded_steps import find_inactive_home, list_activation_steps, list_path_move_steps
 from consensus.encoding.timestamp import format_utc
 from consensus.model.added_database import find_added_database_volume
 from consensus.model.app import App
@@ -145,11 +146,12 @@ def _list_prerequisites(state: State, stack: SummaryInputs) -> Iterator[NextStep
     for key in (key for key in list_apps_under_data_hold(state) if state.apps[key].spec.namespace == name):
         text = f"Save the data that {strip_namespace(key)} writes outside its volume, as its alert describes."
         yield NextStep(action="view_alerts", text=text, person="investigate", service=strip_namespace(key))
-    unplaced = [
-        strip_namespace(app.name)
-        for app in _list_apps(state, name)
-        if any(task.is_unschedulable for task in list_desired_replicas(state, app))
+    tasks = [
+        task for app in _list_apps(state, name) for task in list_desired_replicas(state, app) if task.is_unschedulable
     ]
+    yield from list_activation_steps(state, tasks)
+    yield from list_path_move_steps(state, tasks)
+    unplaced = list(dict.fromkeys(strip_namespace(task.app) for task in tasks if not find_inactive_home(state, task)))
     if unplaced:
         text = f"Make a node available for {format_name_list(unplaced)}, or lower the requirements."
         yield NextStep(action="view_nodes", text=text, person="provide_node", service=unplaced[0])

@@ -125,6 +125,8 @@ class Follower:
                 await self._send("deploy" if is_new else "deploy-again")
             case ["stack", "deploy", stack, "--repository", url, *_] if (stack, url) == (STACK, REPOSITORY):
                 await self._send("deploy-again")
+            case ["node", "activate", name]:
+                await self._send("activate", str(self._user.find_number(name)))
             case ["stack", "start", stack] if stack == STACK:
                 await self._send("start")
             case ["rollback", stack, "--stack", "--to", number] if stack == STACK:
