@@ -39,7 +39,7 @@ _FINAL = {"leave", "node-rm", "volume-rm", "backup-disable"}
 def draw_histories(first_seed: int) -> Iterator[History]:
     """Yield the histories that the lab can run. Few have a power cut, so every other one is chosen for that."""
     drawn = (draw_history(seed, nodes=3) for seed in itertools.count(first_seed))
-    plain = (each for each in drawn if not (each.is_git or each.start))
+    plain = (each for each in drawn if not (each.is_git or each.start or each.source))
     possible = (each for each in plain if not (_list_names(each) & _UNSUPPORTED or {*each.steps} & _UNSUPPORTED_STEPS))
     while True:
         yield next(each for each in possible if "power-off" in _list_names(each))

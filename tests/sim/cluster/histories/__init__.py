@@ -12,11 +12,12 @@
 | `record` | what all of these have seen |
 | `versions`, `saved` | the model: which version and which settings the stack may have |
 | `data`, `migrations`, `availability`, `settings`, `settled`, `own_source` | the invariants |
+| `neighbours`, `files` | two further stacks that mount a folder or a host path, and their invariants |
 | `pauses` | the invariant for paused services |
 | `advice` | the user who follows the next steps, and its invariant |
 | `left_rows` | the check for rows that outlive their stack |
 
-The model and the invariants import nothing from the product; only `advice` uses its command line.
+The model and the invariants import nothing from the product; only `advice` and `neighbours` use its command line.
 To add an operation, add a command with its `Effect`.
 Never weaken an invariant to pass: it may excuse only what the manual says.
 """

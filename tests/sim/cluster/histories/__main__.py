@@ -6,12 +6,13 @@ import tests.support.simulated.wall_clock  # noqa: F401
 
 # isort: split
 import argparse
+import itertools
 import statistics
 import sys
 from collections import Counter, defaultdict
 
 from tests.sim.cluster.histories.generation import SITUATIONS, draw_history, list_overlaps
-from tests.sim.cluster.histories.notation import History, parse_history
+from tests.sim.cluster.histories.notation import SOURCES, History, parse_history
 from tests.sim.cluster.histories.runner import Result, check_steps, run_history
 from tests.sim.cluster.histories.shrinking import shrink
 
@@ -50,7 +51,8 @@ def _list_histories(arguments: argparse.Namespace) -> list[History]:
         return arguments.replay
     if arguments.overlaps is not None:
         return [history for name, history in list_overlaps() if name in (arguments.overlaps or SITUATIONS)]
-    return [draw_history(seed, arguments.nodes) for seed in range(arguments.seed, arguments.seed + arguments.seeds)]
+    drawn = (draw_history(seed, arguments.nodes) for seed in itertools.count(arguments.seed))
+    return list(itertools.islice((each for each in drawn if arguments.source in (None, each.source)), arguments.seeds))
 
 
 def _make_parser() -> argparse.ArgumentParser:
@@ -61,6 +63,7 @@ def _make_parser() -> argparse.ArgumentParser:
     add("--seed", type=int, default=0, help="first seed (default: 0)")
     add("--seeds", type=int, default=20, help="number of random histories (default: 20)")
     add("--nodes", type=int, choices=(1, 3), help="cluster size (default: drawn from the seed)")
+    add("--source", choices=SOURCES, help="run only the seeds in which two further stacks mount this")
     add("--overlaps", nargs="*", choices=SITUATIONS, help="run each command in these situations (default: all)")
     add("--replay", nargs="+", type=_read_history, metavar="TEXT", help="run these histories, and print their events")
     add("--trace", action="store_true", help="with --replay: print the daemons' logs too")

@@ -9,7 +9,9 @@ from typing import Any
 
 import trio
 
+from tests.sim.cluster.histories.files import NEIGHBOURS
 from tests.sim.cluster.histories.migrations import check_backup
+from tests.sim.cluster.histories.neighbours import FOLDER, Neighbours
 from tests.sim.cluster.histories.pauses import get_extension
 from tests.sim.cluster.histories.project import DATABASES, EXTENSIONS, STACK, Project
 from tests.sim.cluster.histories.record import Effect, Operation
@@ -21,6 +23,8 @@ PASSPHRASE = "correct horse"
 SCHEDULE = "nightly"
 DEPLOY_OPTIONS = ("now", "prune", "webhook")
 REPOSITORY = "https://git.example/shop"
+_STOP_S = 30
+FILE_ROLES = ("files", "no-files")
 ROLES = ("data", "data", "web", "migration", "leader", "spare")
 
 
@@ -381,7 +385,13 @@ _add_request(
 
 @_command("backup", "POST /backups/run")
 async def _back_up(call: Call) -> None:
-    number = (await call.send({"stacks": [STACK]}))["numbers"][STACK]
+    await _back_up_stack(call, STACK)
+    if call.operation.status == "succeeded":
+        check_backup(call.user.record, call.operation)
+
+
+async def _back_up_stack(call: Call, stack: str) -> None:
+    number = (await call.send({"stacks": [stack]}))["numbers"][stack]
 
     def has_ended(data: Any) -> bool:
         last = data and data["last"]
@@ -390,9 +400,7 @@ async def _back_up(call: Call) -> None:
             return True
         return data is None or data["status"] not in ("waiting", "queued", "running")
 
-    await call.user.watch(f"/backups/stacks/{STACK}", has_ended)
-    if call.operation.status == "succeeded":
-        check_backup(call.user.record, call.operation)
+    await call.user.watch(f"/backups/stacks/{stack}", has_ended)
 
 
 @_command("restore", f"POST {_STACK}/restores", effect=Effect.RESTORES, choices=("", "", "first"))
@@ -616,6 +624,167 @@ async def _reboot(call: Call) -> None:
 
 
 _add_request("reboot-cancel", "POST /cluster/reboot/cancel")
+
+
+# Neighbours. The first argument is the stack.
+
+_PHOTOS, _GALLERY = NEIGHBOURS
+_RESTORES_OF_NEIGHBOURS = ("neighbour-restore", "neighbour-undo", "neighbour-rollback-data")
+
+
+def _get_neighbours(call: Call) -> Neighbours:
+    neighbours: Neighbours = call.require(call.user.neighbours, "neighbour")
+    return neighbours
+
+
+async def _find_folder_volume(call: Call, stack: str) -> Any:
+    """Return the volume that the stack has last mounted for the folder."""
+    writer = call.require(_get_neighbours(call).ledger.find_last_writer(stack), f"container of {stack}")
+    name = call.require(writer.volume, "folder")
+    return call.require(await call.user.get(f"/volumes/{name}", namespace=stack, consistent="true"), "volume")
+
+
+def _list_successes(call: Call, *names: str) -> list[Operation]:
+    """Return the earlier commands with these names that have succeeded for the same stack."""
+    own = (each for each in call.user.record.operations if each.step[1:2] == call.arguments[:1])
+    return [each for each in own if each.name in names and each.status in ("succeeded", "done")]
+
+
+async def _send_expecting_acceptance(call: Call, invariant: str, body: Any = None) -> Any:
+    """Send a request about a neighbour that only another operation, or a missing node, may prevent."""
+    record, operation = call.user.record, call.operation
+    try:
+        return await call.send(body, stack_name=call.arguments[0])
+    except NotAccepted as error:
+        others = [each for each in record.operations if each is not operation and each.ended_s >= operation.began_s]
+        if not (others or record.list_operations(Effect.CORDONS | Effect.LOSES_NODE)):
+            record.fail(invariant, f"{operation} is refused: {error}")
+        raise
+
+
+@_command("neighbour-deploy", f"POST {_STACK}/mounts", f"PUT {_VOLUME}/sync", f"PUT {_STACK}", choices=NEIGHBOURS)
+async def _deploy_neighbour(call: Call) -> None:
+    """The command line sends the requests. Only a stack that has yet to get the folder needs a decision about it."""
+    user, operation, (stack,) = call.user, call.operation, call.arguments
+    decisions = [each for each in user.record.operations if each.name in ("neighbour-share", "neighbour-separate")]
+    is_decided = _list_successes(call, operation.name) or any(each.status == "done" for each in decisions)
+    done = await _get_neighbours(call).deploy(user, stack)
+    if done.returncode:
+        operation.status = "refused"
+        has_bound = any(each.name == "neighbour-bind" for each in user.record.operations)
+        if is_decided and not has_bound and "hivemind volume separate" in done.stderr:
+            user.record.fail("advice-works", f"{operation} asks for a decision again: {done.stderr}")
+        raise NotAccepted(" ".join(done.stderr.split()))
+    deploy = call.require((await user.get(f"/stacks/{stack}", consistent="true") or {}).get("last_deploy"), "deploy")
+    await call.follow(f"/stacks/{stack}/deploys/{deploy['number']}")
+
+
+@_command("neighbour-rollback", f"POST {_STACK}/revert", choices=NEIGHBOURS)
+@_command("neighbour-rollback-data", f"POST {_STACK}/rollback-data", choices=(_PHOTOS,))
+async def _roll_back_neighbour(call: Call) -> None:
+    (stack,), changes = call.arguments, _list_successes(call, "neighbour-deploy", *_RESTORES_OF_NEIGHBOURS)
+    call.require([each.name for each in changes[-2:]] == ["neighbour-deploy"] * 2, "deploy to roll back")
+    response = await _send_expecting_acceptance(call, "can-be-restored")
+    if call.operation.name in _RESTORES_OF_NEIGHBOURS:
+        await _follow_neighbour_restore(call, response)
+    else:
+        await call.follow(f"/stacks/{stack}/deploys/{call.require(response['deploy'], 'change')}")
+
+
+@_command("neighbour-share", f"POST {_VOLUME}/share", choices=(_PHOTOS, *NEIGHBOURS))
+async def _share_folder(call: Call) -> None:
+    volume = await _find_folder_volume(call, call.arguments[0])
+    await call.send({"accept_losses": True}, {"namespace": call.arguments[0]}, volume_name=volume["name"])
+
+
+@_command("neighbour-separate", f"POST {_VOLUME}/separations", choices=(_GALLERY,))
+async def _separate_folder(call: Call) -> None:
+    volume = await _find_folder_volume(call, _PHOTOS)
+    await call.send({"source": FOLDER, "stack": _GALLERY}, {"namespace": _PHOTOS}, volume_name=volume["name"])
+
+
+@_command(
+    "neighbour-bind", f"POST {_STACK}/sources", choices=(f"{_PHOTOS} fresh", f"{_GALLERY} fresh", f"{_PHOTOS} shared")
+)
+async def _bind_folder(call: Call) -> None:
+    """Give the folder the volume in the second argument. Its first volume is `shared`."""
+    stack, volume = call.arguments
+    await call.send({"source": FOLDER, "volume": volume, "create": True}, stack_name=stack)
+
+
+@_command("neighbour-backup", "POST /backups/run", choices=NEIGHBOURS)
+async def _back_up_neighbour(call: Call) -> None:
+    await _back_up_stack(call, call.arguments[0])
+
+
+@_command(
+    "neighbour-restore",
+    f"POST {_STACK}/restores",
+    choices=(*NEIGHBOURS, f"{_PHOTOS} first", f"{_PHOTOS} in-place", f"{_PHOTOS} first in-place"),
+)
+async def _restore_neighbour(call: Call) -> None:
+    """Restore the newest or the `first` recovery point. `in-place` also restores the folder, once that is shared."""
+    stack = call.arguments[0]
+    points = call.require(await call.user.list("/backups/points", stack=stack), "recovery point")
+    body = {"point": sorted(points, key=lambda each: each["created_at"])[0 if "first" in call.arguments else -1]["id"]}
+    if "in-place" in call.arguments:
+        call.require(not _list_successes(call, "neighbour-bind"), "recovery point that must have this folder")
+        body["host_paths"] = [call.require((await _find_folder_volume(call, stack))["path"], "shared folder")]
+    await _follow_neighbour_restore(call, await _send_expecting_acceptance(call, "can-be-restored", body))
+
+
+@_command("neighbour-undo", f"POST {_STACK}/restores/undo", choices=NEIGHBOURS)
+async def _undo_neighbour_restore(call: Call) -> None:
+    call.require(_list_successes(call, *_RESTORES_OF_NEIGHBOURS), "restore")
+    response = await _send_expecting_acceptance(call, "can-be-restored")
+    if response["action"] == "restore":
+        await _follow_neighbour_restore(call, response)
+
+
+async def _follow_neighbour_restore(call: Call, response: Any) -> None:
+    """Only a restore that lists the folder's volume, or a host path, may replace the files."""
+    operation = call.operation
+    operation.replaces_host_path = bool(response["host_paths"])
+    if operation.replaces_host_path or (call.user.record.history.source == "folder" and response["volumes"]):
+        operation.effect = Effect.REPLACES_FILES
+    await call.follow_restore(response)
+    if operation.effect and operation.status == "succeeded":
+        _get_neighbours(call).ledger.check_restored(operation)
+
+
+@_command("neighbour-stop", f"POST {_STACK}/stop", choices=NEIGHBOURS)
+@_command("neighbour-start", f"POST {_STACK}/start", choices=NEIGHBOURS)
+@_command("neighbour-restart", f"POST {_STACK}/restart", choices=NEIGHBOURS)
+async def _control_neighbour(call: Call) -> None:
+    await call.send(stack_name=call.arguments[0])
+
+
+@_command(
+    "neighbour-move",
+    f"POST {_STACK}/stop",
+    "POST /host-paths/move",
+    f"POST {_STACK}/start",
+    choices=("no-files", "no-files", "spare"),
+)
+async def _move_host_path(call: Call) -> None:
+    """As the manual says: stop both stacks, copy the files to the node in the argument, move the path, and start."""
+    user, neighbours = call.user, _get_neighbours(call)
+    stop, move, start = COMMANDS[call.operation.name].routes
+    node = await user.find_node(call.arguments[0])
+    stacks = [each for each in NEIGHBOURS if neighbours.ledger.find_last_writer(each)]
+    try:
+        for stack in stacks:
+            await call.send_to(stop, stack_name=stack)
+        with trio.move_on_after(_STOP_S):
+            while any([await user.list("/containers", namespace=each) for each in stacks]):  # noqa: ASYNC110
+                await trio.sleep(1)
+        call.require(not any(map(neighbours.ledger.find_writer, stacks)), "moment without a writer")
+        neighbours.copy_files(node)
+        response = await call.send_to(move, {"path": neighbours.host_path, "node": user.cluster.node(node).name})
+        call.operation.message = " ".join([response["message"], *response.get("warnings", ())])
+    finally:
+        for stack in stacks:
+            await user.request("POST", start.split()[1].format(stack_name=stack))
 
 
 async def run_command(user: User, operation: Operation) -> None:

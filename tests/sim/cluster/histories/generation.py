@@ -6,9 +6,17 @@ import random
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from tests.sim.cluster.histories.commands import COMMANDS, DEPLOY_OPTIONS, ROLES
+from tests.sim.cluster.histories.commands import COMMANDS, DEPLOY_OPTIONS, FILE_ROLES, ROLES
 from tests.sim.cluster.histories.faults import FAULTS
-from tests.sim.cluster.histories.notation import STARTS, VOLUME_KINDS, History, Step, parse_history, parse_steps
+from tests.sim.cluster.histories.notation import (
+    SOURCES,
+    STARTS,
+    VOLUME_KINDS,
+    History,
+    Step,
+    parse_history,
+    parse_steps,
+)
 from tests.sim.cluster.histories.project import EDITS, MIGRATION_S, Project
 
 _WEIGHTS = {"deploy": 30, "restore": 14, "undo": 16, "rollback": 8, "drain": 7, "backup": 4, "rollback-data": 6}
@@ -37,8 +45,18 @@ _PREREQUISITES = {
 """Without one of these steps before it, a command is mostly refused, and so is rarely drawn."""
 _BUILDS = ("deploy", "deploy-again", "git-variable", "git-rollback")
 _NEEDS_GIT = ("git-variable", "git-rollback", "detach")
+_OF_NEIGHBOURS = [name for name in COMMANDS if name.startswith("neighbour-")]
+_OF_SHOP = [name for name in COMMANDS if name not in _OF_NEIGHBOURS]
+_PAST_RESCHEDULING = ("wait", "330")
+"""The manual: a service leaves the host path of a lost node after 5 minutes."""
+_NEIGHBOUR_SHARE = 0.15
+_NEIGHBOUR_WEIGHTS = {
+    "folder": {"deploy": 7, "share": 6, "separate": 2, "bind": 2, "backup": 2, "restore": 6, "undo": 3, "rollback": 2},
+    "host-path": {"deploy": 7, "move": 6, "backup": 1, "restore": 2, "undo": 1, "rollback": 2, "restart": 2},
+}
+_NODE_WEIGHTS = {"drain": 6, "cordon": 2, "activate": 2, "leave": 0.5, "node-rm": 0.5, "reboot": 1}
 _THEMES: Mapping[str, Collection[str]] = {
-    "all": list(COMMANDS),
+    "all": _OF_SHOP,
     "deploys": (
         "deploy",
         "rollback",
@@ -80,7 +98,7 @@ _THEMES: Mapping[str, Collection[str]] = {
         "backup",
         "restore",
     ),
-    "volumes": [name for name, each in COMMANDS.items() if any("volume" in route for route in each.routes)]
+    "volumes": [name for name in _OF_SHOP if any("volume" in route for route in COMMANDS[name].routes)]
     + ["stop", "start", "schedule", "kept-restore", "kept-rm"],
 }
 """Each history draws from one set of commands. A few commands meet in more ways than many (swarm testing)."""
@@ -106,6 +124,8 @@ SITUATIONS: Mapping[str, str] = {
     "renamed-and-cordoned": "1 pooled; deploy rename rename-db prune; settle; cordon data",
     "building": "1 plain+ git; set stack-variable; settle; deploy; until building",
     "never-started": "1 plain git needy; set stack-secret; settle",
+    "shared": "1 plain folder; neighbour-share photos; settle; neighbour-deploy gallery; settle",
+    "pinned": "3 plain host-path; neighbour-deploy gallery; settle",
     "rotating": "1 pooled+; deploy secret bad-migration; settle; set variable; settle; secret-update",
 }
 """The history that leads to each phase or leftover state."""
@@ -113,6 +133,9 @@ SITUATIONS: Mapping[str, str] = {
 
 def draw_history(seed: int, nodes: int | None = None) -> History:
     """Odd seeds deploy from git."""
+    # A generator of its own leaves the histories of the other seeds unchanged.
+    if (own := random.Random(f"neighbours {seed}")).random() < _NEIGHBOUR_SHARE:
+        return _draw_neighbour_history(own, seed, nodes)
     rng, is_git = random.Random(seed), bool(seed % 2)
     theme = rng.choice(["all", "variables", *_THEMES])
     drawn = rng.choice({"faults": (3,), "nodes": (1, 3, 3), "all": (1, 3), "volumes": (1, 1, 3)}.get(theme, (1,)))
@@ -137,6 +160,30 @@ def draw_history(seed: int, nodes: int | None = None) -> History:
     return History(nodes, volume, has_migration, tuple(steps), seed, is_git, start, has_port)
 
 
+def _draw_neighbour_history(rng: random.Random, seed: int, nodes: int | None) -> History:
+    """Draw commands for the stacks that mount a folder or a host path, and for their nodes."""
+    source = rng.choice(SOURCES)
+    nodes = nodes or rng.choice((1, 1, 3) if source == "folder" else (3,))
+    volume = rng.choice(("plain", "plain", "copies")) if (nodes, source) == (3, "host-path") else "plain"
+    own = dict.fromkeys(("stop", "start", "restart", "rollback-data"), 1) | _NEIGHBOUR_WEIGHTS[source]
+    weights: dict[str, float] = {f"neighbour-{name}": each for name, each in own.items()}
+    weights |= {name: each / (1 + 2 * (source == "folder")) for name, each in _NODE_WEIGHTS.items()}
+    names = [name for name in weights if _fits(name, nodes, source=source)]
+    decision = rng.choice(("neighbour-share photos", "neighbour-separate gallery")) * (source == "folder")
+    steps = list(parse_steps(f"{decision}; settle; neighbour-deploy gallery; settle" * (rng.random() < 0.6)))
+    for _ in range(rng.randint(3, 6)):
+        if rng.random() < 0.07 * nodes:
+            fault = (_draw_fault(rng, nodes)[0], rng.choice(("files", "files", "leader")))
+            wait = _PAST_RESCHEDULING if (source, nodes) == ("host-path", 3) and rng.random() < 0.4 else ("wait", "30")
+            steps += [fault, *rng.choice(([], [wait], [wait, ("heal",)]))]
+            continue
+        (name,) = rng.choices(names, [weights[each] for each in names])
+        choices = ("files", *FILE_ROLES) if name in _NODE_WEIGHTS else COMMANDS[name].choices
+        steps.append((name, *rng.choice(choices).split()))
+        steps += rng.choice(([], [("wait", str(rng.choice((1, 3, 8))))], [("settle",)], [("settle",)]))
+    return History(nodes, volume, False, tuple(steps), seed, source=source)
+
+
 def list_overlaps() -> Iterator[tuple[str, History]]:
     """Yield each command and fault in each situation, with the situation's name."""
     steps = [f"{name} {each}" for name, command in COMMANDS.items() for each in dict.fromkeys(command.choices[:2])]
@@ -145,11 +192,14 @@ def list_overlaps() -> Iterator[tuple[str, History]]:
     for name, text in SITUATIONS.items():
         start = parse_history(text)
         for each in map(parse_steps, steps):
-            if _fits(each[0][0], start.nodes, is_git=start.is_git):
+            if _fits(each[0][0], start.nodes, is_git=start.is_git, source=start.source):
                 yield name, replace(start, steps=start.steps + each)
 
 
-def _fits(name: str, nodes: int, *, is_git: bool = False) -> bool:
+def _fits(name: str, nodes: int, *, is_git: bool = False, source: str = "") -> bool:
+    if name in _OF_NEIGHBOURS:
+        others = ("share", "separate", "bind") if source == "host-path" else ("move",)
+        return bool(source) and name.removeprefix("neighbour-") not in others
     if name in _NEEDS_GIT:
         return is_git
     return nodes >= (FAULTS[name].min_nodes if name in FAULTS else 3 if name in _NEEDS_NODES else 1)

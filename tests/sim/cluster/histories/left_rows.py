@@ -5,6 +5,7 @@ from __future__ import annotations
 from consensus.store.state import State
 from consensus.store.tables import TABLES, find_namespace
 from tests.sim.cluster.histories.commands import CLONE
+from tests.sim.cluster.histories.files import NEIGHBOURS
 from tests.sim.cluster.histories.project import STACK
 from tests.sim.cluster.histories.settled import Complaint
 
@@ -19,6 +20,6 @@ def find_left_row(state: State) -> Complaint | None:
         for table in TABLES.keys() - {"alerts"}
         for key, row in getattr(state, table).items()
         if not (table == "deployments" and row.status.finished)
-        if {str(key).partition("/")[0], find_namespace(state, table, key)} & {STACK, CLONE}
+        if {str(key).partition("/")[0], find_namespace(state, table, key)} & {STACK, CLONE, *NEIGHBOURS}
     ]
     return ("nothing-is-left", ", ".join(sorted(left))) if left else None

@@ -36,6 +36,8 @@ class Effect(enum.Flag):
     CORDONS = enum.auto()
     MOVES = enum.auto()
     CHANGES_SECRET = enum.auto()
+    REPLACES_FILES = enum.auto()
+    """Concerns only the neighbour stacks."""
 
 
 @dataclass(frozen=True)
@@ -98,6 +100,7 @@ class Operation:
         target: the deploy that a rollback returns to, if the user has chosen it.
         data_at_s: the reported time of the data that it restores.
         is_applied: whether a restore has reported that it replaced the stack.
+        replaces_host_path: whether a restore has reported that it replaces a folder of a node.
         allows_outage: whether the manual promises no recovery until this fault heals.
     """
 
@@ -119,6 +122,7 @@ class Operation:
     is_atomic: bool = True
     data_at_s: float | None = None
     is_applied: bool = False
+    replaces_host_path: bool = False
     node: int | None = None
     allows_outage: bool = False
 

@@ -7,6 +7,7 @@ import tempfile
 import time
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -21,14 +22,17 @@ from tests.sim.cluster.histories.commands import (
     CLONE,
     COMMANDS,
     DEPLOY_OPTIONS,
+    FILE_ROLES,
     ROLES,
     SCHEDULE,
     note_build,
     run_command,
 )
 from tests.sim.cluster.histories.faults import FAULTS, begin_fault, heal_faults
+from tests.sim.cluster.histories.files import NEIGHBOURS
 from tests.sim.cluster.histories.left_rows import find_left_row
 from tests.sim.cluster.histories.migrations import has_lost_database
+from tests.sim.cluster.histories.neighbours import Neighbours, list_open_alerts
 from tests.sim.cluster.histories.notation import History, Step, parse_steps
 from tests.sim.cluster.histories.own_source import (
     find_own_version,
@@ -80,7 +84,7 @@ def check_steps(history: History) -> None:
     """Raises ValueError for a step that does not exist."""
     arguments = {"until": list(PHASES), "deploy": [*EDITS, *DEPLOY_OPTIONS], "settle": [], "heal": []}
     arguments |= {"own-source": [], "advice": []}
-    arguments |= {name: [*ROLES, "1", "2", "3"] for name in FAULTS}
+    arguments |= {name: [*ROLES, *FILE_ROLES, "1", "2", "3"] for name in FAULTS}
     for name, *words in history.steps:
         if name not in (names := [*arguments, *COMMANDS, "wait"]):
             raise ValueError(f"expected one of the steps {', '.join(sorted(set(names)))}, got {name!r}")
@@ -96,7 +100,7 @@ def run_history(history: History, *, closes: bool = True) -> Result:
             (Path(folder) / name).mkdir()
         settings = {"nodes": history.nodes, "seed": history.seed, "options": _OPTIONS}
         cluster = SimulatedCluster(data_dir=Path(folder) / "cluster", **settings)
-        run = _SimulatedRun(cluster, record, patch)
+        run = (_RunWithNeighbours if history.source else _SimulatedRun)(cluster, record, patch)
         with cluster:
             if history.nodes > 1:
                 wait_all_voting(cluster)
@@ -423,10 +427,80 @@ class _SimulatedRun(Run):
         node.start_in_loop()
 
 
-async def _find_missing_copy(user: User) -> Complaint | None:
-    replication = (await user.get(f"/volumes/{user.project.volume}"))["replication"]
+class _RunWithNeighbours(_SimulatedRun):
+    """The first neighbour starts with a deploy and a backup. Both end with a restore and their removal."""
+
+    def __init__(self, cluster: SimulatedCluster, record: Record, patch: pytest.MonkeyPatch) -> None:
+        super().__init__(cluster, record, patch)
+        self._neighbours = Neighbours(record, cluster.data_dir.parent, patch)
+        cluster.programs["upload"] = self._neighbours.run_writer
+
+    async def _open(self) -> None:
+        await super()._open()
+        self._user.neighbours, history = self._neighbours, self._record.history
+        self._nursery.start_soon(self._neighbours.check_moves, self._user)
+        await self._expect("first-deploy", f"neighbour-deploy {NEIGHBOURS[0]}")
+        if (history.source, history.volume) == ("host-path", "copies") and history.nodes > 1:
+            await self._converge(partial(_find_missing_copy, volume="index", stack=NEIGHBOURS[0]))
+        await trio.sleep(4)
+        await self._expect("first-deploy", f"neighbour-backup {NEIGHBOURS[0]}")
+
+    async def _settle(self) -> None:
+        await super()._settle()
+        await self._converge(self._neighbours.find_untruth)
+
+    async def _follow_advice(self) -> None:
+        await self._follow_advice_of_neighbours()
+        await super()._follow_advice()
+
+    async def _follow_advice_of_neighbours(self) -> None:
+        """Run the first next step of each neighbour that is down, as long as that is a command."""
+        user = self._user
+        for name in NEIGHBOURS:
+            followed = []
+            while not self._neighbours.ledger.find_writer(name):
+                steps = (await user.get(f"/stacks/{name}", consistent="true") or {}).get("next_steps")
+                if not steps or not (words := steps[0]["command"]) or words[:2] == ["stack", "recover"]:
+                    break
+                self._record.note(f"the advice is: {steps[0]['text']} `hivemind {' '.join(words)}`")
+                match words:
+                    case _ if words in followed:
+                        self._record.fail("advice-works", f"the advice loops: {steps[0]['text']}")
+                    case ["node", "activate", node]:
+                        await self._expect("advice-works", f"activate {user.find_number(node)}")
+                    case ["stack", ("start" | "deploy") as verb, stack] if stack == name:
+                        await self._expect("advice-works", f"neighbour-{verb} {name}")
+                    case _:
+                        self._record.fail("advice-works", f"the user cannot follow `hivemind {' '.join(words)}`")
+                followed.append(words)
+                await self._settle()
+
+    async def _close(self) -> None:
+        user, ledger = self._user, self._neighbours.ledger
+        await self._follow_advice_of_neighbours()
+        if not user.departed:
+            for node in user.cluster.nodes if self._record.list_operations(Effect.CORDONS | Effect.MOVES) else ():
+                await self._expect("can-be-restored", f"activate {node.number}")
+            await self._expect("can-be-restored", f"neighbour-restore {NEIGHBOURS[0]} first")
+            if not await _wait(lambda: bool(ledger.find_writer(NEIGHBOURS[0])), _CONVERGENCE_S):
+                self._record.fail("can-be-restored", f"the restore has succeeded, but {NEIGHBOURS[0]} is down")
+            await self._settle()
+        for name in NEIGHBOURS:
+            await user.request("DELETE", f"/stacks/{name}", query={"volumes": True, "secrets": True})
+        await _wait(lambda: not any(map(ledger.find_writer, NEIGHBOURS)), _CONVERGENCE_S)
+        for bind in (each for each in self._record.operations if each.name == "neighbour-bind"):
+            # Its volume may belong to a stack that was never deployed.
+            await user.request("DELETE", f"/volumes/{bind.step[2]}", query={"namespace": bind.step[1]})
+        # The manual says that the alert stays until it is acknowledged.
+        for alert in (each for each in await list_open_alerts(user) if each["kind"] == "host-path-split"):
+            await user.request("POST", f"/alerts/{alert['id']}/acknowledge")
+        await super()._close()
+
+
+async def _find_missing_copy(user: User, volume: str = "", stack: str = STACK) -> Complaint | None:
+    replication = (await user.get(f"/volumes/{volume or user.project.volume}", namespace=stack))["replication"]
     is_ready = replication and replication["ready"] == 2 and replication["auto_failover"]
-    return None if is_ready else ("first-deploy", f"the volume of {STACK} is not replicated: {replication}")
+    return None if is_ready else ("first-deploy", f"the volume of {stack} is not replicated: {replication}")
 
 
 async def _wait(condition: Callable[[], bool], timeout_s: float, pause_s: float = 0.25) -> bool:

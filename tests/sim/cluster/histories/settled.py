@@ -7,6 +7,7 @@ import math
 
 import trio
 
+from tests.sim.cluster.histories.files import NEIGHBOURS
 from tests.sim.cluster.histories.pauses import find_broken_pause
 from tests.sim.cluster.histories.project import DATABASES, EXTENSIONS, STACK, Project
 from tests.sim.cluster.histories.record import Container, Effect, Operation, Record
@@ -74,7 +75,7 @@ async def _map_stored_versions(user: User) -> dict[str, int]:
     return {
         each["name"]: int(each["image"].rpartition(":")[2])
         for each in await user.list("/apps")
-        if each["name"] not in {*DATABASES, *EXTENSIONS}
+        if each["name"] not in {*DATABASES, *EXTENSIONS} and each["namespace"] not in NEIGHBOURS
     }
 
 
@@ -85,7 +86,7 @@ def _map_versions(project: Project) -> dict[str, int]:
 
 def _find_promise(record: Record) -> Operation | None:
     """Return the last operation that has reported a serving stack, unless something may have stopped it since."""
-    changes = [each for each in record.operations if each.effect and each.status != "refused"]
+    changes = [each for each in record.operations if each.effect & ~Effect.REPLACES_FILES and each.status != "refused"]
     is_whole = not any(each.node or each.effect & (Effect.RESTORES | Effect.REPLACES_DATA) for each in changes)
     if not changes:
         return None

@@ -20,17 +20,23 @@ from tests.sim.cluster.histories.runner import check_steps
 from tests.sim.cluster.histories.shrinking import shrink
 from tests.tidy.sources import PACKAGES
 
-AREAS = ("/stacks", "/security/secrets", "/volumes", "/kept-copies", "/backup", "/nodes", "/cluster/reboot")
+AREAS = (
+    "/stacks",
+    "/security/secrets",
+    "/volumes",
+    "/kept-copies",
+    "/backup",
+    "/nodes",
+    "/cluster/reboot",
+    "/host-paths",
+)
 EXEMPT = {
     "POST /stacks/{stack_name}/inspect": "It reads a git repository, and stores nothing.",
     "DELETE /stacks/{stack_name}/previews/{number}": "A preview is another stack, and histories have no pull requests.",
     "POST /stacks/{stack_name}/prepare-run": "It prepares a one-off container, which needs an attached terminal.",
-    "POST /stacks/{stack_name}/mounts": "It stores nothing, and the project has no folders.",
     "POST /security/secrets/keygen": "It creates a secret for a git server, which no container mounts.",
     "POST /volumes/delete": "It is another form of DELETE /volumes/{volume_name}.",
     "PUT /volumes/{volume_name}/file": "It writes one file for a person, as another client of the volume would.",
-    "PUT /volumes/{volume_name}/sync": "It applies to the volumes of project folders, and the project has none.",
-    "POST /volumes/{volume_name}/share": "It needs a project folder on a node (test_shared_folders.py interrupts it).",
     "PUT /backup-schedules/{name}": "It changes only when and where later backups are stored.",
     "PUT /backup-schedules/{name}/owner": "Histories have one user.",
     "PUT /nodes/{node_id}/labels": "It is another form of PATCH /nodes/{node_id}/labels.",
@@ -78,6 +84,7 @@ def test_a_wrong_text_is_refused(text, message):
         "record",
         "versions",
         "data",
+        "files",
         "migrations",
         "availability",
         "settled",

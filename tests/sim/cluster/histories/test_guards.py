@@ -76,6 +76,12 @@ GUARDS = {
         "result-is-true",
         "1 plain; stop; settle; set variable",
     ),
+    "consensus.queries.volumes.host_path_homes:_find_pin": (
+        nothing,
+        "files-stay",
+        "3 plain host-path; drain files; wait 10",
+    ),
+    "consensus.apply.host_path_home:_raise_alert": (nothing, "files-stay", "3 copies host-path; drain files; wait 10"),
     "consensus.queries.backups.restores:list_running_tasks": (empty, "one-writer", "1 plain; restore"),
 }
 """Each guard with its replacement, the invariant that this breaks, and a history that shows it."""

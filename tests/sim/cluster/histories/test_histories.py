@@ -45,6 +45,14 @@ REGRESSIONS = [
     "1 plain; set variable; settle; restore first; rollback",
 ]
 SLOW_REGRESSIONS = [
+    "1 plain folder; neighbour-share photos; settle; neighbour-deploy gallery; settle; neighbour-restore photos first;"
+    " settle; neighbour-restore photos first in-place; settle; neighbour-undo photos",
+    "1 plain folder; neighbour-restore photos; settle; neighbour-share photos; settle; neighbour-undo photos",
+    "1 plain folder; neighbour-deploy photos; settle; neighbour-share photos; settle; neighbour-rollback-data photos",
+    "3 plain host-path; drain files; neighbour-stop photos; wait 3; neighbour-start photos; advice",
+    "3 plain folder; neighbour-share photos; settle; cordon files; neighbour-deploy gallery; advice",
+    "3 plain host-path; neighbour-deploy gallery; settle; neighbour-move no-files; settle; power-off files; wait 330",
+    "3 copies host-path; neighbour-deploy gallery; settle; drain files",
     "1 plain; stop; set postgres; advice",
     "1 plain+; deploy; rollback; own-source; advice; own-source",
     "1 plain+; deploy rename-db; until migrating; rollback; own-source; advice; own-source",

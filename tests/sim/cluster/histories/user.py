@@ -13,6 +13,8 @@ from typing import Any
 import httpx2
 import trio
 
+from tests.sim.cluster.histories.files import NEIGHBOURS
+from tests.sim.cluster.histories.neighbours import Neighbours
 from tests.sim.cluster.histories.project import MIGRATION_S, STACK, Project
 from tests.sim.cluster.histories.record import Effect, Record
 from tests.support.simulated.cluster import SimulatedCluster
@@ -41,7 +43,7 @@ class Response:
 class User:
     """`project` is the version in the user's folder, and `departed` are the nodes that were told to leave.
 
-    `commits` has the version of each commit in `repository`.
+    `commits` has the version of each commit in `repository`. Only a history with a `source` has `neighbours`.
     """
 
     def __init__(
@@ -60,6 +62,7 @@ class User:
         self.repository = repository or MemoryRepository()
         self.commits: dict[str, int] = {}
         self.departed: set[int] = set()
+        self.neighbours: Neighbours | None = None
         self._client = client
         self._keys = itertools.count()
         self._epoch_s = time.time() - trio.current_time()
@@ -113,7 +116,14 @@ class User:
             await trio.sleep(0.2)
 
     async def find_node(self, role: str) -> int:
-        """Return the node with this role: `data`, `web`, `migration`, `leader`, `spare` (not `data`), or a number."""
+        """Return the node with this role: `data`, `web`, `migration`, `leader`, `spare` (not `data`), or a number.
+
+        `files` is the node on which the first neighbour has last run, and `no-files` is another one.
+        """
+        if role in ("files", "no-files"):
+            writer = self.neighbours and self.neighbours.ledger.find_last_writer(NEIGHBOURS[0])
+            home = writer.node if writer else 1
+            return home if role == "files" else home % len(self.cluster.nodes) + 1
         if role.isdigit():
             return min(int(role), len(self.cluster.nodes))
         if role == "leader":
@@ -125,6 +135,9 @@ class User:
         program = {"data": "db", "web": "web", "migration": "migrate"}[role]
         runs = [each for each in self.record.containers if (each.role, each.namespace) == (program, STACK)]
         return next((each.node for each in runs if each.is_running), runs[-1].node if runs else 1)
+
+    def find_number(self, name: str) -> int:
+        return next(node.number for node in self.cluster.nodes if node.name == name)
 
     def list_engine_objects(self, number: int) -> list[str]:
         engine = self.cluster.node(number).engine
