@@ -79,6 +79,7 @@ class Api:
             frames=FrameCache(),
             items=SourceIdentityCache(),
             health=HealthCounts(),
+            filtered_states=SourceIdentityCache(one_source=True),
             answers=SourceIdentityCache(most=MAX_CACHED_RESPONSES, one_source=True),
         )
         self.dispatcher = Dispatcher(services)

@@ -28,6 +28,7 @@ from consensus.queries.apps.expected_ports import find_expected_ports
 from consensus.queries.apps.hostnames import find_stable_hostname
 from consensus.queries.apps.probe_hosts import list_probe_hosts
 from consensus.queries.apps.singleton_services import needs_listener_check
+from consensus.queries.namespace_ownership import get_ownership_id, name_resource
 from consensus.queries.volumes.single_writer_rule import find_contested_volume, places_successor_early
 from consensus.queries.volumes.volume_groups import find_replication_policy, list_task_groups
 from consensus.replica.proposer import Proposer
@@ -436,6 +437,7 @@ class Agent:
                     must_complete=app is not None and is_completion_awaited(state, app),
                     expected_ports=find_expected_ports(state, task),
                     probe_hosts=list_probe_hosts(state, task),
+                    ownership=get_ownership_id(state, spec.namespace, name_resource("tasks", task_id)),
                 )
                 self._known[task_id] = task
                 tasks.send_to_lifecycle(task_id, desired)

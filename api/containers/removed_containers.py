@@ -11,7 +11,6 @@ from api.containers.fan_out import query_nodes
 from api.containers.log_cursor import MissingLog, MissingLogNotice
 from api.dispatch.call import Call
 from consensus.model.task import Task
-from consensus.queries.namespace_history import find_history_start
 from runtime.container_access import LogLine
 from runtime.container_gateway.local_handlers import FORMER, RemovedContainersRequest
 from runtime.logs.removed_container import FormerContainer
@@ -30,7 +29,9 @@ async def find_removed_app_containers(call: Call, apps: Iterable[tuple[str, str]
             return await call.deps.nodes.call(node_id, FORMER, RemovedContainersRequest(namespace=namespace, app=app))
 
         found, problems = await query_nodes(call.state, None, ask)
-        readable = (former.task for each in found.values() for former in each if _is_in_readable_history(call, former))
+        readable = (
+            former.task for each in found.values() for former in each if call.may_read(namespace, former.provenance)
+        )
         tasks += [task for task in readable if task.id not in call.state.tasks]
         silent.update({problem.node_id: problem.message for problem in problems})
     notices: list[LogLine] = [
@@ -53,8 +54,4 @@ async def find_removed_container(call: Call, container_id: str) -> Task | None:
 
     found, _ = await query_nodes(call.state, None, ask)
     visible = (former for each in found.values() for former in each if call.reach.holds(former.namespace))
-    return next((former.task for former in visible if _is_in_readable_history(call, former)), None)
-
-
-def _is_in_readable_history(call: Call, former: FormerContainer) -> bool:
-    return former.task.created_at_s >= find_history_start(call.state, call.reach, former.namespace).at_s
+    return next((former.task for former in visible if call.may_read(former.namespace, former.provenance)), None)

@@ -13,6 +13,7 @@ leaderless.py           the requests that work without a leader
 resource_routes.py      the generic list and get routes of a resource type
 leader_term_guard.py    lets the leader confirm its leadership by committing the write itself
 backup_repository.py    gives handlers access to the backup repository
+stored_backups.py       hides the backups and WAL of a namespace's earlier owners
 crud_resource.py        CRUD routes for resource types that are created, replaced and deleted as a whole
 idempotency_context.py  what is stored about an idempotent request, and who may replay its response
 revocation_report.py    reports the nodes that have not confirmed a revocation

@@ -45,6 +45,7 @@ from api.resources.identity_cache import SourceIdentityCache
 from api.resources.name_resolution import FilterNameResolver, NameResolver
 from api.resources.node_names import resolve_nodes_in_body, resolve_nodes_in_query
 from api.resources.ordered_keys import OrderedKeys
+from api.resources.ownership_filter import OwnershipFilter, may_have_retained_rows
 from api.resources.resource_type import ReadContext
 from api.resources.route import Route, RouteTable
 from api.state_catch_up import StateCatchUp
@@ -52,6 +53,7 @@ from api.views.container import ContainerItem
 from api.views.health_counts import HealthCounts
 from consensus.apply.draft import Draft
 from consensus.apply.request_checks import apply_entry, check_if_match
+from consensus.authorization.access import RequiredPermission
 from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.commands import AnyCommand, Batch
 from consensus.cooperative_steps import run_steps_to_completion
@@ -59,6 +61,7 @@ from consensus.log.entry import CommandId, Entry
 from consensus.log.feature_levels import OWNERS, TRACES
 from consensus.model.namespace import DEFAULT, split, strip_namespace
 from consensus.model.namespace import Reach as OriginReach
+from consensus.model.namespace_ownership import Provenance
 from consensus.model.ownership import AuthorRights
 from consensus.model.request_origin import Guard, Once, Origin, scope_idempotency_key
 from consensus.model.task import Task
@@ -115,8 +118,15 @@ class SharedApiServices(Struct, frozen=True):
     items: SourceIdentityCache[Task, ContainerItem]
     health: HealthCounts
     answers: SourceIdentityCache[State, RawResponse]
+    filtered_states: SourceIdentityCache[State, State]
     orders: dict[str, OrderedKeys] = {}
     shared: dict[object, Any] = {}
+
+    def filter_state(self, state: State, identity: Identity, need: RequiredPermission) -> State:
+        """Return `state` as a request sees it, without the rows of its namespaces' earlier owners."""
+        if not may_have_retained_rows(state) or not (owned := OwnershipFilter.for_request(identity, need)).namespaces:
+            return state
+        return self.filtered_states.get(owned, state, partial(owned.hide_retained_rows, state))
 
     def get_or_create_singleton(self, make: Callable[[Deps], T]) -> T:
         """Return this API's single instance of a class from a higher layer, creating it on first use."""
@@ -199,6 +209,7 @@ class Call:
         self._pieces = pieces
         self._has_large_body = False
         self._state_before = state_before
+        self._filtered: tuple[State, State] | None = None
         self._own_guard: Guard | None = None
         self.image_warnings: list[str] = []
         self.span = ""
@@ -236,7 +247,7 @@ class Call:
     @property
     def state(self) -> State:
         """This node's cluster state. In an atomic batch, a preview of the state after the preceding operations."""
-        return self._state_before or self.committed_state
+        return self.committed_state if self._state_before is None else self.filter_state(self._state_before)
 
     @property
     def committed_state(self) -> State:
@@ -245,8 +256,25 @@ class Call:
         While a lost response is being rebuilt, this is the state at the time of the original request.
         """
         if self.decision is not None and self.decision.after is not None:
-            return self.decision.after
-        return (self.attempt.historical_state if self.attempt else None) or self.deps.replica.state
+            return self.filter_state(self.decision.after)
+        return self.filter_state((self.attempt.historical_state if self.attempt else None) or self.deps.replica.state)
+
+    def filter_state(self, state: State) -> State:
+        """Return `state` without the rows that the request's `ownership_filter` hides."""
+        if self._identity is None or not may_have_retained_rows(state):
+            return state
+        if self._filtered is None or self._filtered[0] is not state:
+            self._filtered = state, self.services.filter_state(state, self._identity, self.route.required_permission)
+        return self._filtered[1]
+
+    @property
+    def ownership_filter(self) -> OwnershipFilter:
+        """The check that hides the data of a namespace's earlier owners. `state` has passed it already."""
+        return OwnershipFilter.for_request(self.identity, self.route.required_permission)
+
+    def may_read(self, namespace: str, data: Provenance) -> bool:
+        """Return whether data from a node or a backup passes the `ownership_filter`."""
+        return self.ownership_filter.allows(self.state, namespace, data)
 
     @property
     def now_s(self) -> float:

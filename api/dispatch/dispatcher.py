@@ -254,8 +254,9 @@ class Dispatcher(Struct, frozen=True):
         if route.reads:
             state = self.services.deps.replica.state
             with suppress(InvalidRequest, NotFound, PermissionDenied):
-                keys, reach = _authorise_without_audit(state, names, route, path)
-                if not _is_row_missing(state, route.place, keys):
+                visible = self.services.filter_state(state, names.identity, route.required_permission)
+                keys, reach = _authorise_without_audit(visible, names, route, path)
+                if not _is_row_missing(visible, route.place, keys):
                     return keys, reach
             if await self.services.catch_up.fetch_newer_state(state) is not None and not still_allowed():
                 raise _AccessChanged
@@ -422,7 +423,8 @@ def authorise(
             gave.
     """
     with _audit_authorisation_failures(services, names, route, target=target, address=address):
-        return _authorise_without_audit(services.deps.replica.state, names, route, path)
+        state = services.filter_state(services.deps.replica.state, names.identity, route.required_permission)
+        return _authorise_without_audit(state, names, route, path)
 
 
 def authorise_call(call: Call, names: NameResolver, path: Mapping[str, str]) -> None:

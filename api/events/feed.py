@@ -13,11 +13,11 @@ from msgspec import Struct
 
 from api.http.errors import InvalidRequest
 from api.resources.name_resolution import FilterNameResolver
+from api.resources.ownership_filter import OwnershipFilter
 from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.model.event import Event, EventId, EventPosition, EventType
 from consensus.model.namespace import strip_namespace
 from consensus.queries.namespace_authorization import NAMED_TABLES, WORKLOADS
-from consensus.queries.namespace_history import find_history_start
 from consensus.replica.event_history import EventGap
 from consensus.replica.event_stream import find_resume_position, format_event_id, is_from_other_epoch
 from consensus.replica.state_machine import StateMachine
@@ -151,9 +151,10 @@ class EventFeed:
         # A client at index 0 has seen nothing that could be lost.
         is_foreign = since is not None and is_from_other_epoch(fsm, since) and EventId.parse(since).position.index
         self._foreign_id = since if is_foreign else None
-        self._tenants = fsm.state.tenants
+        self._ownership_filter = OwnershipFilter.for_scopes([wanted.reach])
+        self._owners = fsm.state.tenants, fsm.state.namespace_owners
         self._first_indexes: dict[str | None, int] = {}
-        """The first log index that the client may read, by namespace. Valid for `_tenants`."""
+        """The first log index that the client may read, by namespace. Valid for `_owners`."""
         self.live = False
 
     @property
@@ -196,10 +197,10 @@ class EventFeed:
 
     def _may_read(self, event: Event) -> bool:
         state, namespace = self._fsm.state, event.namespace
-        if state.tenants is not self._tenants:
-            self._tenants, self._first_indexes = state.tenants, {}
+        if state.tenants is not self._owners[0] or state.namespace_owners is not self._owners[1]:
+            self._owners, self._first_indexes = (state.tenants, state.namespace_owners), {}
         if namespace not in self._first_indexes:
-            self._first_indexes[namespace] = find_history_start(state, self._wanted.reach, namespace).index
+            self._first_indexes[namespace] = self._ownership_filter.find_history_start(state, namespace).index
         return event.position.index >= self._first_indexes[namespace]
 
     async def wait_for_new_events(self) -> None:

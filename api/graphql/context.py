@@ -75,8 +75,8 @@ class QueryContext(ReadContext):
         wanted_images: the nodes whose images the query needs.
     """
 
-    def __init__(self, deps: Deps, identity: Identity) -> None:
-        super().__init__(deps, identity)
+    def __init__(self, deps: Deps, identity: Identity, state: State) -> None:
+        super().__init__(deps, identity, state)
         self.cluster = ClusterViewSnapshot(deps)
         self.stats: dict[str, ContainerStats | None] = {}
         self.wanted_stats: dict[str, None] = {}

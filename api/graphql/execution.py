@@ -30,6 +30,7 @@ from api.graphql.singletons import VIEW_EVENTS
 from api.http.errors import InvalidRequest, to_api_error
 from api.resources.mirror_status import LIST_TIMEOUT_S
 from api.routes.images import list_node_images
+from consensus.store.state import State
 from runtime.container_access import GatewayError
 
 INLINE_COST = 200
@@ -92,9 +93,9 @@ def parse_and_validate(request: Request) -> PreparedRequest:
     return PreparedRequest(document, operation, request, cost)
 
 
-async def execute(prepared: PreparedRequest, deps: Deps, identity: Identity) -> ExecutionResult:
+async def execute(prepared: PreparedRequest, deps: Deps, identity: Identity, state: State) -> ExecutionResult:
     """Execute a query against a single State snapshot, and return its result."""
-    context = QueryContext(deps, identity)
+    context = QueryContext(deps, identity, state)
     result = await _execute_pass(prepared, context)
     has_asked = await context.fetch_live_statuses(LIST_TIMEOUT_S)
     if has_asked or context.wanted_stats or context.wanted_events or context.wanted_images:
@@ -106,10 +107,10 @@ async def execute(prepared: PreparedRequest, deps: Deps, identity: Identity) -> 
 
 
 async def execute_subscription_for_event(
-    prepared: PreparedRequest, deps: Deps, identity: Identity, event: Any
+    prepared: PreparedRequest, deps: Deps, identity: Identity, state: State, event: Any
 ) -> ExecutionResult:
     """Execute a subscription for one event, and return the result."""
-    return await _execute_pass(prepared, QueryContext(deps, identity), root=event)
+    return await _execute_pass(prepared, QueryContext(deps, identity, state), root=event)
 
 
 async def _execute_pass(prepared: PreparedRequest, context: QueryContext, *, root: Any = None) -> ExecutionResult:

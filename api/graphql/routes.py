@@ -11,7 +11,7 @@ from api.dispatch.websocket_routes import SocketCall, SocketRoute
 from api.http.errors import InvalidRequest
 from api.http.responses import JSON, RawResponse, encode
 from api.resources.route import Route
-from consensus.authorization.access import Access
+from consensus.authorization.access import Access, RequiredPermission
 
 
 class GraphQLBody(Struct, frozen=True):
@@ -50,7 +50,7 @@ async def graphql(call: Call) -> RawResponse:
             raise InvalidRequest("subscriptions need a WebSocket at this path (protocol graphql-transport-ws)")
     except Rejected as rejected:
         return RawResponse(encode({"errors": [error.formatted for error in rejected.errors]}), JSON, status=400)
-    result = await execute(prepared, call.deps, call.identity)
+    result = await execute(prepared, call.deps, call.identity, call.state)
     is_refused = any(isinstance(error, AnswerTooLarge) for error in result.errors or ())
     return RawResponse(encode(result.formatted), JSON, status=400 if is_refused else 200)
 
@@ -65,7 +65,14 @@ async def graphql_socket(call: SocketCall) -> None:
     await call.socket.accept(subprotocol=PROTOCOL)
     services = call.services
     conversation = GraphQLSession(
-        call.socket, services.deps, call.identity, services.closing, still_allowed=call.still_allowed
+        call.socket,
+        services.deps,
+        call.identity,
+        services.closing,
+        still_allowed=call.still_allowed,
+        read_state=lambda: services.filter_state(
+            services.deps.replica.state, call.identity, RequiredPermission(Access.SELF, "")
+        ),
     )
     await conversation.run()
 

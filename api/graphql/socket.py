@@ -32,6 +32,7 @@ from api.http.errors import ApiError
 from api.http.leader_contact import compute_leader_check_delay_s, is_cut_off_from_leader
 from api.http.responses import encode
 from api.http.shutdown_signal import ShutdownSignal
+from consensus.store.state import State
 
 PROTOCOL = "graphql-transport-ws"
 INIT_TIMEOUT_S = 10.0
@@ -64,12 +65,14 @@ class GraphQLSession:
         closing: ShutdownSignal,
         *,
         still_allowed: Callable[[], bool],
+        read_state: Callable[[], State],
     ) -> None:
         self._socket = socket
         self._deps = deps
         self._identity = identity
         self._closing = closing
         self._still_allowed = still_allowed
+        self._read_state = read_state
         self._running: dict[str, trio.CancelScope] = {}
         self._close_reason: CloseReason | None = None
 
@@ -188,7 +191,7 @@ class GraphQLSession:
     ) -> None:
         with scope:
             if feed is None:
-                await self._send_result(id, await execute(prepared, self._deps, self._identity))
+                await self._send_result(id, await execute(prepared, self._deps, self._identity, self._read_state()))
                 await self._send(_Message("complete", id))
             else:
                 await self._stream_events(id, prepared, feed, whole)
@@ -205,7 +208,10 @@ class GraphQLSession:
                 self._request_close(TOO_SLOW, whole)
             for event in ready:
                 await self._send_result(
-                    id, await execute_subscription_for_event(prepared, self._deps, self._identity, event)
+                    id,
+                    await execute_subscription_for_event(
+                        prepared, self._deps, self._identity, self._read_state(), event
+                    ),
                 )
             if not ready:
                 with trio.move_on_after(compute_leader_check_delay_s(self._deps.cluster)):

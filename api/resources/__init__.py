@@ -11,6 +11,7 @@ identity_cache.py           caches values derived from frozen objects, for as lo
 mirror_status.py            queries nodes for the replication lag of their volume mirrors
 name_resolution.py          resolves the names in a request's path, query and body to row keys
 node_names.py               resolves host names and ID prefixes of nodes
+ownership_filter.py         hides the data of a namespace's earlier owners from a request
 resource_type.py            the declaration of a resource type
 ordered_keys.py             a table's keys in list order, updated incrementally as the table changes
 route.py                    the declaration of a route

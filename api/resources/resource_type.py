@@ -39,8 +39,8 @@ T = TypeVar("T")
 class ReadContext:
     """The context for building one read response: a single State snapshot, and the client that reads it."""
 
-    def __init__(self, deps: Deps, identity: Identity, state: State | None = None) -> None:
-        self.state: State = deps.cluster.add_uncommitted_observations(state or deps.replica.state)
+    def __init__(self, deps: Deps, identity: Identity, state: State) -> None:
+        self.state: State = deps.cluster.add_uncommitted_observations(state)
         self.cluster: ClusterView = deps.cluster
         self.identity = identity
         self.now_s = deps.now_s()

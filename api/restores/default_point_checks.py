@@ -1,6 +1,6 @@
 """Safety checks for restoring a stack from its newest recovery point (backup) by default. Pure.
 
-They keep that default from selecting another tenant's data, or a backup of a fresh deploy's empty volumes.
+They keep that default from selecting a backup of a fresh deploy's empty volumes.
 """
 
 from __future__ import annotations
@@ -9,15 +9,9 @@ from collections.abc import Sequence
 
 from consensus.model.recovery_point import RecoveryPoint
 from consensus.model.stack_backup_contents import StackContents
-from consensus.store.state import State
 
 FRESH_DEPLOY_WINDOW_S = 7 * 86400.0
 """For this long after a new deploy, its data may be a mere placeholder for data that has yet to be restored."""
-
-
-def is_owned_by_same_tenant(state: State, point: RecoveryPoint) -> bool:
-    """Return whether the recovery point's namespace still belongs to the tenant whose data the point contains."""
-    return point.tenant == state.tenant_by_namespace.get(point.name, "")
 
 
 def explain_unsafe_default_point(

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from api.dispatch.backup_repository import use_repository
 from api.dispatch.call import Call
+from api.dispatch.stored_backups import select_readable_backups, select_readable_ranges
 from api.http.errors import Conflict, NotFound
-from api.restores.default_point_checks import is_owned_by_same_tenant
 from api.restores.selected_volumes import explain_other_major_version, select_volumes
 from api.restores.submission import LoadedRecoveryPoint, load_recovery_point
 from consensus.encoding.timestamp import format_utc
@@ -33,6 +33,7 @@ from consensus.queries.backups.lost_data import LostData, is_unused, list_usable
 from consensus.queries.backups.recovery_options import format_wal_restore_command, is_known_only_from_backup
 from consensus.queries.backups.restores import find_discarding_restore
 from consensus.queries.backups.stack_backups import find_last_backup_of_volume, get_stack_backup_state
+from consensus.queries.namespace_ownership import belongs_to_current_owner
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
 from consensus.queries.volumes.databases import (
     list_databases_synced_to_mirror,
@@ -249,7 +250,7 @@ async def _find_wal_archive(call: Call, volume: Volume, found: FoundSources) -> 
             backup = BackupReference(at_s=latest.last_s, schedule=latest.schedule, name=latest.history)
             sized = replace(restore, size_bytes=latest.size_bytes or 0)
             by_node[node_id] = _make_source("wal", f"the WAL archive of {restore.app}", sized, backup)
-        elif response.ranges:
+        elif select_readable_ranges(call, volume.namespace, response.ranges):
             command = format_wal_restore_command(app, volume.namespace)
             errors.append(f"it has several histories, of which `{command} --dry-run` lets you choose one")
     if by_node:
@@ -288,7 +289,10 @@ async def _find_scheduled_backup(call: Call, volume: Volume, schedule: BackupSch
         asked, lambda node_id: call.deps.nodes.call(node_id, LIST_STORED_BACKUPS, schedule.name)
     )
     for node_id, stored in responses.items():
-        candidates = list_restore_candidates(stored, "" if spec.dump is None else spec.dump.kind, volume.restored_line)
+        readable = select_readable_backups(call, schedule.spec, stored)
+        candidates = list_restore_candidates(
+            readable, "" if spec.dump is None else spec.dump.kind, volume.restored_line
+        )
         name = parse_backup_name(candidates[0].name) if candidates else None
         newest_s = 0.0 if name is None else name.began_s
         if doubt := explain_ambiguous_restore(candidates):
@@ -322,7 +326,12 @@ async def _find_recovery_points(call: Call, stack: str, found: Sequence[FoundSou
         with use_repository(call) as repository:
             listing = await repository.list_points(stack)
             choice = await read_cluster_choice(repository, listing.points, state.cluster)
-            points = [each for each in choice.filter_points(listing.points) if is_owned_by_same_tenant(state, each)]
+            # Even for an admin, another owner's data is never a default.
+            points = [
+                each
+                for each in choice.filter_points(listing.points)
+                if belongs_to_current_owner(state, stack, each.provenance)
+            ]
             newest = max(points, key=lambda each: each.at_s, default=None)
             incarnation = repository.incarnation if newest is None else newest.incarnation
             absent = await repository.warn_of_absent(stack, incarnation, "" if newest is None else newest.id, math.inf)

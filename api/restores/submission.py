@@ -20,7 +20,7 @@ from api.dispatch.call import Call
 from api.http.errors import Conflict, NotFound, PermissionDenied, translate_refusal
 from api.resources.name_resolution import get_read_permission
 from api.restores.contents import collect_namespace_contents
-from api.restores.default_point_checks import explain_unsafe_default_point, is_owned_by_same_tenant
+from api.restores.default_point_checks import explain_unsafe_default_point
 from api.restores.shared_folders import leave_shared_folders
 from api.restores.stack_replacement import SwapPlan, dry_run_swap
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
@@ -103,11 +103,18 @@ async def load_recovery_point(
                 repository, listing.points, call.state.cluster if access is None else None
             )
             points = choice.filter_points(listing.points) if is_by_time else listing.points
+            visible = [each for each in listing.points if call.may_read(stack, each.provenance)]
+            if is_by_time and visible:
+                points = choice.filter_points(visible)
             if host_paths and is_by_time:
                 points = [p for p in points if {v.host_path for v in p.volumes}.issuperset(host_paths)] or points
             if volumes and is_by_time:
                 points = [p for p in points if {v.name for v in p.volumes}.issuperset(volumes)] or points
             point = replace(listing, points=points).select_undamaged_point(wanted)
+            if not call.may_read(stack, point.provenance):
+                raise PermissionDenied(
+                    f"namespace {stack!r} had another owner at that time, so only an admin can restore it"
+                )
             skipped = list[str]()
             if (limit_s := parse_selector_cutoff(wanted)) is not None:
                 skipped = await repository.warn_of_absent(stack, point.incarnation, point.id, limit_s)
@@ -126,9 +133,6 @@ async def load_recovery_point(
     except msgspec.DecodeError as error:
         raise Conflict(f"the recovery point is invalid, or from a newer version of Hivemind: {error}") from error
     _validate_contents_namespace(contents, stack)
-    is_admin = call.identity.get_allowed_namespaces(VIEW_ENV).everywhere
-    if contents.tenant != call.state.tenant_by_namespace.get(stack, "") and not is_admin:
-        raise PermissionDenied(f"namespace {stack!r} had another owner at that time, so only an admin can restore it")
     local = {name for name, volume in contents.volumes.items() if volume.type == "local"}
     restores = make_volume_restores_from_point(point)
     if len(local.intersection(each.name for each in restores)) < len(restores):
@@ -136,7 +140,6 @@ async def load_recovery_point(
     source = RestoreSource(
         stack=stack, point=point.id, incarnation=point.incarnation, at_s=point.at_s, access=access, salvages=salvages
     )
-    visible = [each for each in listing.points if is_admin or is_owned_by_same_tenant(call.state, each)]
     warnings = [
         *_warn_about_missing_data(point, contents),
         *warn_of_cross_architecture_restore(point, partial(_list_target_node_architectures, call.state, stack)),

@@ -14,7 +14,6 @@ from api.resources.subject import RouteTargetRow
 from consensus.authorization.access import Access
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import strip_namespace
-from consensus.queries.namespace_history import find_history_start
 from runtime.proxy.access_log import READ_REQUESTS
 from runtime.proxy.access_log_types import HandledRequest, RequestQuery
 
@@ -63,7 +62,7 @@ async def get_app_requests(call: Call) -> Response:
     app = call.state.apps.get(name)
     if app is None:
         raise NotFound(f"there is no app {name!r}")
-    start = find_history_start(call.state, call.reach, app.spec.namespace)
+    start = call.ownership_filter.find_history_start(call.state, app.spec.namespace)
     query = RequestQuery(
         namespace=app.spec.namespace,
         app=strip_namespace(name),

@@ -11,6 +11,7 @@ from nacl.exceptions import CryptoError
 from api.admission.host_access.backup_dump_commands import authorise_dump_commands, compute_dump_approval
 from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.resource_routes import make_detail_route, make_list_route
+from api.dispatch.stored_backups import require_readable_backup, select_readable_backups
 from api.http.errors import InternalError, InvalidRequest
 from api.http.parameter import Parameter
 from api.http.responses import Message, Response, StreamedResponse
@@ -292,7 +293,8 @@ async def list_backups(call: Call) -> Response:
     schedule = _require_schedule(call)
     volume = call.state.volumes[schedule.spec.volume]
     node_id = choose_restore_node(call, volume, call.query.text("node"))
-    backups = await call.deps.nodes.call(node_id, LIST_STORED_BACKUPS, schedule.name)
+    stored = await call.deps.nodes.call(node_id, LIST_STORED_BACKUPS, schedule.name)
+    backups = select_readable_backups(call, schedule.spec, stored)
     newest = parse_backup_name(backups[0].name) if backups else None
     doubt = (
         ""
@@ -309,6 +311,7 @@ async def download(call: Call) -> StreamedResponse:
     spec, name = _require_schedule(call).spec, parse_backup_name(call.path["backup"])
     if name is None:
         raise InvalidRequest(f"backup: expected the name of a stored backup, got {call.path['backup'][:200]!r}")
+    require_readable_backup(call, spec, name.text)
     if name.dump:
         authorise_dump_commands(call.state, call.identity, spec.volume, None if spec.dump is None else spec.dump.app)
     node_id = choose_restore_node(call, call.state.volumes[spec.volume], call.query.text("node"))

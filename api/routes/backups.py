@@ -18,7 +18,6 @@ from api.http.responses import Message, Response
 from api.resources.listing import ListEndpointSpec
 from api.resources.name_resolution import get_read_permission
 from api.resources.route import Route
-from api.restores.default_point_checks import is_owned_by_same_tenant
 from api.restores.host_paths import authorise_host_path_restore
 from api.views.stack_backup import RecoveryPointItem, StackBackupItem, make_recovery_point_item, make_stack_backup_item
 from consensus.authorization.access import Access
@@ -218,9 +217,7 @@ async def list_recovery_points(call: Call) -> Response:
     with use_repository(call) as repository:
         for name in [None] if names is None else sorted(names):
             listing = await repository.list_points(name)
-            points += [
-                each for each in listing.points if call.reach.everywhere or is_owned_by_same_tenant(call.state, each)
-            ]
+            points += [each for each in listing.points if call.may_read(each.name, each.provenance)]
             call.warnings += listing.manifest_errors
             pinned |= listing.pinned
     return await call.paginate(points, lambda point: make_recovery_point_item(call.state, point, pinned))
@@ -248,7 +245,7 @@ async def _set_recovery_point_pinned(call: Call, *, is_pinned: bool) -> Response
         raise translate_refusal(refuse_feature_level(call.state.feature_level, GUARDED_BACKUPS))
     with use_repository(call) as repository:
         points = (await repository.list_points(stack)).points
-        own = (each for each in points if call.reach.everywhere or is_owned_by_same_tenant(call.state, each))
+        own = (each for each in points if call.may_read(stack, each.provenance))
         # A recovery point without a manifest has no known owner.
         point = await _require_recovery_point(
             repository, own, stack, wanted, or_unlisted=call.reach.everywhere and not is_pinned

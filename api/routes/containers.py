@@ -365,8 +365,9 @@ async def respond_with_logs(
 async def _respond_with_merged_logs(
     call: Call, source: LogSource, query: LogQuery, former: Sequence[Task], notices: Sequence[LogLine]
 ) -> Response | RawResponse | StreamedResponse:
+    visible = LogSource(lambda state: source.tasks(call.filter_state(state)), source.over)
     lines = merge_logs(
-        call.deps.replica, _choose_log_reader(call), source, query, now_s=call.now_s, former=former, notices=notices
+        call.deps.replica, _choose_log_reader(call), visible, query, now_s=call.now_s, former=former, notices=notices
     )
     if query.follow:
         return make_log_stream(call, lines)

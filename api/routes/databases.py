@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.operation_lock import lock_volume
 from api.dispatch.resource_routes import make_detail_route, make_list_route
+from api.dispatch.stored_backups import select_readable_ranges
 from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.responses import Message, Response
 from api.http.timestamp_parsing import parse_time
@@ -28,6 +29,7 @@ from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import AbortMajorUpgrade, BeginMajorUpgrade, CreateVolume, DeployApp, RestoreDatabase
 from consensus.encoding.timestamp import format_utc
+from consensus.log.feature_levels import NAMESPACE_OWNERSHIPS
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup_policy import POLICY_ARCHIVE
 from consensus.model.database import ARCHIVE_PERIOD_S, Database, DataFacts, ServerImage, guess_postgres_major
@@ -41,6 +43,7 @@ from consensus.model.volume import Volume
 from consensus.queries.backups.lost_data import warn_of_unused_sources
 from consensus.queries.backups.undo_copies import describe_retention
 from consensus.queries.namespace_authorization import WORKLOADS, make_namespace_lookup
+from consensus.queries.namespace_ownership import has_earlier_owners
 from consensus.queries.nodes.restart_during_drain import explain_restart_blocker
 from consensus.queries.stacks.operation_conflicts import explain_database_change_refusal
 from consensus.queries.volumes.copy_records import describe_unreachable_data, find_live_copy
@@ -216,7 +219,7 @@ async def list_restore_ranges(call: Call) -> Response:
                 node_id=each.node or None,
                 size_bytes=each.size_bytes,
             )
-            for each in found.ranges
+            for each in select_readable_ranges(call, database.namespace, found.ranges)
         ]
     name = strip_namespace(database.app)
     return Response(RestoreRangesAnswer(name=name, namespace=database.namespace, ranges=ranges, problems=problems))
@@ -290,7 +293,9 @@ async def _restore_database(call: Call, body: DatabaseRestoreBody, at_s: float |
         replaces=body.replace,
         schedule=schedule,
         dry_run=body.dry_run,
+        any_owner=database.namespace not in call.ownership_filter.namespaces,
     )
+    request = await _limit_to_readable_history(call, node_id, database, request)
     restored = await call.deps.nodes.call(node_id, RESTORE, request)
     if body.history not in (None, restored.history):
         raise Conflict(f"history: node {node_id} cannot select one, because it runs an earlier version")
@@ -334,6 +339,30 @@ async def _restore_database(call: Call, body: DatabaseRestoreBody, at_s: float |
         warnings=warnings,
     )
     return Response(answer)
+
+
+async def _limit_to_readable_history(
+    call: Call, node_id: str, database: Database, request: RestoreRequest
+) -> RestoreRequest:
+    """Return `request` for a history that the user may read. Raises NotFound.
+
+    Nodes omit the histories of earlier owners, but during an upgrade the node may be too old for that.
+    """
+    state, namespace = call.state, database.namespace
+    if request.any_owner or state.feature_level >= NAMESPACE_OWNERSHIPS or not has_earlier_owners(state, namespace):
+        return request
+    ranges = (await call.deps.nodes.call(node_id, RANGES, database.app)).ranges
+    readable = select_readable_ranges(call, namespace, ranges)
+    if len(readable) == len(ranges):
+        return request
+    wanted = [
+        each
+        for each in readable
+        if request.history in ("", each.history) and (request.at_s is None or each.first_s - 1 < request.at_s)
+    ]
+    if not wanted:
+        raise NotFound(f"the archive of database {strip_namespace(database.app)!r} has no such time or history")
+    return replace(request, history=max(wanted, key=lambda each: each.first_s).history)
 
 
 def _warn_about_later_backups(call: Call, data: DataFacts, restored: Restored) -> list[str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from api.admission.host_access.backup_dump_commands import authorise_backup_schedule_dump, authorise_dump_commands
 from api.dispatch.call import Call
+from api.dispatch.stored_backups import select_readable_backups
 from api.http.errors import Conflict
 from consensus.model.backup import BackupSpec, DirectoryTarget
 from consensus.model.namespace import strip_namespace
@@ -33,7 +34,7 @@ async def choose_newest_backup(call: Call, spec: BackupSpec, node_id: str) -> st
 
     Raises Conflict if there is none or the user must choose one explicitly, and VolumeError.
     """
-    stored = await call.deps.nodes.call(node_id, LIST_STORED_BACKUPS, spec.name)
+    stored = select_readable_backups(call, spec, await call.deps.nodes.call(node_id, LIST_STORED_BACKUPS, spec.name))
     source = call.state.volumes.get(spec.volume)
     candidates = list_restore_candidates(
         stored, "" if spec.dump is None else spec.dump.kind, "" if source is None else source.restored_line

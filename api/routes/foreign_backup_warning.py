@@ -5,16 +5,16 @@ from __future__ import annotations
 import trio
 
 from api.dispatch.call import Call
+from api.dispatch.stored_backups import select_readable_backups
 from api.http.errors import ApiError
 from api.routes.volume_data import choose_restore_node
 from consensus.encoding.timestamp import format_utc
-from consensus.model.backup import BackupSchedule
+from consensus.model.backup import BackupSchedule, compute_schedule_hash
 from consensus.model.namespace import strip_namespace
 from consensus.queries.backups.database_dumps import map_apps_mounting_volume
 from consensus.queries.backups.recovery_options import format_wal_restore_command
 from runtime.volumes.backups.naming_and_retention import (
     BackupName,
-    compute_schedule_hash,
     list_restore_candidates,
     parse_backup_name,
 )
@@ -44,7 +44,7 @@ async def warn_about_earlier_backups(
     own = "" if state.cluster is None else compute_schedule_hash(state.cluster.id, schedule)
     names = {
         each.name: name
-        for each in stored
+        for each in select_readable_backups(call, spec, stored)
         if (name := parse_backup_name(each.name)) is not None
         and name.owner != own
         and (unless_like is None or name.line != unless_like.line)

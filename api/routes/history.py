@@ -21,7 +21,6 @@ from consensus.model.app import App
 from consensus.model.job import Job
 from consensus.model.namespace import split
 from consensus.model.sizes_and_durations import duration_s
-from consensus.queries.namespace_history import find_history_start
 from runtime.usage_history.sampler import READ_USAGE
 from runtime.usage_history.usage import Grouping, Usage, UsageQuery, UsageSeries
 
@@ -67,8 +66,9 @@ async def get_history(call: Call) -> Response:
 
 def _select_readable(call: Call, rows: Iterable[UsageSeries], start_s: int, step_s: int) -> Iterator[UsageSeries]:
     """Yield the series of the user's namespaces, without the intervals that began under a previous tenant."""
+    owned = call.ownership_filter
     for row in (each for each in rows if call.reach.holds(each.namespace or None)):
-        hidden = math.ceil((find_history_start(call.state, call.reach, row.namespace).at_s - start_s) / step_s)
+        hidden = math.ceil((owned.find_history_start(call.state, row.namespace).at_s - start_s) / step_s)
         if hidden <= 0:
             yield row
             continue

@@ -81,6 +81,16 @@ class NamespaceBody(Struct, frozen=True, forbid_unknown_fields=True):
     move: bool = False
 
 
+class GrantBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """The request to give a tenant the data of an earlier owner of its namespace.
+
+    Attributes:
+        ownership: an ID from the tenant's `earlier_owners` or from a recovery point, or ``legacy``.
+    """
+
+    ownership: Annotated[str, Meta(min_length=1, max_length=40)]
+
+
 class MemberBody(Struct, frozen=True, forbid_unknown_fields=True):
     """The request to add a member to a tenant. With a `password`, a new user is created who belongs to the tenant."""
 

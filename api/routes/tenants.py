@@ -11,10 +11,11 @@ from typing import Any
 
 from msgspec import UNSET, Struct, UnsetType, structs
 
+from api.dispatch.backup_repository import use_repository
 from api.dispatch.batch import run_atomically
 from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.resource_routes import make_list_route
-from api.http.errors import Conflict, NotFound, PermissionDenied
+from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import ListEndpointSpec
@@ -23,7 +24,7 @@ from api.resources.route import Route
 from api.resources.subject import RouteTargetRow
 from api.routes import permission_granting
 from api.routes.owners import describe_user_deletion_effects
-from api.routes.tenant_bodies import MemberBody, NamespaceBody, QuotasBody, TenantBody, TenantUpdate
+from api.routes.tenant_bodies import GrantBody, MemberBody, NamespaceBody, QuotasBody, TenantBody, TenantUpdate
 from api.routes.tenant_deletion import plan_tenant_deletions
 from api.routes.top_level_domains import is_top_level_domain
 from api.routes.users import make_user
@@ -38,7 +39,7 @@ from api.views.tenant import (
 )
 from consensus.apply.user import has_access_beyond_tenant
 from consensus.authorization import grants
-from consensus.authorization.access import Access, RequiredPermission
+from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.commands import (
     AnyCommand,
     AssignNamespace,
@@ -52,11 +53,15 @@ from consensus.commands import (
     UpdateTenant,
 )
 from consensus.encoding.timestamp import format_utc
+from consensus.log.feature_levels import NAMESPACE_OWNERSHIPS
 from consensus.model.namespace import DEFAULT, make_valid_name
+from consensus.model.namespace_ownership import LEGACY
 from consensus.model.tenant import Tenant
 from consensus.model.user import Role
-from consensus.store import secondary_indexes
+from consensus.queries.namespace_contents import is_namespace_in_use
+from consensus.queries.namespace_ownership import find_ownerships, list_records
 from consensus.store.state import State
+from consensus.store.tables import list_keys
 
 _READ = RequiredPermission(Access.VIEW, "tenants:read")
 _UPDATE = RequiredPermission(Access.ADMIN, "tenants:update")
@@ -96,6 +101,11 @@ def _is_tenant_visible(context: ReadContext, key: str) -> bool:
     )
 
 
+def _make_detail(context: ReadContext, tenant: Tenant) -> TenantDetail:
+    is_admin = context.identity.get_allowed_namespaces(_UPDATE).everywhere
+    return make_tenant_detail(context.state, tenant, context.now_s, with_earlier_owners=is_admin)
+
+
 TENANT = ResourceType(
     name="Tenant",
     plural="tenants",
@@ -103,7 +113,7 @@ TENANT = ResourceType(
     access=Access.SELF,
     table="tenants",
     item=lambda context, key: make_tenant_item(context.state.tenants[key]),
-    detail=lambda context, key: make_tenant_detail(context.state, context.state.tenants[key], context.now_s),
+    detail=lambda context, key: _make_detail(context, context.state.tenants[key]),
     type=TenantDetail,
     visible=_is_tenant_visible,
     listing=ListEndpointSpec("tenants", TenantItem),
@@ -134,17 +144,11 @@ def _require_tenant_as_owner_or_admin(call: Call) -> Tenant:
 
 
 def _is_namespace_in_use(state: State, namespace: str) -> bool:
-    """Return whether the namespace contains objects, or a role or a network policy refers to it."""
-    scope = f"namespace/{namespace}"
-    return (
-        namespace == DEFAULT
-        or any(permission.scope == scope for role in state.roles.values() for permission in role.permissions)
-        # Tasks and job runs need no check, because their apps and jobs are checked. Alerts only refer to other rows.
-        or any(
-            state.get_indexed_keys(each, namespace)
-            for each in (*secondary_indexes.IN_NAMESPACE.values(), secondary_indexes.PREVIEWS_BY_STACK)
-        )
+    # During an upgrade, older nodes would show the new owner what an earlier one has left.
+    has_leftovers = state.feature_level < NAMESPACE_OWNERSHIPS and (
+        any(list_records(state, namespace)) or bool(list_keys(state, "cluster_images", namespace))
     )
+    return namespace == DEFAULT or has_leftovers or is_namespace_in_use(state, namespace)
 
 
 def _authorise_namespace_assignment(call: Call, namespaces: Iterable[str]) -> None:
@@ -164,7 +168,7 @@ def _authorise_namespace_assignment(call: Call, namespaces: Iterable[str]) -> No
 
 async def get_tenant(call: Call) -> Response:
     """Get a tenant with its quotas and members."""
-    return Response(make_tenant_detail(call.state, _require_visible_tenant(call), call.now_s))
+    return Response(_make_detail(call.read_context, _require_visible_tenant(call)))
 
 
 async def create_tenant(call: Call) -> Response:
@@ -226,7 +230,8 @@ async def delete_tenant(call: Call) -> Response:
     tenant = call.require_row_named_in_path(call.state.tenants, "tenant_id", "tenant")
     cascade, volumes = call.query.boolean(_CASCADE.name), call.query.boolean(_VOLUMES.name)
     operations = list(plan_tenant_deletions(call.state, tenant, volumes=volumes)) if cascade else []
-    command = DeleteTenant(tenant_id=tenant.id, kept=cascade and not volumes)
+    with_data = cascade and volumes and call.state.feature_level >= NAMESPACE_OWNERSHIPS
+    command = DeleteTenant(tenant_id=tenant.id, kept=cascade and not volumes, with_data=with_data)
     if operations:
         titles = [*(each.path.partition("?")[0] for each in operations), f"/tenants/{tenant.id}"]
         await run_atomically(call, operations, titles=titles, last=[command])
@@ -271,6 +276,36 @@ async def add_namespace(call: Call) -> Response:
         tenant_id=tenant.id, namespace=body.namespace, message="Namespace added successfully"
     )
     return Response(answer)
+
+
+async def grant_earlier_data(call: Call) -> Response:
+    """Give a tenant the data of an earlier owner of one of its namespaces. A grant cannot be revoked."""
+    tenant, body = (
+        call.require_row_named_in_path(call.state.tenants, "tenant_id", "tenant"),
+        await call.decode_body(GrantBody),
+    )
+    call.require_row_unchanged("tenants", tenant.id)
+    namespace = call.path["namespace"]
+    if namespace not in tenant.namespaces:
+        raise NotFound(f"tenant {tenant.id!r} has no namespace {namespace[:70]!r}")
+    # Only users who can read the data themselves may pass it on.
+    call.identity.authorise_in_namespace(VIEW_ENV, None)
+    if not await _is_known_ownership(call, namespace, body.ownership):
+        raise InvalidRequest(
+            f"ownership: expected the ID of an earlier ownership of namespace {namespace!r}, got {body.ownership!r}"
+        )
+    await call.propose(AssignNamespace(tenant_id=tenant.id, namespace=namespace, grants=(body.ownership,)))
+    return Response(TenantNamespaceAnswer(tenant_id=tenant.id, namespace=namespace, message="Earlier data granted"))
+
+
+async def _is_known_ownership(call: Call, namespace: str, ownership_id: str) -> bool:
+    if ownership_id in (LEGACY, *(each.id for each in find_ownerships(call.state, namespace).ownerships)):
+        return True
+    if call.state.backup_policy is None:
+        return False
+    # The repository also has the ownerships of other clusters, and those that began after a recovered state backup.
+    with use_repository(call) as repository:
+        return any(each.ownership == ownership_id for each in (await repository.list_points(namespace)).points)
 
 
 async def remove_namespace(call: Call) -> Response:
@@ -391,6 +426,14 @@ ROUTES = (
         "DELETE",
         "/tenants/{tenant_id}/namespaces/{namespace}",
         remove_namespace,
+        answer=TenantNamespaceAnswer,
+        **_ADMIN_UPDATES,
+    ),
+    _make_tenant_route(
+        "POST",
+        "/tenants/{tenant_id}/namespaces/{namespace}/grants",
+        grant_earlier_data,
+        body=GrantBody,
         answer=TenantNamespaceAnswer,
         **_ADMIN_UPDATES,
     ),

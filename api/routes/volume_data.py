@@ -17,6 +17,7 @@ from msgspec import Struct, field
 from api.admission.data_placement import may_store_namespace_data, require_allowed_node
 from api.dispatch.call import Call
 from api.dispatch.operation_lock import lock_volume
+from api.dispatch.stored_backups import require_readable_backup
 from api.http.errors import Conflict, InvalidRequest, translate_refusal
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response, StreamedResponse
@@ -323,6 +324,8 @@ async def restore_stored(call: Call) -> Response:
     volume, body = require_local_volume(call), await call.decode_body(RestoreBody)
     schedule = require_backup_schedule(call, body.schedule)
     node_id, backup = choose_restore_node(call, volume, body.node), body.backup
+    if backup is not None:
+        require_readable_backup(call, schedule.spec, backup)
     describe_reach = partial(describe_newer_wal_archive, call, volume, schedule.spec, node_id=node_id)
     if is_dump(schedule.spec, backup):
         app = require_dump_loader_app(call, schedule.spec, volume, node_id, backup)

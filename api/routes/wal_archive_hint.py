@@ -6,6 +6,7 @@ import structlog
 import trio
 
 from api.dispatch.call import Call
+from api.dispatch.stored_backups import select_readable_ranges
 from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import BackupSpec
 from consensus.model.namespace import strip_namespace
@@ -40,7 +41,8 @@ async def describe_newer_wal_archive(call: Call, volume: Volume, spec: BackupSpe
             found = await call.deps.nodes.call(node_id, RANGES, database.app)
         except VolumeError as error:
             log.info("archive_not_listed", database=database.app, reason=str(error))
-    later = [each for each in (found.ranges if found else ()) if each.last_s > name.began_s]
+    ranges = select_readable_ranges(call, volume.namespace, found.ranges if found else ())
+    later = [each for each in ranges if each.last_s > name.began_s]
     meant = [each for each in later if each.is_latest] or [each for each in later if each.line == name.line]
     if not meant:
         return _describe_unlisted_archive(state, volume, database.app) if found is None or found.problems else ""

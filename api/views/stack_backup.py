@@ -18,6 +18,7 @@ from consensus.model.recovery_point import Consistency, PointRetention, Recovery
 from consensus.queries.backups import backup_checks, stack_backups
 from consensus.queries.backups.backup_checks import CheckStatus
 from consensus.queries.backups.restore_test_budget import plan_downloads
+from consensus.queries.namespace_ownership import find_data_ownership
 from consensus.store.state import State
 
 _Status = Literal["unprotected", "waiting", "queued", "running", "succeeded", "failed", "off"]
@@ -158,6 +159,7 @@ class RecoveryPointItem(Struct, frozen=True, kw_only=True):
         added_bytes: how much it added to the size of the repository.
         pinned: whether it is retained until it is unpinned.
         check: whether the repository still has its objects. This is independent of `complete`.
+        ownership: the ID of the namespace's ownership whose data it holds, which an admin can grant to a tenant.
     """
 
     id: str
@@ -173,6 +175,7 @@ class RecoveryPointItem(Struct, frozen=True, kw_only=True):
     uncovered: list[UnprotectedData]
     pinned: bool = False
     check: RepositoryCheck = field(default_factory=RepositoryCheck)
+    ownership: str = ""
 
 
 def make_backup_policy_detail(
@@ -299,6 +302,7 @@ def make_recovery_point_item(state: State, point: RecoveryPoint, pinned: Collect
             PointVolume(v.name, v.consistency, v.data.size_bytes, v.warning, v.host_path or None) for v in point.volumes
         ],
         uncovered=_list_unprotected_data(point.uncovered),
+        ownership=find_data_ownership(state, point.name, point.provenance),
     )
 
 

@@ -37,6 +37,8 @@ job.py                      jobs; job_run.py: their runs
 join_token.py               join tokens
 login_provider.py           OpenID Connect providers, and the groups and tenants of their users
 replica_move.py             moves of running replicas
+namespace_ownership.py      begins an ownership when a namespace changes its tenant
+retained_rows.py            assigns rows and backups to the ownership that wrote them
 namespace_isolation.py      isolation between the objects of different namespaces
 name_change.py              records deleted names that also exist in another namespace
 name_resolution.py          resolves the names in a command to row keys

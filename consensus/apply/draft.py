@@ -138,7 +138,13 @@ class Draft:
         )
 
     def _find_namespace(self, resources: list[str]) -> str | None:
-        """Return the namespace of the resources; for a deleted row, the namespace that it had."""
+        """Return the namespace of the resources; for a deleted row, the namespace that it had.
+
+        Events about the rows of an earlier owner have none, so that only cluster-wide readers get them.
+        """
+        for retained in (self.state.retained_rows, self.before.retained_rows):
+            if retained and any(resource in retained for resource in resources):
+                return None
         for resource in resources:
             for state in (self.state, self.before):
                 namespace = find_resource_namespace(state, resource)
@@ -167,6 +173,18 @@ class Draft:
                 self.state.found_by, table, key, rows[key], None
             )
         self.state = msgspec.structs.replace(self.state, **changes)
+        retained = self.state.retained_rows
+        if retained and table in TABLES and (resource := f"{TABLES[table].kind}/{key}") in retained:
+            self._delete("retained_rows", resource)
+
+    def delete_record(self, table: str, key: str) -> None:
+        """Delete a row of any table that a `RetainedRow` can name."""
+        if table == "tasks":
+            self.delete_task(self.state.tasks[key])
+        elif table == "runs":
+            self.delete_run(self.state.runs[key])
+        else:
+            self._delete(table, key)
 
     def put(self, row: Struct) -> None:
         """Write `row` to the table of its type. Raises `TypeError` if that table has a dedicated method."""

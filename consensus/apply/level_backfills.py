@@ -12,6 +12,7 @@ from consensus.apply.deployed_commit import resolve_failed_run_if_deployed
 from consensus.apply.draft import Draft
 from consensus.apply.host_path_home import derive_homes
 from consensus.apply.migration_records_backfill import derive_migration_records
+from consensus.apply.namespace_ownership import derive_ownerships
 from consensus.apply.pauses import derive_pauses
 from consensus.apply.stack_state_backfill import derive_stack_states
 from consensus.log.feature_levels import (
@@ -19,6 +20,7 @@ from consensus.log.feature_levels import (
     HOST_PATH_HOMES,
     MEASURED_STATES,
     MIGRATION_RECORDS,
+    NAMESPACE_OWNERSHIPS,
     PAUSES,
     SAFE_RESTARTS,
     STACK_INTENT,
@@ -61,6 +63,7 @@ _BACKFILLS = (
     (PAUSES, derive_pauses),
     (MIGRATION_RECORDS, derive_migration_records),
     (HOST_PATH_HOMES, derive_homes),
+    (NAMESPACE_OWNERSHIPS, derive_ownerships),
 )
 
 

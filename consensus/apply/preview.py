@@ -20,6 +20,7 @@ from consensus.apply import (
     config_file,
     generic_rows,
     job,
+    namespace_ownership,
     pipeline,
     secret,
     service,
@@ -35,12 +36,13 @@ from consensus.model.pipeline_run import Commit
 from consensus.model.preview import ENDED_PREVIEW_TTL_S, PREVIEW_LABEL, Preview, PullRequest, make_preview_id
 from consensus.model.tenant import Tenant
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
-from consensus.queries.namespace_authorization import NAMED_TABLES, make_namespace_lookup
+from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.queries.namespace_ownership import name_resource
 from consensus.queries.stacks import previews
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.queries.stacks.previews import PreviewStep
 from consensus.store.name_resolution import make_row_key
-from consensus.store.tables import list_keys
+from consensus.store.tables import list_keys, select_tables
 
 _RETRY_S = 60.0
 _MAX_REPLACED_COMMITS = 20
@@ -58,7 +60,7 @@ _DELETIONS: Mapping[str, Callable[[Draft, str], AnyOutcome]] = {
     "certificates": lambda draft, key: certificate.delete(draft, commands.DeleteCertificate(key)),
 }
 """The delete function of each table, ordered so that dependents go first. A refused deletion changes nothing."""
-assert {*_DELETIONS} >= NAMED_TABLES, "a preview would leave something behind"
+assert {*_DELETIONS} == {*select_tables("object", "data")}, "a preview would leave something behind"
 
 
 def record_pull_request(draft: Draft, command: commands.RecordPullRequest) -> AnyOutcome:
@@ -75,6 +77,8 @@ def record_pull_request(draft: Draft, command: commands.RecordPullRequest) -> An
         row = Preview(id=name, stack=command.stack, request=request, status="ended", since_s=draft.time_s)
     elif known.stack != command.stack:
         return conflict(f"preview {name!r} belongs to another stack")
+    elif name_resource("previews", name) in state.retained_rows:
+        return conflict(f"preview {name!r} of the namespace's previous owner is still being deleted")
     elif _is_stale_event(known, request):
         return Done()
     else:
@@ -140,6 +144,7 @@ def advance(draft: Draft, command: commands.AdvancePreview) -> AnyOutcome:
             return _release_namespace(draft, row)
         case PreviewStep.FORGET:
             draft.delete(Preview, row.id)
+            namespace_ownership.forget_ownerships(draft, row.id)
         case None:
             pass
         case _:
@@ -169,7 +174,7 @@ def _create_preview(draft: Draft, row: Preview) -> AnyOutcome:
         created_at_s=now_s,
         updated_at_s=now_s,
     )
-    draft.put_tenant(tenant.with_history_starts(draft, own))
+    namespace_ownership.put_tenant(draft, own)
     tenant.emit_tenant_event(draft, EventType.TENANT_CREATED, own)
     row = replace(row, status="active", message="", has_namespace=True, since_s=now_s, retry_at_s=0.0)
     draft.put(row)
@@ -219,7 +224,7 @@ def delete_objects(draft: Draft, namespace: str) -> Iterator[AnyOutcome]:
     for table, delete in _DELETIONS.items():
         for key in list_keys(draft.state, table, namespace):
             # Automatic snapshots are deleted with their volume.
-            if key in getattr(draft.state, table):
+            if key in getattr(draft.state, table) and name_resource(table, key) not in draft.state.retained_rows:
                 yield delete(draft, key)
     for key in list_keys(draft.state, "cluster_images", namespace):
         if (image := draft.state.cluster_images[key]).digest:
@@ -230,11 +235,14 @@ def _release_namespace(draft: Draft, row: Preview) -> AnyOutcome:
     draft.put(replace(row, has_namespace=False))
     if draft.state.find_preview_tenant(row) is not None:
         tenant.assign_namespace(draft, commands.AssignNamespace(tenant_id=row.id, namespace=row.id, assigned=False))
+    if name_resource("previews", row.id) in draft.state.retained_rows:
+        # The stack's new owner may have a pull request with the same number.
+        draft.delete(Preview, row.id)
     own = draft.state.tenants.get(row.id)
     # Keep the tenant if an admin has given it other namespaces.
     if own is None or own.namespaces or own.labels.get(PREVIEW_LABEL) != row.stack:
         return Done()
-    return tenant.delete(draft, commands.DeleteTenant(tenant_id=own.id))
+    return tenant.delete_if_empty(draft, own)
 
 
 def _emit_preview_event(draft: Draft, event_type: EventType, row: Preview) -> None:

@@ -28,7 +28,7 @@ from consensus.queries.backups.stack_backups import (
     get_stack_backup_state,
     is_covered_by_policy,
 )
-from consensus.queries.stacks.previews import namespace_has_objects
+from consensus.queries.namespace_contents import has_contents
 from consensus.store.tables import find_namespace, list_keys
 
 _OCCUPYING_TABLES = frozenset({"apps", "jobs", "volumes", "tasks"})
@@ -46,7 +46,7 @@ def create(draft: Draft, command: CreateClone) -> AnyOutcome:
     name = command.row.namespace
     state = draft.state
     # A test needs a completely empty namespace, because everything in it is deleted when the test ends.
-    has_more = namespace_has_objects(state, name) if command.row.is_test else list_keys(state, "pipelines", name)
+    has_more = has_contents(state, name) if command.row.is_test else list_keys(state, "pipelines", name)
     if is_namespace_in_use(state, name) or has_more or name in state.previews or state.is_restore_test_namespace(name):
         advice = f"; to replace that clone, first run `hivemind stack rm {name} --volumes`" * (name in state.clones)
         return conflict(f"target: namespace {name!r} is in use{advice}")
@@ -154,7 +154,7 @@ def delete_test_clone(draft: Draft, command: DeleteTestClone) -> AnyOutcome:
     # Some objects can only be deleted once the containers have stopped.
     if refusals and len(refusals) == len(outcomes):
         return refusals[0]
-    if not (is_namespace_in_use_or_stopping(draft.state, name) or namespace_has_objects(draft.state, name)):
+    if not (is_namespace_in_use_or_stopping(draft.state, name) or has_contents(draft.state, name)):
         draft.delete(Clone, name)
     return Done()
 

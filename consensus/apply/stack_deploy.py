@@ -443,15 +443,20 @@ def update_deploys_after_entry(draft: Draft) -> None:
     for table, key in (each for each in written if each[0] in ("apps", "jobs", "pipelines")):
         stack = find_namespace(draft.before, table, key) or find_namespace(draft.state, table, key) or ""
         if key not in getattr(draft.state, table) and not _stack_exists(draft.state, stack):
-            for row in list_deploys(draft.state, stack):
-                deploy_recovery_point.close_recovery_point(draft, row)
-                draft.delete(StackDeploy, row.id)
-            stack_state.delete_stack_state(draft, stack)
+            delete_deploy_history(draft, stack)
             continue
         open_row = None if draft.origin is None or table == "pipelines" else find_deploy_in_progress(draft.state, stack)
         if open_row is not None and not _is_entry_a_deploy_step(open_row, written):
             _record_manual_change(draft, open_row, table, key)
     update_migration_records(draft)
+
+
+def delete_deploy_history(draft: Draft, stack: str) -> None:
+    """Delete the deploys and the state of a stack that no longer exists."""
+    for row in list_deploys(draft.state, stack):
+        deploy_recovery_point.close_recovery_point(draft, row)
+        draft.delete(StackDeploy, row.id)
+    stack_state.delete_stack_state(draft, stack)
 
 
 def _sync_undeployed_stack_rows(draft: Draft) -> None:

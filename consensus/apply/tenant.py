@@ -7,36 +7,39 @@ job, a volume or a service, including rollbacks, scaling and batches.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import Any
 
 from msgspec import convert, structs
 from msgspec.structs import replace
 
+from consensus.apply import cluster_image, namespace_ownership, volume_copy_tracking
 from consensus.apply import job_run as runs
 from consensus.apply import user as users
 from consensus.apply.draft import Draft
 from consensus.commands import (
     AssignNamespace,
     CreateTenant,
+    DeleteKeptCopy,
     DeleteTenant,
     DeleteUser,
+    RemoveImageName,
     SetMember,
     SuspendTenant,
     UpdateTenant,
 )
-from consensus.log.feature_levels import BOUND_CREDENTIALS, CONFINED_WORKLOADS, HISTORY_STARTS
+from consensus.log.feature_levels import BOUND_CREDENTIALS, CONFINED_WORKLOADS
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.event import EventType
 from consensus.model.host_access import host_access
 from consensus.model.job import Job
 from consensus.model.job_run import JobRunStatus
-from consensus.model.tenant import HistoryStart, Quotas, Tenant, describe_exceeded_quotas
+from consensus.model.tenant import Quotas, Tenant, describe_exceeded_quotas
 from consensus.model.user import User
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries.namespace_authorization import NAMED_TABLES
+from consensus.queries.namespace_contents import list_contents
 from consensus.queries.volumes.mirror_quota import compute_tenant_quota_usage
 from consensus.store.quota_usage import compute_tenant_usage
 from consensus.store.state import State
@@ -51,7 +54,7 @@ def create(draft: Draft, command: CreateTenant) -> AnyOutcome:
     refusal = _check_user_exists(draft, "owner_id", tenant.owner_id) or _check_namespaces_free(draft, tenant.namespaces)
     if refusal is not None:
         return refusal
-    draft.put_tenant(with_history_starts(draft, tenant))
+    namespace_ownership.put_tenant(draft, tenant)
     emit_tenant_event(draft, EventType.TENANT_CREATED, tenant)
     return _check_isolation_level_feasible(draft, tenant) or Done()
 
@@ -98,15 +101,19 @@ def assign_namespace(draft: Draft, command: AssignNamespace) -> AnyOutcome:
             return not_found(f"namespace of tenant {tenant.id!r} called", name)
         _update_tenant_fields(draft, tenant, namespaces=[each for each in tenant.namespaces if each != name])
         return Done()
-    if name in tenant.namespaces:
-        return Done()
-    previous = draft.state.find_tenant(name)
-    if previous is not None:
-        if previous.id != command.previous:
-            return _check_namespaces_free(draft, [name]) or Done()
-        _update_tenant_fields(draft, previous, namespaces=[each for each in previous.namespaces if each != name])
-    _update_tenant_fields(draft, draft.state.tenants[tenant.id], namespaces=[*tenant.namespaces, name])
-    return _check_isolation_level_feasible(draft, draft.state.tenants[tenant.id]) or Done()
+    if name not in tenant.namespaces:
+        previous = draft.state.find_tenant(name)
+        if previous is not None:
+            if previous.id != command.previous:
+                return _check_namespaces_free(draft, [name]) or Done()
+            rest = [each for each in previous.namespaces if each != name]
+            _update_tenant_fields(draft, previous, moved=name, namespaces=rest)
+        _update_tenant_fields(draft, draft.state.tenants[tenant.id], namespaces=[*tenant.namespaces, name])
+        if refusal := _check_isolation_level_feasible(draft, draft.state.tenants[tenant.id]):
+            return refusal
+    if command.grants:
+        namespace_ownership.grant_ownerships(draft, name, command.grants)
+    return Done()
 
 
 def set_member(draft: Draft, command: SetMember) -> AnyOutcome:
@@ -127,19 +134,37 @@ def delete(draft: Draft, command: DeleteTenant) -> AnyOutcome:
     tenant = draft.state.tenants.get(command.tenant_id)
     if tenant is None:
         return not_found("tenant", command.tenant_id)
-    content = contents(draft.state, tenant.namespaces)
-    if command.kept:
-        content = {table: count for table, count in content.items() if table not in ("volumes", "kept_copies")}
+    if command.with_data:
+        _delete_remaining_data(draft, tenant)
+    return delete_if_empty(draft, tenant, keeps_volumes=command.kept)
+
+
+def delete_if_empty(draft: Draft, tenant: Tenant, *, keeps_volumes: bool = False) -> AnyOutcome:
+    """Delete a tenant and its own users, or refuse if its namespaces have contents."""
+    blocking = list_contents(draft.state, *tenant.namespaces, lifetimes=("object", "data"))
+    content = Counter(table for table, _ in blocking)
+    if keeps_volumes:
+        content = Counter({table: count for table, count in content.items() if table not in ("volumes", "kept_copies")})
     if content:
         text = ", ".join(f"{count} {table.replace('_', ' ')}" for table, count in content.items())
         return conflict(f"tenant {tenant.id!r} still has {text}; `cascade` deletes them, too")
-    draft.delete_tenant(tenant)
+    namespace_ownership.delete_tenant(draft, tenant)
     emit_tenant_event(draft, EventType.TENANT_DELETED, tenant)
     for user in sorted((user for user in draft.state.users.values() if user.tenant == tenant.id), key=lambda u: u.id):
         _remove_tenant_user(draft, user)
     if draft.state.feature_level >= BOUND_CREDENTIALS:
         _revoke_tenant_scopes(draft, tenant.id)
     return Done()
+
+
+def _delete_remaining_data(draft: Draft, tenant: Tenant) -> None:
+    """Delete the tenant's images and kept copies. Deleting a volume keeps the data that is on a lost node."""
+    for table, key in list(list_contents(draft.state, *tenant.namespaces, lifetimes=("data", "image"))):
+        if table == "kept_copies":
+            volume_copy_tracking.delete_kept(draft, DeleteKeptCopy(key))
+        elif table == "cluster_images":
+            image = draft.state.cluster_images[key]
+            cluster_image.untag_image(draft, RemoveImageName(image.namespace, image.name))
 
 
 def _revoke_tenant_scopes(draft: Draft, tenant_id: str) -> None:
@@ -168,13 +193,6 @@ def _remove_tenant_user(draft: Draft, user: User) -> None:
         users.delete(draft, DeleteUser(user_id=user.id))
 
 
-def contents(state: State, namespaces: Iterable[str]) -> Mapping[str, int]:
-    """Return the number of rows in `namespaces` by table, omitting tables that have none."""
-    wanted = frozenset(namespaces)
-    tables = sorted({*NAMED_TABLES, "kept_copies"})
-    return Counter(table for table in tables for _ in list_keys(state, table, *wanted))
-
-
 def _check_user_exists(draft: Draft, field: str, user_id: str) -> Refusal | None:
     return None if user_id in draft.state.users else invalid(f"{field}: there is no user {user_id!r}")
 
@@ -187,33 +205,15 @@ def _check_namespaces_free(draft: Draft, namespaces: Iterable[str]) -> Refusal |
     return None
 
 
-def _update_tenant_fields(draft: Draft, tenant: Tenant, **changes: Any) -> None:
+def _update_tenant_fields(draft: Draft, tenant: Tenant, *, moved: str = "", **changes: Any) -> None:
     changed = replace(tenant, **changes)
     if changed != tenant:
         if replace(changed, members=tenant.members) != tenant:
             # Its replicas may have to stop or move, and their network isolation may change.
             draft.touched_apps.update(list_keys(draft.state, "apps", *tenant.namespaces, *changed.namespaces))
         changed = replace(changed, updated_at_s=draft.time_s)
-        draft.put_tenant(with_history_starts(draft, changed))
+        namespace_ownership.put_tenant(draft, changed, moved=moved)
         emit_tenant_event(draft, EventType.TENANT_UPDATED, changed)
-
-
-def with_history_starts(draft: Draft, tenant: Tenant) -> Tenant:
-    """Return `tenant` with a history start for each empty namespace that it gains.
-
-    A namespace with contents keeps its history, because it is handed over on purpose.
-    """
-    if draft.state.feature_level < HISTORY_STARTS:
-        return tenant
-    starts = {}
-    for name in tenant.namespaces:
-        previous = draft.before.find_tenant(name)
-        is_gained = draft.state.tenant_by_namespace.get(name) != tenant.id
-        if is_gained and not contents(draft.state, [name]):
-            starts[name] = HistoryStart(index=draft.index, at_s=draft.time_s)
-        elif (holder := previous if is_gained else tenant) is not None and name in holder.history_starts:
-            starts[name] = holder.history_starts[name]
-    return replace(tenant, history_starts=starts)
 
 
 def emit_tenant_event(draft: Draft, event_type: EventType, tenant: Tenant) -> None:

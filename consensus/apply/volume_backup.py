@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from consensus.apply import alert
 from consensus.apply.draft import Draft
+from consensus.apply.retained_rows import remember_schedule
 from consensus.commands import (
     BeginBackup,
     BeginVerification,
@@ -95,6 +96,7 @@ def delete_volume_schedules(draft: Draft, volume: str) -> None:
 
 
 def _delete_schedule_and_alerts(draft: Draft, name: str) -> None:
+    remember_schedule(draft, draft.state.backup_schedules[name])
     draft.delete(BackupSchedule, name)
     alert.resolve_alert_of_kind(draft, AlertKind.BACKUP_FAILED, name)
     alert.resolve_alert_of_kind(draft, AlertKind.BACKUP_UNREADABLE, name)

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from consensus.apply import alert, volume_backup
 from consensus.apply.draft import Draft
 from consensus.apply.migration_records import set_volume_records
+from consensus.apply.retained_rows import retain_copy_of_earlier_owner
 from consensus.commands import (
     DeleteKeptCopy,
     ExpireKeptCopy,
@@ -432,6 +433,8 @@ def _record_found_copy(draft: Draft, node_id: str, found: FoundCopy) -> None:
         if order.node_id == node_id and not order.moved:
             return  # A user has deleted the copy since the node's scan.
         draft.delete(DiscardedCopy, key)
+    if copy is None:
+        retain_copy_of_earlier_owner(draft, found)
     copy = replace(copy or _create_kept_copy(draft, node_id, found), node_id=node_id, found=True, size=found.size)
     draft.put(copy)
     if not copy.expires and copy.base is None:

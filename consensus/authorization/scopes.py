@@ -24,5 +24,6 @@ def add_preview_namespaces(state: State, namespaces: frozenset[str]) -> frozense
     """Return `namespaces` plus the namespaces of their stacks' pull request previews."""
     if not state.previews:
         return namespaces
-    rows = (state.previews[key] for key in state.find(secondary_indexes.PREVIEWS_BY_STACK, *namespaces))
+    keys = state.find(secondary_indexes.PREVIEWS_BY_STACK, *namespaces)
+    rows = (state.previews[key] for key in keys if f"preview/{key}" not in state.retained_rows)
     return namespaces.union(row.id for row in rows if row.has_namespace and state.find_preview_tenant(row))

@@ -42,12 +42,14 @@ class AssignNamespace(Command, frozen=True):
     Attributes:
         previous: the id of the tenant that is expected to own the namespace now. The command is rejected if another one
             does.
+        grants: the IDs of earlier ownerships of the namespace, whose data the tenant gets.
     """
 
     tenant_id: str
     namespace: Name
     assigned: bool = True
     previous: str = ""
+    grants: tuple[str, ...] = ()
 
 
 class SetMember(Command, frozen=True):
@@ -59,7 +61,11 @@ class SetMember(Command, frozen=True):
 
 
 class DeleteTenant(Command, frozen=True):
-    """Delete a tenant. Rejected while its namespaces contain anything, except volumes if `kept` is set."""
+    """Delete a tenant. Rejected while its namespaces contain anything, except volumes if `kept` is set.
+
+    With `with_data`, its remaining kept copies and its stored images are deleted.
+    """
 
     tenant_id: str
     kept: bool = False
+    with_data: bool = False

@@ -316,6 +316,8 @@ REDIRECT_ADVICE = 9
 """From this level on, the alert about an unserved redirect advises a command without a port."""
 QUEUED_ROLLBACK_FILES = 9
 """From this level on, a queued rollback records the versions of the files and settings that it restores."""
+NAMESPACE_OWNERSHIPS = 9
+"""From this level on, each ownership of a namespace has an ID, which the data that can outlive its owner carries."""
 UDP_ALERTS = 8
 """From this level on, a node raises an alert while its gossip works only over TCP."""
 RESTIC_FORMAT = 7
@@ -1073,6 +1075,9 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (AuditNote, "objects"): OWNERS,
     (Tenant, "payer"): OWNERS,
     (Tenant, "history_starts"): HISTORY_STARTS,
+    (AssignNamespace, "grants"): NAMESPACE_OWNERSHIPS,
+    (DeleteTenant, "with_data"): NAMESPACE_OWNERSHIPS,
+    (FoundCopy, "ownership"): NAMESPACE_OWNERSHIPS,
     **{(AlertReceiver, name): 5 for name in ("discord", "telegram", "ntfy", "heartbeat")},
     (Cluster, "ca_rotation"): 5,
 }

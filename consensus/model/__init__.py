@@ -108,6 +108,7 @@ cluster.py                     the cluster's identity and secrets; setting.py: i
 clone.py                       isolated copies of stacks
 feature_level_upgrade.py       records when the cluster reached each feature level
 namespace.py                   namespaces; tenant.py: the tenants that they belong to
+namespace_ownership.py         the successive owners of a namespace, and the IDs that their data carries
 variable_errors.py             finds the environment variables that a program's log complains about
 user.py                        users, API keys and revoked tokens; access.py: roles and groups
 second_factor.py               two-factor authentication

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Iterator
 from typing import Annotated, Literal
@@ -262,3 +263,12 @@ class BackupSchedule(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def name(self) -> str:
         return self.spec.name
+
+
+def compute_schedule_hash(cluster_id: str, schedule: BackupSchedule) -> str:
+    """Return a short hash that identifies a schedule in its backups' names.
+
+    The hash distinguishes the schedule's backups from those of other clusters, and of earlier schedules with the same
+    target.
+    """
+    return hashlib.sha256(f"{cluster_id} {schedule.created_at_s!r}".encode()).hexdigest()[:6]

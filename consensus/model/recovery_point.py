@@ -14,6 +14,7 @@ from msgspec import Meta, Struct, field
 from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import Target
 from consensus.model.namespace import Name, Reference
+from consensus.model.namespace_ownership import Provenance
 
 POINT_ID = r"[0-9]{8}T[0-9]{6}Z-[0-9a-f]{6}"
 OBJECT_NAME = r"[A-Za-z0-9][A-Za-z0-9._:+-]{0,199}"
@@ -182,6 +183,7 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
         incarnation, cluster: the id and name of the cluster that wrote the backup.
         name: the stack's name, which is also its namespace.
         tenant: the owner of the namespace at that time, or "".
+        ownership: the ID of that ownership; "" below feature level 9, and if the namespace never had a tenant.
         at_s: the Unix time of the data.
         number: the number of the backup run.
         images: the stored images that a restore needs. Below feature level 7, only the digests of their blobs.
@@ -209,10 +211,20 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
     complete: bool = True
     cluster: str = ""
     tenant: str = ""
+    ownership: str = ""
     sequence: int = 0
     contents: BackupDataReference | None = None
     project: BackupDataReference | None = None
     index: int = 0
+
+    @property
+    def provenance(self) -> Provenance:
+        return Provenance(ownership=self.ownership, tenant=self.tenant)
+
+    @property
+    def history_provenance(self) -> Provenance:
+        """The provenance of the point as a part of its volumes' history, which is handed over with the volumes."""
+        return Provenance(ownership=self.ownership, at_s=self.at_s)
 
     @property
     def size_bytes(self) -> int:

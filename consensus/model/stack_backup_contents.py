@@ -63,8 +63,7 @@ class StackContents(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The objects of one namespace in a backup, keyed by name.
 
     Attributes:
-        tenant: the namespace's tenant. Another tenant that later gets the same namespace name must not restore the
-            backup.
+        tenant: the namespace's tenant, as in the recovery point.
         apps: the app specs, including their domains, image digests, and versions of secrets and config files.
         volumes: the volumes, without snapshots. `node_id` is the node that held the data.
         mount_options: the mount options that contain a password, by volume.

@@ -99,7 +99,7 @@ class Defaults(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class HistoryStart(Struct, frozen=True, kw_only=True):
-    """The index and time of the log entry with which a tenant received an empty namespace."""
+    """The index and time of the log entry with which a namespace got a new owner."""
 
     index: int
     at_s: float
@@ -116,8 +116,8 @@ class Tenant(Struct, frozen=True, kw_only=True, omit_defaults=True):
         suspended: if true, the tenant's containers are stopped and nothing new may be created.
         payer: the id of another tenant whose quotas this tenant's usage also counts against, or "". Only the tenants of
             previews have one.
-        history_starts: where the tenant's own history begins, by namespace. Earlier logs, events and metrics are those
-            of the name's previous users.
+        history_starts: where the tenant's own history begins, by namespace. Written only at feature level 8; later
+            levels have `NamespaceOwnership`.
     """
 
     id: Name

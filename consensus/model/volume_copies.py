@@ -238,10 +238,14 @@ class CopyName(Struct, frozen=True):
 
 
 class FoundCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A copy that a node has found, and that is neither live nor discarded."""
+    """A copy that a node has found, and that is neither live nor discarded.
+
+    `ownership` is the ID of the namespace's ownership that created the copy, or "" if it has no such label.
+    """
 
     volume: str
     namespace: str
     engine_name: str
     reason: KeptReason
     size: CopySize | None = None
+    ownership: str = ""

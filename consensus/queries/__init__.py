@@ -12,7 +12,8 @@ alert_reconciliation.py     computes the commands that raise and resolve alerts,
 deleted_namesakes.py        finds the recently deleted row that an unqualified name may have been meant for
 future_timestamps.py        finds and corrects stored timestamps that lie in the future because a clock was wrong
 namespace_authorization.py  finds the namespaces that a command touches, and checks the permissions for them
-namespace_history.py        decides how much of a namespace's history a user may read
+namespace_contents.py       what a namespace contains, and whether it is in use
+namespace_ownership.py      which ownership of a namespace stored data belongs to
 root_causes.py              finds the root cause of a failed deploy or build, and the services and alerts it affects
 unrunnable_images.py        finds images that no node's engine can run, so that a deploy does not wait for them
 """

@@ -448,6 +448,13 @@ FAILING_DOMAINS_BY_APP: SecondaryIndex[str] = _declare(
 DOMAINS_BY_BLAMED_DEPLOYMENT: SecondaryIndex[str] = _declare(
     "domain_health", "deployment", lambda _, row: tuple({name for each in row.troubles for name in each.deployments})
 )
+RETAINED_BY_NAMESPACE: SecondaryIndex[str] = _declare("retained_rows", "namespace", lambda _, row: (row.namespace,))
+OWNERSHIPS_BY_TENANT: SecondaryIndex[str] = _declare(
+    "namespace_owners",
+    "tenant",
+    lambda _, row: {each.tenant for each in row.ownerships if each.tenant and not each.is_tenant_deleted},
+)
+"""Namespaces by the existing tenants that own them or have owned them."""
 ALERTS_BY_KIND: SecondaryIndex[str] = _declare("alerts", "kind", lambda _, row: row.topic[:1])
 ALERTS_BY_SEVERITY: SecondaryIndex[str] = _declare("alerts", "severity", lambda _, row: (row.severity,))
 

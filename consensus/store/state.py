@@ -46,6 +46,7 @@ from consensus.model.join_token import JoinToken
 from consensus.model.login_provider import LoginProvider, ProviderUser
 from consensus.model.name_change import NameChange
 from consensus.model.namespace import qualify_name, strip_namespace
+from consensus.model.namespace_ownership import NamespaceOwnerships, RetainedRow
 from consensus.model.network_isolation import Isolation
 from consensus.model.network_policy import NetworkPolicy, Selector
 from consensus.model.node import ConditionKind, Node, RemovedNode
@@ -140,54 +141,67 @@ class State(Struct, frozen=True, kw_only=True):
     nodes: Annotated[Map[str, Node], TableDeclaration(key="id", indexed=True)] = Map()
     removed_nodes: Annotated[Map[str, RemovedNode], TableDeclaration(key="id")] = Map()
     apps: Annotated[
-        Map[str, App], TableDeclaration(key="name", kind="app", namespace=_get_spec_namespace, indexed=True)
+        Map[str, App],
+        TableDeclaration(key="name", lifetime="object", kind="app", namespace=_get_spec_namespace, indexed=True),
     ] = Map()
     tasks: Annotated[
-        Map[str, Task], TableDeclaration(key="id", kind="container", namespace=_get_task_namespace, indexed=True)
+        Map[str, Task],
+        TableDeclaration(key="id", lifetime="record", kind="container", namespace=_get_task_namespace, indexed=True),
     ] = Map()
     services: Annotated[
-        Map[str, Service], TableDeclaration(key="name", kind="service", namespace=_get_own_namespace, indexed=True)
+        Map[str, Service],
+        TableDeclaration(key="name", lifetime="object", kind="service", namespace=_get_own_namespace, indexed=True),
     ] = Map()
-    volumes: Annotated[Map[str, Volume], TableDeclaration(key="name", kind="volume", namespace=_get_own_namespace)] = (
-        Map()
-    )
+    volumes: Annotated[
+        Map[str, Volume], TableDeclaration(key="name", lifetime="data", kind="volume", namespace=_get_own_namespace)
+    ] = Map()
     users: Annotated[Map[str, User], TableDeclaration(key="id")] = Map()
     api_keys: Annotated[Map[str, ApiKey], TableDeclaration(key="id")] = Map()
     revoked_tokens: Annotated[Map[str, RevokedToken], TableDeclaration(key="id", indexed=True)] = Map()
     roles: Annotated[Map[str, OwnRole], TableDeclaration(key="name")] = Map()
     groups: Annotated[Map[str, Group], TableDeclaration(key="name")] = Map()
-    alerts: Annotated[Map[str, Alert], TableDeclaration(key="id", kind="alert", about=lambda alert: alert.resource)] = (
-        Map()
-    )
+    alerts: Annotated[
+        Map[str, Alert],
+        TableDeclaration(key="id", lifetime="dependent", kind="alert", about=lambda alert: alert.resource),
+    ] = Map()
     audit: Annotated[Map[int, AuditRecord], TableDeclaration(key="number", indexed=True)] = Map()
     once: Annotated[Map[str, OnceRecord], TableDeclaration(key="key", indexed=True)] = Map()
     deployments: Annotated[
-        Map[str, Deployment], TableDeclaration(key="id", kind="deployment", namespace=_get_own_namespace, indexed=True)
+        Map[str, Deployment],
+        TableDeclaration(key="id", lifetime="record", kind="deployment", namespace=_get_own_namespace, indexed=True),
     ] = Map()
     priority_classes: Annotated[Map[str, PriorityClass], TableDeclaration(key="name")] = Map()
     network_policies: Annotated[Map[str, NetworkPolicy], TableDeclaration(key="name")] = Map()
     settings: Annotated[Map[str, Setting], TableDeclaration(key="key")] = Map()
     jobs: Annotated[
-        Map[str, Job], TableDeclaration(key="name", kind="job", namespace=_get_spec_namespace, indexed=True)
+        Map[str, Job],
+        TableDeclaration(key="name", lifetime="object", kind="job", namespace=_get_spec_namespace, indexed=True),
     ] = Map()
     runs: Annotated[
-        Map[str, Run], TableDeclaration(key="id", kind="run", namespace=_get_run_namespace, indexed=True)
+        Map[str, Run],
+        TableDeclaration(key="id", lifetime="record", kind="run", namespace=_get_run_namespace, indexed=True),
     ] = Map()
     moves: Annotated[Map[str, Move], TableDeclaration(key="task_id")] = Map()
     backup_schedules: Annotated[
         Map[str, BackupSchedule],
         TableDeclaration(
-            key="name", kind="backup-schedule", about=lambda schedule: f"volume/{schedule.spec.volume}", level=2
+            key="name",
+            lifetime="data",
+            kind="backup-schedule",
+            about=lambda schedule: f"volume/{schedule.spec.volume}",
+            level=2,
         ),
     ] = Map()
     secrets: Annotated[
-        Map[str, Secret], TableDeclaration(key="name", kind="secret", namespace=_get_own_namespace, level=3)
+        Map[str, Secret],
+        TableDeclaration(key="name", lifetime="object", kind="secret", namespace=_get_own_namespace, level=3),
     ] = Map()
     secret_versions: Annotated[Map[str, SecretVersion], TableDeclaration(key="id", level=3)] = Map()
     secret_accesses: Annotated[Map[str, SecretAccess], TableDeclaration(key="secret", level=3)] = Map()
     data_keys: Annotated[Map[str, DataKey], TableDeclaration(key="id", level=3)] = Map()
     config_files: Annotated[
-        Map[str, ConfigFile], TableDeclaration(key="name", kind="config-file", namespace=_get_own_namespace, level=3)
+        Map[str, ConfigFile],
+        TableDeclaration(key="name", lifetime="object", kind="config-file", namespace=_get_own_namespace, level=3),
     ] = Map()
     config_versions: Annotated[Map[str, ConfigVersion], TableDeclaration(key="id", level=3)] = Map()
     image_policies: Annotated[Map[str, SecurityPolicy], TableDeclaration(key="id", kind="security-policy", level=3)] = (
@@ -195,15 +209,16 @@ class State(Struct, frozen=True, kw_only=True):
     )
     image_scans: Annotated[Map[str, ImageScan], TableDeclaration(key="key", level=3)] = Map()
     cluster_images: Annotated[
-        Map[str, ClusterImage], TableDeclaration(key="id", namespace=_get_own_namespace, level=3)
+        Map[str, ClusterImage], TableDeclaration(key="id", lifetime="image", namespace=_get_own_namespace, level=3)
     ] = Map()
     join_tokens: Annotated[Map[str, JoinToken], TableDeclaration(key="id", level=3)] = Map()
     tenants: Annotated[Map[str, Tenant], TableDeclaration(key="id", indexed=True, level=3)] = Map()
     pipelines: Annotated[
-        Map[str, Pipeline], TableDeclaration(key="name", kind="pipeline", namespace=_get_own_namespace, level=3)
+        Map[str, Pipeline],
+        TableDeclaration(key="name", lifetime="object", kind="pipeline", namespace=_get_own_namespace, level=3),
     ] = Map()
     pipeline_runs: Annotated[
-        Map[str, PipelineRun], TableDeclaration(key="id", namespace=_get_own_namespace, level=3)
+        Map[str, PipelineRun], TableDeclaration(key="id", lifetime="dependent", namespace=_get_own_namespace, level=3)
     ] = Map()
     pipeline_notices: Annotated[Map[str, PipelineNotice], TableDeclaration(key="id", level=3)] = Map()
     alert_receivers: Annotated[Map[str, AlertReceiver], TableDeclaration(key="name", level=3)] = Map()
@@ -216,7 +231,8 @@ class State(Struct, frozen=True, kw_only=True):
     node_pools: Annotated[Map[str, NodePool], TableDeclaration(key="name", kind="node-pool", level=3)] = Map()
     pool_reports: Annotated[Map[str, NodePoolReport], TableDeclaration(key="name", level=3)] = Map()
     certificates: Annotated[
-        Map[str, Certificate], TableDeclaration(key="name", kind="certificate", namespace=_get_own_namespace, level=3)
+        Map[str, Certificate],
+        TableDeclaration(key="name", lifetime="object", kind="certificate", namespace=_get_own_namespace, level=3),
     ] = Map()
     acme_accounts: Annotated[Map[str, AcmeAccount], TableDeclaration(key="directory", level=3)] = Map()
     stopped_apps: Annotated[Map[str, StoppedApp], TableDeclaration(key="app", level=4)] = Map()
@@ -225,7 +241,8 @@ class State(Struct, frozen=True, kw_only=True):
     volume_adoptions: Annotated[Map[str, VolumeAdoption], TableDeclaration(key="volume", level=4)] = Map()
     live_copies: Annotated[Map[str, LiveCopy], TableDeclaration(key="id", level=4)] = Map()
     kept_copies: Annotated[
-        Map[str, KeptCopy], TableDeclaration(key="id", kind="kept-copy", namespace=_get_own_namespace, level=4)
+        Map[str, KeptCopy],
+        TableDeclaration(key="id", lifetime="data", kind="kept-copy", namespace=_get_own_namespace, level=4),
     ] = Map()
     discarded_copies: Annotated[Map[str, DiscardedCopy], TableDeclaration(key="id", level=4)] = Map()
     update_snapshots: Annotated[Map[str, UpdateSnapshots], TableDeclaration(key="volume", level=4)] = Map()
@@ -241,20 +258,27 @@ class State(Struct, frozen=True, kw_only=True):
     addresses: Annotated[Map[str, FloatingAddress], TableDeclaration(key="address", kind="address", level=4)] = Map()
     image_checks: Annotated[Map[str, ImageCheck], TableDeclaration(key="app", level=4)] = Map()
     previews: Annotated[
-        Map[str, Preview], TableDeclaration(key="id", kind="preview", namespace=lambda _, row: row.stack, level=4)
+        Map[str, Preview],
+        TableDeclaration(key="id", lifetime="record", kind="preview", namespace=lambda _, row: row.stack, level=4),
     ] = Map()
     upgrades: Annotated[Map[str, Upgrade], TableDeclaration(key="level", level=4)] = Map()
     last_deploys: Annotated[Map[str, StackCheckpoint], TableDeclaration(key="stack", level=5)] = Map()
     ownerships: Annotated[Map[str, Ownership], TableDeclaration(key="id", level=5)] = Map()
     domain_health: Annotated[Map[str, DomainHealth], TableDeclaration(key="domain", level=5)] = Map()
-    databases: Annotated[Map[str, Database], TableDeclaration(key="app", namespace=_get_own_namespace, level=5)] = Map()
+    databases: Annotated[
+        Map[str, Database], TableDeclaration(key="app", lifetime="dependent", namespace=_get_own_namespace, level=5)
+    ] = Map()
     catalog_sources: Annotated[Map[str, CatalogSource], TableDeclaration(key="name", level=5)] = Map()
-    clones: Annotated[Map[str, Clone], TableDeclaration(key="namespace", namespace=_get_own_namespace, level=6)] = Map()
+    clones: Annotated[
+        Map[str, Clone], TableDeclaration(key="namespace", lifetime="dependent", namespace=_get_own_namespace, level=6)
+    ] = Map()
     image_rollbacks: Annotated[Map[str, RolledBackImages], TableDeclaration(key="app", level=6)] = Map()
     backup_policies: Annotated[Map[str, BackupPolicy], TableDeclaration(key="id", level=6)] = Map()
     stack_backups: Annotated[
         Map[str, StackBackup],
-        TableDeclaration(key="stack", kind="stack-backup", namespace=lambda _, row: row.stack, level=6),
+        TableDeclaration(
+            key="stack", lifetime="dependent", kind="stack-backup", namespace=lambda _, row: row.stack, level=6
+        ),
     ] = Map()
     responses: Annotated[Map[str, StoredResponse], TableDeclaration(key="key", level=6)] = Map()
     restores: Annotated[Map[str, Restore], TableDeclaration(key="id", level=6)] = Map()
@@ -265,6 +289,8 @@ class State(Struct, frozen=True, kw_only=True):
     data_transfers: Annotated[Map[str, DataTransfer], TableDeclaration(key="task_id", level=8)] = Map()
     host_path_homes: Annotated[Map[str, HostPathHome], TableDeclaration(key="path", level=9)] = Map()
     name_changes: Annotated[Map[str, NameChange], TableDeclaration(key="id", level=9)] = Map()
+    namespace_owners: Annotated[Map[str, NamespaceOwnerships], TableDeclaration(key="namespace", level=9)] = Map()
+    retained_rows: Annotated[Map[str, RetainedRow], TableDeclaration(key="resource", level=9)] = Map()
 
     specs: Map[tuple[str, int], AppSpec] = Map()
     task_ids_by_app: Map[str, Keys] = Map()

@@ -8,13 +8,14 @@ from __future__ import annotations
 import typing
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
+from functools import cache
 from typing import Any
 
 from msgspec import Struct
 
 from consensus.store import secondary_indexes
 from consensus.store.state import State
-from consensus.store.table_declaration import TableDeclaration
+from consensus.store.table_declaration import Lifetime, TableDeclaration
 
 
 def _list_declared_tables() -> Iterator[TableDeclaration]:
@@ -33,6 +34,13 @@ TABLE_OF: Mapping[type[Struct], TableDeclaration] = {table.row: table for table 
 NAMESPACED_TABLES = frozenset(table.name for table in TABLES.values() if table.namespaced)
 """Names of the tables whose rows may be in a namespace."""
 _BY_KIND: Mapping[str, TableDeclaration] = {table.kind: table for table in TABLES.values() if table.kind}
+assert all(TABLES[name].lifetime for name in NAMESPACED_TABLES), "a table with a namespace needs a lifetime"
+
+
+@cache
+def select_tables(*lifetimes: Lifetime) -> tuple[str, ...]:
+    """Return the sorted names of the tables that have one of `lifetimes`."""
+    return tuple(sorted(table.name for table in TABLES.values() if table.lifetime in lifetimes))
 
 
 def find_command_table(command: type[Struct]) -> TableDeclaration:
@@ -60,8 +68,13 @@ def find_namespace(state: State, table: str, key: str) -> str | None:
 def list_keys(state: State, table: str, *namespaces: str) -> list[str]:
     """Return the sorted keys of the rows of `table` that are in `namespaces`.
 
-    Raises `KeyError` for the tables of tasks, runs and alerts.
+    Raises `KeyError` for the tables of alerts and clones.
     """
+    if table in ("tasks", "runs"):
+        specs = set(state.find(secondary_indexes.IN_NAMESPACE["specs"], *namespaces))
+        rows, by_owner = getattr(state, table), state.task_ids_by_app if table == "tasks" else state.run_ids_by_owner
+        keys = ((owner, key) for owner in {owner for owner, _ in specs} for key in by_owner.get(owner, ()))
+        return sorted(key for owner, key in keys if (owner, rows[key].revision) in specs)
     if table == "stack_backups":
         return sorted(name for name in set(namespaces) if name in state.stack_backups)
     if table == "backup_schedules":

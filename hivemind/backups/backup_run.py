@@ -23,6 +23,7 @@ from consensus.queries.backups import stack_backups
 from consensus.queries.backups.host_path_backups import locate_included_host_paths
 from consensus.queries.backups.restore_test_budget import compute_download_limit_bytes
 from consensus.queries.backups.restores import format_digest_reference, may_prune_recovery_points
+from consensus.queries.namespace_ownership import get_ownership_id
 from consensus.queries.stacks.stack_deploys import find_newest_deploy
 from consensus.queries.volumes.architecture_warnings import find_architecture
 from consensus.queries.volumes.copy_records import find_live_copy
@@ -286,6 +287,7 @@ class StackBackupRun:
             number=self._run.number,
             at_s=at_s,
             index=self._run.started_index,
+            ownership=get_ownership_id(state, stack),
             uncovered=uncovered | excluded | unread,
         )
 

@@ -11,6 +11,7 @@ from consensus.model.recovery_point import SavedImage
 from consensus.model.stack_backup_contents import StackContents
 from consensus.queries.backups.backup_images import list_external_images, make_uncovered_image_key
 from consensus.queries.backups.stack_backups import list_workloads
+from consensus.queries.namespace_ownership import belongs_to_current_owner
 from consensus.store.state import State
 from runtime.backups.engine_images import STORE_IMAGE, ImageBackupRequest
 from runtime.backups.repository.image_blobs import BlobFolder
@@ -32,7 +33,7 @@ class StackImageBackup:
     """
 
     def __init__(self, nodes: NodeRpc, state: State, contents: StackContents) -> None:
-        self._nodes, self._contents = nodes, contents
+        self._nodes, self._state, self._contents = nodes, state, contents
         self._ready = [node for _, node in sorted(state.nodes.items()) if node.status is NodeStatus.READY]
         self._users: dict[str, set[str | None]] = {}
         for row in list_workloads(state, contents.namespace):
@@ -60,7 +61,7 @@ class StackImageBackup:
         earlier = (
             each
             for point in points[::-1]
-            if point.tenant == contents.tenant
+            if belongs_to_current_owner(self._state, contents.namespace, point.provenance)
             for each in point.images_outside_cluster_registry
         )
         known = {(each.name, each.architecture): each for each in earlier if each.name in names}.values()

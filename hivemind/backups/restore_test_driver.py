@@ -21,7 +21,7 @@ from consensus.queries.backups.clones import (
 from consensus.queries.backups.restore_test_budget import compute_download_limit_bytes
 from consensus.queries.backups.restores import find_restore_in_progress, list_restores_in_progress
 from consensus.queries.backups.stack_backups import get_stack_backup_state
-from consensus.queries.stacks.previews import namespace_has_objects
+from consensus.queries.namespace_contents import has_contents
 from consensus.replica.background_proposals import retry_until_committed, try_propose
 from consensus.replica.proposer import Proposer
 from consensus.store import secondary_indexes
@@ -125,7 +125,7 @@ class RestoreTestDriver:
     async def _delete(self, name: str) -> None:
         """Delete a test's cloned stack. No command is proposed while only stopping containers remain."""
         if (
-            namespace_has_objects(self._fsm.state, name)
+            has_contents(self._fsm.state, name)
             or find_restore_in_progress(self._fsm.state, name)
             or not is_namespace_in_use_or_stopping(self._fsm.state, name)
         ):

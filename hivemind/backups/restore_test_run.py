@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from api.dispatch.call import SharedApiServices
 from api.http.errors import ApiError, NotFound, Timeout, Unavailable
-from api.restores.default_point_checks import is_owned_by_same_tenant
 from api.restores.request_identity import make_system_call
 from api.restores.submission import LoadedRecoveryPoint, admit_and_commit_restore, load_recovery_point, make_restore
 from consensus.commands import CreateClone, RequestStackBackups
@@ -23,6 +22,7 @@ from consensus.model.sizes_and_durations import format_size
 from consensus.model.task import Task, TaskState
 from consensus.queries.backups.restores import find_newest_restore, find_volume_key
 from consensus.queries.backups.stack_backups import get_stack_backup_state
+from consensus.queries.namespace_ownership import belongs_to_current_owner
 from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
 from consensus.replica.background_proposals import try_propose
@@ -89,7 +89,7 @@ class RestoreTestRun:
             return _result_from_error(error, wanted)
         # Regardless of who requested it, a test runs on the nodes of the namespace's current owner, who also sees its
         # messages.
-        if not is_owned_by_same_tenant(self._fsm.state, found.point):
+        if not belongs_to_current_owner(self._fsm.state, found.point.name, found.point.provenance):
             advice = f"`hivemind backup run {self._clone.source}` makes a new recovery point"
             return RestoreTestResult("skipped", f"the namespace had another owner at that time; {advice}")
         try:

@@ -12,6 +12,7 @@ from consensus.model.recovery_point import RecoveryPoint, list_expired_points
 from consensus.model.sizes_and_durations import format_size
 from consensus.queries.backups.deploy_recovery_points import list_pre_deploy_backups_to_keep
 from consensus.queries.backups.stack_backups import list_points_being_restored
+from consensus.queries.namespace_ownership import belongs_to_current_owner
 from consensus.store.state import State
 
 REPLACED_KEPT_DAYS = 30
@@ -28,6 +29,8 @@ def list_points_exempt_from_pruning(
     delayed = [replace(each, at_s=each.at_s + steps.delay_s(each.at_s)) for each in newest_first]
     return {
         *list_points_being_restored(state),
+        # A later owner's backups must not displace the last backups of an earlier one.
+        *(each.id for each in newest_first if not belongs_to_current_owner(state, stack, each.history_provenance)),
         *list_last_points_per_data_lineage(delayed, now_s),
         *list_pre_deploy_backups_to_keep(state, stack, newest_first, now_s, steps),
         *list_recent_points(newest_first, hours),

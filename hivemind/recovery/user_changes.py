@@ -16,7 +16,7 @@ OBSERVED_TABLES = frozenset((
     "tasks", "runs", "moves", "removed_nodes", "alerts", "sent_alerts", "audit", "once", "responses", "export_marks",
     "secret_accesses", "image_scans", "image_checks", "pipeline_runs", "pipeline_notices", "pool_reports",
     "task_volumes", "volume_groups", "storage_pools", "domain_health", "kept_copies", "discarded_copies",
-    "mirror_discards", "data_transfers", "host_path_homes", "name_changes",
+    "mirror_discards", "data_transfers", "host_path_homes", "retained_rows", "name_changes",
 ))  # fmt: skip
 """The status tables, whose changes can wait for the hourly backup. Any other table counts as user-declared."""
 DECLARED_FIELDS: Mapping[str, Callable[[Any], object]] = {

@@ -22,6 +22,7 @@ from consensus.model.node import NodeFacts
 from consensus.model.recovery_point import RecoveryPoint, SavedImage
 from consensus.queries.backups.backup_images import advise_on_missing_restore_image
 from consensus.queries.backups.restores import find_newest_restore, find_restore_in_progress
+from consensus.queries.namespace_ownership import belongs_to_current_owner
 from consensus.store.state import State
 from runtime.backups.image_archives import (
     LayersMissing,
@@ -237,8 +238,9 @@ class ImageLoader:
                 return opened, image
         if state.backup_policy is None:
             return None
-        opened, tenant = deps.repositories.open(), state.tenant_by_namespace.get(stack, "")
-        points = [each for each in (await opened.list_points(stack)).points if each.tenant == tenant]
+        opened = deps.repositories.open()
+        listing = await opened.list_points(stack)
+        points = [each for each in listing.points if belongs_to_current_owner(state, stack, each.provenance)]
         return None if (image := self._choose_runnable_image(points, request.image)) is None else (opened, image)
 
     def _choose_runnable_image(self, points: list[RecoveryPoint], name: str) -> SavedImage | None:

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import format_for_command, strip_namespace
+from consensus.model.namespace_ownership import LEGACY, Provenance
 from consensus.model.sizes_and_durations import format_size
 from runtime.databases.history_selection import RestorableSpan
 from runtime.databases.wal_archive import OpenArchive, WalArchive
@@ -29,6 +30,7 @@ _FLUSH_TIMEOUT_S = 60.0
 _FACTS_TIMEOUT_S = 10.0
 """The timeout for reading base backup metadata when listing ranges, so that a hung target cannot block the list."""
 _MAX_CACHED_FACTS = 1000
+_UNKNOWN_OWNER = Provenance(ownership=LEGACY)
 
 
 @dataclass(frozen=True)
@@ -116,12 +118,14 @@ class ArchiveInspector:
         line: str | None,
         is_fresh: bool,
         damaged_points: Collection[str],
+        has_earlier_owners: bool = False,
     ) -> ArchiveInventory:
         """Read the archives of `schedules` in parallel and return their inventory.
 
         `line` is the lineage ID of the volume's current data, which changes with each restore or rollback. With
         `is_fresh`, running archivers first upload the newest commits. Otherwise their cached listings are used, because
-        listing a target may take a minute. `damaged_points` has the IDs of the stack's damaged recovery points.
+        listing a target may take a minute. `damaged_points` has the IDs of the stack's damaged recovery points. With
+        `has_earlier_owners`, the spans get their provenance.
         """
         survey = ArchiveInventory(namespace, damaged_points)
 
@@ -130,6 +134,9 @@ class ArchiveInspector:
                 source, spans = await self._read_archive_spans(
                     volume, schedule, archivers.get(schedule), line, is_fresh, damaged_points
                 )
+                if has_earlier_owners:
+                    known = await source.archive.read_provenances(source.catalog.histories)
+                    spans = [replace(each, provenance=known.get(each.history, _UNKNOWN_OWNER)) for each in spans]
             except StoreError as error:
                 survey.failures[schedule] = str(error)
             else:

@@ -14,6 +14,7 @@ from collections.abc import Iterable, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
+from consensus.model.namespace_ownership import Provenance
 from runtime.databases.wal_catalog import BaseFacts, History
 from runtime.databases.wal_positions import Timeline
 
@@ -31,6 +32,7 @@ class RestorableSpan(Struct, frozen=True, kw_only=True):
         is_locked: whether the schedule's passphrase fails to decrypt the chain.
         first_forks, last_forks: the PostgreSQL timelines that lead to the start and to the end of the chain.
         facts: the metadata of the history's newest base backup; None if it cannot be read.
+        provenance: identifies the history's owner; None if the namespace never had another one.
         intact_from_s: the first time that needs no recovery point that is recorded as damaged; None if all times do.
             A restore still tries those points, because the damage may be in another volume.
     """
@@ -44,6 +46,7 @@ class RestorableSpan(Struct, frozen=True, kw_only=True):
     first_forks: tuple[Timeline, ...] = ()
     last_forks: tuple[Timeline, ...] = ()
     facts: BaseFacts | None = None
+    provenance: Provenance | None = None
     intact_from_s: int | None = 0
 
     def trim_damaged(self) -> RestorableSpan | None:

@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from consensus.model.database import ServerImage
 from consensus.model.migration_record import MigrationRecords
+from consensus.model.namespace_ownership import Provenance
 from runtime.peers.rpc import NOTHING, Service
 from runtime.volumes.gateway import VOLUME_ERRORS
 
@@ -63,6 +64,7 @@ class TimeRange(Struct, frozen=True, kw_only=True):
         history, line: the `id` and the `line` of the range's `History`.
         is_latest: whether a restore to the latest time would use this range.
         cluster, node, size_bytes: taken from the `BaseFacts` of the history's newest base backup.
+        provenance: identifies the history's owner; None from an earlier version, and if there never was another.
     """
 
     schedule: str
@@ -75,6 +77,7 @@ class TimeRange(Struct, frozen=True, kw_only=True):
     cluster: str = ""
     node: str = ""
     size_bytes: int | None = None
+    provenance: Provenance | None = None
 
 
 class Ranges(Struct, frozen=True):
@@ -97,6 +100,7 @@ class RestoreRequest(Struct, frozen=True, kw_only=True):
         history, schedule: restrict the restore to this archive history or backup schedule; "" for any.
         replaces: whether the copy will replace the live database.
         dry_run: if true, only check the request and make no copy.
+        any_owner: whether `history` or `at_s` may select the data of an earlier owner of the namespace.
     """
 
     app: str
@@ -106,6 +110,7 @@ class RestoreRequest(Struct, frozen=True, kw_only=True):
     replaces: bool = False
     schedule: str = ""
     dry_run: bool = False
+    any_owner: bool = False
 
 
 class Restored(Struct, frozen=True, kw_only=True):

@@ -16,6 +16,7 @@ from consensus import clock
 from consensus.model.backup_policy import POLICY_ARCHIVE
 from consensus.model.migration_record import MigrationRecords
 from consensus.model.namespace import strip_namespace
+from consensus.model.namespace_ownership import Provenance
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from consensus.model.stack_backup_contents import decode_contents
 from consensus.store.state import State
@@ -25,7 +26,7 @@ from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.wal_base_backups import WAL, list_snapshot_consistent_backups, select_base_backups
 from runtime.backups.repository_opener import RepositoryOpener
 from runtime.databases.wal_archive import ObjectDamaged, WalArchive
-from runtime.databases.wal_catalog import DamageMarker, Entry, parse_entry
+from runtime.databases.wal_catalog import DamageMarker, Entry, History, parse_entry
 from runtime.volumes.backups.naming_and_retention import BackupName
 from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
@@ -83,6 +84,14 @@ class RepositoryArchive(WalArchive):
 
     async def list_base_backups(self) -> list[BackupName]:
         return select_base_backups(await self._list_snapshots(), clock.now_s(), clock.get_steps())
+
+    async def read_provenances(self, histories: Iterable[History]) -> dict[History, Provenance]:
+        """Return the provenance of each history's newest recovery point. A history without one has no entry."""
+        newest = {
+            (make_wal_owner_prefix(point.incarnation), entry.line): point.history_provenance
+            for point, entry in reversed(await self._list_snapshots())
+        }
+        return {each: newest[each.owner, each.line] for each in histories if (each.owner, each.line) in newest}
 
     async def read(self, entry: Entry) -> bytes:
         try:

@@ -6,6 +6,7 @@ life of the data, and a *span* is the time range that a chain can restore.
 
 from __future__ import annotations
 
+import dataclasses
 import heapq
 import math
 import os
@@ -26,6 +27,7 @@ from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.sizes_and_durations import format_size
 from consensus.queries.backups.backup_checks import list_damaged_points
 from consensus.queries.backups.stack_backups import get_stack_backup_state
+from consensus.queries.namespace_ownership import belongs_to_current_owner, has_earlier_owners
 from consensus.queries.volumes.copy_records import find_live_copy, is_node_lost_or_removed
 from consensus.queries.volumes.databases import (
     apply_server_image,
@@ -123,7 +125,17 @@ class Restorer:
             line=None if live is None else live.line,
             is_fresh=is_fresh,
             damaged_points=list_damaged_points(get_stack_backup_state(state, volume.namespace)),
+            has_earlier_owners=has_earlier_owners(state, volume.namespace),
         )
+
+    def _omit_earlier_owners(self, survey: ArchiveInventory) -> ArchiveInventory:
+        state = self._get_state()
+        spans = [
+            each
+            for each in survey.spans
+            if each.provenance is None or belongs_to_current_owner(state, survey.namespace, each.provenance)
+        ]
+        return dataclasses.replace(survey, spans=spans)
 
     def _choose_history(self, app: str, spans: Sequence[RestorableSpan]) -> HistoryChoice | None:
         state = self._get_state()
@@ -143,13 +155,17 @@ class Restorer:
         return choice
 
     async def list_ranges(self, app: str) -> Ranges:
-        """Handle the RANGES peer call: list the time ranges to which the database can be restored."""
-        survey = await self._inspect_archives(app, is_fresh=False)
+        """Handle the RANGES peer call: list the time ranges to which the database can be restored.
+
+        The ranges of the namespace's earlier owners are included, but are never the latest.
+        """
+        everything = await self._inspect_archives(app, is_fresh=False)
+        survey = self._omit_earlier_owners(everything)
         choice = await self._choose_latest_history(app, survey)
         chosen = [each for each in survey.spans if choice and not choice.doubt and each.history.id == choice.history]
         latest = max(chosen, key=lambda each: each.last_s, default=None)
         latest = None if latest is None else latest.trim_damaged()
-        ranges = [_make_range(each, is_latest=each == latest) for each in survey.list_usable_spans()]
+        ranges = [_make_range(each, is_latest=each == latest) for each in everything.list_usable_spans()]
         if latest is None:
             return Ranges(ranges, survey.explain_unusable())
         gaps = await trio.to_thread.run_sync(survey.sources[latest.schedule].catalog.list_gaps, latest.history)
@@ -162,6 +178,8 @@ class Restorer:
         If a chain fails, the chains of older base backups and of other schedules are tried.
         """
         survey = await self._inspect_archives(request.app, is_fresh=True, schedule=request.schedule)
+        if not (request.any_owner and (request.history or request.at_s is not None)):
+            survey = self._omit_earlier_owners(survey)
         spans, warnings = await self._select_spans(request, survey)
         newest = max(spans, key=lambda each: each.last_s)
         candidates = _iterate_candidate_chains(survey, spans, request.at_s)
@@ -326,6 +344,7 @@ def _make_range(span: RestorableSpan, *, is_latest: bool) -> TimeRange:
         cluster="" if facts is None else facts.cluster,
         node="" if facts is None else facts.node,
         size_bytes=None if facts is None else facts.size_bytes,
+        provenance=span.provenance,
     )
 
 

@@ -16,6 +16,7 @@ import trio
 
 from consensus.model.backup import BackupSchedule
 from consensus.model.migration_record import MigrationRecords
+from consensus.model.namespace_ownership import Provenance
 from runtime.databases.wal_catalog import (
     BaseBackupEntry,
     BaseFacts,
@@ -102,6 +103,10 @@ class WalArchive:
 
     async def list_base_backups(self) -> list[BackupName]:
         return [name for each in await self._backups.stored() if (name := parse_backup_name(each.name)) is not None]
+
+    async def read_provenances(self, histories: Iterable[History]) -> dict[History, Provenance]:
+        """Return what the archive records about the owner of each history."""
+        return {each: Provenance(schedule=each.owner) for each in histories}
 
     async def name_history(self, line: str, system: str, owner: str = "") -> History:
         """Build the `History` for a database, including the fingerprint of the schedule's passphrase.

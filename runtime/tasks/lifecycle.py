@@ -92,6 +92,7 @@ class TaskLifecycle:
         self._task: Task | None = None
         # Like `_task`, but kept after the cluster has dropped the task.
         self._last_task: Task | None = None
+        self._ownership = ""
         self._spec: AppSpec | None = None
         self._service_checks: Mapping[str, ServiceCheck] = {}
         self._probe_hosts: tuple[str, ...] = ()
@@ -268,6 +269,7 @@ class TaskLifecycle:
             self._has_failed = self._has_failed or task.failing or task_status.is_running_not_serving(task.status)
         self._task, self._spec, self._service_checks = task, desired.spec, desired.service_checks
         self._last_task, self._has_mirrors, self._probe_hosts = task, desired.has_mirrors, desired.probe_hosts
+        self._ownership = desired.ownership
         self._observations.is_enabled, self._observations.awaited = desired.is_observed, desired.awaited_ports
         self._observations.reports_listening, self._must_complete = desired.reports_listening, desired.must_complete
         self._observations.expected = desired.expected_ports
@@ -593,7 +595,7 @@ class TaskLifecycle:
         """
         if self._last_task is not None and self._spec is not None:
             task = replace(self._last_task, id=self.task_id, status=self.status)
-            return FormerContainer(task=task, namespace=self._spec.namespace)
+            return FormerContainer(task=task, namespace=self._spec.namespace, ownership=self._ownership)
         return None if self.container is None else identify_former_container(self.task_id, self.container)
 
     def _has_drain_timeout_passed(self, now_s: float) -> bool:

@@ -29,6 +29,7 @@ class TaskAssigned(Struct, frozen=True):
         must_complete: whether another app waits for the task to finish.
         expected_ports: the ports on which the container is expected to listen; see `Observations.expected`.
         probe_hosts: the candidates for the `Host` header of HTTP probes; see `list_probe_hosts`.
+        ownership: the ID of the namespace's ownership that the task belongs to, or "".
     """
 
     task: Task
@@ -41,6 +42,7 @@ class TaskAssigned(Struct, frozen=True):
     must_complete: bool = False
     expected_ports: ExpectedPorts | None = None
     probe_hosts: tuple[str, ...] = ()
+    ownership: str = ""
 
 
 class TaskUnassigned(Struct, frozen=True):

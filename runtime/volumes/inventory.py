@@ -24,6 +24,8 @@ from runtime.engine.base import VolumeState
 
 CREATED_LABEL = "hivemind.volume-created"
 """Engine volume label that holds the cluster volume's creation time, in Unix seconds."""
+OWNERSHIP_LABEL = "hivemind.volume-ownership"
+"""Engine volume label that holds the ID of the namespace's ownership that created the copy."""
 NAMESPACE_LABEL = "hivemind.volume-namespace"
 """Engine volume label that holds the volume's namespace. Copies from before feature level 4 lack it."""
 IDENTIFIED_LABEL = "hivemind.volume-identified"
@@ -143,4 +145,5 @@ def _to_found_copy(state: State, found: VolumeState, reason: KeptReason) -> Foun
     name = found.labels[labels.VOLUME]
     volume = state.volumes.get(name)
     namespace = found.labels.get(NAMESPACE_LABEL) or split(name)[0] or (DEFAULT if volume is None else volume.namespace)
-    return FoundCopy(volume=name, namespace=namespace, engine_name=found.name, reason=reason)
+    ownership = found.labels.get(OWNERSHIP_LABEL, "")
+    return FoundCopy(volume=name, namespace=namespace, engine_name=found.name, reason=reason, ownership=ownership)

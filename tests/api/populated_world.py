@@ -26,6 +26,7 @@ from consensus.model.database import DataFacts
 from consensus.model.image_scan import PackageVulnerability
 from consensus.model.stack_backup_contents import encode_contents
 from consensus.model.volume_copies import FoundCopy, copy_id
+from consensus.queries.namespace_ownership import get_ownership_id
 from consensus.replica.proposer import RaftlessTestProposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backups.capture.rpcs import PROBE
@@ -199,7 +200,8 @@ class PopulatedWorld(CopyWorld):
         )
         repository = RepositoryOpener(lambda: self.fsm.state, self.deps.unseal, self.deps.urls).open()
         saved = collect_namespace_contents(self.deps, self.fsm.state, "shop")
-        point = await back_up(repository, "shop", {}, at_s=NOW_S, contents=encode_contents(saved), tenant=saved.tenant)
+        owner = {"tenant": saved.tenant, "ownership": get_ownership_id(self.fsm.state, "shop")}
+        point = await back_up(repository, "shop", {}, at_s=NOW_S, contents=encode_contents(saved), **owner)
         self.values["point"] = point.id
 
     def report_upgrade(self, status: upgrade.UpgradeStatus) -> None:

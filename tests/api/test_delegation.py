@@ -165,12 +165,20 @@ HANDING_OUT: dict[str, tuple[str, Any]] = {
     "POST /tenants": ("/tenants", {"name": "new", "namespaces": ["default"], "owner_id": "vera"}),
     "PUT /tenants/{tenant_id}": ("/tenants/ours", {"owner_id": "vera"}),
     "POST /tenants/{tenant_id}/namespaces": ("/tenants/ours/namespaces", {"namespace": "default"}),
+    "POST /tenants/{tenant_id}/namespaces/{namespace}/grants": (
+        "/tenants/ours/namespaces/ours/grants",
+        {"ownership": "legacy"},
+    ),
     "POST /tenants/{tenant_id}/members": ("/tenants/ours/members", {"username": "vera", "role": "operator"}),
     "POST /cicd/pipelines/{id}/webhook": ("/cicd/pipelines/web/webhook", None),
     "GET /cluster/token": ("/cluster/token", None),
     "POST /cluster/token/rotate": ("/cluster/token/rotate", None),
 }
-NO_NEW_HOLDER = {"POST /roles", "POST /tenants/{tenant_id}/namespaces"}
+NO_NEW_HOLDER = {
+    "POST /roles",
+    "POST /tenants/{tenant_id}/namespaces",
+    "POST /tenants/{tenant_id}/namespaces/{namespace}/grants",
+}
 """These give nobody new access, so a key that expires may do them."""
 TESTED_APART = {
     *("POST /auth/api-keys", "POST /cluster/join-tokens"),

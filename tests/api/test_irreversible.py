@@ -83,7 +83,13 @@ TABLE = (
     ),
     Row(("DELETE /kept-copies/{copy_id}", "DeleteKeptCopy"), "nothing: deleting this copy is the order", ""),
     Row(
-        (f"DELETE {STACK}", "POST /manifests/delete", f"DELETE {RELEASE}", "DELETE /tenants/{tenant_id}"),
+        (
+            f"DELETE {STACK}",
+            "POST /manifests/delete",
+            f"DELETE {RELEASE}",
+            "DELETE /tenants/{tenant_id}",
+            "DeleteTenant",
+        ),
         "all volumes, unless the request names them or has `volumes`: then as the deletion of each",
         "volume backup-schedule restore",
     ),
@@ -99,7 +105,14 @@ TABLE = (
         "all volumes: these change and delete other objects",
         "",
     ),
-    Row((f"DELETE {STACK}/previews/{{number}}",), "nothing: the volumes of a preview end with it", ""),
+    Row(
+        (
+            *(f"DELETE {STACK}/previews/{{number}}", "POST /cicd/webhooks/{hook_id}"),
+            *("RecordPullRequest", "EndPreview", "AdvancePreview"),
+        ),
+        "nothing: the volumes of a preview end with it",
+        "",
+    ),
     Row(("POST /batch",), "what each of its operations keeps", ""),
 )
 _PRIMITIVES = (

@@ -8,8 +8,7 @@ from typing import Any
 import pytest
 
 from consensus import commands
-from consensus.model.backup import S3Target
-from runtime.volumes.backups.naming_and_retention import compute_schedule_hash
+from consensus.model.backup import S3Target, compute_schedule_hash
 from runtime.volumes.results import BackupStoreFailed
 
 S3 = {"type": "s3", "bucket": "backups", "access_key_id": "id", "secret_access_key": "very secret"}

@@ -8,7 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands
+from consensus.model.namespace_ownership import BEGINNING
 from consensus.model.node import NodeStatus
+from consensus.queries.namespace_ownership import find_history_start
 from runtime.logs.removed_container import FormerContainer
 
 FINANCE = {
@@ -148,12 +150,11 @@ async def test_a_namespace_with_contents_is_handed_over_with_its_history(world: 
     assert (await admin.send("POST", "/tenants/finance/namespaces", {"namespace": "shop"}))[0] == 200
     assert task in str(await owner.get("/events"))
 
-    start = world.fsm.state.tenants["finance"].history_starts["finance"]
+    start = find_history_start(world.fsm.state, "finance")
     await world.deploy("api", namespace="finance")
     assert (await admin.send("POST", "/tenants", {"name": "sales"}))[0] == 201
     assert (await admin.send("POST", "/tenants/sales/namespaces", {"namespace": "finance", "move": True}))[0] == 200
-    assert world.fsm.state.tenants["sales"].history_starts["finance"] == start
-    assert world.fsm.state.tenants["finance"].history_starts == {}
+    assert find_history_start(world.fsm.state, "finance") == start != BEGINNING
 
 
 async def test_revoking_access_warns_of_lost_nodes(world: Any, admin: Any, owner: Any) -> None:

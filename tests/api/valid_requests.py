@@ -389,6 +389,9 @@ _CASES = {
     "DELETE /tenants/{tenant_id}/namespaces/{namespace}": Case(
         before=[("POST", "/tenants/demo/namespaces", {"namespace": "more"})]
     ),
+    "POST /tenants/{tenant_id}/namespaces/{namespace}/grants": Case(
+        {"ownership": "legacy"}, before=[("POST", "/tenants/demo/namespaces", {"namespace": "more"})]
+    ),
     "POST /tenants/{tenant_id}/members": Case({"username": "vera"}),
     "DELETE /nodes/{node_id}": Case(name="node-3", before=[lambda world: world.lose("node-3")]),
     "POST /nodes/{node_id}/lock-out": Case({"force": True}, "node-3"),

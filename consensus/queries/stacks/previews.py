@@ -16,12 +16,11 @@ from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.preview import ENDED_PREVIEW_TTL_S, Preview, PreviewLink, PreviewSettings, PullRequest
 from consensus.model.sizes_and_durations import duration_s
-from consensus.queries.namespace_authorization import NAMED_TABLES
+from consensus.queries.namespace_contents import has_contents, is_namespace_in_use
 from consensus.queries.network.domains import get_domain_ports
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.store import secondary_indexes
 from consensus.store.state import State
-from consensus.store.tables import list_keys
 
 NEVER = float("inf")
 MAX_WAITING = 100
@@ -83,7 +82,7 @@ def find_next_preview_step(state: State, preview: Preview, now_s: float) -> tupl
         return None, ""
     if preview.has_namespace:
         if find_stack_pipeline(state, preview.id) or (
-            state.find_preview_tenant(preview) and namespace_has_objects(state, preview.id)
+            state.find_preview_tenant(preview) and has_contents(state, preview.id)
         ):
             return PreviewStep.EMPTY if now_s >= preview.retry_at_s else None, ""
         # The tenant isolates the containers until they have ended.
@@ -146,19 +145,7 @@ def _explain_preview_start_blocker(state: State, preview: Preview) -> str:
 
 
 def _is_namespace_taken(state: State, namespace: str) -> bool:
-    scope = f"namespace/{namespace}"
-    return (
-        namespace in state.tenants
-        or namespace in state.tenant_by_namespace
-        or any(permission.scope == scope for role in state.roles.values() for permission in role.permissions)
-        or bool(list_keys(state, "network_policies", namespace))
-        or namespace_has_objects(state, namespace)
-    )
-
-
-def namespace_has_objects(state: State, namespace: str) -> bool:
-    has_images = any(state.cluster_images[key].digest for key in list_keys(state, "cluster_images", namespace))
-    return has_images or any(list_keys(state, table, namespace) for table in (*NAMED_TABLES, "kept_copies"))
+    return namespace in state.tenants or namespace in state.tenant_by_namespace or is_namespace_in_use(state, namespace)
 
 
 def _has_containers_on_ready_nodes(state: State, namespace: str) -> bool:

@@ -102,6 +102,14 @@ class AsyncTenantMethods(AsyncOperations):
             models.TenantNamespace,
         )
 
+    async def grant_earlier_data(self, tenant_id: str, namespace: str, ownership: str) -> models.TenantNamespace:
+        """Give a tenant the data of an earlier owner of one of its namespaces. A grant cannot be revoked."""
+        body = {"ownership": ownership}
+        return typed(
+            await self.post(f"/tenants/{path_part(tenant_id)}/namespaces/{path_part(namespace)}/grants", body),
+            models.TenantNamespace,
+        )
+
     async def update_quotas(
         self,
         tenant_id: str,

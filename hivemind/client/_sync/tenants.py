@@ -98,6 +98,14 @@ class SyncTenantMethods(SyncOperations):
             models.TenantNamespace,
         )
 
+    def grant_earlier_data(self, tenant_id: str, namespace: str, ownership: str) -> models.TenantNamespace:
+        """Give a tenant the data of an earlier owner of one of its namespaces. A grant cannot be revoked."""
+        body = {"ownership": ownership}
+        return typed(
+            self.post(f"/tenants/{path_part(tenant_id)}/namespaces/{path_part(namespace)}/grants", body),
+            models.TenantNamespace,
+        )
+
     def update_quotas(
         self,
         tenant_id: str,

@@ -424,6 +424,7 @@ from hivemind.client.models.survival import (
     Survival,
 )
 from hivemind.client.models.tenants import (
+    EarlierOwner,
     Tenant,
     TenantDetail,
     TenantMessage,
@@ -522,6 +523,7 @@ __all__ = [
     "Drift",
     "DryRun",
     "Durability",
+    "EarlierOwner",
     "Endpoint",
     "ExportTest",
     "FailedMove",

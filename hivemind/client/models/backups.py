@@ -228,6 +228,7 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True):
         added_bytes: how much it added to the size of the repository.
         pinned: whether it is retained until it is unpinned.
         check: whether the repository still has its objects. This is independent of `complete`.
+        ownership: the ID of the namespace's ownership whose data it holds, which an admin can grant to a tenant.
     """
 
     id: str
@@ -243,3 +244,4 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True):
     uncovered: list[UnprotectedData]
     pinned: bool = False
     check: RepositoryCheck | None = None
+    ownership: str = ""

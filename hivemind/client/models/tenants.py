@@ -23,6 +23,22 @@ class Tenant(Struct, frozen=True, kw_only=True):
     updated_at: datetime | None = None
 
 
+class EarlierOwner(Struct, frozen=True, kw_only=True):
+    """An earlier ownership of one of a tenant's namespaces.
+
+    Attributes:
+        ownership: the ID with which an admin can grant its data to the tenant.
+        tenant_id: the tenant of that time; null if the namespace had none.
+        access: what the tenant can read of its data: `none`, its `history` without recovery points, or `all`.
+    """
+
+    namespace: str
+    ownership: str
+    tenant_id: str | None
+    ended_at: datetime
+    access: str
+
+
 class TenantUsage(Struct, frozen=True, kw_only=True):
     """A tenant's resource usage that counts against its quotas, computed from the specs in its namespaces.
 
@@ -47,6 +63,7 @@ class TenantDetail(Struct, frozen=True, kw_only=True):
     Attributes:
         defaults: the resource defaults for containers and volumes that specify none.
         members: maps each member's user ID to their role in the tenant's namespaces.
+        earlier_owners: the earlier ownerships of its namespaces, oldest first. Only admins get them.
     """
 
     id: str
@@ -63,6 +80,7 @@ class TenantDetail(Struct, frozen=True, kw_only=True):
     updated_at: datetime
     description: str
     labels: dict[str, str]
+    earlier_owners: list[EarlierOwner] = field(default_factory=list)
 
 
 class TenantNamespace(Struct, frozen=True, kw_only=True):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import math
 import re
 from collections import Counter, defaultdict
@@ -13,7 +12,7 @@ from itertools import accumulate
 from msgspec import Struct
 
 from consensus.clock_steps import NO_STEPS, ClockJumps
-from consensus.model.backup import MIN_KEPT, BackupSchedule, Retention
+from consensus.model.backup import MIN_KEPT, Retention
 from consensus.model.namespace import flatten_reference
 from runtime.volumes.results import Compression, StoredBackup
 
@@ -60,15 +59,6 @@ class BackupName(Struct, frozen=True, kw_only=True):
         A name has no hash if an older version created the backup.
         """
         return self.owner in ("", owner)
-
-
-def compute_schedule_hash(cluster_id: str, schedule: BackupSchedule) -> str:
-    """Return a short hash that identifies a schedule in its backups' names.
-
-    The hash distinguishes the schedule's backups from those of other clusters, and of earlier schedules with the same
-    target.
-    """
-    return hashlib.sha256(f"{cluster_id} {schedule.created_at_s!r}".encode()).hexdigest()[:6]
 
 
 def make_backup_name(

@@ -15,7 +15,7 @@ from nacl.exceptions import CryptoError
 
 from consensus import clock
 from consensus.log.feature_levels import COMPARED_AGES
-from consensus.model.backup import BackupResult, BackupRun, BackupSchedule, BackupSpec, S3Target
+from consensus.model.backup import BackupResult, BackupRun, BackupSchedule, BackupSpec, S3Target, compute_schedule_hash
 from consensus.model.migration_record import MigrationRecords
 from consensus.model.namespace import flatten_reference, strip_namespace
 from consensus.queries.volumes.copy_records import tracks_volume_copies
@@ -31,7 +31,6 @@ from runtime.volumes.backups.encrypted_chunks import BackupKeyProvider, read_sto
 from runtime.volumes.backups.incremental_store import DATA_FOLDER, IncrementalBackupStore
 from runtime.volumes.backups.naming_and_retention import (
     BackupName,
-    compute_schedule_hash,
     list_backups_with_sizes,
     make_backup_name,
     parse_backup_name,

@@ -32,6 +32,7 @@ from consensus.model.volume_copies import (
     make_unique_engine_name,
 )
 from consensus.queries.backups.lost_data import describe_missing_data
+from consensus.queries.namespace_ownership import get_ownership_id
 from consensus.queries.volumes.copy_records import find_live_copy, tracks_volume_copies
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
@@ -43,7 +44,13 @@ from runtime.engine.errors import ContainerNotFound, EngineError, InvalidSpec
 from runtime.ssrf_protection import UserUrlGuard
 from runtime.supervision.problems import end_problem, record_problem
 from runtime.volumes.directory_replacement import is_interrupted, undo_interrupted_overwrite
-from runtime.volumes.inventory import CREATED_LABEL, IDENTIFIED_LABEL, NAMESPACE_LABEL, is_legacy_volume_data
+from runtime.volumes.inventory import (
+    CREATED_LABEL,
+    IDENTIFIED_LABEL,
+    NAMESPACE_LABEL,
+    OWNERSHIP_LABEL,
+    is_legacy_volume_data,
+)
 from runtime.volumes.mounting.engine_mounts import build_local_driver_options, needs_engine_volume
 from runtime.volumes.mounting.usage_tracker import ALIVE, VolumeUsageTracker
 from runtime.volumes.pool.pool import StoragePool
@@ -409,10 +416,11 @@ class VolumeProvider:
         if (itself := self.find(name)) is not None:
             own[CREATED_LABEL] = repr(itself.created_at_s)
         if not legacy:
-            own |= {
-                IDENTIFIED_LABEL: "yes",
-                NAMESPACE_LABEL: split(name)[0] or (DEFAULT if volume is None else volume.namespace),
-            }
+            namespace = split(name)[0] or (DEFAULT if volume is None else volume.namespace)
+            own |= {IDENTIFIED_LABEL: "yes", NAMESPACE_LABEL: namespace}
+            # A copy without a volume, such as a forgotten replica, may be an earlier owner's.
+            if volume is not None and (ownership := get_ownership_id(self.state(), namespace)):
+                own[OWNERSHIP_LABEL] = ownership
         return own
 
 

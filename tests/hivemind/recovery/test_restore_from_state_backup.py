@@ -57,6 +57,7 @@ KEPT = {
     *("secrets", "secret_versions", "secret_accesses", "data_keys", "config_files", "config_versions", "specs"),
     *("image_policies", "image_scans", "tenants", "pipelines", "pipeline_runs", "pipeline_notices", "silences"),
     *("login_providers", "provider_users", "responses", "name_changes"),
+    *("namespace_owners", "retained_rows"),
     *("alert_receivers", "sent_alerts", "cloud_providers", "cloud_machines", "node_pools", "pool_reports"),
     *("image_rollbacks", "clones", "stack_deploys", "stack_states", "observed_ports"),
     *("acme_accounts", "app_volumes", "stopped_apps", "image_checks", "upgrades", "volume_policies", "previews"),

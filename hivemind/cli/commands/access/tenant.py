@@ -183,6 +183,17 @@ def add_namespace(session: Session, tenant_id: str, name: str, move: bool) -> No
     )
 
 
+@tenant.command()
+@click.argument("tenant_id", metavar="TENANT")
+@click.argument("name", metavar="NAMESPACE")
+@click.argument("ownership")
+@pass_session
+def grant(session: Session, tenant_id: str, name: str, ownership: str) -> None:
+    """Give a tenant the data of a namespace's earlier owner. `tenant info` lists the ownerships."""
+    path = f"/tenants/{path_part(tenant_id)}/namespaces/{path_part(name)}/grants"
+    print_in_output_format(session.output, session.ask(lambda client: client.post(path, {"ownership": ownership})))
+
+
 @tenant.command("remove-namespace")
 @click.argument("tenant_id", metavar="TENANT")
 @click.argument("name", metavar="NAMESPACE")

@@ -49,6 +49,16 @@ func (c *Client) RemoveNamespace(ctx context.Context, tenantID, namespace string
 	return one[types.TenantNamespace](ctx, c, remove, "/tenants/"+part(tenantID)+"/namespaces/"+part(namespace), nil)
 }
 
+// GrantEarlierData gives a tenant the data of an earlier owner of one of its namespaces. A grant cannot be revoked.
+func (c *Client) GrantEarlierData(
+	ctx context.Context, tenantID, namespace, ownership string,
+) (*types.TenantNamespace, error) {
+	body := struct {
+		Ownership string `json:"ownership"`
+	}{ownership}
+	return one[types.TenantNamespace](ctx, c, post, "/tenants/"+part(tenantID)+"/namespaces/"+part(namespace)+"/grants", body)
+}
+
 // UpdateQuotas updates the quotas of a tenant.
 func (c *Client) UpdateQuotas(
 	ctx context.Context, tenantID string, tenant *types.Quotas,

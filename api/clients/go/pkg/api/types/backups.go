@@ -253,6 +253,8 @@ type RecoveryPoint struct {
 	Pinned bool `json:"pinned"`
 	// Check: whether the repository still has its objects. This is independent of Complete.
 	Check RepositoryCheck `json:"check"`
+	// Ownership: the ID of the namespace's ownership whose data it holds, which an admin can grant to a tenant.
+	Ownership string `json:"ownership"`
 }
 
 // PointVolume is a volume in a recovery point, or a host path if HostPath is set.

@@ -57,6 +57,8 @@ type TenantDetail struct {
 	UpdatedAt   time.Time         `json:"updated_at"`
 	Description string            `json:"description"`
 	Labels      map[string]string `json:"labels"`
+	// EarlierOwners: the earlier ownerships of its namespaces, oldest first. Only admins get them.
+	EarlierOwners []EarlierOwner `json:"earlier_owners"`
 }
 
 // TenantUsage is a tenant's resource usage that counts against its quotas, computed from the specs in its namespaces.
@@ -71,6 +73,18 @@ type TenantUsage struct {
 	ContainerCount int       `json:"container_count"`
 	ServiceCount   int       `json:"service_count"`
 	Timestamp      time.Time `json:"timestamp"`
+}
+
+// EarlierOwner is an earlier ownership of one of a tenant's namespaces.
+type EarlierOwner struct {
+	Namespace string `json:"namespace"`
+	// Ownership: the ID with which an admin can grant its data to the tenant.
+	Ownership string `json:"ownership"`
+	// TenantID: the tenant of that time; null if the namespace had none.
+	TenantID string    `json:"tenant_id"`
+	EndedAt  time.Time `json:"ended_at"`
+	// Access: what the tenant can read of its data: none, its history without recovery points, or all.
+	Access string `json:"access"`
 }
 
 // TenantUpdate is the request to update a tenant. Omitted fields and quotas are unchanged, and null removes a quota.
