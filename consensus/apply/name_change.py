@@ -30,7 +30,7 @@ def record_after_entry(draft: Draft) -> None:
         rows, by_name = getattr(draft.state, table), secondary_indexes.BY_BARE_NAME[table]
         if before is not None and (name in rows or draft.state.get_indexed_keys(by_name, name)):
             row, tenant_id = _touch(draft, table, before, name), draft.before.tenant_by_namespace.get(before, "")
-            draft.put(replace(row, deleted_index=draft.index, deleted_at_s=draft.time_s, tenant_id=tenant_id))
+            draft.put(replace(row, deleted_index=draft.index, ended_at_s=draft.time_s, tenant_id=tenant_id))
     for table, name, _, after in changes:
         if after is not None and draft.state.get_indexed_keys(secondary_indexes.DELETIONS_BY_NAME, (table, name)):
             draft.put(replace(_touch(draft, table, after, name), created_index=draft.index))

@@ -18,6 +18,7 @@ class NameChange(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         id: see `make_name_change_id`.
         deleted_index, created_index: the log indexes of the deletion and the creation; 0 if none is recorded.
+        ended_at_s: the time of the deletion.
         tenant_id: the tenant that had the namespace at the deletion, or "".
     """
 
@@ -27,7 +28,7 @@ class NameChange(Struct, frozen=True, kw_only=True, omit_defaults=True):
     name: str
     updated_at_s: float
     deleted_index: int = 0
-    deleted_at_s: float = 0.0
+    ended_at_s: float = 0.0
     tenant_id: str = ""
     created_index: int = 0
 

@@ -23,7 +23,7 @@ def find_deleted_namesake(
         for row in map(state.name_changes.__getitem__, keys)
         if row.namespace != namespace
         and row.deleted_index >= created_index
-        and now_s - row.deleted_at_s < PROTECTION_S
+        and now_s - row.ended_at_s < PROTECTION_S
         and _was_visible(state, row, visible)
     )
     return max(deletions, key=lambda row: (row.deleted_index, row.id), default=None)

@@ -49,7 +49,7 @@ _FIELDS: Mapping[TimestampPurpose, str] = {
         acknowledged_at_s begun_at_s checked_at_s closed_at_s completed_at_s first_served_at_s joined_at_s kept_at_s
         last_used_s logged_in_at_s passed_at_s pushed_at_s read_at_s replaced_at_s requested_at_s scanned_at_s
         seen_at_s set_at_s stopped_at_s stored_at_s swapped_at_s OnceRecord.time_s StoredResponse.time_s
-        ExportMark.begin_s NameChange.deleted_at_s
+        ExportMark.begin_s
     """,
     TimestampPurpose.WAIT: """
         since_s began_at_s failed_at_s free_at_s phase_since_s serving_since_s status_since_s step_at_s
