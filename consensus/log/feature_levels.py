@@ -261,7 +261,7 @@ from consensus.model.mounts import DataMount, ScratchMount, VolumeMount
 from consensus.model.network_policy import NetworkPolicy, Selector
 from consensus.model.node import NodeCondition
 from consensus.model.operation import Operation
-from consensus.model.overlay_network import Network
+from consensus.model.overlay_network import Network, OverlayReport
 from consensus.model.ownership import Ownership
 from consensus.model.pipeline import Pipeline, PipelineBuild, PipelineSpec
 from consensus.model.pipeline_run import PipelineRun
@@ -613,6 +613,8 @@ JOB_MOUNT_PINS = 9
 """From this level on, a rollback also returns scheduled jobs to earlier versions of secrets and config files."""
 INITIAL_SYNCS = 9
 """A folder sync can fill a volume that has no node yet."""
+ROUTED_ACCESS = 9
+"""A setting admits machines that route to containers, and upgraded nodes report that they still admit all."""
 KEPT_SECRETS = 9
 """From this level on, a rollback can keep the current secrets. An older leader would drop that from a queued one."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
@@ -895,6 +897,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (ReplacedObjects, "settings_version"): STACK_SETTINGS,
     **{(kind, "rendering"): STORED_SOURCES for kind in (ReplacedObjects, StackContents)},
     (StackContents, "pauses"): PAUSES,
+    (OverlayReport, "has_open_routing"): ROUTED_ACCESS,
     (StackContents, "git"): SAVED_GIT_SOURCES,
     (Restore, "fallback"): RECORDED_RECOVERIES,
     (Cluster, "index_offset"): RECORDED_RECOVERIES,
@@ -1100,6 +1103,7 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.VOLUME_MISSING: 4,
     AlertKind.COPY_KEPT: 4,
     AlertKind.NO_ISOLATION: 4,
+    AlertKind.PORTS_EXPOSED: ROUTED_ACCESS,
     AlertKind.JOB_FAILED: 4,
     AlertKind.REBOOT_FAILED: 4,
     AlertKind.NEW_IMAGE: 4,

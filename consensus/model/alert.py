@@ -92,6 +92,7 @@ class AlertKind(enum.StrEnum):
     DATA_OUTSIDE_VOLUME = "data-outside-volume"
     SOURCE_SPLIT = "folder-split"
     HOST_PATH_SPLIT = "host-path-split"
+    PORTS_EXPOSED = "ports-exposed"
 
     def get_lifecycle_id(self, subject: str = "") -> str:
         """Return the id of this kind's alert about `subject`. It contains no slash, so that it fits in a URL path."""

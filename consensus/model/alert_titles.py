@@ -41,6 +41,7 @@ TITLES: Mapping[AlertKind, str] = {
     AlertKind.VOLUME_MISSING: "Data of volume {resource} is missing",
     AlertKind.COPY_KEPT: "A copy of a volume was kept",
     AlertKind.NO_ISOLATION: "Node {subject} cannot isolate containers",
+    AlertKind.PORTS_EXPOSED: "Node {subject} exposes unpublished ports",
     AlertKind.JOB_FAILED: "Job {subject} failed",
     AlertKind.REBOOT_FAILED: "A reboot failed",
     AlertKind.NEW_IMAGE: "App {subject} has a new image",

@@ -18,6 +18,7 @@ SUBNET6_BITS = 64
 """The prefix length of a node's IPv6 subnet."""
 
 _UNIQUE_LOCAL = ipaddress.IPv6Network("fc00::/7")
+_EMBEDDED_IPV4 = ipaddress.IPv6Network("::/80")
 
 
 class OverlayMode(enum.StrEnum):
@@ -46,6 +47,36 @@ class OverlaySettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         bool,
         Meta(description="whether nodes of one LAN bypass the tunnel where they reach each other directly"),
     ] = True
+    routed_from: Annotated[
+        str,
+        Meta(
+            pattern=r"^(none|[0-9a-fA-F.:/, ]*)\Z",
+            max_length=2000,
+            description="the machines that may route to containers and reach their unpublished ports, or `none`",
+            extra_json_schema={"expected": "none, or addresses and networks such as 192.168.1.7,10.8.0.0/24"},
+        ),
+    ] = ""
+
+    def __post_init__(self) -> None:
+        self.parse_routed_from()
+
+    def parse_routed_from(self) -> tuple[str, ...] | None:
+        """Return the admitted networks in CIDR notation, or None if no admin has chosen. Raises ValueError."""
+        if not self.routed_from:
+            return None
+        if self.routed_from == "none":
+            return ()
+        networks = [ipaddress.ip_network(each.strip()) for each in self.routed_from.split(",")]
+        if any(isinstance(each, ipaddress.IPv6Network) and each.subnet_of(_EMBEDDED_IPV4) for each in networks):
+            raise ValueError("no packet has such a source address")
+        return tuple(dict.fromkeys(map(str, networks)))
+
+
+OPEN_ROUTING_PROBLEM = "other machines that route to this node can reach unpublished container ports, as before 0.9"
+OPEN_ROUTING_ADVICE = (
+    "once all nodes are upgraded, close these ports with `hivemind admin config set overlay.routed_from none`, or"
+    " replace `none` with the addresses of the machines that need them"
+)
 
 
 class OverlayStatus(enum.StrEnum):
@@ -70,11 +101,17 @@ class Capability(Struct, frozen=True):
 
 
 class OverlayReport(Struct, frozen=True, omit_defaults=True):
-    """The status of the overlay network on one node. `reason` explains a degraded or disabled status."""
+    """The status of the overlay network on one node.
+
+    Attributes:
+        reason: explains a degraded or disabled status.
+        has_open_routing: whether the node still admits machines that route to its containers, as before its upgrade.
+    """
 
     status: OverlayStatus
     reason: str = ""
     capabilities: tuple[Capability, ...] = ()
+    has_open_routing: bool = False
 
     def capability(self, name: str) -> Capability | None:
         return next((each for each in self.capabilities if each.name == name), None)

@@ -45,6 +45,7 @@ SECTIONS: Mapping[str, type[Struct]] = types.MappingProxyType(
     }
 )
 _LEVELS = {
+    "overlay.routed_from": 9,
     "images": 3,
     "images.max_build_cache": 6,
     "builds": 7,

@@ -19,7 +19,7 @@ from pathlib import Path
 import psutil
 import trio
 
-from consensus.model.overlay_network import Encryption, OverlayMode
+from consensus.model.overlay_network import OPEN_ROUTING_ADVICE, OPEN_ROUTING_PROBLEM, Encryption, OverlayMode
 from hivemind.advertise_address import find_interface_with_address, own_address
 from hivemind.config import DaemonConfig
 from hivemind.machine import daemon_protection_check, doctor_findings, python_check
@@ -36,7 +36,9 @@ from runtime.engine.errors import EngineError
 from runtime.engine.image_storage_path import find_image_storage_directory
 from runtime.network.nft import bridge_probe
 from runtime.network.overlay import wireguard
+from runtime.network.overlay.errors import OverlayError
 from runtime.network.overlay.mode_selection import choose_overlay_mode
+from runtime.network.overlay.open_routing import FileDecisionStore
 from runtime.network.overlay.setup_lock import OverlayLock
 from runtime.node import disks
 from runtime.node.time_service import is_clock_synchronised
@@ -67,6 +69,7 @@ async def run_all_checks(config: DaemonConfig) -> list[Finding]:
         *overlay,
         *_check_bridge_netfilter(config, docker, running=running is not None),
         *await trio.to_thread.run_sync(partial(inspection.check_firewall, config, has_overlay=has_overlay)),
+        *(await _check_open_routing(config) if has_overlay else ()),
         await trio.to_thread.run_sync(_check_haproxy),
         doctor_findings.evaluate_keepalived(is_installed=find_command_path("keepalived") is not None),
         doctor_findings.evaluate_lego_installed(find_command_path("lego")),
@@ -215,6 +218,17 @@ def _check_bridge_netfilter(config: DaemonConfig, docker_host: str, *, running: 
     if not docker_host or config.overlay is OverlayMode.OFF:
         return []
     return [doctor_findings.bridge_filter(is_loaded=bridge_probe.SETTINGS.exists(), is_running=running)]
+
+
+async def _check_open_routing(config: DaemonConfig) -> list[Finding]:
+    """Check whether this node has kept its containers open to other machines since its upgrade."""
+    try:
+        decision = await FileDecisionStore(config.data_dir).load()
+    except OverlayError as error:
+        return [Finding("routing", FindingSeverity.NOTE, f"cannot tell whether unpublished ports are closed: {error}")]
+    if decision is None or not decision.open_versions:
+        return []
+    return [Finding("routing", FindingSeverity.PROBLEM, OPEN_ROUTING_PROBLEM, OPEN_ROUTING_ADVICE)]
 
 
 def _check_haproxy() -> Finding:

@@ -8,7 +8,6 @@ import pytest
 
 from tests.e2e import reached
 from tests.e2e.lab_cluster import NOT_YET, LabCluster
-from tests.lab.commands import in_netns
 from tests.lab.engines import RELEASES, why_no_releases
 from tests.lab.host_network import COMMON
 from tests.lab.lab import Lab
@@ -52,20 +51,6 @@ def test_containers_reach_each_other(site: LabCluster) -> None:
     tunnel = site.node(2).host.exec("ip", "-d", "link", "show", "hivemind-vxlan")
     assert "mtu 1230" in tunnel
     assert f"local {_INNER}" in tunnel
-
-
-def test_a_neighbour_with_a_route_reaches_no_container_until_docker_user_accepts_it(site: LabCluster) -> None:
-    node, switch = site.node(1), site.lab.place.switch
-    (address,) = (each["ip_address"] for each in site.containers(1, "web") if each["node_id"] == node.name)
-    in_netns(switch, ["ip", "route", "add", address, "via", node.address])
-
-    def is_reached() -> bool:
-        request = "GET /hostname HTTP/1.0\r\n\r\n"
-        return "200 OK" in in_netns(switch, ["busybox", "nc", "-w", "2", address, "80"], stdin=request, check=False)
-
-    assert not is_reached()
-    node.host.exec("iptables", "-I", "DOCKER-USER", "-s", site.lab.place.gateway, "-j", "ACCEPT")
-    assert is_reached()
 
 
 def test_wireguard_keeps_the_way_through_nat_open(site: LabCluster) -> None:

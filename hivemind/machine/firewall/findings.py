@@ -21,6 +21,8 @@ _MAX_SENDERS = 64
 _ZONE = re.compile(r"(?:filter_)?IN_(?!policy_)(.+)")
 """Matches the input chain of a firewalld zone, with either of firewalld's back ends."""
 _ANY_PORT = 8080
+_UNPUBLISHED_PORT = 1
+DEFAULT_BRIDGE = "docker0"
 _FOR_EACH = "for the ADDRESS of each of them, if there are any:"
 
 
@@ -62,6 +64,22 @@ def evaluate_firewall(
     if opened:
         found.insert(0, Finding("firewall", FindingSeverity.OK, f"this machine's rules accept {format_ports(opened)}"))
     return found if overlay is None else [*found, *_evaluate_overlay(tables, overlay)]
+
+
+def evaluate_default_bridge(tables: Sequence[Table], link: str, container: Network) -> list[Finding]:
+    """Return a finding if machines on `link` can route to a `container` address on Docker's default bridge.
+
+    Nodes without the overlay use that bridge, and have no rules of their own.
+    """
+    packet = Packet(
+        protocol="tcp", port=_UNPUBLISHED_PORT, source=None, destination=container, link=link, out_link=DEFAULT_BRIDGE
+    )
+    if any(find_dropping_chains(tables, packet)):
+        return []
+    text = f"without the overlay, machines on {link} that route to this node can reach unpublished container ports"
+    rule = f"iptables -I DOCKER-USER -i {link} -o {DEFAULT_BRIDGE} -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT"
+    advice = f"upgrade to Docker 28, or run {_join_firewall_commands([f'{rule} -j DROP'])}"
+    return [Finding("routing", FindingSeverity.NOTE, text, advice)]
 
 
 def _evaluate_port_group(tables: Sequence[Table], door: PortGroup, internal: Sequence[Network]) -> Iterator[Finding]:

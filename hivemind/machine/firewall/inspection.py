@@ -8,6 +8,7 @@ import socket
 import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from ipaddress import IPv4Address
 from pathlib import Path
 
 import psutil
@@ -20,7 +21,13 @@ from hivemind.cluster import known_peers
 from hivemind.config import DaemonConfig
 from hivemind.machine.doctor_findings import VRRP, Finding, FindingSeverity, Port
 from hivemind.machine.firewall import iptables, nftables
-from hivemind.machine.firewall.findings import OverlayRangesAndInterface, PortGroup, evaluate_firewall
+from hivemind.machine.firewall.findings import (
+    DEFAULT_BRIDGE,
+    OverlayRangesAndInterface,
+    PortGroup,
+    evaluate_default_bridge,
+    evaluate_firewall,
+)
 from hivemind.machine.firewall.packet_simulation import FieldMatch, Network, PacketField, Table, parse_network
 from hivemind.machine.keepalived_control import is_keepalived_running
 from runtime.network.overlay import address_ranges, netlink_reader
@@ -53,7 +60,16 @@ def check_firewall(config: DaemonConfig, *, has_overlay: bool) -> list[Finding]:
         )
     except (_Unreadable, OverlayError) as error:
         return [Finding("firewall", FindingSeverity.NOTE, f"cannot tell which ports are open: {error}")]
-    return evaluate_firewall(tables, doors, overlay)
+    found = evaluate_firewall(tables, doors, overlay)
+    if config.overlay is OverlayMode.OFF and config.runtime != "process" and (container := _find_bridge_address()):
+        found += evaluate_default_bridge(tables, doors[-1].link, container)
+    return found
+
+
+def _find_bridge_address() -> Network | None:
+    """Return the first container address on Docker's default bridge, or None if there is no such bridge."""
+    own = (each.address for each in psutil.net_if_addrs().get(DEFAULT_BRIDGE, ()) if each.family == socket.AF_INET)
+    return next((parse_network(str(IPv4Address(address) + 1)) for address in own), None)
 
 
 def find_command_path(command: str) -> str | None:

@@ -162,6 +162,8 @@ def _make_overlay(core: NodeCore, names: DnsService, prober: Prober) -> OverlayC
     """Build the overlay network, or return None if this node does not use it."""
     if core.facts.overlay is OverlayMode.OFF or not isinstance(core.engine, DockerEngine):
         return None
+    from runtime.network.overlay.open_routing import FileDecisionStore, OpenRouting
+
     return OverlayController(
         node_id=core.node_id,
         fsm=core.fsm,
@@ -171,4 +173,5 @@ def _make_overlay(core: NodeCore, names: DnsService, prober: Prober) -> OverlayC
         names=names,
         probes=prober,
         rule_store=engine_rule_store.FileRuleStore(core.config.data_dir),
+        open_routing=OpenRouting(FileDecisionStore(core.config.data_dir)),
     )

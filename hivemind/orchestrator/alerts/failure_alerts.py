@@ -14,7 +14,8 @@ from consensus.model.alert import AlertKind, Severity
 from consensus.model.app import App
 from consensus.model.component_alerts import list_failing_components, make_alert_subject, split_alert_subject
 from consensus.model.namespace import format_for_command
-from consensus.model.node import ConditionKind, NodeStatus
+from consensus.model.node import ConditionKind, Node, NodeStatus
+from consensus.model.overlay_network import OPEN_ROUTING_ADVICE, OPEN_ROUTING_PROBLEM, OverlayMode
 from consensus.model.task import Health, Task, TaskState
 from consensus.model.volume_copies import live_copy_id
 from consensus.queries.alert_reconciliation import ObservedProblem, reconcile_alert, reconcile_alerts
@@ -41,7 +42,7 @@ _ALERT_KIND_BY_CONDITION = {
     ConditionKind.DOMAINS_CLOSED: AlertKind.DOMAINS_CLOSED,
     ConditionKind.NO_ISOLATION: AlertKind.NO_ISOLATION,
 }
-_NODE_ALERT_KINDS = (AlertKind.NODE_LOST, *_ALERT_KIND_BY_CONDITION.values())
+_NODE_ALERT_KINDS = (AlertKind.NODE_LOST, AlertKind.PORTS_EXPOSED, *_ALERT_KIND_BY_CONDITION.values())
 
 STEADY_S = 10.0
 """How long a restarted replica must serve before its app's alert is resolved.
@@ -139,6 +140,8 @@ def _list_node_problems(state: State) -> Iterator[tuple[tuple[AlertKind, str], O
                 f" permanently gone, remove it with `hivemind node rm {node.id} --force`"
             )
             yield (AlertKind.NODE_LOST, node.id), ObservedProblem(Severity.CRITICAL, f"node/{node.id}", message)
+        if (exposure := _find_open_routing_problem(state, node)) is not None:
+            yield (AlertKind.PORTS_EXPOSED, node.id), exposure
         if node.tasks_count_as_alive:
             # Missing support for memory limits is not a failure: deploys warn the users who set a limit.
             for condition in (each for each in node.conditions if each.kind in _ALERT_KIND_BY_CONDITION):
@@ -151,6 +154,18 @@ def _list_node_problems(state: State) -> Iterator[tuple[tuple[AlertKind, str], O
                     (_ALERT_KIND_BY_CONDITION[condition.kind], node.id),
                     ObservedProblem(severity, f"node/{node.id}", message),
                 )
+
+
+def _find_open_routing_problem(state: State, node: Node) -> ObservedProblem | None:
+    if node.facts.overlay is OverlayMode.OFF:
+        return None
+    if node.overlay is None:
+        # A restarted daemon has not reported yet.
+        return _get_existing_alert_problem(state, AlertKind.PORTS_EXPOSED, node.id)
+    if not node.overlay.has_open_routing:
+        return None
+    message = f"node {node.id}: {OPEN_ROUTING_PROBLEM}; {OPEN_ROUTING_ADVICE}"
+    return ObservedProblem(Severity.WARNING, f"node/{node.id}", message)
 
 
 def _list_desired_tasks(state: State, app: App) -> list[Task]:

@@ -11,7 +11,9 @@ kernel_state             pure: the kernel's actual links, routes, and neighbour 
 kernel_changes           pure: the types of changes that can be made to the kernel's state
 reconciler               pure: computes the changes that turn the kernel's state into the plan
 tunnels                  pure: computes the changes for the VXLAN or WireGuard interface
-iptables_rules           pure: iptables rules that let the overlay's packets pass
+iptables_rules           pure: iptables rules that let the overlay's packets pass, and close unpublished ports
+routing_detection        pure: detects whether other machines could route to containers before an upgrade
+open_routing             the stored decision to keep such routing until an admin chooses
 engine_iptables_restore  pure: detects that the container engine's iptables rules were deleted, and restores them
 engine_rule_store        keeps a copy of the engine's rules on disk
 driver                   applies the plan, and repairs what other programs change

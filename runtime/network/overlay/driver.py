@@ -9,7 +9,7 @@ everything stays in place, so that containers stay connected.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 import structlog
 import trio
@@ -38,9 +38,13 @@ from runtime.network.overlay.plan import (
     Peer,
     adjust_plan_for_nat,
     exclude_own_networks,
+    is_engine_bridge,
     plan,
     without_ipv6,
 )
+
+if TYPE_CHECKING:
+    from runtime.network.overlay.open_routing import OpenRouting
 
 log = structlog.get_logger()
 
@@ -114,6 +118,7 @@ class OverlayController:
         names: ResolverSource,
         probes: ProbeResultSource,
         rule_store: RuleStore,
+        open_routing: OpenRouting,
         config: OverlayConfig | None = None,
     ) -> None:
         self._node_id = node_id
@@ -121,6 +126,7 @@ class OverlayController:
         self._network = EngineNetwork(networks, labels)
         self._kernel = kernel
         self._iptables = IptablesMaintainer(kernel, rule_store)
+        self._open_routing = open_routing
         self._names = names
         self._probes = probes
         self._config = config or OverlayConfig()
@@ -247,9 +253,14 @@ class OverlayController:
                 wanted = without_ipv6(wanted)
             adjacent = await self._list_direct_probe_peers(wanted, actual)
             wanted = replace(wanted, direct_nodes=self._probes.directly_reachable() if adjacent else None)
+            wanted = replace(wanted, engine_bridges=tuple(sorted(filter(is_engine_bridge, actual.links))))
+            try:
+                await self._open_routing.update(wanted, self._network.get_own_spec(network), self._kernel)
+            except OverlayError as error:
+                problems.append(str(error))
             # The engine cannot create a network without its own rules, so they are restored first.
             underlay = reconciler.get_underlay_link(actual.links, wanted.local_address)
-            problems += await self._iptables.ensure_rules(wanted, underlay.name)
+            problems += await self._iptables.ensure_rules(wanted, underlay.name, self._open_routing.open_versions)
             spec = self._network.spec(wanted, reconciler.planned_mtu(wanted, actual.links))
             if await self._network.ensure_network(network, spec):
                 network, actual = None, await self._kernel.read_state()
@@ -272,7 +283,8 @@ class OverlayController:
 
     def _make_report(self, *reasons: str) -> OverlayReport:
         status = OverlayStatus.DEGRADED if reasons else OverlayStatus.CONNECTED
-        return OverlayReport(status, "; ".join(reasons), self._capabilities)
+        reason = "; ".join(dict.fromkeys(reasons))
+        return OverlayReport(status, reason, self._capabilities, bool(self._open_routing.open_versions))
 
     def _adjust_for_nat(self, wanted: OverlayPlan, actual: KernelState) -> OverlayPlan:
         """Adjust the plan if this node is behind NAT, meaning that no interface has its advertised address.
@@ -364,4 +376,5 @@ class OverlayController:
         await self._iptables.remove(ipv6=ipv6)
         await self._network.remove()
         await self._kernel.apply(reconciler.compute_teardown_changes(await self._kernel.read_state()))
+        await self._open_routing.forget()
         log.info("overlay_removed")

@@ -34,6 +34,10 @@ class EngineNetwork:
         """Return the engine's network with the overlay's name, or None. Raises EngineError."""
         return await self._networks.find(NETWORK)
 
+    def get_own_spec(self, network: NetworkState | None) -> NetworkSpec | None:
+        """Return the spec of `network`, or None if there is no network or it belongs to someone else."""
+        return network.spec if network is not None and network.spec.labels == self._labels else None
+
     async def pid(self, engine_id: str) -> int | None:
         """Return the pid of a container's main process, or None if it is not running. Raises EngineError."""
         return await self._networks.pid(engine_id)
@@ -85,8 +89,7 @@ class EngineNetwork:
 
     async def remove(self) -> None:
         """Remove the network if it is the overlay's own. Raises EngineError."""
-        network = await self.find()
-        if network is not None and network.spec.labels == self._labels:
+        if self.get_own_spec(await self.find()) is not None:
             await self._networks.remove(NETWORK)
 
 

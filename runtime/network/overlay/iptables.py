@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
+
 import structlog
 import trio
 
@@ -27,19 +29,19 @@ class IptablesMaintainer:
         stored = await self._rule_store.load()
         self._engine_rules = {ipv6: EngineRules(stored.get(ipv6)) for ipv6 in (False, True)}
 
-    async def ensure_rules(self, wanted: OverlayPlan, underlay: str) -> list[str]:
+    async def ensure_rules(self, wanted: OverlayPlan, underlay: str, open_versions: Container[int]) -> list[str]:
         """Add missing rules of the overlay, and restore lost rules of the engine. Returns the problems.
 
-        `underlay` is the link to the other nodes.
+        `underlay` is the link to the other nodes. In the IP versions `open_versions`, routed connections are not
+        dropped.
         """
         problems = []
         before = {ipv6: rules.known for ipv6, rules in self._engine_rules.items()}
         for ipv6 in (False, True) if wanted.subnet6 else (False,):
             try:
                 saved = await self._restore_engine_rules(await self._kernel.dump_iptables(ipv6=ipv6), ipv6)
-                text = iptables_rules.render_restore_input(
-                    saved, iptables_rules.convert_plan_to_ipv6(wanted) if ipv6 else wanted, underlay
-                )
+                plan, version = (iptables_rules.convert_plan_to_ipv6(wanted), 6) if ipv6 else (wanted, 4)
+                text = iptables_rules.render_restore_input(saved, plan, underlay, is_open=version in open_versions)
                 if text is not None:
                     log.info("overlay_rules", chain=iptables_rules.CHAIN, ipv6=ipv6)
                     await self._kernel.run_iptables_restore(text, ipv6=ipv6)

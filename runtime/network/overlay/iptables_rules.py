@@ -1,4 +1,4 @@
-"""Generate the iptables rules that let overlay packets pass where other rules would drop them.
+"""Generate the iptables rules that let overlay packets pass, and that close unpublished ports to other machines.
 
 The rules are in the format of iptables-save. This module does no I/O.
 
@@ -15,8 +15,18 @@ Docker knows only this node's subnet, and would also hide the addresses of conta
 jump comes after the jump to DOCKER-USER, so that administrators can refuse clients there, as for Docker's own published
 ports.
 
-**From other machines straight to containers** (`PUBLISHED`, too). Docker 28 and later accept all packets to an open
-network. Where the policy of FORWARD is DROP, they are dropped here, unless a rule in DOCKER-USER has accepted them.
+**From other machines straight to containers or virtual addresses** (`ROUTED`). These connections are dropped, unless
+`overlay.routed_from` or a rule in DOCKER-USER admits the machine. The jump is the first rule of FORWARD, so neither the
+policy nor another program's rules matter, and a drop also overrides the tables of Docker's nftables back end. The rules
+are in iptables because no other table can see that DOCKER-USER has accepted a packet.
+
+A restarting Docker inserts its rules before that jump. So the end of DOCKER-USER, which Docker keeps and calls first,
+jumps to the same rules (`CLOSED`); they are a copy, because `ROUTED` calls DOCKER-USER. INPUT jumps to `CLOSED` for the
+proxy of virtual addresses.
+
+**From the engine's other networks to containers** (`PUBLISHED`, too). Docker 28 and later accept all packets to an open
+network. Where the policy of FORWARD is DROP, they are dropped here. On an upgraded node that has no `ROUTED` yet
+(`open_routing`), this also applies to other machines.
 
 **To networks made by an old Docker** (`CHAIN` in the raw table). Docker 28 and later drop packets to a container that
 arrive by any other link than its bridge, unless the network was created as an open one, which itself requires Docker
@@ -29,6 +39,7 @@ Rules of nftables tables that drop such packets are not visible here. The probes
 
 from __future__ import annotations
 
+import ipaddress
 from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
@@ -37,10 +48,16 @@ from msgspec.structs import replace
 from consensus.model.overlay_network import Encryption
 from runtime.network.overlay.plan import BRIDGE, DNS_PORT, ECHO_PORT, OverlayPlan
 
-CHAIN, PUBLISHED, INPUT = OWN_CHAINS = "HIVEMIND-OVERLAY", "HIVEMIND-PUBLISHED", "HIVEMIND-INPUT"
+CHAIN, PUBLISHED, INPUT = "HIVEMIND-OVERLAY", "HIVEMIND-PUBLISHED", "HIVEMIND-INPUT"
+ROUTED, CLOSED = "HIVEMIND-ROUTED", "HIVEMIND-CLOSED"
+OWN_CHAINS = (CHAIN, PUBLISHED, INPUT, ROUTED, CLOSED)
 """The names of the overlay's own iptables chains. The module docstring describes each."""
-_USER_CHAIN = "DOCKER-USER"
+USER_CHAIN = "DOCKER-USER"
 _TRANSLATED = "-m conntrack --ctstate DNAT"
+_UNTRANSLATED = "-m conntrack ! --ctstate DNAT"
+_NEW = "-m conntrack ! --ctstate RELATED,ESTABLISHED"
+_PROXY_PORTS = "1024:65535"
+"""The ports among which the kernel chooses for the proxy's sockets on the gateway address."""
 _TO_BRIDGE = f"! -i {BRIDGE} -o {BRIDGE}"
 _MULTICAST, _MULTICAST6 = "224.0.0.0/4", "ff00::/8"
 
@@ -61,7 +78,8 @@ class _DesiredChain(Struct, frozen=True, kw_only=True):
 
 def convert_plan_to_ipv6(plan: OverlayPlan) -> OverlayPlan:
     """Return the plan with its IPv6 subnet and ranges in place of the IPv4 ones, for generating ip6tables rules."""
-    return replace(plan, subnet=plan.subnet6, ranges=plan.ranges6, direct_nodes=None, excluded=())
+    without_ipv4 = replace(plan, direct_nodes=None, excluded=(), service_range="", excluded_from_services=())
+    return replace(without_ipv4, subnet=plan.subnet6, ranges=plan.ranges6)
 
 
 def _list_inter_node_links(plan: OverlayPlan, underlay: str) -> tuple[str, ...]:
@@ -70,9 +88,11 @@ def _list_inter_node_links(plan: OverlayPlan, underlay: str) -> tuple[str, ...]:
     return (tunnel,) if plan.direct_nodes is None else (underlay, tunnel)
 
 
-def make_filter_table_rules(plan: OverlayPlan, underlay: str) -> list[str]:
+def make_filter_table_rules(plan: OverlayPlan, underlay: str, *, is_open: bool = False) -> list[str]:
     """Return the rules of `CHAIN` in the filter table."""
     rules = [f"-A {CHAIN} -i {BRIDGE} -o {BRIDGE} -j ACCEPT"]
+    if not is_open:
+        rules += [f"-A {CHAIN} -s {network} -j RETURN" for network in plan.excluded]
     for range_ in sorted(plan.ranges):
         for link in _list_inter_node_links(plan, underlay):
             rules.append(f"-A {CHAIN} -s {range_} -i {link} -o {BRIDGE} -j ACCEPT")
@@ -90,6 +110,55 @@ def make_published_port_rules(plan: OverlayPlan) -> list[str]:
         for range_ in sorted(plan.ranges)
         for direction in ("-d", "-s")
     ]
+
+
+def _make_closing_rules(chain: str, plan: OverlayPlan, *, asks_user_chain: bool = False) -> list[str]:
+    """Return the rules of `ROUTED` or `CLOSED`, which see only packets that belong to no established connection."""
+    to_tunnel = f" ! -o {plan.tunnel_interface}" if plan.tunnel_interface else ""
+    # iptables versions print a /32 after --ctorigdst differently, which would look like a changed rule.
+    own = [ipaddress.ip_network(each) for each in plan.excluded_from_services]
+    own = [each.supernet() if each.num_addresses == 1 else each for each in own]
+    unaffected = [
+        *(f"-i {link}" for link in (BRIDGE, "lo", *plan.engine_bridges)),
+        *(f"-s {network}" for network in _list_container_networks(plan)),
+        # Published ports, and what the machine forwards for other purposes.
+        f"{_TRANSLATED} ! --ctorigdst {plan.service_range}" if plan.service_range else _TRANSLATED,
+        *(f"{_TRANSLATED} --ctorigdst {network}" for network in own),
+        f"! -d {plan.subnet}{to_tunnel} {_UNTRANSLATED}",
+    ]
+    rules = [f"{condition} -j RETURN" for condition in unaffected]
+    if plan.service_range:
+        # Admitting a machine must not open the node's own ports, so these are left to the host's firewall.
+        gateway = f"-d {plan.gateway}/32"
+        rules += [
+            f"{gateway} -p {protocol} -m {protocol} --dport {_PROXY_PORTS} {_UNTRANSLATED} -j DROP"
+            for protocol in ("tcp", "udp")
+        ]
+        rules.append(f"{gateway} {_UNTRANSLATED} -j RETURN")
+    rules += [f"-j {USER_CHAIN}"] if asks_user_chain else []
+    rules += [f"{source}-j ACCEPT" for source in _match_admitted_sources(plan)]
+    return [f"-A {chain} {rule}" for rule in (*rules, "-j DROP")]
+
+
+def _list_container_networks(plan: OverlayPlan) -> list[str]:
+    """Return the overlay's ranges without the machine's own networks that lie within them."""
+    if not plan.excluded:
+        return sorted(plan.ranges)
+    parts = [ipaddress.IPv4Network(each) for each in sorted(plan.ranges)]
+    for hole in map(ipaddress.IPv4Network, plan.excluded):
+        parts = [
+            rest
+            for part in parts
+            if not part.subnet_of(hole)
+            for rest in (part.address_exclude(hole) if hole.subnet_of(part) else (part,))
+        ]
+    return list(map(str, parts))
+
+
+def _match_admitted_sources(plan: OverlayPlan) -> list[str]:
+    """Return a condition for each admitted network of the plan's IP version. iptables-save omits that of a /0."""
+    networks = (each for each in plan.routed_from or () if (":" in each) == (":" in plan.subnet))
+    return ["" if each.endswith("/0") else f"-s {each} " for each in networks]
 
 
 def make_input_chain_rules(plan: OverlayPlan, underlay: str) -> list[str]:
@@ -112,7 +181,8 @@ def make_input_chain_rules(plan: OverlayPlan, underlay: str) -> list[str]:
 def make_raw_table_rules(plan: OverlayPlan, underlay: str) -> list[str]:
     """Return the rules of `CHAIN` in the raw table."""
     links = _list_inter_node_links(plan, underlay)
-    return [f"-A {CHAIN} -s {range_} -i {link} -j ACCEPT" for range_ in sorted(plan.ranges) for link in links]
+    from_nodes = [f"-s {range_} -i {link} " for range_ in sorted(plan.ranges) for link in links]
+    return [f"-A {CHAIN} {source}-j ACCEPT" for source in (*from_nodes, *_match_admitted_sources(plan))]
 
 
 def make_nat_table_rules(plan: OverlayPlan) -> list[str]:
@@ -123,17 +193,17 @@ def make_nat_table_rules(plan: OverlayPlan) -> list[str]:
     return [*to_excluded, *to_overlay, f"-A {CHAIN} ! -o {BRIDGE} -j MASQUERADE"]
 
 
-def render_restore_input(saved: str, plan: OverlayPlan, underlay: str) -> str | None:
+def render_restore_input(saved: str, plan: OverlayPlan, underlay: str, *, is_open: bool = False) -> str | None:
     """Return the input for `iptables-restore --noflush` that adds the missing rules, or None if there are none.
 
-    `saved` is the output of iptables-save.
+    `saved` is the output of iptables-save. With `is_open`, routed connections are left to the host's firewall.
     """
     present = split_by_table(saved)
     filter_, nat, raw = (present.get(name, []) for name in ("filter", "nat", "raw"))
     entry = _choose_entry_chain(filter_, plan)
     between_nodes = _DesiredChain(
         name=CHAIN,
-        rules=make_filter_table_rules(plan, underlay),
+        rules=make_filter_table_rules(plan, underlay, is_open=is_open),
         jump=None if entry is None else f"-A {entry} -j {CHAIN}",
     )
     masquerading = _DesiredChain(
@@ -141,14 +211,56 @@ def render_restore_input(saved: str, plan: OverlayPlan, underlay: str) -> str | 
     )
     # The resolver and the probes use IPv4 only.
     ipv4_only = () if ":" in plan.subnet else (_make_input_chain(filter_, plan, underlay),)
+    opening = _render_changes(filter_, (between_nodes, _make_published_chain(filter_, plan, entry), *ipv4_only))
+    closing = (
+        _render_chain_removal(filter_, (ROUTED, CLOSED))
+        if is_open
+        else _render_closing_changes(filter_, plan, is_displaced=bool(opening))
+    )
     parts = [
-        *_render_table_changes(
-            "filter", filter_, (between_nodes, _make_published_chain(filter_, plan, entry), *ipv4_only)
-        ),
-        *_render_table_changes("nat", nat, (masquerading,)),
-        *_render_table_changes("raw", raw, _make_raw_chain(raw, plan, underlay)),
+        *_render_table("filter", [*opening, *closing]),
+        *_render_table("nat", _render_changes(nat, (masquerading,))),
+        *_render_table("raw", _render_changes(raw, _make_raw_chain(raw, plan, underlay))),
     ]
     return "\n".join([*parts, ""]) if parts else None
+
+
+def _render_closing_changes(have: Sequence[str], plan: OverlayPlan, *, is_displaced: bool) -> list[str]:
+    """Return the commands that rewrite `ROUTED`, `CLOSED` and the jumps to them, unless all are correct.
+
+    `is_displaced` says that earlier commands of the transaction may insert rules before the jumps.
+    """
+    has_user_chain = f":{USER_CHAIN}" in _list_chain_names(have)
+    rules = {
+        ROUTED: _make_closing_rules(ROUTED, plan, asks_user_chain=has_user_chain),
+        CLOSED: _make_closing_rules(CLOSED, plan),
+    }
+    first = {"FORWARD": f"-A FORWARD {_NEW} -j {ROUTED}"}
+    if plan.service_range:
+        first["INPUT"] = f"-A INPUT -d {plan.gateway}/32 {_NEW} -j {CLOSED}"
+    # Older versions of Docker end the chain with this rule, and add it again if it is missing.
+    user_rules, end = _list_rules(have, USER_CHAIN), f"-A {USER_CHAIN} -j RETURN"
+    ending = [end] if user_rules[-1:] == [end] and user_rules.count(end) == 1 else []
+    last = [f"-A {USER_CHAIN} {_NEW} -j {CLOSED}", *ending] if has_user_chain else []
+    jumps = [line for line in have if _jumps_to(line, ROUTED) or _jumps_to(line, CLOSED)]
+    if (
+        not is_displaced
+        and all(_list_rules(have, chain) == wanted for chain, wanted in rules.items())
+        and all(_list_rules(have, chain)[:1] == [jump] for chain, jump in first.items())
+        and user_rules[len(user_rules) - len(last) :] == last
+        and len(jumps) == len(first) + has_user_chain
+    ):
+        return []
+    return [
+        *(line for chain, wanted in rules.items() for line in (f":{chain} - [0:0]", *wanted)),
+        *(line.replace("-A", "-D", 1) for line in (*jumps, *ending)),
+        *(jump.replace("-A", "-I", 1) for jump in first.values()),
+        *last,
+    ]
+
+
+def _list_rules(lines: Sequence[str], chain: str) -> list[str]:
+    return [line for line in lines if line.startswith(f"-A {chain} ")]
 
 
 def _make_raw_chain(have: Sequence[str], plan: OverlayPlan, underlay: str) -> tuple[_DesiredChain, ...]:
@@ -167,12 +279,17 @@ def _make_raw_chain(have: Sequence[str], plan: OverlayPlan, underlay: str) -> tu
     )
 
 
+def has_open_network_under_drop_policy(lines: Sequence[str]) -> bool:
+    """Return whether Docker accepts all packets to the bridge in a filter table whose FORWARD policy is DROP."""
+    return f"-A DOCKER {_TO_BRIDGE} -j ACCEPT" in lines and any(line.startswith(":FORWARD DROP") for line in lines)
+
+
 def _make_published_chain(have: Sequence[str], plan: OverlayPlan, entry: str | None) -> _DesiredChain:
     rules = make_published_port_rules(plan)
-    if f"-A DOCKER {_TO_BRIDGE} -j ACCEPT" in have and any(line.startswith(":FORWARD DROP") for line in have):
+    if has_open_network_under_drop_policy(have):
         rules.append(f"-A {PUBLISHED} {_TO_BRIDGE} -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT -j DROP")
     jump = None if entry is None or not rules else f"-A FORWARD -j {PUBLISHED}"
-    return _DesiredChain(name=PUBLISHED, rules=rules, jump=jump, after=f"-A FORWARD -j {_USER_CHAIN}")
+    return _DesiredChain(name=PUBLISHED, rules=rules, jump=jump, after=f"-A FORWARD -j {USER_CHAIN}")
 
 
 def _make_input_chain(have: Sequence[str], plan: OverlayPlan, underlay: str) -> _DesiredChain:
@@ -181,7 +298,7 @@ def _make_input_chain(have: Sequence[str], plan: OverlayPlan, underlay: str) -> 
     Every packet to this machine would traverse the chain, so the jump to it is added only if other rules or the policy
     may drop packets.
     """
-    has_other_rules = any(line.startswith("-A INPUT ") and not _jumps_to(line, INPUT) for line in have)
+    has_other_rules = any(line.startswith("-A INPUT ") and not is_overlay_rule(line) for line in have)
     may_drop = has_other_rules or any(line.startswith(":INPUT DROP") for line in have)
     jump = f"-A INPUT -d {plan.subnet} -j {INPUT}" if may_drop else None
     return _DesiredChain(name=INPUT, rules=make_input_chain_rules(plan, underlay), jump=jump)
@@ -189,18 +306,19 @@ def _make_input_chain(have: Sequence[str], plan: OverlayPlan, underlay: str) -> 
 
 def render_removal_input(saved: str) -> str | None:
     """Return the input for `iptables-restore --noflush` that removes the overlay's rules, or None if there are none."""
-    parts = []
-    for table, lines in split_by_table(saved).items():
-        own_chains = [name for name in OWN_CHAINS if f":{name}" in _list_chain_names(lines)]
-        if own_chains:
-            delete_jumps = [
-                line.replace("-A", "-D", 1)
-                for line in lines
-                if is_overlay_rule(line) and not line.startswith(_OWN_RULES)
-            ]
-            delete_chains = [f"{action} {name}" for name in own_chains for action in ("-F", "-X")]
-            parts += [f"*{table}", *delete_jumps, *delete_chains, "COMMIT"]
+    parts = [
+        line
+        for table, have in split_by_table(saved).items()
+        for line in _render_table(table, _render_chain_removal(have, OWN_CHAINS))
+    ]
     return "\n".join([*parts, ""]) if parts else None
+
+
+def _render_chain_removal(have: Sequence[str], chains: Sequence[str]) -> list[str]:
+    """Return the commands that remove those of `chains` that exist, and the jumps to them."""
+    present = [name for name in chains if f":{name}" in _list_chain_names(have)]
+    jumps = [line.replace("-A", "-D", 1) for line in have if any(_jumps_to(line, name) for name in present)]
+    return [*jumps, *(f"{action} {name}" for name in present for action in ("-F", "-X"))]
 
 
 _OWN_RULES = tuple(f"-A {name} " for name in OWN_CHAINS)
@@ -217,24 +335,26 @@ def _jumps_to(line: str, chain: str) -> bool:
 
 def _choose_entry_chain(lines: Sequence[str], plan: OverlayPlan) -> str | None:
     """Return the chain from which to jump to the overlay's chain, or None if no filtering is needed."""
-    if f":{_USER_CHAIN}" in _list_chain_names(lines):
-        return _USER_CHAIN
+    if f":{USER_CHAIN}" in _list_chain_names(lines):
+        return USER_CHAIN
     dropping = any(line.startswith(":FORWARD DROP") for line in lines)
     return "FORWARD" if dropping or plan.encryption is not Encryption.OFF else None
 
 
-def _render_table_changes(table: str, have: Sequence[str], chains: Sequence[_DesiredChain]) -> list[str]:
-    lines = [line for chain in chains for line in _render_chain_changes(have, chain)]
+def _render_table(table: str, lines: Sequence[str]) -> list[str]:
     # A chain must exist before a rule jumps to it.
-    lines.sort(key=lambda line: not line.startswith(":"))
-    return [f"*{table}", *lines, "COMMIT"] if lines else []
+    return [f"*{table}", *sorted(lines, key=lambda line: not line.startswith(":")), "COMMIT"] if lines else []
+
+
+def _render_changes(have: Sequence[str], chains: Sequence[_DesiredChain]) -> list[str]:
+    return [line for chain in chains for line in _render_chain_changes(have, chain)]
 
 
 def _render_chain_changes(have: Sequence[str], chain: _DesiredChain) -> Iterator[str]:
     jumps = [line for line in have if _jumps_to(line, chain.name)]
     wanted = [] if chain.jump is None else [chain.jump]
     is_jump_correct = jumps == wanted and not _is_jump_misplaced(have, chain)
-    if is_jump_correct and [line for line in have if line.startswith(f"-A {chain.name} ")] == list(chain.rules):
+    if is_jump_correct and _list_rules(have, chain.name) == list(chain.rules):
         return
     yield f":{chain.name} - [0:0]"
     yield from chain.rules

@@ -13,6 +13,7 @@ This module does no I/O.
 from __future__ import annotations
 
 import ipaddress
+import re
 from collections.abc import Sequence
 from functools import lru_cache
 
@@ -52,6 +53,7 @@ IPV6_MTU = 1280
 _TAILSCALE = (ipaddress.ip_network("100.64.0.0/10"), ipaddress.ip_network("fd7a:115c:a1e0::/48"))
 """The addresses of Tailscale, and of VPNs like it."""
 _LINK_LOCAL = ipaddress.IPv6Address("fe80::")
+_ENGINE_BRIDGE = re.compile(r"docker0|docker_gwbridge|br-[0-9a-f]{12}")
 _MAC_PREFIX = "0e:48"
 """The prefix of the overlay's MAC addresses: locally administered and unicast."""
 _CACHED_SUBNETS = 8192
@@ -104,6 +106,10 @@ class OverlayPlan(Struct, frozen=True, kw_only=True):
         excluded: networks of this machine that lie within the overlay's address ranges. The overlay does not use them.
         direct_nodes: the ids of the nodes to which packets go without the tunnel (see `direct_probes`); None if the
             tunnel must always be used.
+        service_range: the range of virtual addresses; empty for IPv6, which has none.
+        excluded_from_services: networks of this machine that lie within `service_range`.
+        routed_from: the networks that may route to containers, of both IP versions; None if no admin has chosen.
+        engine_bridges: the bridges of the engine's other networks.
     """
 
     mode: OverlayMode
@@ -119,6 +125,10 @@ class OverlayPlan(Struct, frozen=True, kw_only=True):
     direct_nodes: frozenset[str] | None = None
     excluded: tuple[str, ...] = ()
     inner_address: str = ""
+    service_range: str = ""
+    excluded_from_services: tuple[str, ...] = ()
+    routed_from: tuple[str, ...] | None = None
+    engine_bridges: tuple[str, ...] = ()
 
     @property
     def local_address(self) -> str:
@@ -185,6 +195,11 @@ def derive_mac_address(address: str) -> str:
     return ":".join([_MAC_PREFIX, *(f"{octet:02x}" for octet in octets)])
 
 
+def is_engine_bridge(link: str) -> bool:
+    """Return whether `link` has a name that Docker gives to the bridges of its networks."""
+    return _ENGINE_BRIDGE.fullmatch(link) is not None
+
+
 def compute_overlay_mtu(tunnel: str | None, address: str, underlay_mtu: int) -> int:
     """Return the largest packet size that, with the tunnel's headers, fits into one packet of the underlay network."""
     if tunnel is None:
@@ -211,6 +226,7 @@ def plan(state: State, node_id: str) -> OverlayPlan | None:
             peers.append(Peer(node.id, node.subnet, node.facts.address, node.facts.overlay_key, subnet6))
         else:
             mismatches.append(mismatch)
+    settings = read_settings_section(state.settings, OverlaySettings)
     tunnelled = OverlayPlan(
         mode=own.facts.overlay,
         subnet=own.subnet,
@@ -222,10 +238,10 @@ def plan(state: State, node_id: str) -> OverlayPlan | None:
         key=own.facts.overlay_key,
         ranges6=network.ranges6,
         subnet6=own.subnet6 or "",
+        service_range=network.service_range,
+        routed_from=settings.parse_routed_from(),
     )
-    may_be_direct = (
-        tunnelled.tunnel_interface == VXLAN and read_settings_section(state.settings, OverlaySettings).direct
-    )
+    may_be_direct = tunnelled.tunnel_interface == VXLAN and settings.direct
     return replace(tunnelled, direct_nodes=frozenset()) if may_be_direct else tunnelled
 
 
@@ -250,8 +266,14 @@ def exclude_own_networks(plan: OverlayPlan, own_networks: Sequence[HostNetwork])
                 f"containers of {peer.node_id} cannot be reached: their subnet {peer.subnet} overlaps with"
                 f" {network.subnet}, which this machine has on {network.link}"
             )
-    excluded = tuple(network.subnet for network in inside)
-    return replace(plan, peers=tuple(peers), problems=tuple(problems), excluded=excluded)
+    among_services = list_networks_within(own_networks, (plan.service_range,)) if plan.service_range else ()
+    return replace(
+        plan,
+        peers=tuple(peers),
+        problems=tuple(problems),
+        excluded=tuple(network.subnet for network in inside),
+        excluded_from_services=tuple(network.subnet for network in among_services),
+    )
 
 
 def adjust_plan_for_nat(plan: OverlayPlan, default_sources: Sequence[str]) -> OverlayPlan:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from consensus.commands import ReportOverlay
+from consensus.log.feature_levels import ROUTED_ACCESS
 from consensus.model.node import Node
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -15,6 +18,8 @@ def make_overlay_reporter(
 ) -> NodeRecordReporter:
     def due(node: Node) -> ReportOverlay | None:
         report = overlay.report
+        if report is not None and fsm.state.feature_level < ROUTED_ACCESS:
+            report = replace(report, has_open_routing=False)
         if report is None or node.overlay == report:
             return None
         return ReportOverlay(node_id=node_id, boot_id=boot_id, report=report)

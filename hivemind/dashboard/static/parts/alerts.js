@@ -67,6 +67,7 @@ export const REMEDIES = {
   "project-returned": ["Remove the old containers as the message describes, and disable the job that started them.", "nodes"],
   "port-closed": ["Another program uses the port. Stop it, or publish another port.", "nodes"],
   "no-isolation": ["Load the kernel module br_netfilter on the node, and install nftables.", "nodes"],
+  "ports-exposed": ["Set overlay.routed_from to none, or to the machines that route to containers.", "nodes"],
   "address-unheld": ["Install keepalived on the candidates, or connect one of them to the address's network.", "network/addresses"],
   "address-contested": ["Allow VRRP (IP protocol 112) between the nodes in your firewalls.", "network/addresses"],
   "domains-closed": ["Install HAProxy on the node, or free its ports 80 and 443.", "nodes"],

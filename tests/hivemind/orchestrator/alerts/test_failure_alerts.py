@@ -13,12 +13,13 @@ from consensus.model.alert import Alert, Severity
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change, DeploymentAction
 from consensus.model.node import NodeStatus
+from consensus.model.overlay_network import OverlayMode, OverlayReport, OverlayStatus
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.update_strategy import RollingUpdate
 from consensus.outcomes import Recorded
 from hivemind.orchestrator.alerts import failure_alerts
 from hivemind.orchestrator.nodes import rescheduling
-from tests.consensus.making import Feed, running, spec
+from tests.consensus.making import Feed, facts, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, place_all, serve_all
 
 CRASHED = TaskStatus(state=TaskState.FAILED, restart_count=2, health=Health.FAILED, message="exited with code 1")
@@ -205,3 +206,15 @@ def test_reschedule_after_delays_the_replacement_of_lost_replicas(level: int) ->
         assert rescheduling.has_tasks_on_lost_nodes(feed.state)
         feed.accepted(*rescheduling.plan(feed.state, lost_s + after_s))
         assert {feed.state.tasks[task_id].app for task_id in feed.state.unplaced_task_ids} == replaced
+
+
+def test_the_alert_about_open_routing_outlasts_a_restart_of_the_daemon() -> None:
+    feed, own = Feed(), replace(facts(1), overlay=OverlayMode.VXLAN)
+    feed.accepted(c.AddNode("n1", own), c.StartNode(node_id="n1", boot_id="a", facts=own))
+    feed.accepted(c.ReportOverlay("n1", "a", OverlayReport(OverlayStatus.CONNECTED, has_open_routing=True)))
+    _plan(feed, apps=())
+    assert [alert.id for alert in _alerts(feed)] == ["ports-exposed.n1"]
+    feed.accepted(c.StartNode(node_id="n1", boot_id="b", facts=own))
+    assert _plan(feed, apps=()) == []
+    feed.accepted(c.ReportOverlay("n1", "b", OverlayReport(OverlayStatus.CONNECTED)))
+    assert _plan(feed, apps=()) == [c.ResolveAlert("ports-exposed.n1")]

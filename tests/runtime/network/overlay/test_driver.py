@@ -19,8 +19,10 @@ from runtime.network.overlay.driver import OverlayController
 from runtime.network.overlay.engine_iptables_restore import RULES_LOST_MESSAGE
 from runtime.network.overlay.engine_rule_store import KnownRules
 from runtime.network.overlay.errors import OverlayError
+from runtime.network.overlay.iptables_rules import ROUTED
 from runtime.network.overlay.kernel_changes import AddWireguard, AnyChange
 from runtime.network.overlay.kernel_state import KernelState, Link, Route
+from runtime.network.overlay.open_routing import OpenRouting, RoutingDecision
 from runtime.network.overlay.plan import BRIDGE, NETWORK, VXLAN, WIREGUARD, OverlayPlan
 from runtime.network.overlay.prober import Prober
 from tests.consensus.making import CLUSTER, Feed, facts
@@ -51,6 +53,17 @@ class Machine:
         self.has_iptables = True
         self.strict = False
         self.notify: Callable[[], None] = lambda: None
+        self.decision: RoutingDecision | None = None
+
+    # -- the data directory
+
+    async def load(self) -> RoutingDecision | None:
+        await trio.lowlevel.checkpoint()
+        return self.decision
+
+    async def save(self, decision: RoutingDecision | None) -> None:
+        await trio.lowlevel.checkpoint()
+        self.decision = decision
 
     # -- the kernel
 
@@ -173,6 +186,7 @@ async def running(
         names=FakeNames(),
         probes=prober or Prober(lambda node_id: True),
         rule_store=rule_store or MemoryRuleStore(),
+        open_routing=OpenRouting(machine),
     )
     async with trio.open_nursery() as nursery:
         await nursery.start(overlay.run)
@@ -506,3 +520,52 @@ async def test_no_container_gets_another_network_after_a_prune(
                 await trio.sleep(0.07)
         await trio.sleep(1)
         assert await overlay.get_container_network() == NetworkAttachment(NETWORK, ("10.244.0.1",))
+
+
+_ACCEPTING = _RULES.replace("DROP", "ACCEPT")
+
+
+async def _observe_routing(feed: Feed, machine: Machine) -> str:
+    """Run a daemon, and return "open" or "closed" if its report and its IPv4 rules agree on that."""
+    async with running(feed, machine) as overlay:
+        assert await status(overlay) == _CONNECTED
+        assert overlay.report is not None
+        assert overlay.report.has_open_routing == (ROUTED not in machine.tables.saved)
+        return "open" if overlay.report.has_open_routing else "closed"
+
+
+async def _make_upgraded_machine(feed: Feed, rules: str) -> Machine:
+    """Return a machine with the network of an earlier version, and no decision."""
+    machine = Machine()
+    await _observe_routing(feed, machine)
+    machine.tables, machine.decision = FakeTables(rules), None
+    return machine
+
+
+@pytest.mark.parametrize("is_upgraded", [False, True])
+async def test_a_closed_node_stays_closed_whatever_the_policy_becomes(
+    autojump_clock: trio.abc.Clock, is_upgraded: bool
+) -> None:
+    feed = founded()
+    machine = await _make_upgraded_machine(feed, _RULES) if is_upgraded else Machine()
+    if not is_upgraded:
+        machine.tables = FakeTables(_ACCEPTING)
+    assert await _observe_routing(feed, machine) == "closed"
+    machine.tables = FakeTables(_ACCEPTING)
+    assert await _observe_routing(feed, machine) == "closed"
+
+
+@pytest.mark.parametrize("choice", ["none", "192.0.2.7"])
+async def test_an_upgraded_node_keeps_routing_until_an_admin_chooses(
+    autojump_clock: trio.abc.Clock, choice: str
+) -> None:
+    feed = founded()
+    machine = await _make_upgraded_machine(feed, _ACCEPTING)
+    assert await _observe_routing(feed, machine) == "open"
+    machine.tables = FakeTables(_RULES)
+    assert await _observe_routing(feed, machine) == "open", "the decision is stored, and not made again"
+    feed.accepted(c.SetSetting("overlay.routed_from", choice))
+    assert await _observe_routing(feed, machine) == "closed"
+    feed.accepted(c.UnsetSetting("overlay.routed_from"))
+    machine.tables = FakeTables(_ACCEPTING)
+    assert await _observe_routing(feed, machine) == "closed"

@@ -7,7 +7,8 @@ from msgspec.structs import replace
 
 from consensus.model.overlay_network import OverlayMode
 from runtime.network.overlay import iptables_rules
-from runtime.network.overlay.iptables_rules import CHAIN, INPUT, PUBLISHED
+from runtime.network.overlay.iptables_rules import CHAIN, CLOSED, INPUT, PUBLISHED, ROUTED
+from runtime.network.overlay.plan import OverlayPlan
 from tests.runtime.network.overlay.fakes import FakeTables, plan_of
 
 _BARE = "*filter\n:INPUT ACCEPT [0:0]\n:FORWARD ACCEPT [0:0]\nCOMMIT\n*nat\n:POSTROUTING ACCEPT [0:0]\nCOMMIT\n"
@@ -22,6 +23,67 @@ COMMIT
 COMMIT
 """
 _DROPPING = _BARE.replace(":FORWARD ACCEPT", ":FORWARD DROP")
+_NEW = "-m conntrack ! --ctstate RELATED,ESTABLISHED"
+_FIRST = f"-A FORWARD {_NEW} -j {ROUTED}"
+
+
+def _make_plan(*, ipv6: bool) -> OverlayPlan:
+    plan = replace(plan_of(2), subnet6="fd12::/64", ranges6=("fd12::/48",))
+    return iptables_rules.convert_plan_to_ipv6(plan) if ipv6 else plan
+
+
+def _settle(tables: FakeTables, plan: OverlayPlan, *, is_open: bool = False) -> None:
+    tables.restore(iptables_rules.render_restore_input(tables.saved, plan, "eth0", is_open=is_open) or "")
+    assert iptables_rules.render_restore_input(tables.saved, plan, "eth0", is_open=is_open) is None
+
+
+def _list_rules(tables: FakeTables, chain: str) -> list[str]:
+    return [row.removeprefix(f"-A {chain} ") for row in tables.tables["filter"] if row.startswith(f"-A {chain} ")]
+
+
+@pytest.mark.parametrize("ipv6", [False, True])
+@pytest.mark.parametrize("saved", ["", _BARE, _DOCKER, _DOCKER.replace("DROP", "ACCEPT"), _DROPPING])
+@pytest.mark.parametrize(
+    "change", ["-I FORWARD -j ACCEPT", "-I INPUT -j ACCEPT", "-F FORWARD", f"-F {ROUTED}", f"-I {CLOSED} -j ACCEPT"]
+)
+def test_routed_connections_are_dropped_before_any_other_rule(saved: str, change: str, ipv6: bool) -> None:
+    tables, plan = FakeTables(saved), _make_plan(ipv6=ipv6)
+    _settle(tables, plan)
+    tables.restore(f"*filter\n{change}\nCOMMIT\n")
+    _settle(tables, plan)
+    assert _list_rules(tables, "FORWARD")[0] == f"{_NEW} -j {ROUTED}"
+    assert ipv6 or _list_rules(tables, "INPUT")[0].endswith(CLOSED)
+    closed = _list_rules(tables, CLOSED)
+    assert closed[-1] == "-j DROP"
+    assert "-j ACCEPT" not in closed
+    user = ["-j DOCKER-USER"] if "DOCKER-USER" in saved else []
+    assert _list_rules(tables, ROUTED) == [*closed[:-1], *user, "-j DROP"]
+
+
+@pytest.mark.parametrize("ending", [[], ["-j RETURN"]])
+def test_docker_user_ends_with_the_drop_after_the_admins_rules(ending: list[str]) -> None:
+    """This jump stays in force when a restarting Docker inserts its rules at the top of FORWARD."""
+    tables = FakeTables(_DOCKER if ending else _DOCKER.replace("-A DOCKER-USER -j RETURN\n", ""))
+    _settle(tables, plan_of(2))
+    admitted = "-s 192.0.2.7/32 -j ACCEPT"
+    tables.restore(f"*filter\n{'-I DOCKER-USER 2' if ending else '-A DOCKER-USER'} {admitted}\nCOMMIT\n")
+    _settle(tables, plan_of(2))
+    assert _list_rules(tables, "DOCKER-USER") == [f"-j {CHAIN}", admitted, f"{_NEW} -j {CLOSED}", *ending]
+
+
+def test_each_ip_version_admits_its_own_networks() -> None:
+    for ipv6, expected in ((False, ["-s 192.0.2.7/32 -j ACCEPT", "-j ACCEPT"]), (True, ["-s fd99::/64 -j ACCEPT"])):
+        tables = FakeTables(_BARE)
+        _settle(tables, replace(_make_plan(ipv6=ipv6), routed_from=("192.0.2.7/32", "fd99::/64", "0.0.0.0/0")))
+        assert [rule for rule in _list_rules(tables, ROUTED) if rule.endswith("ACCEPT")] == expected
+
+
+def test_an_open_node_has_no_closing_rules() -> None:
+    tables = FakeTables(_DOCKER)
+    _settle(tables, plan_of(2))
+    _settle(tables, plan_of(2), is_open=True)
+    assert ROUTED not in tables.saved
+    assert CLOSED not in tables.saved
 
 
 def test_docker_user_can_refuse_clients_of_published_ports() -> None:
@@ -35,7 +97,7 @@ def test_docker_user_can_refuse_clients_of_published_ports() -> None:
             tables.restore(f"*filter\n{published.replace('-A', '-I', 1)}\nCOMMIT\n")
         tables.restore(iptables_rules.render_restore_input(tables.saved, plan_of(2), "eth0") or "")
         entered = [row for row in tables.tables["filter"] if row.startswith("-A FORWARD ")]
-        assert entered == ["-A FORWARD -j DOCKER-USER", published]
+        assert entered == [_FIRST, "-A FORWARD -j DOCKER-USER", published]
         assert iptables_rules.render_restore_input(tables.saved, plan_of(2), "eth0") is None
 
 
@@ -51,7 +113,7 @@ def test_the_nodes_own_addresses_are_opened_if_other_rules_may_drop(rule: str, e
     tables = FakeTables(_BARE.replace(":INPUT ACCEPT [0:0]", rule))
     tables.restore(iptables_rules.render_restore_input(tables.saved, plan_of(2), "eth0") or "")
     jump = f"-A INPUT -d 10.244.0.0/24 -j {INPUT}"
-    assert [row for row in tables.tables["filter"] if row.startswith("-A INPUT ")][:1] == [jump][: int(entered)]
+    assert [row for row in tables.tables["filter"] if row.startswith("-A INPUT ")][1:2] == [jump][: int(entered)]
     assert iptables_rules.render_restore_input(tables.saved, plan_of(2), "eth0") is None
 
 
@@ -62,7 +124,7 @@ def test_the_nodes_own_addresses_are_opened_if_other_rules_may_drop(rule: str, e
 def test_an_open_network_of_docker_28_does_not_undo_the_policy(ipv6, policy, is_open, dropped) -> None:
     opening = ":DOCKER - [0:0]\n-A DOCKER ! -i hivemind0 -o hivemind0 -j ACCEPT\n" if is_open else ""
     tables = FakeTables(_DOCKER.replace("DROP", policy).replace("-A FORWARD", f"{opening}-A FORWARD"))
-    plan = replace(plan_of(2), subnet="fd12::/64", ranges=("fd12::/48",)) if ipv6 else plan_of(2)
+    plan = _make_plan(ipv6=ipv6)
     tables.restore(iptables_rules.render_restore_input(tables.saved, plan, "eth0") or "")
     rule = f"-A {PUBLISHED} ! -i hivemind0 -o hivemind0 -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT -j DROP"
     assert (f"{rule}\n" in tables.saved and f"-A FORWARD -j {PUBLISHED}\n" in tables.saved) == dropped
@@ -74,7 +136,7 @@ def test_without_docker_user_the_overlay_enters_from_forward() -> None:
     tables = FakeTables(_DROPPING)
     tables.restore(iptables_rules.render_restore_input(tables.saved, plan_of(2), "eth0") or "")
     entered = {row for row in tables.tables["filter"] if row.startswith("-A FORWARD ")}
-    assert entered == {f"-A FORWARD -j {CHAIN}", f"-A FORWARD -j {PUBLISHED}"}
+    assert entered == {_FIRST, f"-A FORWARD -j {CHAIN}", f"-A FORWARD -j {PUBLISHED}"}
     assert "DOCKER" not in tables.saved
 
 

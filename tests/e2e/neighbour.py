@@ -1,0 +1,46 @@
+"""A machine in the lab's network that routes container addresses through a node."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from itertools import compress
+
+from tests.lab.commands import in_netns
+from tests.lab.host import Host
+from tests.lab.lab import Lab
+
+_ADDRESS6 = "fd99::1"
+
+
+class Neighbour:
+    """The lab's switch as a client. `addresses` are its IPv4 address and, if the hosts have IPv6, its IPv6 address."""
+
+    def __init__(self, lab: Lab) -> None:
+        self._switch = lab.switch
+        self._netns = lab.place.switch
+        self.addresses = [lab.place.gateway]
+        if lab.switch.hosts.ipv6:
+            in_netns(self._netns, ["sysctl", "-qw", "net.ipv6.conf.br0.disable_ipv6=0"])
+            in_netns(self._netns, ["ip", "address", "replace", f"{_ADDRESS6}/64", "dev", "br0", "nodad"])
+            self.addresses.append(_ADDRESS6)
+
+    def reaches(self, address: str, port: int = 80, *, via: Host | None = None) -> bool:
+        """Return whether a web server responds at `address`, which is routed through the host `via` meanwhile."""
+        if via is None:
+            return self._fetch(address, port)
+        router = self._switch.address6(via.number) if ":" in address else via.address
+        in_netns(self._netns, ["ip", "route", "add", address, "via", router])
+        try:
+            return self._fetch(address, port)
+        finally:
+            in_netns(self._netns, ["ip", "route", "del", address])
+
+    def list_reached(self, targets: Sequence[tuple[str, int]], via: Host) -> list[tuple[str, int]]:
+        """Return the (address, port) pairs that respond through the host `via`. All addresses must differ."""
+        with ThreadPoolExecutor(len(targets)) as pool:
+            return list(compress(targets, pool.map(lambda target: self.reaches(*target, via=via), targets)))
+
+    def _fetch(self, address: str, port: int) -> bool:
+        command = ["busybox", "nc", "-w", "2", address, str(port)]
+        return "200 OK" in in_netns(self._netns, command, stdin="GET /hostname HTTP/1.0\r\n\r\n", check=False)
