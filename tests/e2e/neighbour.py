@@ -25,12 +25,17 @@ class Neighbour:
             in_netns(self._netns, ["ip", "address", "replace", f"{_ADDRESS6}/64", "dev", "br0", "nodad"])
             self.addresses.append(_ADDRESS6)
 
+    def move_to(self, address: str) -> None:
+        """Route from an additional IPv4 address, in another /24."""
+        in_netns(self._netns, ["ip", "address", "add", f"{address}/24", "dev", "br0"])
+        self.addresses[0] = address
+
     def reaches(self, address: str, port: int = 80, *, via: Host | None = None) -> bool:
         """Return whether a web server responds at `address`, which is routed through the host `via` meanwhile."""
         if via is None:
             return self._fetch(address, port)
         router = self._switch.address6(via.number) if ":" in address else via.address
-        in_netns(self._netns, ["ip", "route", "add", address, "via", router])
+        in_netns(self._netns, ["ip", "route", "add", address, "via", router, "src", self.addresses[":" in address]])
         try:
             return self._fetch(address, port)
         finally:

@@ -22,7 +22,6 @@ from tests.lab.engines import INSTALLED, RELEASES, EngineRelease, why_no_release
 from tests.lab.host import Host
 from tests.lab.host_network import Firewall, HostNetwork
 from tests.lab.lab import Lab
-from tests.lab.place import fresh_place
 from tests.support.released import RELEASES as VERSIONS
 from tests.support.released import released_program
 from tests.support.waiting import wait_until
@@ -249,10 +248,16 @@ def test_ports_are_closed_with_every_firewall(site: Site, firewall: Firewall, po
 @pytest.mark.parametrize("inside", [None, "10.244", "10.245"])
 def test_other_ways_to_a_container_are_closed(tmp_path: Path, inside: str | None) -> None:
     """Also if the LAN lies within a range of the overlay, which makes the neighbour look like a container."""
-    options = ["--overlay-range", "10.244.0.0/16", "--service-range", "10.245.0.0/16"]
-    with Lab(1, place=fresh_place(inside)) as lab, LabCluster(lab, data_dir=tmp_path, options=options) as cluster:
+    options = ["--overlay", "host-gw"] if inside else []
+    with Lab(1) as lab, LabCluster(lab, data_dir=tmp_path, options=options) as cluster:
         site = Site(cluster)
+        if inside:
+            site.host.exec("ip", "address", "add", f"{inside}.200.11/24", "dev", "eth0")
+            site.neighbour.move_to(f"{inside}.200.1")
+            wait_until(lambda: site.neighbour.reaches(f"{inside}.200.11", reached.PUBLISHED), _TIMEOUT_S, "the port")
         site.wait_closed()
+
+        assert not inside or site.neighbour.reaches(f"{inside}.200.11", reached.PUBLISHED)
 
         # A VPN's rule precedes all others.
         site.host.exec("iptables", "-I", "FORWARD", "-i", "eth0", "-j", "ACCEPT")

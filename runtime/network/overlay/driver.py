@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from consensus.model.overlay_network import IPV6, Capability, OverlayMode, OverlayReport, OverlayStatus
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
-from runtime.engine.docker.networks import DockerEngineNetworks
+from runtime.engine.docker.networks import DockerEngineNetworks, NetworkSpec, NetworkState
 from runtime.engine.errors import EngineError, EngineUnavailable
 from runtime.network.overlay import reconciler
 from runtime.network.overlay.attachment import NetworkAttachment, NetworkNotReady
@@ -262,7 +262,7 @@ class OverlayController:
             underlay = reconciler.get_underlay_link(actual.links, wanted.local_address)
             problems += await self._iptables.ensure_rules(wanted, underlay.name, self._open_routing.open_versions)
             spec = self._network.spec(wanted, reconciler.planned_mtu(wanted, actual.links))
-            if await self._network.ensure_network(network, spec):
+            if await self._ensure_network(network, spec):
                 network, actual = None, await self._kernel.read_state()
             if network is not None and spec.subnet6 and network.spec.subnet6 != spec.subnet6:
                 problems.append(_NO_IPV6_YET)
@@ -280,6 +280,21 @@ class OverlayController:
         return self._make_report(
             *wanted.problems, *problems, *unroutable, *self._names.problems(), *self._probes.problems()
         )
+
+    async def _ensure_network(self, existing: NetworkState | None, spec: NetworkSpec) -> bool:
+        """Create the engine's network unless `existing` can be used, and return whether it was created.
+
+        Docker's nftables back end refuses a network while IP forwarding is off. Forwarding is not enabled beforehand,
+        because the iptables back end sets the FORWARD policy to DROP only if it enables forwarding itself.
+        """
+        try:
+            return await self._network.ensure_network(existing, spec)
+        except EngineUnavailable:
+            raise
+        except EngineError as error:
+            log.info("overlay_network_refused", reason=str(error))
+        await self._kernel.enable_ip_forwarding(ipv6=bool(spec.subnet6))
+        return await self._network.ensure_network(await self._network.find(), spec)
 
     def _make_report(self, *reasons: str) -> OverlayReport:
         status = OverlayStatus.DEGRADED if reasons else OverlayStatus.CONNECTED

@@ -52,6 +52,7 @@ class Machine:
         self.broken: OverlayError | EngineError | None = None
         self.has_iptables = True
         self.strict = False
+        self.awaits_forwarding = False
         self.notify: Callable[[], None] = lambda: None
         self.decision: RoutingDecision | None = None
 
@@ -92,6 +93,7 @@ class Machine:
 
     async def enable_ip_forwarding(self, *, ipv6: bool = False) -> None:
         await trio.lowlevel.checkpoint()
+        self.awaits_forwarding = False
 
     async def has_strict_rp_filter(self, link: str) -> bool:
         await trio.lowlevel.checkpoint()
@@ -122,6 +124,8 @@ class Machine:
 
     async def create(self, spec: NetworkSpec) -> None:
         await trio.lowlevel.checkpoint()
+        if self.awaits_forwarding:
+            raise EngineError("forwarding is disabled")
         assert spec.name not in self.found
         self.found[spec.name] = NetworkState(spec, ())
         pairs = ((spec.subnet, spec.gateway), (spec.subnet6, spec.gateway6))
@@ -520,6 +524,13 @@ async def test_no_container_gets_another_network_after_a_prune(
                 await trio.sleep(0.07)
         await trio.sleep(1)
         assert await overlay.get_container_network() == NetworkAttachment(NETWORK, ("10.244.0.1",))
+
+
+async def test_forwarding_is_enabled_for_an_engine_that_requires_it(autojump_clock: trio.abc.Clock) -> None:
+    machine = Machine()
+    machine.awaits_forwarding = True
+    async with running(founded(), machine) as overlay:
+        assert await overlay.get_container_network() is not None
 
 
 _ACCEPTING = _RULES.replace("DROP", "ACCEPT")
