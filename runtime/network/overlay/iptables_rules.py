@@ -55,6 +55,7 @@ OWN_CHAINS = (CHAIN, PUBLISHED, INPUT, ROUTED, CLOSED)
 USER_CHAIN = "DOCKER-USER"
 _TRANSLATED = "-m conntrack --ctstate DNAT"
 _UNTRANSLATED = "-m conntrack ! --ctstate DNAT"
+_ESTABLISHED = "-m conntrack --ctstate RELATED,ESTABLISHED"
 _NEW = "-m conntrack ! --ctstate RELATED,ESTABLISHED"
 _PROXY_PORTS = "1024:65535"
 """The ports among which the kernel chooses for the proxy's sockets on the gateway address."""
@@ -104,12 +105,16 @@ def make_filter_table_rules(plan: OverlayPlan, underlay: str, *, is_open: bool =
 
 
 def make_published_port_rules(plan: OverlayPlan) -> list[str]:
-    """Return the rules of `PUBLISHED`, which accept clients' packets to containers on any node, and the replies."""
-    return [
-        f"-A {PUBLISHED} {direction} {range_} {_TRANSLATED} -j ACCEPT"
-        for range_ in sorted(plan.ranges)
-        for direction in ("-d", "-s")
-    ]
+    """Return the rules of `PUBLISHED`, which accept clients' packets to containers on any node, and the replies.
+
+    They also accept the established connections of admitted machines, for which Docker may have no iptables rules.
+    """
+    rules = []
+    for range_ in sorted(plan.ranges):
+        rules += [f"{direction} {range_} {_TRANSLATED}" for direction in ("-d", "-s")]
+        rules += [f"{source}-d {range_} {_ESTABLISHED}" for source in _match_admitted_networks(plan, "-s")]
+        rules += [f"-s {range_} {target}{_ESTABLISHED}" for target in _match_admitted_networks(plan, "-d")]
+    return [f"-A {PUBLISHED} {rule} -j ACCEPT" for rule in rules]
 
 
 def _make_closing_rules(chain: str, plan: OverlayPlan, *, asks_user_chain: bool = False) -> list[str]:
@@ -136,7 +141,7 @@ def _make_closing_rules(chain: str, plan: OverlayPlan, *, asks_user_chain: bool 
         ]
         rules.append(f"{gateway} {_UNTRANSLATED} -j RETURN")
     rules += [f"-j {USER_CHAIN}"] if asks_user_chain else []
-    rules += [f"{source}-j ACCEPT" for source in _match_admitted_sources(plan)]
+    rules += [f"{source}-j ACCEPT" for source in _match_admitted_networks(plan, "-s")]
     return [f"-A {chain} {rule}" for rule in (*rules, "-j DROP")]
 
 
@@ -155,10 +160,10 @@ def _list_container_networks(plan: OverlayPlan) -> list[str]:
     return list(map(str, parts))
 
 
-def _match_admitted_sources(plan: OverlayPlan) -> list[str]:
+def _match_admitted_networks(plan: OverlayPlan, option: str) -> list[str]:
     """Return a condition for each admitted network of the plan's IP version. iptables-save omits that of a /0."""
     networks = (each for each in plan.routed_from or () if (":" in each) == (":" in plan.subnet))
-    return ["" if each.endswith("/0") else f"-s {each} " for each in networks]
+    return ["" if each.endswith("/0") else f"{option} {each} " for each in networks]
 
 
 def make_input_chain_rules(plan: OverlayPlan, underlay: str) -> list[str]:
@@ -182,7 +187,7 @@ def make_raw_table_rules(plan: OverlayPlan, underlay: str) -> list[str]:
     """Return the rules of `CHAIN` in the raw table."""
     links = _list_inter_node_links(plan, underlay)
     from_nodes = [f"-s {range_} -i {link} " for range_ in sorted(plan.ranges) for link in links]
-    return [f"-A {CHAIN} {source}-j ACCEPT" for source in (*from_nodes, *_match_admitted_sources(plan))]
+    return [f"-A {CHAIN} {source}-j ACCEPT" for source in (*from_nodes, *_match_admitted_networks(plan, "-s"))]
 
 
 def make_nat_table_rules(plan: OverlayPlan) -> list[str]:
