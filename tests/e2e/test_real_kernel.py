@@ -1,7 +1,8 @@
 """The life of a node on Debian 13 with its own kernel, behind a real firewall: from the install to the uninstall.
 
-The hosts of the other tests share this machine's kernel, which may have all modules built in or loaded. The tests of a
-machine run in this order, and each needs the ones before it. The command line runs on this machine, as on a laptop.
+The hosts of the other tests share this machine's kernel, which may have all modules built in or loaded, and cgroup v1.
+The tests of a machine run in this order, and each needs the ones before it. The command line runs on this machine, as
+on a laptop.
 """
 
 from __future__ import annotations
@@ -18,6 +19,8 @@ from pathlib import Path
 
 import pytest
 
+from runtime.engine.docker.build_step_cgroups import MAX_PROCESSES
+from runtime.engine.system_reserve import SLICE, default_reserve
 from tests.e2e.installing import ROOT, typed
 from tests.e2e.packing import INSTALL, pack_program
 from tests.lab.commands import LabError, run
@@ -68,6 +71,30 @@ networks:
 volumes:
   data:
 """
+MIB = 2**20
+HELD_MIB, LIMIT_MIB, LIMIT_PIDS, LIMIT_CORES = 24, 64, 30, 0.25
+LOAD = f"""\
+services:
+  busy:
+    image: {{base}}
+    command:
+      - sh
+      - -c
+      - |
+        (for each in `seq {2 * LIMIT_PIDS}`; do sleep 120 & done; wait)
+        kill -KILL -1; sleep 1
+        dd if=/dev/zero bs={HELD_MIB}M count=1 | while :; do echo . >>/data/log; done
+    stop_grace_period: 0s
+    volumes: ["data:/data"]
+    mem_limit: {LIMIT_MIB}m
+    pids_limit: {LIMIT_PIDS}
+    cpus: {LIMIT_CORES}
+volumes:
+  data:
+x-hivemind:
+  backup: {{{{max_freeze: 60s, images: false}}}}
+"""
+"""A service that reaches its process limit once, and then holds memory and writes as fast as its CPU limit allows."""
 
 
 @dataclass(frozen=True)
@@ -133,6 +160,15 @@ class Node:
 
     def execute(self, service: str, script: str) -> str:
         return self.hivemind("exec", "-n", "shop", service, "sh", "-c", script)
+
+    def find_cgroup(self, stack: str) -> str:
+        """Returns the cgroup directory of a stack's only container."""
+        (container,) = self.read("ps", "-n", stack)
+        return f"/sys/fs/cgroup/{SLICE}/docker-{container['engine_id']}.scope"
+
+    def read_counter(self, file: str, name: str) -> int:
+        """Returns a number from a cgroup file with lines such as `max 3`."""
+        return int(dict(line.split() for line in self.machine.shell(f"cat {file}").splitlines())[name])
 
     def ask_doctor(self, check: str) -> list[dict[str, str]]:
         """Returns the findings of one check."""
@@ -204,6 +240,121 @@ def test_a_project_is_built_from_an_image_of_a_registry_with_tokens(node: Node) 
     assert ("", ["repository:library/base:pull"]) in node.registry.tokens.asked
     wait_for_page(f"http://{node.machine.address}:8080/")
     assert node.execute("db", "echo kept >/data/file && cat /sys/fs/cgroup/memory.max") == str(64 * 2**20)
+
+
+def test_the_kernel_enforces_the_limits_of_a_container(node: Node) -> None:
+    (file := node.folder / "load.yaml").write_text(LOAD.format(base=node.registry.put_image("library/load:1")))
+    node.hivemind("stack", "deploy", "-f", str(file), "load")
+    group = node.find_cgroup("load")
+    limits = node.machine.shell(f"cd {group} && cat memory.max pids.max cpu.max").split()
+    assert limits == [str(LIMIT_MIB * MIB), str(LIMIT_PIDS), str(round(LIMIT_CORES * 100_000)), "100000"]
+    wait_until(lambda: node.read_counter(f"{group}/pids.events", "max"), WAIT_S, "a refused fork", poll_s=2)
+    wait_until(lambda: node.read_counter(f"{group}/cpu.stat", "nr_throttled"), WAIT_S, "throttling", poll_s=2)
+
+
+def test_usage_is_read_from_the_cgroup(node: Node) -> None:
+    group = node.find_cgroup("load")
+    wait_until(lambda: node.read_counter(f"{group}/memory.stat", "anon") >= HELD_MIB * MIB, WAIT_S, "dd", poll_s=2)
+
+    def is_plausible(cores: float | None, memory_bytes: float | None) -> bool:
+        return 0 < (cores or 0) < 2 * LIMIT_CORES and HELD_MIB * MIB <= (memory_bytes or 0) < LIMIT_MIB * MIB
+
+    def read_current() -> list[dict[str, float]]:
+        rows = [each["metrics"] for each in node.read("stats", "-n", "load")]
+        # Rows without a limit come from the history, when the engine responds too late.
+        return [each for each in rows if each["memory_limit"] == LIMIT_MIB * MIB]
+
+    def read_history() -> list[tuple[float | None, float | None]]:
+        series = node.read("api", "GET", "/history?app=load/busy&step=15s")["series"]
+        return [sample for each in series for sample in zip(each["cpu"], each["memory"], strict=True)]
+
+    wait_until(
+        lambda: any(is_plausible(each["cpu_usage"] / 100, each["memory_usage"]) for each in read_current()),
+        WAIT_S,
+        lambda: f"the current usage: {node.read('stats', '-n', 'load')}",
+        poll_s=5,
+    )
+    wait_until(
+        lambda: any(is_plausible(*sample) for sample in read_history()),
+        WAIT_S,
+        lambda: f"the usage history: {read_history()}",
+        poll_s=5,
+    )
+
+
+def wait_for_writes(node: Node) -> None:
+    before = node.hivemind("exec", "-n", "load", "busy", "wc", "-c", "/data/log")
+    wait_until(lambda: node.hivemind("exec", "-n", "load", "busy", "wc", "-c", "/data/log") != before, WAIT_S, poll_s=2)
+
+
+def test_a_backup_freezes_the_writer_and_thaws_it(node: Node) -> None:
+    (passphrase := node.folder / "passphrase").write_text("a long enough passphrase")
+    node.machine.shell("mkdir /srv/backups")
+    schedules = ("--schedule", "off", "--verify-schedule", "off")
+    node.hivemind("backup", "init", "/srv/backups", "--passphrase-file", str(passphrase), *schedules)
+    # A backup reports this method only if the kernel confirmed the freeze.
+    assert [each["consistency"] for each in node.read("backup", "run", "load")] == ["frozen"]
+    assert node.read_counter(f"{node.find_cgroup('load')}/cgroup.events", "frozen") == 0
+    wait_for_writes(node)
+
+
+def test_the_next_daemon_ends_a_freeze_after_the_whole_service_was_killed(node: Node) -> None:
+    group = node.find_cgroup("load")
+    node.machine.shell(f"echo 1 >{group}/cgroup.freeze")
+    wait_until(lambda: node.read_counter(f"{group}/cgroup.events", "frozen"), WAIT_S, "the freeze", poll_s=1)
+    node.machine.shell("echo 1 >/sys/fs/cgroup$(systemctl show -P ControlGroup hivemind)/cgroup.kill")
+    wait_until(lambda: not node.read_counter(f"{group}/cgroup.events", "frozen"), WAIT_S, "the thaw", poll_s=2)
+    assert wait_until(lambda: node.find_cgroup("load"), WAIT_S, "the API", poll_s=2, errors=(LabError,)) == group
+    wait_for_writes(node)
+    node.hivemind("stack", "rm", "load", "--volumes")
+
+
+def test_the_steps_of_a_build_are_limited(node: Node) -> None:
+    # The daemon limits a step after it has started, and writes this file last.
+    wait = f"until grep -qx {MAX_PROCESSES} /sys/fs/cgroup/pids.max; do sleep 1; done"
+    step = f"timeout {WAIT_S} sh -c '{wait}' && ! grep max /sys/fs/cgroup/memory.max /sys/fs/cgroup/cpu.max"
+    (folder := node.folder / "limited").mkdir()
+    (folder / "Dockerfile").write_text(f"FROM {node.registry.put_image('library/load:1')}\nRUN {step}\n")
+    node.hivemind("image", "build", "-t", "limited:1", str(folder))
+
+
+def run_until_killed(node: Node, name: str, size_mib: int, *options: str) -> str:
+    """Runs an app that allocates `size_mib`, deletes it when it has failed, and returns its container's message."""
+    hog = ("dd", "if=/dev/zero", "of=/dev/null", f"bs={size_mib}M", "count=1")
+    image = node.registry.put_image("library/load:1")
+    node.hivemind("run", "--detach", "--name", name, "--restart", "no", *options, image, *hog)
+
+    def list_messages() -> list[str]:
+        return [each["message"] for each in node.read("ps", "-a") if (each["app"], each["status"]) == (name, "failed")]
+
+    (message,) = wait_until(list_messages, WAIT_S, lambda: node.hivemind("ps", "-a"), poll_s=5)
+    node.hivemind("app", "rm", name)
+    return message
+
+
+def list_memory_alerts(node: Node) -> list[str]:
+    return [each["message"] for each in node.read("api", "GET", "/alerts")["alerts"] if each["kind"] == "out-of-memory"]
+
+
+def test_a_kill_at_the_limit_of_a_container_is_reported(node: Node) -> None:
+    message = run_until_killed(node, "limited", 2 * LIMIT_MIB, "--memory-limit", f"{LIMIT_MIB}Mi")
+    assert message.startswith("killed: it ran out of memory")
+    assert list_memory_alerts(node) == []
+
+
+def test_a_kill_at_the_limit_of_all_containers_raises_an_alert_and_spares_the_rest(node: Node) -> None:
+    machine = node.machine
+    total = int(machine.shell("grep MemTotal /proc/meminfo").split()[1]) * 1024
+    limit = int(machine.shell(f"cat /sys/fs/cgroup/{SLICE}/memory.max"))
+    assert limit == pytest.approx(total - default_reserve("memory", total), abs=MIB)
+    list_pids = "systemctl show -P MainPID hivemind docker && pgrep -x httpd --parent $(pgrep -d, containerd-shim)"
+    before = machine.shell(list_pids)
+
+    message = run_until_killed(node, "unlimited", limit // MIB + LIMIT_MIB)
+    assert message.startswith("killed: the node ran out of memory for containers")
+    (alert,) = wait_until(lambda: list_memory_alerts(node), WAIT_S, "the alert", poll_s=5)
+    assert alert.startswith(f"the containers of node {machine.name} together ran out of memory")
+    assert machine.shell(list_pids) == before
 
 
 def wait_for_page(*curl: str) -> None:

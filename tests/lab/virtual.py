@@ -5,8 +5,8 @@
         lab.machine(1).reboot()
 
 The machines are at the lab's switch, so they reach only each other and `lab.place.observer`. Commands take the way of
-qemu's guest agent, which no firewall closes. Without /dev/kvm the processor is emulated, and ten times as slow: do in
-`prepare` whatever needs no kernel.
+qemu's guest agent, which no firewall closes. If KVM is missing or fails, or with HIVEMIND_TEST_EMULATE=1, the processor
+is emulated, and ten times as slow: do in `prepare` whatever needs no kernel.
 """
 
 from __future__ import annotations
@@ -35,6 +35,10 @@ from tests.lab.switch import Switch
 _QEMU = "qemu-system-x86_64"
 _MEMORY = "2G"
 _BOOT_S, _COMMAND_S, _ANSWER_S, _POLL_S = 900.0, 2400.0, 120.0, 0.5
+_KVM_BOOT_S = 120.0
+"""A boot with KVM takes seconds. Nested KVM can also hang without reporting an error."""
+_KVM_ERRORS = ("KVM internal error", "KVM: entry failed", "kvm run failed")
+"""Messages after which qemu pauses the machine and keeps running."""
 _BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
 
 
@@ -44,6 +48,10 @@ def why_no_virtual_machines() -> str | None:
         return "virtual machines need an x86-64 processor"
     missing = [program for program in (_QEMU, "qemu-img", "mkfs.ext4") if shutil.which(program) is None]
     return f"virtual machines need {', '.join(missing)}" if missing else why_no_debian()
+
+
+def _can_try_kvm() -> bool:
+    return os.environ.get("HIVEMIND_TEST_EMULATE") != "1" and os.access("/dev/kvm", os.R_OK | os.W_OK)
 
 
 class VirtualMachine:
@@ -77,8 +85,10 @@ class VirtualMachine:
         if self.shell(_BOOT_ID) == before:
             raise LabError(f"{self.name} has not rebooted")
 
-    def start(self, disk: Path, root: Path, switch: Switch, port: str) -> None:
-        """Boots the kernel of `root` on a copy of `disk`, with its network card at `port` of the switch."""
+    def start(self, disk: Path, root: Path, switch: Switch, port: str, *, uses_kvm: bool) -> None:
+        """Boots the kernel of `root` on a new copy of `disk`, with its network card at `port` of the switch."""
+        self.stop()
+        shutil.rmtree(self.folder, ignore_errors=True)
         self.folder.mkdir()
         own = self.folder / "disk.qcow2"
         run(["qemu-img", "create", "-q", "-f", "qcow2", "-F", "raw", "-b", disk, own])
@@ -86,7 +96,7 @@ class VirtualMachine:
         credential = f"systemd.set_credential_binary=network.network.lan:{base64.b64encode(network.encode()).decode()}"
         kernel = f"root=/dev/vda rw console=ttyS0 quiet systemd.hostname={self.name} {credential}"
         kernel += " systemd.getty_auto=no systemd.mask=getty.target"
-        if os.access("/dev/kvm", os.R_OK | os.W_OK):
+        if uses_kvm:
             processor = ["-accel", "kvm", "-cpu", "host"]
         else:
             processor = ["-accel", "tcg"]
@@ -108,10 +118,14 @@ class VirtualMachine:
         with (self.folder / "qemu.log").open("wb") as log:
             self._qemu = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
-    def wait_for_boot(self) -> None:
+    def wait_for_boot(self, timeout_s: float = _BOOT_S) -> None:
+        """Returns when the system has started its services. Raises LabError, at once if qemu or KVM has failed."""
+
         def answers() -> bool:
-            if self._qemu is None or self._qemu.poll() is not None:
-                raise LabError(f"{self.name} is off: {(self.folder / 'qemu.log').read_text()}")
+            is_off = self._qemu is None or self._qemu.poll() is not None
+            log = (self.folder / "qemu.log").read_text()
+            if is_off or any(error in log for error in _KVM_ERRORS):
+                raise LabError(f"{self.name} has stopped: {log}")
             try:
                 self._ask("guest-ping", {}, timeout_s=5)
             except LabError:
@@ -119,7 +133,7 @@ class VirtualMachine:
             return True
 
         try:
-            wait_for(answers, _BOOT_S, f"the boot of {self.name}", _POLL_S)
+            wait_for(answers, timeout_s, f"the boot of {self.name}", _POLL_S)
         except LabError as error:
             raise LabError(f"{error}\n{self._read_console()[-2000:]}") from None
         self.shell("systemctl is-system-running --wait", check=False)
@@ -183,11 +197,9 @@ class VirtualLab:
             write_disk(self._system, disk, self._write_settings)
             cleanup.callback(self._switch.down, ())
             self._switch.up()
-            for number, machine in enumerate(self.machines, 1):
-                cleanup.callback(machine.stop)
-                machine.start(disk, self._system.make_root(), self._switch, self._switch.add_tap(number))
             for machine in self.machines:
-                machine.wait_for_boot()
+                cleanup.callback(machine.stop)
+            self._boot(disk, [self._switch.add_tap(number) for number in range(1, len(self.machines) + 1)])
             self._cleanup = cleanup.pop_all()
         return self
 
@@ -195,6 +207,22 @@ class VirtualLab:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self._cleanup.close()
+
+    def _boot(self, disk: Path, ports: list[str]) -> None:
+        """Boots all machines with KVM, or with emulation if that fails. Raises LabError."""
+
+        def boot(*, uses_kvm: bool) -> None:
+            for machine, port in zip(self.machines, ports, strict=True):
+                machine.start(disk, self._system.make_root(), self._switch, port, uses_kvm=uses_kvm)
+            for machine in self.machines:
+                machine.wait_for_boot(_KVM_BOOT_S if uses_kvm else _BOOT_S)
+
+        if _can_try_kvm():
+            try:
+                return boot(uses_kvm=True)
+            except LabError as error:
+                print(f"KVM has failed, so the processor is emulated: {error}")
+        return boot(uses_kvm=False)
 
     def _write_settings(self, root: Path) -> None:
         self._prepare(root)
