@@ -8,6 +8,7 @@ builds               builds images; `buildkit_log` formats a build's log
 build_session        serves BuildKit's calls for a build's context, secrets and registry tokens; `grpc_server` and
                      `protobuf` are its transport, `file_sync` sends the files that `build_context_files` indexes, and
                      `ssh_agent` is the SSH agent for build steps
+session_tunnel       opens a session's connection, as a gRPC call or with `POST /session`
 pushes               tags images, and pushes them to a registry
 cgroup_placement     puts containers into the parent cgroup that protects the node's reserved memory and pids
 build_step_cgroups   limits BuildKit's steps through cgroups, since BuildKit accepts no limits

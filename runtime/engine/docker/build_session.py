@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from functools import partial
+from typing import TYPE_CHECKING
 from urllib.parse import unquote_plus
 
 import anyio.to_thread
@@ -45,6 +46,9 @@ from runtime.engine.docker.protobuf import (
 )
 from runtime.engine.docker.ssh_agent import PrivateKey, SshAgent
 from runtime.engine.docker_api.network_stream import BrokenConnection, NetworkStream
+
+if TYPE_CHECKING:
+    from runtime.engine.docker.session_tunnel import SessionTunnel
 
 DIFF_COPY = "/moby.filesync.v1.FileSync/DiffCopy"
 _SERVING = encode_message({1: 1})
@@ -149,7 +153,7 @@ def _forward_to_ssh_agent(agent: SshAgent, message: bytes) -> Replies:
         return [Status(UNKNOWN, str(error))]
 
 
-async def serve_session(stream: NetworkStream, session: BuildSession) -> str:
+async def serve_session(stream: NetworkStream | SessionTunnel, session: BuildSession) -> str:
     """Serve the engine's gRPC calls until the connection ends, and return the reason why it ended."""
     data = b""
     try:

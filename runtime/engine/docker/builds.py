@@ -25,6 +25,10 @@ from runtime.engine.image_build import BuildOptions
 
 _SINCE_BUILDKIT = (1, 39)
 _SINCE_RESERVED_SPACE = (1, 48)
+_NO_SESSION = (
+    "this build needs a BuildKit session, which the engine refuses: a proxy in front of its socket must allow gRPC over"
+    " HTTP/2 (Docker 29.2 and later) or POST /session"
+)
 
 LogCallback = Callable[[str], Awaitable[None]]
 """A callback that receives one line of the build log."""
@@ -105,7 +109,7 @@ class DockerBuilds(ImagePusher):
                 if inputs is not None and session_id is not None:
                     context, params["remote"] = None, "client-session"
                 elif context is None:
-                    raise BuildFailed("this build needs a session: allow POST /session in the proxy of the engine")
+                    raise BuildFailed(_NO_SESSION)
                 documents = self._docker.images.build(context, session=session_id, **params)
                 await stack.enter_async_context(documents)
                 async for document in documents:
@@ -125,33 +129,34 @@ class DockerBuilds(ImagePusher):
     @asynccontextmanager
     async def _serve_buildkit_session(self, session: BuildSession, show: LogCallback) -> AsyncIterator[str | None]:
         """Serve `session` while the context is open. Yields its id, or None if the engine accepts no session."""
-        session_id, opened = secrets.token_hex(12), None
-        try:
-            if self.has_buildkit:
-                key = session_id if session.inputs is None else session.inputs.cache_key
-                opened = await self._docker.images.open_session(session_id, method=DIFF_COPY, shared_key=key)
-        except DockerConnectionError:
-            raise
-        except DockerError as error:
-            # Proxies of the engine's socket often forbid sessions. Images that are on the node need none.
-            await show(f"base images may not be found, since the engine refuses a session: {error.message}")
-        if opened is None:
-            yield None
-            return
-        answer, stream = opened
+        # An idle daemon does not load the HTTP/2 client.
+        from runtime.engine.docker.session_tunnel import SessionRefused, open_session_stream
 
-        async def serve() -> None:
-            await show(f"the session with the engine has ended: {await serve_session(stream, session)}")
+        session_id, stream = secrets.token_hex(12), None
+        key = session_id if session.inputs is None else session.inputs.cache_key
+        async with AsyncExitStack() as cleanup:
+            try:
+                if self.has_buildkit:
+                    stream = await open_session_stream(
+                        self._docker, cleanup, session_id, method=DIFF_COPY, shared_key=key
+                    )
+            except SessionRefused as error:
+                # Proxies of the engine's socket often forbid sessions. Images that are on the node need none.
+                await show(f"base images may not be found, since the engine refuses a session: {error}")
+            if stream is None:
+                yield None
+                return
 
-        try:
-            async with anyio.create_task_group() as tasks:
-                tasks.start_soon(serve)
-                yield session_id
-                tasks.cancel_scope.cancel()
-        except ExceptionGroup as group:
-            raise group.exceptions[0] from group.exceptions[0].__cause__
-        finally:
-            await answer.aclose()
+            async def serve() -> None:
+                await show(f"the session with the engine has ended: {await serve_session(stream, session)}")
+
+            try:
+                async with anyio.create_task_group() as tasks:
+                    tasks.start_soon(serve)
+                    yield session_id
+                    tasks.cancel_scope.cancel()
+            except ExceptionGroup as group:
+                raise group.exceptions[0] from group.exceptions[0].__cause__
 
     async def prune_build_cache(self, keep_bytes: int = 0) -> None:
         """Prune the build cache down to `keep_bytes`, least recently used first. Raises EngineError.

@@ -41,6 +41,19 @@ class CallHandler(Struct, frozen=True):
     on_message: Callable[[bytes], Replies] = lambda message: ()
 
 
+def frame_message(message: bytes) -> bytes:
+    """Prefix an uncompressed gRPC message with its length."""
+    return b"\0" + len(message).to_bytes(4) + message
+
+
+def take_messages(received: bytearray) -> Iterator[bytes]:
+    """Remove the complete gRPC messages from the start of `received`, and yield them."""
+    while len(received) >= (end := _PREFIX_BYTES + int.from_bytes(received[1:_PREFIX_BYTES])):
+        message = bytes(received[_PREFIX_BYTES:end])
+        del received[:end]
+        yield message
+
+
 class _Call(Struct):
     handler: CallHandler
     queued: deque[Iterator[bytes | Status]]
@@ -57,13 +70,12 @@ class _Call(Struct):
             elif isinstance(reply, Status):
                 self.status = reply
             else:
-                self.unsent += b"\0" + len(reply).to_bytes(4) + reply
+                self.unsent += frame_message(reply)
 
     def receive(self, data: bytes) -> None:
         self.received += data
-        while len(self.received) >= (end := _PREFIX_BYTES + int.from_bytes(self.received[1:_PREFIX_BYTES])):
-            self.queued.append(iter(self.handler.on_message(bytes(self.received[_PREFIX_BYTES:end]))))
-            del self.received[:end]
+        for message in take_messages(self.received):
+            self.queued.append(iter(self.handler.on_message(message)))
 
 
 class GrpcServer:

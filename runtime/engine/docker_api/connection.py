@@ -45,9 +45,12 @@ class EngineConnection:
         self._host_header, self._prefix = place.netloc, place.path.rstrip("/")
         self.api, self._negotiated = NEWEST_API, False
         self.is_podman = False
-        ssl_context = ssl_context or (_make_ssl_context() if secure else None)
+        self._owns_ssl_context = secure and ssl_context is None
+        ssl_context = _make_ssl_context() if self._owns_ssl_context else ssl_context
         tcp = TcpAddress(place.hostname or "", place.port or (443 if secure else 80), ssl_context)
-        self._pool = ConnectionPool(partial(connect, rest if scheme == "unix" else tcp))
+        self._scheme = place.scheme
+        self._address = rest if scheme == "unix" else tcp
+        self._pool = ConnectionPool(partial(connect, self._address))
 
     async def request(
         self,
@@ -163,6 +166,20 @@ class EngineConnection:
             await answer.aclose()
             raise DockerError(answer.status, f"the engine did not upgrade the connection for {path}")
         return answer, answer.take_stream()
+
+    async def connect_for_http2(self, method: str, path: str) -> tuple[NetworkStream, list[tuple[str, str]]]:
+        """Open a raw connection for one HTTP/2 request, and return it with the request's pseudo-headers.
+
+        The caller must close the connection. Raises BrokenConnection.
+        """
+        address = self._address
+        if isinstance(address, TcpAddress) and self._owns_ssl_context:
+            # Over TLS, the handshake selects HTTP/2. The pool's context must not offer it.
+            context = _make_ssl_context()
+            context.set_alpn_protocols(["h2"])
+            address = address._replace(ssl_context=context)
+        target = {"method": method, "scheme": self._scheme, "authority": self._host_header, "path": self._prefix + path}
+        return await connect(address), [(f":{name}", value) for name, value in target.items()]
 
     async def aclose(self) -> None:
         """Close all connections."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import builtins
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any
 from urllib.parse import quote
 
@@ -120,18 +120,16 @@ class DockerImages:
             lambda: self._connection.open("POST", "/build", params=params, content=context, headers=headers)
         )
 
-    async def open_session(
-        self, session_id: str, *, method: str, shared_key: str
-    ) -> tuple[EngineResponse, NetworkStream]:
-        """Open a BuildKit session, the connection on which BuildKit calls back to the client during a build.
+    async def connect_for_grpc(self, method: str) -> tuple[NetworkStream, Sequence[tuple[str, str]]]:
+        """Open a connection for a call of BuildKit's gRPC API. See `EngineConnection.connect_for_http2`."""
+        return await self._connection.connect_for_http2("POST", method)
 
-        The caller must close it. BuildKit fetches files only through the gRPC `method` announced here, into the copy of
-        the context that it keeps for `shared_key`.
-        POST /session
+    async def open_session(self, headers: Mapping[str, str]) -> tuple[EngineResponse, NetworkStream]:
+        """Open the BuildKit session that `headers` describe. The caller must close the response.
+
+        Calls POST /session, which is deprecated since API 1.53.
         """
-        exposed = {"Uuid": session_id, "Grpc-Method": method, "Sharedkey": shared_key}
-        headers = {"Upgrade": "h2c", **{f"X-Docker-Expose-Session-{name}": value for name, value in exposed.items()}}
-        return await self._connection.upgrade("/session", headers=headers)
+        return await self._connection.upgrade("/session", headers={"Upgrade": "h2c", **headers})
 
     async def prune_builds(self, **params: Any) -> dict[str, Any]:
         """Delete the build cache that no running build uses.

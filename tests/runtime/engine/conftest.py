@@ -6,7 +6,6 @@ The Docker engine is at $HIVEMIND_TEST_DOCKER_HOST, which scripts/test --full se
 from __future__ import annotations
 
 import importlib.util
-import os
 import random
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
@@ -17,7 +16,7 @@ from msgspec import Struct
 
 from runtime.engine.base import ContainerSpec, Engine
 from runtime.engine.docker.engine import DockerEngine
-from runtime.engine.docker_api import Docker, DockerError
+from runtime.engine.docker_api import Docker
 from runtime.engine.process.engine import ProcessEngine
 
 _SUPPORT = Path(__file__).parents[2] / "support"
@@ -36,17 +35,6 @@ def _load_support(name: str) -> ModuleType:
 def images() -> ModuleType:
     """The module `tests/support/images.py`."""
     return _load_support("images")
-
-
-@pytest.fixture
-def docker_host() -> str:
-    """The Docker engine made for tests."""
-    host = os.environ.get("HIVEMIND_TEST_DOCKER_HOST")
-    if not host:
-        pytest.fail(
-            "a Docker test was selected, but HIVEMIND_TEST_DOCKER_HOST is not set (scripts/test --full sets it)"
-        )
-    return host
 
 
 @pytest.fixture
@@ -77,14 +65,11 @@ class Bench(Struct, frozen=True):
 
 
 @pytest.fixture(params=["process", pytest.param("docker", marks=pytest.mark.docker)])
-async def bench(
-    request: pytest.FixtureRequest, tmp_path: Path, images: ModuleType, loopback: str
-) -> AsyncIterator[Bench]:
+async def bench(request: pytest.FixtureRequest, tmp_path: Path, loopback: str) -> AsyncIterator[Bench]:
     """Each engine in turn. The containers of the test are removed at its end."""
     labels = {"hivemind.test": f"t{random.randrange(10**9)}"}
     if request.param == "docker":
         host = request.getfixturevalue("docker_host")
-        await _ensure_busybox(host, images)
 
         def open_engine() -> Engine:
             return DockerEngine(Docker(host))
@@ -102,15 +87,3 @@ async def bench(
     for volume in await engine.list_volumes(labels):
         await engine.remove_volume(volume.name)
     await engine.aclose()
-
-
-async def _ensure_busybox(host: str, images: ModuleType) -> None:
-    async with Docker(host) as docker:
-        try:
-            await docker.images.inspect(images.BUSYBOX_IMAGE)
-        except DockerError as error:
-            if error.status != 404:
-                raise
-            async with docker.images.import_image(images.busybox_archive()) as documents:
-                async for _ in documents:
-                    continue
