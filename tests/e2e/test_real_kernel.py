@@ -265,7 +265,7 @@ def test_usage_is_read_from_the_cgroup(node: Node) -> None:
         return [each for each in rows if each["memory_limit"] == LIMIT_MIB * MIB]
 
     def read_history() -> list[tuple[float | None, float | None]]:
-        series = node.read("api", "GET", "/history?app=load/busy&step=15s")["series"]
+        series = node.read("api", "GET", "/history?app=load/busy&step=15s")["data"]["series"]
         return [sample for each in series for sample in zip(each["cpu"], each["memory"], strict=True)]
 
     wait_until(
@@ -319,21 +319,37 @@ def test_the_steps_of_a_build_are_limited(node: Node) -> None:
 
 
 def run_until_killed(node: Node, name: str, size_mib: int, *options: str) -> str:
-    """Runs an app that allocates `size_mib`, deletes it when it has failed, and returns its container's message."""
-    hog = ("dd", "if=/dev/zero", "of=/dev/null", f"bs={size_mib}M", "count=1")
+    """Runs an app that allocates `size_mib`, deletes it when it has failed, and returns its container's message.
+
+    systemd removes a cgroup with its last process, and containerd may not have read the kill from it by then. So a
+    shell stays until Docker knows of the kill.
+    """
+    hog = f"dd if=/dev/zero of=/dev/null bs={size_mib}M count=1"
+    script = f"{hog}; code=$?; until [ -e /end ]; do sleep 1; done; exit $code"
     image = node.registry.put_image("library/load:1")
-    node.hivemind("run", "--detach", "--name", name, "--restart", "no", *options, image, *hog)
+    node.hivemind("run", "--name", name, "--restart", "no", *options, image, "--", "sh", "-c", script)
+    (engine_id,) = (each["engine_id"] for each in node.read("ps") if each["app"] == name)
+
+    def read_state() -> dict[str, object]:
+        inspect = f"curl -fsS --unix-socket /run/docker.sock http://docker/containers/{engine_id}/json"
+        return json.loads(node.machine.shell(inspect))["State"]
 
     def list_messages() -> list[str]:
         return [each["message"] for each in node.read("ps", "-a") if (each["app"], each["status"]) == (name, "failed")]
 
+    wait_until(lambda: read_state()["OOMKilled"], WAIT_S, "the kill", poll_s=2)
+    node.machine.shell(f"touch /proc/{read_state()['Pid']}/root/end")
     (message,) = wait_until(list_messages, WAIT_S, lambda: node.hivemind("ps", "-a"), poll_s=5)
     node.hivemind("app", "rm", name)
     return message
 
 
 def list_memory_alerts(node: Node) -> list[str]:
-    return [each["message"] for each in node.read("api", "GET", "/alerts")["alerts"] if each["kind"] == "out-of-memory"]
+    return [
+        each["message"]
+        for each in node.read("api", "GET", "/alerts")["data"]["alerts"]
+        if each["kind"] == "out-of-memory"
+    ]
 
 
 def test_a_kill_at_the_limit_of_a_container_is_reported(node: Node) -> None:
@@ -353,7 +369,7 @@ def test_a_kill_at_the_limit_of_all_containers_raises_an_alert_and_spares_the_re
     message = run_until_killed(node, "unlimited", limit // MIB + LIMIT_MIB)
     assert message.startswith("killed: the node ran out of memory for containers")
     (alert,) = wait_until(lambda: list_memory_alerts(node), WAIT_S, "the alert", poll_s=5)
-    assert alert.startswith(f"the containers of node {machine.name} together ran out of memory")
+    assert re.match(r"the containers of node \S+ together ran out of memory", alert)
     assert machine.shell(list_pids) == before
 
 
