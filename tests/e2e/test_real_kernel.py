@@ -429,6 +429,8 @@ def test_all_comes_back_after_a_reboot(node: Node) -> None:
 def test_the_uninstall_leaves_nothing_behind(node: Node) -> None:
     machine = node.machine
     node.hivemind("stack", "rm", "shop", "--volumes")
+    # The node deletes the data after the containers have stopped. The uninstall never deletes Docker's volumes.
+    wait_until(lambda: "hivemind" not in machine.shell("ls /var/lib/docker/volumes"), WAIT_S, "the deletion", poll_s=2)
     words = node.hivemind("cluster", "token", "--command").split()
     command = "curl -fsSk --pinnedpubkey PIN https://FIRST:4483/install | sh -s -- --uninstall"
     pin = words[words.index("--pinnedpubkey") + 1]
