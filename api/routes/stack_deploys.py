@@ -19,6 +19,7 @@ from api.views.stack import LazyStackView, apps_by_stack
 from api.views.stack_deploy import StackDeployDetail, StackDeployItem, make_stack_deploy_detail, make_stack_deploy_item
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import AdvanceStackDeploy
+from consensus.log.feature_levels import STORED_DECISIONS
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus, make_deploy_id
 from consensus.queries.stacks.stack_deploys import find_newest_deploy, find_rollback_checkpoint, list_deploys
 
@@ -87,9 +88,10 @@ async def _cancel_deploy(call: Call) -> None:
         rollback = await prepare_checkpoint_rollback(call, known, [], row)
         call.is_recovery = True
         await dry_run_plan(call, rollback.plan.changes, applied=False)
-    await call.propose(
-        AdvanceStackDeploy(stack=row.stack, number=row.number, version=row.version, status=status, message=message)
+    command = AdvanceStackDeploy(
+        stack=row.stack, number=row.number, version=row.version, status=status, message=message
     )
+    await call.propose(replace(command, cancels=call.state.feature_level >= STORED_DECISIONS))
 
 
 def _require_deploy(call: Call) -> StackDeploy:

@@ -155,7 +155,7 @@ async def recover_stack(call: Call) -> Response:
             raise Conflict(f"{'; '.join(losses)}: confirm this with --yes (`confirm` in the API)")
     row = await _submit(call, stack, plan, dry_run=body.dry_run) if plan.sources else None
     steps = [step for each in plan.items for step in _list_steps(state, each)]
-    if row is not None and (update := make_folder_update_step(state, row, call.now_s)) is not None:
+    if row is not None and (update := make_folder_update_step(state, row)) is not None:
         steps.append(update)
     return Response(
         StackRecovery(

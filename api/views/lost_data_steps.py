@@ -82,12 +82,12 @@ def make_constraint_step(state: State, stack: str, unmet: UnmetConstraint) -> Ne
     )
 
 
-def make_folder_update_step(state: State, row: Restore, recovered_at_s: float) -> NextStep | None:
+def make_folder_update_step(state: State, row: Restore) -> NextStep | None:
     """Return the step for project folders that are recovered from before the last deploy of files, if there are any."""
     stack = row.stack
     last = next((each for each in reversed(list_deploys(state, stack)) if not each.source.settings), None)
     # Only a deploy of files fills folders, and one after the recovery has done so.
-    if last is None or last.source.kind == "rollback" or last.created_at_s > recovered_at_s:
+    if last is None or last.source.kind == "rollback" or (row.is_swapped and last.creation.is_after(row.swap)):
         return None
     folders = [
         each.name

@@ -204,8 +204,8 @@ def _list_reasons_to_deploy(state: State, stack: SummaryInputs, entries: Sequenc
         yield make_deploy_step(state, name, text)
     if deleted := _list_deleted_services(state, name):
         yield make_deploy_step(state, name, f"To bring back {format_name_list(deleted)}, deploy")
-    if (last := find_newest_restore(state, name)) is not None and last.swapped_at_s is not None:
-        yield from filter(None, [make_folder_update_step(state, last, last.swapped_at_s)])
+    if (last := find_newest_restore(state, name)) is not None and last.is_swapped:
+        yield from filter(None, [make_folder_update_step(state, last)])
     if kinds & {"variable", "update", "setting"} or stack.failed_updates:
         yield make_deploy_step(state, name, "To apply the pending changes, deploy")
     if source is not None and source.drifted:

@@ -244,6 +244,7 @@ def advance_deploy_step(draft: Draft, command: AdvanceStackDeploy) -> AnyOutcome
         failures=(*row.failures, *command.failures),
         warnings=(*row.warnings, *command.warnings),
         message=command.message or row.message,
+        is_cancelled=command.cancels or row.is_cancelled,
     )
     return Done()
 

@@ -56,6 +56,7 @@ class AdvanceStackDeploy(Command, frozen=True, kw_only=True):
         failures, warnings: appended to those of the deploy.
         message: replaces the deploy's message, unless it is empty.
         completed: the one-shot services that the batch has restored, and that do not run again.
+        cancels: whether a user or a newer run ends the deploy. False below feature level 9.
     """
 
     stack: str
@@ -68,6 +69,7 @@ class AdvanceStackDeploy(Command, frozen=True, kw_only=True):
     warnings: tuple[str, ...] = ()
     message: str = ""
     completed: tuple[str, ...] = ()
+    cancels: bool = False
 
 
 class RequestDeployPoint(Command, frozen=True):

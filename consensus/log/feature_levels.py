@@ -844,6 +844,8 @@ _REPLICA = (
 )
 FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Placement, "migrates"): MIGRATION_RECORDS,
+    (AdvanceStackDeploy, "cancels"): STORED_DECISIONS,
+    (StackDeploy, "is_cancelled"): STORED_DECISIONS,
     (CreateDeployment, "triggers"): STORED_DECISIONS,
     (Certificate, "release"): STORED_DECISIONS,
     (StackContents, "certificate_releases"): STORED_DECISIONS,

@@ -103,3 +103,8 @@ def parse_run_failure(step: str, reason: str) -> RunFailure:
         return "build"
     refusal = r": (?:try again after `|wait for that|wait for its end)|stays stopped, because its data"
     return "conflict" if step == DEPLOY and re.search(refusal, reason) else "other"
+
+
+def is_cancellation(message: str) -> bool:
+    """Return whether the message of a stack deploy from below feature level 9 says that it was cancelled."""
+    return message.startswith("cancelled by ")

@@ -212,6 +212,7 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
         created_index, finished_index: see `Moment`.
         secret_versions: the versions that the deploy read of the secrets that its variables refer to, by row key. Empty
             below feature level 9.
+        is_cancelled: see `AdvanceStackDeploy.cancels`.
     """
 
     stack: str
@@ -248,6 +249,7 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
     created_index: int = 0
     finished_index: int = 0
     secret_versions: dict[str, int] = field(default_factory=dict)
+    is_cancelled: bool = False
 
     @property
     def id(self) -> str:

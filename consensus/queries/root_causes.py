@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from consensus.model.alert import AlertKind
 from consensus.model.deployment import DeploymentStatus, FailedReplica
-from consensus.model.legacy_messages import parse_run_failure
+from consensus.model.legacy_messages import is_cancellation, parse_run_failure
 from consensus.model.namespace import strip_namespace
 from consensus.model.pipeline_run import CLONE, DEPLOY, IMAGE, PipelineRun, PipelineRunStatus
 from consensus.model.stack_deploy import DeployFailure, ObjectChange, StackDeploy, StackDeployStatus
@@ -143,7 +143,7 @@ def _find_deploy_root_cause(state: State, row: StackDeploy) -> RootCause:
     if not own:
         replica = next((each for failure in row.failures for each in failure.replicas), None)
         return RootCause(
-            stage="cancelled" if facts.startswith("cancelled by ") else "deploy",
+            stage="cancelled" if row.is_cancelled or is_cancellation(facts) else "deploy",
             message=facts,
             reason=facts,
             advice=advice,

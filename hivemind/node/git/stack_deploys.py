@@ -13,6 +13,7 @@ from pathlib import Path
 
 import structlog
 import trio
+from msgspec.structs import replace
 
 from api.auth import pipeline_run_tokens
 from api.auth.pipeline_run_identity import build_run_identity, format_take_ownership_hint
@@ -25,7 +26,14 @@ from consensus import clock
 from consensus.apply.pipeline_run import runs_of
 from consensus.apply.rollout import is_in_monitoring_phase
 from consensus.authorization.access import VIEW_ENV
-from consensus.log.feature_levels import IGNORED_FILES, OBSERVED_SYNC, OWNERS, SECRET_REFERENCES, WHOLE_DEPLOYS
+from consensus.log.feature_levels import (
+    IGNORED_FILES,
+    OBSERVED_SYNC,
+    OWNERS,
+    SECRET_REFERENCES,
+    STORED_DECISIONS,
+    WHOLE_DEPLOYS,
+)
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import DEPLOY, PipelineRun
@@ -212,9 +220,10 @@ class GitStackDeployer:
                 await progress.append_log_line(f"waiting for {shown}, which is changing the stack")
             row = find_deploy_in_progress(state, run.namespace) if _is_helm_release(state, run.namespace) else None
             if row is not None and row.source.run_id and row.status is StackDeployStatus.APPLYING:
+                command = make_rollback_or_fail_command(state, row, f"cancelled by run {run.number}")
                 try:
                     await progress.cancel_unfinished_stack_deploy(
-                        make_rollback_or_fail_command(state, row, f"cancelled by run {run.number}")
+                        replace(command, cancels=state.feature_level >= STORED_DECISIONS)
                     )
                 except StepFailed as refusal:
                     await progress.append_log_line(

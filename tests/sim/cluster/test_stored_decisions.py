@@ -10,7 +10,9 @@ import pytest
 import trio
 
 from api.deploy_engine import submission
+from api.routes import stack_deploys
 from consensus.apply import stack_deploy
+from consensus.commands import AdvanceStackDeploy
 from consensus.log import feature_levels
 from consensus.queries.apps import secret_and_config_rollouts
 from consensus.queries.backups import stack_backups
@@ -235,6 +237,21 @@ def test_password_attempts_are_counted_whatever_the_reason_says(stack, monkeypat
     wait_until(lambda: count_attempts() >= secret_and_config_rollouts.PASSWORD_ATTEMPTS, 1800, "more", poll_s=5)
     time.sleep(300)
     assert count_attempts() == secret_and_config_rollouts.PASSWORD_ATTEMPTS
+
+
+def test_a_cancelled_deploy_is_recognised_whatever_its_message_says(stack, tmp_path, monkeypatch):
+    def deploy(*flags, **web):
+        (tmp_path / "compose.yaml").write_text(write_compose(web=WEB | web)["compose.yaml"])
+        stack.run("stack", "deploy", "shop", "-f", tmp_path / "compose.yaml", *flags)
+
+    def reword(**fields):
+        return AdvanceStackDeploy(**fields | {"message": "stopped on request"})
+
+    monkeypatch.setattr(stack_deploys, "AdvanceStackDeploy", reword)
+    deploy()
+    deploy("--detach", "--atomic", healthcheck={"test": ["CMD", "false"], "start_period": "10m"})
+    send(stack.cluster, "POST", "/stacks/shop/deploys/2/cancel")
+    assert stack.get()["cause"]["stage"] == "cancelled"
 
 
 def test_the_stage_of_a_failed_push_does_not_depend_on_its_wording(tmp_path, monkeypatch):
