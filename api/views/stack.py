@@ -200,7 +200,8 @@ def _list_last_deployments(state: State, apps: Sequence[App], stored_at_s: float
     started = (
         each for key in by_key for each in state.list_deployments(key) if each.status is not DeploymentStatus.PENDING
     )
-    own = [each for each in started if each.created_at_s >= by_key[each.app].created_at_s]
+    # Below feature level 9, only their times identify the deployments of an earlier app with the same name.
+    own = [each for each in started if each.created_index or each.created_at_s >= by_key[each.app].created_at_s]
     own.sort(key=lambda each: (each.created_index, each.created_at_s, each.status.active))
     newest = {each.app: each for each in own}
 

@@ -239,6 +239,15 @@ def test_password_attempts_are_counted_whatever_the_reason_says(stack, monkeypat
     assert count_attempts() == secret_and_config_rollouts.PASSWORD_ATTEMPTS
 
 
+def test_a_stack_shows_an_update_that_is_dated_before_its_app(stack):
+    stack.deploy(write_compose(web=WEB))
+    set_clock_back(stack.cluster)
+    body = {"app_name": "shop/web", "environment": {"A": "b"}}
+    update = send(stack.cluster, "POST", "/deployments", body, 201)
+    send(stack.cluster, "POST", f"/deployments/{update['id']}/execute")
+    assert update["id"] in json.dumps(stack.get())
+
+
 def test_a_cancelled_deploy_is_recognised_whatever_its_message_says(stack, tmp_path, monkeypatch):
     def deploy(*flags, **web):
         (tmp_path / "compose.yaml").write_text(write_compose(web=WEB | web)["compose.yaml"])
