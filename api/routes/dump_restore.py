@@ -34,7 +34,8 @@ async def choose_newest_backup(call: Call, spec: BackupSpec, node_id: str) -> st
 
     Raises Conflict if there is none or the user must choose one explicitly, and VolumeError.
     """
-    stored = select_readable_backups(call, spec, await call.deps.nodes.call(node_id, LIST_STORED_BACKUPS, spec.name))
+    listed = await call.deps.nodes.call(node_id, LIST_STORED_BACKUPS, spec.name)
+    stored = select_readable_backups(call, spec, listed)
     source = call.state.volumes.get(spec.volume)
     candidates = list_restore_candidates(
         stored, "" if spec.dump is None else spec.dump.kind, "" if source is None else source.restored_line

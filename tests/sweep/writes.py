@@ -878,6 +878,9 @@ def _access(scene: Scene) -> dict[str, Any]:
         f"DELETE {tenant}/namespaces/{{namespace}}": of_tenant(
             lambda name: second(name, "namespaces", {"namespace": f"{name}-2"})
         ),
+        f"POST {tenant}/namespaces/{{namespace}}/grants": of_tenant(
+            lambda name: Write({"ownership": "legacy"}, [name, name])
+        ),
         f"POST {tenant}/members": of_tenant(lambda name: Write(user(name), [name])),
         f"DELETE {tenant}/members/{{user_id}}": of_tenant(lambda name: second(name, "members", user(f"{name}-2"))),
         **_noun(scene, "/users", "user_id", user),
