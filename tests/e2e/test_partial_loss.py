@@ -130,7 +130,7 @@ def test_an_outdated_replica_is_passed_over_and_kept_with_the_time_of_its_data(t
         shop.wait_archived()
         cut_power(shop, 2)
         cluster.restart_host(replica)
-        cluster.wait_ready([shop.door, replica])
+        cluster.wait_ready([replica])
         shop.type(f"hivemind node activate {cluster.node(shop.door).name}")
         shop.wait_for(lambda: shop.read("/volumes/data")["next_steps"], "the advice")
         assert "from the WAL archive of db" in recover(shop)
