@@ -7,12 +7,12 @@ engine_bridge=
 
 # Starts the engine and sets $engine_host to its address. If that fails, cleans up and returns 1.
 start_private_engine() {
-  local number driver programs
-  # The same Docker as in the lab: the newest that this machine can get.
-  programs=$(cd "$root" && "$venv/bin/python" -m tests.lab.engines) || return 1
+  local number engine settings programs
+  # The same Docker and image store as in the lab.
+  engine=$(cd "$root" && "$venv/bin/python" -m tests.lab.engines) || return 1
+  programs=$(sed -n 2p <<<"$engine")
   engine_dir=$(mktemp -d "${TMPDIR:-/tmp}/hivemind-engine.XXXXXX")
   engine_host=unix://$engine_dir/docker.sock
-  echo '{}' >"$engine_dir/daemon.json"
   for number in $(seq 200 250 | shuf); do
     ip -o route show to match "10.$number.0.1" | grep -v '^default' | grep -q . || break
   done
@@ -21,12 +21,15 @@ start_private_engine() {
   ip link add "$engine_bridge" type bridge &&
     ip addr add "10.$number.0.1/24" dev "$engine_bridge" &&
     ip link set "$engine_bridge" up || { stop_private_engine; return 1; }
-  for driver in overlay2 vfs; do
-    PATH=${programs:+$programs:}$PATH setsid dockerd --host "$engine_host" --data-root "$engine_dir/data" --exec-root "$engine_dir/exec" \
+  for settings in "$(sed -n 1p <<<"$engine")" '{"storage-driver": "vfs"}'; do
+    echo "$settings" >"$engine_dir/daemon.json"
+    # With the containerd store, BuildKit asks Docker Hub even about local images. The dead proxy keeps that on loopback.
+    HTTPS_PROXY=http://127.0.0.1:1 NO_PROXY=10.0.0.0/8 \
+      PATH=${programs:+$programs:}$PATH setsid dockerd --host "$engine_host" --data-root "$engine_dir/data" --exec-root "$engine_dir/exec" \
       --pidfile "$engine_dir/docker.pid" --config-file "$engine_dir/daemon.json" \
       --bridge "$engine_bridge" --default-address-pool "base=10.$number.128.0/17,size=24" \
       --iptables=false --ip6tables=false --ip-forward=false --ip-masq=false \
-      --storage-driver "$driver" >"$engine_dir/dockerd.log" 2>&1 </dev/null &
+      >"$engine_dir/dockerd.log" 2>&1 </dev/null &
     engine_pid=$!
     wait_for_private_engine && return
     end_private_engine

@@ -7,12 +7,14 @@ files as the Hivemind daemon does. Podman has that directory as its root file sy
 HIVEMIND_TEST_DOCKER_PROGRAMS names a directory with another Docker's programs, such as its static binaries. That adds
 the engines `custom` and `custom-nftables`.
 
-As a program, this prints the directory with the programs of the default engine; nothing for the installed one.
+As a program, this prints two lines about the default engine: its daemon.json, and the directory with its programs,
+which is empty for the installed one.
 """
 
 from __future__ import annotations
 
 import fcntl
+import json
 import os
 import shutil
 import subprocess
@@ -95,12 +97,15 @@ INSTALLED = RELEASES["installed"]
 
 
 def choose_default() -> EngineRelease:
-    """Return the engine that HIVEMIND_TEST_ENGINE names, or else the newest Docker that this machine can get."""
+    """Return the engine that HIVEMIND_TEST_ENGINE names, or else the newest Docker that this machine can get.
+
+    It stores images in containerd, as new installations of Docker do.
+    """
     if name := os.environ.get("HIVEMIND_TEST_ENGINE"):
         if name not in RELEASES:
             raise LabError(f"HIVEMIND_TEST_ENGINE: expected one of {', '.join(RELEASES)}, got {name!r}")
         return RELEASES[name]
-    return INSTALLED if why_no_releases() else RELEASES["docker-28"]
+    return INSTALLED if why_no_releases() else RELEASES["docker-28-containerd"]
 
 
 def why_no_releases() -> str | None:
@@ -211,4 +216,4 @@ def _archive() -> str:
 
 
 if __name__ == "__main__":
-    print(choose_default().programs() or "")
+    print(json.dumps(choose_default().settings), choose_default().programs() or "", sep="\n")
