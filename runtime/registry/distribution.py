@@ -125,6 +125,10 @@ class DistributionApi:
         namespace, image = place
         reads = request.method in ("GET", "HEAD") and match["kind"] != "blobs/uploads"
         if not (caller.may_pull if reads else caller.may_push)(namespace):
+            if (match["kind"], request.method) == ("blobs", "HEAD"):
+                # A response to HEAD has no body for the reason. containerd starts a push with this request, and gets
+                # the reason from the upload that follows.
+                raise RegistryError(404, "BLOB_UNKNOWN", "no such blob")
             action = "pull from" if reads else "push to"
             raise RegistryError(403, "DENIED", f"you may not {action} namespace {namespace!r}")
         match match["kind"], request.method:

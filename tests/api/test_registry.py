@@ -104,6 +104,7 @@ async def test_push_and_pull_with_the_rights_in_a_namespace(registry: Any) -> No
     admin = type(client)(registry, await registry.login())
     assert (await _send(admin, "HEAD", f"/v2/theirs/web/{blob}"))[0] == 404, "blobs are of their namespace"
     assert (await _send(client, "GET", f"/v2/theirs/web/{blob}"))[0] == 403
+    assert (await _send(client, "HEAD", f"/v2/theirs/web/{blob}"))[0] == 404
 
 
 async def test_wrong_pushes_are_refused_with_the_reason(registry: Any) -> None:
