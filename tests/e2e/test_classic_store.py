@@ -36,7 +36,8 @@ def test_images_are_built_stored_and_pulled_again(tmp_path: Path) -> None:
             return run("stack", "deploy", "shop", "-f", str(tmp_path / "shop/compose.yaml"))
 
         def read_page() -> str:
-            return run("exec", "-n", "shop", "web", "cat", "/built").strip()
+            (container,) = cluster.wait_running(1, "shop/web", 1)
+            return host.docker("exec", container["engine_id"], "cat", "/built")
 
         deploy("one")
         (first,) = cluster.containers(1, "shop/web")

@@ -93,7 +93,10 @@ def test_built_images_run_everywhere_and_outlive_a_node(cluster: LabCluster, tmp
 def test_a_user_pushes_within_the_rights_and_the_quota_of_a_tenant(
     cluster: LabCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    quotas = {"storage_limit": "3M"}
+    # The quota has room for two images. The classic store compresses the loaded layer for a push, and halves it.
+    image_mib = 2 if cluster.lab.release.containerd_store else 1
+    quota_mib = 2 * image_mib + 1
+    quotas = {"storage_limit": f"{quota_mib}M"}
     cluster.post(1, "/tenants", {"name": "red", "namespaces": ["red"], "resource_quotas": quotas})
     member = {"username": "ann", "password": "correct horse", "role": "operator"}
     cluster.post(1, "/tenants/red/members", member)
@@ -125,8 +128,8 @@ def test_a_user_pushes_within_the_rights_and_the_quota_of_a_tenant(
         assert "sha256:" in pushed[1]
     over = push("web:3", "red", 2)
     assert over[0] == 1
-    assert "storage: 2" in over[1]
-    assert "of 3 MiB in use" in over[1]
+    assert f"storage: {2 * image_mib}" in over[1]
+    assert f"of {quota_mib} MiB in use" in over[1]
 
     with monkeypatch.context() as patch:
         patch.setenv("DOCKER_HOST", f"unix://{host.folder}/run/docker.sock")

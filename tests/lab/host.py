@@ -218,6 +218,9 @@ class Host:
         if not self.pids("dockerd"):
             # Pids repeat in a pid namespace, so a stale pid file may name an existing process.
             (self.folder / "run" / "docker.pid").unlink(missing_ok=True)
+            if self.release.firewall_backend == "nftables":
+                # With this back end, Docker does not enable forwarding, and does not start without it.
+                self.exec("sh", "-c", "echo 1 >/proc/sys/net/ipv4/ip_forward")
             (self.folder / "run" / "daemon.json").write_text(json.dumps(self.release.settings))
             self._spawn(
                 "dockerd -H unix:///run/docker.sock --containerd /run/containerd/containerd.sock"
