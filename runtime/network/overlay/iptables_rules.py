@@ -119,17 +119,19 @@ def make_published_port_rules(plan: OverlayPlan) -> list[str]:
 
 def _make_closing_rules(chain: str, plan: OverlayPlan, *, asks_user_chain: bool = False) -> list[str]:
     """Return the rules of `ROUTED` or `CLOSED`, which see only packets that belong to no established connection."""
-    to_tunnel = f" ! -o {plan.tunnel_interface}" if plan.tunnel_interface else ""
+    networks = _list_container_networks(plan)
+    # On a direct route, a node masquerades its builds and the engine's other containers with its own address.
+    nodes = [ipaddress.ip_network(peer.address) for peer in plan.peers]
     # iptables versions print a /32 after --ctorigdst differently, which would look like a changed rule.
     own = [ipaddress.ip_network(each) for each in plan.excluded_from_services]
     own = [each.supernet() if each.num_addresses == 1 else each for each in own]
     unaffected = [
         *(f"-i {link}" for link in (BRIDGE, "lo", *plan.engine_bridges)),
-        *(f"-s {network}" for network in _list_container_networks(plan)),
-        # Published ports, and what the machine forwards for other purposes.
+        *(f"-s {network}" for network in networks),
+        *(f"-s {node}" for node in nodes if (node.version == 6) == (":" in plan.subnet)),
+        # Published ports.
         f"{_TRANSLATED} ! --ctorigdst {plan.service_range}" if plan.service_range else _TRANSLATED,
         *(f"{_TRANSLATED} --ctorigdst {network}" for network in own),
-        f"! -d {plan.subnet}{to_tunnel} {_UNTRANSLATED}",
     ]
     rules = [f"{condition} -j RETURN" for condition in unaffected]
     if plan.service_range:
@@ -140,9 +142,13 @@ def _make_closing_rules(chain: str, plan: OverlayPlan, *, asks_user_chain: bool 
             for protocol in ("tcp", "udp")
         ]
         rules.append(f"{gateway} {_UNTRANSLATED} -j RETURN")
-    rules += [f"-j {USER_CHAIN}"] if asks_user_chain else []
-    rules += [f"{source}-j ACCEPT" for source in _match_admitted_networks(plan, "-s")]
-    return [f"-A {chain} {rule}" for rule in (*rules, "-j DROP")]
+    # The containers of other nodes are closed here too, because masquerading could give a client this node's address.
+    # Translated connections that have come this far are those to virtual addresses.
+    for target in (*(f"-d {network}" for network in networks), _TRANSLATED):
+        rules += [f"{target} -j {USER_CHAIN}"] if asks_user_chain else []
+        rules += [f"{source}{target} -j ACCEPT" for source in _match_admitted_networks(plan, "-s")]
+        rules.append(f"{target} -j DROP")
+    return [f"-A {chain} {rule}" for rule in rules]
 
 
 def _list_container_networks(plan: OverlayPlan) -> list[str]:

@@ -54,10 +54,11 @@ def test_routed_connections_are_dropped_before_any_other_rule(saved: str, change
     assert _list_rules(tables, "FORWARD")[0] == f"{_NEW} -j {ROUTED}"
     assert ipv6 or _list_rules(tables, "INPUT")[0].endswith(CLOSED)
     closed = _list_rules(tables, CLOSED)
-    assert closed[-1] == "-j DROP"
+    assert f"-d {plan.ranges[0]} -j DROP" in closed
     assert "-j ACCEPT" not in closed
-    user = ["-j DOCKER-USER"] if "DOCKER-USER" in saved else []
-    assert _list_rules(tables, ROUTED) == [*closed[:-1], *user, "-j DROP"]
+    routed = _list_rules(tables, ROUTED)
+    assert [rule for rule in routed if not rule.endswith("-j DOCKER-USER")] == closed
+    assert (f"-d {plan.ranges[0]} -j DOCKER-USER" in routed) == ("DOCKER-USER" in saved)
 
 
 @pytest.mark.parametrize("ending", [[], ["-j RETURN"]])
@@ -72,10 +73,17 @@ def test_docker_user_ends_with_the_drop_after_the_admins_rules(ending: list[str]
 
 
 def test_each_ip_version_admits_its_own_networks() -> None:
-    for ipv6, expected in ((False, ["-s 192.0.2.7/32 -j ACCEPT", "-j ACCEPT"]), (True, ["-s fd99::/64 -j ACCEPT"])):
+    for ipv6, expected in ((False, ["-s 192.0.2.7/32 ", ""]), (True, ["-s fd99::/64 "])):
         tables = FakeTables(_BARE)
         _settle(tables, replace(_make_plan(ipv6=ipv6), routed_from=("192.0.2.7/32", "fd99::/64", "0.0.0.0/0")))
-        assert [rule for rule in _list_rules(tables, ROUTED) if rule.endswith("ACCEPT")] == expected
+        accepting = [rule for rule in _list_rules(tables, ROUTED) if rule.endswith("ACCEPT") and "-d " in rule]
+        assert [rule.partition("-d ")[0] for rule in accepting] == expected
+
+
+def test_other_nodes_are_admitted_at_their_own_addresses() -> None:
+    tables, plan = FakeTables(_BARE), plan_of(2)
+    _settle(tables, plan)
+    assert f"-s {plan.peers[0].address}/32 -j RETURN" in _list_rules(tables, ROUTED)
 
 
 def test_an_open_node_has_no_closing_rules() -> None:
