@@ -481,6 +481,8 @@ class _RunWithNeighbours(_SimulatedRun):
         if not user.departed:
             for node in user.cluster.nodes if self._record.list_operations(Effect.CORDONS | Effect.MOVES) else ():
                 await self._expect("can-be-restored", f"activate {node.number}")
+            if any(each.name == "backup-disable" for each in self._record.operations):
+                await self._expect("can-be-restored", "backup-init")
             await self._expect("can-be-restored", f"neighbour-restore {NEIGHBOURS[0]} first")
             if not await _wait(lambda: bool(ledger.find_writer(NEIGHBOURS[0])), _CONVERGENCE_S):
                 self._record.fail("can-be-restored", f"the restore has succeeded, but {NEIGHBOURS[0]} is down")
