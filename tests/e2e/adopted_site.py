@@ -98,5 +98,7 @@ class AdoptedSite:
         self.wait_for_post()
         expected = ("exited no", 1) if is_adopted else ("running always", 0)
         assert (self.describe_old().strip(), len(self.list_new())) == expected
+        # Posts may continue meanwhile.
+        acknowledged = set(self.acknowledged)
         stored = httpx2.get(f"{self._url}/posts", trust_env=False, verify=False).text.split()
-        assert set(self.acknowledged) <= set(stored)
+        assert acknowledged <= set(stored)

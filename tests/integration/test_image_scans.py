@@ -64,7 +64,7 @@ def test_a_policy_blocks_the_deploy_and_not_the_rollback(docker_host: str, tmp_p
 
         write_trivy_db(cluster.node(2).data_dir / "trivy", ADVISORIES)
         scanned = hivemind("image", "scan", old)
-        assert scanned.exit_code == ExitCode.VULNERABLE
+        assert scanned.exit_code == ExitCode.VULNERABLE, scanned.output
         assert "1 high, 1 medium, 1 low" in scanned.stdout
         assert hivemind("image", "scan", old, "--severity", "critical").exit_code == 0
         example = by_heading()["Scan Container Image"].response

@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.lab.commands import run
+from tests.lab.engines import INSTALLED
 from tests.lab.host import Host
 from tests.lab.lab import Lab
 from tests.support.images import busybox_archive
@@ -27,7 +28,8 @@ def sealed_host() -> Iterator[Host]:
     # The host cannot write bytecode, and every child process of the daemon would compile its modules again.
     for package in ("api", "consensus", "hivemind", "membership", "runtime"):
         compileall.compile_dir(PROJECT / package, quiet=1)
-    with Lab(1, engines=False) as lab:
+    # The host sees only the system's programs, not those of the other engines.
+    with Lab(1, engines=False, release=INSTALLED) as lab:
         host = lab.host(1)
         kept = sorted({str(Path(folder).resolve()) for folder in (PROJECT, sys.prefix, sys.base_prefix)})
         host.exec(str(Path(__file__).with_name("seal.sh")), str(host.folder), host.address, *kept)

@@ -113,7 +113,7 @@ def test_a_client_passes_a_firewall_and_networks_to_a_replica_that_sees_it(own_n
         subprocess.run(["ip6tables", "-P", "FORWARD", "DROP"], check=True)
         saved = subprocess.run(["ip6tables-save"], capture_output=True, text=True, check=True).stdout
         rules = iptables_rules.render_restore_input(
-            saved, replace(plan_of(2), subnet="fd12::/64", ranges=("fd12::/48",)), "uplink"
+            saved, replace(plan_of(2), subnet="fd12::/64", ranges=("fd12::/48",), service_range=""), "uplink"
         )
         subprocess.run(["ip6tables-restore", "--noflush"], input=rules, text=True, check=True)
         _apply(feed, compiler)
