@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mappin
 from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from typing import Protocol
+from urllib.parse import quote
 
 import trio
 from msgspec import Struct, to_builtins
@@ -525,7 +526,7 @@ async def run_handler(call: Call) -> Response | RawResponse | StreamedResponse:
 
 async def render_reply(answer: Response | RawResponse | StreamedResponse, call: Call) -> Reply:
     """Convert a handler's result into an HTTP reply, with an ETag for reads and compression where worthwhile."""
-    added: dict[str, str] = {} if call.implied_namespace is None else {IMPLIED_NAMESPACE: call.implied_namespace}
+    added: dict[str, str] = {} if call.implied_namespace is None else {IMPLIED_NAMESPACE: quote(call.implied_namespace)}
     if isinstance(answer, StreamedResponse):
         headers = added | {"Content-Type": answer.content_type, "Cache-Control": "no-store", "X-Accel-Buffering": "no"}
         if answer.content_type == "application/octet-stream":
