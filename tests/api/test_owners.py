@@ -214,6 +214,7 @@ NEVER_FOR_A_PERSON = {
     "last_deploys": "specs to which a request can return",
     "stack_states": "likewise",
     "volume_policies": "they only tune the replication of a volume",
+    "namespace_owners": "they hold only the hashes of deleted schedules",
     "clones": "only restricts a namespace",
     "restores": "a request that goes on, whose swap checks its author's permissions again",
     "stack_deploys": "a request that goes on, whose steps check its author's permissions again",

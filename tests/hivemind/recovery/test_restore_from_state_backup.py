@@ -53,7 +53,7 @@ OF_THE_BACKUP = {"network", "earlier_ids", "unguarded", "index_offset"}
 """The fields of the cluster's row that a restore carries over."""
 KEPT = {
     *("apps", "services", "volumes", "users", "api_keys", "revoked_tokens", "roles", "groups", "audit"),
-    *("once", "deployments", "priority_classes", "network_policies", "settings", "jobs", "runs", "backup_schedules"),
+    *("once", "deployments", "priority_classes", "network_policies", "settings", "jobs", "backup_schedules"),
     *("secrets", "secret_versions", "secret_accesses", "data_keys", "config_files", "config_versions", "specs"),
     *("image_policies", "image_scans", "tenants", "pipelines", "pipeline_runs", "pipeline_notices", "silences"),
     *("login_providers", "provider_users", "responses", "name_changes"),
@@ -84,7 +84,7 @@ EMPTIED = {
 }
 CHANGED = {
     *("addresses", "tasks", "certificates", "cluster_images", "live_copies", "alerts", "update_snapshots"),
-    *("backup_policies", "stack_backups"),
+    *("backup_policies", "stack_backups", "runs"),
 }
 
 
@@ -132,6 +132,9 @@ def test_each_table_is_kept_or_changed_on_purpose(tmp_path: Path, release: Path)
     assert after.stack_states["diary"].current is not None
     assert [name for name in KEPT if getattr(after, name) != getattr(before, name)] == []
     assert [name for name in EMPTIED if getattr(after, name)] == []
+    # The attempt that was running is lost with its node.
+    assert [each.node_id for run in after.runs.values() for each in run.lost_attempts] == ["old-1"]
+    assert {key: replace(run, lost_attempts=()) for key, run in after.runs.items()} == dict(before.runs)
     for state in (before, after):
         assert {row.source for row in state.certificates.values()} == {"uploaded", "acme", "cluster"}
     for name, row in after.certificates.items():
