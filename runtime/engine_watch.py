@@ -14,6 +14,7 @@ from runtime.backoff import Backoff
 from runtime.engine.base import Engine, EngineEvent
 from runtime.engine.errors import EngineError, EngineUnavailable
 from runtime.node.conditions import NodeConditions
+from runtime.tasks.lifecycle import TaskLifecycle
 from runtime.tasks.lifecycle_inputs import ContainerEvent, ProcessExited
 from runtime.tasks.task_driver import TaskDriver
 
@@ -103,6 +104,10 @@ class EngineWatch:
                 except EngineError as error:
                     problem = error
                     nursery.cancel_scope.cancel()
+                else:
+                    # The engine may have missed an exit, which an inspection reveals.
+                    for lifecycle, engine_id in _list_ended_containers(tasks, self._engine):
+                        tasks.send_if_lifecycle_current(lifecycle, ContainerEvent(engine_id, "die"))
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(check)
@@ -165,12 +170,21 @@ class EngineWatch:
         self._conditions.set(ConditionKind.ENGINE_UNAVAILABLE, str(error))
 
 
+def _list_ended_containers(tasks: TaskDriver, engine: Engine) -> list[tuple[TaskLifecycle, str]]:
+    """Return the lifecycles whose container was last seen running but has ended, each with the container's id."""
+    return [
+        (lifecycle, container.engine_id)
+        for lifecycle in tasks
+        if (container := lifecycle.container)
+        and container.status == "running"
+        and engine.has_container_ended(container)
+    ]
+
+
 def _report_exited_containers(tasks: TaskDriver, engine: Engine) -> None:
     """Detect containers that have exited while the engine is unresponsive, so that they stop getting requests."""
-    for lifecycle in tasks:
-        container = lifecycle.container
-        if container is not None and container.status == "running" and engine.has_container_ended(container):
-            tasks.send_if_lifecycle_current(lifecycle, ProcessExited())
+    for lifecycle, _ in _list_ended_containers(tasks, engine):
+        tasks.send_if_lifecycle_current(lifecycle, ProcessExited())
 
 
 def _forward_engine_event(tasks: TaskDriver, event: EngineEvent) -> None:

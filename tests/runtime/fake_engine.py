@@ -161,7 +161,8 @@ class FakeEngine:
         await self._call("ping", "")
 
     def has_container_ended(self, running: ContainerState) -> bool:
-        return self.containers[running.engine_id].status != "running"
+        known = self.containers.get(running.engine_id)
+        return known is None or known.status not in ("running", "paused")
 
     async def ensure_image(
         self,

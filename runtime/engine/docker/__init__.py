@@ -15,6 +15,7 @@ build_step_cgroups   limits BuildKit's steps through cgroups, since BuildKit acc
 pipeline_caches      cache volumes that persist between pipeline runs
 pipeline_workspaces  runs pipeline commands in containers that share a directory
 pause_image          generates the image of the pause containers that hold a replica's network namespace
+missed_exits         detects the exits that Docker misses while containerd is down
 errors               maps the API's errors to those of `runtime.engine.errors`
 foreign_containers   parses the restart policies, mounts and ports of containers that other programs created
 changed_files        lists the files in which a container differs from its image

@@ -69,6 +69,7 @@ from runtime.engine.docker.json_conversion import (
     parse_volume_state,
 )
 from runtime.engine.docker.json_file_logs import json_files
+from runtime.engine.docker.missed_exits import MissedExitDetector
 from runtime.engine.docker.networks import DockerEngineNetworks
 from runtime.engine.docker.pipeline_workspaces import DockerWorkspaces
 from runtime.engine.docker.sub_paths import convert_sub_paths_to_binds, make_directory, supports_sub_paths
@@ -117,7 +118,7 @@ class DockerEngine:
         # An engine with a host name in its address is on another machine. Connections to containers use only IPv4.
         self._engine_address = urlsplit(docker.docker_host).hostname or ("127.0.0.1" if ":" in address else address)
         self._podman_started_s: float | None = None
-        self._sees_processes = False
+        self._exits = MissedExitDetector(docker)
 
     @property
     def name(self) -> Literal["docker", "process"]:
@@ -143,9 +144,10 @@ class DockerEngine:
     async def ping(self) -> None:
         with translate_docker_errors({}):
             await self._docker.system.ping()
+        await self._exits.check_containerd()
 
     def has_container_ended(self, running: ContainerState) -> bool:
-        return self._sees_processes and running.pid is not None and not _get_proc_path(running.pid).exists()
+        return self._exits.is_process_gone(running)
 
     async def ensure_image(
         self,
@@ -200,6 +202,7 @@ class DockerEngine:
             return (await self._placer.create(config, spec.name)).id
 
     async def start(self, engine_id: str) -> None:
+        await self._exits.wait_until_noticed(engine_id)
         with translate_docker_errors(CONTAINER_ERRORS):
             container = self._docker.containers.container(engine_id)
             try:
@@ -211,6 +214,7 @@ class DockerEngine:
                 name = (await container.show())["HostConfig"]["NetworkMode"]
                 await (await self._docker.networks.get(name)).connect({"Container": engine_id})
                 await self._placer.start(container)
+        self._exits.forget(engine_id)
 
     async def stop(self, engine_id: str, *, grace_s: float | None = None, signal: str | None = None) -> None:
         container = self._docker.containers.container(engine_id)
@@ -244,6 +248,7 @@ class DockerEngine:
     async def remove(self, engine_id: str, *, force: bool = False, volumes: bool = False) -> None:
         with translate_docker_errors({404: ContainerNotFound, 409: ContainerRunning}):
             await self._docker.containers.container(engine_id).delete(force=force, v=volumes)
+        self._exits.forget(engine_id)
 
     async def inspect(self, engine_id: str) -> ContainerState:
         (state,) = await self._mark_exits_before_engine_start([await self._inspect(engine_id)])
@@ -292,9 +297,7 @@ class DockerEngine:
         if state.status == "exited" and self._placer.has_stale_cgroup_parent(document):
             # The agent replaces a dead container.
             return replace(state, status="dead")
-        if state.pid is not None:
-            # The pid is of use only if the engine is on this machine and in this pid namespace.
-            self._sees_processes = self._docker.docker_host.startswith("unix:") and _get_proc_path(state.pid).exists()
+        state = await self._exits.correct(state)
         if state.network_of is None or state.status != "running":
             return state
         try:
@@ -306,7 +309,7 @@ class DockerEngine:
     async def list(self, labels: Mapping[str, str], *, seen: Iterable[ContainerState] = ()) -> Sequence[ContainerState]:
         with translate_docker_errors({}):
             listed = await self._docker.containers.list(all=True, filters={"label": _format_label_filter(labels)})
-            known = {state.engine_id: state for state in seen}
+            known = {state.engine_id: state for state in seen if not self.has_container_ended(state)}
             states = {
                 c.id: known[c.id] for c in listed if c.id in known and is_cached_state_current(c.attrs, known[c.id])
             }
@@ -393,7 +396,7 @@ class DockerEngine:
 
     async def stats(self, engine_id: str) -> ContainerStats:
         stats = await self._sample_container_stats(engine_id)
-        if stats.memory_bytes or (pid := (await self.inspect(engine_id)).pid) is None or not self._sees_processes:
+        if stats.memory_bytes or (pid := (await self.inspect(engine_id)).pid) is None or not self._exits.sees_processes:
             return stats
         # Without the kernel's memory controller, the engine reports no memory usage.
         used = await anyio.to_thread.run_sync(process_trees.usage, {engine_id: pid})
@@ -540,10 +543,6 @@ async def _check_bind_sources(mounts: Iterable[Mount]) -> None:
     for mount in mounts:
         if mount.kind == "bind" and not await anyio.Path(mount.source).exists():
             raise PathNotFound(mount.source)
-
-
-def _get_proc_path(pid: int) -> Path:
-    return Path("/proc") / str(pid)
 
 
 def _format_label_filter(labels: Mapping[str, str]) -> Sequence[str]:

@@ -26,7 +26,7 @@ from runtime.engine.errors import (
 _UNMOUNTABLE = re.compile(r"failed to mount local volume: .*: no such device$")
 """Matches the error ENODEV of mount(2). The engine responds with status 500, but a retry cannot succeed."""
 
-_WITHOUT_CONTAINERD = re.compile(r"containerd\.sock.*: unavailable$")
+_WITHOUT_CONTAINERD = re.compile(r"containerd\.sock.*: unavailable$|Unavailable: connection error: .*containerd\.sock")
 """Matches the error of a Docker engine that cannot start any container until its containerd is back."""
 
 _REFUSED = re.compile(r"volume options size .* not supported|extraction point is not a directory")

@@ -127,6 +127,13 @@ class DockerContainer:
         """
         await self._connection.request("POST", f"{self._path}/kill", params={"signal": signal})
 
+    async def top(self) -> dict[str, Any]:
+        """List the container's processes, as the rows of the result's `Processes`.
+
+        Calls GET /containers/{id}/top.
+        """
+        return await self._connection.json(dict[str, Any], "GET", f"{self._path}/top")
+
     async def wait(self, *, condition: str | None = None) -> dict[str, Any]:
         """Wait for the container to exit. The result's `StatusCode` is the exit code.
 

@@ -142,7 +142,7 @@ class ProcessEngine:
             )
 
     def has_container_ended(self, running: ContainerState) -> bool:
-        return not machine_has_ip_address(self._address)
+        return self._had_address and not machine_has_ip_address(self._address)
 
     async def ensure_image(
         self,

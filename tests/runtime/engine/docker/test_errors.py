@@ -13,12 +13,17 @@ WITHOUT_CONTAINERD = (
     ' connection refused": unavailable'
 )
 """Docker 20.10's error for a start after kill -9 of containerd."""
+WITHOUT_CONTAINERD_28 = (
+    'Unavailable: connection error: desc = "transport: Error while dialing: dial unix /run/containerd/containerd.sock:'
+    ' connect: connection refused"'
+)
 
 
 @pytest.mark.parametrize(
     ("status", "message", "kind"),
     [
         (500, WITHOUT_CONTAINERD, EngineUnavailable),
+        (503, WITHOUT_CONTAINERD_28, EngineUnavailable),
         (500, "something inside", EngineBusy),
         (400, "no command specified", InvalidSpec),
     ],
