@@ -111,6 +111,7 @@ def create(
     **quotas: str | None,
 ) -> None:
     """Create a tenant. Its namespaces need not exist yet."""
+    session.warn_of_ignored_namespace("the tenant's namespaces are the arguments after its name")
     body = {
         "name": name,
         "namespaces": list(namespaces),
