@@ -354,6 +354,22 @@ def note_build(user: User, run_id: str, commit: str) -> None:
     user.record.note(f"{operation} has built version {operation.version}")
 
 
+# Tenants
+
+_NAMESPACES = "/tenants/{tenant_id}/namespaces"
+
+
+@_command("hand-over", "POST /tenants", f"POST {_NAMESPACES}", f"POST {_NAMESPACES}/{{namespace}}/grants")
+async def _hand_over(call: Call) -> None:
+    """Give the stack's namespace to a new tenant, and grant it all earlier data. The stack must notice nothing."""
+    tenant = f"team-{call.user.record.operations.index(call.operation)}"
+    await call.send({"name": tenant})
+    await call.send({"namespace": STACK, "move": True}, tenant_id=tenant)
+    for each in call.require(await call.user.get(f"/tenants/{tenant}", consistent="true"), "tenant")["earlier_owners"]:
+        body = {"ownership": each["ownership"]}
+        await call.send_to(COMMANDS["hand-over"].routes[-1], body, tenant_id=tenant, namespace=STACK)
+
+
 # Secrets
 
 _SECRET = "/security/secrets/{secret_name}"

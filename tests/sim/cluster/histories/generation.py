@@ -21,6 +21,7 @@ from tests.sim.cluster.histories.project import EDITS, MIGRATION_S, Project
 
 _WEIGHTS = {"deploy": 30, "restore": 14, "undo": 16, "rollback": 8, "drain": 7, "backup": 4, "rollback-data": 6}
 _WEIGHTS |= {"cancel": 6, "move": 3, "redeploy": 4, "restart": 2, "cordon": 2, "reboot": 2, "stop": 3, "start": 6}
+_WEIGHTS |= {"hand-over": 6}
 _WEIGHTS |= {"set": 16, "git-variable": 5, "git-rollback": 5, "deploy-again": 3, "undo-change": 8}
 """Commands that start long operations, or undo them, are drawn more often. All others have the weight 1."""
 _EDIT_WEIGHTS = {"migration": 3, "slow-migration": 4, "bad-migration": 3, "broken": 2, "secret": 3, "db": 2}
@@ -69,7 +70,7 @@ _THEMES: Mapping[str, Collection[str]] = {
         "git-rollback",
         "undo-change",
     ),
-    "restores": ("deploy", "backup", *_RESTORES),
+    "restores": ("deploy", "backup", "hand-over", *_RESTORES),
     "nodes": ("deploy", "restore", "drain", "cordon", "activate", "leave", "reboot", "move", "move-cancel"),
     "settings": (
         "set",

@@ -13,11 +13,11 @@ from tests.sim.cluster.histories.settled import Complaint
 def find_left_row(state: State) -> Complaint | None:
     """Look for rows of the deleted stacks in all tables. Locks and holds derive from rows, so none remains either.
 
-    Resolved alerts and finished rollouts are history, which expires later.
+    Resolved alerts and finished rollouts are history, which expires later. A namespace's ownerships stay.
     """
     left = [
         f"{table} {key}"
-        for table in TABLES.keys() - {"alerts"}
+        for table in TABLES.keys() - {"alerts", "namespace_owners"}
         for key, row in getattr(state, table).items()
         if not (table == "deployments" and row.status.finished)
         if {str(key).partition("/")[0], find_namespace(state, table, key)} & {STACK, CLONE, *NEIGHBOURS}
