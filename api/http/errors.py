@@ -14,6 +14,7 @@ ApiError
 │   ├── Overtaken
 │   ├── Blocked
 │   ├── DecisionNeeded
+│   ├── OtherOwnersPoint
 │   └── ResponseLost        409 response_lost
 ├── PreconditionFailed      412 precondition_failed
 ├── PayloadTooLarge         413 payload_too_large
@@ -144,6 +145,10 @@ class Blocked(Conflict):
 
     def __init__(self, message: str) -> None:
         super().__init__(message, headers={"X-Hivemind-Blocked": "true"})
+
+
+class OtherOwnersPoint(Conflict):
+    """A stack has only recovery points of its namespace's earlier owners, which are never a default."""
 
 
 class DecisionNeeded(Conflict):

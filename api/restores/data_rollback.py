@@ -17,7 +17,7 @@ from api.restores.settings import replace_saved_settings
 from api.restores.submission import collect_live_contents, load_recovery_point, make_restore
 from api.stacks.rollbacks import cap_permissions_at_data_authors, mark_newer_objects_deleted
 from api.stacks.settings.rollback import plan_settings_rollback
-from consensus.encoding.timestamp import format_utc
+from consensus.model.moment import Moment
 from consensus.model.restore import Restore, RestoreSource, VolumeRestore, make_restore_id
 from consensus.model.stack_backup_contents import StackContents
 from consensus.model.stack_deploy import StackDeploy, make_deploy_id
@@ -59,7 +59,7 @@ async def prepare_data_rollback(call: Call, stack: str, to: int | None, *, is_pa
     if state.backup_policy is None or is_partial:
         raise Conflict(f"{lack}{'' if is_partial else ', and backups are not set up'}. {remedy}")
     try:
-        row = await prepare_rollback_from_backup(call, stack, format_utc(math.floor(undone[0].created_at_s)))
+        row = await prepare_rollback_from_backup(call, stack, None, before=undone[0].creation)
     except NotFound as error:
         raise Conflict(f"{lack}, and {error.message}. {remedy}") from error
     alternative = f". {remedy}, from their snapshots" if local is not None and local.snapshots else ""
@@ -78,8 +78,10 @@ def _find_restore_undoing_deploys(state: State, undone: Sequence[StackDeploy]) -
     return row.number if row is not None and not undone[-1].creation.is_after(row.swap) else 0
 
 
-async def prepare_rollback_from_backup(call: Call, stack: str, point: str) -> Restore:
-    found = await load_recovery_point(call, stack, point)
+async def prepare_rollback_from_backup(
+    call: Call, stack: str, point: str | None, *, before: Moment | None = None
+) -> Restore:
+    found = await load_recovery_point(call, stack, point, before=before)
     return make_restore(
         call,
         kind="rollback",

@@ -5,6 +5,7 @@ All functions may raise ApiError.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterator, Sequence
 from functools import partial
 
@@ -17,7 +18,7 @@ from api.admission.data_placement import require_allowed_node
 from api.dispatch.backup_repository import use_repository
 from api.dispatch.batch import run_atomically
 from api.dispatch.call import Call
-from api.http.errors import Conflict, NotFound, PermissionDenied, translate_refusal
+from api.http.errors import Conflict, NotFound, OtherOwnersPoint, PermissionDenied, translate_refusal
 from api.resources.name_resolution import get_read_permission
 from api.restores.contents import collect_namespace_contents
 from api.restores.default_point_checks import explain_unsafe_default_point
@@ -25,7 +26,9 @@ from api.restores.shared_folders import leave_shared_folders
 from api.restores.stack_replacement import SwapPlan, dry_run_swap
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.commands import AnyCommand, BeginRestore
+from consensus.encoding.timestamp import format_utc
 from consensus.log.feature_levels import RESTORES
+from consensus.model.moment import Moment
 from consensus.model.ownership import Person
 from consensus.model.recovery_point import NoSuchPoint, RecoveryPoint, RepositoryAccess, parse_selector_cutoff
 from consensus.model.restore import Restore, RestoreKind, RestoreSource, VolumeRestore
@@ -42,6 +45,7 @@ from consensus.queries.backups.restores import (
     has_data,
     make_volume_restores_from_point,
 )
+from consensus.queries.namespace_ownership import is_other_owners_point
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.queries.stacks.stack_history import describe_deploys_lost_by_restore
 from consensus.queries.volumes.architecture_warnings import find_architecture, warn_of_cross_architecture_restore
@@ -89,23 +93,32 @@ async def load_recovery_point(
     salvages: bool = False,
     host_paths: Collection[str] = (),
     volumes: Collection[str] = (),
+    before: Moment | None = None,
 ) -> LoadedRecoveryPoint:
     """Load the recovery point that `wanted` selects, from the backup policy's repository or that of `access`.
 
-    When selecting by time, points that contain all `host_paths` and `volumes` are preferred.
+    When selecting by time, points that contain all `host_paths` and `volumes` are preferred. `before` replaces
+    `wanted`, and selects the last point before that event, whatever the clocks said.
     """
     authorise_restore(call, stack)
     call.identity.authorise_in_namespace(_READ_BACKUPS, stack)
     try:
         with use_repository(call, access) as repository:
-            listing, is_by_time = await repository.list_points(stack), parse_selector_cutoff(wanted) is not None
+            listing, limit_s = await repository.list_points(stack), parse_selector_cutoff(wanted)
+            is_by_time = limit_s is not None
             choice = await read_cluster_choice(
                 repository, listing.points, call.state.cluster if access is None else None
             )
             points = choice.filter_points(listing.points) if is_by_time else listing.points
             visible = [each for each in listing.points if call.may_read(stack, each.provenance)]
-            if is_by_time and visible:
+            if limit_s is not None and visible:
+                visible = visible if access is not None else _drop_other_owners_points(call.state, visible, limit_s)
                 points = choice.filter_points(visible)
+            if before is not None and points:
+                points = [each for each in points if before.is_after(each.get_moment(repository.incarnation))]
+                wanted = format_utc(max([before.at_s, *(each.at_s for each in points)]))
+                if not points:
+                    raise NoSuchPoint(f"there is no recovery point from before {format_utc(math.floor(before.at_s))}")
             if host_paths and is_by_time:
                 points = [p for p in points if {v.host_path for v in p.volumes}.issuperset(host_paths)] or points
             if volumes and is_by_time:
@@ -154,6 +167,24 @@ async def load_recovery_point(
         (*warnings, *skipped),
         explain_unsafe_default_point(point, contents, visible),
     )
+
+
+def _drop_other_owners_points(
+    state: State, newest_first: Sequence[RecoveryPoint], limit_s: float
+) -> list[RecoveryPoint]:
+    """Return the points that a time may select. Raises OtherOwnersPoint if only dropped ones reach `limit_s`.
+
+    The points of unrelated clusters stay, because this cluster does not know their ownerships.
+    """
+    related = () if state.cluster is None else (state.cluster.id, *state.cluster.earlier_ids)
+    kept = [each for each in newest_first if each.incarnation not in related or not is_other_owners_point(state, each)]
+    point = next((each for each in newest_first if math.floor(each.at_s) <= limit_s), None)
+    if point is not None and all(math.floor(each.at_s) > limit_s for each in kept):
+        raise OtherOwnersPoint(
+            f"point: only recovery points of an earlier owner of namespace {point.name!r} match."
+            f" `--point {point.id}` selects the newest, and so gives its data to the current tenant"
+        )
+    return kept
 
 
 async def collect_live_contents(call: Call, stack: str, objects: ReplacedObjects | None = None) -> StackContents:

@@ -108,8 +108,12 @@ class Draft:
 
     @property
     def moment_index(self) -> int:
-        """The log index to store beside a timestamp (see `Moment`). It is 0 while older nodes would not store it."""
-        return self.index if self.state.feature_level >= STORED_DECISIONS else 0
+        """The log index to store beside a timestamp (see `Moment`). It is 0 while older nodes would not store it.
+
+        The offset keeps it above the indexes in backups when a forced recovery has discarded the end of the log.
+        """
+        offset = 0 if self.state.cluster is None else self.state.cluster.index_offset
+        return self.index + offset if self.state.feature_level >= STORED_DECISIONS else 0
 
     def make_fresh_draft(self) -> Draft:
         """Return a fresh draft based on the same initial state."""

@@ -13,6 +13,7 @@ from msgspec import Meta, Struct, field
 
 from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import Target
+from consensus.model.moment import Moment
 from consensus.model.namespace import Name, Reference
 from consensus.model.namespace_ownership import Provenance
 
@@ -196,7 +197,7 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
         contents: the object that holds the specs and secrets. Set by the repository.
         project: the snapshot of the compose project, from feature level 8 on. It is needed only to restore with restic
             itself.
-        index: the log index at which the backup began, which is meaningful only within `incarnation`; see `Moment`.
+        index: the log index at which the data was read, which is meaningful only within `incarnation`; see `Moment`.
     """
 
     id: Annotated[str, Meta(pattern=f"^{POINT_ID}$")]
@@ -225,6 +226,10 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
     def history_provenance(self) -> Provenance:
         """The provenance of the point as a part of its volumes' history, which is handed over with the volumes."""
         return Provenance(ownership=self.ownership, at_s=self.at_s)
+
+    def get_moment(self, cluster_id: str) -> Moment:
+        """Return the moment of the data, for comparing it with the events of the cluster `cluster_id`."""
+        return Moment(self.at_s, self.index if self.incarnation == cluster_id else 0)
 
     @property
     def size_bytes(self) -> int:

@@ -18,6 +18,7 @@ from consensus.model.namespace_ownership import (
     NamespaceOwnerships,
     Provenance,
 )
+from consensus.model.recovery_point import RecoveryPoint
 from consensus.model.task import DesiredState
 from consensus.model.tenant import HistoryStart
 from consensus.store import secondary_indexes
@@ -75,6 +76,16 @@ def belongs_to_current_owner(state: State, namespace: str, data: Provenance) -> 
         # All periods without a tenant are the cluster's own.
         return data.tenant == current.tenant == "" or ownership_id == current.id or ownership_id in current.granted
     return current.includes(ownership_id)
+
+
+def is_other_owners_point(state: State, point: RecoveryPoint) -> bool:
+    """Return whether restoring `point` would give its namespace's tenant data that the tenant has never had.
+
+    Only an admin's explicit choice may do that. The points of volumes that were handed over do not count.
+    """
+    return point.name in state.tenant_by_namespace and not any(
+        belongs_to_current_owner(state, point.name, each) for each in (point.provenance, point.history_provenance)
+    )
 
 
 def find_history_start(state: State, namespace: str) -> HistoryStart:

@@ -14,6 +14,7 @@ from consensus.model.backup import Dump
 from consensus.model.backup_policy import PointReport, PointRun
 from consensus.model.backup_selection import list_exclusion_patterns
 from consensus.model.cluster_image import ImageVersion
+from consensus.model.moment import Moment
 from consensus.model.namespace import strip_namespace
 from consensus.model.recovery_point import RecoveryPoint, SavedImage, VolumeEntry
 from consensus.model.secret import SecretUnavailable
@@ -179,12 +180,14 @@ class StackBackupRun:
         await capture.open(too_busy, excludes, is_full=await self._should_verify_reused_data(repository))
         with trio.move_on_after(_DEPLOY_WAIT_S):
             await fsm.watch.wait_until(lambda: not stack_backups.explain_delay(fsm.state, stack))
-        state, at_s = fsm.state, max(self._run.started_at_s, clock.now_s())
+        # A deploy may have come after the run's start. Below feature level 9, runs have no log index.
+        index = fsm.api_index if self._run.started_index else 0
+        state, moment = fsm.state, Moment(max(self._run.started_at_s, clock.now_s()), index)
         self._require_stack_unchanged(state, copies)
         await capture.capture()
         self._require_stack_unchanged(state, copies)
         contents = await trio.to_thread.run_sync(self._deps.collect, state, stack)
-        point = self._make_initial_point(state, repository, at_s, unread)
+        point = self._make_initial_point(state, repository, moment, unread)
         del state
         volumes = _tag_entries_with_database_app(contents, await capture.finish_and_list_entries())
         volumes = tuple(replace(each, architecture=find_architecture(fsm.state, each.node)) for each in volumes)
@@ -273,7 +276,7 @@ class StackBackupRun:
             raise VolumeBusy("the stack changed during the backup")
 
     def _make_initial_point(
-        self, state: State, repository: Repository, at_s: float, unread: dict[str, str]
+        self, state: State, repository: Repository, moment: Moment, unread: dict[str, str]
     ) -> RecoveryPoint:
         stack, settings = self._stack, stack_backups.get_stack_backup_state(state, self._stack).settings
         excluded = {name: "excluded" for name in settings.exclude if ":" not in name}
@@ -285,8 +288,8 @@ class StackBackupRun:
             incarnation=repository.incarnation,
             name=stack,
             number=self._run.number,
-            at_s=at_s,
-            index=self._run.started_index,
+            at_s=moment.at_s,
+            index=moment.index,
             ownership=get_ownership_id(state, stack),
             uncovered=uncovered | excluded | unread,
         )

@@ -10,9 +10,14 @@ import trio
 from msgspec.structs import replace
 
 from api.dispatch.call import SharedApiServices
-from api.http.errors import ApiError, NotFound, Timeout, Unavailable
+from api.http.errors import ApiError, NotFound, OtherOwnersPoint, Timeout, Unavailable
 from api.restores.request_identity import make_system_call
-from api.restores.submission import LoadedRecoveryPoint, admit_and_commit_restore, load_recovery_point, make_restore
+from api.restores.submission import (
+    LoadedRecoveryPoint,
+    admit_and_commit_restore,
+    load_recovery_point,
+    make_restore,
+)
 from consensus.commands import CreateClone, RequestStackBackups
 from consensus.log.feature_levels import GUARDED_BACKUPS
 from consensus.model.clone import Clone, RestoreTestResult
@@ -81,17 +86,20 @@ class RestoreTestRun:
 
         `wanted` selects the recovery point, and `limit_bytes` is the download budget.
         """
+        advice = f"`hivemind backup run {self._clone.source}` makes a new recovery point"
+        of_other_owner = RestoreTestResult("skipped", f"the namespace had another owner at that time; {advice}")
         try:
             found = await load_recovery_point(
                 make_system_call(self._services, self._clone.source), self._clone.source, wanted
             )
+        except OtherOwnersPoint:
+            return of_other_owner
         except ApiError as error:
             return _result_from_error(error, wanted)
         # Regardless of who requested it, a test runs on the nodes of the namespace's current owner, who also sees its
         # messages.
         if not belongs_to_current_owner(self._fsm.state, found.point.name, found.point.provenance):
-            advice = f"`hivemind backup run {self._clone.source}` makes a new recovery point"
-            return RestoreTestResult("skipped", f"the namespace had another owner at that time; {advice}")
+            return of_other_owner
         try:
             result = await self._test_recovery_point(found, limit_bytes)
         except ApiError as error:

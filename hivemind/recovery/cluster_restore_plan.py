@@ -24,6 +24,7 @@ from consensus.queries.backups.stack_backups import (
     list_volumes_to_back_up,
     list_workloads,
 )
+from consensus.queries.namespace_ownership import is_other_owners_point
 from consensus.queries.volumes.architecture_warnings import warn_of_cross_architecture_restore
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.replica.snapshot import StateSnapshot
@@ -136,6 +137,13 @@ async def plan_cluster_restore(
             for own, end_s in () if name in nearest else history:
                 warnings += await repository.warn_of_absent(name, own.lineage.id, chosen.id if chosen else "", end_s)
             if chosen is None or (not is_later(chosen) and await _is_point_of_deleted_stack(repository, state, chosen)):
+                continue
+            if is_later(chosen) and is_other_owners_point(state, chosen):
+                warnings.append(
+                    f"stack {name} is not restored: its newest recovery point has another owner than tenant"
+                    f" {state.tenant_by_namespace[name]!r}. Once the namespace has the right tenant,"
+                    f" `hivemind backup restore {name} --point {chosen.id}` restores it"
+                )
                 continue
             await repository.check_point(chosen)
             changes = warn_of_cross_architecture_restore(chosen, lambda _: [normalize_architecture(platform.machine())])
@@ -290,7 +298,7 @@ async def _is_point_of_deleted_stack(repository: Repository, state: State, point
     """Return whether a recovery point belongs to a deleted stack whose name was later reused."""
     volumes, workloads = list_volumes_to_back_up(state, point.name), list_workloads(state, point.name)
     created_s = [*(each.created_at_s for each in volumes), *(each.created_at_s for each in workloads)]
-    if point.at_s >= min(created_s, default=0.0):
+    if point.at_s >= min(created_s, default=0.0) and not is_other_owners_point(state, point):
         return False
     # Times alone may mislead, if a clock was ahead when the stack was created. Compare the volumes, which their
     # creation times identify.

@@ -100,7 +100,7 @@ class RestoreRequest(Struct, frozen=True, kw_only=True):
         history, schedule: restrict the restore to this archive history or backup schedule; "" for any.
         replaces: whether the copy will replace the live database.
         dry_run: if true, only check the request and make no copy.
-        any_owner: whether `history` or `at_s` may select the data of an earlier owner of the namespace.
+        any_owner: whether `history` may select the data of an earlier owner of the namespace.
     """
 
     app: str

@@ -178,8 +178,7 @@ class Restorer:
         If a chain fails, the chains of older base backups and of other schedules are tried.
         """
         survey = await self._inspect_archives(request.app, is_fresh=True, schedule=request.schedule)
-        if not (request.any_owner and (request.history or request.at_s is not None)):
-            survey = self._omit_earlier_owners(survey)
+        survey = self._omit_unselected_owners(request, survey)
         spans, warnings = await self._select_spans(request, survey)
         newest = max(spans, key=lambda each: each.last_s)
         candidates = _iterate_candidate_chains(survey, spans, request.at_s)
@@ -224,6 +223,23 @@ class Restorer:
             command = _format_restore_command(request, survey, f"{format_utc(reachable_ms // 1000)[:19]}Z", newest)
             message += f". The time before that can be restored with `{command}`"
         raise BackupStoreFailed(f"no base backup could be restored, and nothing was changed: {message}")
+
+    def _omit_unselected_owners(self, request: RestoreRequest, survey: ArchiveInventory) -> ArchiveInventory:
+        """Return the histories that `request` may select. Only a history's ID gives a tenant another owner's data."""
+        own, at_s = self._omit_earlier_owners(survey), request.at_s
+        if request.any_owner and request.history:
+            return survey
+        if not request.any_owner or at_s is None:
+            return own
+        if survey.namespace not in self._get_state().tenant_by_namespace:
+            return survey
+        covering = [each for each in survey.spans if _span_covers_time(survey, each, at_s)]
+        if covering and not any(each in own.spans for each in covering):
+            raise BackupMissing(
+                f"history: only an earlier owner of the namespace has data of {format_utc_second(at_s)}."
+                f" `--history {covering[0].history.id}` selects it, and so gives it to the current tenant"
+            )
+        return own
 
     async def _select_spans(
         self, request: RestoreRequest, survey: ArchiveInventory

@@ -17,6 +17,7 @@ from api.catalog import all_routes
 from api.resources.route import Route
 from api.routes.resource_types import RESOURCE_TYPES
 from consensus import commands
+from consensus.encoding.timestamp import format_utc
 from consensus.log.feature_levels import HISTORY_STARTS, LEVEL
 from consensus.queries.namespace_contents import list_contents
 from consensus.queries.namespace_ownership import belongs_to_current_owner, get_ownership_id
@@ -278,6 +279,22 @@ async def test_an_admin_reaches_earlier_data_and_grants_it(site: ReusedNamespace
     assert old.copy in str(await new.client.get("/kept-copies"))
     assert old.backup in str(await new.client.get(f"/backup-schedules/{new.objects.schedule}/backups"))
     assert site.fsm.state.find_registry_image(f"{MARKER}@{old.digest}", SHOP) is not None
+
+
+async def test_a_time_selects_no_data_of_an_earlier_owner(site: ReusedNamespace) -> None:
+    """Not even for an admin, because the result is the current tenant's."""
+    old = await site.add_owner("first", MARKER)
+    time = format_utc(site.clock() - 7)
+    await site.delete_owner(old)
+    await site.add_owner("second", "later")
+    for path, body, advice in (
+        (f"/databases/postgres/restore?namespace={SHOP}", {"to": time}, {"history": old.history}),
+        (f"/stacks/{SHOP}/restores", {"point": time}, {"point": old.point}),
+    ):
+        status, error = await site.admin.send("POST", path, body | {"dry_run": True})
+        assert status in (404, 409)
+        assert "`--{} {}`".format(*next(iter(advice.items()))) in error["message"]
+        await site.send("POST", path, body | advice | {"dry_run": True})
 
 
 def _with_client(owner: Owner, client: Client) -> Owner:

@@ -186,7 +186,8 @@ def list_pre_deploy_backups_to_keep(
         state
     ):
         return []
-    return [each.id for each in newest_first if each.complete and each.at_s <= undone[0].created_at_s][:1]
+    cluster_id, deploy = "" if state.cluster is None else state.cluster.id, undone[0].creation
+    return [each.id for each in newest_first if each.complete and deploy.is_after(each.get_moment(cluster_id))][:1]
 
 
 def advise_data_rollback(state: State, stack: str) -> str:

@@ -208,6 +208,27 @@ def test_a_restore_is_followed_by_a_backup(simulate, tmp_path):
     assert len(json.loads(site.cluster.cli(1, "backup", "ls", "shop", "-o", "json").stdout)) == before + 1
 
 
+@pytest.mark.parametrize("is_backup_dated_later", [False, True])
+def test_a_rollback_with_data_uses_the_last_backup_before_its_deploy(simulate, tmp_path, is_backup_dated_later):
+    """Retention must keep that backup, too. The volume is in no storage pool, so the deploy takes no snapshot."""
+    site = Site(simulate(nodes=1, seed=1), tmp_path)
+    keep = {"keep": {"last": 1, "daily": 0, "weekly": 0, "monthly": 0}, "keep_hours": 0}
+    send(site.cluster, "PATCH", "/backups/policy", keep)
+    site.deploy("shop")
+    site.write("good")
+    site.run("backup", "run")
+    time.sleep(0 if is_backup_dated_later else 60)
+    if is_backup_dated_later:
+        set_clock_back(site.cluster, 50)
+    site.deploy("shop", 2)
+    if not is_backup_dated_later:
+        set_clock_back(site.cluster, 50)
+    site.write("damaged")
+    site.run("backup", "run")
+    site.run("stack", "rollback", "shop", "--with-data", "--yes")
+    assert site.starts[-1] == ("shop 1", ["good"])
+
+
 def test_a_new_volume_does_not_inherit_the_backup_of_its_namesake(simulate, tmp_path):
     site = Site(simulate(nodes=1, seed=1), tmp_path)
     site.deploy("shop")
