@@ -7,6 +7,7 @@ is deleted, so an admin can grant it to a later owner.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable
 
 from msgspec.structs import replace
@@ -15,7 +16,7 @@ from consensus.apply import backup_policy, stack_deploy, stack_restore
 from consensus.apply.cluster_image import list_used_digests
 from consensus.apply.draft import Draft
 from consensus.apply.retained_rows import retain_row
-from consensus.commands import ForgetStackBackup
+from consensus.commands import ForgetStackBackup, RequestStackBackups
 from consensus.log.feature_levels import HISTORY_STARTS, NAMESPACE_OWNERSHIPS
 from consensus.model.cluster_image import ClusterImage
 from consensus.model.namespace_ownership import (
@@ -30,6 +31,7 @@ from consensus.model.preview import Preview
 from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.model.tenant import HistoryStart, Tenant
 from consensus.queries.backups.restores import find_restore_in_progress
+from consensus.queries.backups.stack_backups import compute_next_backup_s, get_stack_backup_state
 from consensus.queries.namespace_contents import has_contents
 from consensus.queries.namespace_ownership import find_ownerships, list_legacy_records, list_records
 from consensus.queries.stacks.stack_deploys import find_deploy_in_progress
@@ -132,6 +134,16 @@ def _begin_ownership(draft: Draft, namespace: str, tenant_id: str) -> None:
         _separate_leftovers(draft, row)
     if own := [each for each in earlier if tenant_id and each.tenant == tenant_id and not each.is_tenant_deleted]:
         grant_ownerships(draft, namespace, (one for each in own for one in (each.id, *each.granted)))
+    if is_handed_over and tenant_id:
+        _request_own_backup(draft, namespace)
+
+
+def _request_own_backup(draft: Draft, stack: str) -> None:
+    """Request an automatic backup early, because the new tenant cannot restore the earlier recovery points."""
+    state = draft.state
+    row = get_stack_backup_state(state, stack)
+    if row.last_good is not None and compute_next_backup_s(state, stack, draft.time_s) < math.inf:
+        backup_policy.request_stack_backups(draft, RequestStackBackups(stacks=(stack,)))
 
 
 def _separate_leftovers(draft: Draft, row: NamespaceOwnerships) -> None:

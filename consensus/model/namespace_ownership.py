@@ -22,6 +22,8 @@ class NamespaceOwnership(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     Attributes:
         tenant: the tenant's ID, or "".
+        tenant_created_at_s: for the first ownership, when its tenant was created. Older recovery points without an ID
+            are a deleted namesake's.
         is_tenant_deleted: whether that tenant was deleted, so that a tenant with the same ID is a different one.
         inherited: the earlier ownerships whose contents were handed over. It can read their history, except their
             recovery points.
@@ -33,6 +35,7 @@ class NamespaceOwnership(Struct, frozen=True, kw_only=True, omit_defaults=True):
     id: str
     tenant: str = ""
     start: HistoryStart = BEGINNING
+    tenant_created_at_s: float = 0.0
     is_tenant_deleted: bool = False
     inherited: tuple[str, ...] = ()
     granted: tuple[str, ...] = ()

@@ -220,7 +220,7 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def provenance(self) -> Provenance:
-        return Provenance(ownership=self.ownership, tenant=self.tenant)
+        return Provenance(ownership=self.ownership, tenant=self.tenant, at_s=self.at_s)
 
     @property
     def history_provenance(self) -> Provenance:

@@ -1,7 +1,8 @@
 """Decides which ownership of a namespace stored data belongs to, and whether the current owner may read it.
 
 Data from before feature level 9 has no ownership ID. Only this module assigns it, by the rules of that time: a recovery
-point belongs to the tenant that it names, and other data to the tenant whose history had started when it was written.
+point belongs to the tenant that it names, unless it is older than that tenant. Other data belongs to the tenant whose
+history had started when it was written.
 """
 
 from __future__ import annotations
@@ -36,6 +37,7 @@ def find_ownerships(state: State, namespace: str) -> NamespaceOwnerships:
     first = NamespaceOwnership(
         id=hashlib.sha256(seed.encode()).hexdigest()[:10],
         tenant="" if tenant is None else tenant.id,
+        tenant_created_at_s=0.0 if tenant is None else tenant.created_at_s,
         start=BEGINNING if tenant is None else tenant.history_starts.get(namespace, BEGINNING),
     )
     return NamespaceOwnerships(namespace=namespace, ownerships=(first,))
@@ -64,7 +66,8 @@ def find_data_ownership(state: State, namespace: str, data: Provenance) -> str:
         return next((each.id for each in row.ownerships if data.schedule in each.schedules), row.current.id)
     first = row.ownerships[0]
     if data.tenant is not None:
-        return first.id if data.tenant == first.tenant else LEGACY
+        is_namesakes = data.at_s is not None and data.at_s < first.tenant_created_at_s
+        return first.id if data.tenant == first.tenant and not is_namesakes else LEGACY
     return first.id if data.at_s is None or data.at_s >= first.start.at_s else LEGACY
 
 

@@ -186,7 +186,7 @@ class State(Struct, frozen=True, kw_only=True):
         Map[str, BackupSchedule],
         TableDeclaration(
             key="name",
-            lifetime="data",
+            lifetime="object",
             kind="backup-schedule",
             about=lambda schedule: f"volume/{schedule.spec.volume}",
             level=2,

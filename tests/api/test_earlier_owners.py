@@ -246,7 +246,7 @@ async def test_a_new_owner_gets_nothing_of_data_without_ids(site: ReusedNamespac
     await site.delete_owner(old)
     if upgrade == "before the new owner":
         await _upgrade(site)
-    new = await site.add_owner("first" if upgrade.startswith("before") else "second", "later")
+    new = await site.add_owner("first", "later")
     if upgrade == "at the end":
         await _upgrade(site)
     if upgrade.startswith("before"):
@@ -367,6 +367,14 @@ async def test_a_tenant_is_deleted_with_its_volumes_while_their_node_is_lost(sit
     state = site.fsm.state
     assert (list(state.tenants), list(state.kept_copies)) == ([], [])
     assert {each.volume for each in state.discarded_copies.values()} == {f"{SHOP}/data", f"{SHOP}/{old.objects.volume}"}
+
+
+@pytest.mark.parametrize("level", [HISTORY_STARTS, LEVEL])
+async def test_a_deletion_without_volumes_leaves_only_data(site: ReusedNamespace) -> None:
+    """A remaining schedule would upload the next owner's data to the deleted tenant's target."""
+    await site.add_owner("first", MARKER)
+    await site.send("DELETE", "/tenants/first?cascade=true")
+    assert {table for table, _ in list_contents(site.fsm.state, SHOP)} == {"volumes", "cluster_images"}
 
 
 async def test_the_owner_of_a_tenant_can_add_a_namespace_that_has_only_history(site: ReusedNamespace) -> None:

@@ -12,6 +12,7 @@ from hivemind.recovery import state_backups
 from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.sim.cluster.test_disaster_recovery import Site
 from tests.support.simulated.faults import Faults
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -33,6 +34,11 @@ def replace_tenant(site):
     site.run("tenant", "delete", "first", "--cascade", "--volumes")
     site.run("tenant", "create", "second", "shop")
     site.deploy("shop", 2)
+
+
+def hand_over(site):
+    site.run("tenant", "create", "second")
+    site.run("tenant", "add-namespace", "second", "shop", "--move")
 
 
 def list_points(site):
@@ -64,11 +70,18 @@ def test_a_granted_point_is_a_default_again(site):
     assert site.starts[-1] == ("shop 1", ["first"])
 
 
+def test_a_hand_over_is_followed_by_a_backup_of_the_new_owner(site):
+    hand_over(site)
+    wait_until(lambda: len(list_points(site)) == 2, 60, "the new owner's backup")
+    table = site.run("backup", "ls", "shop")
+    assert len({each["ownership"] for each in list_points(site) if each["ownership"] in table}) == 2
+
+
 @pytest.mark.parametrize("is_handed_over", [False, True])
 def test_a_disaster_recovery_restores_a_tenants_data(site, is_handed_over):
     if is_handed_over:
-        site.run("tenant", "create", "second")
-        site.run("tenant", "add-namespace", "second", "shop", "--move")
+        site.run("backup", "set", "shop", "--schedule", "off")
+        hand_over(site)
     wait_for_state_backup()
     site.lose()
     site.restore()

@@ -74,6 +74,8 @@ def list_points(session: Session, stack: str | None) -> None:
         warnings += (f"{each['stack']} {each['id']}: {text}" for each in points for text in each["problems"])
     has_several = len({each["cluster_id"] for each in points}) > 1
     columns = _POINTS | ({"PINNED": "pinned"} if any(each.get("pinned") for each in points) else {})
+    if len({(each["stack"], each.get("ownership")) for each in points}) > len({each["stack"] for each in points}):
+        columns |= {"OWNERSHIP": "ownership"}
     _show_rows_with_sizes(session, points, columns | ({"CLUSTER": "cluster_id"} if has_several else {}))
     for warning in warnings:
         warn(warning)
