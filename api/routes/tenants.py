@@ -237,7 +237,13 @@ async def delete_tenant(call: Call) -> Response:
         await run_atomically(call, operations, titles=titles, last=[command])
     else:
         await call.propose(command)
-    return Response(Message(id=tenant.id, message="Tenant deleted successfully"))
+    warnings = [
+        f"the volumes of namespace {name} remain, and its next tenant gets them together with its history."
+        f" `hivemind volume ls -n {name}` lists them"
+        for name in tenant.namespaces
+        if list_keys(call.state, "volumes", name)
+    ]
+    return Response(Message(id=tenant.id, message="Tenant deleted successfully", warnings=warnings))
 
 
 async def add_namespace(call: Call) -> Response:

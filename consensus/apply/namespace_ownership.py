@@ -32,7 +32,7 @@ from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.model.tenant import HistoryStart, Tenant
 from consensus.queries.backups.restores import find_restore_in_progress
 from consensus.queries.backups.stack_backups import compute_next_backup_s, get_stack_backup_state
-from consensus.queries.namespace_contents import has_contents
+from consensus.queries.namespace_contents import has_contents, has_contents_to_hand_over
 from consensus.queries.namespace_ownership import find_ownerships, list_legacy_records, list_records
 from consensus.queries.stacks.stack_deploys import find_deploy_in_progress
 from consensus.store import secondary_indexes
@@ -120,7 +120,7 @@ def _is_legacy_image(draft: Draft, key: str, current: NamespaceOwnership) -> boo
 
 def _begin_ownership(draft: Draft, namespace: str, tenant_id: str) -> None:
     row = find_ownerships(draft.state, namespace)
-    previous, is_handed_over = row.current, has_contents(draft.state, namespace, ("object", "data"))
+    previous, is_handed_over = row.current, has_contents_to_hand_over(draft.state, namespace)
     current = NamespaceOwnership(
         id=draft.generate_id(),
         tenant=tenant_id,
@@ -158,7 +158,8 @@ def _separate_leftovers(draft: Draft, row: NamespaceOwnerships) -> None:
     is_filling = find_deploy_in_progress(draft.state, namespace) or find_restore_in_progress(draft.state, namespace)
     if not (is_prepared and is_filling):
         _delete_stack_status(draft, namespace)
-    for table, key in list(list_records(draft.state, namespace)):
+    kept = (("kept_copies", key) for key in list_keys(draft.state, "kept_copies", namespace))
+    for table, key in [*kept, *list_records(draft.state, namespace)]:
         if table == "previews" and not draft.state.previews[key].has_namespace:
             # The next owner's pull requests have the same IDs.
             draft.delete(Preview, key)

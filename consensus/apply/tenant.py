@@ -28,7 +28,7 @@ from consensus.commands import (
     SuspendTenant,
     UpdateTenant,
 )
-from consensus.log.feature_levels import BOUND_CREDENTIALS, CONFINED_WORKLOADS
+from consensus.log.feature_levels import BOUND_CREDENTIALS, CONFINED_WORKLOADS, NAMESPACE_OWNERSHIPS
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.event import EventType
@@ -43,7 +43,7 @@ from consensus.queries.namespace_contents import list_contents
 from consensus.queries.volumes.mirror_quota import compute_tenant_quota_usage
 from consensus.store.quota_usage import compute_tenant_usage
 from consensus.store.state import State
-from consensus.store.tables import list_keys
+from consensus.store.tables import list_keys, select_tables
 
 
 def create(draft: Draft, command: CreateTenant) -> AnyOutcome:
@@ -141,13 +141,14 @@ def delete(draft: Draft, command: DeleteTenant) -> AnyOutcome:
 
 def delete_if_empty(draft: Draft, tenant: Tenant, *, keeps_volumes: bool = False) -> AnyOutcome:
     """Delete a tenant and its own users, or refuse if its namespaces have contents."""
+    data_tables = select_tables("data")
     blocking = list_contents(draft.state, *tenant.namespaces, lifetimes=("object", "data"))
-    content = Counter(table for table, _ in blocking)
-    if keeps_volumes:
-        content = Counter({table: count for table, count in content.items() if table not in ("volumes", "kept_copies")})
-    if content:
+    if content := Counter(table for table, _ in blocking if not (keeps_volumes and table in data_tables)):
         text = ", ".join(f"{count} {table.replace('_', ' ')}" for table, count in content.items())
-        return conflict(f"tenant {tenant.id!r} still has {text}; `cascade` deletes them, too")
+        # Older nodes must produce the same response.
+        has_data = draft.state.feature_level >= NAMESPACE_OWNERSHIPS and not content.keys().isdisjoint(data_tables)
+        advice = "with `volumes` deletes them and their data" if has_data else "deletes them, too"
+        return conflict(f"tenant {tenant.id!r} still has {text}; `cascade` {advice}")
     namespace_ownership.delete_tenant(draft, tenant)
     emit_tenant_event(draft, EventType.TENANT_DELETED, tenant)
     for user in sorted((user for user in draft.state.users.values() if user.tenant == tenant.id), key=lambda u: u.id):

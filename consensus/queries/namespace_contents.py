@@ -31,6 +31,14 @@ def has_contents(state: State, namespace: str, lifetimes: tuple[Lifetime, ...] =
     return any(list_contents(state, namespace, lifetimes=lifetimes))
 
 
+def has_contents_to_hand_over(state: State, namespace: str) -> bool:
+    """Return whether the namespace's next owner gets its contents, and with them its history.
+
+    Kept copies alone do not count: they are what remains of deleted volumes, and the namespace is not even listed.
+    """
+    return any(table != "kept_copies" for table, _ in list_contents(state, namespace, lifetimes=("object", "data")))
+
+
 def is_namespace_in_use(state: State, namespace: str) -> bool:
     """Return whether the namespace has contents, or a role or a network policy refers to it."""
     scope = f"namespace/{namespace}"

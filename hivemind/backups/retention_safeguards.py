@@ -30,7 +30,7 @@ def list_points_exempt_from_pruning(
     return {
         *list_points_being_restored(state),
         # A later owner's backups must not displace the last backups of an earlier one.
-        *(each.id for each in newest_first if not belongs_to_current_owner(state, stack, each.history_provenance)),
+        *(each.id for each in newest_first if not belongs_to_current_owner(state, stack, each.provenance)),
         *list_last_points_per_data_lineage(delayed, now_s),
         *list_pre_deploy_backups_to_keep(state, stack, newest_first, now_s, steps),
         *list_recent_points(newest_first, hours),

@@ -373,8 +373,30 @@ async def test_a_tenant_is_deleted_with_its_volumes_while_their_node_is_lost(sit
 async def test_a_deletion_without_volumes_leaves_only_data(site: ReusedNamespace) -> None:
     """A remaining schedule would upload the next owner's data to the deleted tenant's target."""
     await site.add_owner("first", MARKER)
-    await site.send("DELETE", "/tenants/first?cascade=true")
+    _, error = await site.admin.send("DELETE", "/tenants/first")
+    assert ("`cascade` with `volumes`" in error["message"]) == (site.fsm.state.feature_level == LEVEL)
+    (warning,) = (await site.send("DELETE", "/tenants/first?cascade=true"))["warnings"][:1]
+    assert "its next tenant gets them" in warning
     assert {table for table, _ in list_contents(site.fsm.state, SHOP)} == {"volumes", "cluster_images"}
+
+
+async def test_the_kept_copies_of_deleted_volumes_are_not_handed_over(site: ReusedNamespace) -> None:
+    """Their node is lost, so deleting the volumes keeps their data."""
+    old = await site.add_owner("first", MARKER)
+    await site.lose("node-1")
+    await site.send("DELETE", "/tenants/first?cascade=true")
+    for name in ("data", old.objects.volume):
+        await site.send("DELETE", f"/volumes/{name}?namespace={SHOP}&force=true")
+    kept = list(site.fsm.state.kept_copies)
+    await site.send("POST", "/tenants", {"name": "first", "namespaces": [SHOP]})
+    client = await site.add_member("first", "later-operator")
+    shown = str([await client.get(path) for path in ("/kept-copies", "/deployments", "/alerts", "/events")])
+    assert [each for each in (*kept, MARKER, old.failed_deployment) if each in shown] == []
+    assert len(kept) == len((await site.admin.get("/kept-copies"))["kept_copies"]) == 2
+
+    earlier = (await site.admin.get("/tenants/first"))["earlier_owners"][-1]["ownership"]
+    await site.send("POST", f"/tenants/first/namespaces/{SHOP}/grants", {"ownership": earlier})
+    assert len((await client.get("/kept-copies"))["kept_copies"]) == 2
 
 
 async def test_the_owner_of_a_tenant_can_add_a_namespace_that_has_only_history(site: ReusedNamespace) -> None:

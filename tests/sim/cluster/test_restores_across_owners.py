@@ -71,8 +71,14 @@ def test_a_granted_point_is_a_default_again(site):
 
 
 def test_a_hand_over_is_followed_by_a_backup_of_the_new_owner(site):
+    """Its retention policy does not delete the earlier owner's point."""
+    keep = {"keep": {"last": 1, "daily": 0, "weekly": 0, "monthly": 0}, "keep_hours": 0}
+    with site.cluster.client(1) as client:
+        client.patch("/api/backups/policy", json=keep).raise_for_status()
     hand_over(site)
     wait_until(lambda: len(list_points(site)) == 2, 60, "the new owner's backup")
+    site.run("backup", "run")
+    assert len(list_points(site)) == 2
     table = site.run("backup", "ls", "shop")
     assert len({each["ownership"] for each in list_points(site) if each["ownership"] in table}) == 2
 
