@@ -336,9 +336,10 @@ class VolumeData:
             # volume.
             is_dated = volume is not None and volume.created_at_s <= clock.now_s() + TOLERANCE_S
             created_at_s = volume.created_at_s if volume is not None and is_dated else 0.0
-            return await trio.to_thread.run_sync(
-                partial(sync_folder, directory, read, dry_run=dry_run, created_at_s=created_at_s, guard=guard)
-            )
+            sources = () if volume is None else volume.sources
+            was_writable = sources is None or any(each.is_written for each in sources)
+            sync = partial(sync_folder, directory, read, dry_run=dry_run, created_at_s=created_at_s, guard=guard)
+            return await trio.to_thread.run_sync(partial(sync, was_writable=was_writable))
 
     async def undo_sync(self, name: str, pieces: AsyncIterator[bytes]) -> None:
         """Roll back a folder sync from an archive of the files that it replaced. This recreates the containers."""

@@ -208,6 +208,7 @@ def plan_sync(
     *,
     created_at_s: float,
     stores: DatabaseSyncPlan,
+    was_writable: bool = False,
 ) -> SyncPlan:
     """Plan a sync by comparing the folder, the base and the volume.
 
@@ -216,6 +217,7 @@ def plan_sync(
             version.
         look: returns the volume's entry at a path. It is called only for paths that may have been edited.
         created_at_s: when the volume was created. Files from the initial copy are older than this.
+        was_writable: whether containers may ever have written to the volume.
     """
     known = {path: entry for path, entry in (base or {}).items() if path not in stores.paths}
     entries = {
@@ -248,7 +250,7 @@ def plan_sync(
             (copied if found is None or is_within(path, index.overwrite) else conflicts).add(path)
             conflicts.difference_update(copied.intersection([path]))
     kept = {path for path in conflicts if is_within(path, index.keep)}
-    removed, left = _plan_removals(index, known, look)
+    removed, left = _plan_removals(index, known, look, was_writable=was_writable)
     others = {path: entry for path, entry in known.items() if not is_within(path, index.parts or [""])}
     return SyncPlan(
         copied=sorted(path for path in copied if kept.isdisjoint(list_parent_paths(path))),
@@ -270,20 +272,23 @@ def _merge_origins(entry: Entry, before: Entry | None) -> Entry:
 
 
 def _plan_removals(
-    index: FolderIndex, base: Mapping[str, Entry], look: Callable[[str], Entry | None]
+    index: FolderIndex, base: Mapping[str, Entry], look: Callable[[str], Entry | None], *, was_writable: bool
 ) -> tuple[list[str], list[str]]:
     """Split the paths deleted from the folder into those to remove and those to leave in the volume.
 
     A fresh clone of a project lacks the data that git ignores, and the volume may hold the only copy. Files are
-    therefore removed automatically only for a read-only folder that still has at least half of its entries. Other
-    removals need the user's explicit request.
+    therefore removed automatically only for a read-only folder that still has at least half of its entries. If it
+    was writable before, this copy of the project must also have had the file. Other removals need the user's explicit
+    request.
     """
     follows = index.read_only and 2 * len(index.entries) >= len(base)
+    origins = {origin for entry in index.entries.values() for origin in entry.origins}
     removed, left = [], []
     for path in sorted(base.keys() - index.entries.keys()):
         if not is_within(path, index.parts or [""]) or (found := look(path)) is None:
             continue
-        if is_within(path, index.overwrite) or (follows and has_same_content(found, base[path])):
+        is_deleted = follows and not (was_writable and origins.isdisjoint(base[path].origins))
+        if is_within(path, index.overwrite) or (is_deleted and has_same_content(found, base[path])):
             removed.append(path)
         elif found.kind != "directory" and not is_within(path, index.keep):
             left.append(path)

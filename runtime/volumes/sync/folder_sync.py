@@ -72,9 +72,17 @@ class SyncGuard(Protocol):
 
 
 def sync_folder(
-    directory: Path, read: IO[bytes], *, dry_run: bool, created_at_s: float, guard: SyncGuard | None = None
+    directory: Path,
+    read: IO[bytes],
+    *,
+    dry_run: bool,
+    created_at_s: float,
+    guard: SyncGuard | None = None,
+    was_writable: bool = False,
 ) -> SyncReport:
     """Compare `directory` with the folder described by the archive in `read`, and apply the folder's edits.
+
+    `was_writable` says that containers may have written to the volume, even if all its mounts are read-only now.
 
     Raises:
         ArchiveError: the archive is damaged or lacks a file. Nothing was changed.
@@ -93,7 +101,9 @@ def sync_folder(
         def make_plan() -> tuple[SyncPlan, VolumeFiles]:
             volume = VolumeFiles(directory)
             stores = plan_database_sync(index, base, volume, created_at_s=created_at_s, is_sent=is_sent)
-            plan = plan_sync(index, base, volume.read_entry, created_at_s=created_at_s, stores=stores)
+            plan = plan_sync(
+                index, base, volume.read_entry, created_at_s=created_at_s, stores=stores, was_writable=was_writable
+            )
             if not (dry_run or plan.conflicts):
                 _verify_uploaded_digests(plan, index, staging)
             return plan, volume

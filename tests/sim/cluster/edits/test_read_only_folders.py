@@ -1,0 +1,33 @@
+"""A folder that becomes read-only keeps the files that another copy of the project lacks."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.sim.cluster.edits.projects import HOME
+from tests.sim.cluster.edits.runner import open_site
+from tests.sim.cluster.edits.test_released_uses import DATA, list_containers, perform
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize("machine", ["laptop", "git"])
+def test_only_the_copy_that_had_a_file_deletes_it(machine: str) -> None:
+    with open_site(nodes=1) as site:
+
+        def list_own_files() -> set[str]:
+            (container,) = list_containers(site, "a/db")
+            return {path.name for path in site.machines.locate_mount(container, "/d").glob("own-*")}
+
+        perform(site, DATA)
+        server, laptop = (site.machines.locate(each, HOME / "a/data") for each in ("server", "laptop"))
+        for path in (
+            server / "own-upload",
+            server / "own-old",
+            *(top / name for top in (server, laptop) for name in "xyz"),
+        ):
+            path.write_text(path.name)
+        perform(site, "deploy a server; toggle-ro a db /d; deploy a server")
+        (server / "own-old").unlink()
+        perform(site, f"deploy a server; deploy a {machine}; touch a; deploy a {machine}")
+        assert list_own_files() == {"own-upload"}
