@@ -30,7 +30,7 @@ from api.views.stack import stack_has_workloads_or_source
 from api.views.stack_git_source import RepositoryInspectionBody
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.log.feature_levels import BUILD_SETTINGS, STACK_SETTINGS
-from consensus.model.build_settings import BuildSettings
+from consensus.model.build_settings import BaseImages
 from consensus.model.domain_settings import DomainSettings
 from consensus.model.pipeline import PipelineSpec
 from consensus.model.pipeline_stack import StackFormat
@@ -110,7 +110,7 @@ async def inspect_repository(call: Call) -> Response:
         call.identity.authorise_in_namespace(need, name)
     raise_for_problems(body.problems())
     images, settings = (
-        read_settings_section(call.state.settings, BuildSettings),
+        read_settings_section(call.state.settings, BaseImages),
         load_settings_for_next_deploy(call, name),
     )
     build, kind = body.build.apply_to(settings.build), body.format

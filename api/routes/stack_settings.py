@@ -7,6 +7,7 @@ from msgspec import Struct
 from api.deploy_engine.settings_patch import StackSettingsChange
 from api.deploy_engine.settings_store import load_settings_for_next_deploy
 from api.dispatch.call import Call, raise_for_problems
+from api.formats.compose.files import ComposeFiles
 from api.formats.compose.loader.built_images import GENERATED_MARKER
 from api.formats.compose.stored.stored_files import load_files
 from api.http.responses import Response
@@ -17,13 +18,13 @@ from api.stacks.settings.change import change_settings
 from api.stacks.settings.view import StackSettingsAnswer, describe_settings
 from api.views.stack import LABEL
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
-from consensus.model.build_settings import BuildSettings
+from consensus.model.build_settings import BaseImages, BuildSettings
 from consensus.model.database_connection_errors import URL_ENGINES
 from consensus.model.namespace import strip_namespace
 from consensus.model.setting import read_settings_section
-from consensus.model.stack_build_settings import StackBuild
+from consensus.model.stack_build_settings import DeployedBuild, StackBuild
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
-from consensus.queries.stacks.stack_deploys import find_newest_settings_version
+from consensus.queries.stacks.stack_deploys import find_newest_settings_version, find_row_by_name
 from consensus.store.tables import list_rows_by_label
 
 
@@ -36,12 +37,14 @@ class StackVariablesAnswer(Struct, frozen=True):
         database_variables: the variables of the databases added with `hivemind database add`. They have lower
             precedence than `variables`, and are not part of ``.env``. A variable named ``HIVEMIND_DB__`` plus a name is
             the fallback for references to that name that have no value and no default.
-        base_images: the `builds.*` cluster settings, which generated Dockerfiles use.
+        base_images: those of `all_base_images` that version 0.8.0 has.
         has_own_files: whether the stack has services defined in user-written files, as opposed to generated ones.
         unset_database_urls: the conventional database URL variables that no setting provides. Empty after the first
             deploy of the files, because a running app may not need them.
         build: the stack's build settings.
         build_secrets: the values for `build.secrets`, in the same form as `variables`.
+        all_base_images: the `builds.*` cluster settings, which generated Dockerfiles use.
+        deployed: the facts about the running generated project. A new preview has its stack's.
     """
 
     variables: dict[str, str]
@@ -51,6 +54,8 @@ class StackVariablesAnswer(Struct, frozen=True):
     unset_database_urls: list[str] = []
     build: StackBuild = StackBuild()
     build_secrets: dict[str, str] = {}
+    all_base_images: BaseImages = BaseImages()
+    deployed: DeployedBuild = DeployedBuild()
 
 
 async def get_stack_settings(call: Call) -> Response:
@@ -86,7 +91,7 @@ async def get_stack_variables(call: Call) -> Response:
     call.identity.authorise_in_namespace(VIEW_ENV, name)
     settings, images = (
         load_settings_for_next_deploy(call, name),
-        read_settings_section(call.state.settings, BuildSettings),
+        read_settings_section(call.state.settings, BaseImages),
     )
     members = [app.spec.name for app in list_rows_by_label(call.state, "apps", name, LABEL, name)]
     members += [job.spec.name for job in list_rows_by_label(call.state, "jobs", name, LABEL, name)]
@@ -94,14 +99,36 @@ async def get_stack_variables(call: Call) -> Response:
     given = {*settings.all_variables, *(each.variable for each in settings.databases.values())}
     given.update(key for each in settings.services.values() for key in each.variables)
     unset = [] if has_own_files else [key for key in URL_ENGINES if key not in given]
-    if has_own_files and (files := await load_files(call, name)) is not None:
+    files = await load_files(call, name) if has_own_files else None
+    if files is not None:
         has_own_files = not files.file.startswith(GENERATED_MARKER)
     # Older clients would pass a database's password on to every service that reads `.env`.
     variables, of_databases = settings.interpolation_variables, settings.database_variables
     own = {key: text for key, text in variables.items() if key not in of_databases or key in settings.all_variables}
     return Response(
-        StackVariablesAnswer(own, images, has_own_files, of_databases, unset, settings.build, settings.build_secrets)
+        StackVariablesAnswer(
+            own,
+            images.omit_newer_fields(),
+            has_own_files,
+            of_databases,
+            unset,
+            settings.build,
+            settings.build_secrets,
+            images,
+            await _describe_deployed_build(call, name, files),
+        )
     )
+
+
+async def _describe_deployed_build(call: Call, stack: str, files: ComposeFiles | None) -> DeployedBuild:
+    from api.formats.detection.runtime_versions import read_versions
+
+    if files is None and (preview := call.state.previews.get(stack)) is not None:
+        files = await load_files(call, preview.stack)
+    summary = files.file.partition("\n")[0] if files and files.file.startswith(GENERATED_MARKER) else ""
+    web = find_row_by_name(call.state, "apps", stack, "web")
+    paths = [each.mount_path for each in web.spec.volumes] if web else []
+    return DeployedBuild(runtimes=read_versions(summary), volume_paths=paths)
 
 
 ROUTES = (

@@ -57,7 +57,7 @@ _SITES: dict[Site | None, str] = {
 _STEPS: dict[Stage, tuple[StepKind, str]] = {
     "clone": ("edit_source", "Check the repository's URL, branch and credentials."),
     "test": ("view_logs", "Fix the step that failed, and push again."),
-    "build": ("view_logs", "Fix the build, and push again."),
+    "build": ("view_logs", "Fix what the build has reported, and push again."),
     "config": ("view_logs", "Correct the stack's files or settings, and deploy again."),
     "conflict": ("deploy", "Let the other operation finish, and deploy again."),
     "pull": ("registry_login", "Correct the image's name, or log in to its registry."),

@@ -15,7 +15,7 @@ import msgspec
 from msgspec import Struct, inspect
 
 from consensus.model.address_validation import url_problems
-from consensus.model.build_settings import BuildSettings
+from consensus.model.build_settings import BaseImages
 from consensus.model.database_settings import DatabaseSettings
 from consensus.model.domain_settings import API_DOMAIN, DomainSettings
 from consensus.model.image_pruning_settings import ImageSettings
@@ -33,7 +33,7 @@ SECTIONS: Mapping[str, type[Struct]] = types.MappingProxyType(
         "scheduler": SchedulerSettings,
         "overlay": OverlaySettings,
         "images": ImageSettings,
-        "builds": BuildSettings,
+        "builds": BaseImages,
         "metrics": MetricsSettings,
         "tracing": TracingSettings,
         "logging": LoggingSettings,
@@ -49,6 +49,8 @@ _LEVELS = {
     "images": 3,
     "images.max_build_cache": 6,
     "builds": 7,
+    "builds.php_image": 9,
+    "builds.hugo_image": 9,
     "metrics": 3,
     "tracing": 3,
     "logging": 3,

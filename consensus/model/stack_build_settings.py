@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from consensus.model.secret_references import PREFIX
 
-Method = Literal["dockerfile", "static", "node", "python"]
+Method = Literal["dockerfile", "static", "node", "python", "php", "hugo"]
 NOT_FOR_BUILDS = frozenset({"PORT", "PATH", "HOME", "USER", "NODE_ENV"})
 """Variables that are meant for the running service and would break a build."""
 SECRETS_ARGUMENT = "HIVEMIND_BUILD_SECRETS"
@@ -27,6 +27,18 @@ _PACKAGE = re.compile(r"[a-z0-9][a-z0-9+.-]{0,98}[a-z0-9+]")
 _FOLDER = re.compile(r"[\w@.][\w@.+/-]{0,199}", re.ASCII)
 
 
+class DeployedBuild(Struct, frozen=True, kw_only=True):
+    """The facts about a stack's generated project that its next build considers.
+
+    Attributes:
+        runtimes: the version of each runtime, such as Node. It stays until the project asks for another.
+        volume_paths: the paths at which the service `web` has volumes.
+    """
+
+    runtimes: dict[str, str] = {}
+    volume_paths: list[str] = []
+
+
 class StackBuild(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """How to build a project that has no compose file. Null values are detected automatically.
 
@@ -35,7 +47,7 @@ class StackBuild(Struct, frozen=True, kw_only=True, omit_defaults=True):
             compose file.
         install_command, build_command: shell commands. An empty command skips its step.
         start_command: the shell command of the service `web`.
-        output_folder: the folder to serve as a static site.
+        output_folder: the folder to serve as a static site, or the document root if the method is `php`.
         system_packages: Debian packages to install in the image that runs these commands.
         publish_server_code: whether a static site includes files that look like server code.
         ignore_env_file: whether deploys ignore the project's ``.env``, even if the project has a compose file.
@@ -55,7 +67,9 @@ class StackBuild(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def is_static_site(self) -> bool:
         """Whether the settings ask for a static site."""
-        return self.build_method == "static" or self.output_folder is not None
+        return self.build_method in ("static", "hugo") or (
+            self.output_folder is not None and self.build_method != "php"
+        )
 
     @property
     def digest(self) -> str:

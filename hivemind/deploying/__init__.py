@@ -24,6 +24,7 @@ manifests.py                reads Kubernetes manifests
 mount_homes.py              asks the cluster which data a project's bind mounts get
 older_node_fallbacks.py     fallbacks for older nodes that reject newer request fields
 one_off_container.py        prepares a one-off container of a service from the project's files
+private_files.py            finds out whether an image gets the project's .env or .git
 project_deploy.py           prepares and submits a compose project, or does a dry run
 project_files.py            reads a compose project and the local files that it mounts
 service_selection.py        selects the services to deploy, and their replica counts

@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from api.formats import text_files
 from api.formats.compose.loader.built_images import GENERATED_MARKER
-from api.formats.detection.recipe import DEFAULT_DOCKERIGNORE
+from api.formats.detection.recipe import choose_dockerignore
 from consensus.model.path_patterns import PatternError
 from hivemind.deploying.errors import InvalidInput
 from runtime.builds.added_dockerfile import add_dockerfile
@@ -211,7 +211,7 @@ def read_build_context(folder: Path, dockerfile: str | None = None, *, inline: s
         raise InvalidInput(f"{folder}: expected the directory with the files of the image")
     if inline is not None:
         ignored = _read_ignore_rules(
-            folder / IGNORE_FILE, more=DEFAULT_DOCKERIGNORE if inline.startswith(GENERATED_MARKER) else ""
+            folder / IGNORE_FILE, more=choose_dockerignore(inline) if inline.startswith(GENERATED_MARKER) else ""
         )
         return BuildContext(folder=folder, dockerfile="Dockerfile.inline", added=inline.encode(), ignored=ignored)
     path = find_dockerfile(folder, dockerfile)

@@ -31,6 +31,7 @@ from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.events import BuildStarted, DeployWarning, Report
 from hivemind.deploying.git_contexts import GitClones
 from hivemind.deploying.image_build import run_build
+from hivemind.deploying.private_files import list_private_files_in_image
 from hivemind.deploying.service_selection import list_services_with_dependencies
 from runtime.builds.dockerfile_parser import (
     list_args_without_default,
@@ -159,6 +160,13 @@ def _read_service_build(
     else:
         context = read_build_context(Path(address), given.get("dockerfile"), inline=given.get("dockerfile_inline"))
     dockerfile, args = context.read_dockerfile(), options.get("args", {})
+    if exposed := list_private_files_in_image(context, options.get("target", "")):
+        report(
+            DeployWarning(
+                f"{place}: the Dockerfile copies the whole folder, so the image has {' and '.join(exposed)}, which a"
+                f" web server may publish; add {'them' if exposed[1:] else 'it'} to .dockerignore"
+            )
+        )
     if declared := build_args.keys() & list_args_without_default(dockerfile, args, options.get("target", "")):
         args = options["args"] = {name: build_args[name] for name in sorted(declared)} | args
     if named:

@@ -17,7 +17,8 @@ class ImageNotBuilt(DeployError):
 
     def __init__(self, image: str, reason: str, advice: str = "") -> None:
         prefix, suffix = f"{image} was not built: ", f"; {advice}" if advice else ""
-        super().__init__(prefix + reason + suffix)
+        # The reason may end with a program's output.
+        super().__init__(prefix + reason + (f"\n{advice}" if advice and "\n" in reason else suffix))
         self.summary = prefix + reason.partition("\n")[0] + suffix
 
 

@@ -19,13 +19,24 @@ if TYPE_CHECKING:
 
 def is_application_folder(folder: Path) -> bool:
     """Return whether a folder without a compose file can be built. Raises InvalidInput."""
-    from api.formats.detection.compose_generation import is_buildable_application
     from api.formats.detection.project_folder import BoundedProjectFolder
+    from api.formats.detection.recipe_choice import is_buildable_application
 
     try:
         return is_buildable_application(BoundedProjectFolder(folder))
     except OSError as error:
         raise InvalidInput(f"{error.filename}: {error.strerror}") from None
+
+
+def read_generated_env_file(
+    path: Path, settings: StackBuild, read: Callable[[Path], bytes], decrypt: Callable[[Path, bytes], bytes]
+) -> bytes:
+    """Return the ``.env`` at `path` as the services of its folder's application get it. Raises OSError."""
+    from api.formats.detection.compose_generation import adapt_env_file
+    from api.formats.detection.project_folder import BoundedProjectFolder
+
+    data = decrypt(path, stored := read(path))
+    return adapt_env_file(BoundedProjectFolder(path.parent, read), settings, data, is_encrypted=data != stored)
 
 
 def generate_compose_project(
@@ -62,6 +73,7 @@ def generate_compose_project(
             settings=inputs.build,
             secrets=inputs.build_secrets,
             stack=stack,
+            deployed=inputs.deployed,
         )
     except (ComposeError, DetectionError) as error:
         raise InvalidInput(str(error)) from None

@@ -70,7 +70,7 @@ def deploy_project(
             try:
                 build_images(own, pending, report)
             except DeployError as error:
-                error.args = (f"{error}\nNothing was deployed.\nNext: fix the build, then deploy again",)
+                error.args = (f"{error}\nNothing was deployed.\nNext: correct the cause above, then deploy again",)
                 raise
     project = replace_builds_with_images(project)
     has_binds = any(each["type"] == "bind" for service in services.values() for each in service.get("volumes", ()))

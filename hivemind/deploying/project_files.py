@@ -23,6 +23,7 @@ from hivemind.deploying.generated_project import (
     hint_variables_withheld_from_build,
     list_dev_compose_warnings,
     list_env_file_warnings,
+    read_generated_env_file,
     reject_chart_or_manifests,
     warn_of_unset_database_urls,
 )
@@ -133,6 +134,8 @@ def read_project(
             assert name
             if not is_build:
                 reject_chart_or_manifests(here)
+            if not ignores_env and (here / "composer.json").exists() and dot_env.is_file() and not env_files:
+                contents[dot_env] = read_generated_env_file(dot_env, inputs.build, read_file, decrypt)
             if not application.is_certain:
                 # Ignore the shell's variables, because no compose file refers to them.
                 environment = variables = read_project_variables(here, env_files, remembered)

@@ -6,8 +6,8 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.model.build_settings import BuildSettings
-from consensus.model.stack_build_settings import StackBuild
+from consensus.model.build_settings import BaseImages
+from consensus.model.stack_build_settings import DeployedBuild, StackBuild
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
 from hivemind.deploying.connection import Connection
@@ -21,11 +21,12 @@ class StackVariablesResponse(Struct, frozen=True):
     """
 
     variables: dict[str, str] = {}
-    base_images: BuildSettings = BuildSettings()
+    base_images: BaseImages = BaseImages()
     has_own_files: bool | None = None
     unset_database_urls: tuple[str, ...] = ()
     build: StackBuild = StackBuild()
     build_secrets: dict[str, str] = {}
+    deployed: DeployedBuild = DeployedBuild()
 
 
 def fetch_stack_variables(connection: Connection, stack: str) -> StackVariablesResponse:
@@ -40,5 +41,6 @@ def fetch_stack_variables(connection: Connection, stack: str) -> StackVariablesR
         if error.status in (400, 403, 404):
             return StackVariablesResponse()
         raise
-    inputs = msgspec.convert(answer, StackVariablesResponse)
+    images = {"base_images": answer["all_base_images"]} if "all_base_images" in answer else {}
+    inputs = msgspec.convert(answer | images, StackVariablesResponse)
     return replace(inputs, variables=answer.get("database_variables", {}) | inputs.variables)

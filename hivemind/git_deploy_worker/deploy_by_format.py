@@ -21,10 +21,12 @@ from api.formats.detection.development_setup_warnings import summarize_applicati
 from api.formats.detection.formats import detect_format, list_manifests
 from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
 from consensus.model.expansion_limits import get_expansion_budget
+from consensus.model.stack_build_settings import StackBuild
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.deploying.deploy_status import make_deploys_api_path
 from hivemind.deploying.errors import DeployError, InvalidInput
 from hivemind.deploying.folder_conflict_choices import FolderConflictChoices, make_deploy_command_line
+from hivemind.deploying.generated_project import read_generated_env_file
 from hivemind.deploying.manifests import limit_total_document_size, read_documents
 from hivemind.deploying.project_deploy import deploy_project
 from hivemind.deploying.project_files import BuildWithoutComposeOptions, read_project
@@ -96,17 +98,15 @@ def _detect_format_and_deploy(
     ):
         warn(text)
     inputs = fetch_stack_variables(connection, request.stack)
-    variables, ignores_env = request.variables | inputs.variables, inputs.build.ignore_env_file
+    variables = request.variables | inputs.variables
     # The variables may have changed since the node read the secrets.
     secrets = {name: text for name, text in request.secret_values.items() if has_secret_reference(variables.get(name))}
     match kind:
         case "dockerfile":
-            submission = _deploy_compose_project(connection, request, checkout, [], variables, ignores_env=ignores_env)
+            submission = _deploy_compose_project(connection, request, checkout, [], variables, inputs.build)
         case "compose":
             files = files or _find_compose_files(checkout, folder, request, variables | secrets)
-            submission = _deploy_compose_project(
-                connection, request, checkout, files, variables, ignores_env=ignores_env
-            )
+            submission = _deploy_compose_project(connection, request, checkout, files, variables, inputs.build)
         case "helm":
             submission = _deploy_chart(connection, request, folder, files, variables | secrets)
         case _:
@@ -154,24 +154,26 @@ def _deploy_compose_project(
     checkout: ConfinedCheckout,
     files: Sequence[Path],
     variables: dict[str, str],
-    *,
-    ignores_env: bool,
+    settings: StackBuild,
 ) -> SubmittedDeploy:
-    """Deploy the compose `files`, or build the working directory as an application if there are none.
-
-    `ignores_env` is True if the stack's settings say to ignore ``.env``.
-    """
+    """Deploy the compose `files`, or build the working directory as an application if there are none."""
     files = [Path(os.path.normpath(file)) for file in files]
     folder = files[0].parent if files else Path.cwd()
     # Let `.env` override the commit's variables. Many projects define their own TAG there, which the environment would
     # otherwise override.
     given = request.commit_variables | variables
     own = dict(variables)
-    if not ignores_env:
-        own = (
-            _read_env_file(folder, lambda path: _make_sops_keyring(request).open(path, checkout.read(path)), given)
-            | own
+
+    def read(path: Path) -> bytes:
+        decrypt = _make_sops_keyring(request).open
+        return (
+            decrypt(path, checkout.read(path))
+            if files
+            else read_generated_env_file(path, settings, checkout.read, decrypt)
         )
+
+    if not settings.ignore_env_file:
+        own = _read_env_file(folder, read, given) | own
     of_commit = {name: value for name, value in request.commit_variables.items() if name not in own}
     project, source = read_project(
         request.stack,

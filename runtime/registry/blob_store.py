@@ -97,7 +97,7 @@ class BlobStore:
         if disk.free - size_bytes < (minimum := compute_min_free_bytes(disk, self._min_free())):
             raise DiskTooFull(
                 f"less than {int(minimum) >> 20} MiB of the disk of {self._folder} would stay free"
-                f" ({disk}; setting images.min_free)"
+                f" ({disk}; setting images.min_free). Free space there, or lower that setting"
             )
 
     def list_blobs(self) -> Iterator[tuple[str, float]]:

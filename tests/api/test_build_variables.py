@@ -11,6 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.app import create_app
+from api.formats.compose.loader.built_images import GENERATED_MARKER
 from consensus.model.stack_build_settings import SECRETS_ARGUMENT
 from runtime.builds.secret_protection import BuildSecretMask
 from tests.api.conftest import Client, World
@@ -74,6 +75,14 @@ async def test_a_preview_or_another_namespace_has_no_value(world: Any, admin: Cl
     status, answer = await build(admin, namespace=namespace, secret=REFERENCE.encode())
     assert (status, world.builder.request) == (400, None)
     assert f"{REFERENCE} in build secret npm" in answer
+
+
+async def test_a_stack_and_its_new_preview_get_the_deployed_runtime(world: Any, admin: Client) -> None:
+    source = {"file": f"{GENERATED_MARKER}: Laravel on PHP 8.3, with assets built by Node 22 with npm\nservices: {{}}"}
+    await must(admin, "PUT", "/stacks/shop", {"compose": {"services": {"web": {"image": "web:1"}}}, "source": source})
+    await (await Shop(world, admin).open()).send(github(7))
+    shown = [await admin.get(f"/stacks/{name}/variables") for name in ("shop", "shop-pr-7", "other")]
+    assert [each["deployed"]["runtimes"] for each in shown] == [{"PHP": "8.3", "Node": "22"}] * 2 + [{}]
 
 
 async def test_options_may_precede_the_credentials_in_the_body(world: Any, admin: Client) -> None:

@@ -6,6 +6,8 @@ method_choice.py               the build method of a git deploy; deploy_method_h
                                last deploy
 development_setup_warnings.py  detects an application that the chosen format leaves out, or runs in development mode
 compose_generation.py          generates the compose file of an application
+recipe_choice.py               chooses how it is built; languages.py: the manifests that show its language
+runtime_versions.py            the versions of Node, Python, PHP and Hugo, with their end of life
 inspection.py                  what a deploy of a checkout would do, for the web UI's New stack page
 inspection_types.py            the input and result types of that inspection
 project_folder.py              reads the application's files
@@ -24,4 +26,9 @@ sveltekit.py                   the adapter that makes a SvelteKit project a Node
 workspaces.py                  the packages of a Node workspace
 python_recipe.py               how a Python project is started
 python_install.py              a Python project's runtime version, package manager and dependency layer
+php_recipe.py                  how a PHP project is built
+php_project.py                 a PHP project's document root, framework, version and extensions
+php_frameworks.py              what Laravel and Symfony need
+php_server.py                  the configuration of Apache and PHP
+hugo_recipe.py                 how a Hugo site is built
 """

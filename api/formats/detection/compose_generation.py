@@ -8,54 +8,25 @@ from typing import Any
 
 import yaml
 from msgspec import Struct
-from msgspec.structs import replace
 
 from api.formats.compose.loader.built_images import GENERATED_MARKER, PUBLIC_PREFIXES, format_build_settings_line
-from api.formats.compose.loader.loading import FILE_NAMES
-from api.formats.detection import dockerfile, python_install, static_site
-from api.formats.detection.nodejs_recipe import make_node_recipe
+from api.formats.detection.php_frameworks import override_development_mode
 from api.formats.detection.procfile import RELEASE, WEB, read_procfile
 from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
-from api.formats.detection.python_recipe import make_python_recipe
 from api.formats.detection.recipe import BuildRecipe, DetectionInputs, join_names_truncated, make_shell_argv, parse_port
-from consensus.model.build_settings import BuildSettings
+from api.formats.detection.recipe_choice import choose_recipe, find_dockerfile
+from api.formats.detection.runtime_versions import warn_of_end_of_life
+from consensus.model.build_settings import BaseImages
 from consensus.model.database_variables import FALLBACK_PREFIX, omit_database_variables
 from consensus.model.secret_references import REFERENCE
-from consensus.model.stack_build_settings import NOT_FOR_BUILDS, SECRETS_ARGUMENT, VARIABLE_NAME, StackBuild
-
-_PYTHON_PROJECTS = (*python_install.MANIFESTS, "manage.py")
-_PYTHON_SCRIPTS = ("main.py", "app.py", "server.py")
-_OTHER_LANGUAGES = {
-    "go.mod": "Go",
-    "Cargo.toml": "Rust",
-    "Gemfile": "Ruby",
-    "_config.yml": "Jekyll",
-    "hugo.toml": "Hugo",
-    "composer.json": "PHP",
-    ".php": "PHP",
-    "pom.xml": "Java",
-    "build.gradle": "Java",
-    "build.gradle.kts": "Kotlin",
-    "mix.exs": "Elixir",
-    "deno.json": "Deno",
-    ".csproj": ".NET",
-}
-"""Unsupported languages, keyed by file name suffix.
-
-Serving such a folder as a static site would publish its source code.
-"""
-_WEAK_LANGUAGE_HINTS = {
-    "hugo.yaml": "Hugo",
-    "hugo.json": "Hugo",
-    "archetypes": "Hugo",
-    "go.work": "Go",
-    "config.ru": "Ruby",
-}
-"""Weaker hints of a language, used only to improve the error for a folder that cannot be built."""
-_OTHER_LANGUAGE_COMMAND = re.compile(
-    r"(?:\w+=\S*\s+)*(?:\./)?(?:bundle|bin/|vendor/|php|java|mix|heroku-php|target/"
-    r"|(?:ruby|rails|rake|rackup|puma|unicorn|go|hugo|jekyll|cargo|dotnet|deno|mvnw?|gradlew?)(?:\s|\Z))"
+from consensus.model.stack_build_settings import (
+    NOT_FOR_BUILDS,
+    SECRETS_ARGUMENT,
+    VARIABLE_NAME,
+    DeployedBuild,
+    StackBuild,
 )
+
 _DEVELOPMENT_MODE = re.compile(
     r"(?:\w{0,60}_)?(?:(?:ENV|ENVIRONMENT|MODE|STAGE)=(?:dev|development|local|debug)|DEBUG=(?:1|true|yes|on))",
     re.IGNORECASE,
@@ -79,21 +50,9 @@ class GeneratedProject(Struct, frozen=True, kw_only=True):
     withheld: list[str]
 
 
-def is_buildable_application(folder: BoundedProjectFolder) -> bool:
-    """Return whether the folder looks like an application that `generate_project` can build.
-
-    Its files may still turn out to be incomplete.
-    """
-    return bool(
-        folder.find_first_existing(*dockerfile.NAMES, "package.json", "Procfile", *_PYTHON_PROJECTS, *_PYTHON_SCRIPTS)
-        or static_site.find_site_root(folder)
-        or static_site.is_collection_of_pages(folder)
-    )
-
-
 def generate_project(
     folder: BoundedProjectFolder,
-    images: BuildSettings,
+    images: BaseImages,
     stack_variables: Mapping[str, str] = {},
     other_variables: Mapping[str, str] = {},
     passed_on: Collection[str] = (),
@@ -101,6 +60,7 @@ def generate_project(
     settings: StackBuild = StackBuild(),  # noqa: B008
     secrets: Collection[str] = (),
     stack: str = "",
+    deployed: DeployedBuild = DeployedBuild(),  # noqa: B008
 ) -> GeneratedProject:
     """Detect how to build the application in `folder`, and generate its compose file.
 
@@ -120,7 +80,7 @@ def generate_project(
     secret = {name for name, text in stack_variables.items() if REFERENCE.search(text)}
     public = {name for name in variables if name.startswith(PUBLIC_PREFIXES)}
     usable = {name for name in {*stack_variables, *public} - secret if VARIABLE_NAME.fullmatch(name)}
-    processes = {} if settings.is_static_site and not _find_dockerfile(folder, settings) else read_procfile(folder)
+    processes = {} if settings.is_static_site and not find_dockerfile(folder, settings) else read_procfile(folder)
     inputs = DetectionInputs(
         images=images,
         processes=processes | ({} if settings.start_command is None else {WEB: settings.start_command}),
@@ -128,8 +88,11 @@ def generate_project(
         secrets=tuple(sorted(secrets)),
         build=settings,
         set_command=format_build_settings_command(stack),
+        stack=stack,
+        variables={*urls, *(name for name, text in variables.items() if text)},
+        deployed=deployed,
     )
-    recipe = _choose_recipe(folder, inputs)
+    recipe = choose_recipe(folder, inputs)
     port = parse_port(variables.get("PORT") or str(recipe.port))
     if port is None:
         raise DetectionError("the variable PORT: expected a number from 1 to 65535")
@@ -140,6 +103,7 @@ def generate_project(
         for name in sorted(secret.intersection(wanted).difference(secrets))
     ]
     warnings += _warn_about_unused_settings(folder, recipe, inputs)
+    warnings += warn_of_end_of_life(recipe.summary)
     of_file = {name for name, text in other_variables.items() if not REFERENCE.search(text)}
     if recipe.build_command and (lacking := sorted(of_file - {*stack_variables, *public, *secrets, *NOT_FOR_BUILDS})):
         warnings.append(
@@ -165,7 +129,7 @@ def generate_project(
         "environment": {**dict.fromkeys(sorted(passed_on)), "PORT": own_port},
     }
     # As PID 1, a program ignores SIGTERM unless it handles the signal. Other images may have their own init.
-    shared |= {"init": True} if recipe.method in ("node", "python") else {}
+    shared |= {"init": True} if recipe.method in ("node", "python", "php") else {}
     commands = {name: list(map(_escape_dollars, make_shell_argv(text))) for name, text in inputs.processes.items()}
     services: dict[str, dict[str, Any]] = {WEB: dict(shared)} if recipe.starts_web else {}
     services |= {name: {**shared, "command": command} for name, command in commands.items() if name not in services}
@@ -190,6 +154,22 @@ def generate_project(
         warnings=[*recipe.warnings, *warnings],
         withheld=sorted(known - {*arguments, *recipe.secrets, *NOT_FOR_BUILDS, "SOPS_AGE_KEY"}) if has_steps else [],
     )
+
+
+def adapt_env_file(folder: BoundedProjectFolder, settings: StackBuild, data: bytes, *, is_encrypted: bool) -> bytes:
+    """Return the contents of ``.env`` as the services of a generated project get them.
+
+    Symfony's image has the file, because the framework gives it the lowest precedence. Laravel's is a developer's own.
+    """
+    if not (data and folder.has("composer.json")):
+        return data
+    try:
+        framework = generate_project(folder, BaseImages(), settings=settings).recipe.framework
+    except (DetectionError, OSError):
+        return data  # The generation that follows reports it.
+    if framework == "Symfony" and not is_encrypted:
+        return b""
+    return override_development_mode(data) if framework == "Laravel" else data
 
 
 def format_build_settings_command(stack: str) -> str:
@@ -231,99 +211,6 @@ def _warn_about_unused_settings(
     return warnings
 
 
-def _find_dockerfile(folder: BoundedProjectFolder, settings: StackBuild) -> str:
-    """Return the name of the project's own Dockerfile, or "" if it has none or the settings choose another method."""
-    return folder.find_first_existing(*dockerfile.NAMES) if settings.build_method in (None, "dockerfile") else ""
-
-
-def _choose_recipe_from_settings(folder: BoundedProjectFolder, inputs: DetectionInputs) -> BuildRecipe:
-    """Return the build recipe when the settings specify a method or an output folder. Raises DetectionError."""
-    build = inputs.build
-    if build.build_method == "dockerfile":
-        raise DetectionError(
-            "build_method: the project has no Dockerfile; add one, or run"
-            f" {inputs.format_suggested_command('--build-method METHOD')}"
-            " with node, python or static"
-        )
-    has_package = folder.has("package.json")
-    if build.build_method == "python" or (
-        build.build_method != "node" and not has_package and folder.find_first_existing(*_PYTHON_PROJECTS)
-    ):
-        if build.is_static_site and not (build.build_command or "").strip():
-            return static_site.make_static_site_recipe(
-                folder, static_site.choose_configured_site_root(folder, inputs), inputs
-            )
-        return make_python_recipe(folder, inputs)
-    return make_node_recipe(folder, inputs)
-
-
-def _choose_recipe(folder: BoundedProjectFolder, inputs: DetectionInputs) -> BuildRecipe:
-    build = inputs.build
-    if name := _find_dockerfile(folder, build):
-        return dockerfile.make_dockerfile_recipe(folder, name, inputs)
-    if build.build_method is not None or build.is_static_site:
-        return _choose_recipe_from_settings(folder, inputs)
-    names = folder.list_names()
-    foreign = [(name, language) for end, language in _OTHER_LANGUAGES.items() for name in names if name.endswith(end)]
-    has_package, commands = folder.has("package.json"), "\n".join(inputs.processes.values())
-    # Next to a package.json, a lone Python script is assumed to be a helper tool.
-    has_script = folder.find_first_existing(*_PYTHON_SCRIPTS) or re.search(
-        r"^(python3?|gunicorn|uvicorn)\b", commands, re.MULTILINE
-    )
-    is_python = folder.find_first_existing(*_PYTHON_PROJECTS) or (has_script and not has_package)
-    detectors = [make_python_recipe] * bool(is_python) + [make_node_recipe] * has_package
-    if re.match(r"(\w+=\S*\s+)*(node|npm|npx|yarn|pnpm|bun)\b", inputs.processes.get(WEB, "")):
-        detectors.reverse()
-    errors = []
-    for detector in detectors:
-        try:
-            recipe = detector(folder, inputs)
-        except DetectionError as error:
-            errors.append(error)
-            continue
-        # In a project of another language, package.json only builds the assets.
-        is_other_command = bool(foreign) and _OTHER_LANGUAGE_COMMAND.match(inputs.processes.get(WEB, ""))
-        if not (is_other_command or (recipe.method == "static" and (foreign or errors))):
-            return recipe
-    root = static_site.find_site_root(folder) or ("." if static_site.is_collection_of_pages(folder) else "")
-    if not (foreign or errors or root):
-        foreign = [(name, language) for name, language in _WEAK_LANGUAGE_HINTS.items() if name in names]
-    if foreign:
-        name, language = foreign[0]
-        raise DetectionError(
-            f"found {name} ({language}), but only static sites, Node and Python projects get a generated Dockerfile:"
-            f" add a Dockerfile or {FILE_NAMES[0]}; `hivemind help other-languages` shows how. If the project is one of"
-            f" these, choose it with {inputs.format_suggested_command('--build-method METHOD')}"
-        )
-    if errors:
-        raise errors[0]
-    if build.start_command is not None:
-        raise DetectionError(
-            "start_command: found no Node or Python project to run it in; choose one with"
-            f" {inputs.format_suggested_command('--build-method node')} or `python`"
-        )
-    if build.build_command:
-        return make_node_recipe(folder, inputs)
-    if root:
-        recipe = static_site.make_static_site_recipe(folder, root, inputs)
-        return replace(recipe, warnings=(*_warn_about_other_projects(folder, root), *recipe.warnings))
-    advice = f"or choose a build with {inputs.format_suggested_command('--build-method METHOD')}"
-    raise DetectionError(f"{_describe_unrecognized_folder(folder, names)}, {advice}")
-
-
-def _warn_about_other_projects(folder: BoundedProjectFolder, root: str) -> list[str]:
-    """Warn if the static site in `root` may only be the documentation of other projects in the folder."""
-    manifests = ("package.json", *dockerfile.NAMES, *FILE_NAMES, *_PYTHON_PROJECTS, *_OTHER_LANGUAGES)
-    found = (name.partition("/") for name in folder.walk(2) if name.endswith(manifests))
-    others = list(dict.fromkeys(top for top, below, _ in found if below and top != root))
-    warning = (
-        f"only the static site in {root}/ is deployed, and not the projects in"
-        f" {join_names_truncated(others)}; to deploy one,"
-        " run the command in its folder, or give --path for a repository"
-    )
-    return [warning] if others and root != "." else []
-
-
 def warn_about_env_file(values: Mapping[str, str], names: Collection[str], stack: str = "") -> list[str]:
     """Return a warning that lists the variables taken from ``.env``, since that file is often for local use."""
     listed = join_names_truncated(sorted(names), _MAX_NAMED_VARIABLES)
@@ -336,32 +223,6 @@ def warn_about_env_file(values: Mapping[str, str], names: Collection[str], stack
         " ignores the file"
     )
     return [f"the deploy takes {listed} from .env{risk}; {advice}"] if names else []
-
-
-def list_project_folders(folder: BoundedProjectFolder) -> list[str]:
-    """Return up to ten subfolders that look like projects."""
-    known = {
-        *FILE_NAMES,
-        "Chart.yaml",
-        *dockerfile.NAMES,
-        "package.json",
-        *python_install.MANIFESTS,
-        "manage.py",
-        "index.html",
-    }
-    found = (name.rpartition("/") for name in folder.walk(2))
-    return list(dict.fromkeys(place for place, _, name in found if place and name in known))[:10]
-
-
-def _describe_unrecognized_folder(folder: BoundedProjectFolder, names: list[str]) -> str:
-    visible = [name for name in names if name[0] != "."]
-    found = ", ".join(visible[:8]) + ", …" * (len(visible) > 8) if visible else "no files"
-    text = (
-        f"found {found}, but expected {FILE_NAMES[0]}, Chart.yaml or manifests, a Dockerfile, package.json,"
-        " requirements.txt, pyproject.toml or index.html: add one of these"
-    )
-    below = list_project_folders(folder)
-    return f"{text}, or deploy one of the folders {', '.join(below)}" if below else text
 
 
 def _escape_dollars(text: str) -> str:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 from collections.abc import Collection, Sequence
 
 from api.formats.detection.project_folder import BoundedProjectFolder
@@ -38,6 +39,12 @@ def make_run_instructions(command: str, inputs: DetectionInputs, *, is_trusted: 
     mounts = " ".join(f"--mount=type=secret,id={name},uid=1000" for name in inputs.secrets)
     exports = " ".join(f'{name}="$(cat /run/secrets/{name})"' for name in inputs.secrets)
     return [f"ARG {SECRETS_ARGUMENT}", f"RUN {mounts} {format_script_as_exec_form(f'export {exports}; {command}')}"]
+
+
+def make_file_step(text: str, path: str) -> str:
+    """Return the instruction that writes a file. Here-documents would need a newer Dockerfile syntax."""
+    quoted = " \\\n  ".join(map(shlex.quote, text.split("\n")))
+    return f"RUN printf '%s\\n' \\\n  {quoted} > {path}"
 
 
 def declare_arguments(inputs: DetectionInputs) -> list[str]:

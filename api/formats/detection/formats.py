@@ -9,8 +9,8 @@ from typing import Literal
 
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import find_compose_files, read_project_variables
-from api.formats.detection.compose_generation import is_buildable_application
 from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
+from api.formats.detection.recipe_choice import has_common_application, is_buildable_application
 from api.formats.text_files import MANIFEST_ENDINGS
 
 Format = Literal["compose", "helm", "kubernetes", "dockerfile"]
@@ -33,7 +33,7 @@ def detect_format(folder: BoundedProjectFolder, files: Sequence[Path] = ()) -> F
     if files:
         return "compose" if is_deployable_as(folder, "compose", files) else "kubernetes"
     # A folder with a package file could never be deployed as manifests, so this breaks no existing deploy.
-    if is_buildable_application(folder) and folder.find_first_existing(*_PACKAGE_FILES):
+    if has_common_application(folder) and folder.find_first_existing(*_PACKAGE_FILES):
         return "dockerfile"
     return "kubernetes" if is_deployable_as(folder, "kubernetes") else "dockerfile"
 

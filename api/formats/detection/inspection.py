@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import FILE_NAMES, Project, find_compose_files, load, read_project_variables
 from api.formats.compose.web_ports import WebPort, list_web_ports
-from api.formats.detection.compose_generation import generate_project, list_project_folders, warn_about_env_file
+from api.formats.detection.compose_generation import adapt_env_file, generate_project, warn_about_env_file
 from api.formats.detection.database_url_variables import find_database_url_variables
 from api.formats.detection.development_setup_warnings import (
     find_undeployed_application,
@@ -23,7 +23,8 @@ from api.formats.detection.development_setup_warnings import (
 from api.formats.detection.formats import detect_format
 from api.formats.detection.inspection_types import InspectionRequest, ProjectDescription
 from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError, open_checkout_folder
-from api.formats.detection.recipe import DEFAULT_DOCKERIGNORE
+from api.formats.detection.recipe import choose_dockerignore
+from api.formats.detection.recipe_choice import list_project_folders
 
 _EXAMPLE_ENV_FILES = (".env.example", ".env.sample", ".env.template", ".env.dist", "example.env", "env.example")
 _EXAMPLE_NAME = re.compile(r"^[ \t]*(?:export[ \t]+)?([A-Za-z_][A-Za-z0-9_]*)[ \t]*=", re.MULTILINE)
@@ -62,23 +63,29 @@ def _describe_project(folder: BoundedProjectFolder, kind: str, request: Inspecti
         return _describe_compose_project(
             folder, read_project_variables(folder.path, None, folder.read, variables), variables
         )
-    of_file = {} if settings.ignore_env_file else read_project_variables(folder.path, None, folder.read, variables)
+
+    def read_env_file(path: Path) -> bytes:
+        return adapt_env_file(folder, settings, folder.read(path), is_encrypted=False)
+
+    of_file = {} if settings.ignore_env_file else read_project_variables(folder.path, None, read_env_file, variables)
     generated = generate_project(
         folder, request.images, variables, of_file, settings=settings, secrets=settings.secrets, stack=request.stack
     )
     recipe, in_file = generated.recipe, _EXAMPLE_NAME.findall(folder.read_for_search(".env"))
+    # Symfony's image has the file, so its variables are neither missing nor ignored.
+    in_image, in_file = (in_file, []) if recipe.framework == "Symfony" else ([], in_file)
     return ProjectDescription(
         method=recipe.method,
         summary=recipe.summary,
         dockerfile=recipe.dockerfile,
-        dockerignore=f"{folder.read_for_search('.dockerignore')}\n{DEFAULT_DOCKERIGNORE}".lstrip()
+        dockerignore=f"{folder.read_for_search('.dockerignore')}\n{choose_dockerignore(recipe.dockerfile)}".lstrip()
         if recipe.dockerfile
         else "",
         services=generated.services,
         web_ports=[] if generated.port is None else [WebPort("web", generated.port)],
         missing_variables=_list_missing_variables(
             [*_read_example_env_names(folder), *find_database_url_variables(folder), *in_file],
-            {*of_file, *variables, "PORT"},
+            {*of_file, *variables, "PORT", *set(in_image) - {"APP_SECRET", "DATABASE_URL"}},
         ),
         warnings=[*generated.warnings, *warn_about_env_file(of_file, of_file.keys() - variables.keys(), request.stack)],
         effective_build=recipe.to_build_settings(),

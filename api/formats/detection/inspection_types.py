@@ -10,7 +10,7 @@ from typing import Literal
 from msgspec import Struct
 
 from api.formats.compose.web_ports import WebPort
-from consensus.model.build_settings import BuildSettings
+from consensus.model.build_settings import BaseImages
 from consensus.model.pipeline_stack import StackFormat
 from consensus.model.stack_build_settings import StackBuild
 
@@ -19,8 +19,8 @@ class ProjectDescription(Struct, frozen=True, kw_only=True):
     """The result of inspecting a project folder: how it would be built and deployed.
 
     Attributes:
-        method: the deploy method; null if unknown. `dockerfile` uses the project's own Dockerfile. `static`, `node` and
-            `python` use a generated one.
+        method: the deploy method; null if unknown. `dockerfile` uses the project's own Dockerfile. `static`, `node`,
+            `python`, `php` and `hugo` use a generated one.
         summary: a human-readable description of the method, such as ``Node 24 with pnpm``.
         problem: why a deploy would fail; empty if no problem is known.
         dockerfile, dockerignore: the generated files; empty for methods that generate none.
@@ -34,7 +34,9 @@ class ProjectDescription(Struct, frozen=True, kw_only=True):
         env_file_variables: the variable names in the ``.env`` of a project that has no compose file.
     """
 
-    method: Literal["compose", "helm", "kubernetes", "dockerfile", "static", "node", "python"] | None = None
+    method: Literal["compose", "helm", "kubernetes", "dockerfile", "static", "node", "python", "php", "hugo"] | None = (
+        None
+    )
     summary: str = ""
     problem: str = ""
     dockerfile: str = ""
@@ -55,7 +57,7 @@ class InspectionRequest(Struct, frozen=True, kw_only=True):
     checkout: str
     path: str
     format: StackFormat
-    images: BuildSettings
+    images: BaseImages
     variables: dict[str, str]
     stack: str = ""
     build: StackBuild = StackBuild()

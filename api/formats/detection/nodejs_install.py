@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 import semantic_version
 from msgspec import Struct
 
+from api.formats.detection import runtime_versions
 from api.formats.detection.dockerfile_instructions import (
     SOURCES_WARNING,
     make_apt_install_step,
@@ -31,9 +32,6 @@ from api.formats.detection.workspaces import (
     list_workspace_patterns,
 )
 
-_MAJORS = (24, 22, 20, 18, 16, 26, 25, 23, 21, 19, 17, 14)
-"""Node major versions in order of preference: the default first, then long-term support releases."""
-_CODENAMES = {"fermium": 14, "gallium": 16, "hydrogen": 18, "iron": 20, "jod": 22, "krypton": 24}
 _LOCK_FILES = {
     "pnpm-lock.yaml": "pnpm",
     "yarn.lock": "yarn",
@@ -72,6 +70,7 @@ class PackageJson(Struct, frozen=True, rename="camel"):
     dependencies: dict[str, Any] = {}
     dev_dependencies: dict[str, Any] = {}
     engines: Any = None
+    dev_engines: Any = None
     volta: dict[str, Any] = {}
     package_manager: str = ""
     workspaces: Any = None
@@ -112,7 +111,7 @@ def plan_dependency_install(
         commands: the commands that the services run.
         after_install: a further command for the dependency layer.
     """
-    version = _choose_node_version(folder, package)
+    version = _choose_node_version(folder, package, inputs.deployed.runtimes)
     manager, lock, tool = _choose_package_manager(folder, package)
     members, is_complete = read_members(folder, package)
     others, has_workspaces = members.values(), bool(list_workspace_patterns(folder, package.workspaces))
@@ -252,6 +251,7 @@ def _choose_package_manager(folder: BoundedProjectFolder, package: PackageJson) 
         *(name for name, owner in _LOCK_FILES.items() if named is None or owner == named[1])
     )
     manager, version = (named[1], named[2]) if named else (_LOCK_FILES.get(lock, "npm"), "")
+    version = version or _find_manager_version(folder, package, manager)
     if manager == "pnpm" and not version:
         found = re.search(r"^lockfileVersion:\W*([0-9]+)", folder.read_for_search(lock), re.MULTILINE)
         version = {"5": "7", "6": "8"}.get(found[1] if found else "", "10")
@@ -260,6 +260,26 @@ def _choose_package_manager(folder: BoundedProjectFolder, package: PackageJson) 
         version = "1" if found is None else "3" if len(found[1]) == 1 and int(found[1]) < 8 else "4"
     # Node comes with npm.
     return manager, lock, "" if manager == "npm" else pin_package_manager(manager, version or "1")
+
+
+def _find_manager_version(folder: BoundedProjectFolder, package: PackageJson, manager: str) -> str:
+    """Return the version of pnpm or Bun that the project names besides `packageManager`, or "".
+
+    An open range counts only if it excludes our pinned releases. Yarn's lock file decides alone.
+    """
+    declared = package.dev_engines.get("packageManager") if isinstance(package.dev_engines, dict) else None
+    hints = (
+        declared.get("version") if isinstance(declared, dict) and declared.get("name") == manager else None,
+        package.volta.get(manager),
+        read_version_file(folder, ".tool-versions", (manager,)),
+        package.engines.get(manager) if isinstance(package.engines, dict) else None,
+    )
+    text = next((str(each).strip()[:200] for each in hints if each), "") if manager in _CALLED_TOOLS else ""
+    if re.fullmatch(r"[0-9]{1,3}\.[0-9]{1,3}\.[0-9]{1,3}", text):
+        return text
+    found = re.fullmatch(r"(>=|[\^~]?) ?([0-9]{1,3})(?:\.[0-9x*]+)*", text)
+    is_newer = found is not None and int(found[2]) > int(_CALLED_TOOLS[manager])
+    return found[2] if found and (is_newer or found[1] != ">=") else ""
 
 
 def pin_package_manager(manager: str, version: str) -> str:
@@ -282,23 +302,26 @@ def _list_node_version_hints(folder: BoundedProjectFolder, package: PackageJson)
     yield "package.json: engines.node", package.engines.get("node") if isinstance(package.engines, dict) else None
 
 
-def _choose_node_version(folder: BoundedProjectFolder, package: PackageJson) -> str:
+def _choose_node_version(folder: BoundedProjectFolder, package: PackageJson, deployed: Mapping[str, str]) -> str:
     """Return the tag of the Node image."""
     place, given = next(((place, text) for place, text in _list_node_version_hints(folder, package) if text), ("", "*"))
     text = str(given).strip().lower()[:200]
     if exact := re.fullmatch(r"=?v?([0-9]{1,3}(?:\.[0-9]+){0,2})(?:\.[x*])*", text):
         return exact[1]
-    if text in ("lts/*", "lts", "node", "stable", "latest", "current", "system"):
-        return str(_MAJORS[0])
-    if (codename := text.removeprefix("lts/")) in _CODENAMES:
-        return str(_CODENAMES[codename])
+    if text in ("lts/*", "lts", "node", "stable", "latest", "current"):
+        newest = runtime_versions.find_newest_version("Node", is_lts=text.startswith("lts"))
+        return runtime_versions.to_series("Node", deployed.get("Node", newest))
+    for series in runtime_versions.RUNTIMES["Node"]:
+        if series.lts_name and series.lts_name == text.removeprefix("lts/"):
+            return series.version
+    text = "*" if text == "system" else text
     try:
         wanted = semantic_version.NpmSpec(" ".join(re.sub(r"([<>=^~])\s*v?", r"\1", text).split()))
     except (ValueError, AttributeError):
         raise DetectionError(f"{place}: expected a Node version such as 24 or >=22, got {text!r}") from None
     # The tag of a major or minor version means its newest release.
     minors = re.findall(r"(?<![0-9.])[0-9]{1,3}\.[0-9]+", text)
-    for tag in (*map(str, _MAJORS), *minors):
+    for tag in (*runtime_versions.list_candidates("Node", deployed), *minors):
         if semantic_version.Version.coerce(".".join([*tag.split("."), "999", "999"][:3])) in wanted:
             return str(tag)
     raise DetectionError(f"{place}: no known Node version matches {text!r}; write one such as 24 into .nvmrc")

@@ -15,7 +15,7 @@ from api.formats.detection.base_path import BasePathOverride, plan_base_path_ove
 from api.formats.detection.dockerfile_instructions import declare_arguments, make_run_instructions
 from api.formats.detection.nodejs_install import PackageJson, plan_dependency_install, read_members
 from api.formats.detection.nodejs_port import find_hard_coded_port
-from api.formats.detection.procfile import WEB, has_only_workers, warn_about_missing_web_process
+from api.formats.detection.procfile import RELEASE, WEB, has_only_workers, warn_about_missing_web_process
 from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
 from api.formats.detection.recipe import (
     BuildRecipe,
@@ -58,6 +58,14 @@ _SERVERS = {
     "@sveltejs/adapter-node": "node build",
     "@astrojs/node": "node dist/server/entry.mjs",
 }
+_VITE_SERVERS = {
+    **dict.fromkeys(("nitro", "@solidjs/start"), "node .output/server/index.mjs"),
+    "@analogjs/platform": "node dist/analog/server/index.mjs",
+    **dict.fromkeys(("@tanstack/react-start", "@tanstack/solid-start", "@react-router/dev", "@remix-run/dev"), ""),
+    **dict.fromkeys(("@builder.io/qwik-city", "vike", "waku"), ""),
+}
+"""The frameworks that add a server to Vite, each with its start command if it has a fixed one."""
+_MIGRATION = re.compile(r"\bmigrate\b|\bmigration:run\b|\b(?:prisma db|drizzle-kit) push\b")
 _SERVER_LIBRARIES = (
     "express",
     "fastify",
@@ -151,6 +159,15 @@ def _find_start_command(folder: BoundedProjectFolder, package: PackageJson, inpu
             "found SvelteKit: add @sveltejs/adapter-node or @sveltejs/adapter-static to the project; for another"
             f" adapter, run {inputs.format_suggested_command('--start-command COMMAND')}"
         )
+    if "vite" in libraries and not folder.has("index.html") and not inputs.build.build_command:
+        for library in filter(libraries.__contains__, _VITE_SERVERS):
+            if _VITE_SERVERS[library]:
+                return _VITE_SERVERS[library]
+            raise DetectionError(
+                f"found {library}, which adds a server to Vite, but no `start` script: add one, or run"
+                f" {inputs.format_suggested_command('--start-command COMMAND')}; for a static site, give"
+                " --output-folder"
+            )
     if not libraries.keys().isdisjoint(_SITE_BUILDERS):
         return ""
     main = [package.main] if isinstance(package.main, str) and is_safe_copy_path(package.main) else []
@@ -192,6 +209,11 @@ def _make_build_stage_recipe(
     script = next(filter(package.get_script, ("heroku-postbuild", "build")), "")
     command = (script and base_path.make_build_script_command(installation.manager, script)) if own is None else own
     steps = [*installation.hooks, *make_run_instructions(command, inputs, is_trusted=own is None)]
+    migrates = own is None and RELEASE not in inputs.processes and _MIGRATION.search(package.get_script(script))
+    migration = (
+        f"the script {script} seems to migrate a database, which a build cannot reach; move that command to a line"
+        " `release: COMMAND` in the Procfile"
+    )
     lines = [
         f"FROM {installation.image}{stage}",
         *installation.lines,
@@ -206,7 +228,7 @@ def _make_build_stage_recipe(
         port=_PORT,
         arguments=tuple(sorted(inputs.arguments)) if steps else (),
         secrets=inputs.secrets if steps or installation.command else (),
-        warnings=(*installation.warnings, *base_path.warnings),
+        warnings=(*installation.warnings, *base_path.warnings, *[migration] * bool(migrates)),
         install_command=installation.command,
         build_command=command,
     )

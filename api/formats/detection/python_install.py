@@ -7,11 +7,12 @@ import operator
 import posixpath
 import re
 import shlex
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from msgspec import Struct
 
+from api.formats.detection import runtime_versions
 from api.formats.detection.dockerfile_instructions import (
     SOURCES_WARNING,
     make_run_instructions,
@@ -29,8 +30,6 @@ from api.formats.detection.recipe import (
 
 _REQUIREMENTS = ("requirements.txt", "requirements/production.txt", "requirements/prod.txt", "requirements/base.txt")
 MANIFESTS = (*_REQUIREMENTS, "pyproject.toml", "Pipfile", "setup.py")
-_MINORS = (13, 14, 12, 11, 10, 9, 8)
-"""Supported minor versions of Python 3, in order of preference."""
 _MANAGERS = {
     "uv": (("pyproject.toml", "uv.lock"), "uv sync --frozen --inexact --no-dev --no-install-project"),
     "poetry": (("pyproject.toml", "poetry.lock"), "poetry install --only main --no-root --no-interaction --no-cache"),
@@ -58,7 +57,7 @@ _FIRST_WHEELS: dict[str, dict[int, tuple[int, ...]]] = {
 """For each compiled library and Python 3 minor version, the first release that ships a wheel."""
 _PIN = re.compile(r"[\w.-]++\s*+==\s*+([0-9]{1,4})\.([0-9]{1,4})\.([0-9]{1,4})\s*+(?:\\|--|\Z)")
 _UNBOUNDED = re.compile(r"[\w.-]++(?:\[[^\]]*+\])?\s*+(?:\*|>=?[^<,]*+)?")
-_CLAUSE = re.compile(r"(\^|~=|~|[<>=!]=|[<>]|)\s*([0-9]{1,3})(?:\.([0-9]{1,3}))?(?:\.([0-9]{1,3}))?(\.\*)?")
+VERSION_CLAUSE = re.compile(r"(\^|~=|~|[<>=!]=|[<>]|)\s*([0-9]{1,3})(?:\.([0-9]{1,3}))?(?:\.([0-9]{1,3}))?(\.\*)?")
 _ORDER = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 _MAX_INCLUDES = 50
 _INSTALLER = re.compile(r"(?:uv )?pip3? install |pipenv (?:install|sync)\b|.* --no-(?:install-project|root|self)\b")
@@ -261,9 +260,10 @@ def _list_python_version_hints(folder: BoundedProjectFolder) -> Iterator[tuple[s
         )
 
 
-def choose_python_version(folder: BoundedProjectFolder, max_minor: int | None) -> str:
+def choose_python_version(folder: BoundedProjectFolder, max_minor: int | None, deployed: Mapping[str, str]) -> str:
     """Return the tag of the Python image. Versions up to `max_minor` are preferred. Raises DetectionError."""
-    minors = sorted(_MINORS, key=lambda minor: max_minor is not None and minor > max_minor)
+    known = [int(each.partition(".")[2]) for each in runtime_versions.list_candidates("Python", deployed)]
+    minors = sorted(known, key=lambda minor: max_minor is not None and minor > max_minor)
     place, text = next(((place, text) for place, text in _list_python_version_hints(folder) if text), ("", "*"))
     text = text.strip()[:200]
     if exact := re.fullmatch(r"(?:c?python[-@]?|==\s*)?(3\.[0-9]+(?:\.[0-9]+)?)", text):
@@ -271,22 +271,21 @@ def choose_python_version(folder: BoundedProjectFolder, max_minor: int | None) -
     text = text.removeprefix("python-")
     if text in ("*", "system"):
         return f"3.{minors[0]}"
-    if not _CLAUSE.search(text) or _CLAUSE.sub("", text).strip(" ,|"):
+    if not VERSION_CLAUSE.search(text) or VERSION_CLAUSE.sub("", text).strip(" ,|"):
         raise DetectionError(f"{place}: expected a Python version such as 3.13 or >=3.11, got {text!r}")
     for minor in minors:
         # The tag of a minor version means its newest release.
         if any(
-            all(_satisfies_version_clause((3, minor, 999), each) for each in _CLAUSE.finditer(part))
+            all(satisfies_version_clause((3, minor, 999), each) for each in VERSION_CLAUSE.finditer(part))
             for part in re.split(r"\|+", text)
         ):
             return f"3.{minor}"
     raise DetectionError(
-        f"{place}: expected Python 3.{min(_MINORS)} to 3.{max(_MINORS)}, got {text!r}; for another version, add a"
-        " Dockerfile"
+        f"{place}: expected Python 3.{min(known)} or later, got {text!r}; for another version, add a Dockerfile"
     )
 
 
-def _satisfies_version_clause(version: tuple[int, ...], clause: re.Match[str]) -> bool:
+def satisfies_version_clause(version: tuple[int, ...], clause: re.Match[str]) -> bool:
     """Return whether `version` satisfies one clause of PEP 440, or of Poetry's ``^`` and ``~``."""
     sign, given = clause[1], tuple(int(part) for part in clause.group(2, 3, 4) if part)
     if sign in _ORDER:

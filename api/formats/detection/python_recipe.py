@@ -120,7 +120,8 @@ def _make_build_stage_recipe(
 
     `added` lists extra requirements to install.
     """
-    version, command = choose_python_version(folder, installation.max_minor), inputs.build.build_command or ""
+    version = choose_python_version(folder, installation.max_minor, inputs.deployed.runtimes)
+    command = inputs.build.build_command or ""
     lines = [
         f"FROM {choose_base_image(inputs.images.python_image, version, needs_tools=installation.needs_tools)}{stage}",
         *make_apt_install_step(inputs.build.system_packages),

@@ -13,8 +13,8 @@ from msgspec import Struct
 
 from api.formats.compose.loader.built_images import GENERATED_MARKER
 from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
-from consensus.model.build_settings import BuildSettings
-from consensus.model.stack_build_settings import Method, StackBuild
+from consensus.model.build_settings import BaseImages
+from consensus.model.stack_build_settings import DeployedBuild, Method, StackBuild
 
 DEFAULT_DOCKERIGNORE = """\
 **/.git
@@ -29,6 +29,8 @@ DEFAULT_DOCKERIGNORE = """\
 /.nuxt
 """
 """Patterns excluded from a generated Dockerfile's build context, in addition to those in ``.dockerignore``."""
+KEEPS_ENV_FILE = "# The framework reads .env, so the image has that file."
+"""The line of a generated Dockerfile that exempts the project's own ``.env`` from `DEFAULT_DOCKERIGNORE`."""
 OWNER = "1000:1000"
 """The user and group that the application runs as. Numeric, so that the base image needs no such account."""
 COPY_ALL = f"COPY --chown={OWNER} . ."
@@ -47,14 +49,18 @@ class DetectionInputs(Struct, frozen=True, kw_only=True):
         secrets: the names of the build secrets, which the install step also receives.
         build: the stack's build settings. Their start command is included in `processes`.
         set_command: the CLI command for changing the build settings, without flags.
+        variables: the names of the variables that the services get with a value.
     """
 
-    images: BuildSettings
+    images: BaseImages
     processes: dict[str, str]
     arguments: Collection[str]
     secrets: tuple[str, ...] = ()
     build: StackBuild = StackBuild()
     set_command: str = "hivemind set web"
+    stack: str = ""
+    variables: Collection[str] = ()
+    deployed: DeployedBuild = DeployedBuild()
 
     def format_suggested_command(self, flags: str) -> str:
         """Format the CLI command that changes a build setting with `flags`, in backticks, for use in a message."""
@@ -72,6 +78,7 @@ class BuildRecipe(Struct, frozen=True, kw_only=True):
         secrets: the build secrets that the Dockerfile mounts.
         install_command, build_command, start_command, output_folder: the detected or configured values; None if the
             method has none.
+        framework: the PHP framework, if any.
     """
 
     method: Method
@@ -86,12 +93,19 @@ class BuildRecipe(Struct, frozen=True, kw_only=True):
     build_command: str | None = None
     start_command: str | None = None
     output_folder: str | None = None
+    framework: str = ""
 
     def to_build_settings(self) -> StackBuild:
         """Return the recipe's values that build settings can override. Long commands are truncated."""
         names = ("install_command", "build_command", "start_command", "output_folder")
         texts: dict[str, Any] = {name: text[:4000] for name in names if (text := getattr(self, name)) is not None}
         return StackBuild(build_method=self.method, **texts)
+
+
+def choose_dockerignore(dockerfile: str) -> str:
+    """Return the patterns to exclude from a generated Dockerfile's build context."""
+    keeps_env_file = dockerfile.partition("\n")[2].startswith(KEEPS_ENV_FILE)
+    return DEFAULT_DOCKERIGNORE.replace("**/.env\n", "*/**/.env\n") if keeps_env_file else DEFAULT_DOCKERIGNORE
 
 
 def choose_base_image(template: str, version: str, *, needs_tools: bool = False) -> str:

@@ -10,17 +10,15 @@ from itertools import islice
 
 from msgspec import Struct
 
+from api.formats.detection.languages import list_server_manifests
 from api.formats.detection.project_folder import BoundedProjectFolder
 
-_ENDINGS = (
+SOURCE_ENDINGS = (
     *("php", "php3", "php4", "php5", "php7", "php8", "phtml", "phar", "inc", "cgi", "pl", "py", "pyc", "wsgi", "rb"),
     *("erb", "go", "rs", "java", "jsp", "kt", "cs", "cshtml", "asp", "aspx", "ashx", "cfm", "ex", "exs"),
     *("php~", "php.bak", "php.old", "php.orig", "php.save"),
 )
-_MANIFESTS = frozenset(
-    {"requirements.txt", "pyproject.toml", "Pipfile", "manage.py", "composer.json", "Gemfile", "go.mod", "Cargo.toml"}
-    | {"pom.xml", "build.gradle", "build.gradle.kts", "mix.exs", "Procfile"}
-)
+_MANIFESTS = frozenset({"requirements.txt", "pyproject.toml", "Pipfile", "manage.py", "Procfile"})
 _SERVER_LIBRARIES = r"express|fastify|koa|hono|restify|polka|@hapi/hapi|@nestjs/core|@hono/node-server"
 _IMPORTS_SERVER = re.compile(rf"""(?:\brequire\(|\bfrom)\s*+["'](?:(?:node:)?http[s2]?|{_SERVER_LIBRARIES})["']""")
 _LISTENS = re.compile(r"\.listen\(|\bcreateServer\(|\bserve\(|\bRouter\(|\bexpress\(\)")
@@ -71,7 +69,10 @@ def find_server_code(folder: BoundedProjectFolder, root: str) -> ServerSideFiles
 
     servers = [name for name, text in read_all(*_SCRIPTS) if _is_server_script(name, text)]
     with_server = {place for name in servers for place in _list_parent_folders(name)}
-    projects = {posixpath.dirname(name) for name in names if posixpath.basename(name) in _MANIFESTS}
+    manifests = [name for name in names if posixpath.basename(name) in _MANIFESTS]
+    manifests += [name for name, _ in list_server_manifests(names) if not name.endswith(".php")]
+    projects = set(map(posixpath.dirname, manifests))
+    servers += _list_declared_files(folder, root, manifests, names)
     for name, text in read_all("/package.json"):
         if posixpath.dirname(name) in with_server or _NEEDS_SERVER.search(text):
             projects.add(posixpath.dirname(name))
@@ -91,13 +92,23 @@ def find_server_code(folder: BoundedProjectFolder, root: str) -> ServerSideFiles
     def is_left(name: str) -> bool:
         return folders.isdisjoint(_list_parent_folders(name))
 
-    endings = tuple(f".{each}" for each in _ENDINGS if not (each == "py" and runs_python))
+    endings = tuple(f".{each}" for each in SOURCE_ENDINGS if not (each == "py" and runs_python))
     return ServerSideFiles(
-        paths=[name for name in (*sorted(folders), *servers) if name not in used and is_left(name)],
+        paths=[name for name in (*sorted(folders), *dict.fromkeys(servers)) if name not in used and is_left(name)],
         sources=[name for name in names if name.lower().endswith(endings) and is_left(name)],
         patterns=[f"*{each}" for each in endings],
         is_complete=is_complete,
     )
+
+
+def _list_declared_files(folder: BoundedProjectFolder, root: str, manifests: list[str], names: list[str]) -> list[str]:
+    """Return the files that are a server in any language: Rack's and Plack's, and the programs in a Procfile."""
+    found, known = [name for name in manifests if name.endswith(("config.ru", ".psgi", "Procfile"))], set(names)
+    for procfile in [name for name in found if name.endswith("Procfile")][:_MAX_READ]:
+        words = set(re.findall(r"[\w./-]+", folder.read_for_search(f"{root}/{procfile}")))
+        paths = (posixpath.normpath(posixpath.join(posixpath.dirname(procfile), word)) for word in words)
+        found += sorted(path for path in paths if path in known and not path.endswith((".html", ".htm")))
+    return found
 
 
 def _is_server_script(name: str, source: str) -> bool:

@@ -5,12 +5,12 @@ from __future__ import annotations
 import json
 import posixpath
 import re
-import shlex
 from collections.abc import Iterator
 from itertools import islice
 
 from msgspec.structs import replace
 
+from api.formats.detection.dockerfile_instructions import make_file_step
 from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
 from api.formats.detection.recipe import OWNER, BuildRecipe, DetectionInputs, assemble_dockerfile, join_names_truncated
 from api.formats.detection.server_code import ServerSideFiles, find_server_code, list_site_files
@@ -138,6 +138,7 @@ def make_built_site_recipe(
     root: str,
     *,
     is_single_page: bool,
+    remedy: str = "",
 ) -> BuildRecipe:
     """Return the recipe that builds a static site and serves the output. Raises DetectionError and OSError.
 
@@ -145,6 +146,7 @@ def make_built_site_recipe(
         builder: a recipe whose `dockerfile` is the stage `build`, which leaves its output in /app.
         outputs: shell patterns for the folders that may contain the site. The output folder setting overrides them.
         root: the source folder that the build copies into the site.
+        remedy: the advice for a build without a start page, if that cannot be a server.
     """
     if (chosen := inputs.build.output_folder) is not None:
         outputs = posixpath.normpath(chosen)
@@ -154,6 +156,8 @@ def make_built_site_recipe(
         f"the build has left no index.html in {outputs}; name its folder with 'hivemind set web --output-folder DIR',"
         " or the command of a server with --start-command"
     )
+    if remedy:
+        problem = f"the build has left no index.html in {outputs}; {remedy} with 'hivemind set web --output-folder DIR'"
     collect = (
         f'RUN for site in {outputs} ""; do [ -f "$site/index.html" ] && break; done; \\\n'
         f'  [ -n "$site" ] || {{ echo "{problem}" >&2; exit 1; }}; \\\n'
@@ -199,6 +203,8 @@ def _make_source_removal_command(code: ServerSideFiles, site: str) -> str:
 def _warn_about_server_code(code: ServerSideFiles, root: str, inputs: DetectionInputs) -> tuple[str, ...]:
     names = [posixpath.normpath(f"{root}/{name}") for name in (*code.paths, *code.sources)]
     advice = f"to publish it, run {inputs.format_suggested_command('--publish-server-code')}"
+    if any(name.endswith(".php") for name in code.sources):
+        advice = f"to run it, choose {inputs.format_suggested_command('--build-method php')}; {advice}"
     warning = f"a static site runs no server code, so it omits {join_names_truncated(names)}; {advice}"
     return (warning,) if names else ()
 
@@ -209,10 +215,9 @@ def make_nginx_stage(inputs: DetectionInputs, copied: str, *, is_single_page: bo
     `copied` holds the arguments of COPY. A single-page application serves its index.html for unknown paths.
     """
     text = _NGINX_CONFIG.replace("FALLBACK", "/index.html" if is_single_page else "=404")
-    quoted = " \\\n  ".join(map(shlex.quote, text.split("\n")))
     return [
         f"FROM {inputs.images.static_image}",
-        f"RUN printf '%s\\n' \\\n  {quoted} > /etc/site.conf",
+        make_file_step(text, "/etc/site.conf"),
         f"COPY --chown={OWNER} {copied}",
         f"USER {OWNER}",
     ]

@@ -35,7 +35,13 @@ from api.http.errors import Blocked, Conflict, InvalidRequest, NotFound, transla
 from api.stacks.compose_deploy import StackAnswer
 from api.stacks.settings.rendering import has_non_database_services, render_settings_change
 from api.views.stack import LABEL
-from consensus.log.feature_levels import BUILD_SETTINGS, DATABASE_VARIABLES, FIELD_SETTINGS, STACK_SETTINGS
+from consensus.log.feature_levels import (
+    BUILD_SETTINGS,
+    DATABASE_VARIABLES,
+    FIELD_SETTINGS,
+    PHP_AND_HUGO_BUILDS,
+    STACK_SETTINGS,
+)
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import selector_matches_route
 from consensus.model.operation import OperationStep
@@ -87,6 +93,8 @@ async def _attempt_settings_change(call: Call, stack: str, body: StackSettingsCh
         raise translate_refusal(refuse_feature_level(state.feature_level, DATABASE_VARIABLES))
     if body.build.list_changed_fields() and state.feature_level < BUILD_SETTINGS:
         raise translate_refusal(refuse_feature_level(state.feature_level, BUILD_SETTINGS))
+    if body.build.build_method in ("php", "hugo") and state.feature_level < PHP_AND_HUGO_BUILDS:
+        raise translate_refusal(refuse_feature_level(state.feature_level, PHP_AND_HUGO_BUILDS))
     if body.changes_nothing:
         return DeployResult([], ["the edit changes no field"])
     raise_for_problems(body.problems())

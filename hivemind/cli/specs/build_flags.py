@@ -15,7 +15,7 @@ BUILT_SERVICE = "web"
 _OPTIONS = {
     "build_method": click.option(
         "--build-method",
-        type=click.Choice(("dockerfile", "node", "python", "static")),
+        type=click.Choice(("dockerfile", "node", "python", "php", "hugo", "static")),
         help="Build the project this way, also if it has a compose file (default: detect).",
     ),
     "install_command": click.option(
@@ -27,7 +27,9 @@ _OPTIONS = {
     "start_command": click.option(
         "--start-command", metavar="COMMAND", help="Shell command of the web server, which must listen on $PORT."
     ),
-    "output_folder": click.option("--output-folder", metavar="DIR", help="Serve this folder as a static site."),
+    "output_folder": click.option(
+        "--output-folder", metavar="DIR", help="Serve this folder as a static site, or as PHP's document root."
+    ),
     "system_packages": click.option(
         "--system-package",
         "system_packages",

@@ -383,7 +383,9 @@ from hivemind.client.models.stack_runs import (
     OneOff,
 )
 from hivemind.client.models.stack_settings import (
+    BaseImages,
     BuildSettings,
+    DeployedBuild,
     StackBuild,
     StackDatabase,
     StackFieldSetting,
@@ -476,6 +478,7 @@ __all__ = [
     "BackupSchedule",
     "BackupScheduleDetail",
     "BackupStarted",
+    "BaseImages",
     "BuildSettings",
     "Capability",
     "CaseCounts",
@@ -508,6 +511,7 @@ __all__ = [
     "DatabaseUrl",
     "DeployKey",
     "Deployed",
+    "DeployedBuild",
     "DeployedObject",
     "Deployment",
     "DeploymentCreated",

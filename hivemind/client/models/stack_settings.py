@@ -17,7 +17,7 @@ class StackBuild(Struct, frozen=True, kw_only=True):
         install_command: shell commands. An empty command skips its step.
         build_command: shell commands. An empty command skips its step.
         start_command: the shell command of the service `web`.
-        output_folder: the folder to serve as a static site.
+        output_folder: the folder to serve as a static site, or the document root if the method is `php`.
         system_packages: Debian packages to install in the image that runs these commands.
         publish_server_code: whether a static site includes files that look like server code.
         ignore_env_file: whether deploys ignore the project's ``.env``, even if the project has a compose file.
@@ -138,7 +138,7 @@ class StackSettings(Struct, frozen=True, kw_only=True):
     is_build_pending: bool = False
 
 
-class BuildSettings(Struct, frozen=True, kw_only=True):
+class BaseImages(Struct, frozen=True, kw_only=True):
     """The base images of generated Dockerfiles. Each field is a separate cluster setting, and its description is
     shown to users.
     """
@@ -146,6 +146,28 @@ class BuildSettings(Struct, frozen=True, kw_only=True):
     node_image: Any | None = None
     python_image: Any | None = None
     static_image: Any | None = None
+    php_image: Any | None = None
+    hugo_image: Any | None = None
+
+
+class BuildSettings(Struct, frozen=True, kw_only=True):
+    """The base images of generated Dockerfiles that version 0.8.0 knows. Its clients reject further fields."""
+
+    node_image: Any | None = None
+    python_image: Any | None = None
+    static_image: Any | None = None
+
+
+class DeployedBuild(Struct, frozen=True, kw_only=True):
+    """The facts about a stack's generated project that its next build considers.
+
+    Attributes:
+        runtimes: the version of each runtime, such as Node. It stays until the project asks for another.
+        volume_paths: the paths at which the service `web` has volumes.
+    """
+
+    runtimes: dict[str, str] = field(default_factory=dict)
+    volume_paths: list[str] = field(default_factory=list)
 
 
 class StackVariables(Struct, frozen=True, kw_only=True):
@@ -156,12 +178,14 @@ class StackVariables(Struct, frozen=True, kw_only=True):
         database_variables: the variables of the databases added with `hivemind database add`. They have lower
             precedence than `variables`, and are not part of ``.env``. A variable named ``HIVEMIND_DB__`` plus a name is
             the fallback for references to that name that have no value and no default.
-        base_images: the `builds.*` cluster settings, which generated Dockerfiles use.
+        base_images: those of `all_base_images` that version 0.8.0 has.
         has_own_files: whether the stack has services defined in user-written files, as opposed to generated ones.
         unset_database_urls: the conventional database URL variables that no setting provides. Empty after the first
             deploy of the files, because a running app may not need them.
         build: the stack's build settings.
         build_secrets: the values for `build.secrets`, in the same form as `variables`.
+        all_base_images: the `builds.*` cluster settings, which generated Dockerfiles use.
+        deployed: the facts about the running generated project. A new preview has its stack's.
     """
 
     variables: dict[str, str]
@@ -171,3 +195,5 @@ class StackVariables(Struct, frozen=True, kw_only=True):
     unset_database_urls: list[str] = field(default_factory=list)
     build: StackBuild | None = None
     build_secrets: dict[str, str] = field(default_factory=dict)
+    all_base_images: BaseImages | None = None
+    deployed: DeployedBuild | None = None

@@ -18,7 +18,7 @@ from api.formats.compose.stored.reinterpolation import replace_builds_with_image
 from api.formats.detection.compose_generation import generate_project
 from api.formats.detection.formats import detect_format
 from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
-from consensus.model.build_settings import BuildSettings
+from consensus.model.build_settings import BaseImages
 from consensus.model.stack_build_settings import StackBuild
 from hivemind.deploying.build_context import read_build_context
 from hivemind.deploying.project_files import read_project
@@ -44,25 +44,10 @@ def package(scripts=None, libraries=(), **more):
 SERVER = {"package.json": package({"start": "node server.js"}, ["express"])}
 
 
-@pytest.fixture
-def make(tmp_path):
-    numbers = itertools.count()
-
-    def make(files, encode=str.encode):
-        folder = tmp_path / f"shop{next(numbers)}"
-        folder.mkdir()
-        for name, text in files.items():
-            (folder / name).parent.mkdir(parents=True, exist_ok=True)
-            (folder / name).write_bytes(encode(text))
-        return folder
-
-    return make
-
-
 def generate(folder, variables=None, images=None, **build):
     chosen = StackBuild(**build)
     assert not list(chosen.problems())
-    images = images or BuildSettings()
+    images = images or BaseImages()
     return generate_project(
         BoundedProjectFolder(folder), images, variables or {}, settings=chosen, secrets=chosen.secrets
     )
@@ -216,7 +201,7 @@ def test_the_base_image_follows_the_version_files(make, files, image):
 
 
 def test_base_images_can_be_configured(make):
-    images = BuildSettings(node_image="mirror.test/node:{version}", static_image="nginx:local")
+    images = BaseImages(node_image="mirror.test/node:{version}", static_image="nginx:local")
     folder = make({"package.json": package({"build": "vite build"}, ["vite"])})
     assert list_base_images(generate(folder, images=images).recipe.dockerfile, {}) == [
         "mirror.test/node:24",
@@ -345,7 +330,7 @@ def test_git_data_and_variables_stay_out_of_the_image(make):
             "found README.md, api, web.*folders api, web",
         ),
         ({"go.mod": "", "index.html": ""}, r"found go.mod \(Go\).*add a Dockerfile"),
-        ({"index.php": "", "index.html": ""}, r"found index.php \(PHP\)"),
+        ({"composer.json": "{}", "index.html": ""}, "found no index.php.*--output-folder DIR"),
         ({"Gemfile": "", "package.json": package({"build": "vite build"}, ["vite"])}, r"found Gemfile \(Ruby\)"),
         ({"requirements.txt": "", "index.html": ""}, "found a Python project.*--start-command"),
         ({"package.json": "{}"}, "found package.json, but nothing to start"),

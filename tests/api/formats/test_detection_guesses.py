@@ -12,15 +12,13 @@ import pytest
 
 from api.formats.detection.compose_generation import generate_project, warn_about_env_file
 from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
-from consensus.model.build_settings import BuildSettings
+from consensus.model.build_settings import BaseImages
 from consensus.model.database_variables import map_database_variables
 from consensus.model.stack_build_settings import StackBuild
 from hivemind.deploying.events import DeployWarning
 from hivemind.deploying.project_files import BuildWithoutComposeOptions, read_project
 from runtime.builds.dockerfile_parser import list_base_images, list_context_sources, list_instructions
-from tests.api.formats.test_detection import DJANGO, FASTAPI, PROJECT, SERVER, generate, load, make, package
-
-__all__ = ["make"]
+from tests.api.formats.test_detection import DJANGO, FASTAPI, PROJECT, SERVER, generate, load, package
 
 LISTENER = 'require("http").createServer(handle).listen(process.env.PORT);'
 VITE = {"package.json": package({"build": "vite build"}, ["vite"]), "index.html": ""}
@@ -200,8 +198,8 @@ def test_the_port_of_a_client_is_not_taken_for_the_servers(make):
         ({**PAGES, "b/c/keys.json": ""}, "deploy one of the folders a, b"),
         (workspace("pnpm -r build", {"build": "vite build"}), "found a workspace"),
         ({**SERVER, "Gemfile": "", "Procfile": "web: A=1 ruby app.rb"}, r"\(Ruby\).*help other-languages"),
-        ({"hugo.yaml": ""}, r"\(Hugo\).*help other-languages"),
-        ({"main.py": "", ".python-version": "2.7"}, "expected Python 3.8 to 3.14, got '2.7'.*add a Dockerfile"),
+        ({"build.sbt": ""}, r"\(Scala\).*help other-languages"),
+        ({"main.py": "", ".python-version": "2.7"}, "expected Python 3.8 or later, got '2.7'.*add a Dockerfile"),
     ],
 )
 def test_a_build_that_cannot_work_is_refused(make, files, expected):
@@ -379,7 +377,7 @@ def test_each_step_depends_only_on_what_it_gets(make, files, install, needs_sour
 def test_a_failed_build_names_a_database_only_by_the_variable_of_its_clients(make):
     variables = map_database_variables({"postgres": ("postgres", "DATABASE_URL")})
     # As in a deploy, the other variables include the stack's.
-    generated = generate_project(BoundedProjectFolder(make(SERVER)), BuildSettings(), variables, variables)
+    generated = generate_project(BoundedProjectFolder(make(SERVER)), BaseImages(), variables, variables)
     assert generated.withheld == ["DATABASE_URL"]
 
 
@@ -415,7 +413,7 @@ def test_a_development_mode_in_the_env_file_is_named(name, value, is_risky):
 
 def test_the_variables_of_the_env_file_that_a_build_lacks_are_named(make):
     of_file = {"TITLE": "a", "VITE_URL": "b", "SAVED": "c"}
-    generated = generate_project(BoundedProjectFolder(make(VITE)), BuildSettings(), {"SAVED": "d"}, of_file)
+    generated = generate_project(BoundedProjectFolder(make(VITE)), BaseImages(), {"SAVED": "d"}, of_file)
     assert "the build does not get TITLE from .env" in " ".join(generated.warnings)
 
 

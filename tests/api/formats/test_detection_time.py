@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from api.formats.detection.inspection import describe_checkout
 from api.formats.detection.inspection_types import InspectionRequest
-from consensus.model.build_settings import BuildSettings
+from consensus.model.build_settings import BaseImages
 from tests.support.stack_site import write_files
 
 TEXT = "@TEXT@"
@@ -107,9 +107,7 @@ def measure(root: Path, reader: str, text: str) -> float:
     write_files(root / reader, {name: content.replace(TEXT, escaped[name]) for name, content in files.items()})
     began_s = time.thread_time()
     checkout = str((root / reader).resolve())
-    describe_checkout(
-        InspectionRequest(checkout=checkout, path="", format="auto", images=BuildSettings(), variables={})
-    )
+    describe_checkout(InspectionRequest(checkout=checkout, path="", format="auto", images=BaseImages(), variables={}))
     return time.thread_time() - began_s
 
 

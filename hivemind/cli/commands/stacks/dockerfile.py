@@ -23,7 +23,7 @@ def dockerfile(session: Session, name: str | None, save: bool) -> None:
     It has the cluster's base images, and follows the build settings and variables of the stack NAME.
     """
     from api.formats.compose.loader.loading import find_compose_files
-    from api.formats.detection.recipe import DEFAULT_DOCKERIGNORE
+    from api.formats.detection.recipe import choose_dockerignore
     from api.formats.text_files import decode_file
 
     stack = resolve_stack_name(name or session.flagged_namespace or ".")
@@ -43,7 +43,7 @@ def dockerfile(session: Session, name: str | None, save: bool) -> None:
     try:
         own = decode_file(ignore.read_bytes()).splitlines() if ignore.exists() else []
         # Write .dockerignore first, so that the Dockerfile never exists without it.
-        ignore.write_bytes("\n".join([*own, DEFAULT_DOCKERIGNORE]).encode())
+        ignore.write_bytes("\n".join([*own, choose_dockerignore(generated.recipe.dockerfile)]).encode())
         Path("Dockerfile").write_bytes(generated.recipe.dockerfile.encode())
     except ValueError as error:
         raise click.ClickException(f"{ignore}: {error}") from None

@@ -3,7 +3,7 @@
 import { html } from "../core/html.js";
 import { useFields } from "./form.js";
 
-const METHODS = [["", "Detect"], ["dockerfile", "The project's Dockerfile"], ["node", "Node"], ["python", "Python"], ["static", "Static site"]];
+const METHODS = [["", "Detect"], ["dockerfile", "The project's Dockerfile"], ["node", "Node"], ["python", "Python"], ["php", "PHP"], ["hugo", "Hugo"], ["static", "Static site"]];
 const EMPTY = { build_method: "", install_command: "", build_command: "", start_command: "", output_folder: "", system_packages: "", publish_server_code: false, ignore_env_file: false };
 /** @type {Record<string, string>} */
 export const BUILD_LABELS = {

@@ -14,7 +14,7 @@ import { GeneratedDockerfile } from "./dockerfile.js";
 import { nameFields, parseBranchPage, splitBranch } from "./repository.js";
 
 export const FORMATS = [["auto", "Detect"], ["dockerfile", "Dockerfile, or a generated one"], ["compose", "Compose file"], ["helm", "Helm chart"], ["kubernetes", "Kubernetes manifests"]];
-const BUILT = ["dockerfile", "static", "node", "python"];
+const BUILT = ["dockerfile", "static", "node", "python", "php", "hugo"];
 
 export function GitForm() {
   const { values, field, reset } = useFields({ url: "", secret: "", path: "", format: "auto" });

@@ -95,7 +95,7 @@ type StackBuild struct {
 	BuildCommand string `json:"build_command"`
 	// StartCommand: the shell command of the service web.
 	StartCommand string `json:"start_command"`
-	// OutputFolder: the folder to serve as a static site.
+	// OutputFolder: the folder to serve as a static site, or the document root if the method is php.
 	OutputFolder string `json:"output_folder"`
 	// SystemPackages: Debian packages to install in the image that runs these commands.
 	SystemPackages []string `json:"system_packages"`
@@ -208,7 +208,7 @@ type BuildChange struct {
 // references, which nodes expand.
 type StackVariables struct {
 	Variables map[string]string `json:"variables"`
-	// BaseImages: the builds.* cluster settings, which generated Dockerfiles use.
+	// BaseImages: those of AllBaseImages that version 0.8.0 has.
 	BaseImages BuildSettings `json:"base_images"`
 	// HasOwnFiles: whether the stack has services defined in user-written files, as opposed to generated ones.
 	HasOwnFiles bool `json:"has_own_files"`
@@ -223,12 +223,34 @@ type StackVariables struct {
 	Build StackBuild `json:"build"`
 	// BuildSecrets: the values for build.secrets, in the same form as Variables.
 	BuildSecrets map[string]string `json:"build_secrets"`
+	// AllBaseImages: the builds.* cluster settings, which generated Dockerfiles use.
+	AllBaseImages BaseImages `json:"all_base_images"`
+	// Deployed: the facts about the running generated project. A new preview has its stack's.
+	Deployed DeployedBuild `json:"deployed"`
 }
 
-// BuildSettings is the base images of generated Dockerfiles. Each field is a separate cluster setting, and its
-// description is shown to users.
+// BuildSettings is the base images of generated Dockerfiles that version 0.8.0 knows. Its clients reject further
+// fields.
 type BuildSettings struct {
 	NodeImage   any `json:"node_image"`
 	PythonImage any `json:"python_image"`
 	StaticImage any `json:"static_image"`
+}
+
+// BaseImages is the base images of generated Dockerfiles. Each field is a separate cluster setting, and its description
+// is shown to users.
+type BaseImages struct {
+	NodeImage   any `json:"node_image"`
+	PythonImage any `json:"python_image"`
+	StaticImage any `json:"static_image"`
+	PhpImage    any `json:"php_image"`
+	HugoImage   any `json:"hugo_image"`
+}
+
+// DeployedBuild is the facts about a stack's generated project that its next build considers.
+type DeployedBuild struct {
+	// Runtimes: the version of each runtime, such as Node. It stays until the project asks for another.
+	Runtimes map[string]string `json:"runtimes"`
+	// VolumePaths: the paths at which the service web has volumes.
+	VolumePaths []string `json:"volume_paths"`
 }

@@ -1,0 +1,94 @@
+"""The Dockerfile steps that configure Apache and PHP, for an application behind the cluster's proxy."""
+
+from __future__ import annotations
+
+from api.formats.detection.dockerfile_instructions import make_file_step
+
+START_COMMAND = "apache2 -f /etc/site.conf -DFOREGROUND"
+_MODULES = (
+    "mpm_prefork authz_core authz_host authz_user authn_core authn_file auth_basic access_compat alias autoindex dir"
+    " env expires filter deflate headers mime remoteip rewrite setenvif"
+)
+_PRIVATE_FILES = (
+    r"(\.(sql|dump)(\.\w+)?|\.(sqlite3?|db)(-\w+)?|\.(bak|old|orig|save|swp|log|env|ini|inc|lock|dist|neon|twig"
+    r"|phar|php[0-9s]|key|pem)|~|/(composer|auth|package|package-lock)\.json|/phpunit\.xml)$"
+)
+_PRIVATE_IN_PROJECT_ROOT = (
+    r"\.(ya?ml|toml|sh|conf)$|^/(Dockerfile|Containerfile|Procfile|Makefile)|^/vendor/(composer/|.*\.php)"
+)
+# The proxy keeps idle connections open, each of which would occupy a process.
+_APACHE_CONFIG = r"""Include /etc/apache2/mods-available/php*.load
+ServerName localhost
+Listen ${PORT}
+DefaultRuntimeDir /tmp
+PidFile /tmp/apache.pid
+ErrorLog /proc/self/fd/2
+CustomLog /proc/self/fd/1 "%a %t \"%r\" %>s %b"
+ServerTokens Prod
+TraceEnable Off
+KeepAlive Off
+StartServers 2
+MinSpareServers 2
+MaxSpareServers 5
+MaxRequestWorkers 24
+TypesConfig /etc/mime.types
+AddOutputFilterByType DEFLATE text/html text/css text/javascript application/javascript application/json
+RemoteIPHeader X-Forwarded-For
+RemoteIPInternalProxy 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 172.16.0.0/12 192.168.0.0/16 fc00::/7
+SetEnvIf Authorization (.+) HTTP_AUTHORIZATION=$1
+php_value memory_limit 256M
+php_value upload_max_filesize 100M
+php_value post_max_size 100M
+DirectoryIndex index.php index.html index.htm
+<FilesMatch "\.(php|phtml)$">
+  SetHandler application/x-httpd-php
+</FilesMatch>
+RewriteEngine On
+RewriteRule /\.(?!well-known/) - [R=404]"""
+_PHP_SETTINGS = """variables_order = EGPCS
+session.gc_probability = 1
+auto_prepend_file = /etc/site.php"""
+# Apache does not put its environment into $_SERVER, where Symfony looks first.
+_PRELUDE = """<?php
+$_SERVER += getenv();
+if (($_SERVER["HTTP_X_FORWARDED_PROTO"] ?? "") === "https") {
+  $_SERVER = ["HTTPS" => "on", "REQUEST_SCHEME" => "https", "SERVER_PORT" => "443"] + $_SERVER;
+}"""
+# Without this, Laravel would ignore an added database and use SQLite in the container.
+_LARAVEL_PRELUDE = """(function ($url) {
+  $driver = ["postgresql" => "pgsql", "postgres" => "pgsql", "mysql" => "mysql"][strtok($url, ":")] ?? "";
+  $keeps = !in_array(getenv("DB_CONNECTION") ?: "sqlite", ["sqlite", "mysql", "pgsql"]);
+  foreach ($driver && !$keeps ? ["DB_URL" => $url, "DB_CONNECTION" => $driver] : [] as $name => $value) {
+    putenv("$name=$value");
+    $_ENV[$name] = $_SERVER[$name] = $value;
+  }
+})(getenv("DB_URL") ?: getenv("DATABASE_URL") ?: "");"""
+
+
+def make_server_steps(root: str, *, has_front_controller: bool, is_laravel: bool) -> list[str]:
+    """Return the instructions that write the configuration for the document root `root`. They need root."""
+    path = "/app" if root == "." else f"/app/{root}"
+    private = [_PRIVATE_FILES, *[_PRIVATE_IN_PROJECT_ROOT] * (root == ".")]
+    site = [
+        # A path such as /export.sql may be one of the application's routes.
+        "RewriteCond %{DOCUMENT_ROOT}%{REQUEST_URI} -f",
+        f'RewriteRule "{"|".join(private)}" - [NC,R=404]',
+        f'DocumentRoot "{path}"',
+        "<Directory />",
+        "  Require all denied",
+        "</Directory>",
+        f'<Directory "{path}">',
+        "  Options FollowSymLinks",
+        "  AllowOverride All",
+        "  Require all granted",
+        *["  FallbackResource /index.php"] * has_front_controller,
+        "</Directory>",
+    ]
+    modules = 'echo "LoadModule ${name}_module /usr/lib/apache2/modules/mod_$name.so"'
+    return [
+        make_file_step("\n".join(["Include /etc/site.load", _APACHE_CONFIG, *site]), "/etc/site.conf"),
+        make_file_step(f"{_PRELUDE}\n{_LARAVEL_PRELUDE}" if is_laravel else _PRELUDE, "/etc/site.php"),
+        make_file_step(_PHP_SETTINGS, "/etc/site.ini"),
+        f"RUN for name in {_MODULES}; do {modules}; done > /etc/site.load && \\\n"
+        '  for folder in /etc/php/*/*/conf.d; do cp /etc/site.ini "$folder/90-site.ini"; done',
+    ]
