@@ -54,6 +54,7 @@ virtual mkfs.ext4 e2fsprogs
 conda_programs='
 full trivy trivy=0.70
 full gitea gitea=1.25
+full hugo hugo=0.161
 full sops go-sops=3.13 sops
 full buildx docker-buildx=0.34
 full postgres18 postgresql=18 postgres

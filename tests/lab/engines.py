@@ -74,7 +74,7 @@ class EngineRelease:
         if self.folder:
             return self.folder
         root = None if self.podman else self.root()
-        return None if root is None else _make_once(f"{root.name}-programs", lambda work: _link_programs(root, work))
+        return None if root is None else make_once(f"{root.name}-programs", lambda work: _link_programs(root, work))
 
 
 RELEASES = {
@@ -123,16 +123,31 @@ def unpack_package(suite: str, package: str, *companions: str, architecture: str
     return _unpacked(suite, (package, *companions), architecture)
 
 
+def bootstrap_debian(suite: str) -> Path:
+    """Return a minimal root file system of a Debian suite, with apt's lists. Do not change it. Raises LabError."""
+
+    def make(work: Path) -> None:
+        run(["debootstrap", "--variant=minbase", suite, work / "root", _archive().split()[-1]])
+        shutil.copy("/etc/resolv.conf", work / "root/etc/resolv.conf")
+        # As in Debian's images for containers.
+        (work / "root/etc/dpkg/dpkg.cfg.d/lab").write_text("force-unsafe-io\n")
+        (work / "root/usr/sbin/policy-rc.d").write_text("#!/bin/sh\nexit 101\n")
+        (work / "root/usr/sbin/policy-rc.d").chmod(0o755)
+        run(["chroot", work / "root", "apt-get", "-q", "update"])
+
+    return make_once(f"{suite}-minimal-root-{_RECIPE}", make)
+
+
 @cache
 def _unpacked(suite: str, packages: tuple[str, ...], architecture: str = "") -> Path:
     reason = why_no_releases()
     if reason:
         raise LabError(reason)
     name = "-".join(filter(None, (suite, architecture, packages[0], str(_RECIPE))))
-    return _make_once(name, lambda work: _unpack(suite, packages, architecture, work))
+    return make_once(name, lambda work: _unpack(suite, packages, architecture, work))
 
 
-def _make_once(name: str, make: Callable[[Path], None]) -> Path:
+def make_once(name: str, make: Callable[[Path], None]) -> Path:
     """Return a directory of the cache. If it is missing, `make` creates it as `root` in the directory that it gets."""
     kept = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "hivemind", "engines")
     kept.mkdir(parents=True, exist_ok=True)

@@ -1,0 +1,212 @@
+"""The generated Dockerfiles for PHP and Hugo are built on a real engine, and their sites are requested."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import shutil
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from api.formats.detection.php_project import Package, PhpProject, list_extension_packages
+from tests.applications.images import assemble
+from tests.e2e.built_sites import load_image, open_built_site, request, run
+from tests.support import postgres_images
+from tests.support.apt_images import make_debian_image
+from tests.support.cli import command_line
+from tests.support.program_images import libraries
+from tests.support.stack_site import Site, write_files
+
+pytestmark = [pytest.mark.lab, pytest.mark.needs("root", "nginx", "debootstrap"), pytest.mark.timeout(900)]
+
+HUGO = os.environ.get("HIVEMIND_TEST_HUGO", "")
+needs_hugo = pytest.mark.skipif(not shutil.which(HUGO), reason="no Hugo; `scripts/test --full` installs it")
+SERVER = ("ca-certificates", "libapache2-mod-php", "php-cli", "composer", "git", "unzip")
+USUAL = (*SERVER, *list_extension_packages(PhpProject(Package(), [], "")))
+OFFLINE = {"repositories": [{"packagist.org": False}]}
+NOTES = """<?php
+require __DIR__ . '/../vendor/autoload.php';
+$url = parse_url($_SERVER['DATABASE_URL']);
+$db = new PDO("pgsql:host={$url['host']};dbname=" . substr($url['path'], 1), $url['user'], $url['pass']);
+$db->exec('CREATE TABLE IF NOT EXISTS notes (text text)');
+if (isset($_FILES['file'])) {
+    move_uploaded_file($_FILES['file']['tmp_name'], __DIR__ . '/uploads/' . $_POST['note']);
+    $db->prepare('INSERT INTO notes VALUES (?)')->execute([$_POST['note']]);
+}
+echo json_encode([
+    'release' => Notes\\Release::NAME . gmp_strval(1),
+    'notes' => $db->query('SELECT text FROM notes')->fetchAll(PDO::FETCH_COLUMN),
+    'words' => [getenv('WORD'), $_ENV['WORD'], $_SERVER['WORD'], $_SERVER['OTHER']],
+    'is_secure' => isset($_SERVER['HTTPS']),
+]);
+"""
+PRIVATE = (".env", ".htpasswd", ".hidden/page.html", "dump.sql", "dump.SQL.gz", "app.sqlite", "config.php.bak", "a.log")
+HUGO_SITE = {
+    "hugo.toml": 'baseURL = "https://someone.example/blog/"\ntheme = "plain"\nenableGitInfo = true\n',
+    "content/post.md": "---\ntitle: A post\n---\n",
+    "public/index.html": "an old local build",
+}
+THEME = {
+    "layouts/index.html": "Home {{ range .Site.RegularPages }}{{ .Permalink }}{{ end }}",
+    "layouts/_default/single.html": "{{ .Title }}",
+    "layouts/404.html": "No such page",
+}
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory) -> Iterator[Site]:
+    with open_built_site(tmp_path_factory.mktemp("site")) as opened:
+        yield opened
+
+
+def use_php_image(site: Site, *installed: str) -> None:
+    """Choose a base image that has the packages `installed`, which saves each build a minute."""
+    name = f"debian:php-{len(installed)}"
+    load_image(site, make_debian_image(name, installed=installed, offered=[*USUAL, "php-gmp"]))
+    site.ask("PUT", "/config/builds.php_image", {"value": name})
+
+
+def test_a_php_application_keeps_its_rows_and_uploads_through_a_push_and_a_rollback(site):
+    use_php_image(site, *USUAL)
+    load_image(site, postgres_images.make_archive(18))
+    run(site, "database", "add", "postgres", "-n", "notes", "--image", postgres_images.name_image(18))
+    run(site, "env", "set", "-n", "notes", "WORD=of the stack")
+    composer = {"require": {"php": "^8.2", "ext-gmp": "*"}, "autoload": {"psr-4": {"Notes\\": "src"}}, **OFFLINE}
+    release = "<?php namespace Notes; class Release { const NAME = '%s'; }"
+    files = {
+        "composer.json": json.dumps(composer),
+        ".env": "WORD=of the file\nOTHER=s3cret\n",
+        "src/Release.php": release % "one",
+        "public/index.php": NOTES,
+        "public/uploads/.gitkeep": "",
+        **{f"public/{name}": "s3cret" for name in (*PRIVATE, "composer.json")},
+    }
+    site.follow("notes")
+    assert "detected: PHP 8.4" in site.deploy("notes", {f"notes/{name}": text for name, text in files.items()})["log"]
+    run(site, "set", "web", "-n", "notes", "-v", "uploads:/app/public/uploads")
+
+    def add_note(text):
+        return request(site, "notes", "/notes/new.sql", data={"note": text}, files={"file": bytes(3 << 20)}).json()
+
+    first = add_note("first")
+    assert (first["words"], first["is_secure"]) == (["of the stack"] * 3 + ["s3cret"], False)
+    assert request(site, "notes", headers={"X-Forwarded-Proto": "https"}).json()["is_secure"]
+    statuses = {name: request(site, "notes", f"/{name}").status_code for name in (*PRIVATE, "composer.json", "%2eenv")}
+    assert set(statuses.values()) == {404}, statuses
+
+    log = site.deploy("notes", {"notes/src/Release.php": release % "two"})["log"]
+    assert re.search(r"RUN composer install.*--no-scripts.* CACHED", log), log
+    assert add_note("second")["release"] == "two1"
+    run(site, "stack", "rollback", "notes")
+    shown = request(site, "notes").json()
+    assert (shown["release"], shown["notes"]) == ("one1", ["first", "second"])
+    assert [len(request(site, "notes", f"/uploads/{name}").content) for name in shown["notes"]] == [3 << 20] * 2
+
+
+@pytest.mark.soak
+def test_a_plain_php_site_has_its_rewrites_and_serves_no_file_of_its_project(site, tmp_path, monkeypatch):
+    use_php_image(site)
+    private = (*PRIVATE, ".git/config", "config.yaml", "Procfile", "vendor/library/test.php", "deploy.sh")
+    rules = "RewriteEngine On\nRewriteRule ^about$ index.php?page=about\nRewriteRule ^leak$ dump.sql\nHeader set A b"
+    page = "<?php echo $_GET['page'] ?? 'home', class_exists('mysqli'), class_exists('Redis'), session_start();"
+    files = {"index.php": page, ".htaccess": rules, "vendor/bootstrap/a.css": "css", ".well-known/a": "known"}
+    write_files(tmp_path / "plain", dict.fromkeys(private, "# s3cret") | files)
+    monkeypatch.chdir(tmp_path / "plain")
+    run(site, "stack", "deploy")
+    paths = ("/", "/about", "/vendor/bootstrap/a.css", "/.well-known/a")
+    assert [request(site, "plain", path).text for path in paths] == ["home111", "about111", "css", "known"]
+    statuses = {name: request(site, "plain", f"/{name}").status_code for name in (*private, "leak", "missing")}
+    assert set(statuses.values()) == {404}, statuses
+
+
+def follow_advice(site: Site, output: str, framework: str) -> int:
+    """Run the commands of a framework's warnings as a shell would, and return their number."""
+    commands = re.findall(rf"{framework}: [^`]*`([^`]*)`", " ".join(output.split()))
+    for command in commands:
+        if not command.startswith("hivemind"):
+            subprocess.run(command, shell=True, check=True)
+            continue
+        words = subprocess.check_output(f"printf '%s\\n' {command}", shell=True, text=True).splitlines()
+        run(site, *words[1:])
+    return len(commands)
+
+
+@pytest.mark.soak
+@pytest.mark.needs("node", "npm")
+@pytest.mark.parametrize("framework", ["Laravel", "Symfony"])
+def test_a_framework_works_once_the_advice_of_its_deploy_is_followed(site, tmp_path, monkeypatch, framework):
+    """Debian's packages of the frameworks stand in for Packagist's."""
+    packages = {
+        "Laravel": ["php-laravel-framework"],
+        "Symfony": ["php-symfony-framework-bundle", "php-symfony-dotenv", "php-symfony-console"],
+    }
+    use_php_image(site, *USUAL, *packages[framework])
+    load_image(site, postgres_images.make_archive(18))
+    site.ask("PUT", "/config/databases.postgres_image", {"value": postgres_images.name_image(18)})
+    node, npm = (Path(shutil.which(name)).resolve() for name in ("node", "npm"))
+    (tmp_path / "npm").symlink_to("../lib/node_modules/npm/bin/npm-cli.js")
+    sources = {"usr/local/bin/node": node, "usr/local/bin/npm": tmp_path / "npm"}
+    load_image(site, assemble("node:assets", sources | {"usr/local/lib/node_modules/npm": npm.parents[1]}))
+    site.ask("PUT", "/config/builds.node_image", {"value": "node:assets"})
+    stack = framework.lower()
+    folder = shutil.copytree(Path(__file__).with_name("php_projects") / stack, tmp_path / stack)
+    (folder / "env").rename(folder / ".env")
+    monkeypatch.chdir(folder)
+
+    assert follow_advice(site, run(site, "stack", "deploy"), framework) == (4 if framework == "Laravel" else 1)
+    assert f"{framework}: " not in run(site, "stack", "deploy")
+    response = request(site, stack, "/state", headers={"X-Forwarded-Proto": "https"})
+    assert response.status_code == 200, run(site, "stack", "logs", stack)
+    expected = {"is_debug": False, "has_own_key": True, "scheme": "https", "of_file": "default"}
+    assert response.json() == expected | ({"driver": "pgsql", "notes": 0} if framework == "Laravel" else {})
+    assert request(site, stack, "/built.txt").text == "built with PHP"
+    assert request(site, stack, "/.env").status_code == 404
+
+
+@needs_hugo
+def test_a_hugo_site_deploys_and_stays_when_its_theme_is_missing(site, tmp_path, monkeypatch):
+    sources = {str(path)[1:]: path.resolve() for path in libraries([Path(HUGO)])} | {HUGO[1:]: Path(HUGO)}
+    path = f"PATH={Path(HUGO).parent}:/usr/bin:/bin:/busybox"
+    load_image(site, assemble("hugo:local", sources, Env=[path], User="1000"))
+    site.ask("PUT", "/config/builds.hugo_image", {"value": "hugo:local"})
+    write_files(tmp_path / "blog", HUGO_SITE)
+    write_files(tmp_path / "blog/themes/plain", THEME)
+    monkeypatch.chdir(tmp_path / "blog")
+    output = " ".join(run(site, "stack", "deploy").split())
+    assert (request(site, "blog").text, request(site, "blog", "/post/").text) == ("Home /post/", "A post")
+    missing, moved = request(site, "blog", "/missing"), request(site, "blog", "/post")
+    assert (missing.status_code, missing.text, moved.headers["Location"]) == (404, "No such page", "/post/")
+
+    run(site, *shlex.split(re.search("`hivemind (env set [^`]*)`", output)[1].replace("DOMAIN", "blog.test")))
+    run(site, "stack", "deploy")
+    shutil.rmtree(tmp_path / "blog/themes/plain/layouts")
+    failed = command_line(site.cluster, 1)("stack", "deploy")
+    assert (failed.exit_code, "has left no index.html" in failed.output) == (1, True), failed.output
+    assert request(site, "blog").text == "Home https://blog.test/post/"
+
+
+@needs_hugo
+@pytest.mark.soak
+def test_hugo_finds_a_module_and_a_theme_in_a_submodule(site):
+    files = {
+        str(path)[1:]: path.resolve() for path in libraries([Path(HUGO)]) if path.is_relative_to(Path(HUGO).parents[1])
+    }
+    image = make_debian_image("hugo:go", installed=["golang-go", "git"], files=files | {"usr/bin/hugo": Path(HUGO)})
+    load_image(site, image)
+    site.ask("PUT", "/config/builds.hugo_image", {"value": "hugo:go"})
+    site.git.add_submodule("docs/themes/plain", site.git.url, site.git.push("A theme", THEME))
+    module = {
+        "hugo.toml": 'theme = ["example.test/posts", "plain"]',
+        "go.mod": "module example.test/site\ngo 1.20\nrequire example.test/posts v0.0.0\n"
+        "replace example.test/posts => ./posts",
+        "posts/go.mod": "module example.test/posts\ngo 1.20",
+        "posts/content/shared.md": "---\ntitle: Shared\n---\n",
+    }
+    site.follow("docs")
+    site.deploy("docs", {f"docs/{name}": text for name, text in module.items()})
+    assert (request(site, "docs").text, request(site, "docs", "/shared/").text) == ("Home /shared/", "Shared")
