@@ -112,8 +112,8 @@ def hint_variables_withheld_from_build(stack: str, generated: GeneratedProject) 
 
 def warn_of_unset_database_urls(stack: str, folder: Path, unset: Collection[str]) -> list[str]:
     """Return a warning for each `unset` database URL variable that the application's code reads."""
-    from api.formats.detection.database_url_variables import find_database_url_variables
     from api.formats.detection.project_folder import BoundedProjectFolder
+    from api.formats.detection.source_variables import find_database_url_variables
     from consensus.model.database_connection_errors import URL_ENGINES, advise_adding_database
 
     found = find_database_url_variables(BoundedProjectFolder(folder)) if unset else {}

@@ -24,7 +24,7 @@ POSTGRES, REDIS = ["DATABASE_URL"], ["REDIS_URL"]
         ("bin/www", "#!/usr/bin/env node\nconnect(process.env.MONGODB_URI)", ["MONGODB_URI"]),
         ("prisma/schema.prisma", 'url = env("DATABASE_URL")', POSTGRES),
         ("main.go", 'os.Getenv("DATABASE_URL")', POSTGRES),
-        ("app.py", 'DATABASE_URL = "sqlite://"; env.db("OTHER_URL"); os.environ["DATABASE_URL_TEST"]', []),
+        ("app.py", 'DATABASE_URL = "sqlite://"; env.db("OTHER_URL"); os.getenv("DATABASE_URL_TEST")', []),
         ("README.md", 'os.environ["DATABASE_URL"]', []),
         ("node_modules/pg/index.js", "process.env.DATABASE_URL", []),
     ],

@@ -187,3 +187,25 @@ def test_an_inspection_shows_its_guesses_and_the_other_candidate(tmp_path):
         ["DEBUG", "PORT"],
         ["DEBUG"],
     )
+
+
+@pytest.mark.parametrize(
+    ("name", "source", "expected"),
+    [
+        ("app.py", 'os.environ["SECRET_KEY"]; environ[ \'MODE\' ] == "a"', ["SECRET_KEY", "MODE"]),
+        ("app.py", 'os.environ["A"] = "1"; os.environ.get("B"); os.getenv("C", "c"); os.environ["PORT"]', []),
+        ("shop/settings.py", 'env("A"); env.int("B"); config("C"); env("D", default=1); app.config("E")', [*"ABC"]),
+        ("server.js", "sign(process.env.A); f(process.env['B'], process.env.NODE_ENV)", ["A", "B"]),
+        (
+            "server.js",
+            'process.env.AB || 1; Number(process.env.CD) ?? 2; process.env.EF === "1"; process.env.GH = 1',
+            [],
+        ),
+        ("config/mail.php", "env('MAIL_URL')", []),
+        ("config/app.rb", 'ENV.fetch("A"); ENV.fetch("B", 1); ENV.fetch("C") { 1 }', ["A"]),
+        ("app.py", 'os.environ["IN_IMAGE"], os.environ["ALSO"], os.environ["OLD_FORM"]', []),
+    ],
+)
+def test_a_variable_that_the_code_reads_without_a_default_is_missing(tmp_path, name, source, expected):
+    dockerfile = "FROM a\nENV IN_IMAGE=1 \\\n  ALSO=2\nENV OLD_FORM 3\n"
+    assert describe(tmp_path, {"Dockerfile": dockerfile, name: source}).missing_variables == expected

@@ -13,7 +13,7 @@ inspection_types.py            the input and result types of that inspection
 project_folder.py              reads the application's files
 recipe.py                      the result of a detector, and the parts that all Dockerfiles share
 dockerfile_instructions.py     the instructions for commands, build secrets and system packages
-database_url_variables.py      the database URLs that the source code reads
+source_variables.py            the variables that the source code reads, such as database URLs
 procfile.py                    the processes in a Procfile
 dockerfile.py                  the port and the arguments of an existing Dockerfile
 static_site.py                 static sites

@@ -12,7 +12,6 @@ from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import FILE_NAMES, Project, find_compose_files, load, read_project_variables
 from api.formats.compose.web_ports import WebPort, list_web_ports
 from api.formats.detection.compose_generation import adapt_env_file, generate_project, warn_about_env_file
-from api.formats.detection.database_url_variables import find_database_url_variables
 from api.formats.detection.development_setup_warnings import (
     find_undeployed_application,
     summarize_application,
@@ -25,10 +24,13 @@ from api.formats.detection.inspection_types import InspectionRequest, ProjectDes
 from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError, open_checkout_folder
 from api.formats.detection.recipe import choose_dockerignore
 from api.formats.detection.recipe_choice import list_project_folders
+from api.formats.detection.source_variables import find_needed_variables
+from consensus.model.database_connection_errors import URL_ENGINES
 
 _EXAMPLE_ENV_FILES = (".env.example", ".env.sample", ".env.template", ".env.dist", "example.env", "env.example")
 _EXAMPLE_NAME = re.compile(r"^[ \t]*(?:export[ \t]+)?([A-Za-z_][A-Za-z0-9_]*)[ \t]*=", re.MULTILINE)
 _WITHOUT_DEFAULT = re.compile(r"\$\$|\$\{([A-Za-z_]\w*)(?:\}|:?\?)|\$([A-Za-z_]\w*)", re.ASCII)
+_ENV_INSTRUCTION = re.compile(r"^[ \t]*ENV[ \t]+(\w+)(.*)", re.MULTILINE | re.IGNORECASE)
 _BUILT_IN_VARIABLES = ("COMMIT", "BRANCH", "TAG", "PWD")
 _MAX_VARIABLES = 200
 
@@ -74,6 +76,8 @@ def _describe_project(folder: BoundedProjectFolder, kind: str, request: Inspecti
     recipe, in_file = generated.recipe, _EXAMPLE_NAME.findall(folder.read_for_search(".env"))
     # Symfony's image has the file, so its variables are neither missing nor ignored.
     in_image, in_file = (in_file, []) if recipe.framework == "Symfony" else ([], in_file)
+    in_dockerfile = _list_image_variables(recipe.dockerfile or folder.read_for_search("Dockerfile"))
+    in_code = [name for name in find_needed_variables(folder) if name not in in_dockerfile or name in URL_ENGINES]
     return ProjectDescription(
         method=recipe.method,
         summary=recipe.summary,
@@ -84,7 +88,7 @@ def _describe_project(folder: BoundedProjectFolder, kind: str, request: Inspecti
         services=generated.services,
         web_ports=[] if generated.port is None else [WebPort("web", generated.port)],
         missing_variables=_list_missing_variables(
-            [*_read_example_env_names(folder), *find_database_url_variables(folder), *in_file],
+            [*_read_example_env_names(folder), *in_code, *in_file],
             {*of_file, *variables, "PORT", *set(in_image) - {"APP_SECRET", "DATABASE_URL"}},
         ),
         warnings=[*generated.warnings, *warn_about_env_file(of_file, of_file.keys() - variables.keys(), request.stack)],
@@ -165,6 +169,12 @@ def _read_example_env_names(folder: BoundedProjectFolder) -> list[str]:
     """
     name = folder.find_first_existing(*_EXAMPLE_ENV_FILES)
     return _EXAMPLE_NAME.findall(folder.read_for_search(name)) if name else []
+
+
+def _list_image_variables(dockerfile: str) -> set[str]:
+    """Return the names that the ``ENV`` instructions of a Dockerfile set."""
+    instructions = _ENV_INSTRUCTION.findall(re.sub(r"\\\r?\n", " ", dockerfile))
+    return {name for first, rest in instructions for name in (first, *re.findall(r"\s(\w+)=", rest))}
 
 
 def _list_missing_variables(names: list[str], known: Collection[str]) -> list[str]:

@@ -25,8 +25,8 @@ class ProjectDescription(Struct, frozen=True, kw_only=True):
         problem: why a deploy would fail; empty if no problem is known.
         dockerfile, dockerignore: the generated files; empty for methods that generate none.
         web_ports: candidate ports to route a domain to, the most likely first. Empty if the files already have domains.
-        missing_variables: unset variables that the files use or ``.env.example`` lists, and the database URLs that the
-            code reads.
+        missing_variables: unset variables that the files use or ``.env.example`` lists, the database URLs that the
+            code reads, and other variables that it reads without a default.
         folders: subfolders that look like projects.
         effective_build: the method, commands and output folder of a generated build, whether detected or configured.
         application: a summary of the folder's application if the chosen format leaves it out. The `dockerfile` format
