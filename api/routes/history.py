@@ -66,8 +66,9 @@ async def get_history(call: Call) -> Response:
 
 def _select_readable(call: Call, rows: Iterable[UsageSeries], start_s: int, step_s: int) -> Iterator[UsageSeries]:
     """Yield the series of the user's namespaces, without the intervals that began under a previous tenant."""
-    owned = call.ownership_filter
-    for row in (each for each in rows if call.reach.holds(each.namespace or None)):
+    owned, stack = call.ownership_filter, call.query.text("stack")
+    # Nodes before 0.9.0 return the series of all stacks.
+    for row in (each for each in rows if call.reach.holds(each.namespace or None) and stack in (None, each.namespace)):
         hidden = math.ceil((owned.find_history_start(call.state, row.namespace).at_s - start_s) / step_s)
         if hidden <= 0:
             yield row
@@ -82,19 +83,21 @@ def _select_readable(call: Call, rows: Iterable[UsageSeries], start_s: int, step
 
 def _parse_usage_query(call: Call) -> UsageQuery:
     """Parse the request's parameters into a usage query. Raises InvalidRequest."""
-    given, app = call.query, call.query.text("app")
-    by = given.text("by") or _choose_default_usage_grouping(call, app)
+    given, app, stack = call.query, call.query.text("app"), call.query.text("stack")
+    by = given.text("by") or ("app" if stack else _choose_default_usage_grouping(call, app))
     if by not in _GROUPINGS:
         raise InvalidRequest(f"parameter 'by': expected one of {', '.join(_GROUPINGS)}, got {by[:40]!r}")
     if app is not None and by == "node":
         raise InvalidRequest("parameter 'app': expected together with by=app or by=container")
+    if stack is not None and (app is not None or by == "node"):
+        raise InvalidRequest("parameter 'stack': expected without 'app', and together with by=app or by=container")
     until_s = min(call.now_s, given.time_s("until") or call.now_s)
     since_s = given.time_s("since")
     since_s = max(until_s - DEFAULT_RANGE_S if since_s is None else since_s, call.now_s - RETENTION_S)
     if since_s > until_s:
         raise InvalidRequest("parameter 'until': expected a time after 'since', within the last 6 hours")
     step_s = _parse_step_s(call, until_s - since_s)
-    namespace = ""
+    namespace = stack or ""
     if app is not None:
         row = _find_app_or_job(call, app)
         prefix, app = split(app)
@@ -144,6 +147,7 @@ ROUTES = (
                 " not see nodes; with `app` containers)",
             ),
             Parameter("app", description="only this app or job"),
+            Parameter("stack", description="only the apps and jobs in the namespace of this stack"),
             Parameter("node", description="only what runs on this node, and the requests that it has answered"),
             Parameter("since", Kind.TIME, "from this time on: RFC 3339 or unix seconds; by default an hour ago"),
             Parameter("until", Kind.TIME, "until this time: RFC 3339 or unix seconds"),

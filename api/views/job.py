@@ -9,7 +9,7 @@ from api.views.container import explain_task_state, format_optional_time, get_di
 from api.views.struct_fields import extract_struct_fields
 from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.encoding.timestamp import format_utc
-from consensus.model.cron_schedule import next_due_s
+from consensus.model.cron_schedule import describe_schedule, next_due_s
 from consensus.model.image import known_digest
 from consensus.model.job import Job, JobSpec
 from consensus.model.job_run import Run
@@ -24,6 +24,7 @@ class JobItem(Struct, frozen=True, kw_only=True):
     """A job.
 
     Attributes:
+        schedule_description: the schedule in English, such as ``At 03:00 every day (UTC)``; empty without a schedule.
         next_run_at: the next scheduled run time, or null.
         skipped: the last run that was skipped, and why.
         owner: the user on whose behalf scheduled runs execute, or null.
@@ -48,6 +49,7 @@ class JobItem(Struct, frozen=True, kw_only=True):
     updated_at: str
     owner: str | None = None
     message: str = ""
+    schedule_description: str = ""
 
 
 class JobDetail(JobItem, frozen=True, kw_only=True):
@@ -129,6 +131,7 @@ def make_job_item(state: State, job: Job) -> JobItem:
         image=spec.image,
         image_digest=known_digest(spec.image, spec.image_digest),
         schedule=spec.schedule,
+        schedule_description=describe_schedule(spec.schedule, spec.time_zone) if spec.schedule else "",
         time_zone=spec.time_zone,
         concurrency_policy=spec.concurrency_policy,
         suspended=spec.suspended,

@@ -1,4 +1,4 @@
-"""The API view of a stack's topology: the dependencies, volumes and nodes of each of its services."""
+"""The API view of a stack's topology: the dependencies, volumes, nodes and limits of each of its services."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from consensus.model.database import POSTGRES_IMAGES
 from consensus.model.image import repository
 from consensus.model.job import Job
 from consensus.model.namespace import strip_namespace
+from consensus.queries.stacks.stack_deploys import is_migration
 from consensus.store.state import State
 
 _OTHER_DATABASES = frozenset({"mariadb", "mongo", "mysql", "redis", "valkey"})
@@ -24,6 +25,8 @@ class StackMember(Struct, frozen=True, kw_only=True):
         depends_on: the apps of the same stack that must start before it, such as its added databases.
         volumes: the named volumes that it mounts.
         nodes: the nodes with its current containers; empty for a job.
+        is_migration: whether it runs to completion during a deploy, while other services wait for it.
+        cpu_limit, memory_limit_bytes: the limits of each replica, including its sidecars; null if there is none.
     """
 
     name: str
@@ -31,6 +34,9 @@ class StackMember(Struct, frozen=True, kw_only=True):
     depends_on: list[str]
     volumes: list[str]
     nodes: list[str]
+    is_migration: bool = False
+    cpu_limit: float | None = None
+    memory_limit_bytes: int | None = None
 
 
 def describe_topology(state: State, members: Sequence[App | Job]) -> list[StackMember]:
@@ -42,6 +48,9 @@ def describe_topology(state: State, members: Sequence[App | Job]) -> list[StackM
             depends_on=[strip_namespace(each.app) for each in member.spec.depends_on if each.app in keys],
             volumes=sorted({strip_namespace(mount.name) for mount in member.spec.all_volume_mounts}),
             nodes=_list_app_node_ids(state, member) if isinstance(member, App) else [],
+            is_migration=isinstance(member, App) and is_migration(state, member),
+            cpu_limit=member.spec.total_replica_resources.cpu_limit,
+            memory_limit_bytes=member.spec.total_replica_resources.memory_limit_bytes,
         )
         for member in members
     ]

@@ -29,6 +29,7 @@ _ZONE = re.compile(r"\s*(?:CRON_)?TZ=(\S*)")
 _TO_SUNDAY = re.compile(r"\b([1-6]|mon|tue|wed|thu|fri|sat)-(?:sun|0)\b(?=\S*\s*\Z)", re.IGNORECASE)
 _UNITS_S = {"h": 3600.0, "ms": 1e-3, "m": 60.0, "s": 1.0, "us": 1e-6, "µs": 1e-6, "ns": 1e-9, "d": 86400.0}
 _AMOUNT = re.compile(rf"([0-9]{{1,9}}(?:\.[0-9]{{0,9}})?|\.[0-9]{{1,9}})({'|'.join(_UNITS_S)})")
+_UNIT_NAMES = (("day", 86400), ("hour", 3600), ("minute", 60), ("second", 1))
 _MAX_PERIOD_S = 100 * 365 * 86400
 
 
@@ -100,6 +101,17 @@ def schedule_problems(schedule: str, time_zone: str) -> Iterator[tuple[str, str]
         yield "schedule", f"expected the name of a time zone after TZ=, such as Europe/Berlin, got {zone!r}"
     elif time_zone not in ("UTC", zone):
         yield "time_zone", f"expected none, since the schedule has the time zone {zone}; got {time_zone!r}"
+
+
+def describe_schedule(schedule: str, time_zone: str) -> str:
+    """Return a valid schedule in English. The time zone is named if the schedule restricts the hours or days."""
+    line, zone = _split_time_zone_prefix(schedule, time_zone)
+    if period_s := _parse_every_period_s(line):
+        unit, count = next((name, period_s // size_s) for name, size_s in _UNIT_NAMES if period_s % size_s == 0)
+        return f"Every {unit}" if count == 1 else f"Every {count} {unit}s"
+    line = _to_cronsim_syntax(line)
+    text = CronSim(line, _REFERENCE_DATE).explain()
+    return text if set(line.split()[-4:]) == {"*"} else f"{text} ({zone})"
 
 
 def next_due_s(schedule: str, time_zone: str, after_s: float) -> float:

@@ -231,7 +231,7 @@ def _serialize_series(series: Series, owner: ContainerOwner | None = None) -> _S
 
 
 def _matches_query(query: UsageQuery, owner: ContainerOwner) -> bool:
-    return not query.app or (owner.namespace, strip_namespace(owner.app)) == (query.namespace, query.app)
+    return query.namespace in ("", owner.namespace) and query.app in ("", strip_namespace(owner.app))
 
 
 def _deserialize_series(row: _SerializedSeries, count: int = METRIC_COUNT) -> Series:

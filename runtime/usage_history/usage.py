@@ -19,6 +19,7 @@ class UsageQuery(Struct, frozen=True, kw_only=True):
         since_s, until_s: the time range in Unix seconds.
         step_s: the length of the intervals over which metrics are averaged. Intervals begin at multiples of this
             length.
+        namespace: only the apps and jobs of this namespace; "" for all. Before 0.9.0, nodes ignore it without `app`.
         app: the bare name of an app or job in `namespace`; "" for all.
     """
 

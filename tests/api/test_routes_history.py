@@ -44,6 +44,8 @@ def test_requests_of_all_nodes_count_for_a_container() -> None:
     [
         ("by=pod", "'by'"),
         ("app=web&by=node", "'app'"),
+        ("stack=shop&by=node", "'stack'"),
+        ("stack=shop&app=web", "'stack'"),
         ("step=often", "'step'"),
         ("since=yesterday", "'since'"),
         ("until=1", "'until'"),
@@ -61,3 +63,9 @@ async def test_an_app_without_figures_is_missing_only_if_it_does_not_exist(admin
     assert (await admin.send("GET", "/history?app=web"))[0] == 404
     await world.deploy("web", replicas=1)
     assert (await admin.get("/history?app=web"))["series"] == []
+
+
+async def test_a_stack_gets_only_its_own_series_also_from_nodes_that_return_all(admin: Any, world: Any) -> None:
+    assert [row["name"] for row in (await admin.get("/history?stack=shop"))["series"]] == ["db"]
+    asked = world.usage.asked[-1]
+    assert (asked.by, asked.namespace, asked.app) == ("app", "shop", "")

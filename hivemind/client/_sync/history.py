@@ -16,6 +16,7 @@ class SyncHistoryMethods(SyncOperations):
         *,
         by: str | None = None,
         app: str | None = None,
+        stack: str | None = None,
         node: str | None = None,
         since: str | None = None,
         until: str | None = None,
@@ -23,5 +24,6 @@ class SyncHistoryMethods(SyncOperations):
     ) -> models.History:
         """Get the CPU, memory and network usage of the last hours."""
         return typed(
-            self.get("/history", by=by, app=app, node=node, since=since, until=until, step=step), models.History
+            self.get("/history", by=by, app=app, stack=stack, node=node, since=since, until=until, step=step),
+            models.History,
         )

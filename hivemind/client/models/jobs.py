@@ -13,6 +13,7 @@ class Job(Struct, frozen=True, kw_only=True):
     """A job.
 
     Attributes:
+        schedule_description: the schedule in English, such as ``At 03:00 every day (UTC)``; empty without a schedule.
         next_run_at: the next scheduled run time, or null.
         skipped: the last run that was skipped, and why.
         owner: the user on whose behalf scheduled runs execute, or null.
@@ -37,6 +38,7 @@ class Job(Struct, frozen=True, kw_only=True):
     skipped: str = ""
     owner: str | None = None
     message: str = ""
+    schedule_description: str = ""
 
 
 class JobAnswer(Struct, frozen=True, kw_only=True):

@@ -319,6 +319,9 @@ class StackMember(Struct, frozen=True, kw_only=True):
         depends_on: the apps of the same stack that must start before it, such as its added databases.
         volumes: the named volumes that it mounts.
         nodes: the nodes with its current containers; empty for a job.
+        is_migration: whether it runs to completion during a deploy, while other services wait for it.
+        cpu_limit: the limits of each replica, including its sidecars; null if there is none.
+        memory_limit_bytes: the limits of each replica, including its sidecars; null if there is none.
     """
 
     name: str
@@ -326,6 +329,9 @@ class StackMember(Struct, frozen=True, kw_only=True):
     depends_on: list[str]
     volumes: list[str]
     nodes: list[str]
+    is_migration: bool = False
+    cpu_limit: float | None = None
+    memory_limit_bytes: int | None = None
 
 
 class StackUnapplied(Struct, frozen=True, kw_only=True):

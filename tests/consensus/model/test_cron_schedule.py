@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from datetime import UTC, datetime
 
 import pytest
@@ -10,7 +11,13 @@ from hypothesis import strategies as st
 
 from consensus.commands import CreateJob
 from consensus.log.feature_levels import compute_required_feature_level
-from consensus.model.cron_schedule import convert_kubernetes_to_debian_cron, last_due_s, next_due_s, schedule_problems
+from consensus.model.cron_schedule import (
+    convert_kubernetes_to_debian_cron,
+    describe_schedule,
+    last_due_s,
+    next_due_s,
+    schedule_problems,
+)
 from consensus.model.job import JobSpec
 
 
@@ -122,3 +129,28 @@ def test_a_step_of_days_in_a_cron_job_is_an_alternative_to_its_weekdays() -> Non
     assert convert_kubernetes_to_debian_cron("0 0 */10 * *") == "0 0 */10 * *"
     schedule = convert_kubernetes_to_debian_cron("0 0 */10 * MON")
     assert next_due_s(schedule, "UTC", at("2026-01-01T10:00")) == at("2026-01-05T00:00")
+
+
+@pytest.mark.parametrize(
+    ("schedule", "expected"),
+    [
+        ("* * * * *", "Every minute"),
+        ("@daily", "At 00:00 every day (UTC)"),
+        ("@every 1h30m", "Every 90 minutes"),
+        ("@every 24h", "Every day"),
+        ("TZ=Europe/Berlin 30 8 ? * sat-sun", "At 08:30 on Saturday and Sunday (Europe/Berlin)"),
+    ],
+)
+def test_a_schedule_is_described_in_words(schedule: str, expected: str) -> None:
+    assert describe_schedule(schedule, "UTC") == expected
+
+
+def test_each_valid_schedule_has_a_description() -> None:
+    """A failure would break the list of jobs."""
+    times = ("*", "0", "*/7", "1-5", "1-9/2", "1,3-4,*/9", "5/10")
+    days = ("*", "?", "L", "LW", "1,L", "*/2", "3-9")
+    weekdays = ("*", "7", "5L", "fri#2", "mon-sun", "1-5/2", "0,6L")
+    for at, time in enumerate(times):
+        for day, weekday, second in itertools.product(days, weekdays, ("", time)):
+            schedule = f"{second} {time} {times[at - 1]} {day} {('*', 'jan-mar', '*/3')[at % 3]} {weekday}"
+            assert list(schedule_problems(schedule, "UTC")) or describe_schedule(schedule, "UTC")

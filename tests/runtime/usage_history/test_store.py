@@ -141,3 +141,9 @@ def test_requests_to_many_replicas_shorten_only_their_own_history(monkeypatch: p
     assert 50 < sum(value is not None for value in row.usage.requests) <= 100
     (app,) = store.read(replace(query(0, 199), by="app"))
     assert None not in app.usage.requests
+
+
+def test_a_query_for_a_namespace_reads_only_its_series() -> None:
+    store = UsageStore("node")
+    store.add_slot_samples(0, NODE, {"web.1": (WEB, sample(1.0)), "db.1": (DB, sample(1.0))})
+    assert [series.name for series in store.read(query(0, 0, namespace="shop"))] == ["db.1"]

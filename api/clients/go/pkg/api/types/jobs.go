@@ -28,6 +28,8 @@ type Job struct {
 	Owner string `json:"owner"`
 	// Message: what the job's new version is waiting for before it can run. Empty if it is not waiting.
 	Message string `json:"message"`
+	// ScheduleDescription: the schedule in English, such as At 03:00 every day (UTC); empty without a schedule.
+	ScheduleDescription string `json:"schedule_description"`
 	// Spec: a valid request body for PUT /jobs/{name}.
 	Spec *JobSpec `json:"spec"`
 }

@@ -361,6 +361,12 @@ type StackMember struct {
 	Volumes []string `json:"volumes"`
 	// Nodes: the nodes with its current containers; empty for a job.
 	Nodes []string `json:"nodes"`
+	// IsMigration: whether it runs to completion during a deploy, while other services wait for it.
+	IsMigration bool `json:"is_migration"`
+	// CPULimit: the limits of each replica, including its sidecars; null if there is none.
+	CPULimit *float64 `json:"cpu_limit"`
+	// MemoryLimitBytes: the limits of each replica, including its sidecars; null if there is none.
+	MemoryLimitBytes *int `json:"memory_limit_bytes"`
 }
 
 // MountLocation is a mount of a service, and the location of its live files.
