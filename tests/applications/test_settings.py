@@ -241,7 +241,7 @@ class DashboardOperator(Operator):
         self.fill({"Health check": "/up"})
         self.click("Show the plan")
         self.click("Update")
-        self.page.wait_for_url("**/apps/web?*")
+        self.page.wait_for_url(f"**/stacks/{self.stack}/services/web")
 
     def add_redirect(self):
         self.show(f"stacks/{self.stack}/domains")
@@ -251,7 +251,7 @@ class DashboardOperator(Operator):
     def extend(self, kind, fields):
         open_tab(self.page, "Settings")
         self.page.get_by_role("link", name="Add a service").click()
-        open_tab(self.page, kind)
+        self.page.get_by_role("link", name=kind, exact=True).click()
         self.fill(fields)
         self.click("Add")
         self.page.wait_for_url(f"**/stacks/{self.stack}")

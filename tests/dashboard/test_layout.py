@@ -30,6 +30,7 @@ STACK_TABS = ("", "deploys", "deploys/1", "variables", "domains", "data", "logs"
 OWN_PAGES = [
     *(f"stacks/{STACK}/{tab}" for tab in STACK_TABS),
     f"stacks/{STACK}/services/{APP}",
+    f"stacks/{STACK}/settings/edit/{APP}",
     *(f"apps/{APP}{tab}{HERE}" for tab in ("", "/requests", "/revisions", "/settings")),
     *(f"volumes/{VOLUME}{tab}{HERE}" for tab in ("", "/files")),
     f"apps/{APP}-that-crashes{HERE}",

@@ -284,6 +284,13 @@ def test_a_connected_database_takes_three_clicks(open_page: Any, cluster: Any) -
         assert not faults(page)
         page.keyboard.press("Escape")
 
+        open_tab(page, "Variables")
+        generated = page.get_by_role("list", name="generated variables").get_by_role("listitem")
+        expect(generated.filter(has_text=re.compile(r"^\s*DATABASE_URL="))).to_contain_text(["used by web"])
+        expect(page.get_by_text("No stack variables.")).to_be_visible()
+        expect(page.get_by_role("list", name="variables of")).to_have_count(0)
+        open_tab(page, "Data")
+
         page.get_by_role("button", name="Add a database").click()
         dialog.get_by_role("button", name="Add", exact=True).click()
         expect(dialog).to_contain_text("already has a service postgres")

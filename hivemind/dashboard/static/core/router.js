@@ -77,6 +77,10 @@ export function to(page, name, tab = "", namespace = "default") {
   return isInside || namespace === "default" ? path : `${path}?namespace=${encodeURIComponent(namespace)}`;
 }
 
+/** The URL of the form that edits a service, which stays inside the open stack. @param {string} name @param {string} namespace */
+export const toEditor = (name, namespace) =>
+  findOpenStack(place.value) === namespace ? to("stacks", namespace, `settings/edit/${name}`) : `deploy?${new URLSearchParams({ app: name, namespace })}`;
+
 /** Whether the server answers `path` with something else than the dashboard. @param {string} path */
 const elsewhere = (path) => /^(api|docs|v2)(\/|$)/.test(path.slice(root.pathname.length));
 

@@ -3,7 +3,7 @@
 import { part, post } from "../core/api.js";
 import { html, useEffect, useState } from "../core/html.js";
 import { useLive } from "../core/live.js";
-import { go, to, useNamespace } from "../core/router.js";
+import { go, to, toEditor, useNamespace } from "../core/router.js";
 import { may } from "../core/session.js";
 import { inNamespace } from "../parts/command.js";
 import { DeleteWorkload } from "../parts/delete-workload.js";
@@ -83,7 +83,7 @@ function Actions({ app }) {
     <//>
     <${Action} needs="POST /restart" namespace=${namespace} label="Restart" disabled=${isStopped} title=${`Restart ${name}`} command=${["app", "restart", name, ...where]}
       about="Its replicas are replaced one at a time." done=${`Restarting ${name}`} run=${() => post("/restart", { name }, query)} />
-    ${may("PUT /apps/{app_name}", namespace) && html`<a class="button" href=${`deploy?app=${part(name)}&namespace=${part(namespace)}`}>Edit</a>`}
+    ${may("PUT /apps/{app_name}", namespace) && html`<a class="button" href=${toEditor(name, namespace)}>Edit</a>`}
     <${DeleteWorkload} needs="DELETE /apps/{app_name}" namespace=${namespace} of="apps" spec=${app} command=${findStack(app) ? undefined : ["app", "delete", name, ...where]}
       about="Its containers and revisions are removed. Volumes and secrets are kept." />
   `;

@@ -17,21 +17,22 @@ export function Deploy({ path }) {
     { name: "Service", href: "deploy", here: !compose },
     { name: "Compose file", href: "deploy/compose", here: compose },
   ];
-  if (app) {
-    const namespace = query.get("namespace") ?? "default";
-    return html`<${Page} title=${`Edit ${app}`} up=${[["Services", "apps"]]}><${AppForm} key=${`${namespace}/${app}`} app=${app} namespace=${namespace} /><//>`;
-  }
+  if (app) return html`<${EditService} name=${app} namespace=${query.get("namespace") ?? "default"} />`;
   const stack = !compose && query.get("namespace");
   if (stack) return html`<${AddService} stack=${stack} open=${path[0] ?? ""} />`;
   return html`<${Page} title="Deploy" tabs=${tabs}>${compose ? html`<${ComposeForm} stack="" />` : html`<${AppForm} />`}<//>`;
 }
 
+/** @param {{name: string, namespace: string}} props */
+export const EditService = ({ name, namespace }) =>
+  html`<${Page} title=${`Edit ${name}`} up=${[["Services", "apps"]]}><${AppForm} key=${`${namespace}/${name}`} app=${name} namespace=${namespace} /><//>`;
+
 const KINDS = [["", "Image"], ["worker", "Worker"], ["cron", "Cron job"]];
 
 /** @param {{stack: string, open: string}} props `open`: the path of the tab */
-function AddService({ stack, open }) {
+export function AddService({ stack, open }) {
   const [kind] = KINDS.find(([path]) => path === open) ?? KINDS[0];
-  const tabs = KINDS.map(([path, name]) => ({ name, href: `deploy${path && `/${path}`}?${new URLSearchParams({ namespace: stack })}`, here: path === kind }));
+  const tabs = KINDS.map(([path, name]) => ({ name, href: to("stacks", stack, `settings/add/${path}`), here: path === kind }));
   return html`<${Page} title="Add a service" up=${[["Stacks", "stacks"], [stack, to("stacks", stack)]]} tabs=${tabs}>
     ${kind ? html`<${WorkerForm} key=${kind} stack=${stack} isScheduled=${kind === "cron"} />` : html`<${AppForm} namespace=${stack} />`}
   <//>`;

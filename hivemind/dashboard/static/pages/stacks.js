@@ -15,6 +15,7 @@ import { Empty, Meter, Problem } from "../parts/state.js";
 import { Table } from "../parts/table.js";
 import { App } from "./app.js";
 import { Addresses, listAddresses } from "./apps.js";
+import { AddService, EditService } from "./deploy.js";
 import { Jobs } from "./jobs.js";
 import { Contents } from "./stacks/contents.js";
 import { HeaderActions } from "./stacks/controls.js";
@@ -84,22 +85,33 @@ const TABS = [
 /** The pages of a stack's members, which open below its header. @type {Map<string, any>} */
 const MEMBERS = new Map([["services", App], ["jobs", Jobs]]);
 
+/** Changes of the cluster arrive at once. What changes with time alone matters less while all is well. @param {any} stack */
+const choosePeriod = (stack) => (stack?.summary.tone === "good" ? 10 : 3);
+
+/** The page that opens below a stack's header instead of a tab, if any. @param {string} stack @param {string} open @param {string[]} rest as for `Stack` */
+function findNestedPage(stack, open, rest) {
+  const [first, second = ""] = rest;
+  if (open === "settings" && first === "add") return html`<${AddService} stack=${stack} open=${second} />`;
+  if (open === "settings" && first === "edit" && second) return html`<${EditService} name=${second} namespace=${stack} />`;
+  return first && MEMBERS.has(open) && html`<${MEMBERS.get(open)} key=${first} path=${rest} />`;
+}
+
 /** @param {{name: string, open: string, rest: string[]}} props `open`: the path of the tab; `rest`: the parts after it */
 function Stack({ name, open, rest }) {
-  const { data: stack, error } = useLive(`/stacks/${part(name)}`, { every: 3 });
+  const { data: stack, error } = useLive(`/stacks/${part(name)}`, { every: choosePeriod });
   const up = /** @type {[string, string][]} */ ([["Stacks", "stacks"]]);
   if (!stack) return html`<${Waiting} title=${name} up=${up} error=${error} />`;
   const tab = TABS.find((one) => one.path === open || one.aliases?.includes(open)) ?? TABS[0];
   const tabs = TABS.filter((one) => one.needs.some((operation) => may(operation, name))).map((one) => ({ name: one.name, href: to("stacks", name, one.path), here: one === tab }));
-  const member = rest.length > 0 && MEMBERS.get(open);
+  const nested = findNestedPage(name, open, rest);
   const urls = [...new Set([...stack.urls.filter(isOpenable), ...stack.services.flatMap((/** @type {any} */ one) => listAddresses({ ports: one.ports }))])];
   const about = html`${urls.length > 0 && html`<${Addresses} urls=${urls.slice(0, 1)} />`}<${StackSentence} stack=${stack} />`;
-  const actions = html`<${HeaderActions} stack=${stack} showsEditor=${tab.show === Settings && !stack.source} />`;
+  const actions = html`<${HeaderActions} stack=${stack} showsEditor=${tab.show === Settings && (Boolean(nested) || !stack.source)} />`;
   return html`<${Page} title=${name} up=${up} tabs=${tabs} actions=${actions} state=${html`<${StackStatus} stack=${stack} />`} about=${about} command=${tab.command && [...tab.command, name]}>
     <${Problem} error=${error} />
     ${listWarnings(stack).map((text) => html`<${Advice} key=${text} stack=${name} text=${text} />`)}
     <${WaitingOperations} namespace=${name} />
-    ${member ? html`<${Nested.Provider} value=${true}><${member} key=${rest[0]} path=${rest} /><//>` : html`<${tab.show} stack=${stack} entry=${rest[0] ?? ""} />`}
+    ${nested ? html`<${Nested.Provider} value=${true}>${nested}<//>` : html`<${tab.show} stack=${stack} entry=${rest[0] ?? ""} />`}
   <//>`;
 }
 

@@ -5,6 +5,8 @@ import { html, useEffect, useMemo, useRef, useState } from "../core/html.js";
 
 const Plot = /** @type {any} */ (uPlot);
 const HEIGHT = 132;
+/** A value is current for this long. Nodes sample every 15 s. */
+const CURRENT_S = 30;
 const COLOURS = 6;
 const POWERS = Array.from({ length: 50 }, (_, power) => 2 ** power);
 
@@ -14,6 +16,8 @@ const POWERS = Array.from({ length: 50 }, (_, power) => 2 ** power);
  * @property {(number | null)[]} values one for each interval
  */
 
+/** @typedef {{time: number, label: string, isBad: boolean}} Mark an event, such as a deploy, at a Unix time */
+
 /**
  * @param {object} props
  * @param {string} props.title
@@ -21,10 +25,13 @@ const POWERS = Array.from({ length: 50 }, (_, power) => 2 ** power);
  * @param {number} props.stepS
  * @param {Curve[]} props.curves
  * @param {(value: number | null | undefined) => string} props.format
+ * @param {(value: number) => string} [props.formatTick] for the scale
  * @param {number} [props.top] the lowest upper end of the scale
  * @param {boolean} [props.binary] whether the scale has steps of powers of 2, as for bytes
+ * @param {Mark[]} [props.marks] newest first
+ * @param {number} [props.height]
  */
-export function Chart({ title, start, stepS, curves, format, top = 0, binary = false }) {
+export function Chart({ title, start, stepS, curves, format, formatTick = format, top = 0, binary = false, marks = [], height = HEIGHT }) {
   const place = useRef(/** @type {HTMLElement | null} */ (null));
   const plot = useRef(/** @type {any} */ (null));
   const [at, setAt] = useState(/** @type {number | null} */ (null));
@@ -36,6 +43,10 @@ export function Chart({ title, start, stepS, curves, format, top = 0, binary = f
     [shown, start, stepS],
   );
   const some = shown.some((curve) => lastOf(curve.values) !== null);
+  // The last interval is drawn at its start, but its events may be later.
+  const inRange = marks.filter(({ time }) => time >= start).map((mark) => ({ ...mark, time: Math.min(mark.time, start + (length - 1) * stepS) }));
+  const drawn = useRef(inRange);
+  drawn.current = inRange;
   const names = shown.map((curve) => curve.name).join("\n");
 
   useEffect(() => {
@@ -54,13 +65,13 @@ export function Chart({ title, start, stepS, curves, format, top = 0, binary = f
     const made = new Plot(
       {
         width: element.clientWidth,
-        height: HEIGHT,
+        height,
         legend: { show: false },
         cursor: { y: false, points: { size: 6 }, drag: { x: false, y: false }, sync: { key: "time" } },
         scales: { y: { range: (/** @type {any} */ _, /** @type {number} */ __, /** @type {number} */ most) => [0, Math.max(top, most * 1.1) || 1] } },
         axes: [
           { ...axis, grid: { show: false }, size: 28, gap: 10, space: 64, values: (/** @type {any} */ _, /** @type {number[]} */ times) => times.map(clock) },
-          { ...axis, size: 62, gap: 4, space: 32, ...(binary && { incrs: POWERS }), values: (/** @type {any} */ _, /** @type {number[]} */ values) => values.map(format) },
+          { ...axis, size: 62, gap: 4, space: height < HEIGHT ? 18 : 32, ...(binary && { incrs: POWERS }), values: (/** @type {any} */ _, /** @type {number[]} */ values) => values.map(formatTick) },
         ],
         series: [
           {},
@@ -69,16 +80,16 @@ export function Chart({ title, start, stepS, curves, format, top = 0, binary = f
             stroke: colour(`--chart-${number + 1}`),
             fill: shown.length === 1 ? `${colour("--chart-1")}1c` : undefined,
             width: 1.5,
-            points: { show: curve.values.filter((value) => value !== null).length < 2 },
+            points: { show: true, size: 4, filter: listLonePoints },
           })),
         ],
-        hooks: { setCursor: [(/** @type {any} */ one) => setAt(one.cursor.idx ?? null)] },
+        hooks: { setCursor: [(/** @type {any} */ one) => setAt(one.cursor.idx ?? null)], draw: [(/** @type {any} */ one) => drawMarks(one, drawn.current, colour)] },
       },
       data,
       element,
     );
     plot.current = made;
-    const watch = new ResizeObserver(() => element.clientWidth && made.setSize({ width: element.clientWidth, height: HEIGHT }));
+    const watch = new ResizeObserver(() => element.clientWidth && made.setSize({ width: element.clientWidth, height }));
     watch.observe(element);
     return () => {
       watch.disconnect();
@@ -86,11 +97,11 @@ export function Chart({ title, start, stepS, curves, format, top = 0, binary = f
       plot.current = null;
     };
   }, [names, theme, some]);
-  useEffect(() => plot.current?.setData(data), [data]);
+  useEffect(() => plot.current?.setData(data), [data, JSON.stringify(inRange)]);
 
   const seen = at === null ? length - 1 : at;
-  const now = (/** @type {Curve} */ curve) => format(at === null ? lastOf(curve.values) : curve.values[seen]);
-  return html`<figure class="chart">
+  const now = (/** @type {Curve} */ curve) => format(at === null ? findCurrent(curve.values, stepS) : curve.values[seen]);
+  return html`<figure class="chart" style=${{ "--height": `${height}px` }}>
     <figcaption>
       <h3>${title}</h3>
       <span class=${shown.length > 1 ? "values many" : "values"}>
@@ -102,7 +113,7 @@ export function Chart({ title, start, stepS, curves, format, top = 0, binary = f
       </span>
     </figcaption>
     ${some
-      ? html`<div ref=${place} class="plot" role="img" aria-label=${`${title}: ${shown.map((curve) => `${curve.name} ${format(lastOf(curve.values))}`).join(", ")}`}></div>`
+      ? html`<div ref=${place} class="plot" role="img" aria-label=${`${title}: ${shown.map((curve) => `${curve.name} ${format(findCurrent(curve.values, stepS))}`).join(", ")}${inRange.map((mark) => `; ${mark.label} at ${clock(mark.time)}`).join("")}`}></div>`
       : html`<p class="nothing">No data for this period.</p>`}
   </figure>`;
 }
@@ -110,8 +121,39 @@ export function Chart({ title, start, stepS, curves, format, top = 0, binary = f
 /** @param {(number | null)[]} values */
 const lastOf = (values) => values.findLast((value) => value !== null && value !== undefined) ?? null;
 
+/** The newest value, or null if there is no recent one. @param {(number | null)[]} values up to now @param {number} stepS */
+export const findCurrent = (values, stepS) => lastOf(values.slice(-1 - Math.ceil(CURRENT_S / stepS)));
+
+/** The indexes of the values between two gaps, which no line would show. @param {any} plot @param {number} series */
+function listLonePoints(plot, series) {
+  const has = (/** @type {number} */ at) => (plot.data[series][at] ?? null) !== null;
+  return [...plot.data[series].keys()].filter((at) => has(at) && !has(at - 1) && !has(at + 1));
+}
+
+/** Draws a dashed line for each mark. Where labels would overlap, only the newest is drawn. @param {any} plot @param {Mark[]} marks @param {(name: string) => string} colour */
+function drawMarks(plot, marks, colour) {
+  const { ctx, bbox } = plot;
+  const scale = devicePixelRatio;
+  let free = Number.POSITIVE_INFINITY;
+  ctx.save();
+  Object.assign(ctx, { lineWidth: scale, font: `${11 * scale}px system-ui`, textAlign: "center", textBaseline: "bottom" });
+  ctx.setLineDash([3 * scale, 3 * scale]);
+  for (const { time, label, isBad } of marks) {
+    const [x, half] = [plot.valToPos(time, "x", true), ctx.measureText(label).width / 2 + 2 * scale];
+    ctx.strokeStyle = ctx.fillStyle = colour(isBad ? "--bad" : "--faint");
+    ctx.beginPath();
+    ctx.moveTo(x, bbox.top);
+    ctx.lineTo(x, bbox.top + bbox.height);
+    ctx.stroke();
+    if (x + half > free) continue;
+    ctx.fillText(label, x, bbox.top - scale);
+    free = x - half;
+  }
+  ctx.restore();
+}
+
 /** @param {number} time */
-const clock = (time) => new Date(time * 1000).toLocaleTimeString([], { hour: "2-digit", minute: "2-digit" });
+const clock = (time) => new Date(time * 1000).toLocaleTimeString([], { hour: "2-digit", minute: "2-digit", hourCycle: "h23" });
 
 /** @param {Curve[]} curves @param {string} [name] @returns {Curve} */
 export function total(curves, name = "all") {

@@ -7,12 +7,12 @@ import { Icon } from "./icon.js";
 
 const NEAR_PX = 40;
 /** Escape sequences of terminals, such as colours. */
-const ESCAPES = /\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)|[@-_])/g;
+export const ESCAPES = /\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)|[@-_])/g;
 
 /** @typedef {{text: string, source?: string, time?: string, error?: boolean}} Line */
 
 /** One of the six colours of charts. @param {string} source */
-const colourOf = (source) => 1 + ([...source].reduce((sum, letter) => (31 * sum + letter.charCodeAt(0)) >>> 0, 7) % 6);
+export const colourOf = (source) => 1 + ([...source].reduce((sum, letter) => (31 * sum + letter.charCodeAt(0)) >>> 0, 7) % 6);
 
 /** Made without Preact, which would compare thousands of lines after each new one. @param {Line} line */
 function row({ text, source, time, error }) {

@@ -55,7 +55,7 @@ export function useSpec(settings) {
     ${hasFields && html`<button type="button" class="turn" onClick=${turn}>${json === null ? "Edit as JSON" : "Back to the form"}</button>`}
   `;
   const flags = json === null ? flagsOf(settings, first, values) : FILE;
-  return { values, json, field, form, open, read, flags, first };
+  return { values, json, field, form, open, read, flags };
 }
 
 /**
@@ -81,12 +81,18 @@ export async function replace(path, body, known, specOf = (answer) => answer) {
  * @param {object} props those of `Action`, and:
  * @param {any} props.spec what the form shows at first
  * @param {(spec: any, known: any) => Promise<unknown>} props.save `known`: the spec with which the form began
+ * @param {(spec: any) => any} [props.shown] the part of the spec that the form edits; by default all
  * @param {import("./settings.js").Settings} [props.settings]
  * @param {(field: any, values: any) => any} [props.fields] the template of the fields
  * @param {unknown[]} props.command the words of the matching command, without the flags of `settings`
  * @param {(flags: string[]) => unknown[]} [props.withFlags] the whole command instead, if it takes other flags
  */
-export function SpecAction({ spec, save, settings = {}, fields = () => null, command, withFlags = (flags) => [...command, ...flags], ...action }) {
-  const { values, field, form, open, read, flags, first } = useSpec(settings);
-  return html`<${Action} wide ...${action} opened=${() => open(spec)} run=${async () => save(await read(), first)} command=${withFlags(flags)}>${form(fields(field, values))}<//>`;
+export function SpecAction({ spec, save, shown = (all) => all, settings = {}, fields = () => null, command, withFlags = (flags) => [...command, ...flags], ...action }) {
+  const { values, field, form, open, read, flags } = useSpec(settings);
+  const [known, setKnown] = useState(spec);
+  const begin = () => {
+    setKnown(spec);
+    open(shown(spec));
+  };
+  return html`<${Action} wide ...${action} opened=${begin} run=${async () => save(await read(), known)} command=${withFlags(flags)}>${form(fields(field, values))}<//>`;
 }

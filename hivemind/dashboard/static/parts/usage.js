@@ -9,7 +9,7 @@ import { Chart, Spark, total } from "./chart.js";
 import { Panel } from "./page.js";
 import { Loading, Problem } from "./state.js";
 
-const RANGES = /** @type {[string, number][]} */ ([
+export const RANGES = /** @type {[string, number][]} */ ([
   ["15 min", 900],
   ["1 h", 3600],
   ["6 h", 21600],
@@ -78,6 +78,11 @@ export function useUsageColumns(apps) {
   ];
 }
 
+/** @param {{value: number, set: (lengthS: number) => void}} props */
+export const RangeChoice = ({ value, set }) => html`<span class="choice" role="group" aria-label="Time">
+  ${RANGES.map(([name, length]) => html`<button key=${name} type="button" aria-pressed=${value === length} onClick=${() => set(length)}>${name}</button>`)}
+</span>`;
+
 /** @param {any[]} rows @param {string} field */
 const has = (rows, field) => rows.some((row) => row[field]?.some((/** @type {number | null} */ value) => value !== null));
 
@@ -97,11 +102,8 @@ export function Usage({ parameters, nameOf = (name) => name, title = "Usage", on
     for (const row of history?.series ?? []) named.set(nameOf(row.name), [...(named.get(nameOf(row.name)) ?? []), row]);
     return [...named].sort(([one], [other]) => one.localeCompare(other, undefined, { numeric: true }));
   }, [history]);
-  const choice = html`<span class="choice" role="group" aria-label="Time">
-    ${RANGES.map(([name, length]) => html`<button key=${name} type="button" aria-pressed=${range === length} onClick=${() => setRange(length)}>${name}</button>`)}
-  </span>`;
   const shown = FIGURES.filter(([field]) => (!only || only.includes(field)) && rows.some(([, same]) => has(same, field)));
-  return html`<${Panel} title=${title} actions=${choice} kind="usage">
+  return html`<${Panel} title=${title} actions=${html`<${RangeChoice} value=${range} set=${setRange} />`} kind="usage">
     <${Problem} error=${error} />
     ${!history
       ? !error && html`<${Loading} />`

@@ -1,10 +1,10 @@
 // Where an app answers: its domains, published ports and its name in the cluster.
 
-import { part } from "../../core/api.js";
 import { pageUrl } from "../../core/connection.js";
 import { html } from "../../core/html.js";
 import { useRows } from "../../core/live.js";
 import { portRanges, rangeText } from "../../core/ranges.js";
+import { toEditor } from "../../core/router.js";
 import { may } from "../../core/session.js";
 import { Panel } from "../../parts/page.js";
 import { DomainState, Outside } from "../domains.js";
@@ -17,7 +17,7 @@ export function Addresses({ app }) {
   const domains = useRows(routes.length ? "/domains" : null, { every: 10 }).rows;
   const published = portRanges(ports).filter((/** @type {any} */ port) => port.host_port);
   const outside = routes.length + published.length > 0;
-  const edit = !outside && may("PUT /apps/{app_name}", namespace) && html`<a class="more" href=${`deploy?app=${part(name)}&namespace=${part(namespace)}`}>Add a port or a domain</a>`;
+  const edit = !outside && may("PUT /apps/{app_name}", namespace) && html`<a class="more" href=${toEditor(name, namespace)}>Add a port or a domain</a>`;
   return html`<${Panel} title="Addresses" actions=${edit}>
     <ul class="addresses">
       ${routes.map((/** @type {any} */ route) => {

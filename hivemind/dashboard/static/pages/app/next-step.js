@@ -1,7 +1,7 @@
 // What to do about an app that fails, or whose update has failed.
 
 import { html } from "../../core/html.js";
-import { to } from "../../core/router.js";
+import { to, toEditor } from "../../core/router.js";
 import { may } from "../../core/session.js";
 import { findStack } from "../../parts/stack-note.js";
 
@@ -51,6 +51,6 @@ function suggestStep({ name, namespace }, stack, reason, output) {
     : (CORRECTIONS.find(([pattern]) => pattern.test(reason))?.[1] ?? "Find the cause in the logs.");
   const editor = stack
     ? may("POST /deploy", namespace) && html`Then change the stack's ${link(to("stacks", stack, "variables"), "variables")} or ${link(to("stacks", stack, "settings"), "files")}.`
-    : may("PUT /apps/{app_name}", namespace) && html`${link(`deploy?${new URLSearchParams({ app: name, namespace })}`, "Edit the service")} and deploy again.`;
+    : may("PUT /apps/{app_name}", namespace) && html`${link(toEditor(name, namespace), "Edit the service")} and deploy again.`;
   return html`${correction} ${editor}`;
 }

@@ -40,10 +40,10 @@ function Plan({ path, body }) {
     <${Warnings} of=${plan.warnings} />`;
 }
 
-/** Replaces a stack after showing the plan. @param {{stack: string, operation: string, point?: string}} props and those of `Action` */
-function Replace({ stack, operation, point, ...action }) {
+/** Replaces a stack after showing the plan. @param {{stack: string, operation: string}} props and those of `Action` */
+function Replace({ stack, operation, ...action }) {
   const path = locate(stack, operation);
-  return html`<${Action} needs=${NEEDS} namespace=${stack} kind="danger" run=${() => goAfter(post(path, { point }), to("backups", stack))} ...${action}><${Plan} path=${path} body=${{ point }} /><//>`;
+  return html`<${Action} needs=${NEEDS} namespace=${stack} kind="danger" run=${() => goAfter(post(path, {}), to("backups", stack))} ...${action}><${Plan} path=${path} body=${{}} /><//>`;
 }
 
 /** @param {{stack: string, point?: string}} props */
@@ -73,8 +73,15 @@ export function RestoreHostPath({ stack, point, volumes }) {
 }
 
 /** @param {{stack: string}} props */
-export const RollBackData = ({ stack }) =>
-  html`<${Replace} stack=${stack} operation="rollback-data" label="Undo deploy with data" title=${`Roll back ${stack} with its data?`} command=${["stack", "rollback", stack, "--with-data"]} />`;
+export function RollBackData({ stack }) {
+  const { values: form, field, reset } = useFields({ partial: false });
+  const [path, body] = [locate(stack, "rollback-data"), { partial: form.partial || undefined }];
+  return html`<${Action} needs=${NEEDS} namespace=${stack} kind="danger" label="Undo deploy with data" title=${`Roll back ${stack} with its data?`} opened=${() => reset()}
+    command=${["stack", "rollback", stack, "--with-data", ...(form.partial ? ["--partial"] : [])]} run=${() => goAfter(post(path, body), to("backups", stack))}>
+    <${Plan} key=${form.partial} path=${path} body=${body} />
+    ${field("partial", "Restore only the deploy's snapshots (partial)", { hint: "No backup is used. Volumes without a snapshot keep their current data." })}
+  <//>`;
+}
 
 /** @param {{stack: string, point?: string}} props */
 export function Clone({ stack, point }) {

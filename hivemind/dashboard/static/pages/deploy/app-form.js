@@ -15,7 +15,7 @@ import { setCommand } from "../../parts/stack-settings.js";
 import { Loading, Problem, Status, prose } from "../../parts/state.js";
 import { apply, creation, edit, planPlacement, rehearse } from "../../parts/workloads.js";
 import { Differences } from "../app/revisions.js";
-import { APP, withCheckHost, withImage, withPorts } from "./spec.js";
+import { APP, withCheckHost, withGeneratedSecrets, withImage, withPorts, withoutGeneratedSecrets } from "./spec.js";
 
 /** In the first namespace in which the user may deploy. */
 const newSpec = () => {
@@ -47,7 +47,7 @@ export function AppForm({ app = "", namespace = "" }) {
     attempt(async () => {
       const spec = app ? await presentSpec(app, namespace) : {};
       setBefore(spec);
-      open(app ? spec : namespace ? { namespace } : newSpec());
+      open(app ? withoutGeneratedSecrets(spec) : namespace ? { namespace } : newSpec());
     });
   }, [app, namespace]);
   if (before === null) return error ? html`<${Problem} error=${error} />` : html`<${Loading} />`;
@@ -58,7 +58,7 @@ export function AppForm({ app = "", namespace = "" }) {
     event.preventDefault();
     return attempt(() =>
       make(async () => {
-        const given = withPorts(withImage(await read(), before));
+        const given = withGeneratedSecrets(withPorts(withImage(await read(), before)), before);
         const spec = findStack(before) && json === null ? withCheckHost(given, before) : given;
         const answer = await planPlacement(spec, Boolean(app));
         const change = app ? edit("apps", before, spec, sameScale) : await creation(spec);
@@ -78,7 +78,7 @@ export function AppForm({ app = "", namespace = "" }) {
       <div class="pair">
         ${field("name", "Name", { hint: "Other services reach it by this name.", required: true, more: { readonly: Boolean(app), autofocus: !app } })}
         ${field("image", "Image", { hint: "Such as nginx:1.27 or registry.example.com/shop:2.", required: true })}
-        ${field("replicas", "Replicas", { type: "number", required: true, more: { min: 0 } })} ${field("namespace", "Namespace", { more: { readonly: Boolean(app) } })}
+        ${field("replicas", "Replicas", { type: "number", required: true, more: { min: 0 } })} ${field("namespace", "Namespace", { more: { readonly: Boolean(namespace) } })}
       </div>
       ${field("args", "Arguments", { ...rows(1), hint: "Replace the image's default command (CMD). Quote them as in a shell." })}
     <//>
@@ -126,7 +126,7 @@ const Plan = ({ plan: { spec, answer, change, saved }, before, isNew }) =>
       })}
     </ul>
     ${((saved && !saved.manual ? saved : answer).warnings ?? []).map((/** @type {string} */ warning) => html`<p key=${warning} class="warning">${prose(warning)}</p>`)}
-    ${!isNew && html`<${Differences} before=${before} after=${spec} />`}
+    ${!isNew && html`<${Differences} before=${withoutGeneratedSecrets(before)} after=${withoutGeneratedSecrets(spec)} />`}
     ${saved?.manual
       ? html`<p class="caution" role="note">${saved.manual}</p>`
       : saved && (isNew ? html`<p>It becomes a service of stack ${change.stack}, and every deploy keeps it.</p>` : html`<${PinnedImage} before=${before} after=${spec} />`)}

@@ -1,6 +1,7 @@
 // The settings of an app that have fields.
 
 import { lines, mounts, number, size, text, variables, words } from "../../parts/settings.js";
+import { findStack } from "../../parts/stack-note.js";
 
 /** @param {any} port */
 const portText = (port) =>
@@ -71,6 +72,25 @@ export const APP = {
   withoutCopy: text("without_copy", "--without-copy"),
   args: words("args"),
 };
+
+/** Whether a stack has generated this mount for a secret variable or a database's password. @param {any} mount */
+const isGeneratedSecret = ({ name, env }) => Boolean(env) && (env.startsWith("HIVEMIND_SECRET_") || /^setting\.[a-z0-9-]*-[0-9a-f]{6}$/.test(name));
+
+/** A spec as its form shows it. In a stack, the generated secrets belong to the stack's variables. @param {any} spec */
+export function withoutGeneratedSecrets(spec) {
+  if (!findStack(spec)) return spec;
+  const { secrets = [], ...others } = spec;
+  const own = secrets.filter((/** @type {any} */ one) => !isGeneratedSecret(one));
+  return own.length ? { ...spec, secrets: own } : others;
+}
+
+/** Reverses `withoutGeneratedSecrets` for an edited spec. @param {any} spec @param {any} before */
+export function withGeneratedSecrets(spec, before) {
+  const generated = (before.secrets ?? []).filter(isGeneratedSecret);
+  if (!findStack(before) || !generated.length) return spec;
+  const isSame = JSON.stringify(spec.secrets) === JSON.stringify(withoutGeneratedSecrets(before).secrets);
+  return { ...spec, secrets: isSame ? before.secrets : [...(spec.secrets ?? []), ...generated] };
+}
 
 /** The spec with a changed image, whose digest is looked up again. @param {any} spec @param {any} before */
 export function withImage(spec, before) {

@@ -8,7 +8,7 @@ import { SpecAction } from "../../parts/spec.js";
 import { PinnedImage, SavedNote, findStack } from "../../parts/stack-note.js";
 import { setCommand } from "../../parts/stack-settings.js";
 import { apply, createJob, edit } from "../../parts/workloads.js";
-import { VOLUMES, withImage } from "../deploy/spec.js";
+import { VOLUMES, withGeneratedSecrets, withImage, withoutGeneratedSecrets } from "../deploy/spec.js";
 
 /** @type {import("../../parts/settings.js").Settings} */
 const JOB = {
@@ -50,8 +50,8 @@ export function NewJob() {
 
 /** @param {{job: any}} props */
 export function EditJob({ job: { name, namespace, spec } }) {
-  const save = (/** @type {any} */ changed, /** @type {any} */ known) => apply(edit("jobs", known, withImage(changed, known), (job) => job.spec));
+  const save = (/** @type {any} */ changed, /** @type {any} */ known) => apply(edit("jobs", known, withGeneratedSecrets(withImage(changed, known), known), (job) => job.spec));
   return html`<${SpecAction} needs="PUT /jobs/{name}" namespace=${namespace} label="Edit" title=${`Edit ${name}`} command=${["job", "update", "--name", name, ...inNamespace(namespace)]}
-    withFlags=${findStack(spec) ? (/** @type {string[]} */ flags) => setCommand(namespace, name, flags) : undefined} settings=${JOB} spec=${spec} save=${save} done=${`${name} updated`}
+    withFlags=${findStack(spec) ? (/** @type {string[]} */ flags) => setCommand(namespace, name, flags) : undefined} settings=${JOB} spec=${spec} shown=${withoutGeneratedSecrets} save=${save} done=${`${name} updated`}
     about="Runs in progress keep their settings." fields=${(/** @type {any} */ field, /** @type {any} */ values) => html`<${SavedNote} of=${spec} /><div class="pair">${usual(field)}</div><${PinnedImage} before=${spec} after=${values} />${more(field)}`} />`;
 }

@@ -1,4 +1,4 @@
-// A stack's Overview tab: its last deploy, its alerts, and the picture of its parts.
+// A stack's Overview tab: its last deploy, its alerts, metrics, logs and data protection, and the picture of its parts.
 
 import { withQuery } from "../../core/api.js";
 import { html } from "../../core/html.js";
@@ -10,6 +10,8 @@ import { Panel } from "../../parts/page.js";
 import { Problem } from "../../parts/state.js";
 import { useDeploy } from "./deploy-result.js";
 import { LastDeploy, SETTLED } from "./last-deploy.js";
+import { Metrics } from "./overview/metrics.js";
+import { DataSafety } from "./overview/safety.js";
 import { Topology } from "./topology.js";
 
 const SHOWN_ALERTS = 2;
@@ -53,6 +55,8 @@ export function Contents({ stack }) {
     <${Problem} error=${error ?? alerts.error ?? domains.error ?? volumes.error ?? jobs.error} />
     <${LastDeploy} stack=${stack} deploy=${deploy}><${RelatedAlerts} rows=${open.filter((alert) => isReported(stack, alert))} /><//>
     ${others.length > 0 && html`<${Panel} title="Alerts" kind="warns"><${Alerts} rows=${others} first=${SHOWN_ALERTS} /><//>`}
+    <${Metrics} stack=${stack} />
+    ${stack.topology.length > 0 && html`<${DataSafety} stack=${stack} />`}
     <${Topology} stack=${{ ...stack, jobs: jobs.rows ?? stack.jobs }} domains=${domains.rows ?? []} volumes=${volumes.rows?.filter((one) => !one.snapshot) ?? []} states=${refineStatuses(stack, deploy)} />
   </div>`;
 }

@@ -1,8 +1,7 @@
 // The steps that the cluster recommends for a stack, each with a button if the dashboard has its action.
 
-import { part } from "../../core/api.js";
 import { html } from "../../core/html.js";
-import { to } from "../../core/router.js";
+import { to, toEditor } from "../../core/router.js";
 import { may } from "../../core/session.js";
 import { Command } from "../../parts/command.js";
 import { EDIT_SETTINGS } from "../../parts/stack-settings.js";
@@ -27,7 +26,7 @@ function StepButton({ stack, step: { action, command, service } }) {
     case "edit_service":
       // A rollback has restored the service, so the fault is in the files that were submitted.
       return exists && stack.last_deploy?.status === "failed"
-        ? link(EDIT_SETTINGS, `Edit ${service}`, `deploy?app=${part(service)}&namespace=${part(name)}`)
+        ? link(EDIT_SETTINGS, `Edit ${service}`, toEditor(service, name))
         : link(EDIT_SETTINGS, "Open Settings", to("stacks", name, "settings"));
     case "edit_source":
       return link(EDIT_SETTINGS, "Open Settings", to("stacks", name, "settings"));

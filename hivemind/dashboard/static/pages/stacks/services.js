@@ -1,9 +1,8 @@
 // The services and jobs of a stack, each with its saved fields.
 
-import { part } from "../../core/api.js";
 import { html } from "../../core/html.js";
 import { useLive } from "../../core/live.js";
-import { to } from "../../core/router.js";
+import { to, toEditor } from "../../core/router.js";
 import { Panel } from "../../parts/page.js";
 import { words } from "../../parts/settings.js";
 import { RemoveSetting, forService, settingsPath } from "../../parts/stack-settings.js";
@@ -19,12 +18,12 @@ export function Services({ stack: { name, services, jobs = [] } }) {
   if (!data) return error ? html`<${Problem} error=${error} />` : html`<${Loading} />`;
   /** The pages that edit them, by name. @type {Map<string, string>} */
   const editors = new Map([
-    ...services.map((/** @type {any} */ one) => [one.name, `deploy?app=${part(one.name)}&namespace=${part(name)}`]),
+    ...services.map((/** @type {any} */ one) => [one.name, toEditor(one.name, name)]),
     ...jobs.map((/** @type {any} */ one) => [one.name, to("jobs", one.name, "settings", name)]),
   ]);
   const saved = new Map(data.services.filter((/** @type {any} */ row) => row.spec || row.extends || listFields(row).length).map((/** @type {any} */ row) => [row.name, row]));
   const names = [...new Set([...editors.keys(), ...saved.keys()])].sort();
-  return html`<${Panel} title="Services" actions=${html`<a class="button" href=${`deploy?namespace=${part(name)}`}>Add a service</a>`}>
+  return html`<${Panel} title="Services" actions=${html`<a class="button" href=${to("stacks", name, "settings/add")}>Add a service</a>`}>
     <${Problem} error=${error} />
     <ul class="entries" aria-label="services">
       ${!names.length && html`<li class="nothing">No services.</li>`}

@@ -1,65 +1,106 @@
-// The geometry of a stack's picture. Cards are placed in one grid, with clients to the left of what they use.
-// All columns share their rows, so an arrow can follow the gap between two rows without crossing a card.
+// The geometry of a stack's picture: a layered graph in one grid, with clients to the left of what they use.
+//
+// Arrows bend only in the gaps between columns. An arrow that skips a column gets an empty cell there, a lane, so it never
+// crosses a card. Arrows to the same target share their lanes. Many cards with the same connections share one box and its arrows.
 
 /** @typedef {import("./topology.js").Card} Card */
-/** @typedef {Card & {column: number, row: number}} Placed */
 
-const MAX_COLUMNS = 6;
-/** A column is split only if it has more cards. */
-const MIN_ROWS = 5;
+/**
+ * @typedef {object} Cell a box with cards, or a lane without any
+ * @property {string} id that of its first card, for a box
+ * @property {string} kind
+ * @property {Card[]} cards
+ * @property {number} column
+ * @property {number} row
+ */
+
+const MIN_GROUP_SIZE = 4;
 const ARROWHEAD = "m-5 -3.5 l5 3.5 l-5 3.5";
 
-/** @template T @param {T[]} items @param {number} size */
-const chunk = (items, size) => Array.from({ length: Math.ceil(items.length / size) }, (_, at) => items.slice(at * size, (at + 1) * size));
-
-/** Splits each kind into columns, so that the grid is as low as its width allows. @param {Record<string, Card[]>} kinds */
-function splitColumns(kinds) {
-  const ids = (/** @type {Card[]} */ cards) => new Set(cards.flatMap((card) => card.uses));
-  const [routed, needed] = [ids(kinds.domains), ids(kinds.services)];
-  const rank = (/** @type {Card} */ card) => (routed.has(card.id) ? 0 : needed.has(card.id) ? 2 : 1);
-  const services = [...kinds.services].sort((one, other) => rank(one) - rank(other));
-  const count = (/** @type {number} */ size) => Object.values(kinds).reduce((sum, cards) => sum + Math.ceil(cards.length / size), 0);
-  let rows = MIN_ROWS;
-  while (count(rows) > MAX_COLUMNS) rows += 1;
-  const columns = Object.fromEntries(Object.entries({ ...kinds, services }).map(([kind, cards]) => [kind, chunk(cards, rows)]));
-  // A small stack has room for a separate column with the services that others depend on.
-  if (columns.services.length === 1 && count(rows) < MAX_COLUMNS) {
-    columns.services = [services.filter((card) => rank(card) < 2), services.filter((card) => rank(card) === 2)].filter((cards) => cards.length);
+/** Returns the column of each card: the one after all its clients, and after all cards of earlier kinds. @param {Record<string, Card[]>} kinds */
+function assignColumns(kinds) {
+  /** @type {Map<string, number>} */
+  const columns = new Map();
+  for (const cards of Object.values(kinds)) {
+    const first = Math.max(-1, ...columns.values()) + 1;
+    /** @returns {number} */
+    const place = (/** @type {Card} */ card) => {
+      if (!columns.has(card.id)) {
+        // Set first, so that a cycle ends.
+        columns.set(card.id, first);
+        columns.set(card.id, Math.max(first, ...cards.filter((one) => one.uses.includes(card.id)).map((one) => place(one) + 1)));
+      }
+      return columns.get(card.id) ?? first;
+    };
+    cards.forEach(place);
   }
   return columns;
 }
 
-/** Returns the cards with their places, by kind, and the size of the grid. @param {Record<string, Card[]>} kinds from left to right */
-export function arrange(kinds) {
-  /** @type {Placed[]} */
-  const placed = [];
-  let column = 0;
-  const groups = Object.entries(splitColumns(kinds)).map(([kind, columns]) => {
-    // Data follows the order of its nearest clients, which keeps arrows from crossing.
-    const findRow = (/** @type {Card} */ card) => placed.findLast((one) => one.uses.includes(card.id))?.row ?? placed.length;
-    const cards = columns.flatMap((members) => {
-      const ordered = ["databases", "volumes"].includes(kind) ? [...members].sort((one, other) => findRow(one) - findRow(other)) : members;
-      column += 1;
-      return ordered.map((card, row) => ({ ...card, column: column - 1, row }));
-    });
-    placed.push(...cards);
-    return { kind, cards };
+/** @param {Record<string, Card[]>} kinds @returns {Cell[]} */
+function makeBoxes(kinds) {
+  const [columns, all] = [assignColumns(kinds), Object.values(kinds).flat()];
+  return Object.entries(kinds).flatMap(([kind, cards]) => {
+    /** @type {Map<string, Card[]>} */
+    const alike = new Map();
+    for (const card of cards) {
+      const key = JSON.stringify([[...card.uses].sort(), all.filter((one) => one.uses.includes(card.id)).map((one) => one.id)]);
+      alike.set(key, [...(alike.get(key) ?? []), card]);
+    }
+    const groups = [...alike.values()].flatMap((same) => (same.length >= MIN_GROUP_SIZE ? [same] : same.map((card) => [card])));
+    return groups.map((members) => ({ id: members[0].id, kind, cards: members, column: columns.get(members[0].id) ?? 0, row: 0 }));
   });
-  return { groups: groups.filter((group) => group.cards.length), columns: column, rows: Math.max(0, ...placed.map((card) => card.row + 1)) };
 }
 
-/** Returns the SVG path from the right edge of one card to the left edge of another. @param {HTMLElement} from @param {HTMLElement} to @param {{x: number, y: number}} gap between cards */
-export function drawArrow(from, to, gap) {
-  const [x1, y1] = [from.offsetLeft + from.offsetWidth, from.offsetTop + from.offsetHeight / 2];
-  const [x2, y2] = [to.offsetLeft, to.offsetTop + to.offsetHeight / 2];
-  const half = gap.x / 2;
-  if (Math.abs(x2 - x1 - gap.x) < 2) return `M${x1} ${y1} C${x1 + half} ${y1} ${x1 + half} ${y2} ${x2 - 6} ${y2} H${x2} ${ARROWHEAD}`;
-  const lane = y1 < y2 ? to.offsetTop - gap.y / 2 : to.offsetTop + to.offsetHeight + gap.y / 2;
-  return `M${x1} ${y1} ${roundCorners([[x1, y1], [x1 + half, y1], [x1 + half, lane], [x2 - half, lane], [x2 - half, y2], [x2, y2]])} L${x2} ${y2} ${ARROWHEAD}`;
+/** Orders each column by the mean row of its neighbours, which keeps arrows from crossing. @param {Cell[][]} columns @param {Cell[][]} arrows */
+function assignRows(columns, arrows) {
+  const steps = arrows.flatMap((cells) => cells.slice(1).map((cell, at) => [cells[at], cell]));
+  const listRows = (/** @type {Cell} */ cell, /** @type {number} */ side) => steps.filter((step) => step[1 - side] === cell).map((step) => step[side].row);
+  for (const cells of columns) for (const [row, cell] of cells.entries()) cell.row = row;
+  // By the clients (side 0), by the targets (side 1), and by the clients again.
+  for (const side of [0, 1, 0]) {
+    for (const cells of side ? [...columns].reverse() : columns) {
+      const rows = new Map(cells.map((cell) => [cell, listRows(cell, side)]));
+      const mean = (/** @type {Cell} */ cell) => rows.get(cell)?.reduce((sum, row, _, all) => sum + row / all.length, 0) ?? 0;
+      const rank = (/** @type {Cell} */ cell) => (rows.get(cell)?.length ? mean(cell) : side ? cell.row : steps.length + cell.row);
+      cells.sort((one, other) => rank(one) - rank(other));
+      let next = 0;
+      for (const cell of cells) {
+        const clients = side ? [] : (rows.get(cell) ?? []);
+        cell.row = Math.max(next, clients.length ? Math.min(...clients) : 0);
+        next = cell.row + 1;
+      }
+    }
+  }
 }
 
-/** Returns the path through the inner points of a line whose segments are horizontal or vertical. @param {number[][]} points */
-function roundCorners(points) {
-  const approach = (/** @type {number[]} */ corner, /** @type {number[]} */ other) => corner.map((value, axis) => value + 6 * Math.sign(other[axis] - value)).join(" ");
-  return points.slice(1, -1).map((corner, at) => `L${approach(corner, points[at])} Q${corner.join(" ")} ${approach(corner, points[at + 2])}`).join(" ");
+/** Returns the cells by column, and the cells that each arrow passes, from its client to its target. @param {Record<string, Card[]>} kinds from left to right */
+export function arrange(kinds) {
+  const boxes = makeBoxes(kinds);
+  const cells = new Map(boxes.map((box) => [box.id, box]));
+  const findLane = (/** @type {Cell} */ target, /** @type {number} */ column) => {
+    const id = `lane/${column}/${target.id}`;
+    const lane = cells.get(id) ?? { id, kind: "lane", cards: [], column, row: 0 };
+    cells.set(id, lane);
+    return lane;
+  };
+  const arrows = boxes.flatMap((from) =>
+    boxes
+      .filter((target) => target.column > from.column && from.cards[0].uses.includes(target.id))
+      .map((target) => [from, ...Array.from({ length: target.column - from.column - 1 }, (_, at) => findLane(target, from.column + 1 + at)), target]),
+  );
+  const length = Math.max(0, ...boxes.map((box) => box.column + 1));
+  const columns = Array.from({ length }, (_, column) => [...cells.values()].filter((cell) => cell.column === column));
+  assignRows(columns, arrows);
+  return { columns, arrows };
+}
+
+/** Returns the SVG path of an arrow. @param {HTMLElement[]} elements its cells, in neighbouring columns */
+export function drawArrow(elements) {
+  const points = elements.map((one) => ({ left: one.offsetLeft, right: one.offsetLeft + one.offsetWidth, y: one.offsetTop + one.offsetHeight / 2 }));
+  const curves = points.slice(1).map(({ left, right, y }, at) => {
+    const middle = (points[at].right + left - 6) / 2;
+    return `C${middle} ${points[at].y} ${middle} ${y} ${left - 6} ${y} H${at === points.length - 2 ? left : right}`;
+  });
+  return `M${points[0].right} ${points[0].y} ${curves.join(" ")} ${ARROWHEAD}`;
 }

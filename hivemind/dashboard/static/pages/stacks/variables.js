@@ -23,9 +23,12 @@ const scopeFlags = (stack, service) => ["-n", stack, ...(service ? ["--service",
 
 /**
  * Lists each variable once, with the services that have its value as `services`. The stack's own group is the first.
- * @param {any[]} rows the API's, which repeat a variable for each service that gets it @returns {Group[]}
+ * The variables of added databases and of a generated compose file are listed apart, in `generated`.
+ * @param {any} settings the API's, whose rows repeat a variable for each service that gets it
+ * @returns {{groups: Group[], generated: any[]}}
  */
-function groupVariables(rows) {
+function groupVariables(settings) {
+  const rows = /** @type {any[]} */ (settings.variables);
   /** @type {Map<string, any>} */
   const merged = new Map();
   const identify = (/** @type {any} */ row, /** @type {string} */ origin) => JSON.stringify([row.name, row.value, origin]);
@@ -40,13 +43,18 @@ function groupVariables(rows) {
   }
   /** @type {Map<string, Group>} */
   const groups = new Map([["", { services: [], variables: [] }]]);
-  for (const row of merged.values()) {
+  const origins = settings.is_generated ? ["database", "files"] : ["database"];
+  // A worker repeats the variables of the service that it extends, and may come first.
+  const isInherited = (/** @type {any} */ row, /** @type {any} */ from) => row.source === "extends" && from.name === row.name && from.value === row.value && row.services.includes(from.service);
+  const isMade = (/** @type {any} */ row) => row.source === "database" || (Boolean(row.service) && origins.includes(row.source));
+  const generated = [...merged.values()].filter((row) => isMade(row) || rows.some((from) => isMade(from) && isInherited(row, from)));
+  for (const row of [...merged.values()].filter((one) => !generated.includes(one))) {
     const services = row.service ? row.services : [];
     const group = groups.get(services.join()) ?? { services, variables: /** @type {any[]} */ ([]) };
     group.variables.push(row);
     groups.set(services.join(), group);
   }
-  return [...groups.values()];
+  return { groups: [...groups.values()], generated };
 }
 
 /** @param {{stack: any}} props */
@@ -56,10 +64,10 @@ export function Variables({ stack }) {
   if (!data) return error ? html`<${Problem} error=${error} />` : html`<${Loading} />`;
   const rows = /** @type {any[]} */ (data.variables);
   const isBuilt = isGenerated(stack, data);
-  const groups = groupVariables(rows);
-  const list = (/** @type {Group} */ { services, variables }) =>
-    html`<ul class="entries" aria-label=${services.length ? `variables of ${services.join(", ")}` : "stack variables"}>
-      ${variables.map((row) => html`<${Variable} key=${row.name} stack=${stack} row=${row} reveals=${reveals} isBuilt=${isBuilt} />`)}
+  const { groups, generated } = groupVariables(data);
+  const list = (/** @type {Group} */ { services, variables }, label = services.length ? `variables of ${services.join(", ")}` : "stack variables") =>
+    html`<ul class="entries" aria-label=${label}>
+      ${variables.map((row) => html`<${Variable} key=${`${row.service}/${row.name}`} stack=${stack} row=${row} namesUsers=${!services.length} reveals=${reveals} isBuilt=${isBuilt} />`)}
     </ul>`;
   const reveal =
     rows.some((row) => !row.secret && looksSecret(row.name, row.value)) &&
@@ -71,18 +79,23 @@ export function Variables({ stack }) {
       ${groups[0].variables.length ? list(groups[0]) : html`<p class="nothing">No stack variables.</p>`}
     <//>
     ${groups.slice(1).map((group) => html`<${Panel} key=${group.services.join()} title=${`${group.services.length > 1 ? "Services" : "Service"} ${group.services.join(", ")}`}>${list(group)}<//>`)}
+    ${generated.length > 0 &&
+    html`<${Panel} title="Generated variables">
+      <p class="faint">The cluster sets them, for example to connect your services to an added database.</p>
+      ${list({ services: [], variables: generated }, "generated variables")}
+    <//>`}
   `;
 }
 
-/** @param {{stack: any, row: any, reveals: boolean, isBuilt: boolean}} props */
-function Variable({ stack, row, reveals, isBuilt }) {
+/** @param {{stack: any, row: any, namesUsers: boolean, reveals: boolean, isBuilt: boolean}} props */
+function Variable({ stack, row, namesUsers, reveals, isBuilt }) {
   const isHidden = row.secret || (!reveals && looksSecret(row.name, row.value));
   const whyUnused = row.service ? "the stack has no such service" : "the files do not use it; edit it to give it to a service";
   const isPending = stack.unapplied?.some((/** @type {any} */ one) => one.kind === "variable" && one.name === row.name && [row.service, ""].includes(one.service));
   return html`<li>
     <div>
       <p><code><b>${row.name}</b>=${isHidden ? HIDDEN : row.value}</code></p>
-      <p class="faint">${[row.secret && "secret", row.build && "build secret", row.expand && "expanded", row.override_database && "replaces the database's URL", describeSource(row), !row.service && row.services.length > 0 && `used by ${row.services.join(", ")}`].filter(Boolean).join(", ")}</p>
+      <p class="faint">${[row.secret && "secret", row.build && "build secret", row.expand && "expanded", row.override_database && "replaces the database's URL", describeSource(row), namesUsers && row.services.length > 0 && `used by ${row.services.join(", ")}`].filter(Boolean).join(", ")}</p>
       ${row.unused && html`<p><${Status} of="unused" tone="busy" why=${whyUnused} /></p>`}
       ${isPending && html`<p><${Status} of="not applied" tone="busy" why="it takes effect with the next build and deploy" /></p>`}
     </div>
