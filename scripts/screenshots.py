@@ -1,9 +1,10 @@
 """Takes the manual's pictures of the dashboard, and replaces the files hivemind/docs/guide/dashboard*.png.
 
-    .venv/bin/python -m scripts.screenshots [tour] [repository]
+    .venv/bin/python -m scripts.screenshots [tour] [repository] [overview]
 
 `tour` shows the quick start's site and two others on three Docker hosts. `repository` follows the guide "From a
-repository to a site" on one host. The default is both. Requires root, Chromium and the lab.
+repository to a site" on one host. Both require the lab. `overview` shows a stack's page on one daemon with the process
+engine, in which most services are stand-ins. The default is all three. Requires root and Chromium.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from playwright.sync_api import BrowserContext, Page, expect
 from tests.applications.platforms import Hivemind
 from tests.applications.repository_guide import REPOSITORY, RepositoryReader, open_reader
 from tests.applications.visitor import Visitor
+from tests.dashboard import busy_site
 from tests.e2e.copied_databases import WAIT_S, remove_pools
 from tests.e2e.lab_cluster import LabCluster, LabNode
 from tests.hivemind.manual.shell import ROOT, blocks
@@ -29,14 +31,13 @@ from tests.lab.cpu_times import separate_cpu_times
 from tests.lab.lab import Lab, why_no_lab
 from tests.support import postgres_images
 from tests.support.browser import chromium, load, logged_in, why_no_browser
-from tests.support.cluster import Node
+from tests.support.cluster import Cluster, Node
 from tests.support.program_images import NGINX_IMAGE, nginx_archive
 from tests.support.waiting import wait_until
 
 DOCS = ROOT / "hivemind/docs/guide"
 TOUR = {
     "dashboard": ("", "shop.example.com"),
-    "dashboard-stack": ("stacks/shop", "shop.example.com"),
     "dashboard-app": ("apps/web?namespace=shop", "node-"),
     "dashboard-domains": ("domains", "shop.example.com"),
     "dashboard-nodes": ("nodes", "node-3"),
@@ -60,11 +61,16 @@ class GuideCluster(LabCluster):
         return LabNode(self.lab.host(number), number, f"node-{number}", self.data_dir, argv)
 
 
+class LoneCluster(Cluster):
+    def make_node(self, number: int, address: str, argv: Sequence[str]) -> Node:
+        return Node(number, f"node-{number}", address, self.data_dir, argv)
+
+
 class GuidePlatform(Hivemind):
     cluster_class = GuideCluster
 
 
-def run(cluster: LabCluster, folder: Path, *commands: str) -> None:
+def run(cluster: Cluster, folder: Path, *commands: str) -> None:
     with chdir(folder):
         for command in commands:
             if (done := cluster.cli(1, *command.split())).returncode:
@@ -85,7 +91,7 @@ def deploy_site(cluster: LabCluster, folder: Path) -> None:
     run(cluster, folder, "stack deploy --detach")
 
 
-def back_up(cluster: LabCluster, folder: Path) -> None:
+def back_up(cluster: Cluster, folder: Path) -> None:
     (folder / "backups").mkdir()
     (folder / "passphrase.txt").write_text("correct horse battery staple")
     run(cluster, folder, f"backup init {folder}/backups --passphrase-file passphrase.txt", "backup run")
@@ -162,6 +168,23 @@ def take_tour_pictures(folder: Path) -> None:
         save_pictures(window, cluster, TOUR)
 
 
+def take_overview_picture(folder: Path) -> None:
+    domain = "shop.example.com"
+    with LoneCluster(nodes=1, data_dir=folder / "cluster") as cluster, chromium() as browser:
+        started = time.time()
+        busy_site.deploy(cluster, "shop", busy_site.make_shop(domain, 4, delay_s=0.04))
+        busy_site.wait_for_site(cluster, domain)
+        with busy_site.visit_sites(cluster, [domain]):
+            back_up(cluster, folder)
+            time.sleep(_HISTORY_S)
+            busy_site.deploy(cluster, "shop", busy_site.make_shop(domain, 4))
+            time.sleep(_HISTORY_S)
+            window = logged_in(browser, cluster, viewport=_VIEWPORT | {"height": 950})
+            rewrite_requests(window, r"since=\d+", f"since={started:.0f}")
+            load(page := window.new_page(), f"{cluster.node(1).url}/stacks/shop")
+            save_picture(page, "dashboard-stack", "Last backup")
+
+
 def take_repository_pictures(folder: Path) -> None:
     with open_reader(folder, GuidePlatform) as reader:
         follow_with_pictures(reader)
@@ -185,11 +208,12 @@ def follow_with_pictures(reader: RepositoryReader) -> None:
 
 
 def main() -> None:
-    sets = {"tour": take_tour_pictures, "repository": take_repository_pictures}
+    sets = {"tour": take_tour_pictures, "repository": take_repository_pictures, "overview": take_overview_picture}
     names = sys.argv[1:] or list(sets)
     if not set(names) <= set(sets):
         raise SystemExit(__doc__)
-    if problem := why_no_lab() or why_no_browser() or postgres_images.why_missing(_MAJOR):
+    needs_lab = names != ["overview"]
+    if problem := why_no_browser() or (needs_lab and (why_no_lab() or postgres_images.why_missing(_MAJOR))):
         raise SystemExit(problem)
     for name in names:
         with tempfile.TemporaryDirectory(prefix="hivemind-pictures-") as folder:
