@@ -133,6 +133,17 @@ def test_only_an_admitted_neighbour_reaches_unpublished_ports(cluster: LabCluste
     site.host.reload_firewall()
     site.wait_closed()
 
+    def list_forwarding_rules() -> set[str]:
+        return set(site.host.exec("iptables", "-S", "FORWARD").splitlines())
+
+    # A published port also works before the engine's rules are back.
+    if site.host.release.firewall_backend != "nftables":
+        wait_until(lambda: "-A FORWARD -j DOCKER-USER" in list_forwarding_rules(), _TIMEOUT_S, "the engine's rules")
+    rules = list_forwarding_rules()
+    site.host.exec("iptables", "-F")
+    wait_until(lambda: list_forwarding_rules() >= rules, _TIMEOUT_S, "the rules of the emptied chain")
+    site.wait_closed()
+
 
 def test_an_upgraded_node_keeps_routing_until_the_advice_is_followed(tmp_path: Path) -> None:
     program = released_program(tmp_path / "released", VERSIONS[8])

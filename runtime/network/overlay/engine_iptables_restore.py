@@ -1,9 +1,10 @@
 """Restore the container engine's iptables rules after another program has deleted all of them. Does no I/O.
 
-Many firewalls run `nft flush ruleset` when they reload, which deletes Docker's chains. Docker creates them only when it
-starts, and cannot publish ports or create networks without them. Docker's rules are: chains whose names begin with
-DOCKER; rules that jump to them; and rules for its bridges in the kernel's own chains. DOCKER-USER is restored too,
-because published ports must not reopen without the administrator's rules that restrict them.
+Many firewalls run `nft flush ruleset` when they reload, which deletes Docker's chains, or `iptables -F`, which empties
+them. Docker fills them only when it starts, and cannot publish ports or create networks without them. Docker's rules
+are: chains whose names begin with DOCKER; rules that jump to them; and rules for its bridges in the kernel's own
+chains. DOCKER-USER is restored too, because published ports must not reopen without the administrator's rules that
+restrict them.
 """
 
 from __future__ import annotations
@@ -39,6 +40,11 @@ class EngineTableRules(Struct, frozen=True):
     chains: tuple[str, ...]
     own: tuple[str, ...]
     entries: tuple[str, ...]
+
+    @property
+    def is_reached(self) -> bool:
+        """Whether any of the kernel's chains jumps to one of the engine's."""
+        return any(f" -j {_OWN}" in entry for entry in self.entries)
 
 
 def engine_rules(saved: str) -> dict[str, EngineTableRules]:
@@ -79,7 +85,11 @@ class EngineRules:
         output of iptables-save, as `saved`.
         """
         present = engine_rules(saved)
-        lost = {name: rules for name, rules in self.known.items() if name not in present}
+        lost = {
+            name: _select_missing(rules, present.get(name))
+            for name, rules in self.known.items()
+            if name not in present or (rules.is_reached and not present[name].is_reached)
+        }
         if not lost:
             self.known, self._lost_at_s = present, None
             return None
@@ -92,6 +102,15 @@ class EngineRules:
             line for name, rules in lost.items() for line in _render_table_restore(name, rules, by_table.get(name, []))
         ]
         return "\n".join([*lines, ""])
+
+
+def _select_missing(known: EngineTableRules, present: EngineTableRules | None) -> EngineTableRules:
+    """Return the rules to restore. If the chains have survived, the policy and those that have rules stay."""
+    if present is None:
+        return known
+    kept = {"FORWARD", *(rule.split()[1] for rule in present.own)}
+    chains = tuple(chain for chain in known.chains if chain.split()[0][1:] not in kept)
+    return EngineTableRules(chains, tuple(rule for rule in known.own if rule.split()[1] not in kept), known.entries)
 
 
 def _select_engine_chain_rules(lines: Sequence[str]) -> Iterator[str]:

@@ -104,3 +104,18 @@ def test_the_overlays_own_rules_are_not_restored() -> None:
     text = known.render_restore_input(_FLUSHED, 1.0 + GRACE_S)
     assert text is not None
     assert iptables_rules.CHAIN not in text
+
+
+@pytest.mark.parametrize("emptied", ["-A ", "-A FORWARD "], ids=["all chains", "FORWARD"])
+def test_emptied_chains_are_filled_again_and_later_changes_stay(emptied: str) -> None:
+    left = [line for line in DOCKER_20.splitlines() if not line.startswith((emptied, "-A DOCKER-USER"))]
+    own = "-A DOCKER-USER -s 192.0.2.9/32 -j DROP"
+    left.insert(left.index("COMMIT"), own)
+    known, tables = EngineRules(), FakeTables("\n".join(left).replace(":FORWARD DROP", ":FORWARD ACCEPT"))
+    known.render_restore_input(DOCKER_20, 0.0)
+    assert (known.render_restore_input(tables.saved, 1.0), known.are_rules_missing) == (None, True)
+    tables.restore(known.render_restore_input(tables.saved, 1.0 + GRACE_S) or "")
+    assert (known.render_restore_input(tables.saved, 9.0), known.are_rules_missing) == (None, False)
+    for chain in ("FORWARD", "PREROUTING", "POSTROUTING", "DOCKER", "DOCKER-ISOLATION-STAGE-1"):
+        assert _rules(tables, chain) == _rules(FakeTables(DOCKER_20), chain), chain
+    assert (_rules(tables, "DOCKER-USER"), ":FORWARD DROP" in tables.saved) == ([own], False)
