@@ -4,7 +4,7 @@ Many firewalls run `nft flush ruleset` when they reload, which deletes Docker's 
 them. Docker fills them only when it starts, and cannot publish ports or create networks without them. Docker's rules
 are: chains whose names begin with DOCKER; rules that jump to them; and rules for its bridges in the kernel's own
 chains. DOCKER-USER is restored too, because published ports must not reopen without the administrator's rules that
-restrict them.
+restrict them. Its rules that admit a machine are not, because the administrator may have meant to remove them.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
-from runtime.network.overlay.iptables_rules import is_overlay_rule, split_by_table
+from runtime.network.overlay.iptables_rules import USER_CHAIN, is_overlay_rule, split_by_table
 
 GRACE_S = 2.0
 """How long to wait before restoring the rules: Docker does it itself when firewalld announces a reload."""
@@ -136,4 +136,18 @@ def _zero_chain_counters(chain: str) -> str:
 def _render_table_restore(table: str, rules: EngineTableRules, have: Sequence[str]) -> list[str]:
     # As the engine does, insert at the top: the last rule first, so that they keep their order.
     insertions = [entry.replace("-A", "-I", 1) for entry in reversed(rules.entries) if entry not in have]
-    return [f"*{table}", *rules.chains, *rules.own, *insertions, "COMMIT"]
+    return [f"*{table}", *rules.chains, *_omit_admissions(rules.own), *insertions, "COMMIT"]
+
+
+def _omit_admissions(rules: Sequence[str]) -> list[str]:
+    """Return `rules` without those of DOCKER-USER that accept. One before a restriction still exempts from that."""
+    kept, is_before_restriction = [], False
+    for rule in reversed(rules):
+        if not rule.startswith(f"-A {USER_CHAIN} ") or rule.endswith(" -j RETURN"):
+            kept.append(rule)
+        elif not rule.endswith(" -j ACCEPT"):
+            kept.append(rule)
+            is_before_restriction = True
+        elif is_before_restriction:
+            kept.append(f"{rule.removesuffix('ACCEPT')}RETURN")
+    return kept[::-1]

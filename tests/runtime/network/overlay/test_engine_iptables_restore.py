@@ -119,3 +119,13 @@ def test_emptied_chains_are_filled_again_and_later_changes_stay(emptied: str) ->
     for chain in ("FORWARD", "PREROUTING", "POSTROUTING", "DOCKER", "DOCKER-ISOLATION-STAGE-1"):
         assert _rules(tables, chain) == _rules(FakeTables(DOCKER_20), chain), chain
     assert (_rules(tables, "DOCKER-USER"), ":FORWARD DROP" in tables.saved) == ([own], False)
+
+
+def test_a_restored_user_chain_restricts_as_before_and_admits_nobody() -> None:
+    drop, accept = "-A DOCKER-USER ! -s 192.0.2.0/24 -i eth0 -j DROP", "-A DOCKER-USER -s 198.51.100.{}/32 -j {}"
+    known, tables = EngineRules(), FakeTables(_FLUSHED)
+    rules = [accept.format(1, "ACCEPT"), drop, accept.format(2, "ACCEPT")]
+    known.render_restore_input(DOCKER_20.replace(drop, "\n".join(rules)), 0.0)
+    known.render_restore_input(_FLUSHED, 1.0)
+    tables.restore(known.render_restore_input(_FLUSHED, 1.0 + GRACE_S) or "")
+    assert _rules(tables, "DOCKER-USER") == [accept.format(1, "RETURN"), drop, "-A DOCKER-USER -j RETURN"]
