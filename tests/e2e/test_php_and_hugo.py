@@ -112,14 +112,24 @@ def test_a_php_application_keeps_its_rows_and_uploads_through_a_push_and_a_rollb
 def test_a_plain_php_site_has_its_rewrites_and_serves_no_file_of_its_project(site, tmp_path, monkeypatch):
     use_php_image(site)
     private = (*PRIVATE, ".git/config", "config.yaml", "Procfile", "vendor/library/test.php", "deploy.sh")
+    private += ("error_log", "a.log.1", "config.php.txt", "id_rsa", "data/users.json", "backup.zip", "files/a.php_old")
     rules = "RewriteEngine On\nRewriteRule ^about$ index.php?page=about\nRewriteRule ^leak$ dump.sql\nHeader set A b"
+    rules += "\n<FilesMatch \\.php$>\n  SetHandler application/x-lsphp81\n</FilesMatch>"
     page = "<?php echo $_GET['page'] ?? 'home', class_exists('mysqli'), class_exists('Redis'), session_start();"
     files = {"index.php": page, ".htaccess": rules, "vendor/bootstrap/a.css": "css", ".well-known/a": "known"}
+    files |= {"OLD.PHP": "<? echo 'short';", "downloads/a.zip": "zip"}
     write_files(tmp_path / "plain", dict.fromkeys(private, "# s3cret") | files)
     monkeypatch.chdir(tmp_path / "plain")
     run(site, "stack", "deploy")
-    paths = ("/", "/about", "/vendor/bootstrap/a.css", "/.well-known/a")
-    assert [request(site, "plain", path).text for path in paths] == ["home111", "about111", "css", "known"]
+    paths = ("/", "/about", "/vendor/bootstrap/a.css", "/.well-known/a", "/OLD.PHP", "/downloads/a.zip")
+    assert [request(site, "plain", path).text for path in paths] == [
+        "home111",
+        "about111",
+        "css",
+        "known",
+        "short",
+        "zip",
+    ]
     statuses = {name: request(site, "plain", f"/{name}").status_code for name in (*private, "leak", "missing")}
     assert set(statuses.values()) == {404}, statuses
 

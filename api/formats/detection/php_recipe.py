@@ -152,7 +152,12 @@ def _make_application_stage(
     if own is None and command and not _needs_sources(folder, project):
         lines += make_copy_instructions(filter(folder.has, ("composer.json", "composer.lock", "auth.json")))
         lines += make_run_instructions(f"{_INSTALL} --no-scripts --no-autoloader", inputs)
-    lines += [COPY_ALL, *declare_arguments(inputs), *[f"RUN {steps.before}"] * bool(steps.before)]
+    lines += [
+        COPY_ALL,
+        php_server.ADAPT_HANDLERS,
+        *declare_arguments(inputs),
+        *[f"RUN {steps.before}"] * bool(steps.before),
+    ]
     lines += make_run_instructions(command, inputs, is_trusted=own is None)
     return command, [*lines, *make_run_instructions(steps.after, inputs)]
 

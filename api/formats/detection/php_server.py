@@ -11,8 +11,21 @@ _MODULES = (
 )
 _PRIVATE_FILES = (
     r"(\.(sql|dump)(\.\w+)?|\.(sqlite3?|db)(-\w+)?|\.(bak|old|orig|save|swp|log|env|ini|inc|lock|dist|neon|twig"
-    r"|phar|php[0-9s]|key|pem)|~|/(composer|auth|package|package-lock)\.json|/phpunit\.xml)$"
+    r"|phar|key|pem)|\.php[^/]+|\.log\.[^/]*|[~#]|/error_log|/(composer|auth|package|package-lock)\.json|/phpunit\.xml)$"
 )
+_WEB_FILES = (
+    r"\.(php|phtml|[xs]?html?|css|m?js|map|wasm|txt|webmanifest|rss|atom|xsl|ics|vcf|vtt|pdf|epub|docx?|pptx?|od[tp]"
+    r"|a?png|jpe?g|gif|svgz?|webp|avif|ico|cur|bmp|tiff?|woff2?|[ot]tf|eot|mp[34]|m4[av]|og[agv]|opus|wav|flac|webm|mov)$"
+    r"|/(manifest\.json|(sitemap|feed|rss|atom|browserconfig|bingsiteauth|opensearch)[^/]*\.xml(\.gz)?)$"
+    r"|/(\.well-known|assets|static|build|dist|js|css|img|images|fonts|media|files|uploads?|downloads?)/"
+)
+"""What is served from a folder that mixes pages with settings and data, whose names no list could foresee."""
+ADAPT_HANDLERS = (
+    "RUN find . -name .htaccess -type f -exec sed -i -E"
+    " '/-source/!s,^(\\s*(SetHandler|AddHandler|AddType|ForceType)\\s+)"
+    "\\S*(php|fcgi)\\S*,\\1application/x-httpd-php,I' {} +"
+)
+"""Replaces the PHP handlers of other hosts. Apache sends a script's source if it does not know the handler."""
 _PRIVATE_IN_PROJECT_ROOT = (
     r"\.(ya?ml|toml|sh|conf)$|^/(Dockerfile|Containerfile|Procfile|Makefile)|^/vendor/(composer/|.*\.php)"
 )
@@ -40,13 +53,15 @@ php_value memory_limit 256M
 php_value upload_max_filesize 100M
 php_value post_max_size 100M
 DirectoryIndex index.php index.html index.htm
-<FilesMatch "\.(php|phtml)$">
+<FilesMatch "\.(?i:php|phtml)$">
   SetHandler application/x-httpd-php
 </FilesMatch>
 RewriteEngine On
 RewriteRule /\.(?!well-known/) - [R=404]"""
+# Without short tags, a script that begins with `<?` would be sent as text.
 _PHP_SETTINGS = """variables_order = EGPCS
 session.gc_probability = 1
+short_open_tag = On
 auto_prepend_file = /etc/site.php"""
 # Apache does not put its environment into $_SERVER, where Symfony looks first.
 _PRELUDE = """<?php
@@ -69,10 +84,11 @@ def make_server_steps(root: str, *, has_front_controller: bool, is_laravel: bool
     """Return the instructions that write the configuration for the document root `root`. They need root."""
     path = "/app" if root == "." else f"/app/{root}"
     private = [_PRIVATE_FILES, *[_PRIVATE_IN_PROJECT_ROOT] * (root == ".")]
+    refused = ["|".join(private), *[f"!{_WEB_FILES}"] * (root != "public")]
+    # A path such as /export.sql may be one of the application's routes.
+    is_file = "RewriteCond %{DOCUMENT_ROOT}%{REQUEST_URI} -f"
     site = [
-        # A path such as /export.sql may be one of the application's routes.
-        "RewriteCond %{DOCUMENT_ROOT}%{REQUEST_URI} -f",
-        f'RewriteRule "{"|".join(private)}" - [NC,R=404]',
+        *(line for pattern in refused for line in (is_file, f'RewriteRule "{pattern}" - [NC,R=404]')),
         f'DocumentRoot "{path}"',
         "<Directory />",
         "  Require all denied",

@@ -155,6 +155,11 @@ def _choose_common_recipe(folder: BoundedProjectFolder, inputs: DetectionInputs)
         foreign = list_manifests(names, FURTHER_MANIFESTS)
     if foreign:
         name, language = foreign[0]
+        if language in ("PHP", "Hugo"):
+            raise DetectionError(
+                f"found {name} ({language}) beside the files of another kind of project; choose one with"
+                f" {inputs.format_suggested_command(f'--build-method {language.lower()}')} or another method"
+            )
         raise DetectionError(
             f"found {name} ({language}), but only Node, Python, PHP, Hugo and static sites get a generated Dockerfile:"
             f" add a Dockerfile or {FILE_NAMES[0]}; `hivemind help other-languages` shows how. If the project is one of"
