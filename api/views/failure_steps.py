@@ -94,6 +94,9 @@ class _Failure:
             template = ("stack", "deploy", self._stack, "--adopt")
             yield NextStep(action="view_logs", text=text, person="investigate", template=template)
             return
+        if self._cause.stage == "placement" and not any(each.schedulable for each in self._state.nodes.values()):
+            text = "No node accepts containers, so the deploy would fail again. Make a node available."
+            yield NextStep(action="view_nodes", text=text, person="provide_node")
         if self._has_newer_settings() and not self._still_lacks_variable():
             kind = "build" if row is None else "deploy"
             yield self._deploy(f"The settings have changed since the last failed {kind}, so try its files again")

@@ -43,6 +43,7 @@ REGRESSIONS = [
     "1 plain+ empty; deploy; deploy needy no-migration secret; advice",
     "1 plain; deploy migration secret; until migrating; rollback keep-secrets",
     "1 plain; set variable; settle; restore first; rollback",
+    "1 plain; cordon spare; set field; advice",
     "1 plain+; deploy; until migrating; hand-over; settle; rollback-data; until fetching; hand-over; settle; undo",
 ]
 SLOW_REGRESSIONS = [
