@@ -203,7 +203,11 @@ class Identity(Struct, frozen=True, kw_only=True):
             if self.keys and self.role
             else ", ".join(filter(None, self.grants[-1].roles))
         )
-        roles = roles or " and ".join(sorted({f"{each.access.role} in a tenant" for each in self.grants[-1].tenants}))
+        memberships = {
+            f"{each.access.role} in a tenant{' without namespaces' * each.reach.nowhere}"
+            for each in self.grants[-1].tenants
+        }
+        roles = roles or " and ".join(sorted(memberships))
         return PermissionDenied(
             f"this needs permission {' '.join((need.permission, where)).strip()}, which role {need.access.role} has;"
             f" {self.username} has {f'role {roles}' if roles else 'no role there'}"

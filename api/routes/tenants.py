@@ -6,7 +6,7 @@ A tenant's owner manages its members.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from msgspec import UNSET, Struct, UnsetType, structs
@@ -55,7 +55,7 @@ from consensus.commands import (
 from consensus.encoding.timestamp import format_utc
 from consensus.log.feature_levels import NAMESPACE_OWNERSHIPS
 from consensus.model.namespace import DEFAULT, make_valid_name
-from consensus.model.namespace_ownership import LEGACY
+from consensus.model.namespace_ownership import LEGACY, make_image_namespace
 from consensus.model.tenant import Tenant
 from consensus.model.user import Role
 from consensus.queries.namespace_contents import is_namespace_in_use
@@ -265,7 +265,10 @@ async def add_namespace(call: Call) -> Response:
             " admin has"
         )
     if previous is not None and previous is not tenant and not body.move:
-        raise Conflict(f"namespace {body.namespace!r} belongs to another tenant; an admin can move it with `move`")
+        raise Conflict(
+            f"namespace {body.namespace!r} belongs to another tenant; an admin can move it with --move"
+            " (`move` in the API)"
+        )
     if (
         previous is None
         and is_top_level_domain(body.namespace)
@@ -301,7 +304,16 @@ async def grant_earlier_data(call: Call) -> Response:
             f"ownership: expected the ID of an earlier ownership of namespace {namespace!r}, got {body.ownership!r}"
         )
     await call.propose(AssignNamespace(tenant_id=tenant.id, namespace=namespace, grants=(body.ownership,)))
+    call.warnings += _warn_of_unmoved_images(call.state, namespace)
     return Response(TenantNamespaceAnswer(tenant_id=tenant.id, namespace=namespace, message="Earlier data granted"))
+
+
+def _warn_of_unmoved_images(state: State, namespace: str) -> Iterator[str]:
+    current = find_ownerships(state, namespace).current
+    holders = (make_image_namespace(namespace, each) for each in (*current.granted, *current.inherited))
+    for image in map(state.cluster_images.__getitem__, list_keys(state, "cluster_images", *holders)):
+        if image.digest:
+            yield f"image {image.name} stays in namespace {image.namespace}, because {namespace} has one with that name"
 
 
 async def _is_known_ownership(call: Call, namespace: str, ownership_id: str) -> bool:

@@ -162,7 +162,8 @@ async def plan_cluster_restore(
             wanted.difference_update(each.host_path for each in paths)
             warnings += (f"stack {name}: {each}" for each in describe_missing_contents(chosen, images))
         except (RepositoryDamaged, msgspec.MsgspecError) as error:
-            damaged.append(await inspect_damaged_stack(repository, name, str(error), points))
+            own_points = [each for each in points if not is_other_owners_point(state, each)]
+            damaged.append(await inspect_damaged_stack(repository, name, str(error), own_points))
             warnings.append(damaged[-1].describe())
     if until_s != math.inf:
         warnings += _warn_of_later_commits(state)

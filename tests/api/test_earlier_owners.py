@@ -19,6 +19,7 @@ from api.routes.resource_types import RESOURCE_TYPES
 from consensus import commands
 from consensus.encoding.timestamp import format_utc
 from consensus.log.feature_levels import HISTORY_STARTS, LEVEL
+from consensus.model.cluster_image import ImageVersion
 from consensus.queries.namespace_contents import list_contents
 from consensus.queries.namespace_ownership import belongs_to_current_owner, get_ownership_id
 from consensus.replica import snapshot
@@ -281,6 +282,18 @@ async def test_an_admin_reaches_earlier_data_and_grants_it(site: ReusedNamespace
     assert site.fsm.state.find_registry_image(f"{MARKER}@{old.digest}", SHOP) is not None
 
 
+async def test_a_grant_names_the_image_that_it_cannot_move_back(site: ReusedNamespace) -> None:
+    image = ImageVersion(digest=f"sha256:{'0' * 64}", size_bytes=1, blobs=[], holders=["node-1"])
+    await site.send("POST", "/tenants", {"name": "first", "namespaces": [SHOP]})
+    await site.do(commands.PushImage(namespace=SHOP, image="web:2", version=image))
+    earlier = get_ownership_id(site.fsm.state, SHOP)
+    await site.send("DELETE", "/tenants/first")
+    await site.send("POST", "/tenants", {"name": "second", "namespaces": [SHOP]})
+    await site.do(commands.PushImage(namespace=SHOP, image="web:2", version=image))
+    result = await site.send("POST", f"/tenants/second/namespaces/{SHOP}/grants", {"ownership": earlier})
+    assert f"image web:2 stays in namespace {SHOP}-{earlier}" in str(result["warnings"])
+
+
 async def test_a_time_selects_no_data_of_an_earlier_owner(site: ReusedNamespace) -> None:
     """Not even for an admin, because the result is the current tenant's."""
     old = await site.add_owner("first", MARKER)
@@ -406,3 +419,10 @@ async def test_the_owner_of_a_tenant_can_add_a_namespace_that_has_only_history(s
     await site.send("PUT", "/tenants/second", {"owner_id": "later-operator"})
     status, result = await client.send("POST", "/tenants/second/namespaces", {"namespace": SHOP})
     assert status == 200, result
+
+
+async def test_a_member_is_told_that_the_tenant_has_no_namespace(site: ReusedNamespace) -> None:
+    await site.send("POST", "/tenants", {"name": "first"})
+    status, error = await (await site.add_member("first", "otto")).send("GET", "/apps")
+    assert status == 403
+    assert error["message"].endswith("otto has role operator in a tenant without namespaces")
