@@ -22,6 +22,9 @@ def record_after_entry(draft: Draft) -> None:
         for table, key in draft.written
         if table in NAMED_TABLES
         and (before := find_namespace(draft.before, table, key)) != (after := find_namespace(draft.state, table, key))
+        # Nobody names the objects of a restore test. Their deletion would block requests for the tested stack.
+        and not draft.before.is_restore_test_namespace(before or "")
+        and not draft.state.is_restore_test_namespace(after or "")
     ]
     if not changes:
         return
