@@ -185,7 +185,11 @@ def node(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
     for node in boot(SETUPS[request.param], tmp_path_factory.mktemp(request.param)):
         yield node
         if request.session.testsfailed > failures:
-            print(node.machine.shell("journalctl --no-pager -n 200 -u hivemind -u docker", check=False))
+            # An interrupted run has stopped the machine, and an error here would suppress the report of its failures.
+            try:
+                print(node.machine.shell("journalctl --no-pager -n 200 -u hivemind -u docker", check=False))
+            except LabError as error:
+                print(f"no journal: {error}")
 
 
 def boot(setup: Setup, folder: Path) -> Iterator[Node]:
@@ -306,6 +310,10 @@ def test_the_next_daemon_ends_a_freeze_after_the_whole_service_was_killed(node: 
     wait_until(lambda: not node.read_counter(f"{group}/cgroup.events", "frozen"), WAIT_S, "the thaw", poll_s=2)
     assert wait_until(lambda: node.find_cgroup("load"), WAIT_S, "the API", poll_s=2, errors=(LabError,)) == group
     wait_for_writes(node)
+
+
+def test_the_busy_stack_is_removed(node: Node) -> None:
+    """A test of its own, because the stack's load would fail the later tests if an earlier failure had left it."""
     node.hivemind("stack", "rm", "load", "--volumes")
 
 
