@@ -23,7 +23,7 @@ An update replaces the whole spec. To change one setting, fetch the current spec
 that only a newer server knows:
 
 spec = await client.app_spec("web")  # for a job or a backup schedule: `spec` of `job()` and `backup_schedule()`
-await client.update_app({**spec, "image": "nginx:1.27"})
+await client.update_app({**spec, "image": "nginx:1.30"})
 
 client.py       `Client`; sync_client.py: `SyncClient`
 plain.py        a lightweight client for short commands; http_connection.py, http_messages.py: its HTTP/1.1 code

@@ -76,7 +76,7 @@ function Pull() {
   const [image, setImage] = useState("");
   return html`<${Action} needs="POST /images/pull" label="Pull" title="Pull an image" command=${["image", "pull", image || "IMAGE"]} about="All nodes pull it in advance, so that replicas start faster."
     opened=${() => setImage("")} run=${async () => report(await post("/images/pull", { image: image.trim() }))}>
-    <${Field} label="Image" value=${image} set=${setImage} required hint="Such as nginx:1.27." more=${{ autofocus: true }} />
+    <${Field} label="Image" value=${image} set=${setImage} required hint="Such as nginx:1.30." more=${{ autofocus: true }} />
   <//>`;
 }
 

@@ -17,7 +17,7 @@ import { NONE, SHELL, locateError, withChosen } from "./compose-files.js";
 
 const EXAMPLE = `services:
   web:
-    image: nginx:1.27
+    image: nginx:1.30
     ports: ["8080:80"]`;
 /** @type {Record<string, string>} */
 const TONES = { create: "good", update: "busy", delete: "bad", run: "busy" };
