@@ -12,7 +12,7 @@ from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import RouteTargetRow
 from api.views.container import format_optional_time
-from api.views.stack_failure_cause import AlertCause, find_failed_deploy_behind_alert
+from api.views.stack_failure_cause import AlertCause, find_failed_deploy_behind_alert, summarize_failed_run_alert
 from consensus.authorization.access import Access
 from consensus.commands import AcknowledgeAlert
 from consensus.encoding.timestamp import format_utc
@@ -31,6 +31,7 @@ class AlertItem(Struct, frozen=True, kw_only=True):
         kind: the type of problem, such as ``node-lost``. `subject` names the affected app, node or backup schedule.
         title: a summary in a few words. `message` has the cause and the next step.
         cause: the failed deploy or build that caused the alert; null for other alerts.
+        summary: for a failed deploy or build from git, a sentence with its root cause; empty for other alerts.
     """
 
     id: str
@@ -46,6 +47,7 @@ class AlertItem(Struct, frozen=True, kw_only=True):
     acknowledged_at: str | None
     title: str = ""
     cause: AlertCause | None = None
+    summary: str = ""
 
 
 def make_alert_item(state: State, alert: Alert) -> AlertItem:
@@ -64,6 +66,7 @@ def make_alert_item(state: State, alert: Alert) -> AlertItem:
         acknowledged_at=format_optional_time(alert.acknowledged_at_s),
         title=make_title(alert),
         cause=find_failed_deploy_behind_alert(state, alert),
+        summary=summarize_failed_run_alert(state, alert),
     )
 
 

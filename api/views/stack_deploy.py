@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from api.interfaces.next_step import NextStep
 from api.views.container import format_optional_time
+from api.views.deploy_steps import StackDeployStep, list_deploy_steps, summarize_service_progress
 from api.views.deployment import FailedReplicaItem, deployment_message, describe_failed_replicas
 from api.views.stack_failure_cause import (
     StackFailureCause,
@@ -108,7 +109,7 @@ class StackDeployItem(StackDeploySummary, frozen=True, kw_only=True):
 class StackDeployService(Struct, frozen=True, kw_only=True):
     """An app or job that a deploy in progress is waiting for.
 
-    `ready` of its `wanted` replicas are serving or have completed.
+    `ready` of its `wanted` replicas are serving or have completed. `summary` is a sentence on its progress.
     """
 
     kind: str
@@ -118,6 +119,7 @@ class StackDeployService(Struct, frozen=True, kw_only=True):
     wanted: int
     message: str
     deployment_id: str | None
+    summary: str = ""
 
 
 class StackDeployFailure(Struct, frozen=True, kw_only=True):
@@ -175,6 +177,7 @@ class StackDeployDetail(StackDeployItem, frozen=True, kw_only=True):
     cause: StackFailureCause | None = None
     outage: str = ""
     next_steps: list[NextStep] = []
+    steps: list[StackDeployStep] = []
 
 
 def summarise_newest_deploy(state: State, stack: str, now_s: float, watch_s: float) -> StackDeploySummary | None:
@@ -207,12 +210,13 @@ def make_stack_deploy_detail(
     ]
     return StackDeployDetail(
         **extract_struct_fields(StackDeployItem, _make_deploy_item_from_progress(state, row, services)),
-        services=[_describe_service_progress(state, each, now_s) for each in services],
+        services=[_describe_service_progress(state, row, each, now_s) for each in services],
         failures=failures,
         rollback_changes=[_describe_change(each) for each in row.rollback_changes or ()],
         adoption=None if row.adoption is None else _describe_compose_adoption(row.adoption),
         migrations=[StackDeployMigration(name=name, status=each.status) for name, each in row.migrations.items()],
         cause=describe_deploy_failure_cause(state, row, shows_logs=shows_logs),
+        steps=list_deploy_steps(state, row, state.pipeline_runs.get(row.source.run_id)),
     )
 
 
@@ -271,7 +275,9 @@ def _describe_change(change: ObjectChange) -> StackDeployChange:
     )
 
 
-def _describe_service_progress(state: State, seen: ServiceProgress, now_s: float) -> StackDeployService:
+def _describe_service_progress(
+    state: State, row: StackDeploy, seen: ServiceProgress, now_s: float
+) -> StackDeployService:
     rollout, message = state.deployments.get(seen.deployment_id), seen.message
     if rollout is not None and rollout.status.active and seen.state == "waiting":
         message = deployment_message(state, state.apps.get(rollout.app), rollout, now_s)
@@ -283,6 +289,7 @@ def _describe_service_progress(state: State, seen: ServiceProgress, now_s: float
         wanted=seen.wanted,
         message=message,
         deployment_id=seen.deployment_id or None,
+        summary=summarize_service_progress(seen.name, seen.state, message, is_migration=seen.name in row.migrations),
     )
 
 

@@ -30,8 +30,9 @@ from consensus.queries.root_causes import (
     find_unresolved_failure,
     list_alerts_caused_by_failure,
 )
+from consensus.queries.stacks.git_stacks import find_last_finished_run
 from consensus.queries.stacks.stack_deploys import find_row_by_name
-from consensus.queries.stacks.stack_history import HistoryEntry
+from consensus.queries.stacks.stack_history import HistoryEntry, list_history_entries
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 from consensus.store.tables import find_resource_namespace, list_keys
@@ -172,6 +173,22 @@ def find_failed_deploy_behind_alert(state: State, alert: Alert) -> AlertCause | 
         return None
     subject = f"deploy {entry.number}" if isinstance(entry.row, StackDeploy) else "the build"
     return AlertCause(stack=stack, entry=entry.number or "", message=f"{subject} failed: {cause.message}")
+
+
+def summarize_failed_run_alert(state: State, alert: Alert) -> str:
+    """Return a sentence on the failed run of a git stack, also while a newer deploy runs; "" for other alerts."""
+    pipeline = (
+        state.pipelines.get(alert.resource.removeprefix("pipeline/"))
+        if alert.topic[0] is AlertKind.PIPELINE_FAILED
+        else None
+    )
+    if pipeline is None or (run := find_last_finished_run(state, pipeline)) is None:
+        return ""
+    entry = next((each for each in list_history_entries(state, pipeline.namespace) if each.run is run), None)
+    if entry is None or (cause := find_root_cause(state, entry)) is None:
+        return ""
+    subject = "Deploy" if isinstance(entry.row, StackDeploy) else "Build"
+    return f"{subject} {entry.number} failed: {cause.message.removesuffix('.')}."
 
 
 def is_failure_superseded(state: State, stack: str, entry: HistoryEntry) -> bool:

@@ -8,6 +8,7 @@ from typing import Literal
 from msgspec import Struct
 
 from api.views.container import format_optional_time
+from api.views.deploy_steps import StackDeployStep, list_deploy_steps
 from api.views.pipeline_run import explain_pipeline_run_status
 from api.views.stack_deploy import StackDeployChange, make_stack_deploy_item
 from api.views.stack_restore import make_restore_detail
@@ -70,6 +71,7 @@ class StackHistoryEntry(Struct, frozen=True, kw_only=True):
         author: null if the cluster started it.
         deploy, restore, run_id: the identifiers for getting details from the routes for deploys, restores and pipeline
             runs.
+        steps: the steps of a deploy or build; empty for a restore.
     """
 
     id: str
@@ -90,6 +92,7 @@ class StackHistoryEntry(Struct, frozen=True, kw_only=True):
     run_id: str | None = None
     changes: list[StackDeployChange] = []
     warnings: list[str] = []
+    steps: list[StackDeployStep] = []
 
 
 def describe_history_entry(state: State, entry: HistoryEntry, now_s: float, watch_s: float) -> StackHistoryEntry:
@@ -145,6 +148,7 @@ def _describe_deploy(
         deploy=row.number,
         run_id=source.run_id or None,
         changes=item.changes,
+        steps=list_deploy_steps(state, row, run),
         warnings=item.warnings,
     )
 
@@ -190,6 +194,7 @@ def _describe_build(state: State, run: PipelineRun, number: str | None) -> Stack
         finished_at=format_optional_time(run.ended_at_s),
         commit=None if commit is None else commit.hash,
         run_id=run.id,
+        steps=list_deploy_steps(state, None, run),
     )
 
 

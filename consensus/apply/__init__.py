@@ -57,6 +57,7 @@ stack_objects.py            the objects that belong to a stack, and versioned co
 stack_rendering.py          a stack's source, and the rendered spec of each service
 manual_changes.py           drift between running and rendered specs; content_drift.py: drift of secrets and config
                             files
+deploy_steps.py             the times at which the steps of a deploy began
 stack_migrations.py         the migrations of a deploy, and their results
 superseded_migrations.py    cancels pending migrations that a newer deploy does not have
 level_backfills.py          the state migrations of each feature level, for upgrades and restores

@@ -21,6 +21,7 @@ from consensus.apply import (
     stack_state,
     superseded_migrations,
 )
+from consensus.apply.deploy_steps import record_deploy_steps
 from consensus.apply.draft import Draft
 from consensus.apply.secret_version_pins import find_newest_versions
 from consensus.apply.stack_change_blockers import find_deploy_step_blockers, find_running_deployment
@@ -450,6 +451,7 @@ def update_deploys_after_entry(draft: Draft) -> None:
         if open_row is not None and not _is_entry_a_deploy_step(open_row, written):
             _record_manual_change(draft, open_row, table, key)
     update_migration_records(draft)
+    record_deploy_steps(draft)
 
 
 def delete_deploy_history(draft: Draft, stack: str) -> None:

@@ -316,6 +316,8 @@ RECOVERY_GAP_ALERTS = 9
 """From this level on, a disaster recovery that loses archived commits raises an alert."""
 REDIRECT_ADVICE = 9
 """From this level on, the alert about an unserved redirect advises a command without a port."""
+DEPLOY_STEPS = 9
+"""From this level on, a stack deploy records when each of its steps began."""
 QUEUED_ROLLBACK_FILES = 9
 """From this level on, a queued rollback records the versions of the files and settings that it restores."""
 NAMESPACE_OWNERSHIPS = 9
@@ -848,6 +850,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Placement, "migrates"): MIGRATION_RECORDS,
     (AdvanceStackDeploy, "cancels"): STORED_DECISIONS,
     (StackDeploy, "is_cancelled"): STORED_DECISIONS,
+    (StackDeploy, "steps"): DEPLOY_STEPS,
     (CreateDeployment, "triggers"): STORED_DECISIONS,
     (Certificate, "release"): STORED_DECISIONS,
     (StackContents, "certificate_releases"): STORED_DECISIONS,

@@ -11,6 +11,7 @@ from consensus.model.compose_adoption import Adoption
 from consensus.model.deployment import FailedReplica
 from consensus.model.moment import Moment
 from consensus.model.ownership import AuthorRights, Person
+from consensus.model.pipeline_run import StartedStep
 from consensus.model.stack_checkpoint import ReplacedObjects
 
 KEPT_DEPLOYS = 10
@@ -28,6 +29,8 @@ sending `stage: last`. Only an atomic deploy is rolled back automatically.
 """
 HistoryPosition = tuple[int, int]
 """An entry's position in a stack's history: (the newest deploy at that time, a count of other entries since)."""
+DeployStepName = Literal["wait", "migrate", "start", "check", "rollback"]
+"""The steps of a submitted deploy, in their order. A deploy skips those that it does not need."""
 SourceKind = Literal["files", "git", "template", "upgrade", "rollback"]
 
 
@@ -213,6 +216,7 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
         secret_versions: the versions that the deploy read of the secrets that its variables refer to, by row key. Empty
             below feature level 9.
         is_cancelled: see `AdvanceStackDeploy.cancels`.
+        steps: the steps that the deploy has reached. They do not increment `version`. Empty below feature level 9.
     """
 
     stack: str
@@ -250,6 +254,7 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
     finished_index: int = 0
     secret_versions: dict[str, int] = field(default_factory=dict)
     is_cancelled: bool = False
+    steps: tuple[StartedStep, ...] = ()
 
     @property
     def id(self) -> str:

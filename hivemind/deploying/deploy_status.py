@@ -24,6 +24,7 @@ class ServiceProgress(Struct, frozen=True, kw_only=True):
     wanted: int
     message: str
     deployment_id: str | None = None
+    summary: str = ""
 
 
 class FailedReplica(Struct, frozen=True, kw_only=True):
@@ -74,8 +75,24 @@ class FailureCause(Struct, frozen=True, kw_only=True):
     next_step: Advice
 
 
+class DeployStep(Struct, frozen=True, kw_only=True):
+    """A step of a deploy. Its log is in `containers`, or in the lines of its run's log that have `log_prefix`."""
+
+    name: str
+    status: str
+    started_at: str | None = None
+    duration_seconds: float | None = None
+    log_prefix: str | None = None
+    containers: tuple[str, ...] = ()
+
+
+class Migration(Struct, frozen=True):
+    name: str
+
+
 class DeploySource(Struct, frozen=True):
     kind: str = ""
+    commit: str | None = None
 
 
 class AdoptionProgress(Struct, frozen=True):
@@ -91,6 +108,7 @@ class StackDeploy(Struct, frozen=True, kw_only=True):
         current: whether this is the newest successful deploy, and no restore has replaced it.
         cause: the root cause. None unless the deploy has failed, and in responses from nodes before version 0.8.0.
         outage: why the site is not running although the deploy has succeeded.
+        steps: empty in responses from nodes before version 0.9.0.
     """
 
     number: int
@@ -109,6 +127,8 @@ class StackDeploy(Struct, frozen=True, kw_only=True):
     cause: FailureCause | None = None
     outage: str = ""
     next_steps: tuple[NextStep, ...] = ()
+    migrations: tuple[Migration, ...] = ()
+    steps: tuple[DeployStep, ...] = ()
 
     @property
     def paused_services(self) -> list[ServiceProgress]:

@@ -30,13 +30,17 @@ class BuildStarted(Struct, frozen=True):
     image: str
 
 
+class BuildsFinished(Struct, frozen=True):
+    """All images of a project are built."""
+
+
 class OutputLine(Struct, frozen=True):
     """A line of output from Git or from the image builder."""
 
     text: str
 
 
-Event = DeployWarning | Notice | CloneStarted | BuildStarted | OutputLine
+Event = DeployWarning | Notice | CloneStarted | BuildStarted | BuildsFinished | OutputLine
 Report = Callable[[Event], None]
 
 

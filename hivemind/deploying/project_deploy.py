@@ -18,7 +18,7 @@ from hivemind.deploying.compose_adoption import (
 )
 from hivemind.deploying.connection import Connection
 from hivemind.deploying.errors import DeployError
-from hivemind.deploying.events import DeployWarning, Notice, Report, ignore_event
+from hivemind.deploying.events import BuildsFinished, DeployWarning, Notice, Report, ignore_event
 from hivemind.deploying.folder_conflict_choices import FolderConflictChoices
 from hivemind.deploying.mount_homes import fetch_volumes
 from hivemind.deploying.older_node_fallbacks import put_stack_with_fallbacks
@@ -72,6 +72,7 @@ def deploy_project(
             except DeployError as error:
                 error.args = (f"{error}\nNothing was deployed.\nNext: correct the cause above, then deploy again",)
                 raise
+            report(BuildsFinished())
     project = replace_builds_with_images(project)
     has_binds = any(each["type"] == "bind" for service in services.values() for each in service.get("volumes", ()))
     # Do a dry run first, because folder edits cannot be rolled back. It also reports which services will wait for host

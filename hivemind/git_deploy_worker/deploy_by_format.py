@@ -198,7 +198,7 @@ def _deploy_compose_project(
         used = {word for _, text in project.interpolated for word in re.findall(r"\$\{?(\w+)", text)}
         used.update(name for each in project.document["services"].values() for name in each.get("environment", ()))
         for text in warn_about_env_file(own, used.intersection(own).difference(variables), request.stack):
-            click.echo(text)
+            warn(text)
     if (number := _find_submitted_deploy_number(connection, request)) is not None:
         return _resume_submitted_deploy(request, number)
     choices = FolderConflictChoices(

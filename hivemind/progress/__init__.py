@@ -5,6 +5,8 @@ CLI command.
 
 app_progress.py          waits for the replicas of an app
 backup_progress.py       waits for the backups of stacks
+build_steps.py           shows a build as steps at a terminal, and collapses its output
+deploy_steps.py          shows a deploy as steps at a terminal, with a live log
 deploy_changes.py        shows what a deploy has changed, and waits for the changes to take effect
 connection.py            the cluster connection interface that these functions need
 database_passwords.py    waits until a stack's database and its client apps use a new password

@@ -6,7 +6,15 @@ from typing import assert_never
 
 import click
 
-from hivemind.deploying.events import BuildStarted, CloneStarted, DeployWarning, Event, Notice, OutputLine
+from hivemind.deploying.events import (
+    BuildsFinished,
+    BuildStarted,
+    CloneStarted,
+    DeployWarning,
+    Event,
+    Notice,
+    OutputLine,
+)
 from hivemind.terminal.notes_and_exit_codes import print_note, warn
 
 
@@ -21,6 +29,8 @@ def print_event(event: Event) -> None:
             click.echo(f"cloning {event.url}", err=True)
         case BuildStarted():
             click.echo(f"building {event.image} for {event.service}", err=True)
+        case BuildsFinished():
+            pass
         case OutputLine():
             click.echo(event.text, err=True)
         case _:

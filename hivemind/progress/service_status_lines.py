@@ -1,18 +1,19 @@
 """Shows the progress of each service during a stack deploy.
 
-At a terminal, each service has one line that is updated in place. Otherwise, a new line is printed for each change.
+In a pipe, a new line is printed for each change. At a terminal, each service has one line that is updated in place, if
+the node is too old to report the deploy's steps.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any
 
 import click
 
-from hivemind.deploying.deploy_status import ServiceProgress, StackDeploy
+from hivemind.deploying.deploy_status import ObjectChange, ServiceProgress, StackDeploy
 from hivemind.terminal.control_escaping import escape_control_sequences
 from hivemind.terminal.notes_and_exit_codes import warn
 from hivemind.terminal.status_lines import DrawStatusLines, Mark, StatusLine, can_stderr_redraw_lines, show_status_lines
@@ -86,18 +87,12 @@ class ServiceStatusDisplay:
         for each in deploy.changes if deploy.status == "succeeded" else ():
             if each.kind in _SERVICES and each.change in _DONE and (each.kind, each.name) not in self._lines:
                 self._lines[each.kind, each.name] = StatusLine(each.name, "good", _DONE[each.change])
-        self._footer = _describe_other_changes(deploy) if deploy.status == "succeeded" else ""
+        others = [each for each in deploy.changes if each.kind not in _SERVICES]
+        self._footer = describe_other_changes(others) if deploy.status == "succeeded" else ""
         self._redraw()
 
     def _show_stage(self, deploy: StackDeploy) -> None:
-        stage = _STAGES.get(deploy.status, "")
-        if deploy.adoption is not None:
-            stage = _ADOPTION_STAGES.get(deploy.status, stage)
-        # While the deploy waits for its services, their status lines show that. Otherwise the deploy's message gives
-        # the reason for the wait.
-        is_waiting = not deploy.is_final and deploy.cause is None
-        if is_waiting and all(each.state == "ready" for each in deploy.services):
-            stage = ": ".join(filter(None, (stage, deploy.message)))
+        stage = describe_stage(deploy)
         self._footer = stage and f"deploy {deploy.number}: {stage}"
         printed = self._printed.setdefault("", set())
         if self._draw is None and not any(each.startswith(self._footer) for each in (*printed, "")):
@@ -140,6 +135,19 @@ def open_service_status_display() -> Iterator[ServiceStatusDisplay]:
         yield ServiceStatusDisplay(draw)
 
 
+def describe_stage(deploy: StackDeploy) -> str:
+    """Describe what a deploy does apart from waiting for its services, or return ""."""
+    stage = _STAGES.get(deploy.status, "")
+    if deploy.adoption is not None:
+        stage = _ADOPTION_STAGES.get(deploy.status, stage)
+    # While the deploy waits for its services, their status lines show that. Otherwise the deploy's message gives
+    # the reason for the wait.
+    is_waiting = not deploy.is_final and deploy.cause is None
+    if is_waiting and all(each.state == "ready" for each in deploy.services):
+        stage = ": ".join(filter(None, (stage, deploy.message)))
+    return stage
+
+
 def lowercase_first_letter(text: str) -> str:
     return text[:1].lower() + text[1:] if text[1:2].islower() else text
 
@@ -173,9 +181,8 @@ def _list_failed_or_blocked_lines(deploy: StackDeploy) -> dict[str, StatusLine]:
     return {line.name: line for line in (*failed, *blocked)}
 
 
-def _describe_other_changes(deploy: StackDeploy) -> str:
+def describe_other_changes(changes: Sequence[ObjectChange]) -> str:
     """Return a text such as ``created volume data, updated config-file nginx.conf``."""
-    others = (each for each in deploy.changes if each.kind not in _SERVICES and each.change in _DONE)
-    texts = [f"{_DONE[each.change]} {each.kind} {each.name}" for each in others]
+    texts = [f"{_DONE[each.change]} {each.kind} {each.name}" for each in changes if each.change in _DONE]
     more = f" and {len(texts) - _MAX_NAMED} more" if len(texts) > _MAX_NAMED else ""
     return ", ".join(texts[:_MAX_NAMED]) + more

@@ -4,24 +4,27 @@ from __future__ import annotations
 
 import math
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
+import trio
 from msgspec.structs import replace
 
 from consensus.model.failure_advice import suggest_fix_after_rollback, suggest_remedy
 from hivemind.client.address import path_part
 from hivemind.client.answers import typed
 from hivemind.client.errors import ApiError, ClientError, ServerUnreachable
-from hivemind.deploying.deploy_status import DeployFailure, FailedReplica, StackDeploy
+from hivemind.deploying.deploy_status import DeployFailure, FailedReplica, StackDeploy, make_deploys_api_path
 from hivemind.deploying.errors import DeployError
 from hivemind.deploying.submission import SubmittedDeploy
 from hivemind.deploying.watch import watch_deploy
+from hivemind.exception_groups import first_error
 from hivemind.progress.app_progress import warn_if_app_with_domain_exited
 from hivemind.progress.connection import OutputConnection
+from hivemind.progress.deploy_steps import DeployStepDisplay
 from hivemind.progress.diagnosis import print_app_diagnosis
 from hivemind.progress.events import print_event
 from hivemind.progress.next_steps import print_next_steps
@@ -29,8 +32,10 @@ from hivemind.progress.root_cause import print_failure_details, print_next_step
 from hivemind.progress.service_status_lines import lowercase_first_letter, open_service_status_display
 from hivemind.terminal.notes_and_exit_codes import ExitCode, exit_with_note_on_ctrl_c, print_note, warn
 from hivemind.terminal.status_lines import can_stderr_redraw_lines
+from hivemind.terminal.step_list import show_step_list
 
 if TYPE_CHECKING:
+    from hivemind.client import Client
     from hivemind.client._async.requests import AsyncRequests
 
 _MAX_URLS = 3
@@ -87,23 +92,21 @@ def describe_how_to_resume_or_cancel(stack: str, number: int) -> str:
     )
 
 
-def follow_deploy(connection: OutputConnection, stack: str, number: int, timeout_s: float) -> StackDeploy:
+def follow_deploy(
+    connection: OutputConnection, stack: str, number: int, timeout_s: float, notes: Mapping[str, str] = {}
+) -> StackDeploy:
     """Print a deploy's progress until it ends, and return it. `connection` must be in the stack's namespace.
 
-    Raises DeployUnsuccessful if the deploy is paused or makes no progress for `timeout_s`. Also raises ClientError.
+    `notes` has remarks on the steps of its build. Raises DeployUnsuccessful if the deploy is paused or makes no
+    progress for `timeout_s`. Also raises ClientError.
     """
     next_steps = describe_how_to_resume_or_cancel(stack, number)
     with exit_with_note_on_ctrl_c(f"Stopped watching. {next_steps}"):
         try:
-            with open_service_status_display() as lines:
-                watch = partial(watch_deploy, on_change=lines.show_deploy, report=print_event)
-                deploy = connection.run(lambda client: watch(client, stack, number, timeout_s=timeout_s))
-                apps = connection.ask(partial(_fetch_deployed_apps, deploy)) if deploy.current else []
-                for app in apps:
-                    lines.show_final_app_status(app)
-                    for text in warn_if_app_with_domain_exited(app):
-                        warn(text)
-                lines.show_final_state(deploy)
+            if _has_steps_to_show(connection, stack, number):
+                deploy, apps = _watch_steps(connection, stack, number, timeout_s, notes)
+            else:
+                deploy, apps = _watch_services(connection, stack, number, timeout_s)
         except ClientError as error:
             if not (isinstance(error, ApiError) and error.status == 404):
                 print_note(f"Stopped watching. {next_steps}")
@@ -121,6 +124,61 @@ def follow_deploy(connection: OutputConnection, stack: str, number: int, timeout
         finally:
             print_note(next_steps)
     raise DeployUnsuccessful(reason)
+
+
+def _has_steps_to_show(connection: OutputConnection, stack: str, number: int) -> bool:
+    if not can_stderr_redraw_lines():
+        return False
+    try:
+        return "steps" in connection.ask(lambda client: client.get(make_deploys_api_path(stack, number)))
+    except (ApiError, ServerUnreachable):
+        # The watch waits out an outage, and reports any other error.
+        return False
+
+
+def _watch_steps(
+    connection: OutputConnection, stack: str, number: int, timeout_s: float, notes: Mapping[str, str]
+) -> tuple[StackDeploy, list[dict[str, Any]]]:
+    """Show a deploy as a list of steps. Returns its last state, and its apps if it has succeeded."""
+
+    async def watch(client: Client) -> StackDeploy:
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(steps.follow_logs, client)
+                found = await watch_deploy(
+                    client, stack, number, on_change=steps.show_deploy, report=print_event, timeout_s=timeout_s
+                )
+                nursery.cancel_scope.cancel()
+        except BaseExceptionGroup as errors:
+            raise first_error(errors) from None
+        return found
+
+    with show_step_list() as draw:
+        steps = DeployStepDisplay(draw, notes)
+        try:
+            deploy = connection.run(watch)
+        finally:
+            steps.finish()
+    apps = connection.ask(partial(_fetch_deployed_apps, deploy)) if deploy.current else []
+    for text in (text for app in apps for text in warn_if_app_with_domain_exited(app)):
+        warn(text)
+    return deploy, apps
+
+
+def _watch_services(
+    connection: OutputConnection, stack: str, number: int, timeout_s: float
+) -> tuple[StackDeploy, list[dict[str, Any]]]:
+    """Show the status of each service of a deploy. Returns its last state, and its apps if it has succeeded."""
+    with open_service_status_display() as lines:
+        watch = partial(watch_deploy, on_change=lines.show_deploy, report=print_event)
+        deploy = connection.run(lambda client: watch(client, stack, number, timeout_s=timeout_s))
+        apps = connection.ask(partial(_fetch_deployed_apps, deploy)) if deploy.current else []
+        for app in apps:
+            lines.show_final_app_status(app)
+            for text in warn_if_app_with_domain_exited(app):
+                warn(text)
+        lines.show_final_state(deploy)
+    return deploy, apps
 
 
 def print_result_and_require_success(stack: str, deploy: StackDeploy, kept_edits: Sequence[str] = ()) -> None:

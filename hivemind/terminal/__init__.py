@@ -4,6 +4,7 @@ go_template.py           kubectl's ``-o go-template``: templates in Go's languag
 json_path.py             kubectl's ``-o jsonpath`` and ``-o custom-columns``
 printing.py              prints responses: tables for people, JSON and YAML for programs
 progress.py              progress on standard error: a bar on a terminal, otherwise a line for each change
+step_list.py             a list of steps with durations that is updated in place
 status_lines.py          lines that are updated in place, one for each object
 raw_streams.py           passes keys and bytes between the standard streams and another program
 human_formats.py         human-readable sizes, times and ports

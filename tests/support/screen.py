@@ -40,6 +40,24 @@ def emulate(output: str) -> list[str]:
     return [line.rstrip() for line in "\n".join(lines).rstrip().split("\n")]
 
 
+def list_steps(lines: Sequence[str]) -> list[str]:
+    """Return the finished steps of a deploy that have a duration, such as ``✔ Build``."""
+    return [f"{found[1]} {found[2]}" for line in lines if (found := re.match(r"([✔✘]) (\w+) +\d[\d. min]* s", line))]
+
+
+def record_at_terminal(arguments: Sequence[str], variables: Mapping[str, str]) -> tuple[int, str]:
+    """Run `hivemind …` as a process at a pseudo-terminal. Returns the exit code and all that it has written."""
+    outer, inner = pty.openpty()
+    environment = {**os.environ, **variables, "TERM": "xterm", "COLUMNS": str(COLUMNS), "LINES": "24"}
+    with subprocess.Popen(["cat"], stdin=outer, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as recorder:
+        os.close(outer)
+        command = [sys.executable, "-m", "hivemind", *arguments]
+        with subprocess.Popen(command, stdin=inner, stdout=inner, stderr=inner, env=environment) as process:
+            os.close(inner)
+            output = recorder.communicate()[0]
+    return process.returncode, output.decode()
+
+
 def run_at_terminal(arguments: Sequence[str], variables: Mapping[str, str]) -> tuple[int, list[str]]:
     """Run `hivemind …` in this process, as a simulated cluster needs. Returns the exit code and the screen's lines."""
     outer, inner = pty.openpty()

@@ -4,6 +4,7 @@ adoptions.py               adoptions, in which a stack takes over a running Dock
 operation_claims.py        computes claims: the volumes, apps and nodes that each long-running operation is currently
                            using
 database_passwords.py      queries for rotating the password of a database that was created with `hivemind database add`
+deploy_steps.py            finds the step that a stack deploy has reached
 deploy_progress.py         computes the progress of each service during a stack deploy
 git_stacks.py              queries about stacks that a pipeline deploys from a git repository
 legacy_state_inference.py  fallbacks that infer a stack's current deploy and migration state the way version 0.6.0 did

@@ -26,6 +26,7 @@ class Alert(Struct, frozen=True, kw_only=True):
         kind: the type of problem, such as ``node-lost``. `subject` names the affected app, node or backup schedule.
         title: a summary in a few words. `message` has the cause and the next step.
         cause: the failed deploy or build that caused the alert; null for other alerts.
+        summary: for a failed deploy or build from git, a sentence with its root cause; empty for other alerts.
     """
 
     id: str
@@ -41,6 +42,7 @@ class Alert(Struct, frozen=True, kw_only=True):
     acknowledged_at: datetime | None = None
     title: str = ""
     cause: AlertCause | None = None
+    summary: str = ""
 
 
 class PriorityClass(Struct, frozen=True, kw_only=True):

@@ -594,7 +594,7 @@ class StackDeployMigration(Struct, frozen=True, kw_only=True):
 
 class StackDeployService(Struct, frozen=True, kw_only=True):
     """An app or job that a deploy in progress is waiting for. `ready` of its `wanted` replicas are serving or have
-    completed.
+    completed. `summary` is a sentence on its progress.
     """
 
     kind: str
@@ -604,6 +604,26 @@ class StackDeployService(Struct, frozen=True, kw_only=True):
     wanted: int
     message: str
     deployment_id: str | None
+    summary: str = ""
+
+
+class StackDeployStep(Struct, frozen=True, kw_only=True):
+    """A step of a deploy.
+
+    Attributes:
+        name: `fetch`, a command step of the pipeline, `build`, `wait`, `migrate`, `start`, `check` or `rollback`. A
+            deploy from before version 0.9.0 has `deploy` in place of the last five.
+        duration_seconds: null until the step has ended.
+        log_prefix: the word before its lines in the log of the history entry; null if its containers have its log.
+        containers: while the step runs, some of the containers that it has started.
+    """
+
+    name: str
+    status: str
+    started_at: datetime | None = None
+    duration_seconds: float | None = None
+    log_prefix: str | None = None
+    containers: list[str] = field(default_factory=list)
 
 
 class StackDeployDetail(Struct, frozen=True, kw_only=True):
@@ -641,6 +661,7 @@ class StackDeployDetail(Struct, frozen=True, kw_only=True):
     cause: StackFailureCause | None = None
     outage: str = ""
     next_steps: list[NextStep] = field(default_factory=list)
+    steps: list[StackDeployStep] = field(default_factory=list)
 
 
 class Deployment(Struct, frozen=True, kw_only=True):

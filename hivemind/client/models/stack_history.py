@@ -7,7 +7,7 @@ from datetime import datetime
 
 from msgspec import Struct, field
 
-from hivemind.client.models.apps import StackDeployChange
+from hivemind.client.models.apps import StackDeployChange, StackDeployStep
 
 
 class StackHistoryEntry(Struct, frozen=True, kw_only=True):
@@ -29,6 +29,7 @@ class StackHistoryEntry(Struct, frozen=True, kw_only=True):
         deploy: the identifiers for getting details from the routes for deploys, restores and pipeline runs.
         restore: the identifiers for getting details from the routes for deploys, restores and pipeline runs.
         run_id: the identifiers for getting details from the routes for deploys, restores and pipeline runs.
+        steps: the steps of a deploy or build; empty for a restore.
     """
 
     id: str
@@ -49,6 +50,7 @@ class StackHistoryEntry(Struct, frozen=True, kw_only=True):
     run_id: str | None = None
     changes: list[StackDeployChange] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
+    steps: list[StackDeployStep] = field(default_factory=list)
 
 
 class StackHistoryLog(Struct, frozen=True, kw_only=True):

@@ -12,7 +12,7 @@ from runtime.health import sockets
 from tests.sim.cluster import test_repeated_deploys, test_stack_history
 from tests.sim.cluster.test_measured_states import inspect_sockets, listen
 from tests.sim.cluster.test_repeated_deploys import AFTER_MIGRATION, service
-from tests.support.screen import run_at_terminal
+from tests.support.screen import list_steps, run_at_terminal
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -64,20 +64,34 @@ def assert_reported_once(text):
 
 
 @pytest.mark.parametrize("migrates", [True, pytest.param(False, marks=pytest.mark.soak)])
-def test_a_terminal_gets_one_line_for_each_service_and_the_result(stack, migrates):
+def test_a_terminal_gets_one_line_for_each_step_and_the_result(stack, migrates):
     write(stack, migrates=migrates)
     for words in (("stack", "deploy", "-f", stack.file), ("env", "set", "MODE=new", "--stack", stack.name)):
         lines = watch(stack, *words)
         assert len(lines) <= 10, lines
-        assert sum(line.startswith("✔") for line in lines) == 3, lines
+        assert list_steps(lines) == ["✔ Migrate"] * migrates + ["✔ Start", "✔ Check"], lines
         assert (lines[-2].endswith("succeeded."), lines[-1].startswith("http://shop.example.com")) == (True, True)
     for words in (("env", "set", "MODE=bad", "--stack", stack.name), ("stack", "wait", stack.name)):
         lines = watch(stack, *words, code=1)
         assert len(lines) <= 15, lines
         assert_reported_once(" ".join(lines))
         assert "The site is serving. The change of MODE was discarded." in " ".join(" ".join(lines).split())
-        assert sum("blocked by migrate" in line for line in lines) == 2 * migrates
+        assert list_steps(lines) == ["✘ Migrate" if migrates else "✘ Start", "✔ Rollback"], lines
+        assert sum("migrate failed, which blocked web, worker" in line for line in lines) == migrates
     assert_reported_once(" ".join(watch(stack, "stack", "info", stack.name)))
+
+
+def test_the_steps_of_many_services_have_their_durations_and_a_few_lines(stack):
+    web = service("sleep 9999", restart="always", depends_on=AFTER_MIGRATION)
+    stack.write({"migrate": service("sleep 20"), **{f"web{number}": web for number in range(25)}})
+    lines = watch(stack, "stack", "deploy", "-f", stack.file)
+    assert len(lines) <= 12, lines
+    steps = stack.get(f"/stacks/{stack.name}/deploys/1")["steps"]
+    assert [(each["name"], each["status"]) for each in steps] == [
+        (it, "succeeded") for it in ("migrate", "start", "check")
+    ]
+    assert steps[0]["duration_seconds"] >= 20 > steps[1]["duration_seconds"]
+    assert stack.get(f"/stacks/{stack.name}/history/1")["steps"] == steps
 
 
 def test_a_pipe_gets_no_line_twice_and_the_alerts_are_grouped(stack):
@@ -129,7 +143,9 @@ def test_a_git_stack_shows_its_build_and_then_the_same_lines(blog):
     words = ("stack", "deploy", "blog", "--repository", blog.git.url, "--variable", "GREETING=good")
     blog.push("one")
     lines = watch(blog, *words)
-    assert lines[-3:] == ["✔ web  running (1 of 1)", "created volume data", "Deploy 1 of stack blog succeeded."]
+    assert list_steps(lines) == ["✔ Fetch", "✔ Build", "✔ Start", "✔ Check"], lines
+    assert lines[-3].endswith("web; created volume data"), lines
+    assert lines[-1] == "Deploy 1 of stack blog succeeded."
     blog.push("two", command=["sh", "-c", f"echo {ERROR}; exit 3"])
     assert_reported_once(" ".join(watch(blog, *words, code=1)))
     assert_reported_once(" ".join(watch(blog, "stack", "info", "blog")))

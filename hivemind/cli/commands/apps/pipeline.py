@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -292,8 +293,25 @@ def cancel(session: Session, name: str, run_id: str | None) -> None:
 def _show_or_follow_run(session: Session, name: str, answer: dict[str, Any], follow: bool) -> None:
     if not follow:
         print_in_output_format(session.output, answer)
-        return
-    follow_pipeline_run_log(session, name, answer["run_id"])
+    elif (stack := _find_stack_to_show_as_steps(session, name)) is not None:
+        from hivemind.cli.commands.stacks.git_runs import follow_stack_run
+
+        follow_stack_run(session.with_namespace(stack), stack, answer["run_id"])
+    else:
+        follow_pipeline_run_log(session, name, answer["run_id"])
+
+
+def _find_stack_to_show_as_steps(session: Session, name: str) -> str | None:
+    """At a terminal, return the stack that the pipeline deploys, if any."""
+    if session.output != "table" or not sys.stdout.isatty():
+        return None
+    # Imported lazily: it is slow to import, and most commands do not wait.
+    from hivemind.progress.build_steps import can_show_steps
+
+    if not can_show_steps(session.output):
+        return None
+    found = session.ask(lambda client: client.get(f"/cicd/pipelines/{path_part(name)}"))
+    return str(found["namespace"]) if found.get("stack_config") is not None else None
 
 
 def follow_pipeline_run_log(session: Session, name: str, run_id: str, *, to_stderr: bool = False) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any
 
 import click
@@ -24,8 +24,10 @@ from hivemind.client.errors import ServerUnreachable
 from hivemind.deploying.compose_files import resolve_stack_name
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.deploying.deploy_status import make_deploys_api_path
+from hivemind.deploying.events import Report
 from hivemind.deploying.submission import DeployMode, Response, SubmittedDeploy
 from hivemind.progress.deploy_changes import show_changes
+from hivemind.progress.events import print_event
 from hivemind.terminal.notes_and_exit_codes import print_note, warn
 from hivemind.terminal.printing import print_in_output_format
 
@@ -96,6 +98,16 @@ def warn_if_submission_interrupted(session: Session, stack: str) -> Iterator[Non
             f" `hivemind stack wait {stack}` watches it, and `hivemind stack cancel {stack}` cancels it."
         )
         raise
+
+
+def report_build_progress() -> AbstractContextManager[Report]:
+    """Return a context with the `Report` for a deploy of local files. At a terminal, its build output collapses."""
+    if not sys.stderr.isatty():
+        return nullcontext(print_event)
+    # Imported lazily: it is slow to import, and most stack commands do not wait.
+    from hivemind.progress.build_steps import collapse_build_output
+
+    return collapse_build_output()
 
 
 def _has_reached_server(session: Session) -> bool:

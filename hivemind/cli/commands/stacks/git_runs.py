@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-import re
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -12,6 +12,7 @@ from hivemind.cli.commands.apps.pipeline import print_run_or_history_log, report
 from hivemind.cli.connection.session import Session
 from hivemind.client.address import path_part
 from hivemind.client.answers import typed
+from hivemind.client.errors import ApiError
 from hivemind.deploying.deploy_status import FailureCause, NextStep, make_deploys_api_path
 from hivemind.progress.next_steps import print_next_steps
 from hivemind.progress.root_cause import print_next_step
@@ -20,32 +21,27 @@ from hivemind.terminal.notes_and_exit_codes import ExitCode
 if TYPE_CHECKING:
     from hivemind.client import Client
 
-_CHANGES_HEADER = re.compile(r"(deploy: )?CHANGE +KIND +NAME")
-"""Matches the first line that a run logs after it has submitted its deploy."""
-
 
 def follow_stack_run(session: Session, stack: str, run_id: str) -> None:
-    """Print the run's log until it ends, and exit 1 unless it succeeds. `session` is in the stack's namespace.
+    """Show a run until it ends, and exit 1 unless it succeeds. `session` is in the stack's namespace.
 
-    On a terminal, print only the build log, and then show the same progress display as for a deploy of local files.
+    A terminal gets a list of steps, and a pipe gets the run's log.
     """
     # Imported lazily: it is slow to import, and most stack commands do not wait.
-    from hivemind.terminal.status_lines import can_stderr_redraw_lines
+    from hivemind.progress.build_steps import can_show_steps, print_last_lines, watch_run_build
+    from hivemind.terminal.step_list import show_step_list
 
     path, to_stderr = f"/cicd/pipelines/{path_part(stack)}/runs/{path_part(run_id)}", session.output != "table"
-    numbers: list[int] = []
-
-    async def has_submitted(client: Client, line: str) -> bool:
-        if _CHANGES_HEADER.match(line):
-            deploys = (await client.get(make_deploys_api_path(stack)))["deploys"]
-            numbers.extend(each["number"] for each in deploys if each["source"]["run_id"] == run_id)
-        return bool(numbers)
-
-    print_run_or_history_log(
-        session, path, follow=True, to_stderr=to_stderr, stops_at=has_submitted if can_stderr_redraw_lines() else None
-    )
-    if numbers:
-        _follow_deploy_and_await_run(session, stack, numbers[0], path)
+    entry_path, notes = f"/stacks/{path_part(stack)}/history/{path_part(run_id)}", dict[str, str]()
+    if can_show_steps(session.output) and _has_steps(session, entry_path):
+        with show_step_list() as draw:
+            build = session.run(lambda client: watch_run_build(client, entry_path, draw))
+        print_last_lines(build.last_lines)
+        number, notes = build.deploy, build.notes
+    else:
+        number = _print_run_log(session, stack, run_id, path)
+    if number is not None:
+        _follow_deploy_and_await_run(session, stack, number, path, notes)
         return
     run = session.ask(lambda client: client.get(path))
     if run["status"] != "failed" or (failure := _fetch_cause_and_steps(session, stack, run_id)) is None:
@@ -62,7 +58,37 @@ def follow_stack_run(session: Session, stack: str, run_id: str) -> None:
     raise SystemExit(ExitCode.GENERAL)
 
 
-def _follow_deploy_and_await_run(session: Session, stack: str, number: int, run_path: str) -> None:
+def _has_steps(session: Session, entry_path: str) -> bool:
+    """Return whether the node reports the steps of a run, which nodes before version 0.9.0 do not."""
+    try:
+        return "steps" in session.ask(lambda client: client.get(entry_path))
+    except ApiError as error:
+        if error.status != 404:
+            raise
+        return False
+
+
+def _print_run_log(session: Session, stack: str, run_id: str, path: str) -> int | None:
+    """Print a run's log. If standard error is a terminal, stop at the submission, and return the deploy's number."""
+    from hivemind.progress.build_steps import CHANGES_HEADER
+    from hivemind.terminal.status_lines import can_stderr_redraw_lines
+
+    numbers: list[int] = []
+
+    async def has_submitted(client: Client, line: str) -> bool:
+        if CHANGES_HEADER.match(line):
+            deploys = (await client.get(make_deploys_api_path(stack)))["deploys"]
+            numbers.extend(each["number"] for each in deploys if each["source"]["run_id"] == run_id)
+        return bool(numbers)
+
+    stops_at = has_submitted if can_stderr_redraw_lines() else None
+    print_run_or_history_log(session, path, follow=True, to_stderr=session.output != "table", stops_at=stops_at)
+    return numbers[0] if numbers else None
+
+
+def _follow_deploy_and_await_run(
+    session: Session, stack: str, number: int, run_path: str, notes: Mapping[str, str]
+) -> None:
     """Show the progress of the run's deploy, and wait for the run, which may still have to run a chart's hooks."""
     from hivemind.progress.polling import poll_until
     from hivemind.progress.stack_progress import (
@@ -82,7 +108,7 @@ def _follow_deploy_and_await_run(session: Session, stack: str, number: int, run_
         await poll_until(has_ended)
 
     try:
-        deploy = follow_deploy(session, stack, number, math.inf)
+        deploy = follow_deploy(session, stack, number, math.inf, notes)
         session.run(wait_for_run)
         print_result_and_require_success(stack, deploy)
     except DeployUnsuccessful:

@@ -264,13 +264,13 @@ def deploy(
         make_deploy_command_line(name, files, profiles, env_files, only=only, prune=prune), overwrite, keep
     )
     mode = DeployMode.from_flags(detach=detach, atomic=atomic or adopt, timeout_s=timeout)
-    with deploys.warn_if_submission_interrupted(session, project.name):
+    with deploys.warn_if_submission_interrupted(session, project.name), deploys.report_build_progress() as report:
         submission = deploy_project(
             session,
             project,
             source,
             choices,
-            print_event,
+            report,
             mode=mode,
             whole=whole,
             prune=prune,

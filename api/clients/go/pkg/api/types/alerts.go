@@ -24,6 +24,8 @@ type Alert struct {
 	Title string `json:"title"`
 	// Cause: the failed deploy or build that caused the alert; null for other alerts.
 	Cause *AlertCause `json:"cause"`
+	// Summary: for a failed deploy or build from git, a sentence with its root cause; empty for other alerts.
+	Summary string `json:"summary"`
 }
 
 // AlertCause is the failed deploy or build that caused an alert. Entry is its ID in the stack's history.

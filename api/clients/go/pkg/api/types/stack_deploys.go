@@ -81,11 +81,12 @@ type StackDeployDetail struct {
 	Outage string `json:"outage"`
 	// NextSteps: the steps that lead to a healthy stack, in order. Like Outage, they describe the present, so only the
 	// stack's newest deploy has them, once it has ended.
-	NextSteps []NextStep `json:"next_steps"`
+	NextSteps []NextStep        `json:"next_steps"`
+	Steps     []StackDeployStep `json:"steps"`
 }
 
 // StackDeployService is an app or job that a deploy in progress is waiting for. Ready of its Wanted replicas are
-// serving or have completed.
+// serving or have completed. Summary is a sentence on its progress.
 type StackDeployService struct {
 	Kind         string `json:"kind"`
 	Name         string `json:"name"`
@@ -94,6 +95,7 @@ type StackDeployService struct {
 	Wanted       int    `json:"wanted"`
 	Message      string `json:"message"`
 	DeploymentID string `json:"deployment_id"`
+	Summary      string `json:"summary"`
 }
 
 // StackDeployFailure is an app or job that made a deploy or its rollback fail.
@@ -129,4 +131,19 @@ type StackDeployAdoption struct {
 type StackDeployMigration struct {
 	Name   string `json:"name"`
 	Status string `json:"status"`
+}
+
+// StackDeployStep is a step of a deploy.
+type StackDeployStep struct {
+	// Name: fetch, a command step of the pipeline, build, wait, migrate, start, check or rollback. A deploy from before
+	// version 0.9.0 has deploy in place of the last five.
+	Name      string     `json:"name"`
+	Status    string     `json:"status"`
+	StartedAt *time.Time `json:"started_at"`
+	// DurationSeconds: null until the step has ended.
+	DurationSeconds *float64 `json:"duration_seconds"`
+	// LogPrefix: the word before its lines in the log of the history entry; null if its containers have its log.
+	LogPrefix string `json:"log_prefix"`
+	// Containers: while the step runs, some of the containers that it has started.
+	Containers []string `json:"containers"`
 }

@@ -38,6 +38,8 @@ type StackHistoryEntry struct {
 	RunID    string              `json:"run_id"`
 	Changes  []StackDeployChange `json:"changes"`
 	Warnings []string            `json:"warnings"`
+	// Steps: the steps of a deploy or build; empty for a restore.
+	Steps []StackDeployStep `json:"steps"`
 }
 
 // StackHistoryLog is a chunk of the log of a stack history entry. Each line has the form step: text.
