@@ -187,7 +187,8 @@ def test_a_failed_deploy_of_a_stack_is_shown_until_it_is_taken_back(open_page: A
         expect(result).to_contain_text(text)
     steps = result.get_by_role("list", name="Next steps")
     expect(steps.get_by_role("listitem")).to_contain_text(["Correct the code", "If a variable is missing"])
-    expect(steps.get_by_role("link")).to_have_text(["View logs", "Edit variables"])
+    expect(steps.get_by_role("link")).to_have_text(["View logs"])
+    expect(steps.get_by_role("button")).to_have_text(["Set a variable"])
     expect(page.locator("header.page")).to_contain_text("deploy failed")
     shown = page.get_by_role("main").inner_text()
     assert (shown.count("exited with code 3"), shown.count(MARKUP), shown.count("hivemind ")) == (1, 1, 0)
@@ -230,7 +231,7 @@ def test_a_failed_deploy_names_the_missing_image(browser: Browser, docker_host: 
         expect(page.locator(".plan")).to_contain_text("image not found")
         expect(page.locator(".plan del").first).to_contain_text(f"- image: {BUSYBOX_IMAGE}")
         page.get_by_role("button", name="Deploy", exact=True).click()
-        for text in ("Deploy failed", "Rolled back to the previous deploy", "Correct the image's name"):
+        for text in ("Deploy failed", "Rolled back to the previous deploy", "Correct the image of cache"):
             expect(result).to_contain_text(text)
 
 

@@ -104,12 +104,14 @@ class Break(NamedTuple):
 
 
 DEPLOY_STEPS = {
-    "port": "Check the service's port",
-    "command": "or command",
-    "variable": "Correct the variable",
+    "image": "Correct the image of web",
+    "port": "the port that its program listens on",
+    "command": "or the command of web",
+    "variable": "Set the variable MODE",
+    "config-file": "or the command of web",
     "memory": "memory limit",
     "late-crash": "deploy again",
-    "migration": "Correct the migration",
+    "migration": "or the command of migrate",
 }
 """The cluster's next step for a failed deploy, where the service's own page has other words."""
 
@@ -169,7 +171,7 @@ def test_a_break_is_shown_with_its_reason_and_the_next_step(browser: Browser, sh
             headline = "Deploy failed" if app == "web" else "Not all services are running"
             expect(result).to_contain_text(headline, timeout=LONGEST_MS)
             expect(result).to_contain_text(reason)
-            expect(result.locator(".next")).to_contain_text([DEPLOY_STEPS.get(name, step)])
+            expect(result.locator(".next, .next-steps")).to_contain_text([DEPLOY_STEPS.get(name, step)])
         else:
             expect(page.locator(".alerts")).to_contain_text(reason, timeout=LONGEST_MS)
             expect(page.locator(".alerts")).to_contain_text(step)

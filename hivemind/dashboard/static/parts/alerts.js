@@ -109,12 +109,24 @@ export function AlertCount() {
   return html`<span class=${open.some((alert) => alert.severity === "critical") ? "badge critical" : "badge"} title=${plural(open.length, "active alert")}>${open.length.toLocaleString()}</span>`;
 }
 
-/** Alerts whose cause is already shown, folded. @param {{rows: any[]}} props */
-export function RelatedAlerts({ rows }) {
+/** The kinds of alerts that a successful deploy resolves. */
+const RESOLVED_BY_DEPLOYS = ["pipeline-failed", "rollout-failed", "app-failing", "site-failing", "job-failed", "domain-unserved"];
+
+/** Whether the stack's deploy in progress may resolve an alert. One that began during the deploy is news. @param {any} stack @param {any} deploy @param {any} alert */
+export function mayBeResolved(stack, deploy, alert) {
+  const run = stack.source?.last_run;
+  const isBuilding = ["pending", "running"].includes(run?.status) && deploy?.source.run_id !== run.id;
+  const isOpen = deploy && !deploy.is_final;
+  const isEarlier = isOpen ? deploy.status !== "rolling_back" && Date.parse(alert.created_at) <= Date.parse(deploy.created_at) : isBuilding;
+  return isEarlier && RESOLVED_BY_DEPLOYS.includes(alert.kind);
+}
+
+/** Alerts whose cause is already shown, or that a running deploy may resolve, folded. @param {{rows: any[], isPending?: boolean}} props */
+export function RelatedAlerts({ rows, isPending = false }) {
   const [isOpen, setOpen] = useState(false);
   if (!rows.length) return null;
   return html`<details class="related" onToggle=${(/** @type {any} */ event) => setOpen(event.target.open)}>
-    <summary>${plural(rows.length, "related alert")}</summary>
+    <summary>${isPending ? `${plural(rows.length, "earlier alert")} that this deploy may resolve` : plural(rows.length, "related alert")}</summary>
     ${isOpen && html`<ul class="alerts">${rows.map((alert) => html`<${Alert} key=${alert.id} alert=${alert} />`)}</ul>`}
   </details>`;
 }
@@ -157,16 +169,16 @@ function Alert({ alert }) {
   const commands = alert.message.slice(cause.length + 2);
   const isHomeless = alert.kind === "app-failing" && alert.message.includes("no node fits");
   const name = alert.subject.split("/").at(-1);
-  const href = alert.cause ? to("stacks", alert.cause.stack, `deploys/${alert.cause.entry}`) : name && NAMED.includes(page) ? to(page, name, tab, alert.namespace || "default") : page;
+  const href = alert.cause ? to("stacks", alert.cause.stack, `deploys/${alert.cause.entry}`) : alert.summary ? to("stacks", alert.namespace, "deploys") : name && NAMED.includes(page) ? to(page, name, tab, alert.namespace || "default") : page;
   return html`<li>
     <div>
       <p>
         <${Severity} of=${alert.severity} /> <b>${inStackTerms(alert.title)}</b>
         ${" "}<span class="faint">started <${Ago} at=${alert.created_at} />${alert.acknowledged_by && `, acknowledged by ${alert.acknowledged_by}`}</span>
       </p>
-      <p>${prose(inStackTerms(cause))}</p>
-      ${remedy && !alert.cause && !cause.includes("`hivemind ") && html`<p class="faint">${isHomeless ? "Add a node that fits, or lower the service's requirements." : remedy}</p>`}
-      ${commands && html`<details class="more-fields"><summary>On the command line</summary><p>${prose(commands)}</p></details>`}
+      <p>${prose(inStackTerms(alert.summary ? withoutCommands(alert.summary) || alert.summary : cause))}</p>
+      ${remedy && !alert.cause && !alert.summary && !cause.includes("`hivemind ") && html`<p class="faint">${isHomeless ? "Add a node that fits, or lower the service's requirements." : remedy}</p>`}
+      ${commands && !alert.summary && html`<details class="more-fields"><summary>On the command line</summary><p>${prose(commands)}</p></details>`}
     </div>
     <div class="actions">
       ${href && html`<a class="button" href=${href}>${tab === "requests" && !alert.cause ? "View requests" : "View details"}</a>`}

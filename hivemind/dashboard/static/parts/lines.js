@@ -9,6 +9,9 @@ const NEAR_PX = 40;
 /** Escape sequences of terminals, such as colours. */
 export const ESCAPES = /\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)|[@-_])/g;
 
+/** @param {string} text */
+export const withoutEscapes = (text) => text.replace(ESCAPES, "");
+
 /** @typedef {{text: string, source?: string, time?: string, error?: boolean}} Line */
 
 /** One of the six colours of charts. @param {string} source */
@@ -23,7 +26,7 @@ function row({ text, source, time, error }) {
   const add = (/** @type {string} */ tag, /** @type {string} */ content, /** @type {object} */ more = {}) => made.append(Object.assign(document.createElement(tag), { textContent: content, ...more }));
   if (time) add("time", timeOfDay(time), { title: time });
   if (source) add("b", source, { className: `colour-${colourOf(source)}` });
-  add("span", text.replace(ESCAPES, ""));
+  add("span", withoutEscapes(text));
   return made;
 }
 

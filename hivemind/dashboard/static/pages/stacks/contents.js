@@ -5,7 +5,7 @@ import { html } from "../../core/html.js";
 import { useRows } from "../../core/live.js";
 import { to } from "../../core/router.js";
 import { may } from "../../core/session.js";
-import { Alerts, RelatedAlerts } from "../../parts/alerts.js";
+import { Alerts, RelatedAlerts, mayBeResolved } from "../../parts/alerts.js";
 import { Panel } from "../../parts/page.js";
 import { Problem } from "../../parts/state.js";
 import { useDeploy } from "./deploy-result.js";
@@ -46,14 +46,16 @@ export function Contents({ stack }) {
   // The namespace may also have jobs that the stack's files lack.
   const jobs = useRows(locateRows("/jobs", name));
   const { data: deploy, error } = useDeploy(name, stack.last_deploy?.number);
-  const open = alerts.rows?.filter((alert) => alert.status !== "resolved") ?? [];
+  const raised = alerts.rows?.filter((alert) => alert.status !== "resolved") ?? [];
+  const pending = raised.filter((alert) => mayBeResolved(stack, deploy, alert));
+  const open = raised.filter((alert) => !pending.includes(alert));
   const others = open.filter((alert) => !isReported(stack, alert));
   return html`<div class="overview">
     ${stack.clone_of &&
     html`<p class="caution" role="note">This is a clone of <a href=${to("stacks", stack.clone_of)}>${stack.clone_of}</a>, without its domains and schedules.
       ${stack.blocks_outbound ? " Outbound traffic is blocked." : " It may reach the internet."}</p>`}
     <${Problem} error=${error ?? alerts.error ?? domains.error ?? volumes.error ?? jobs.error} />
-    <${LastDeploy} stack=${stack} deploy=${deploy}><${RelatedAlerts} rows=${open.filter((alert) => isReported(stack, alert))} /><//>
+    <${LastDeploy} stack=${stack} deploy=${deploy}><${RelatedAlerts} rows=${open.filter((alert) => isReported(stack, alert))} /><${RelatedAlerts} isPending rows=${pending} /><//>
     ${others.length > 0 && html`<${Panel} title="Alerts" kind="warns"><${Alerts} rows=${others} first=${SHOWN_ALERTS} /><//>`}
     <${Metrics} stack=${stack} />
     ${stack.topology.length > 0 && html`<${DataSafety} stack=${stack} />`}

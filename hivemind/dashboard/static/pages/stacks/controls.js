@@ -11,13 +11,13 @@ import { Revert, RollBack } from "./roll-back.js";
 /** @param {any} stack */
 const isStopped = (stack) => stack.status === "scaled_down" || (stack.status === "partly_stopped" && !stack.paused?.length);
 
-/** @param {{name: string}} props */
-const Start = ({ name }) => html`<${Action} needs="POST /apps/{app_name}/start" namespace=${name} label="Start" done=${`Starting ${name}`} run=${() => post(`/stacks/${part(name)}/start`)} />`;
+/** @param {{name: string, label?: string}} props */
+export const Start = ({ name, label = "Start" }) => html`<${Action} needs="POST /apps/{app_name}/start" namespace=${name} label=${label} done=${`Starting ${name}`} run=${() => post(`/stacks/${part(name)}/start`)} />`;
 
-/** Deploys the latest commit. A stack without a repository is deployed from its editor. @param {{stack: any}} props */
-function Deploy({ stack: { name, source } }) {
-  if (!source) return may("POST /deploy", name) && html`<a class="button primary" href=${to("stacks", name, "settings")} title="Edit the compose file and deploy it">Deploy</a>`;
-  return html`<${Action} needs="POST /cicd/pipelines/{id}/trigger" namespace=${name} label="Deploy" kind="primary" title=${`Deploy ${name}?`} command=${["pipeline", "trigger", `${name}/${name}`, "--follow"]}
+/** Deploys the latest commit. A stack without a repository is deployed from its editor. @param {{stack: any, label?: string, kind?: string}} props */
+export function Deploy({ stack: { name, source }, label = "Deploy", kind = "primary" }) {
+  if (!source) return may("POST /deploy", name) && html`<a class=${`button ${kind}`} href=${to("stacks", name, "settings")} title="Edit the compose file and deploy it">${label}</a>`;
+  return html`<${Action} needs="POST /cicd/pipelines/{id}/trigger" namespace=${name} label=${label} confirm="Deploy" kind=${kind} title=${`Deploy ${name}?`} command=${["pipeline", "trigger", `${name}/${name}`, "--follow"]}
     done=${`Deploying ${name}`} about="The latest commit is deployed, which undoes manual changes and any rollback, and resumes paused services." run=${() => post(`/cicd/pipelines/${part(name)}/trigger?namespace=${part(name)}`)} />`;
 }
 

@@ -1,4 +1,4 @@
-// One deploy of a stack, as the cluster records it: the progress of its services, or its result.
+// One deploy of a stack, as the cluster records it: its steps and the progress of its services, or its result.
 
 import { part, post } from "../../core/api.js";
 import { html } from "../../core/html.js";
@@ -6,9 +6,10 @@ import { useLive } from "../../core/live.js";
 import { to } from "../../core/router.js";
 import { Advice, sentence } from "../../parts/advice.js";
 import { Action } from "../../parts/dialog.js";
-import { Status } from "../../parts/state.js";
+import { Status, prose } from "../../parts/state.js";
 import { RollBackData } from "../backups/restores.js";
 import { Cause } from "./cause.js";
+import { ContainerLog, DeploySteps } from "./deploy-steps.js";
 
 /** The most services whose progress is listed. */
 const SHOWN = 3;
@@ -24,8 +25,6 @@ const HEADLINES = {
   failed: ["Deploy failed", "bad"],
   superseded: ["Deploy superseded", "quiet"],
 };
-/** @type {Record<string, string>} */
-const TONES = { waiting: "busy", paused: "busy", ready: "good", failed: "bad" };
 const ORDER = ["failed", "paused", "waiting", "ready"];
 
 /** The headline and its tone. A rollback without failures is one that a user asked for. @param {any} deploy @returns {[string, string]} */
@@ -58,25 +57,32 @@ export function DeployHeadline({ deploy }) {
 /** @param {{done: number, total: number}} props */
 export const ProgressBar = ({ done, total }) => html`<p>${done} of ${total} services done</p><progress max=${total} value=${done} aria-label="Services that are done"></progress>`;
 
-/** The progress of an open deploy, or why it failed. @param {{stack: any, deploy: any}} props */
+/** The steps of a deploy with its progress, or why it failed. @param {{stack: any, deploy: any}} props */
 export function DeployResult({ stack, deploy }) {
   const { cause } = deploy;
   const services = cause ? [] : [...deploy.services].sort((one, other) => ORDER.indexOf(one.state) - ORDER.indexOf(other.state));
   const open = services.filter((one) => one.state !== "ready");
   const isLast = deploy.number === stack.last_deploy?.number;
-  const offersData = isLast && ((deploy.status === "failed" && deploy.number > 1) || cause?.next_step?.kind === "roll_back_with_data");
+  const isNextStep = stack.cause?.entry === cause?.entry && stack.next_steps?.some((/** @type {any} */ one) => one.action === "roll_back_with_data");
+  const offersData = isLast && !isNextStep && ((deploy.status === "failed" && deploy.number > 1) || cause?.next_step?.kind === "roll_back_with_data");
+  const count = `${services.length - open.length} of ${services.length} services done`;
   return html`
-    ${services.length > 0 && html`<${ProgressBar} done=${services.length - open.length} total=${services.length} />`}
+    <${DeploySteps} steps=${deploy.steps} />
     ${cause ? html`<${Cause} stack=${stack} cause=${cause} />` : deploy.message && !open.length && html`<p class="summary">${sentence(deploy.message)}</p>`}
     ${isLast && deploy.status === "succeeded" && stack.outage && html`<p class="summary">${stack.outage}</p>`}
-    ${open.length > 0 && html`<ul class="outcome waiting">${open.slice(0, SHOWN).map((one) => html`<${Progress} key=${`${one.kind}/${one.name}`} stack=${stack.name} service=${one} />`)}</ul>`}
-    ${open.length > SHOWN && html`<p>and ${open.length - SHOWN} more</p>`}
+    ${open.length > 0 &&
+    html`<ul class="outcome waiting">${open.slice(0, SHOWN).map((one) => html`<${Progress} key=${`${one.kind}/${one.name}`} stack=${stack.name} service=${one} />`)}</ul>
+      ${services.length > 1 && html`<p class="faint">${count}</p>`}`}
+    ${!cause && html`<${ContainerLog} stack=${stack.name} steps=${deploy.steps} />`}
     ${deploy.warnings.map((/** @type {string} */ text) => html`<${Advice} key=${text} stack=${stack.name} text=${text} />`)}
     ${offersData && html`<div class="actions"><${RollBackData} stack=${stack.name} /></div>`}
   `;
 }
 
-/** @param {{stack: string, service: any}} props */
-const Progress = ({ stack, service: { kind, name, state, ready, wanted, message } }) => html`<li>
-  <h3><a href=${to(kind === "job" ? "jobs" : "apps", name, "", stack)}>${name}</a><${Status} of=${state} tone=${TONES[state]} why=${message || `${ready} of ${wanted} ready`} /></h3>
-</li>`;
+/** The sentence on a service's progress, in which its name is a link. @param {{stack: string, service: any}} props */
+function Progress({ stack, service: { kind, name, state, summary, message } }) {
+  const words = (summary || `${name}: ${message || state}`).split(" ");
+  const at = Math.max(0, words.indexOf(name));
+  const link = html`<a href=${to(kind === "job" ? "jobs" : "apps", name, "", stack)}>${words[at]}</a>`;
+  return html`<li><p>${words.slice(0, at).join(" ")} ${link} ${prose(words.slice(at + 1).join(" "))}</p></li>`;
+}

@@ -15,6 +15,7 @@ import { Table } from "../../parts/table.js";
 import { StepLog } from "../pipelines/log.js";
 import { Cause } from "./cause.js";
 import { CancelDeploy, DeployHeadline, DeployResult, useDeploy } from "./deploy-result.js";
+import { BuildLog, DeploySteps } from "./deploy-steps.js";
 import { RollBack } from "./roll-back.js";
 
 const NAMED = 3;
@@ -83,9 +84,13 @@ const Changes = ({ title, changes }) => html`<${Panel} title=${title} kind="plan
   ${!listChanged(changes).length && html`<p class="faint">No changes.</p>`}
 <//>`;
 
+/** Whether the message of an entry only names its running step. @param {any} entry */
+const isToldBySteps = (entry) => entry.steps?.length > 0 && entry.message.startsWith("at the step ");
+
 /** @param {{stack: any, entry: any}} props */
 const Outcome = ({ stack, entry }) => html`
-  ${stack.cause?.entry === entry.id ? html`<${Cause} stack=${stack} cause=${stack.cause} />` : entry.message && html`<p class="summary">${sentence(entry.message.split("\n")[0])}</p>`}
+  <${DeploySteps} steps=${entry.steps} />
+  ${stack.cause?.entry === entry.id ? html`<${Cause} stack=${stack} cause=${stack.cause} />` : !isToldBySteps(entry) && entry.message && html`<p class="summary">${sentence(entry.message.split("\n")[0])}</p>`}
   ${entry.warnings.map((/** @type {string} */ text) => html`<${Advice} key=${text} stack=${stack.name} text=${text} />`)}`;
 
 /** @param {{stack: any, id: string}} props */
@@ -113,5 +118,5 @@ export function LastEntry({ stack, id, children }) {
   const title = html`<span role="status"><${Status} of=${`${entry.kind[0].toUpperCase()}${entry.kind.slice(1)} ${entry.status === "building" ? "in progress" : entry.status}`} tone=${TONES[entry.status] ?? "busy"} /></span>
     <span class="faint">${entry.number && `#${entry.number}, `}<${Ago} at=${entry.created_at} />, ${entry.title}</span>`;
   const log = html`<${Actions} stack=${stack} entry=${entry} /><a class="more" href=${to("stacks", stack.name, `deploys/${entry.id}`)}>View the log</a>`;
-  return html`<${Panel} title=${title} kind=${entry.status === "failed" ? "rollout failed" : "rollout"} actions=${log}><${Outcome} stack=${stack} entry=${entry} />${children}<//>`;
+  return html`<${Panel} title=${title} kind=${entry.status === "failed" ? "rollout failed" : "rollout"} actions=${log}><${Outcome} stack=${stack} entry=${entry} /><${BuildLog} stack=${stack.name} entry=${entry} />${children}<//>`;
 }

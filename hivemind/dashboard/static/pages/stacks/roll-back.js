@@ -22,8 +22,8 @@ const secretFlags = (keeps) => (keeps ? ["--keep-secrets"] : []);
 const KeepSecrets = ({ value, set }) =>
   html`<${Check} label="Keep the current secrets" value=${value} set=${set} hint="Otherwise, a secret that was changed since returns to its earlier value." />`;
 
-/** @param {{stack: string, deploy?: number, disabled?: boolean}} props without `deploy`, the last change is undone */
-export function RollBack({ stack, deploy, disabled }) {
+/** @param {{stack: string, deploy?: number, disabled?: boolean, label?: string}} props without `deploy`, the last change is undone */
+export function RollBack({ stack, deploy, disabled, label = deploy ? "Roll back to this deploy" : "Roll back" }) {
   const plan = useRef(/** @type {Promise<any> | null} */ (null));
   const [keeps, setKeeps] = useState(true);
   const choose = (/** @type {boolean} */ value) => {
@@ -37,7 +37,7 @@ export function RollBack({ stack, deploy, disabled }) {
     return undo(stack, body);
   };
   const run = () => goAfter(send(), to("stacks", stack));
-  return html`<${Action} needs="PUT /apps/{app_name}" namespace=${stack} label=${deploy ? "Roll back to this deploy" : "Roll back"} confirm="Roll back" done=${`Rolling back ${stack}`}
+  return html`<${Action} needs="PUT /apps/{app_name}" namespace=${stack} label=${label} confirm="Roll back" done=${`Rolling back ${stack}`}
     title=${deploy ? `Roll ${stack} back to deploy #${deploy}?` : `Roll back ${stack}?`} command=${["rollback", stack, "--stack", ...(deploy ? ["--to", deploy] : []), ...secretFlags(keeps)]} disabled=${disabled} opened=${() => choose(true)} run=${run}>
     <${Plan} key=${keeps} of=${plan} />
     <${KeepSecrets} value=${keeps} set=${choose} />
