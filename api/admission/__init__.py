@@ -8,6 +8,7 @@ database_passwords.py    validates a new password for a managed database, and ex
 risky_value_warnings.py  warns about values that would immediately delete history, disable a protection or exhaust a
                          limit
 image_checks.py          checks a request's images against the security policies
+old_copies.py            rejects a new mount of a host path whose live data is in a volume
 pipeline_run_limits.py   restricts the API calls of a stack's pipeline run
 secret_references.py     rejects secret references that a container would receive as literal text
 """

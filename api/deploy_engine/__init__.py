@@ -21,6 +21,7 @@ route_and_port_moves.py       the domains and ports that move from one app to an
 notes.py                      notes on where Hivemind deviates from a file
 mount_downgrade.py            adapts mounts for a cluster that has nodes of an older version
 job_mount_versions.py         the secret and config versions of scheduled jobs in a rollback
+old_copies.py                 checks a plan for host paths whose live data is in a volume
 outdated_jobs.py              warns about standalone jobs that still use an image that a deploy replaces
 clone_isolation.py            the restrictions on a clone of a stack
 previews.py                   adapts a stack's files for a pull request preview

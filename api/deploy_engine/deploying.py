@@ -27,6 +27,7 @@ from api.deploy_engine.missing_secrets import refuse_unresolved_secrets
 from api.deploy_engine.mount_downgrade import downgrade_mounts
 from api.deploy_engine.networking_downgrade import downgrade_host_port_mode, downgrade_networking
 from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.old_copies import check_planned_host_paths
 from api.deploy_engine.outdated_jobs import warn_of_outdated_jobs
 from api.deploy_engine.ownership_warnings import warn_of_ownership_changes
 from api.deploy_engine.pauses import describe_pauses, select_pauses_for_run
@@ -151,6 +152,7 @@ async def commit_plan(
     if dry_run:
         # First, because a caller may only want to know whether the user has the permissions.
         await dry_run_plan(call, planned, more, applied=not (follows_hooks or must_queue_deploy(whole, submission)))
+    await check_planned_host_paths(call, whole, submission.records)
     of_writers = await trio.to_thread.run_sync(check_writers, state, namespace, planned, wanted.project)
     of_layers = await warn_of_layer_data(call, whole) if _is_stack_deploy(call, owner) else []
     if dry_run:

@@ -60,9 +60,10 @@ async def dry_run_plan(
     call: Call, planned: Sequence[PlannedChange], more: Mapping[str, Operation] = {}, *, applied: bool = True
 ) -> None:
     if steps := [*list_named_operations(permit_generated_secrets(call, planned)), *more.items()]:
-        await dry_run_atomically(
-            call, [operation for _, operation in steps], [title for title, _ in steps], applied=applied
-        )
+        with call.allow_old_copies():
+            await dry_run_atomically(
+                call, [operation for _, operation in steps], [title for title, _ in steps], applied=applied
+            )
 
 
 async def execute_plan(
@@ -77,7 +78,9 @@ async def execute_plan(
         [operation for _, operation in steps],
         [*(title for title, _ in steps), *(["deploy"] * len(records))],
     )
-    done = await run_atomically(call, operations, titles=titles, last=records) if operations or records else []
+    # `commit_plan` checks a new plan as a whole. Its later stages and rollbacks must not be refused.
+    with call.allow_old_copies():
+        done = await run_atomically(call, operations, titles=titles, last=records) if operations or records else []
     results = iter(done[sum(each.release is not None for each in planned) :])
     answers = [(each, None if each.operation is None else next(results).data) for each in planned]
     warnings = [

@@ -229,7 +229,11 @@ async def _run_handlers_until_proposal(
 
 
 def _make_batch_error(error: ApiError, title: str) -> ApiError:
-    return type(error).from_message(f"{title}: {error.message}; nothing was done", error.headers)
+    # The message of an error with next steps ends with a command.
+    ending = "" if error.next_steps else "; nothing was done"
+    wrapped = type(error).from_message(f"{title}: {error.message}{ending}", error.headers)
+    wrapped.next_steps = error.next_steps
+    return wrapped
 
 
 def _preview_state_after_command(state: State, command: AnyCommand, number: int, now_s: float) -> State:
@@ -363,6 +367,7 @@ def _make_operation_call(
     )
     call.depth, call.warnings, call.is_recovery = batch.depth + 1, batch.warnings, batch.is_recovery
     call.usable_secrets, call.revocations = batch.usable_secrets, batch.revocations
+    call.allows_old_copies = batch.allows_old_copies
     if isinstance(operation, DeployMetadataWrite):
         call.writes_record, call.record_rights = True, operation.author_rights
     if isinstance(operation, CertificateUpload):

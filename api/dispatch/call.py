@@ -6,6 +6,7 @@ import copy
 import hashlib
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from functools import partial
 from typing import Any, Protocol, TypeVar, cast
 
@@ -18,6 +19,7 @@ from api.admission.data_loss_guard import reject_data_losing_replacement
 from api.admission.data_placement import check_volume_placement
 from api.admission.host_access.admission import authorise_command_host_access
 from api.admission.host_access.privileged_containers import RequestAuthor
+from api.admission.old_copies import list_command_specs, reject_old_copies
 from api.admission.pipeline_run_limits import admit_commit, authorise_run_network_policy, authorise_stack_variables
 from api.admission.secret_references import check_secret_references
 from api.auth.audit_journal import AuditJournal
@@ -42,7 +44,7 @@ from api.http.shutdown_signal import ShutdownSignal
 from api.resources import etags
 from api.resources import listing as lists
 from api.resources.identity_cache import SourceIdentityCache
-from api.resources.name_resolution import FilterNameResolver, NameResolver
+from api.resources.name_resolution import FilterNameResolver, NameResolver, get_read_permission
 from api.resources.node_names import resolve_nodes_in_body, resolve_nodes_in_query
 from api.resources.ordered_keys import OrderedKeys
 from api.resources.ownership_filter import OwnershipFilter, may_have_retained_rows
@@ -162,6 +164,7 @@ class Call:
         depth: the number of batches in which this operation is nested.
         is_recovery: whether the request only restores, after a failure, something that the cluster ran before. Its
             specs may then keep unresolved secret references.
+        allows_old_copies: whether specs may mount the old copy of a project folder; see `allow_old_copies`.
         usable_secrets: the secrets, as (namespace, name), that the request's specs may mount without a permission on
             secrets.
         has_dump: whether the user has confirmed having a dump of a database that is protected from being stopped
@@ -219,6 +222,7 @@ class Call:
         self.own_term: LeaderTermGuard | None = None
         self._fingerprint = ""
         self.is_recovery = False
+        self.allows_old_copies = False
         self.usable_secrets: frozenset[tuple[str, str]] = frozenset()
         self.has_dump = False
         self.writes_record = False
@@ -496,6 +500,21 @@ class Call:
             reject_data_losing_replacement(self.state, self.reach, command, self.now_s)
         if not self.is_recovery:
             self.warnings += check_secret_references(self.state, self.reach, command, self.deps.secret_values.open)
+        for spec in () if self.is_recovery or self.allows_old_copies else list_command_specs(command):
+            reject_old_copies(self.state, spec.namespace, [spec], self.may_read_volumes)
+
+    @contextmanager
+    def allow_old_copies(self, *, only_if: bool = True) -> Iterator[None]:
+        """Skip the check of host paths, for a plan that has passed it, a rollback or an adoption."""
+        before = self.allows_old_copies
+        self.allows_old_copies = before or only_if
+        try:
+            yield
+        finally:
+            self.allows_old_copies = before
+
+    def may_read_volumes(self, namespace: str) -> bool:
+        return self.identity.get_allowed_namespaces(get_read_permission("volumes")).holds(namespace)
 
     async def propose_admitted_batch(
         self, parts: Sequence[tuple[OriginReach | None, AnyCommand]], *, target: str

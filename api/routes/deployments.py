@@ -293,7 +293,8 @@ async def revert(call: Call) -> Response:
     command = CreateDeployment(
         app=app.name, change=Change(spec=spec), strategy=pins.pin_strategy_images(strategy), execute=True
     )
-    recorded = await propose_deployment(call, command)
+    with call.allow_old_copies():
+        recorded = await propose_deployment(call, command)
     message, warnings = f"Rollback to revision {number} started", list_update_warnings(call, recorded, pins, strategy)
     return Response(UpdateAnswer(strip_namespace(app.name), recorded.deployment_id, message, warnings))
 

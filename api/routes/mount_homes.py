@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from api.dispatch.batch import run_atomically
 from api.dispatch.call import Call
@@ -16,19 +17,24 @@ from api.resources.subject import RouteTargetRow
 from api.routes.stacks import parse_stack_name
 from api.views.stack import FOLDER_LABEL, LABEL
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
-from consensus.commands import AnyCommand, BindSource, CreateVolume, SeparateSource
+from consensus.commands import AnyCommand, BindSource, CreateVolume, RecordSources, SeparateSource
 from consensus.model.mount_source import (
+    MountSource,
     PathText,
     Separation,
     SourcePath,
     is_path_source,
     join_sub_paths,
+    make_host_path_origin,
     spell_path_source,
 )
 from consensus.model.namespace import Name, strip_namespace
 from consensus.model.volume import Volume
 from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.store.name_resolution import find_or_make_row_key
+from consensus.store.tables import list_keys
+from runtime.volumes.gateway import LIST_FILES, FileRequest
+from runtime.volumes.results import PathMissing, PathRefused, VolumeNotHere, VolumeUnreachable
 
 
 class BindSourceBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -92,9 +98,47 @@ async def bind_source(call: Call) -> Response:
         commands.insert(
             0, CreateVolume(Volume(name=body.volume, namespace=stack, labels=labels, created_at_s=call.now_s))
         )
+    volume = call.state.volumes.get(key)
+    if source.startswith("/"):
+        commands += _plan_host_path_origin(
+            call, stack, body.volume, volume, MountSource(path=source, sub_path=sub_path)
+        )
+    note = await _describe_missing_path(call, volume, sub_path)
     await run_atomically(call, [], titles=[f"volume {body.volume}"] * len(commands), last=commands)
-    home = join_sub_paths(body.volume, sub_path)
-    return Response(Message(name=body.volume, message=f"From the next deploy on, {source} has the data in {home}"))
+    message = f"From the next deploy on, {source} stands for volume {join_sub_paths(body.volume, sub_path)}{note}"
+    if source.startswith("/") and volume is not None and volume.type == "local" and not sub_path:
+        message += f". To move the files to that host path, run `hivemind volume share {body.volume} -n {stack}`"
+    return Response(Message(name=body.volume, message=message))
+
+
+def _plan_host_path_origin(
+    call: Call, stack: str, name: str, volume: Volume | None, source: MountSource
+) -> list[AnyCommand]:
+    """Record where a bound host path is, so that other stacks are refused its old files until it is shared."""
+    if volume is not None and volume.type == "hostpath":
+        if (live_path := join_sub_paths(volume.path or "", source.sub_path)) != source.path:
+            raise Conflict(f"source: volume {name} is a folder of a node: mount {live_path}, or move that folder")
+        return []
+    node = call.state.nodes.get((volume and volume.node_id) or call.deps.cluster.node_id)
+    if node is None or not node.machine:
+        return []
+    origin = make_host_path_origin(node.machine, source.path, is_unprivileged=not call.author.may_grant_node_access)
+    return [RecordSources(stack, {name: (replace(source, is_written=True, is_chosen=True, origins=(origin,)),)})]
+
+
+async def _describe_missing_path(call: Call, volume: Volume | None, sub_path: str) -> str:
+    """Return a note if the volume lacks the path. That is no error, since a mount may start with a new subfolder."""
+    if not sub_path or volume is None or volume.type != "local" or volume.node_id is None:
+        return ""
+    try:
+        await call.deps.nodes.call(volume.node_id, LIST_FILES, FileRequest(volume.name, f"/{sub_path}"))
+    except (PathMissing, VolumeNotHere):
+        return ". That path does not exist in the volume, so it starts without written data"
+    except VolumeUnreachable:
+        return ". The volume's node does not respond, so that path was not checked"
+    except PathRefused:
+        pass  # It is a file.
+    return ""
 
 
 async def separate_source(call: Call) -> Response:
@@ -110,6 +154,9 @@ async def separate_source(call: Call) -> Response:
     await call.propose(SeparateSource(volume.name, separation), about=("volumes", volume.name))
     name = strip_namespace(volume.name)
     message = f"{separation.source} of stack {separation.stack} may go on without the data in volume {name}"
+    # A first deploy may have been refused, so the stack need not exist.
+    if not any(list_keys(call.state, table, separation.stack) for table in ("apps", "jobs", "volumes")):
+        message += f". There is no stack {separation.stack} yet, so this applies from its first deploy on"
     return Response(Message(name=name, message=message))
 
 

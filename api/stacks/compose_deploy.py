@@ -241,20 +241,21 @@ async def _attempt_deploy(
     )
     try:
         owner = Owner(LABEL, name)
-        done = await deploy(
-            call,
-            name,
-            objects,
-            secret_variables=[*decrypted.items(), *secret_variables],
-            provenance=provenance,
-            owner=owner,
-            prune=prune,
-            dry_run=body.dry_run,
-            submission=submission,
-            more={**storage.operations, **backups, **more},
-        )
+        with call.allow_old_copies(only_if=is_exempt):
+            done = await deploy(
+                call,
+                name,
+                objects,
+                secret_variables=[*decrypted.items(), *secret_variables],
+                provenance=provenance,
+                owner=owner,
+                prune=prune,
+                dry_run=body.dry_run,
+                submission=submission,
+                more={**storage.operations, **backups, **more},
+            )
     except* Conflict as errors:
-        if not strangers:
+        if not strangers or to_api_error(errors).next_steps:
             raise
         raise Conflict(f"{to_api_error(errors).message}; {advice}") from None
     warnings = [*mounts.warnings, *storage.warnings, *([advice] if strangers else [])]

@@ -17,6 +17,7 @@ from api.deploy_engine.decrypted import DecryptedValues
 from api.deploy_engine.deploying import check_deploy_allowed, prepare_plan
 from api.deploy_engine.desired_state import DesiredObjects, Owner
 from api.deploy_engine.execution import DeployedObject, execute_plan
+from api.deploy_engine.old_copies import check_planned_host_paths
 from api.deploy_engine.rendering import Provenance, render_files_with_settings
 from api.deploy_engine.second_writers import check_writers
 from api.deploy_engine.secret_substitution import Variables
@@ -123,6 +124,7 @@ async def prepare_one_off_container(
     # The service is planned, too, so that it gets the image that a deploy would give it.
     chosen = replace(_select_workloads(whole, {own.name, *needed}), starts=True, pulls=body.pull)
     plan, warnings = await prepare_plan(call, stack, chosen, seen, owner=Owner(LABEL, stack))
+    await check_planned_host_paths(call, plan, mounts.records)
 
     spec = _extract_service_as_app(plan, own.name, service)
     if own.sidecars:

@@ -33,6 +33,7 @@ env_redaction.py                 hides the values of environment variables
 struct_fields.py                 copies the fields that two Structs have in common
 health_counts.py                 the numbers of healthy and unhealthy nodes, containers and services
 mount_locations.py               where the live files of each mount are
+mount_steps.py                   the ways forward after a request was refused because of a mount
 lazy_mapping.py                  a lazy mapping that computes values on access
 container_findings.py            diagnoses of a container's problems
 port_wait_message.py             how long to wait for a replica's port to open, and advice for the meantime

@@ -18,6 +18,7 @@ from consensus.model.side_container import SideContainer
 from consensus.model.task import TaskState
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
+from consensus.queries.volumes.folder_owners import FolderOwners
 from consensus.queries.volumes.folder_shares import list_current_sources, list_mounting_specs
 from consensus.queries.volumes.host_path_homes import find_home_node
 from consensus.queries.volumes.source_homes import find_machine_node
@@ -62,11 +63,14 @@ class MountLocation(Struct, frozen=True, kw_only=True):
 
 def locate_mounts(state: State, specs: Iterable[WorkloadSpec], *, shows_nodes: bool) -> list[MountLocation]:
     """Return the mounts of apps and jobs. Nodes, and paths that only the nodes have reported, need `shows_nodes`."""
+    owners = FolderOwners(state)
     return [
         mount
         for spec in specs
         for prefix, container in spec.containers
-        for mount in _ContainerMounts(state, spec, container, container.name if prefix else "", shows_nodes).list()
+        for mount in _ContainerMounts(
+            state, owners, spec, container, container.name if prefix else "", shows_nodes
+        ).list()
     ]
 
 
@@ -78,10 +82,16 @@ def locate_volume_mounts(state: State, volume: Volume, *, shows_nodes: bool) -> 
 
 class _ContainerMounts:
     def __init__(
-        self, state: State, spec: WorkloadSpec, container: WorkloadSpec | SideContainer, name: str, shows_nodes: bool
+        self,
+        state: State,
+        owners: FolderOwners,
+        spec: WorkloadSpec,
+        container: WorkloadSpec | SideContainer,
+        name: str,
+        shows_nodes: bool,
     ) -> None:
         self._state, self._spec, self._container, self._name = state, spec, container, name
-        self._shows_nodes = shows_nodes
+        self._owners, self._shows_nodes = owners, shows_nodes
         self._service = strip_namespace(spec.name)
 
     def list(self) -> Iterator[MountLocation]:
@@ -132,11 +142,15 @@ class _ContainerMounts:
                 item, kind="host_path", path=path, location=f"host path {path}" if path else "the folder itself"
             )
             return self._add_node(item, volume.node_id or self._find_path_node(volume.path or ""))
-        if source is not None and source.is_written:
+        if source is not None and source.is_written and not self._is_live_elsewhere(source):
             item = replace(item, is_source_outdated=True, source_folder=self._find_source_folder(source, rest))
         # A record that an upgrade has derived does not know its kind.
         is_file = source is not None and not rest and (source.is_file or name.endswith(".file"))
         return self._add_node(self._add_commands(item, volume, is_file=is_file), volume.node_id)
+
+    def _is_live_elsewhere(self, source: MountSource) -> bool:
+        """Return whether another stack writes to the source's folder in place, so that it is no old copy."""
+        return any(self._owners.find_live_folder(each.machine, each.place.path) for each in source.origins)
 
     def _find_source_folder(self, source: MountSource, rest: str) -> str:
         on_nodes = [

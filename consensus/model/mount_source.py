@@ -43,6 +43,7 @@ class SourceOrigin(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid
         project: the project's folder.
         names_stack: whether the project's folder has had the stack's name at any of these deploys.
         is_unprivileged: whether a user without node access has reported it, who might have named any path.
+        repository: digests that identify the project's place in its git repository. Its clones share at least one.
     """
 
     machine: Identifier
@@ -50,6 +51,7 @@ class SourceOrigin(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid
     project: Place
     names_stack: bool = False
     is_unprivileged: bool = False
+    repository: Samples = ()
 
 
 class MountSource(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -86,6 +88,13 @@ class Separation(Struct, frozen=True):
 
     stack: str
     source: str
+
+
+def make_host_path_origin(machine: str, path: str, *, is_unprivileged: bool) -> SourceOrigin:
+    """Return the origin of a host path that a user has bound to a volume. It belongs to no project's folder."""
+    return SourceOrigin(
+        machine=machine, place=Place(path=path), project=Place(path=path), is_unprivileged=is_unprivileged
+    )
 
 
 def is_path_source(source: str) -> bool:

@@ -17,6 +17,7 @@ from hivemind.deploying.compose_files import derive_stack_name, find_default_com
 from hivemind.deploying.connection import Connection, fetch_all_rows
 from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.events import DeployWarning, Notice, Report
+from hivemind.deploying.folder_origins import identify_repository
 from hivemind.deploying.generated_project import (
     describe_detected_settings,
     generate_compose_project,
@@ -184,12 +185,14 @@ def read_project(
         ):
             # Older versions treated the folder of `-f ../compose.yaml` as a host path, so the data is there.
             folder = chosen[0].absolute().parent
+        needs_origins = not is_checkout and any(list_project_bind_mounts(project, folder))
         resolver = ClusterResolver(connection, project.name)
         embedded = embed_local_files(
             drop_build_only_secrets(project),
             folder,
             resolver.resolve,
             folder_name=None if is_checkout else derive_project_name_from_folder(Path(os.path.abspath(folder))),
+            repository=identify_repository(folder) if needs_origins else (),
             open_secret=decrypt,
         )
         embedded = resolver.omit_unsupported_facts(embedded)

@@ -133,7 +133,7 @@ def _find_missing_files(
 ) -> Iterator[str]:
     # Clear `beside`, because its paths would refer to this node's files.
     paths = MountedPaths(replace(project, beside=frozenset()), folder, ExpansionBudget(EXPANSION_CAUSES))
-    homes = resolve(paths.describe(can_copy=False, folder_name=None))
+    homes = resolve(paths.describe(can_copy=False, folder_name=None, repository=()))
     for kind in ("secrets", "configs"):
         for name, item in project.document.get(kind, {}).items():
             if "file" in item and Path(item["file"]) not in given:

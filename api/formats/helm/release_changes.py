@@ -465,7 +465,8 @@ class ReleaseChange:
             options["provenance"] = Provenance(
                 source=source, previous=await load_source_and_rendered_specs(call, self.namespace)
             )
-        return await deploy(call, self.namespace, wanted, secret_variables=variables, owner=self._owner, **options)
+        with call.allow_old_copies(only_if=self._event == "rollback"):
+            return await deploy(call, self.namespace, wanted, secret_variables=variables, owner=self._owner, **options)
 
     def _plan_progress_write(self, progress: ReleaseProgress) -> dict[str, Operation]:
         secret = self._find_release_secret(self._call.state)

@@ -11,13 +11,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import DesiredObjects
+from api.deploy_engine.old_copies import is_never_refused
 from api.dispatch.call import Call
 from api.formats.compose.extensions.routes import EXTENSION
 from api.formats.compose.mounts.facts import MOUNTS_KEY, ProjectFacts, ProjectMount, SourceHome
-from api.resources.name_resolution import get_read_permission
 from api.stacks.mounts.container_paths import map_spec_mounts
 from api.stacks.mounts.moved_backups import map_moved_folders, move_backup_paths
-from api.stacks.mounts.neighbours import MayRead
 from api.stacks.mounts.review import MountReview
 from api.stacks.mounts.verdict import raise_first_refusal
 from api.stacks.mounts.written_files import check_written_files
@@ -40,16 +39,6 @@ class CheckedMounts(Struct, frozen=True):
     records: Sequence[AnyCommand] = ()
 
 
-def make_volume_reader_check(call: Call) -> MayRead:
-    return call.identity.get_allowed_namespaces(get_read_permission("volumes")).holds
-
-
-def is_never_refused(call: Call, stack: str) -> bool:
-    """Return whether the deploy returns to an earlier commit, or is for a preview, whose data is disposable."""
-    run = None if call.identity.run is None else call.state.pipeline_runs.get(call.identity.run.id)
-    return stack in call.state.previews or (run is not None and run.reason == "rollback")
-
-
 async def check_deployed_mounts(
     call: Call,
     stack: str,
@@ -60,7 +49,7 @@ async def check_deployed_mounts(
     is_exempt: bool = False,
 ) -> CheckedMounts:
     """Check the project `compose`, which was translated to `wanted`. Raises Conflict, unless it `is_exempt`."""
-    state, may_read = call.state, make_volume_reader_check(call)
+    state, may_read = call.state, call.may_read_volumes
     is_exempt, is_unprivileged = is_exempt or is_never_refused(call, stack), not call.author.may_grant_node_access
 
     if wanted.refusals:
@@ -81,7 +70,7 @@ async def check_deployed_mounts(
         await raise_first_refusal(call, review)
     warnings = [
         *_describe_shared_folders(mounts or ()),
-        *_describe_replaced_host_paths(mounts or ()),
+        *_describe_replaced_host_paths(review),
         *dict.fromkeys(review.warnings),
         *backups.warnings,
         *await check_written_files(call, stack, wanted, mounts or (), is_exempt=is_exempt),
@@ -117,11 +106,11 @@ def _describe_shared_folders(mounts: Sequence[ProjectMount]) -> list[str]:
     ]
 
 
-def _describe_replaced_host_paths(mounts: Sequence[ProjectMount]) -> list[str]:
-    homes = {mount.source: mount.home for mount in mounts if mount.home is not None and mount.source.startswith("/")}
+def _describe_replaced_host_paths(review: MountReview) -> list[str]:
+    aliases = (each for each in review.wanted.values() if each.volume and each.source.startswith("/"))
     return [
-        f"{source}: its data is in volume {home.address}, so the services get that, and not the files at this host path"
-        for source, home in homes.items()
+        f"{source}: its data is in volume {address}, so the services get that, and not the files at this host path"
+        for source, address in {each.source: each.address for each in aliases if each.host_path != each.source}.items()
     ]
 
 

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from api.http.errors import ApiError
-from api.stacks.mounts import steps
 from api.stacks.mounts.review import MountReview
+from api.views import mount_steps as steps
 from consensus.model.mount_source import join_sub_paths
 
 

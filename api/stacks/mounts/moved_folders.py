@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from api.formats.compose.mounts.facts import MovedPaths, SourceHome
 from api.formats.compose.mounts.recorded import HomeRecord
 from api.http.errors import ApiError, Conflict
-from api.stacks.mounts import steps
 from api.stacks.mounts.review import MountReview, is_written_home
+from api.views import mount_steps as steps
 from consensus.model.mount_source import (
     join_sub_paths,
     list_parents,

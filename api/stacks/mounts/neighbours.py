@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Literal
 
 from msgspec import Struct
 
+from api.admission.old_copies import MayRead
 from api.formats.compose.mounts.facts import MovedPaths, ProjectFacts, ProjectOrigins
 from api.formats.compose.translation import list_stack_specs
 from consensus.model.mount_source import (
@@ -18,13 +19,12 @@ from consensus.model.mount_source import (
     spell_path_source,
 )
 from consensus.model.volume import Volume
+from consensus.queries.volumes.folder_owners import FolderOwners
 from consensus.queries.volumes.host_path_homes import find_home_node
 from consensus.queries.volumes.source_homes import find_machine_node
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 
-MayRead = Callable[[str], bool]
-"""Says whether the user may read the volumes of a namespace."""
 Relation = Literal["same", "renamed", "other"]
 
 
@@ -62,8 +62,8 @@ def map_neighbours(state: State, stack: str, facts: ProjectFacts, may_read: MayR
     if (origins := facts.origins) is None:
         return {}
     moved, found = MovedPaths(origins), dict[str, list[Neighbour]]()
-    written = {mount.source for mount in facts.mounts if not mount.read_only}
-    for other, volume, record in _list_records_from_machine(state, origins.machine):
+    written, owners = {mount.source for mount in facts.mounts if not mount.read_only}, FolderOwners(state)
+    for other, volume, record in list_records_from_machine(state, origins.machine):
         origin, path = record.find_origin(origins.machine), moved.find_source(record)
         if other == stack or origin is None or path is None or not may_read(other):
             continue
@@ -71,6 +71,8 @@ def map_neighbours(state: State, stack: str, facts: ProjectFacts, may_read: MayR
             is_separate = volume is not None and Separation(stack, source) in volume.separations
             if paths_overlap(own, path) and (record.is_written or source in written) and not is_separate:
                 relation = _find_relation(state, stack, origins, moved, other, origin)
+                if relation == "other" and volume is not None and not _owns_folder(owners, volume, origin):
+                    continue
                 neighbour = Neighbour(
                     stack=other,
                     volume=volume,
@@ -83,6 +85,13 @@ def map_neighbours(state: State, stack: str, facts: ProjectFacts, may_read: MayR
     return {source: _drop_outer_copies(origins.paths[source], each) for source, each in found.items()}
 
 
+def _owns_folder(owners: FolderOwners, volume: Volume, origin: SourceOrigin) -> bool:
+    """Return False for a volume whose folder has the live files of another stack, or would get them by sharing."""
+    path = origin.place.path
+    is_live = owners.find_live_folder(origin.machine, path) == path
+    return volume.type in ("hostpath", "folder") or not (is_live or owners.is_second_copy(volume, origin))
+
+
 def _drop_outer_copies(path: str, neighbours: list[Neighbour]) -> list[Neighbour]:
     """Leave out the copies of folders around one that is used in place and contains `path`. They lack its files."""
     live = [each.path for each in neighbours if each.is_in_place and find_relative_path(path, each.path) is not None]
@@ -93,7 +102,7 @@ def _drop_outer_copies(path: str, neighbours: list[Neighbour]) -> list[Neighbour
     ]
 
 
-def _list_records_from_machine(state: State, machine: str) -> Iterator[tuple[str, Volume | None, MountSource]]:
+def list_records_from_machine(state: State, machine: str) -> Iterator[tuple[str, Volume | None, MountSource]]:
     for key in state.find(secondary_indexes.VOLUMES_BY_ORIGIN_MACHINE, machine):
         volume = state.volumes[key]
         yield from ((volume.namespace, volume, each) for each in volume.sources or ())

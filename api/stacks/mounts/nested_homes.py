@@ -7,13 +7,13 @@ from collections.abc import Iterator, Mapping
 
 from api.formats.compose.mounts.facts import ProjectMount, SourceHome
 from api.http.errors import ApiError
-from api.stacks.mounts import steps
 from api.stacks.mounts.container_paths import (
     ContainerPath,
     MountedData,
     make_container_path,
 )
 from api.stacks.mounts.review import MountReview
+from api.views import mount_steps as steps
 from consensus.model.mount_source import (
     find_relative_path,
     is_path_source,

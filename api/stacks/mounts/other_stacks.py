@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 
-from api.formats.compose.mounts.facts import SourceHome
+from api.admission.old_copies import list_overlaps, list_refusals
+from api.formats.compose.mounts.facts import MovedPaths, SourceHome
 from api.http.errors import ApiError
-from api.stacks.mounts import steps
-from api.stacks.mounts.neighbours import Neighbour, is_second_stack_of_project, map_neighbours
-from api.stacks.mounts.review import MountReview
-from consensus.model.mount_source import (
-    find_relative_path,
+from api.stacks.mounts.neighbours import (
+    Neighbour,
+    is_second_stack_of_project,
+    list_records_from_machine,
+    map_neighbours,
 )
+from api.stacks.mounts.review import MountReview
+from api.views import mount_steps as steps
 from consensus.model.namespace import strip_namespace
-from consensus.model.volume import Volume
-from consensus.store import secondary_indexes
 
 
 def check_other_projects(review: MountReview) -> Iterator[ApiError]:
@@ -80,27 +82,35 @@ def _describe(neighbour: Neighbour) -> str:
     return f"volume {strip_namespace(neighbour.volume.name)} of stack {neighbour.stack}"
 
 
+def note_copied_projects(review: MountReview) -> None:
+    """Name the stack whose old files a new home starts with, as after `cp -a` of a project.
+
+    That is not refused, because it is also how a second instance of a project begins.
+    """
+    origins = review.facts.origins
+    new = {source for source, home in review.homes.items() if home and home.volume not in review.volumes}
+    by_sample = {each: source for source in sorted(new) for each in review.facts.get_source(source).samples}
+    if origins is None or not by_sample:
+        return
+    moved = MovedPaths(origins)
+    for stack, volume, record in list_records_from_machine(review.state, origins.machine):
+        if stack == review.stack or volume is None or volume.type != "local" or not review.may_read(stack):
+            continue
+        for source, count in Counter(by_sample[each] for each in record.samples if each in by_sample).items():
+            is_copy = moved.find_source(record) not in (None, origins.paths.get(source))
+            if record.is_written and is_copy and 2 * count > len(record.samples):
+                review.warnings.append(
+                    f"{source} has the files of {record.path} of stack {stack}, but not its written data, which is in"
+                    f" volume {strip_namespace(volume.name)}. If this is that project, deploy it as stack {stack}"
+                )
+
+
 def check_new_host_paths(review: MountReview) -> Iterator[ApiError]:
     """Refuse a host path that is only the old copy of a project folder, whose data lives in a volume."""
     old = {each.host_path for each in review.running.values()}
     paths = sorted({each.host_path for each in review.wanted.values() if each.host_path and not each.volume} - old)
-    for volume, top in _list_copied_node_folders(review) if paths else ():
-        owner = f"volume {strip_namespace(volume.name)} of stack {volume.namespace}"
-        for path in (each for each in paths if not review.is_separate(each, volume)):
-            if find_relative_path(path, top) is not None:
-                ways = [steps.share_volume(volume), steps.separate_source(review.stack, path, volume)]
-                yield steps.make_refusal(f"the host path {path} has only old files, since its data is in {owner}", ways)
-            elif find_relative_path(top, path) is not None and path != "/":
-                review.warnings.append(f"the host path {path} has only an old copy of {top}, whose data is in {owner}")
-
-
-def _list_copied_node_folders(review: MountReview) -> Iterator[tuple[Volume, str]]:
-    """Yield each volume with written data of a folder on a node, and that folder."""
-    for machine in sorted({node.machine for node in review.state.nodes.values() if node.machine}):
-        for volume in map(
-            review.state.volumes.__getitem__, review.state.find(secondary_indexes.VOLUMES_BY_ORIGIN_MACHINE, machine)
-        ):
-            records = (each for each in volume.sources or () if each.is_written and not each.is_former)
-            origins = filter(None, (each.find_origin(machine) for each in records))
-            if volume.type == "local" and review.may_read(volume.namespace):
-                yield from ((volume, each.place.path) for each in origins)
+    yield from (error for _, error in list_refusals(review.state, review.stack, paths, review.may_read))
+    for path, top, volume in list_overlaps(review.state, review.stack, paths, review.may_read):
+        if path != "/":
+            owner = f"volume {strip_namespace(volume.name)} of stack {volume.namespace}"
+            review.warnings.append(f"the host path {path} has only an old copy of {top}, whose data is in {owner}")

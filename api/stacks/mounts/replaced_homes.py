@@ -6,26 +6,30 @@ import shlex
 from collections.abc import Iterator
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from api.formats.compose.mounts.facts import SourceHome
 from api.formats.compose.volume_names import to_named_source
 from api.http.errors import ApiError
 from api.interfaces.next_step import NextStep
-from api.stacks.mounts import steps
 from api.stacks.mounts.container_paths import (
     ContainerPath,
     MountedData,
     find_enclosing_mount,
 )
 from api.stacks.mounts.review import MountReview, is_written_home
+from api.views import mount_steps as steps
 from api.views.stack import FOLDER_LABEL
+from consensus.model.host_path_home import can_have_home
 from consensus.model.mount_source import (
     find_relative_path,
     is_path_source,
     paths_overlap,
 )
 from consensus.model.mounts import BindMount
+from consensus.model.namespace import strip_namespace
 from consensus.model.volume import COMPOSE_NAME_LABEL, Volume
+from consensus.queries.volumes.host_path_homes import list_overlapping_homes
 
 
 class ConditionalRefusal(Struct, frozen=True):
@@ -38,7 +42,12 @@ class ConditionalRefusal(Struct, frozen=True):
 
 
 def check_replaced_homes(review: MountReview) -> Iterator[ApiError]:
-    """Refuse to change a container path from a written home to a new one."""
+    """Refuse to change a container path from a written home to a new one. The refusal names all such paths."""
+    if refusals := list(_list_replacements(review)):
+        yield steps.mention_other_refusals(refusals[0], refusals[1:])
+
+
+def _list_replacements(review: MountReview) -> Iterator[ApiError]:
     for path, new in (*review.wanted.items(), *_list_paths_taken_by_new_mounts(review)):
         old = review.running.get(path)
         if old is None or _shows_same_data(old, new):
@@ -73,7 +82,10 @@ def check_replaced_homes(review: MountReview) -> Iterator[ApiError]:
             problem = (
                 f"{place} has written data in volume {old.address}, and {source} would replace it with other files"
             )
-            yield steps.make_refusal(problem, list(_list_steps_for_replacement(review, old, new, source)))
+            if _can_move_to_host_path(review, old, new):
+                yield steps.make_refusal_with_sequence(problem, _list_steps_to_host_path(review, volume, new.source))
+            else:
+                yield steps.make_refusal(problem, list(_list_steps_for_replacement(review, old, new, source)))
 
 
 def _list_paths_taken_by_new_mounts(review: MountReview) -> Iterator[tuple[ContainerPath, MountedData]]:
@@ -107,6 +119,29 @@ def _has_existing_home(review: MountReview, old: MountedData, new: MountedData) 
     return is_followed or any(each.make_home().address == old.address for each in own)
 
 
+def _can_move_to_host_path(review: MountReview, old: MountedData, new: MountedData) -> bool:
+    """Return whether a host path without written files replaces a whole volume, which nothing else needs."""
+    volume = review.volumes[old.volume]
+    return (
+        new.source.startswith("/")
+        and not (new.volume or old.sub_path)
+        and volume.type == "local"
+        and volume.node_id is not None
+        and can_have_home(new.source)
+        and not list_overlapping_homes(review.state, new.source)
+        and all(each.volume != old.volume for each in review.wanted.values())
+    )
+
+
+def _list_steps_to_host_path(review: MountReview, volume: Volume, path: str) -> list[NextStep]:
+    text = f"Move the live files to {path}, which must exist on the volume's node."
+    return [
+        steps.bind_source(review.stack, path, SourceHome(strip_namespace(volume.name))),
+        replace(steps.share_volume(volume), text=text),
+        steps.separate_source(review.stack, path, volume),
+    ]
+
+
 def _list_steps_for_replacement(
     review: MountReview, old: MountedData, new: MountedData, source: str
 ) -> Iterator[NextStep]:
@@ -115,9 +150,11 @@ def _list_steps_for_replacement(
     is_other_shape = review.facts.get_source(source).kind == "file" and not old.sub_path
     # If the user has moved that folder, its volume leads nowhere.
     is_own_folder = bool(old.host_path) and review.volumes[old.volume].node_id == review.own_node
+    # A binding alone would leave the host path itself without the files.
+    can_bind = new.source.startswith(".") or (is_named and not old.sub_path)
     if not review.knows_sources:
         yield steps.ask_person("Restore the mount, or deploy with version 0.9.0 or later of the command line.")
-    elif is_needed or is_own_folder or is_other_shape or not (new.source or (is_named and not old.sub_path)):
+    elif is_needed or is_own_folder or is_other_shape or not can_bind:
         yield steps.ask_person("Restore the mount as it was.")
     else:
         yield steps.bind_source(review.stack, source, SourceHome(old.volume, old.sub_path))
@@ -150,7 +187,9 @@ def list_conditional_refusals(review: MountReview) -> Iterator[ConditionalRefusa
             yield ConditionalRefusal(steps.make_refusal(problem, ways), volume, old.sub_path)
         elif covered is None and find_relative_path(new.address, old.address):
             # The user may have moved the files down into that subfolder, which the volume has not seen.
-            ways = [bind, steps.bind_source(review.stack, new.source, SourceHome(new.volume, new.sub_path))]
+            narrow = steps.bind_source(review.stack, new.source, SourceHome(new.volume, new.sub_path))
+            text = f"Start {new.source} without those files, in the empty folder {new.address}."
+            ways = [bind, replace(narrow, text=text)]
             yield ConditionalRefusal(steps.make_refusal(problem, ways), volume, old.sub_path, new.sub_path)
 
 

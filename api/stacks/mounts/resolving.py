@@ -5,11 +5,11 @@ from __future__ import annotations
 import trio
 from msgspec.structs import replace
 
+from api.deploy_engine.old_copies import is_never_refused
 from api.dispatch.call import Call
 from api.formats.compose.mounts.facts import ProjectFacts, ResolvedMounts
 from api.formats.compose.mounts.layout import resolve_homes
 from api.formats.compose.translation import describe_surroundings
-from api.stacks.mounts.checking import is_never_refused, make_volume_reader_check
 from api.stacks.mounts.neighbours import map_neighbours, map_shared_sources
 from api.stacks.mounts.review import MountReview
 from api.stacks.mounts.verdict import raise_first_refusal
@@ -22,7 +22,7 @@ async def resolve_project_mounts(call: Call, stack: str, facts: ProjectFacts) ->
 
     Nothing is stored. The deploy repeats the checks, and records the homes.
     """
-    state, may_read, may_share = call.state, make_volume_reader_check(call), call.author.may_grant_node_access
+    state, may_read, may_share = call.state, call.may_read_volumes, call.author.may_grant_node_access
     is_exempt, is_recorded = facts.adopts or is_never_refused(call, stack), state.feature_level >= SOURCE_HOMES
 
     def resolve() -> tuple[ResolvedMounts, MountReview]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from api.admission.old_copies import MayRead
 from api.formats.compose.mounts.facts import ProjectFacts, ProjectMount, SourceHome
 from api.formats.compose.mounts.recorded import RecordedHomes
 from api.formats.compose.translation import list_stack_specs
@@ -14,7 +15,6 @@ from api.stacks.mounts.container_paths import (
     map_project_mounts,
     map_spec_mounts,
 )
-from api.stacks.mounts.neighbours import MayRead
 from consensus.model.mount_source import (
     Separation,
 )

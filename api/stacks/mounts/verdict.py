@@ -9,10 +9,11 @@ import trio
 
 from api.dispatch.call import Call
 from api.http.errors import ApiError
-from api.stacks.mounts import folders_in_place, moved_folders, nested_homes, other_stacks, replaced_homes
+from api.stacks.mounts import folders_in_place, moved_folders, namesakes, nested_homes, other_stacks, replaced_homes
 from api.stacks.mounts.review import MountReview
 from consensus.model.volume import Volume
 from runtime.volumes.gateway import LIST_FILES, FileRequest
+from runtime.volumes.mounting.host_paths import FIND_PATHS
 from runtime.volumes.results import PathMissing, PathRefused, VolumeNotHere
 
 _MAX_LISTINGS = 100
@@ -20,8 +21,17 @@ _MAX_LISTINGS = 100
 
 async def raise_first_refusal(call: Call, review: MountReview) -> None:
     """Raise the review's first refusal, if any. Also raises the error of a node that cannot be asked."""
+    # First, because the steps of the other refusals assume that the stack is this project's.
+    suspicions = await trio.to_thread.run_sync(lambda: list(islice(namesakes.list_suspicions(review), _MAX_LISTINGS)))
+    if (certain := next((each for each in suspicions if each.folder is None), None)) is not None:
+        raise certain.error
     if (refusal := await trio.to_thread.run_sync(lambda: next(_list_refusals(review), None))) is not None:
         raise refusal
+    for folder, error in {each.folder: each.error for each in reversed(suspicions) if each.folder}.items():
+        assert review.own_node is not None
+        # Only users with access to nodes may learn which paths exist there.
+        if not call.author.may_grant_node_access or await call.deps.nodes.call(review.own_node, FIND_PATHS, [folder]):
+            raise error
     doubts = await trio.to_thread.run_sync(
         lambda: list(islice(replaced_homes.list_conditional_refusals(review), _MAX_LISTINGS))
     )
@@ -43,6 +53,7 @@ def _list_refusals(review: MountReview) -> Iterator[ApiError]:
     yield from other_stacks.check_new_host_paths(review)
     yield from folders_in_place.check_copies_of_folders_in_place(review)
     replaced_homes.note_left_homes(review)
+    other_stacks.note_copied_projects(review)
 
 
 async def _has_files(call: Call, volume: Volume, path: str, *, if_file: bool = False) -> bool:

@@ -21,8 +21,8 @@ from api.dispatch.call import Call
 from api.formats.compose.mounts.facts import ProjectMount
 from api.http.errors import DecisionNeeded
 from api.interfaces.next_step import FOLLOW_THE_STEPS, NextStep
-from api.stacks.mounts import steps
 from api.stacks.mounts.container_paths import ContainerPath, make_container_path, map_spec_mounts
+from api.views import mount_steps as steps
 from api.views.stack import LABEL
 from consensus.model.mount_source import find_relative_path, join_sub_paths, list_parents, spell_path_source
 from consensus.model.mounts import DataMount, normalize_path

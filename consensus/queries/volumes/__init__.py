@@ -8,6 +8,7 @@ data_transfers.py         decides which newly mounted volumes are filled with th
 databases.py              queries about managed PostgreSQL databases: WAL streaming, WAL archives and major versions
 durable_responses.py      routes with `durable_responses`, which delay a response until its writes are on a mirror
 failover_losses.py        describes the writes that a failover left on the former writer, for one alert per stack
+folder_owners.py          decides which stack has the live files of a folder that several were deployed from
 folder_shares.py          decides whether a volume can be replaced by the folder that it was made from
 host_path_homes.py        decides on which node an app or job must run because of its host paths
 host_path_moves.py        plans which users of a host path follow it to another node

@@ -84,7 +84,7 @@ def list_mounting_specs(state: State, volume: str) -> list[WorkloadSpec]:
 
 def locate_folder(state: State, volume: Volume, node_id: str | None = None) -> SharedFolder:
     """Return the folder of a volume's sources on `node_id`, or on the only node that has one. Raises NotShareable."""
-    name, stack, sources = strip_namespace(volume.name), volume.namespace, list_current_sources(volume)
+    name, stack, sources = strip_namespace(volume.name), volume.namespace, _list_sources_to_share(volume)
     by_node: dict[str, list[tuple[MountSource, SourceOrigin]]] = {}
     for source in sources:
         for origin in source.origins:
@@ -122,6 +122,14 @@ def locate_folder(state: State, volume: Volume, node_id: str | None = None) -> S
         parts=tuple(sorted(path for path in parts if not any(find_relative_path(path, each) for each in parts))),
         origins=tuple(origin for _, origin in located),
     )
+
+
+def _list_sources_to_share(volume: Volume) -> list[MountSource]:
+    """Return the host path that was bound to the whole volume after its folder's last deploy, or else the folders."""
+    located = [each for each in list_current_sources(volume) if each.origins]
+    if located and located[-1].path.startswith("/") and not located[-1].sub_path:
+        return located[-1:]
+    return [each for each in located if not each.path.startswith("/")] or located
 
 
 def _find_root(source: MountSource, origin: SourceOrigin) -> str | None:

@@ -27,6 +27,7 @@ from consensus.model.mounts import VolumeMount, mount_paths, normalize_path
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import Volume
 from consensus.queries.alert_reconciliation import ObservedProblem
+from consensus.queries.volumes.folder_owners import FolderOwners, is_same_place
 from consensus.queries.volumes.folder_shares import list_current_sources, list_mounting_specs
 from consensus.queries.volumes.source_homes import find_machine_node
 from consensus.store.state import State
@@ -98,9 +99,7 @@ def _sort_key(home: Home) -> tuple[bool, float, str]:
 def _are_of_different_projects(one: Home, other: Home) -> bool:
     assert one.origin is not None
     assert other.origin is not None
-    first, second = one.origin.project, other.origin.project
-    is_same_folder = first.path == second.path or (first.identity != "" and first.identity == second.identity)
-    return one.stack != other.stack and not is_same_folder
+    return one.stack != other.stack and not is_same_place(one.origin.project, other.origin.project)
 
 
 def _is_intended(one: Home, other: Home) -> bool:
@@ -110,6 +109,15 @@ def _is_intended(one: Home, other: Home) -> bool:
 def map_split_problems(state: State, splits: Sequence[Split]) -> dict[str, ObservedProblem]:
     """Return one problem for each volume that is in a mounted split, by the volume's key."""
     problems: dict[str, ObservedProblem] = {}
+    owners = FolderOwners(state)
+    # The separate data of a project's second stack must not be merged into the folder.
+    splits = [
+        split
+        for split in splits
+        if not any(
+            each.origin and owners.is_second_copy(each.volume, each.origin) for each in (split.inner, split.outer)
+        )
+    ]
     for split in splits:
         inner, outer = split.inner, split.outer
         subject = (outer if inner.is_in_place else inner).volume.name

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import posixpath
+import shlex
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Collection, Iterator
 from contextlib import ExitStack, asynccontextmanager
@@ -144,6 +145,13 @@ def _require_not_moved(origin: SourceOrigin, folder: SharedFolder) -> None:
     path = origin.place.path
     # Editors replace a file to save it, so a file is recognised by its project.
     place = origin.project if os.path.isfile(path) else origin.place
+    is_host_path = origin.place == origin.project and not place.identity
+    if is_host_path and (real := os.path.realpath(path)) != path:
+        raise VolumeError(f"{path} on node {folder.node_id} is a link: mount {real} instead, and deploy again")
+    if is_host_path and not os.path.exists(path):
+        raise VolumeError(
+            f"node {folder.node_id} has no {path}: run `mkdir -p {shlex.quote(path)}` there, and try again"
+        )
     if os.path.realpath(path) != path or not _is_in_place(place):
         raise VolumeError(
             f"{path} on node {folder.node_id} was moved, deleted or replaced since the last deploy. Move it back, or"

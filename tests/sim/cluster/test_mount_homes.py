@@ -203,7 +203,9 @@ def test_a_new_mount_covers_a_folder_of_a_home_only_if_that_has_no_files(shop):
 
 
 def test_a_mount_is_narrowed_without_a_decision_only_to_a_subfolder_with_files(shop):
-    follow_first_step(shop, deploy(shop, "./data/app:/d", code=ExitCode.CONFLICT))
+    output = deploy(shop, "./data/app:/d", code=ExitCode.CONFLICT)
+    assert "Step 2: Start ./data/app without those files" in output
+    follow_first_step(shop, output)
     (uploads := shop.locate_new("web", "/d") / "uploads").mkdir()
     (uploads / "photo").write_text("written")
     for source, path in (("./data/app", "/"), ("./data/app/uploads", "/uploads")):

@@ -6,6 +6,7 @@ import posixpath
 import re
 import shlex
 import shutil
+import subprocess
 import tarfile
 from pathlib import Path
 
@@ -231,9 +232,10 @@ def test_no_alert_about_a_second_stack_of_a_project_or_an_unmounted_or_separated
     server.release("staging", "../shared:/shared")
     server.record("staging", volume, "../shared", project="one")
     server.release_shared("two")
-    assert all("stack two" in each for each in server.wait_for_splits(2))
+    (message,) = server.wait_for_splits(1)
+    assert ("stack two" in message, "stack staging" in message) == (True, False)
     server.run("stack", "rm", "staging")
-    server.follow(server.wait_for_splits(1)[0], "volume separate")
+    server.follow(message, "volume separate")
     server.wait_for_splits(0)
 
 
@@ -557,6 +559,8 @@ def test_the_stacks_move_to_a_copy_of_their_shared_folder_and_stay_there_in_a_ro
 def test_another_machine_or_a_clone_without_the_files_reaches_a_shared_folder(start):
     server = start()
     old, _ = copy_shared_projects(server)
+    for words in (("init",), ("remote", "add", "origin", "https://git.example/team/one")):
+        subprocess.run(["git", *words], cwd=server.root / "one", check=True, capture_output=True)
     server.machine = "laptop"
     server.release("one", "../media:/shared")
     server.machine = "machine-1"

@@ -46,6 +46,7 @@ def embed_local_files(
     *,
     copies: bool = True,
     folder_name: str | None = None,
+    repository: tuple[str, ...] = (),
     get_access: Callable[[Path], FileAccess] = read_mode_and_owner,
     open_secret: Callable[[Path, bytes], bytes] = lambda file, data: data,
 ) -> Project:
@@ -53,8 +54,8 @@ def embed_local_files(
 
     Local files are those inside `folder`, and those that the project names by a relative path. `resolve` returns the
     homes of the bind mounts. `copies` says whether the caller can copy files into volumes. `folder_name` is the stack
-    name that the folder's name gives; without it, the facts have no origins. `open_secret` receives a secret's path and
-    contents, and returns the secret's value.
+    name that the folder's name gives; without it, the facts have no origins. `repository` goes into those.
+    `open_secret` receives a secret's path and contents, and returns the secret's value.
 
     Raises:
         ComposeError: a file cannot be read or is too large, or a variable is missing.
@@ -63,7 +64,7 @@ def embed_local_files(
         project = _expand_project_volumes_from(project)
         allowance = ExpansionBudget(EXPANSION_CAUSES)
         paths = MountedPaths(project, folder, allowance)
-        facts = paths.describe(can_copy=copies, folder_name=folder_name)
+        facts = paths.describe(can_copy=copies, folder_name=folder_name, repository=repository)
         homes = resolve(facts) if facts.mounts else {}
         project = _rename_volumes_with_keys_of_homes(project, {home.volume for home in homes.values()})
         embedded = _FileEmbedder(project, folder, paths, homes, allowance, get_access, open_secret).embed_project()

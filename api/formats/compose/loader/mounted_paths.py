@@ -68,7 +68,7 @@ class MountedPaths:
                     self._paths |= {source: Path(mount["source"])} if is_local(project, folder, mount) else {}
         self._written = {self._paths.get(mount.source) for mount in self._mounts if not mount.read_only}
 
-    def describe(self, *, can_copy: bool, folder_name: str | None) -> ProjectFacts:
+    def describe(self, *, can_copy: bool, folder_name: str | None, repository: tuple[str, ...]) -> ProjectFacts:
         """Return the facts about the mounts, with their origins unless `folder_name` is None."""
         return ProjectFacts(
             folder=_to_posix(self._folder),
@@ -77,7 +77,7 @@ class MountedPaths:
             declared=[key.lower() for key in self._project.document.get("volumes", {})],
             can_copy=can_copy,
             adopts=self._project.adoption is not None,
-            origins=None if folder_name is None or not self._paths else self._read_origins(folder_name),
+            origins=None if folder_name is None or not self._paths else self._read_origins(folder_name, repository),
         )
 
     def list_embeddable_contents(self, folder: Path) -> list[Path] | None:
@@ -116,7 +116,7 @@ class MountedPaths:
         steps = (each for each in (path, *path.parents) if not self._folder.is_relative_to(each))
         return next((spell_path_source(make_relative(it, self._folder)) for it in steps if os.path.islink(it)), "")
 
-    def _read_origins(self, folder_name: str) -> ProjectOrigins:
+    def _read_origins(self, folder_name: str, repository: tuple[str, ...]) -> ProjectOrigins:
         project = Path(os.path.realpath(self._folder))
         paths = {source: Path(os.path.realpath(path)) for source, path in self._paths.items()}
         seen = {each for path in (project, *paths.values()) for each in (path, *path.parents)}
@@ -125,6 +125,7 @@ class MountedPaths:
             machine=read_machine_id(),
             project=_to_posix(project),
             name=folder_name,
+            repository=repository,
             paths={source: _to_posix(path) for source, path in paths.items()},
             identities={_to_posix(each): read_file_identity(each) for each in sorted(seen) if os.path.exists(each)},
         )

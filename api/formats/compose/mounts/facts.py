@@ -94,6 +94,7 @@ class ProjectOrigins(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         paths: the path of each source.
         identities: for each of these paths and their parents that exists, and for some entries near the top of each,
             its inode and birth time, or "".
+        repository: digests that identify the project's place in its git repository, if it is in one.
     """
 
     machine: Identifier
@@ -101,6 +102,7 @@ class ProjectOrigins(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     name: str = ""
     paths: dict[SourcePath, AbsolutePath] = {}
     identities: dict[AbsolutePath, Identifier] = {}
+    repository: Samples = ()
 
     def describe_place(self, path: str) -> Place:
         nearest, rest = next((each for each in list_parents(path) if each[0] in self.identities), (path, ""))
@@ -108,7 +110,13 @@ class ProjectOrigins(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
     def make_origin(self, source: str, stack: str) -> SourceOrigin:
         place, project = self.describe_place(self.paths[source]), self.describe_place(self.project)
-        return SourceOrigin(machine=self.machine, place=place, project=project, names_stack=stack == self.name)
+        return SourceOrigin(
+            machine=self.machine,
+            place=place,
+            project=project,
+            names_stack=stack == self.name,
+            repository=self.repository,
+        )
 
 
 class MovedPaths:

@@ -127,6 +127,25 @@ class Model:
                 stack.bindings[source] = self._locate(stack, old.source)
                 return
 
+    def move_to_host_path(self, stack: Stack, path: PurePosixPath) -> None:
+        """Move the data that a host path is bound to into that path. Its former source leads there from now on."""
+        if (old := stack.bindings.pop(path, None)) is None:
+            return
+        move = Move(old, path)
+        for row in self.rows:
+            row.path = move.apply(row.path) if row.stack is stack else row.path
+        stack.bindings = {new: move.apply(each) for new, each in stack.bindings.items()}
+        stack.bindings[VOLUMES / old.name if old.is_relative_to(VOLUMES) else old] = path
+        self._splits |= {path for each in self._splits if overlap(each, old)}
+
+    def check_shared_stack(self, stack: Stack, uses: list[Use]) -> None:
+        """Raise Violation if `uses` are to share the data of a project's second stack, and not of its first."""
+        firsts = [each for each in self.stacks.values() if _are_twins(stack, each) and not each.is_second_name]
+        owned = {use.source for each in firsts for use in each.uses if use.machine == "server" and not use.is_read_only}
+        wanted = {use.source for use in stack.history if any(overlap(use.source, each.source) for each in uses)}
+        if wanted and wanted <= owned and not self._old_names:
+            raise Violation("advice-works", f"sharing would put the data of {stack.name} into its first stack's folder")
+
     def lose_node(self, node: int) -> None:
         """A service may fail over without its host path."""
         for row in self.rows:

@@ -47,6 +47,7 @@ _MAX_ATTEMPTS = 10
 _OTHER_DEPLOY = re.compile(r"first deploy stack (\S+) again")
 _GRANT = re.compile(r"`hivemind (owner set pipeline [^`]+ --node-power)`")
 """The command that lets a git stack mount folders of a node."""
+_TO_HOST_PATH = re.compile(r"Move the live files to (/\S+),")
 _OUTAGE_S = 20
 _TIMEOUT_S = 45
 
@@ -197,6 +198,8 @@ class Site:
                     raise Violation("advice-works", f"the deploy is still refused: {done.stderr}")
                 refusals.append(steps)
                 possible = [each for each in steps if self._can_follow(each, project, uses)]
+                if self._has_joined and any(_TO_HOST_PATH.match(each["text"]) for each in steps):
+                    possible = possible[-1:]  # Only reads are redirected to the disks of the other nodes.
                 for step in _choose_alternative(possible, choice):
                     self._follow(step, project, uses)
         else:
@@ -267,7 +270,11 @@ class Site:
                 self.model.bind(stack, self._parse_source(project, uses, source), uses)
             case ["volume", "separate" | "bind", _, source, *_]:
                 self.model.separate(stack, self._parse_source(project, uses, source))
-            case ["volume", "share", *_]:
+            case ["volume", "share", *_] if found := _TO_HOST_PATH.match(step["text"]):
+                self.model.move_to_host_path(stack, self.machines.to_server_path(found[1]))
+            case ["volume", "share", _, "-n", owner]:
+                if self.model.stacks[owner].project != project.key:
+                    self.model.check_shared_stack(self.model.stacks[owner], uses)
                 self.model.in_place |= {use.source for use in uses if use.spelled.startswith((".", "/"))}
         self._require(*words)
         for each in self.model.stacks.values():

@@ -26,6 +26,11 @@ DECISIONS = [
     (f"{DATA}; rm a; mv a ./data ./storage; deploy a laptop bind", "volume bind"),
     (f"{DATA}; mount a db rows:/d; deploy a server bind; deploy a git", "volume bind"),
     (f"{DATA}; mount a db /media:/d; deploy a laptop separate; deploy a server", "volume separate"),
+    (
+        f"{DATA}; mount a db /media:/d; deploy a laptop bind; mount b web /media:/m; deploy b server; deploy a git",
+        "volume bind, volume share",
+    ),
+    (f"{SHARED}; name a 0-staging; deploy a server; deploy b server share; deploy a server", "volume share"),
     (f"{DATA}; mount a web ./data:/w; deploy a server; mount a db ./other:/d; deploy a server", "old mount"),
     (
         f"{DATA}; mount a web ./logs:/l; deploy a server; mv a ./logs ./data/logs; deploy a server",

@@ -561,6 +561,8 @@ type ProjectOrigins struct {
 	// Identities: for each of these paths and their parents that exists, and for some entries near the top of each, its
 	// inode and birth time, or "".
 	Identities map[string]string `json:"identities,omitempty"`
+	// Repository: digests that identify the project's place in its git repository, if it is in one.
+	Repository []string `json:"repository,omitempty"`
 }
 
 // DeployedObject is part of what PUT /stacks/{stack_name} returns. One object of a deploy, and its change: create,
