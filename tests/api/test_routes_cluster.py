@@ -229,6 +229,7 @@ async def test_cluster_token_alerts_metrics(admin: Any, world: Any) -> None:
             "status": "active",
             "created_at": "1970-01-01T00:00:00Z",
             "acknowledged_by": None,
+            "summary": "",
             "acknowledged_at": None,
             "title": "Notice",
             "cause": None,

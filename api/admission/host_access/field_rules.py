@@ -241,7 +241,7 @@ RULES: Mapping[type[Struct], Mapping[str, FieldAccessRule]] = {
     ),
     Separation: _map_fields_to_rule(UNRESTRICTED, "stack source"),
     # A client reports them. A node acts on one only in `volume share`, which needs node access.
-    SourceOrigin: _map_fields_to_rule(UNRESTRICTED, "machine place project names_stack is_unprivileged"),
+    SourceOrigin: _map_fields_to_rule(UNRESTRICTED, "machine place project names_stack is_unprivileged repository"),
     Place: _map_fields_to_rule(UNRESTRICTED, "path identity rest"),
     # The cluster records these digests, which can only make it skip a migration of the volume's own namespace.
     MigrationRecord: _map_fields_to_rule(UNRESTRICTED, "migration database versions"),
