@@ -44,6 +44,10 @@ def make_deploy_record(
     if run is not None:
         commit = "" if run.commit is None else run.commit.hash
         source = DeploySource(kind="git", commit=commit, pipeline=run.pipeline, run_id=run.id)
+        config = plan.state.pipelines[run.pipeline].spec.stack_config
+        # A rollback may have used the location of an earlier deploy.
+        if config is not None and run.reason != "rollback" and plan.state.feature_level >= STORED_DECISIONS:
+            source = replace(source, path=config.path, files=tuple(config.files))
     person = Person(user_id=identity.user_id, key_id=identity.key_id or "")
     settings = plan.wanted.settings if plan.state.feature_level >= STORED_DECISIONS else None
     secrets = [] if settings is None else find_referenced_secrets(plan.state, plan.stack, settings)

@@ -32,8 +32,10 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.job import Job
+from consensus.model.moment import NEVER, Moment
 from consensus.model.namespace import strip_namespace
 from consensus.model.secret import Secret
+from consensus.model.secret_and_config_versions import make_version_row_key
 from consensus.model.stack_deploy import StackDeploy
 from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.queries.apps.first_start import find_monitoring_end_s
@@ -190,8 +192,8 @@ def find_stack_files_secret(state: State, stack: str) -> Secret | None:
     return None if row is None or row.labels.get(LABEL) != stack else row
 
 
-def _list_last_deployments(state: State, apps: Sequence[App], stored_at_s: float) -> list[Deployment]:
-    """Return each app's newest deployment, omitting those that predate the stack's current files (`stored_at_s`).
+def _list_last_deployments(state: State, apps: Sequence[App], stored: Moment) -> list[Deployment]:
+    """Return each app's newest deployment, omitting those that predate the stack's current files (`stored`).
 
     The cutoff is needed because a deploy that reverts a failed change starts no deployment, but still clears the
     failure.
@@ -210,10 +212,10 @@ def _list_last_deployments(state: State, apps: Sequence[App], stored_at_s: float
         if deployment.status is DeploymentStatus.FAILED and not has_failed:
             # The failure was dismissed, and the app has the new version. Only its replicas show whether that works.
             return False
-        if deployment.created_at_s >= stored_at_s or deployment.status in _IN_PROGRESS_STATUSES:
+        if not stored.is_after(deployment.creation) or deployment.status in _IN_PROGRESS_STATUSES:
             return True
         # A deploy does not interrupt a running deployment whose target also matches the new files.
-        ended_later = deployment.completed_at_s is None or deployment.completed_at_s > stored_at_s
+        ended_later = deployment.completed_at_s is None or deployment.completed_at_s > stored.at_s
         return ended_later and has_failed
 
     return [each for _, each in sorted(newest.items()) if is_current(each)]
@@ -427,18 +429,21 @@ class LazyStackView:
         return self._state.stack_deploys[keys[-1]] if keys else None
 
     @cached_property
-    def _files_stored_at_s(self) -> float:
+    def _files_stored(self) -> Moment:
         if self._failure is not None:
             # A rollback stores the earlier files again, which must not hide the failure.
-            return self._failure.began_at_s
+            return Moment(self._failure.began_at_s)
         files = find_stack_files_secret(self._state, self.name)
-        return 0.0 if files is None else files.updated_at_s
+        if files is None:
+            return NEVER
+        version = self._state.secret_versions[make_version_row_key(files.name, files.version)]
+        return Moment(files.updated_at_s, version.created_index)
 
     @cached_property
     def _latest_app_deployments(self) -> list[Deployment]:
-        return _list_last_deployments(self._state, self._apps, self._files_stored_at_s)
+        return _list_last_deployments(self._state, self._apps, self._files_stored)
 
     @cached_property
     def _deployed_at_s(self) -> float:
         rows: list[Deployment | App | Job] = [*self._latest_app_deployments, *self._members]
-        return max(self._files_stored_at_s, *(each.created_at_s for each in rows))
+        return max(self._files_stored.at_s, *(each.created_at_s for each in rows))

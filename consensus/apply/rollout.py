@@ -207,6 +207,7 @@ def begin_deployment(draft: Draft, app: App, deployment: Deployment) -> Deployme
         deployment,
         status=DeploymentStatus.IN_PROGRESS,
         started_at_s=draft.time_s,
+        started_index=draft.moment_index,
         step_at_s=draft.time_s,
         old_revision=app.revision,
         new_revisions=revisions,

@@ -53,6 +53,7 @@ def _make_task(draft: Draft, app: App, slot: int, revision: int) -> Task:
         generation=app.generation,
         created_at_s=draft.time_s,
         bound_to=app.places.get(slot, ""),
+        created_index=draft.moment_index,
     )
 
 

@@ -120,7 +120,7 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
         stopped_at_s: when a replaced replica last finished stopping; 0 if none has, and below feature level 6.
         serving_at_rollback: by revision, the replicas that were receiving requests when the rollback began. These
             counts cap the share of requests that goes to the revisions being rolled back. Empty below feature level 8.
-        created_index: see `Moment`.
+        created_index, started_index: see `Moment`.
         revision_at_creation: the app's revision when the deployment was created; 0 below feature level 9.
         triggers: see `CreateDeployment`.
     """
@@ -160,6 +160,7 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
     stopped_at_s: float = 0.0
     serving_at_rollback: tuple[RevisionReplicaCount, ...] = ()
     created_index: int = 0
+    started_index: int = 0
     revision_at_creation: int = 0
     triggers: dict[str, int] = field(default_factory=dict)
 

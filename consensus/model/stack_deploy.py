@@ -66,6 +66,7 @@ class DeploySource(Struct, frozen=True, kw_only=True, omit_defaults=True):
         settings: for a settings change, the names of the changed settings. The other fields then describe the code that
             is running.
         keeps_secrets: whether a rollback leaves all secrets at their current values.
+        path, files: those of the run's `PipelineStack`. `path` is None without a run, and below feature level 9.
     """
 
     kind: SourceKind = "files"
@@ -76,6 +77,8 @@ class DeploySource(Struct, frozen=True, kw_only=True, omit_defaults=True):
     restores: int = 0
     settings: tuple[str, ...] = ()
     keeps_secrets: bool = False
+    path: str | None = None
+    files: tuple[str, ...] = ()
 
 
 class SavedDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -224,6 +224,7 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
             The network container `NETWORK_HOLDER` is included while `status` does not have the replica's address.
         migration: what the task adds to the migration records when it starts; None unless it is a placed migration.
         failover_from: the lost node whose host paths the replica may leave behind; "" if it must wait for them.
+        created_index: see `Moment`; only a replica has it.
     """
 
     id: str
@@ -244,6 +245,7 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
     first_served_at_s: float | None = None
     migration: MigrationRun | None = None
     failover_from: str = ""
+    created_index: int = 0
 
     def with_health_for_service(self, service: str) -> Task:
         """Return a copy of the task whose service health is only the check result for `service`.

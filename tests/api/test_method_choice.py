@@ -37,7 +37,9 @@ def choose(root, stored, *, rollback_to=None, is_edited=False, preview_of=None, 
     deployed = DeployedCommit(commit=Commit(), at_s=1.0, objects={})
     pipeline = Pipeline(name="shop", namespace="shop", spec=spec, deployed=deployed, updated_at_s=2.0 * is_edited)
     run = SimpleNamespace(reason="push" if rollback_to is None else "rollback", commit=Commit(hash="a" * 40))
-    methods = SimpleNamespace(find_current=lambda: stored, find_for_commit=lambda _: rollback_to)
+    methods = SimpleNamespace(
+        find_current=lambda: stored, find_for_commit=lambda _: rollback_to, find_source=lambda _: None
+    )
     return choose_deploy_method(
         replace(pipeline, preview_of=preview_of), run, root, methods, names_compose_file=False, has_build_method=is_set
     )

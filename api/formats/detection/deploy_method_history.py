@@ -9,7 +9,7 @@ from api.views.stack import find_stack_files_secret
 from consensus.model.app_spec import HOOK_LABEL, RELEASE_LABEL
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_checkpoint import ReplacedObjects
-from consensus.model.stack_deploy import StackDeployStatus
+from consensus.model.stack_deploy import DeploySource, StackDeployStatus
 from consensus.model.stack_rendering import BuildMethod
 from consensus.model.stack_settings import StackSettings
 from consensus.queries.apps.unresolved_secret_references import OpenSecret
@@ -55,6 +55,12 @@ class DeployMethodHistory:
             return ""
         stored = "" if objects.rendering is None else objects.rendering.source.method
         return stored or self._infer_method_from_files(objects.files_version)
+
+    def find_source(self, commit: str) -> DeploySource | None:
+        """Return the source of the commit's last successful deploy that has recorded where its files were."""
+        rows = (row for row in list_deploys(self._state, self._stack) if row.status is StackDeployStatus.SUCCEEDED)
+        sources = [row.source for row in rows if row.source.commit == commit and row.source.path is not None]
+        return sources[-1] if sources else None
 
     def _list_successful_deploys(self) -> list[tuple[str, ReplacedObjects]]:
         """Return the commit and the objects of each successful deploy, the newest first."""

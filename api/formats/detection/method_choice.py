@@ -5,6 +5,7 @@ A push keeps the stack's stored method. Only an explicit decision by a user chan
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 from msgspec import Struct
@@ -16,6 +17,7 @@ from api.formats.detection.project_folder import DetectionError, open_checkout_f
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import PipelineRun
 from consensus.model.pipeline_stack import IgnoredFile, PipelineStack
+from consensus.model.stack_deploy import DeploySource
 from consensus.model.stack_rendering import BuildMethod
 
 
@@ -56,6 +58,8 @@ def choose_deploy_method(
     """
     config = pipeline.spec.stack_config
     assert config is not None
+    if run.reason == "rollback" and run.commit is not None and not _has_configured_paths(root, config):
+        config = _restore_location(config, stored.find_source(run.commit.hash))
     if is_set := has_build_method and config.format in ("auto", "dockerfile") and not config.files:
         config = replace(config, format="dockerfile")
     method: BuildMethod = stored.find_current() if config.format == "auto" else config.format
@@ -95,6 +99,17 @@ def choose_deploy_method(
         advice = "" if pipeline.preview_of is None else f"; after the merge, confirm that with {command}"
         return MethodChoice(replace(config, format=detected), warning=f"{change}, so it is built as {detected}{advice}")
     raise MethodChanged(f"{change}, which would replace its services: bring the files back, or confirm with {command}")
+
+
+def _has_configured_paths(root: Path, config: PipelineStack) -> bool:
+    return all(os.path.lexists(root / config.to_repository_path(name)) for name in (".", *config.files))
+
+
+def _restore_location(config: PipelineStack, source: DeploySource | None) -> PipelineStack:
+    """Return `config` with the folder and the files that an earlier deploy used, if they are known."""
+    if source is None or source.path is None:
+        return config
+    return replace(config, path=source.path, files=list(source.files))
 
 
 def _has_newly_configured_files(pipeline: Pipeline, method: Format) -> bool:

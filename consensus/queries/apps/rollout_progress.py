@@ -7,6 +7,7 @@ from msgspec import Struct
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.model.deployment import Deployment, RevisionReplicaCount, compute_replicas_per_revision
+from consensus.model.moment import Moment
 from consensus.model.task import Task, TaskState
 from consensus.model.update_strategy import ABTesting, BlueGreen, RollingUpdate
 from consensus.queries.apps.dependencies import is_completion_awaited, list_awaited_apps, will_never_serve
@@ -60,7 +61,8 @@ def _list_desired_tasks(state: State, app: App, deployment: Deployment) -> list[
 
 
 def _predates_deployment(task: Task, deployment: Deployment) -> bool:
-    return deployment.in_place and task.created_at_s < (deployment.started_at_s or 0.0)
+    start = Moment(deployment.started_at_s or 0.0, deployment.started_index)
+    return deployment.in_place and start.is_after(Moment(task.created_at_s, task.created_index))
 
 
 def find_serving_since_s(task: Task, wall_s: float) -> float:

@@ -14,7 +14,7 @@ from api.routes import stack_deploys
 from consensus.apply import stack_deploy
 from consensus.commands import AdvanceStackDeploy
 from consensus.log import feature_levels
-from consensus.queries.apps import secret_and_config_rollouts
+from consensus.queries.apps import rollout_progress, secret_and_config_rollouts
 from consensus.queries.backups import stack_backups
 from hivemind.deploying import builds, errors
 from tests.hivemind.certificates.making import made
@@ -313,3 +313,33 @@ def test_the_stage_of_a_failed_push_does_not_depend_on_its_wording(tmp_path, mon
             patch.setattr(builds, "list_builds", fail_build)
             stages.append(push("unbuilt"))
     assert stages == ["config", "conflict", "build"]
+
+
+def test_a_stack_shows_a_finished_update_that_is_dated_before_its_files(stack):
+    stack.deploy(write_compose(web=WEB))
+    set_clock_back(stack.cluster)
+    update = send(stack.cluster, "POST", "/deployments", {"app_name": "shop/web", "environment": {"A": "b"}}, 201)
+    path = f"/deployments/{update['id']}"
+    send(stack.cluster, "POST", f"{path}/execute")
+    wait_until(lambda: send(stack.cluster, "GET", path)["status"] == "completed", 120, "the update")
+    assert update["id"] in json.dumps(stack.get())
+
+
+def test_scaling_up_is_judged_only_by_the_replicas_that_it_adds(stack, monkeypatch):
+    seen, list_tasks = [], rollout_progress._list_desired_tasks
+    monkeypatch.setattr(rollout_progress, "_list_desired_tasks", lambda *args: seen.append(args) or list_tasks(*args))
+    send(stack.cluster, "POST", "/deploy", APP | {"replicas": 2}, 201)
+    wait_until(lambda: len(send(stack.cluster, "GET", "/containers")["containers"]) == 2, 120, "two replicas")
+    set_clock_back(stack.cluster)
+    update = send(stack.cluster, "POST", "/deployments", {"app_name": "web", "replicas": 3}, 201)
+    send(stack.cluster, "POST", f"/deployments/{update['id']}/execute")
+    wait_until(lambda: send(stack.cluster, "GET", f"/deployments/{update['id']}")["status"] == "completed", 120, "it")
+    assert len(rollout_progress.list_new_revision_replicas(*seen[-1])) == 1
+
+
+def test_a_rollback_reads_a_commit_from_the_folder_in_which_it_was_deployed(stack):
+    stack.deploy(write_files("compose", "old"))
+    stack.deploy({"deploy/stack.yml": f"services: {json.dumps({'new': WEB})}"}, "--path", "deploy", "-f", "stack.yml")
+    assert stack.list_services() == ["new"]
+    stack.run("stack", "rollback", stack.name)
+    assert stack.list_services() == ["old"]
