@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from api.http.errors import ApiError, DecisionNeeded
+from api.http.errors import DecisionNeeded
 from api.interfaces.next_step import CHOOSE_A_STEP, FOLLOW_THE_STEPS, NextStep
 from consensus.model.mount_source import is_path_source
 from consensus.model.namespace import strip_namespace
@@ -17,7 +17,6 @@ from consensus.model.volume import Volume
 if TYPE_CHECKING:
     from api.formats.compose.mounts.facts import SourceHome
 
-_UNCHANGED = "Nothing was changed."
 _MAX_MENTIONS = 20
 
 
@@ -26,28 +25,27 @@ def make_refusal(problem: str, steps: Sequence[NextStep]) -> DecisionNeeded:
 
     The message lists them, too, for older clients and for the logs of git deploys.
     """
-    steps = [replace(step, is_alternative=number > 0) for number, step in enumerate(steps)]
-    return _list_steps(f"{problem}. {_UNCHANGED} {CHOOSE_A_STEP}", steps)
+    return make_combined_refusal([(problem, mark_alternatives(steps))])
 
 
-def make_refusal_with_sequence(problem: str, steps: Sequence[NextStep]) -> DecisionNeeded:
-    """Return the error for a refused deploy whose last step is the alternative to all others."""
-    steps = [*steps[:-1], replace(steps[-1], is_alternative=True)]
-    return _list_steps(f"{problem}. {_UNCHANGED} {FOLLOW_THE_STEPS}", steps)
+def make_combined_refusal(problems: Sequence[tuple[str, Sequence[NextStep]]]) -> DecisionNeeded:
+    """Return the error for several problems, so that a user can decide them all at once.
 
-
-def mention_other_refusals(first: ApiError, others: Sequence[ApiError]) -> ApiError:
-    """Return `first` with the problems and commands of `others`, so that a user can decide them all at once."""
-    problem, _, rest = first.message.partition(_UNCHANGED)
-    by_steps = {tuple(each.next_steps): each for each in others if each.next_steps != first.next_steps}
-    for each in list(by_steps.values())[:_MAX_MENTIONS]:
-        problem += f"Also, {each.message.partition(_UNCHANGED)[0].removesuffix('. ')}"
-        commands = (step for step in each.next_steps if step.command)
-        for number, step in enumerate(commands):
+    It has the steps of the first problem, and mentions the commands of the others. Alternatives must be marked.
+    """
+    (text, steps), *others = problems
+    by_steps = {tuple(ways): problem for problem, ways in others if ways != steps}
+    for ways, problem in list(by_steps.items())[:_MAX_MENTIONS]:
+        text += f". Also, {problem}"
+        for number, step in enumerate(each for each in ways if each.command):
             joint = ": run" if number == 0 else ", or" if step.is_alternative else " and"
-            problem += f"{joint} `hivemind {shlex.join(step.command or ())}`"
-        problem += ". "
-    return DecisionNeeded(f"{problem}{_UNCHANGED}{rest}", first.next_steps)
+            text += f"{joint} `hivemind {shlex.join(step.command or ())}`"
+    is_choice = all(step.is_alternative for step in steps[1:])
+    return _list_steps(f"{text}. Nothing was changed. {CHOOSE_A_STEP if is_choice else FOLLOW_THE_STEPS}", steps)
+
+
+def mark_alternatives(steps: Iterable[NextStep]) -> list[NextStep]:
+    return [replace(step, is_alternative=number > 0) for number, step in enumerate(steps)]
 
 
 def _list_steps(heading: str, steps: Sequence[NextStep]) -> DecisionNeeded:

@@ -43,11 +43,11 @@ class ConditionalRefusal(Struct, frozen=True):
 
 def check_replaced_homes(review: MountReview) -> Iterator[ApiError]:
     """Refuse to change a container path from a written home to a new one. The refusal names all such paths."""
-    if refusals := list(_list_replacements(review)):
-        yield steps.mention_other_refusals(refusals[0], refusals[1:])
+    if problems := list(_list_replacements(review)):
+        yield steps.make_combined_refusal(problems)
 
 
-def _list_replacements(review: MountReview) -> Iterator[ApiError]:
+def _list_replacements(review: MountReview) -> Iterator[tuple[str, list[NextStep]]]:
     for path, new in (*review.wanted.items(), *_list_paths_taken_by_new_mounts(review)):
         old = review.running.get(path)
         if old is None or _shows_same_data(old, new):
@@ -68,7 +68,7 @@ def _list_replacements(review: MountReview) -> Iterator[ApiError]:
                 problem = f"{place} has the host path {old.host_path}, and {new.source} would replace it with a copy"
                 create = steps.create_home(review.stack, new.source, SourceHome(new.volume, new.sub_path))
                 keep = steps.ask_person(f"Keep the absolute path {old.host_path} in the mount.")
-                yield steps.make_refusal(problem, [keep, create])
+                yield problem, steps.mark_alternatives([keep, create])
             continue
         is_named = not volume.sources and FOLDER_LABEL not in volume.labels
         is_written = is_written_home(volume) if volume.sources else not old.read_only
@@ -83,9 +83,9 @@ def _list_replacements(review: MountReview) -> Iterator[ApiError]:
                 f"{place} has written data in volume {old.address}, and {source} would replace it with other files"
             )
             if _can_move_to_host_path(review, old, new):
-                yield steps.make_refusal_with_sequence(problem, _list_steps_to_host_path(review, volume, new.source))
+                yield problem, _list_steps_to_host_path(review, volume, new.source)
             else:
-                yield steps.make_refusal(problem, list(_list_steps_for_replacement(review, old, new, source)))
+                yield problem, steps.mark_alternatives(_list_steps_for_replacement(review, old, new, source))
 
 
 def _list_paths_taken_by_new_mounts(review: MountReview) -> Iterator[tuple[ContainerPath, MountedData]]:
@@ -138,7 +138,7 @@ def _list_steps_to_host_path(review: MountReview, volume: Volume, path: str) -> 
     return [
         steps.bind_source(review.stack, path, SourceHome(strip_namespace(volume.name))),
         replace(steps.share_volume(volume), text=text),
-        steps.separate_source(review.stack, path, volume),
+        replace(steps.separate_source(review.stack, path, volume), is_alternative=True),
     ]
 
 
