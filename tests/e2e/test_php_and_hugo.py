@@ -48,7 +48,7 @@ echo json_encode([
 PRIVATE = (".env", ".htpasswd", ".hidden/page.html", "dump.sql", "dump.SQL.gz", "app.sqlite", "config.php.bak", "a.log")
 HUGO_SITE = {
     "hugo.toml": 'baseURL = "https://someone.example/blog/"\ntheme = "plain"\nenableGitInfo = true\n',
-    "content/post.md": "---\ntitle: A post\n---\n",
+    "content/post.markdown": "---\ntitle: A post\n---\n",
     "public/index.html": "an old local build",
 }
 THEME = {
@@ -215,7 +215,7 @@ def test_hugo_finds_a_module_and_a_theme_in_a_submodule(site):
         "go.mod": "module example.test/site\ngo 1.20\nrequire example.test/posts v0.0.0\n"
         "replace example.test/posts => ./posts",
         "posts/go.mod": "module example.test/posts\ngo 1.20",
-        "posts/content/shared.md": "---\ntitle: Shared\n---\n",
+        "posts/content/shared.markdown": "---\ntitle: Shared\n---\n",
     }
     site.follow("docs")
     site.deploy("docs", {f"docs/{name}": text for name, text in module.items()})

@@ -26,14 +26,14 @@ HARMLESS = PASSING | {
 TOLERANT = frozenset({"missing_ok", "ignore_errors"})
 EXCEPTIONS = {
     "api/formats/detection/formats.py:list_manifests": "`Folder` reads a missing file as an empty one",
-    "api/formats/detection/compose_generation.py:list_project_folders": "it looks only at names",
+    "api/formats/detection/recipe_choice.py:list_project_folders": "it looks only at names",
     "api/formats/detection/nodejs_install.py:read_members": "`Folder` reads a missing file as an empty one",
     "api/formats/detection/dockerfile.py:_warn_about_entrypoint": "`Folder` reads a missing file as an empty one",
     "api/formats/detection/nodejs_recipe.py:_warn_about_unstarted_server": (
         "`Folder` reads a missing file as an empty one"
     ),
     "api/formats/detection/python_recipe.py:_find_streamlit": "`Folder` reads a missing file as an empty one",
-    "api/formats/detection/compose_generation.py:_warn_about_other_projects": "it looks only at names",
+    "api/formats/detection/recipe_choice.py:_warn_about_other_projects": "it looks only at names",
     "api/formats/detection/server_code.py:list_site_files": "`os.access` is false for a path that is gone",
     "api/formats/detection/static_site.py:_list_pages": "it looks only at names",
     "api/formats/detection/static_site.py:is_collection_of_pages": "it looks only at names",

@@ -49,7 +49,7 @@ SERVER_MANIFESTS = [
         ({**HUGO, "go.mod": ""}, "static site, built by Hugo 0.161.0", "public"),
         ({**HUGO, **VITE, "netlify.toml": 'HUGO_VERSION = "0.170"'}, "static site, built by Hugo 0.170.0", "public"),
         ({**HUGO, ".tool-versions": "hugo extended_0.100.1"}, "static site, built by Hugo 0.136.5", "public"),
-        ({"config.yaml": "baseURL: /\npublishDir: docs", "content/a.md": ""}, "Hugo 0.161.0", "docs or public"),
+        ({"config.yaml": "baseURL: /\npublishDir: docs", "content/a.markdown": ""}, "Hugo 0.161.0", "docs or public"),
         ({"config/_default/hugo.yaml": ""}, "Hugo 0.161.0", "public"),
     ],
 )
@@ -67,7 +67,7 @@ def test_a_project_is_detected_and_its_compose_file_loads(make, monkeypatch, enc
         ({"public/index.html": "", "public/index.php": ""}, "static", "--build-method php"),
         ({**LARAVEL, **SERVER}, "node", "--build-method php"),
         ({**HUGO, **SERVER}, "node", "--build-method hugo"),
-        ({"config.toml": "baseURL = '/'", "content/a.md": "", "public/index.html": ""}, "static", ""),
+        ({"config.toml": "baseURL = '/'", "content/a.markdown": "", "public/index.html": ""}, "static", ""),
         ({**LARAVEL, "Dockerfile": "FROM a\nEXPOSE 80"}, "dockerfile", ""),
     ],
 )
@@ -98,7 +98,7 @@ def test_manifests_beside_a_php_project_stay_its_format(make):
 
 
 @pytest.mark.parametrize(
-    "files", [{"config.toml": "base_url = '/'", "content/a.md": ""}, {"go.mod": "", "web/index.php": ""}]
+    "files", [{"config.toml": "base_url = '/'", "content/a.markdown": ""}, {"go.mod": "", "web/index.php": ""}]
 )
 def test_a_project_of_another_tool_is_not_taken_for_hugo_or_php(make, files):
     with pytest.raises(DetectionError):
