@@ -46,7 +46,7 @@ from consensus.queries.volumes.data_transfers import (
 from consensus.store.state import State
 from runtime.container_access import ContainerGone, GatewayError, LayerData
 
-_STATUS_WAIT_S, _DEPLOY_WAIT_S = 1.0, 2.0
+_STATUS_WAIT_S, _DEPLOY_WAIT_S, _FULL_SCAN_WAIT_S = 1.0, 2.0, 15.0
 _NETWORK_WAIT_S = 0.5
 _MAX_REPLICAS, _MAX_CONTAINERS = 3, 30
 
@@ -62,16 +62,26 @@ class _LayerCheckResult(Struct):
 
 
 async def list_stack_layer_data(call: Call, stack: str, apps: Sequence[App]) -> list[StackLayerData] | None:
-    """Return the services that have data outside their volumes, or None if this kind of stack is not checked."""
-    state = call.state
+    """Return the services that have data outside their volumes, or None if this kind of stack is not checked.
+
+    With the query parameter `scan`, wait for new scans, and also list the services that could not be checked.
+    """
+    state, scans = call.state, bool(call.query.boolean("scan"))
     if not _is_dockerfile_stack(find_stored_source(state, stack)):
         return None
-    results = await _query_layer_data(call, state, apps, is_deploy=False)
-    return [
-        describe_data_outside_volumes(state, app, [*found.values()])
-        for app in apps
-        if (found := results[app.name].found)
-    ]
+    results = await _query_layer_data(call, state, apps, _FULL_SCAN_WAIT_S if scans else _STATUS_WAIT_S, is_fresh=scans)
+    listed = []
+    for app in apps:
+        name, result = strip_namespace(app.name), results[app.name]
+        if result.found:
+            listed.append(describe_data_outside_volumes(state, app, [*result.found.values()]))
+        elif scans and result.problem:
+            listed.append(StackLayerData(service=name, paths=[], message=_describe_unchecked(name, result)))
+    return listed
+
+
+def _describe_unchecked(name: str, result: _LayerCheckResult) -> str:
+    return f"{name} was not checked for data outside its volumes: {result.problem}"
 
 
 async def warn_of_layer_data(call: Call, plan: DeployPlan) -> list[str]:
@@ -86,7 +96,8 @@ async def warn_of_layer_data(call: Call, plan: DeployPlan) -> list[str]:
         and (is_checked or (isinstance(each.after, AppSpec) and list_mounts_not_in_stack_files(source, each.after)))
     ]
     replaced = list(_list_replaced_apps(plan, changes))
-    results = await _query_layer_data(call, state, [app for app, _ in replaced] if is_checked else [], is_deploy=True)
+    checked = [app for app, _ in replaced] if is_checked else []
+    results = await _query_layer_data(call, state, checked, _DEPLOY_WAIT_S, is_fresh=True)
     return [
         warning
         for app, spec in replaced
@@ -159,7 +170,7 @@ def _warn_of_app_data_loss(
         )
         yield loss if spec is None else f"{loss}. {advise_persisting_data(state, app, [*result.found.values()])}"
     elif result.problem:
-        yield f"{name} was not checked for data outside its volumes: {result.problem}"
+        yield _describe_unchecked(name, result)
 
 
 def _has_writable_layer(state: State, task: Task) -> bool:
@@ -168,10 +179,10 @@ def _has_writable_layer(state: State, task: Task) -> bool:
 
 
 async def _query_layer_data(
-    call: Call, state: State, apps: Sequence[App], *, is_deploy: bool
+    call: Call, state: State, apps: Sequence[App], wait_s: float, *, is_fresh: bool
 ) -> dict[str, _LayerCheckResult]:
     """Query the nodes for each app's data outside volumes, and return the results by app key."""
-    results, wait_s = {app.name: _LayerCheckResult() for app in apps}, _DEPLOY_WAIT_S if is_deploy else _STATUS_WAIT_S
+    results = {app.name: _LayerCheckResult() for app in apps}
     tasks = [task for app in apps for task in list_replicas_with_containers(state, app)[:_MAX_REPLICAS]]
     tasks = [
         task
@@ -183,7 +194,7 @@ async def _query_layer_data(
         result, mounted = results[task.app], list_mounted_paths(state.specs[task.app, task.revision])
         try:
             with trio.fail_after(wait_s + _NETWORK_WAIT_S):
-                found = await call.deps.containers.find_layer_data(task, wait_s=wait_s, is_fresh=is_deploy)
+                found = await call.deps.containers.find_layer_data(task, wait_s=wait_s, is_fresh=is_fresh)
         except ContainerGone:
             return
         except (GatewayError, trio.TooSlowError) as error:

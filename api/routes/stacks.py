@@ -455,7 +455,14 @@ async def get_stack_logs(call: Call) -> Response | RawResponse | StreamedRespons
 
 ROUTES = (
     Route(method="GET", path="/stacks", access=STACK.access, handler=list_stacks, listing=STACK.listing),
-    Route(method="GET", path="/stacks/{stack_name}", access=Access.SELF, handler=get_stack, answer=StackDetail),
+    Route(
+        method="GET",
+        path="/stacks/{stack_name}",
+        access=Access.SELF,
+        handler=get_stack,
+        parameters=(Parameter("scan", Kind.BOOLEAN, "wait up to 15 s for a new scan for `data_outside_volumes`"),),
+        answer=StackDetail,
+    ),
     Route(
         method="PUT",
         path="/stacks/{stack_name}",

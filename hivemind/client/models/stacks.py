@@ -291,7 +291,7 @@ class StackLayerData(Struct, frozen=True, kw_only=True):
     """Databases and upload folders that are not on a volume, and would be deleted with a service's container.
 
     Attributes:
-        paths: their paths in the container.
+        paths: their paths in the container; empty if a requested scan has not finished.
         message: the warning, with the commands that preserve the data.
     """
 

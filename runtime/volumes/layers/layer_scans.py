@@ -63,7 +63,8 @@ class LayerScanner:
             self._requests.send_nowait(scan)
         with trio.move_on_after(request.wait_s):
             await scan.done.wait()
-        if scan.found is None:
+        # An earlier scan that found nothing says nothing about what the container has written since.
+        if scan.found is None or (request.is_fresh and not scan.found and not scan.done.is_set()):
             raise EngineTrouble(scan.problem)
         return scan.found
 

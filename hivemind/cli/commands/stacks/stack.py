@@ -30,6 +30,7 @@ from hivemind.cli.waits.waiting_operations import describe_waiting_operations
 from hivemind.client.address import path_part
 from hivemind.client.answers import typed
 from hivemind.client.error_text import is_unknown_parameter
+from hivemind.client.errors import ApiError
 from hivemind.deploying.compose_adoption import prepare_adoption
 from hivemind.deploying.compose_files import resolve_stack_name
 from hivemind.deploying.connection import fetch_all_rows
@@ -420,13 +421,25 @@ def ls(session: Session) -> list[dict[str, Any]]:
     return [row for row in rows if session.flagged_namespace in (None, row["name"])]
 
 
+def _fetch_scanned_stack(session: Session, name: str) -> Any:
+    """Return a stack. For a table, the node first scans its containers for data outside volumes."""
+    path = f"/stacks/{path_part(name)}"
+    if session.output == "table":
+        try:
+            return session.ask(lambda client: client.get(path, scan="true"))
+        except ApiError as error:
+            if not is_unknown_parameter(error, "scan"):
+                raise
+    return session.ask(lambda client: client.get(path))
+
+
 @stack.command()
 @click.argument("name", required=False)
 @pass_session_with_name_output
 def info(session: Session, name: str | None) -> None:
     """Show a stack's services (default: the current compose project)."""
     name = resolve_stack_name(name or session.flagged_namespace or ".")
-    answer = session.ask(lambda client: client.get(f"/stacks/{path_part(name)}"))
+    answer = _fetch_scanned_stack(session, name)
     cause = typed(answer["cause"], FailureCause) if session.output == "table" and answer.get("cause") else None
     if session.output == "table" and answer.get("source"):
         git.print_git_source(answer["source"], explained_run=None if cause is None else cause.run_id)
@@ -495,7 +508,6 @@ def rm(session: Session, name: Sequence[str], volumes: bool) -> None:
     Their volumes, secrets and config files are kept unless --volumes is given. External ones always stay, as do
     secrets and config files that are still needed. Git deploys stop.
     """
-    from hivemind.client import ApiError
 
     async def work(client: AsyncRequests, name: str) -> Any:
         path, params = f"/stacks/{path_part(name)}", {"volumes": volumes or None}

@@ -303,7 +303,7 @@ type StackManualChange struct {
 // volume, and would be deleted with a service's container.
 type StackLayerData struct {
 	Service string `json:"service"`
-	// Paths: their paths in the container.
+	// Paths: their paths in the container; empty if a requested scan has not finished.
 	Paths []string `json:"paths"`
 	// Message: the warning, with the commands that preserve the data.
 	Message string `json:"message"`
