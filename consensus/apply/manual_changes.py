@@ -12,7 +12,6 @@ from consensus.apply.stack_change_blockers import find_target_spec
 from consensus.model.added_database import find_added_database_volume
 from consensus.model.anonymous_volume import upgrade_legacy_volumes
 from consensus.model.app_spec import AppSpec
-from consensus.model.mounts import DataMount
 from consensus.model.spec_merge import format_field_name, list_differing_paths
 from consensus.model.stack_rendering import Rendering
 from consensus.model.workload import WorkloadSpec
@@ -28,11 +27,7 @@ DELETED = "deleted"
 
 def unpin_secret_and_config_versions(spec: W) -> W:
     """Return `spec` without the secret and config file versions that were pinned automatically or by a rollback."""
-
-    def release(_: str, mount: DataMount) -> DataMount:
-        return replace(mount, pinned=0, skipped=0, version=mount.version if mount.has_fixed_version else None)
-
-    return secret_and_config_usage.transform_secret_and_config_mounts(spec, release)
+    return secret_and_config_usage.transform_secret_and_config_mounts(spec, lambda _, mount: mount.unpinned)
 
 
 def strip_cluster_filled_fields(spec: W) -> W:

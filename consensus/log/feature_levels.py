@@ -320,6 +320,10 @@ DEPLOY_STEPS = 9
 """From this level on, a stack deploy records when each of its steps began."""
 QUEUED_ROLLBACK_FILES = 9
 """From this level on, a queued rollback records the versions of the files and settings that it restores."""
+UNPINNED_FINGERPRINTS = 9
+"""From this level on, the fingerprints of a git stack omit the versions of secrets that the cluster chooses."""
+CORRECTED_CHECKPOINTS = 9
+"""From this level on, a checkpoint stops assuming the result of an earlier deploy's rollout once that has failed."""
 NAMESPACE_OWNERSHIPS = 9
 """From this level on, each ownership of a namespace has an ID, which the data that can outlive its owner carries."""
 UDP_ALERTS = 8

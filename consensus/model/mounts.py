@@ -156,6 +156,11 @@ class DataMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         return self.version is not None and not self.skipped
 
     @property
+    def unpinned(self) -> DataMount:
+        """The mount without the version that a deploy or a rollback has chosen."""
+        return replace(self, pinned=0, skipped=0, version=self.version if self.has_fixed_version else None)
+
+    @property
     def follows(self) -> bool:
         """Whether new versions are delivered to running containers without replacing the containers."""
         return self.version is None and self.on_change in ("signal", "write")

@@ -12,10 +12,12 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.app_spec import STACK_LABEL, AppSpec
+from consensus.model.mounts import DataMount
 from consensus.model.operation import OperationStage
 from consensus.model.pipeline import PipelineSpec
 from consensus.model.pipeline_run import Commit
 from consensus.model.pipeline_stack import PipelineStack
+from consensus.model.side_container import SideContainer
 from consensus.outcomes import Refusal
 from consensus.queries.stacks.operation_claims import OperationClaim
 from consensus.queries.stacks.stack_drift import Drift, compare_fingerprints, fingerprint_stack_objects, list_drift
@@ -162,7 +164,8 @@ async def test_a_changed_config_file_is_drift(admin: Any, world: Any) -> None:
 async def test_each_field_is_drift_unless_the_cluster_sets_it(admin: Any, world: Any) -> None:
     await admin.send("PUT", "/stacks/shop", {"compose": {"services": SERVICES}})
     state = world.fsm.state
-    app, ignored = state.apps["shop/web"], set()
+    app, ignored, sides = state.apps["shop/web"], set(), [SideContainer(name="other", image="other")]
+    lists = {"sidecars": sides, "init_containers": sides, "secrets": [DataMount(name="other")]}
 
     def find(before: Any, **fields: Any) -> list[Drift]:
         specs = before, replace(before, **fields)
@@ -170,12 +173,15 @@ async def test_each_field_is_drift_unless_the_cluster_sets_it(admin: Any, world:
         return compare_fingerprints(*(fingerprint_stack_objects(each, "shop") for each in states))
 
     for name in set(AppSpec.__struct_fields__) - {"name", "namespace", "labels", "configs"}:
-        other = [{"name": "other"}] if name in ("sidecars", "init_containers") else "other"
+        other = lists.get(name, "other")
         if not (drift := find(app.spec, **{name: other})):
             ignored.add(name)
         assert all(name in each.fields for each in drift)
     assert ignored == {"image_digest", "image_architectures", "anonymous_volumes", "data_directories"}
     assert not find(replace(app.spec, mode="global"), replicas=7)
+    mounting = replace(app.spec, secrets=[DataMount(name="key", pinned=1)])
+    assert not find(mounting, secrets=[DataMount(name="key", pinned=2)])
+    assert find(mounting, secrets=[DataMount(name="key", version=1)])
 
 
 @pytest.mark.parametrize("path", ["", "/source"])

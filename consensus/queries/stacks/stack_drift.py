@@ -14,14 +14,17 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from consensus.log.feature_levels import UNPINNED_FINGERPRINTS
 from consensus.model.added_database import find_added_database_volume
 from consensus.model.app_spec import HOOK_LABEL, STACK_LABEL, AppSpec
 from consensus.model.cluster_image import make_cluster_image_key
 from consensus.model.job import JobSpec
+from consensus.model.mounts import DataMount
 from consensus.model.namespace import strip_namespace
 from consensus.model.network_policy import NetworkPolicy
 from consensus.model.pipeline_stack import Fingerprints
 from consensus.queries.apps.dependencies import count_replicas_before_stop
+from consensus.queries.apps.secret_and_config_usage import transform_secret_and_config_mounts
 from consensus.queries.stacks.pauses import list_paused_services
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
@@ -54,15 +57,19 @@ def list_stack_objects(state: State, stack: str) -> Iterator[tuple[str, AppSpec 
     )
 
 
-def fingerprint_stack_objects(state: State, stack: str) -> Fingerprints:
-    """Return per-field hashes of the stack's objects, and of the config files that they mount."""
+def fingerprint_stack_objects(state: State, stack: str, *, pins_secrets: bool = False) -> Fingerprints:
+    """Return per-field hashes of the stack's objects, and of the config files that they mount.
+
+    With `pins_secrets`, they include the secrets' versions, as all do below the level `UNPINNED_FINGERPRINTS`.
+    """
     found: Fingerprints = {}
     paused = list_paused_services(state, stack)
     for kind, spec in list_stack_objects(state, stack):
         if HOOK_LABEL in spec.labels:
             continue
         name = strip_namespace(spec.name)
-        found[f"{kind}/{name}"] = fingerprint_spec(state, _as_resumed(state, spec) if name in paused else spec)
+        resumed = _as_resumed(state, spec) if name in paused else spec
+        found[f"{kind}/{name}"] = fingerprint_spec(state, resumed, pins_secrets=pins_secrets)
         for mount in () if isinstance(spec, NetworkPolicy) else spec.configs:
             if (file := state.config_files.get(mount.name)) is not None:
                 found[f"config-file/{strip_namespace(file.name)}"] = {"content": _hash(file.version)}
@@ -76,9 +83,17 @@ def _as_resumed(state: State, spec: AppSpec | JobSpec | NetworkPolicy) -> AppSpe
     return replace(spec, suspended=False) if isinstance(spec, JobSpec) else spec
 
 
-def fingerprint_spec(state: State, spec: AppSpec | JobSpec | NetworkPolicy) -> dict[str, str]:
+def fingerprint_spec(
+    state: State, spec: AppSpec | JobSpec | NetworkPolicy, *, pins_secrets: bool = False
+) -> dict[str, str]:
+    if state.feature_level >= UNPINNED_FINGERPRINTS and not pins_secrets and not isinstance(spec, NetworkPolicy):
+        spec = transform_secret_and_config_mounts(spec, _unpin_secret)
     fields = _map_user_controlled_fields(state, spec)
     return {name: _hash(fields[name]) for name in sorted(fields)}
+
+
+def _unpin_secret(table: str, mount: DataMount) -> DataMount:
+    return mount.unpinned if table == "secrets" else mount
 
 
 def _map_user_controlled_fields(state: State, spec: AppSpec | JobSpec | NetworkPolicy) -> dict[str, Any]:
@@ -122,6 +137,10 @@ def list_drift(state: State, stack: str, deployed: Fingerprints) -> list[Drift]:
             and key in present
         ):
             present[key]["image"] = deployed[key]["image"]
+    if any(present.get(key, fields) != fields for key, fields in deployed.items()):
+        # Version 0.8.0 recorded hashes that include the secrets' versions.
+        for key, fields in fingerprint_stack_objects(state, stack, pins_secrets=True).items():
+            present[key] |= dict(fields.items() & deployed.get(key, {}).items())
     return compare_fingerprints(deployed, present)
 
 

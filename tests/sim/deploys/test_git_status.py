@@ -154,3 +154,45 @@ async def test_a_settings_change_is_no_drift_and_clears_none(clock, world, metho
     await world.wait_idle()
     await change_settings(world)
     assert await list_drift() == drift
+
+
+async def list_drift_fields(world):
+    found = (await world.admin.get(f"/stacks/{STACK}"))["source"]["drift"]
+    return {each["name"]: each["fields"] for each in found}
+
+
+async def rotate_secret(world, name):
+    path = f"/security/secrets/{name}?namespace={STACK}"
+    status, response = await world.admin.send("PUT", path, {"value": f"value-{trio.current_time()}"})
+    assert status == 200, response
+    await trio.sleep(120)
+    assert {each.used_version for each in world.app("web").spec.secrets} == {response["version"]}
+
+
+async def push_with_database(world):
+    await push(world, "a", {"web": service(1)})
+    added = {"services": {"pg": {"database": {"engine": "postgres"}}}}
+    assert (await world.admin.send("PATCH", f"/stacks/{STACK}/settings", added))[0] == 200
+    await world.wait_idle()
+    await push(world, "b", {"web": service(2)})
+
+
+@pytest.mark.parametrize("rolls_back", [False, True])
+async def test_a_new_database_password_is_no_drift(clock, world, rolls_back):
+    await push_with_database(world)
+    if rolls_back:
+        assert (await world.admin.send("POST", f"/stacks/{STACK}/deploys/2/redeploy"))[0] == 200
+        await world.wait_idle()
+    for _ in range(2):
+        await rotate_secret(world, "pg.password")
+        assert await list_drift_fields(world) == {}
+
+
+async def test_hashes_with_secret_versions_from_before_the_upgrade_are_no_drift(clock):
+    async with open_world(level=8) as world:
+        await push_with_database(world)
+        await world.upgrade()
+        assert await list_drift_fields(world) == {}
+        await change_settings(world)
+        await rotate_secret(world, "pg.password")
+        assert await list_drift_fields(world) == {}
