@@ -14,6 +14,8 @@ from consensus.apply.manual_changes import list_changed_fields, unpin_secret_and
 from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.apply.pauses import store_pauses
 from consensus.commands import SetStackRendering
+from consensus.log.feature_levels import CORRECTED_CHECKPOINTS
+from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.stack_rendering import RenderedUpdate, Rendering, Unapplied
 from consensus.outcomes import AnyOutcome, Done
@@ -70,10 +72,25 @@ def sync_rendering_with_rollouts(draft: Draft, stack: str) -> None:
             apps[name] = update.spec
         else:
             fields = list_changed_fields(apps[name], update.spec)
-            unapplied.add(Unapplied(kind="update", service=name, name=", ".join(fields)))
+            unapplied.add(failure := Unapplied(kind="update", service=name, name=", ".join(fields)))
+            _correct_checkpoint(draft, stack, update, apps[name], failure)
     if updates != row.updates:
         rendering = replace(row.rendering, apps=apps, unapplied=tuple(sorted(unapplied)))
         stack_state.update(draft, stack, rendering=rendering, updates=updates)
+
+
+def _correct_checkpoint(draft: Draft, stack: str, update: RenderedUpdate, kept: AppSpec, failure: Unapplied) -> None:
+    """Record a failed update in the checkpoint of a later deploy, which has assumed that the update completes.
+
+    After a rollback to that checkpoint, the spec that the app has kept would otherwise count as a manual change.
+    """
+    checkpoint, name = draft.state.last_deploys.get(stack), failure.service
+    if draft.state.feature_level < CORRECTED_CHECKPOINTS or checkpoint is None or name in checkpoint.before.apps:
+        return
+    if (rendering := checkpoint.before.rendering) is not None and rendering.apps.get(name) == update.spec:
+        unapplied = tuple(sorted({*rendering.unapplied, failure}))
+        rendering = replace(rendering, apps=rendering.apps | {name: kept}, unapplied=unapplied)
+        draft.put(replace(checkpoint, before=replace(checkpoint.before, rendering=rendering)))
 
 
 def _app_kept_new_spec(deployment: Deployment) -> bool:
