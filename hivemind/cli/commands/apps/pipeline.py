@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -18,13 +18,14 @@ from hivemind.cli.specs.short_syntax import parse_key_value
 from hivemind.cli.specs.strategy_options import STRATEGY_TYPES
 from hivemind.cli.templates.list_view import as_list_command
 from hivemind.cli.templates.request_commands import add_list_command, add_request
+from hivemind.cli.waits.run_logs import print_run_or_history_log, report_run_result
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.notes_and_exit_codes import print_note
 from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
 
 if TYPE_CHECKING:
-    from hivemind.client import Client
+    pass
 
 _COLUMNS = {
     "NAME": "name",
@@ -320,14 +321,6 @@ def follow_pipeline_run_log(session: Session, name: str, run_id: str, *, to_stde
     report_run_result(session.ask(lambda client: client.get(_make_runs_path(name, run_id))), to_stderr=to_stderr)
 
 
-def report_run_result(run: Mapping[str, Any], *, to_stderr: bool) -> None:
-    """Print the result of a run that has ended. Raises click.ClickException unless it has succeeded."""
-    if run["status"] != "success":
-        raise click.ClickException(f"run {run['id']}: {run['status']}: {run['message']}")
-    steps = ", ".join(f"{step['name']} {step['duration_seconds']:g} s" for step in run["steps"])
-    click.echo(f"run {run['id']}: success after {run['duration_seconds']} s ({steps})", err=to_stderr)
-
-
 @pipeline.command()
 @click.argument("name")
 @click.argument("run_id", required=False)
@@ -347,48 +340,3 @@ def _fetch_newest_run_id(session: Session, name: str) -> str:
     if not newest:
         raise click.ClickException(f"pipeline {name!r} has no runs yet")
     return str(newest[0]["id"])
-
-
-def print_run_or_history_log(
-    session: Session,
-    path: str,
-    *,
-    follow: bool,
-    to_stderr: bool = False,
-    stops_at: Callable[[Client, str], Awaitable[bool]] | None = None,
-) -> str:
-    """Print the log of the pipeline run or history entry at `path`, and return the reason if it failed, or else "".
-
-    `stops_at` is called before each line is printed, and ends the output by returning True.
-    """
-    from hivemind.progress.polling import poll_until
-
-    async def work(client: Client) -> str:
-        offset, attempt, waits_for, reason = 0, 0, "", ""
-
-        async def is_complete() -> bool:
-            nonlocal offset, attempt, waits_for, reason
-            while True:
-                part = await client.get(f"{path}/log", offset=offset)
-                if part["attempt"] != attempt:
-                    attempt = part["attempt"]
-                    if offset:
-                        # Another node has restarted the run, with a new log.
-                        offset = 0
-                        continue
-                offset = part["next_offset"]
-                for line in part["lines"]:
-                    if stops_at is not None and await stops_at(client, line):
-                        return True
-                    click.echo(line, err=to_stderr)
-                if not part["lines"]:
-                    if not part["ended"] and part["message"] not in ("", waits_for):
-                        waits_for = part["message"]
-                        click.echo(f"waiting: {waits_for}", err=True)
-                    reason = part["message"] if part["ended"] else ""
-                    return bool(part["ended"]) or not follow
-
-        await (poll_until(is_complete) if follow else is_complete())
-        return reason
-
-    return session.run(work)

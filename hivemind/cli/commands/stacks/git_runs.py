@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.apps.pipeline import print_run_or_history_log, report_run_result
 from hivemind.cli.connection.session import Session
+from hivemind.cli.waits.run_logs import print_run_or_history_log, report_run_result
 from hivemind.client.address import path_part
 from hivemind.client.answers import typed
 from hivemind.client.errors import ApiError

@@ -538,7 +538,7 @@ def logs(session: Session, name: str | None, service: Sequence[str], entry: str 
     name = resolve_stack_name(name or session.flagged_namespace or ".")
     own = replace(session, namespace=name)
     if entry is not None:
-        from hivemind.cli.commands.apps.pipeline import print_run_or_history_log
+        from hivemind.cli.waits.run_logs import print_run_or_history_log
 
         if service:
             raise click.UsageError("give either SERVICE or --entry")
