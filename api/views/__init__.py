@@ -41,7 +41,7 @@ port_warnings.py                 the warning about a service `web` that does not
 network_restriction_warnings.py  warnings about access restrictions that a node without the overlay network cannot
                                  enforce
 failure_impact.py                what stops if a node fails
-deploy_steps.py                  the steps of a deploy, and a sentence on each service's progress
+deploy_steps.py                  the steps of a deploy; service_progress.py: a sentence on each service's progress
 stack_drift.py                   a stack's unapplied commit and settings, and its manual changes
 stack_failure_cause.py           the root cause of a failed deploy, its effect on the site, and the next step
 failure_steps.py                 the steps after a failed deploy

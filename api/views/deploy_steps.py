@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from itertools import islice
 from typing import Literal
@@ -16,7 +15,6 @@ from consensus.model.pipeline_run import CLONE, DEPLOY, PipelineRun, PipelineRun
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.task import Task, TaskState
 from consensus.queries.root_causes import RootCause, find_root_cause
-from consensus.queries.stacks.deploy_progress import ServiceState
 from consensus.queries.stacks.deploy_steps import list_changed_apps, list_started_replicas
 from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.queries.stacks.stack_history import HistoryEntry
@@ -30,9 +28,6 @@ _RUN_STATUSES: dict[PipelineRunStatus, StepStatus] = {
     PipelineRunStatus.CANCELED: "cancelled",
 }
 _MAX_CONTAINERS = 3
-_ROLLOUT = re.compile(r"(Deploying new containers|Watching [a-z ]+): (\d+) of (\d+) new replicas ready(?:; (.*))?")
-_AWAITED_COUNTS = re.compile(r" \(\d+ of \d+ \w+\)")
-_ACTIVITIES = ("running", "starting", "stopping", "restarting", "updating", "stopped")
 
 
 class StackDeployStep(Struct, frozen=True, kw_only=True):
@@ -127,26 +122,3 @@ def _list_step_containers(state: State, row: StackDeploy, step: str) -> Iterator
         elif (job := find_row_by_name(state, "jobs", row.stack, name)) is not None:
             tasks = [task for run in state.list_runs(job.name)[-1:] for task in state.list_run_tasks(run)]
             yield from (task for task in tasks if task.status.state is TaskState.RUNNING)
-
-
-def summarize_service_progress(name: str, state: ServiceState, message: str, *, is_migration: bool) -> str:
-    """Return a sentence on what a service of a deploy is doing, given the `message` of its progress."""
-    subject, rollout = f"The migration {name}" if is_migration else name, _ROLLOUT.fullmatch(message)
-    if state in ("failed", "paused"):
-        fact = f"{subject} has failed" if state == "failed" else f"The update of {name} is paused"
-        return f"{fact}: {message}." if message else f"{fact}."
-    if rollout is not None:
-        activity, ready, wanted, blocker = rollout.groups("")
-        if activity.startswith("Watching") and not is_migration:
-            return f"{name} is up, and is being watched for failures{blocker and ': '}{blocker}."
-        counts = f" ({ready} of {wanted} replicas ready)" * (wanted != "1")
-        if not blocker.startswith("waits for "):
-            return f"{subject} is {'running' if is_migration else 'starting'}{counts}{blocker and ': '}{blocker}."
-        message = blocker
-    if message.startswith("waits for "):
-        return f"{subject} {_AWAITED_COUNTS.sub('', message).replace('; ', ' and ')}."
-    if message in _ACTIVITIES or not message:
-        return f"{subject} is {message or 'starting'}."
-    if message == "completed":
-        return f"{subject} has completed."
-    return f"{subject} is not ready yet: {message[0].lower() if message[1:2].islower() else message[0]}{message[1:]}."

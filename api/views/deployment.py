@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
+from typing import Any, Literal
 
 import msgspec
 from msgspec import Struct
@@ -280,20 +280,37 @@ def _describe_progress_and_decision(
         return f"{deployment.message}; {describe_wait_in_status(state, claim)}", None
     if app is None or deployment.status is not DeploymentStatus.IN_PROGRESS:
         return deployment.message, None
-    return _describe_rollout_step(state, app, deployment, measure_progress(state, app, deployment, now_s))
+    step = describe_rollout_step(state, app, deployment, measure_progress(state, app, deployment, now_s))
+    return step.message, step.decision
 
 
-def _describe_rollout_step(
-    state: State, app: App, deployment: Deployment, seen: RolloutStepProgress
-) -> tuple[str, str | None]:
+class RolloutStep(Struct, frozen=True):
+    """What a deployment in progress is doing.
+
+    Attributes:
+        phase: whether it starts or watches its new replicas; None for anything else.
+        decision: the user decision that it is waiting for.
+    """
+
+    activity: str
+    phase: Literal["starting", "watching"] | None = None
+    obstacle: str = ""
+    decision: str | None = None
+
+    @property
+    def message(self) -> str:
+        return f"{self.activity}; {self.obstacle}" if self.obstacle else self.activity
+
+
+def describe_rollout_step(state: State, app: App, deployment: Deployment, seen: RolloutStepProgress) -> RolloutStep:
     strategy = deployment.strategy
     if deployment.step == 0 and (claim := find_rollout_conflict(state, deployment)) is not None:
-        return describe_wait_in_status(state, claim), None
+        return RolloutStep(describe_wait_in_status(state, claim))
     if deployment.step == 0 or (deployment.promoted and deployment.find_hook_run_id("post") is not None):
-        return deployment.message, None
+        return RolloutStep(deployment.message)
     counts = f"{seen.counted} of {seen.wanted} new replicas ready"
     if deployment.is_stopping_all:
-        return "Stopping the old replicas", None
+        return RolloutStep("Stopping the old replicas")
     if seen.counted < seen.wanted:
         hindered = describe_scheduling_blocker(state, app, deployment, seen) or _explain_unready_replicas(
             state, app, deployment, seen
@@ -302,17 +319,17 @@ def _describe_rollout_step(
             # If old replicas stop first, no new replica exists yet to report that it is waiting for dependencies.
             hindered = format_wait_reason(AwaitsApps(tuple(awaited)), app.name)
         hindered = hindered or _describe_slow_stopping_replica(state, app)
-        return f"Deploying new containers: {counts}" + (f"; {hindered}" if hindered else ""), None
+        return RolloutStep(f"Deploying new containers: {counts}", phase="starting", obstacle=hindered)
     if deployment.promoted:
         errors = next((describe_domain_problem(*each) for each in list_deployment_problems(state, deployment)), "")
-        return f"Watching all replicas: {counts}" + (f"; {errors}" if errors else ""), None
+        return RolloutStep(f"Watching all replicas: {counts}", phase="watching", obstacle=errors)
     if strategy.manual and deployment.approved_step < deployment.step:
         if isinstance(strategy, ABTesting):
-            return f"Waiting for the name of the winner: {counts}", "winner"
-        return f"Waiting for promotion: {counts}", "promotion"
+            return RolloutStep(f"Waiting for the name of the winner: {counts}", decision="winner")
+        return RolloutStep(f"Waiting for promotion: {counts}", decision="promotion")
     if isinstance(strategy, BlueGreen):
-        return f"Switching traffic: {counts}", None
-    return f"Watching the new replicas: {counts}", None
+        return RolloutStep(f"Switching traffic: {counts}")
+    return RolloutStep(f"Watching the new replicas: {counts}", phase="watching")
 
 
 def _describe_slow_stopping_replica(state: State, app: App) -> str:

@@ -8,8 +8,9 @@ from msgspec import Struct
 
 from api.interfaces.next_step import NextStep
 from api.views.container import format_optional_time
-from api.views.deploy_steps import StackDeployStep, list_deploy_steps, summarize_service_progress
+from api.views.deploy_steps import StackDeployStep, list_deploy_steps
 from api.views.deployment import FailedReplicaItem, deployment_message, describe_failed_replicas
+from api.views.service_progress import summarize_service_progress
 from api.views.stack_failure_cause import (
     StackFailureCause,
     advise_on_database_errors_in_logs,
@@ -289,7 +290,7 @@ def _describe_service_progress(
         wanted=seen.wanted,
         message=message,
         deployment_id=seen.deployment_id or None,
-        summary=summarize_service_progress(seen.name, seen.state, message, is_migration=seen.name in row.migrations),
+        summary=summarize_service_progress(state, row, seen, message, now_s),
     )
 
 

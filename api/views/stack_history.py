@@ -72,6 +72,7 @@ class StackHistoryEntry(Struct, frozen=True, kw_only=True):
         deploy, restore, run_id: the identifiers for getting details from the routes for deploys, restores and pipeline
             runs.
         steps: the steps of a deploy or build; empty for a restore.
+        delay: what holds up a build in progress, or null.
     """
 
     id: str
@@ -93,6 +94,7 @@ class StackHistoryEntry(Struct, frozen=True, kw_only=True):
     changes: list[StackDeployChange] = []
     warnings: list[str] = []
     steps: list[StackDeployStep] = []
+    delay: str | None = None
 
 
 def describe_history_entry(state: State, entry: HistoryEntry, now_s: float, watch_s: float) -> StackHistoryEntry:
@@ -181,13 +183,15 @@ def _describe_restore(state: State, row: Restore, number: str) -> StackHistoryEn
 
 def _describe_build(state: State, run: PipelineRun, number: str | None) -> StackHistoryEntry:
     commit = run.commit if run.commit is not None and run.commit.hash else None
+    reason = explain_pipeline_run_status(state, run)
     return StackHistoryEntry(
         id=number or run.id,
         number=number,
         kind="build",
         status=_STATUS_BY_RUN_STATUS.get(run.status, "building"),
         title="the newest commit" if commit is None else f"commit {commit.hash[:10]} {commit.message}".rstrip(),
-        message=explain_pipeline_run_status(state, run) or ("" if run.status.ended else f"at the step {run.step}"),
+        message=reason or ("" if run.status.ended else f"at the step {run.step}"),
+        delay=None if run.status.ended else reason or None,
         is_final=run.status.ended,
         author=None if commit is None else commit.author or None,
         created_at=format_utc(run.created_at_s),

@@ -60,3 +60,8 @@ def find_missing_object(error: ApiError) -> tuple[str, str] | None:
     """Return the resource types that a 404 error names, as in ``app or container``, and the unqualified name."""
     found = re.match(_MISSING, error.message) if error.status == 404 else None
     return None if found is None else (found[1], found[2])
+
+
+def is_quoted_in(error: BaseException, output: str) -> bool:
+    """Return whether an error already shows this line of a program's output."""
+    return output in str(error)

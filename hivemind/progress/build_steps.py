@@ -16,6 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hivemind.client.answers import typed
+from hivemind.client.error_text import is_quoted_in
 from hivemind.client.errors import ApiError
 from hivemind.deploying.deploy_status import DeployStep
 from hivemind.deploying.events import BuildsFinished, BuildStarted, Event, OutputLine, Report
@@ -96,8 +97,8 @@ async def watch_run_build(client: Client, entry_path: str, draw: DrawSteps) -> R
             lines.append(replace(line, log=[*tail][-LIVE_LOG_LINES:]) if is_logging and line.mark == "busy" else line)
             if is_logging and line.mark == "bad":
                 build.last_lines = [*tail]
-        if entry["status"] == "building" and not entry["message"].startswith("at the step"):
-            lines[0] = replace(lines[0], details=[entry["message"]])
+        if entry.get("delay"):
+            lines[0] = replace(lines[0], details=[entry["delay"]])
         is_over = is_complete and (build.deploy is not None or entry["is_final"])
         draw([] if is_over and build.deploy is not None else lines)
         return is_over
@@ -136,7 +137,7 @@ def collapse_build_output() -> Iterator[Report]:
             yield step.report
         except BaseException as error:
             # The error of a build with BuildKit ends with the output of its failed instruction.
-            if step.end("bad") and not any(line.partition(" ")[2] in str(error) for line in [*step.tail][-1:]):
+            if step.end("bad") and not any(is_quoted_in(error, line.partition(" ")[2]) for line in [*step.tail][-1:]):
                 print_last_lines(step.tail)
             raise
 

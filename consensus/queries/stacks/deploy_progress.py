@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
-from typing import Literal
+from typing import Any, Literal
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -58,6 +58,7 @@ OUTAGE_TIMEOUT_S = 60.0
 A rollback would bring the service back. A daemon restart takes less time than this.
 """
 ServiceState = Literal["waiting", "paused", "ready", "failed"]
+Activity = Literal["", "starting", "running", "restarting", "stopping", "stopped", "completed"]
 
 
 class ServiceProgress(Struct, frozen=True, kw_only=True):
@@ -65,6 +66,7 @@ class ServiceProgress(Struct, frozen=True, kw_only=True):
 
     Attributes:
         ready: how many of the `wanted` replicas are serving or have completed.
+        activity: what the service is doing, if `message` says only that.
         culprits: the tasks whose logs explain a failure.
         due_at_s: the Unix time at which `state` will change even if nothing else happens.
     """
@@ -75,9 +77,13 @@ class ServiceProgress(Struct, frozen=True, kw_only=True):
     ready: int = 0
     wanted: int = 0
     message: str = ""
+    activity: Activity = ""
     deployment_id: str = ""
     culprits: tuple[Task, ...] = ()
     due_at_s: float = math.inf
+
+    def with_activity(self, activity: Activity, **changes: Any) -> ServiceProgress:
+        return replace(self, activity=activity, message=activity, **changes)
 
 
 class _DeployTimes(Struct, frozen=True):
@@ -145,9 +151,9 @@ def _measure_job_progress(state: State, job: Job) -> ServiceProgress | None:
         kind="job", name=strip_namespace(job.name), ready=len(run.completed), wanted=run.policy.completions
     )
     if run.status is JobRunStatus.RUNNING:
-        return replace(seen, message=run.message or "running")
+        return replace(seen, message=run.message) if run.message else seen.with_activity("running")
     if run.status is JobRunStatus.SUCCEEDED:
-        return replace(seen, state="ready", message="completed")
+        return seen.with_activity("completed", state="ready")
     attempts = [task for task in state.list_run_tasks(run) if task.status.state is TaskState.FAILED]
     return replace(seen, state="failed", message=run.message or run.status.value, culprits=tuple(attempts[-1:]))
 
@@ -178,7 +184,7 @@ def _measure_app_progress(
         if not (is_trial and working):
             verdict: ServiceState = "paused" if running.status is DeploymentStatus.PAUSED else "waiting"
             return replace(seen, state=verdict, message=running.message, deployment_id=running.id)
-        return replace(seen, state="ready", message="running")
+        return seen.with_activity("running", state="ready")
     if ended := app.spec.replicas and find_failed_dependency(state, app.name, app.revision):
         return replace(seen, state="failed", message=describe_failed_dependency(ended), culprits=(ended,))
     if why := app.spec.replicas and not working and explain_unrunnable_image(state, app.spec):
@@ -192,12 +198,13 @@ def _measure_app_progress(
         watch_s = 0.0 if own is not None else choose_monitor_period_s(app, clock.watch_s)
         proven_at_s = max((_find_stable_at_s(task, app.spec, watch_s, clock.now_s) for task in current), default=0.0)
         if clock.now_s < proven_at_s:
-            return replace(seen, message="starting", due_at_s=proven_at_s)
-        word = "stopped" if not current else "completed" if all(task.has_completed for task in current) else "running"
-        return replace(seen, state="ready", message=word)
+            return seen.with_activity("starting", due_at_s=proven_at_s)
+        is_done = all(task.has_completed for task in current)
+        return seen.with_activity("stopped" if not current else "completed" if is_done else "running", state="ready")
     unready = [task for task in replicas if task not in working]
-    doing = "stopping" if stopping else "running" if migrates else "restarting" if working else "starting"
-    seen = replace(seen, message=_join_task_messages(unready) or ("no node fits" if has_no_node else doing))
+    doing: Activity = "stopping" if stopping else "running" if migrates else "restarting" if working else "starting"
+    obstacle = _join_task_messages(unready) or "no node fits" * has_no_node
+    seen = replace(seen, message=obstacle) if obstacle else seen.with_activity(doing)
     return seen if stopping else _fail_if_past_deadline(state, app, unready, seen, clock)
 
 

@@ -30,6 +30,7 @@ class StackHistoryEntry(Struct, frozen=True, kw_only=True):
         restore: the identifiers for getting details from the routes for deploys, restores and pipeline runs.
         run_id: the identifiers for getting details from the routes for deploys, restores and pipeline runs.
         steps: the steps of a deploy or build; empty for a restore.
+        delay: what holds up a build in progress, or null.
     """
 
     id: str
@@ -51,6 +52,7 @@ class StackHistoryEntry(Struct, frozen=True, kw_only=True):
     changes: list[StackDeployChange] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     steps: list[StackDeployStep] = field(default_factory=list)
+    delay: str | None = None
 
 
 class StackHistoryLog(Struct, frozen=True, kw_only=True):

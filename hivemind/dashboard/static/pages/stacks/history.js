@@ -85,7 +85,7 @@ const Changes = ({ title, changes }) => html`<${Panel} title=${title} kind="plan
 <//>`;
 
 /** Whether the message of an entry only names its running step. @param {any} entry */
-const isToldBySteps = (entry) => entry.steps?.length > 0 && entry.message.startsWith("at the step ");
+const isToldBySteps = (entry) => entry.steps?.length > 0 && entry.status === "building" && !entry.delay;
 
 /** @param {{stack: any, entry: any}} props */
 const Outcome = ({ stack, entry }) => html`

@@ -40,6 +40,8 @@ type StackHistoryEntry struct {
 	Warnings []string            `json:"warnings"`
 	// Steps: the steps of a deploy or build; empty for a restore.
 	Steps []StackDeployStep `json:"steps"`
+	// Delay: what holds up a build in progress, or null.
+	Delay string `json:"delay"`
 }
 
 // StackHistoryLog is a chunk of the log of a stack history entry. Each line has the form step: text.
