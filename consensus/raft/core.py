@@ -238,6 +238,11 @@ class Core(
         if full and self._isLeader():
             self.step_down(self.raftCurrentTerm, "no room on disk")
 
+    def has_follower_without(self, index: int) -> bool:
+        """Return whether this node leads, and a connected follower has not acknowledged the entry `index`."""
+        connected = self.followers() & self._SyncObj__connectedNodes if self._isLeader() else ()
+        return any(self._SyncObj__raftMatchIndex.get(node, 0) < index for node in connected)
+
     def follower_lags(self) -> dict[str, int]:
         """Return how many committed entries each follower is known to lack. Empty unless this node is the leader."""
         if not self._isLeader():

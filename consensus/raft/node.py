@@ -274,6 +274,11 @@ class RaftNode(StateTransfer):
         if not self.is_leader:
             raise NotLeader(self.leader_id)
 
+    async def wait_replicated(self) -> None:
+        """Wait until the connected followers have the entries that are committed now, or this node does not lead."""
+        index = self.commit_index
+        await self._confirmed.wait(lambda: self._core is None or not self._core.has_follower_without(index))
+
     async def wait_applied(self, index: int) -> None:
         """Return once this node has applied the entry `index`."""
         await self._applied.wait(index)

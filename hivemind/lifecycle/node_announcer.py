@@ -26,6 +26,7 @@ _RETRY_S = 1.0
 _FIRST_PEERS = 5
 _TRANSFER_TIMEOUT_S = 1.0
 _ANNOUNCE_TIMEOUT_S = 1.5
+_REPLICATE_TIMEOUT_S = 0.5
 
 
 class NodeAnnouncer:
@@ -115,3 +116,6 @@ class NodeAnnouncer:
             await self._proposer.propose(command, timeout_s=_ANNOUNCE_TIMEOUT_S)
         except ConsensusError as error:
             log.warning("restart_not_announced", reason=str(error))
+        # A sole voter commits alone, and no successor would pass the entry on.
+        with trio.move_on_after(_REPLICATE_TIMEOUT_S):
+            await self._raft.wait_replicated()
