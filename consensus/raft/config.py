@@ -37,6 +37,8 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     A few learners thus get new entries immediately, while many use at most half of the leader's time.
     """
+    learner_adoption_s: float = 0.001
+    """Pause per learner while a new leader starts replicating to its learners, so that writes are not held up."""
     fan_out_slice_s: float = 0.002
     """How long the leader sends to learners before it yields to the event loop."""
     leader_fallback_s: float = 2.0

@@ -12,7 +12,7 @@ from typing import Any
 import structlog
 
 from consensus.raft.corrections.leadership_transfer import LeadershipTransfer
-from consensus.raft.corrections.learner_replication import LearnerReplication
+from consensus.raft.corrections.learner_discovery import LearnerDiscovery
 from consensus.raft.pysyncobj_types import FAIL_REASON, LEADER, Callback, Message, Node
 
 from .corrections.applying import ApplyMixin
@@ -20,8 +20,6 @@ from .corrections.commitment import CommitAndQuorumMixin
 from .corrections.compaction import Compaction
 from .corrections.elections import Elections
 from .corrections.log_matching import AppendEntriesReceiver
-from .corrections.membership import VoterChangeMixin
-from .corrections.relaying import Relaying
 from .messages import is_well_formed
 from .voter_set import VoterSet
 
@@ -32,13 +30,11 @@ _INBOX_MAX = 10_000
 class Core(
     Elections,
     AppendEntriesReceiver,
-    LearnerReplication,
+    LearnerDiscovery,
     CommitAndQuorumMixin,
     LeadershipTransfer,
     ApplyMixin,
-    VoterChangeMixin,
     Compaction,
-    Relaying,
 ):
     """One node's non-blocking Raft logic. Consumes messages and commands, sends messages, applies entries."""
 
@@ -49,7 +45,7 @@ class Core(
         self._has_commands = False
         self._batch_entries = 0
         """Size of the most recent batch of appended commands."""
-        self._greeted_s = self._chores_s = 0.0
+        self._chores_s = 0.0
         super().__init__(**parts)
         self.committed_voters_index, self.committed_voters = committed_voters
         self._SyncObj__raftLastApplied = applied_index
@@ -91,8 +87,10 @@ class Core(
                 self.durability.start_flush()
             self._SyncObj__applyLogEntries()
             self.compact_if_due()
-        if self._SyncObj__raftState == LEADER and self._SyncObj__readonlyNodes:
-            self.replicate_to_learners()
+        if self._SyncObj__raftState == LEADER:
+            self.adopt_learners()
+            if self._SyncObj__readonlyNodes:
+                self.replicate_to_learners()
         self._run_maintenance()
 
     def _handle_queued_messages(self) -> None:
@@ -109,11 +107,11 @@ class Core(
         """Return the `clock` time at which the next tick is due, unless a message or command arrives first."""
         due_s = self._chores_s + 2 * self.settings.look_around_s
         if self._isLeader():
-            return min(due_s, self.next_heartbeat_s(), self.next_round_s())
+            return min(due_s, self.next_heartbeat_s(), self.next_round_s(), self.next_adoption_s())
         return min(due_s, self.next_election_s())
 
     def _run_maintenance(self) -> None:
-        """Run periodic maintenance: find relays, announce this node to the leader, and expire silent non-voters.
+        """Run periodic maintenance: find relays, announce this node to the leader, and update the links to non-voters.
 
         This is due every `look_around_s`. It is not urgent, so it waits for a tick that runs anyway, and forces a tick
         only after twice that interval.
@@ -122,7 +120,8 @@ class Core(
         if now_s >= self._chores_s + self.settings.look_around_s:
             self._chores_s = now_s
             self.request_relays()
-            self._announce_to_leader()
+            self.announce_if_due(self.leader_contact_age_s)
+            self.maintain_learner_links()
             self.transport.expire_silent_non_voters(now_s, self.settings.guest_expiry_s)
 
     def _SyncObj__onMessageReceived(self, node: Node, message: Message) -> None:
@@ -141,6 +140,7 @@ class Core(
                 if self.accept_leader(node, message):
                     self.record_leader_durable_index(node, message)
                     self.on_append_entries(node, message)
+                    self.meet_new_leader(node)
             case "snapshot_chunk":
                 if self.accept_leader(node, message):
                     self.on_snapshot_chunk(node, message)
@@ -154,7 +154,7 @@ class Core(
                 if (progress := self.record_response(node, message)) is not None:
                     self.on_snapshot_response(node, progress, message)
             case "learner":
-                self._on_learner_announcement(node, message)
+                self.on_learner_announcement(node, message)
             # Between voters, for elections.
             case "pre_vote":
                 self.on_pre_vote(node, message)
@@ -249,30 +249,3 @@ class Core(
             return {}
         commit = self.raftCommitIndex
         return {node.id: max(0, commit - self._SyncObj__raftMatchIndex.get(node, 0)) for node in self.followers()}
-
-    def _announce_to_leader(self) -> None:
-        """Ask every reachable voter for replication, if this node is not hearing from a leader.
-
-        Learners do this to register with the leader. A voter does it too, after a longer silence: it may have been
-        removed while it was unreachable, and then no leader sends to it.
-        """
-        now_s = self.clock()
-        period_s = self.settings.learner_heartbeat_s
-        if self._isLeader() or now_s - self._greeted_s < period_s:
-            return
-        is_voter = self.is_voter()
-        is_fresh = self.leader_contact_age_s < (self.settings.leader_fallback_s if is_voter else 2 * period_s)
-        if is_fresh and (is_voter or self._getLeader() is not None):
-            return
-        self._greeted_s = now_s
-        for node_id in self.transport.list_reachable_voters():
-            self.transport.send(Node(node_id), {"type": "learner", "last_log_index": self.journal.last.index})
-
-    def _on_learner_announcement(self, node: Node, message: Message) -> None:
-        if not self._isLeader():
-            return
-        self.transport.add_learner(node)
-        if message["last_log_index"] < self._SyncObj__raftMatchIndex.get(node, 0) and node in self.readonlyNodes:
-            # The node has lost entries that it acknowledged: it returned under the same name with an empty disk.
-            self._SyncObj__raftMatchIndex[node] = 0
-            self._SyncObj__raftNextIndex[node] = self.journal.last.index + 1

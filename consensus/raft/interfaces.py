@@ -32,6 +32,12 @@ class RaftLinks(Protocol):
     def send(self, node_id: str, body: Any) -> bool:
         """Queue a message of plain msgpack types without blocking. Return False if the link is down or full."""
 
+    def list_incoming_links(self) -> set[str]:
+        """Return the nodes that have an open link to this node."""
+
+    def is_removed(self, node_id: str) -> bool:
+        """Return whether the node was removed from the cluster. Its links may still be open."""
+
     def listen(self, receiver: LinkReceiver) -> None: ...
 
 

@@ -22,6 +22,8 @@ class RelayRoutes:
 
     def __init__(self) -> None:
         self.by_target: dict[str, str] = {}
+        self.last_leader: str | None = None
+        """The last leader that this node followed. Other relays are preferred, so that routes outlast its failure."""
         self._offered_s: dict[str, float] = {}
         self._unlinked: Set[str] = frozenset()
         self._asked_s = 0.0
@@ -38,9 +40,11 @@ class RelayRoutes:
         return sorted(unlinked & before)
 
     def accept_offer(self, target: str, relay: str, now_s: float) -> bool:
-        """Record a relay offer, unless another relay is in use. Return whether `target` had no route before."""
-        is_new = target not in self.by_target
-        if self.by_target.setdefault(target, relay) == relay:
+        """Record a relay offer, unless another relay is in use. Return whether the route to `target` is new."""
+        current = self.by_target.get(target)
+        is_new = current is None or current == self.last_leader != relay
+        if is_new or current == relay:
+            self.by_target[target] = relay
             self._offered_s[target] = now_s
         return is_new
 

@@ -2,7 +2,7 @@
 
 It opens no listening socket. A node keeps links to the other voters and to its *guests*: nodes that send it messages
 but are not in its voter set. Guests are learners, or voters that are not in this node's log yet. A guest's link is
-closed after a period of silence.
+closed after a period of silence, unless `keep_guests` renews it.
 """
 
 from __future__ import annotations
@@ -37,6 +37,8 @@ class RaftCoreView(Protocol):
     def otherNodes(self) -> set[Node]: ...
     @property
     def readonlyNodes(self) -> set[Node]: ...
+    def _getLeader(self) -> Node | None: ...
+    def announce_to(self, node_id: str) -> None: ...
 
 
 class LinkTransport(Transport):  # type: ignore[misc]
@@ -125,6 +127,20 @@ class LinkTransport(Transport):  # type: ignore[misc]
             self._links.connect(node.id)
         self._guests[node.id] = self._raft.clock()
 
+    def keep_guests(self, node_ids: set[str], max_new: int) -> None:
+        """Keep the links to the non-voters among `node_ids` open. At most `max_new` become guests in one call."""
+        self._guests.update(dict.fromkeys(node_ids & self._guests.keys(), self._raft.clock()))
+        for node_id in sorted(node_ids - self._guests.keys() - self._voters)[:max_new]:
+            self.record_contact(Node(node_id))
+
+    def list_incoming_non_voters(self) -> set[str]:
+        """Return the non-voters that have a link to this node, and have not been removed from the cluster."""
+        incoming = self._links.list_incoming_links() - self._voters - {self._raft.node_id}
+        return {node_id for node_id in incoming if not self.is_removed(node_id)}
+
+    def is_removed(self, node_id: str) -> bool:
+        return self._links.is_removed(node_id)
+
     def add_learner(self, node: Node) -> None:
         """Replicate to `node`, unless it is a voter."""
         if node.id in self._voters:
@@ -155,7 +171,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
                 self._up.discard(node_id)
 
     def forget_learners(self) -> None:
-        """Stop replicating to learners after losing leadership. They will register with the new leader."""
+        """Stop replicating to learners after losing leadership."""
         for node_id in list(self._learners):
             self._forget_learner(node_id)
 
@@ -177,7 +193,12 @@ class LinkTransport(Transport):  # type: ignore[misc]
         return (self._voters | self._learners) - self._up
 
     def add_relay_route(self, node_id: str, relay: str) -> None:
-        if self.relays.accept_offer(node_id, relay, self._raft.clock()):
+        """Send to `node_id` through `relay`, if that is linked and `node_id` is not."""
+        if (
+            node_id not in self._up
+            and relay in self._up
+            and self.relays.accept_offer(node_id, relay, self._raft.clock())
+        ):
             self._report_connected(node_id)
 
     def expire_relay_routes(self) -> None:
@@ -200,6 +221,8 @@ class LinkTransport(Transport):  # type: ignore[misc]
             self._onNodeConnected(Node(node_id))
         elif node_id in self._learners:
             self._onReadonlyNodeConnected(Node(node_id))
+        if node_id in self._voters or node_id in self._hints or Node(node_id) == self._raft._getLeader():
+            self._raft.announce_to(node_id)
 
     def link_down(self, node_id: str) -> None:
         self._up.discard(node_id)

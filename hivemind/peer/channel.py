@@ -24,6 +24,7 @@ from hivemind.peer.handler_registry import (
     unknown_service,
 )
 from hivemind.peer.identity import Identity
+from hivemind.peer.inbound_handlers import InboundLinks
 from hivemind.peer.messages import Claim, Request, copy_via_msgpack
 from hivemind.peer.metrics import Counters, PeerMetrics
 from hivemind.peer.outgoing_links import OutgoingLinks
@@ -68,6 +69,7 @@ class PeerChannel:
         self._services = HandlerRegistry()
         self._dialler = Dialler(self._trust, resolve, self._config, self._counters, claim)
         self._links = OutgoingLinks(self._dialler, self._services, self._config, self._counters, rng)
+        self._incoming = InboundLinks(self._services, self._config)
         self._lost = DeadPeerDetector()
         self._dial_limits: dict[str, trio.CapacityLimiter] = {}
         self._open_streams = 0
@@ -172,6 +174,14 @@ class PeerChannel:
         """Queue a message on the link without blocking. Return False if the link is down or its queue is full."""
         return self._links.send(node_id, body)
 
+    def list_incoming_links(self) -> set[str]:
+        """Return the nodes that have an open link to this node."""
+        return self._incoming.list_peers()
+
+    def is_removed(self, node_id: str) -> bool:
+        """Return whether the check from `register_removed_node_check` rejects the node."""
+        return self._services.why_removed(node_id) is not None
+
     async def call(self, node_id: str, service: str, body: Any, *, timeout_s: float, index: int = 0) -> Any:
         """Call a service on another node or on this one, and return its response.
 
@@ -267,6 +277,7 @@ class PeerChannel:
                         resumable,
                         self._config,
                         self._counters,
+                        self._incoming,
                         self._links.on_peer_seen,
                         self._lost,
                     )

@@ -153,6 +153,10 @@ class InboundLinks:
         self._config = config
         self._scopes: dict[str, trio.CancelScope] = {}
 
+    def list_peers(self) -> set[str]:
+        """Return the nodes whose link is open."""
+        return set(self._scopes)
+
     async def run(self, connection: Connection, peer: str, receiver: LinkReceiver) -> None:
         """Deliver messages to `receiver` until the link closes or stays silent for too long.
 

@@ -50,6 +50,7 @@ class PeerServer:
         resumable: ResumableCalls,
         config: PeerConfig,
         counters: Counters,
+        links: InboundLinks,
         peer_seen: Callable[[str], None],
         lost: DeadPeerDetector,
     ) -> None:
@@ -62,7 +63,7 @@ class PeerServer:
         self._lost = lost
         self._admission = ConnectionLimiter(config)
         self._log_budget = LogRateLimiter()
-        self._links = InboundLinks(services, config)
+        self._links = links
 
     async def serve(self, listener: trio.SocketListener) -> None:
         """Accept connections until cancelled. Back off and retry after errors such as too many open files."""

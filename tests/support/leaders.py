@@ -7,6 +7,7 @@ from typing import Any
 
 import httpx2
 
+from hivemind.orchestrator.nodes.voters import desired_voter_count
 from tests.support.cluster import Cluster, Node
 from tests.support.waiting import wait_until
 
@@ -61,3 +62,15 @@ def wait_all_voting(cluster: Cluster, timeout_s: float = 60.0) -> None:
     numbers = [node.number for node in cluster.nodes]
     cluster.wait_ready(numbers, timeout_s)
     wait_voters(cluster, numbers, timeout_s)
+
+
+def wait_voters_chosen(cluster: Cluster, timeout_s: float = 60.0) -> None:
+    """Wait until all nodes see each other as ready, and as many vote as a cluster of this size should have."""
+    numbers = [node.number for node in cluster.nodes]
+    cluster.wait_ready(numbers, timeout_s)
+    wanted = desired_voter_count(len(numbers))
+
+    def chosen() -> bool:
+        return all(len(status(cluster, number).get("voters", ())) == wanted for number in numbers)
+
+    wait_until(chosen, timeout_s, f"{wanted} nodes vote", errors=NOT_YET, poll_s=0.2)

@@ -73,6 +73,13 @@ class LearnerReplication(Replication):
         super().on_snapshot_response(node, progress, message)
         self._requeue_if_behind(node)
 
+    def repeat_first_request(self, node: Node) -> None:
+        """Send to a learner again if it has not responded yet. It may have had no route for its response."""
+        progress = self.progress.get(node)
+        if progress is not None and not progress.is_link_proven:
+            progress.in_flight = None
+            self._round.append(node)
+
     def _SyncObj__onBecomeLeader(self) -> None:
         self._round.clear()
         self._round_began_s, self._round_commit = -math.inf, 0

@@ -26,22 +26,33 @@ class Relaying(SyncObjBase):
     def request_relays(self) -> None:
         """Request relays to the nodes that this node needs but cannot connect to."""
         transport = self.transport
-        unlinked = transport.list_unlinked_nodes()
+        unlinked = self._list_unlinked_nodes()
         if not self.is_voter() and (leader := self._getLeader()) is not None:
             # Learners ask only about the leader, so that hundreds of them do not all ask about a voter that is down.
             unlinked &= {leader.id}
         transport.expire_relay_routes()
-        targets = transport.relays.choose_targets_needing_relay(unlinked, self.clock())
-        if targets and self.may_relay():
-            for node_id in transport.list_linked_voters():
-                transport.send(Node(node_id), {"type": "relay_request", "targets": targets})
+        if targets := transport.relays.choose_targets_needing_relay(unlinked, self.clock()):
+            self.send_relay_request(targets)
+
+    def send_relay_request(self, targets: list[str]) -> None:
+        """Ask the linked voters to relay to `targets`."""
+        if self.may_relay():
+            for node_id in self.transport.list_linked_voters():
+                self.transport.send(Node(node_id), {"type": "relay_request", "targets": targets})
+
+    def _list_unlinked_nodes(self) -> set[str]:
+        """Return the nodes that this node needs but has no link to. The leader may not be in its voter set yet."""
+        unlinked, leader = self.transport.list_unlinked_nodes(), self._getLeader()
+        if leader is not None and leader.id != self.node_id and not self.transport.is_linked(leader.id):
+            unlinked.add(leader.id)
+        return unlinked
 
     def on_relay_request(self, node: Node, message: Message) -> None:
         """Offer to relay to the targets to which this node has a link."""
         transport = self.transport
         targets = [each for each in message["targets"] if isinstance(each, str) and each != self.node_id]
         if node == self._getLeader():
-            # Open links to the targets, because normally only the leader has links to learners.
+            # Open links to the targets that have none to this node.
             for target in targets:
                 transport.record_contact(Node(target))
         if linked := [target for target in targets if transport.is_linked(target)]:
@@ -49,7 +60,7 @@ class Relaying(SyncObjBase):
             transport.send(node, {"type": "relay_offer", "targets": linked})
 
     def on_relay_offer(self, node: Node, message: Message) -> None:
-        unlinked = self.transport.list_unlinked_nodes()
+        unlinked = self._list_unlinked_nodes()
         for target in message["targets"]:
             if isinstance(target, str) and target in unlinked:
                 self.transport.add_relay_route(target, node.id)

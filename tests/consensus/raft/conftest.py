@@ -80,6 +80,12 @@ class Links:
         self.wanted.discard(node_id)
         self.working.discard(node_id)
 
+    def list_incoming_links(self) -> set[str]:
+        return {name for name, end in self.network.ends.items() if self.node_id in end.working}
+
+    def is_removed(self, node_id: str) -> bool:
+        return False
+
     def refresh(self) -> None:
         for peer in sorted(self.wanted):
             works = self.network.works(self.node_id, peer)
@@ -259,6 +265,14 @@ class ManualLinks:
 
     def __init__(self) -> None:
         self.sent: list[tuple[str, Any]] = []
+        self.incoming: set[str] = set()
+        self.removed: set[str] = set()
+
+    def list_incoming_links(self) -> set[str]:
+        return self.incoming
+
+    def is_removed(self, node_id: str) -> bool:
+        return node_id in self.removed
 
     def connect(self, node_id: str) -> None:
         pass

@@ -17,6 +17,7 @@ def test_a_route_is_used_until_its_offer_expires(bench):
     bench.core.transport.link_down("b")
     assert list_requests(bench) == [("c", ["b"])]
     bench.receive("c", "relay_offer", targets=["b"])
+    assert [envelope["body"]["type"] for _, envelope in bench.take("relay")] == ["learner"]
     bench.receive("c", "relayed", sender="b", body=HEARTBEAT)
     ((relay, envelope),) = bench.take("relay")
     assert (relay, envelope["to"], envelope["body"]["unlinked"]) == ("c", "b", ["b"])

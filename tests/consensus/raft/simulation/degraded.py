@@ -62,6 +62,7 @@ class _Node(SimulatedNode):
     def link(self, node_id: str, run: int) -> None:
         if (self.name, node_id) not in self.world.cut:
             super().link(node_id, run)
+            self.world.step(self)
 
     def peer_crashed(self, name: str) -> None:
         super().peer_crashed(name)

@@ -114,7 +114,7 @@ class SimulatedNode:
         self.core.start_soon = self._start_soon
         self._watch_journal()
         self.core.transport.start()
-        self.core.transport.add_leader_hints(set(world.nodes))
+        self.core.transport.add_leader_hints(world.list_hints())
         for other in world.nodes.values():
             other.peer_started(self.name)
         world.tick(self, self.run)
@@ -201,6 +201,12 @@ class SimulatedNode:
         self.linked.discard(node_id)
 
     def listen(self, receiver: Any) -> None: ...
+
+    def list_incoming_links(self) -> set[str]:
+        return {name for name, node in self.world.nodes.items() if node.up and node.core.transport.is_linked(self.name)}
+
+    def is_removed(self, node_id: str) -> bool:
+        return False
 
     def peer_started(self, name: str) -> None:
         if self.up and name in self.linked:

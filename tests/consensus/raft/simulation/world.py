@@ -70,6 +70,10 @@ class World:
     def make_node(self, name: str) -> SimulatedNode:
         return SimulatedNode(self, name)
 
+    def list_hints(self) -> set[str]:
+        """Return the nodes that a starting node asks for the leader, besides the voters in its log."""
+        return set(self.names)
+
     def after(self, delay_s: float, action: Callable[[], object]) -> None:
         heapq.heappush(self.events, (self.now_s + delay_s, next(self.order), action))
 
