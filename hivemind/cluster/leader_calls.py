@@ -6,6 +6,8 @@ calls to the old leader would otherwise wait several seconds for their timeouts,
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 import msgspec
@@ -44,16 +46,23 @@ class LeaderCalls:
 
         Raises `PeerError`, including `LeaderReplaced` if the leader changes.
         """
+        with self.abort_if_replaced(node_id):
+            if (relay := self._raft.find_relay(node_id)) is None:
+                return await self._channel.call(node_id, service, body, timeout_s=timeout_s)
+            request = {"to": node_id, "service": service, "body": body, "timeout_s": timeout_s}
+            return await self._channel.call(relay, RELAY_SERVICE, request, timeout_s=timeout_s)
+
+    @contextmanager
+    def abort_if_replaced(self, leader_id: str) -> Iterator[None]:
+        """Cancel the block and raise `LeaderReplaced` if another node becomes the leader."""
         with trio.CancelScope() as scope:
-            self._called[scope] = node_id
+            self._called[scope] = leader_id
             try:
-                if (relay := self._raft.find_relay(node_id)) is None:
-                    return await self._channel.call(node_id, service, body, timeout_s=timeout_s)
-                request = {"to": node_id, "service": service, "body": body, "timeout_s": timeout_s}
-                return await self._channel.call(relay, RELAY_SERVICE, request, timeout_s=timeout_s)
+                yield
             finally:
                 del self._called[scope]
-        raise LeaderReplaced(node_id, "another node is the leader now", ambiguous=True)
+        if scope.cancelled_caught:
+            raise LeaderReplaced(leader_id, "another node is the leader now", ambiguous=True)
 
     async def serve_relay(self, peer: str, body: Any) -> Any:
         """Relay a Raft call for a node that has no link to the leader. Registered as `RELAY_SERVICE`.

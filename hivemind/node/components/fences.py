@@ -6,8 +6,10 @@ A fence blocks a container's network traffic when this node's lease on the volum
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 
 from hivemind.cluster.connection_reset import reset_old_writer_connections
+from hivemind.cluster.leader_calls import LeaderReplaced
 from hivemind.node.core import NodeCore
 from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker.pause_image import has_program
@@ -24,9 +26,11 @@ def make_fence_controller(
     core: NodeCore, caught_up: Callable[[], Awaitable[None]], measure_lags: Callable[[], dict[str, dict[str, float]]]
 ) -> FenceController:
     async def ask_leader(request: LeaseRequest) -> dict[str, float]:
-        if (leader_id := core.raft.leader_id) is None:
-            raise VolumeUnreachable("the cluster has no leader now")
-        return await core.nodes.call(leader_id, LEASE, request)
+        # Asking again is safe, because the lease counts from before the first request.
+        while (leader_id := core.raft.leader_id) is not None:
+            with suppress(LeaderReplaced), core.leader_calls.abort_if_replaced(leader_id):
+                return await core.nodes.call(leader_id, LEASE, request)
+        raise VolumeUnreachable("the cluster has no leader now")
 
     return FenceController(
         node_id=core.node_id,

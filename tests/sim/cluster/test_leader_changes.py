@@ -11,8 +11,12 @@ from statistics import median
 import pytest
 import trio
 
+from consensus.model.volume_group import LEASE_S, RENEW_S
+from hivemind.orchestrator.volumes.writer_leases import WriterLeases
+from tests.sim.cluster.test_simulated_faults import Site
 from tests.support.leaders import leader, status, wait_voters_chosen
 from tests.support.simulated.faults import Faults
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -115,6 +119,31 @@ def test_workers_resume_within_twice_the_time_of_a_voter(simulate, nodes):
             old.wait()
             old.start()
     assert not slow
+
+
+def test_a_worker_renews_its_lease_as_soon_as_a_frozen_leader_is_replaced(simulate, tmp_path, monkeypatch):
+    """The frozen node has a mirror, so the promises of the mirrors cannot replace the leader's grant."""
+    site = Site(simulate(nodes=4, seed=1), tmp_path)
+    worker = find_worker(site.cluster)
+    site.deploy(node=worker, copies=4)
+    # Only nodes that can run the database get a mirror.
+    site.deploy(copies=4)
+    time.sleep(10)
+    first_grants_s, grant = {}, WriterLeases.grant
+
+    def record_grant(leases, state, node_id, copies, now_s):
+        assert node_id == worker.name
+        first_grants_s.setdefault(leases, now_s - leases._began_s)
+        return grant(leases, state, node_id, copies, now_s)
+
+    monkeypatch.setattr(WriterLeases, "grant", record_grant)
+    # Shortly before a renewal, which then waits for the frozen leader.
+    wait_until(lambda: first_grants_s, 2 * RENEW_S, "a renewal", poll_s=0.01)
+    time.sleep(0.9 * RENEW_S)
+    site.faults.freeze(leader(site.cluster).number)
+    time.sleep(LEASE_S)
+    _, after_election_s = first_grants_s.values()
+    assert after_election_s < 0.2
 
 
 def test_an_isolated_worker_refuses_writes_and_ends_its_streams(simulate):

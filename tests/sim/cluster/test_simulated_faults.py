@@ -13,7 +13,7 @@ import yaml
 
 from membership import UdpTransport
 from tests.support.apps import containers, delete, deploy, wait_running
-from tests.support.leaders import followers, leader, status, wait_all_voting
+from tests.support.leaders import followers, leader, status, wait_all_voting, wait_voters_chosen
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.simulated.faults import Faults
 from tests.support.simulated.host import current_host
@@ -32,7 +32,7 @@ class Site:
         self.cluster, self.home, self.faults = cluster, home, Faults(cluster)
         self.acknowledged, self._rows = [], itertools.count()
         cluster.programs["db"] = self._write_rows
-        wait_all_voting(cluster)
+        wait_voters_chosen(cluster)
 
     async def _write_rows(self, process):
         while True:
@@ -50,8 +50,10 @@ class Site:
     def read(self, *words, at=1):
         return json.loads(self.run(*words, "-o", "json", at=at))
 
-    def deploy(self, **volume):
+    def deploy(self, node=None, **volume):
         service = {"image": "db:1", "command": ["db"], "volumes": ["rows:/data", "files:/files"]}
+        if node is not None:
+            service["deploy"] = {"placement": {"constraints": [f"node.id=={node.name}"]}}
         volumes = {name: {"x-hivemind": dict(volume)} if volume else {} for name in ("rows", "files")}
         project = {"services": {"db": service}, "volumes": volumes}
         (self.home / "compose.yaml").write_text(yaml.safe_dump(project))
