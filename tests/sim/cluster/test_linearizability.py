@@ -13,7 +13,7 @@ from api.events import sse
 from api.resources import etags
 from api.state_catch_up import StateCatchUp
 from consensus.apply import request_checks
-from tests.support.leaders import wait_all_voting
+from tests.support.leaders import wait_voters_chosen
 from tests.support.linearizability.run import FAULTS, run
 from tests.support.simulated.faults import Faults
 
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.slow
 
 def start(simulate, seed=1, nodes=3):
     cluster = simulate(nodes=nodes, seed=seed)
-    wait_all_voting(cluster, 180)
+    wait_voters_chosen(cluster, 180)
     return cluster
 
 
@@ -31,10 +31,16 @@ def test_the_api_is_linearizable_under_each_fault(simulate):
     run(cluster, Faults(cluster), list(FAULTS), seed=1).assert_passed()
 
 
+def test_the_api_is_linearizable_with_clients_at_a_learner(simulate):
+    cluster = start(simulate, nodes=4)
+    faults = ["leader in a minority", "kill the leader", "pause the leader", "cut one link"]
+    run(cluster, Faults(cluster), faults, seed=1).assert_passed()
+
+
 @pytest.mark.soak
 @pytest.mark.parametrize("seed", range(2, 42))
 def test_the_api_is_linearizable_under_random_faults_and_latencies(simulate, seed):
-    cluster, rng = start(simulate, seed, nodes=5 if seed % 4 == 0 else 3), random.Random(seed)
+    cluster, rng = start(simulate, seed, nodes=(5, 3, 4, 3, 7, 3)[seed % 6]), random.Random(seed)
     for node in cluster.nodes:
         node.lag_s = rng.choice((0.001, 0.005, 0.05))
     run(cluster, Faults(cluster), rng.choices(list(FAULTS), k=10), seed).assert_passed()

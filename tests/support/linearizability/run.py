@@ -49,10 +49,16 @@ class Injector(Protocol):
     def heal_all(self) -> None: ...
 
 
-# Each function gets the nodes with the leader first, and the followers in random order.
+def _isolate_leader_with_minority(faults: Injector, nodes: list[int]) -> object:
+    """Learners are the first to stay with the leader, where they can still get its stale state."""
+    majority = nodes[1 : (len(nodes) + 1) // 2 + 1]
+    return faults.partition([each for each in nodes if each not in majority], majority)
+
+
+# Each function gets the nodes in the order of `_Run._rank_nodes`.
 FAULTS: Mapping[str, Callable[[Injector, list[int]], object]] = {
     "isolate a follower": lambda faults, nodes: faults.partition(nodes[-1:], nodes[:-1]),
-    "leader in a minority": lambda faults, nodes: faults.partition(nodes[: len(nodes) // 2], nodes[len(nodes) // 2 :]),
+    "leader in a minority": _isolate_leader_with_minority,
     "kill the leader": lambda faults, nodes: faults.kill_daemon(nodes[0]),
     "pause the leader": lambda faults, nodes: faults.freeze(nodes[0]),
     "cut one link": lambda faults, nodes: faults.partition(nodes[:1], nodes[-1:]),
@@ -150,10 +156,12 @@ class _Run:
         await trio.sleep(self.rng.uniform(0, 0.04))
 
     async def _rank_nodes(self) -> list[int]:
-        """Return the numbers of the nodes: the leader, and then the followers in random order."""
+        """Return the numbers of the nodes: the leader, the other voters in random order, and then the learners."""
         with trio.fail_after(RECOVERY_TIMEOUT_S):
             while True:
-                if leader := (await self.nodes[1].get("/api/cluster")).headers.get("X-Hivemind-Leader"):
+                response = await self.nodes[1].get("/api/cluster")
+                if response.is_success and (leader := response.headers.get("X-Hivemind-Leader")):
                     break
                 await trio.sleep(RETRY_PAUSE_S)
-        return sorted(self.nodes, key=lambda number: (self.cluster.node(number).name != leader, self.rng.random()))
+        voters, names = response.json()["data"]["voters"], {each: self.cluster.node(each).name for each in self.nodes}
+        return sorted(names, key=lambda each: (names[each] != leader, names[each] not in voters, self.rng.random()))
