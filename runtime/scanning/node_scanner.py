@@ -28,6 +28,7 @@ from consensus.replica.proposer import Proposer
 from runtime.container_access import EngineTrouble, GatewayError
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError, ImageNotFound, InvalidSpec, RegistryRefused
+from runtime.scanning.archive_check import require_all_layers
 from runtime.scanning.messages import ImageNotScanned, ScannerMissing, ScanReport, ScanRequest
 from runtime.scanning.package_list_cache import PackageList, PackageListCache
 from runtime.scanning.report import parse_trivy_report
@@ -250,6 +251,7 @@ class NodeImageScanner:
                         await self._check_free_space(place)
                         unchecked = 0
                     await file.write(piece)
+            await trio.to_thread.run_sync(require_all_layers, place / _ARCHIVE)
             # Trivy must be able to read this file, but not the daemon's other files.
             (place / _ARCHIVE).chmod(0o644)
             java_updated_at_s = self._java.updated_at_s

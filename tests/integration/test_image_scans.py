@@ -51,7 +51,8 @@ def test_a_policy_blocks_the_deploy_and_not_the_rollback(docker_host: str, tmp_p
         ) as cluster,
     ):
         for name in (VULNERABLE, FIXED):
-            registry.push(name, layer=debian_layer(name))
+            # The padding makes the layer differ from the uncompressed one that other tests load into this engine.
+            registry.push(name, layer=debian_layer(name) + bytes(1024))
         old, updated = f"{registry.host}/{VULNERABLE}", f"{registry.host}/{FIXED}"
         hivemind = command_line(cluster, 1)
 
