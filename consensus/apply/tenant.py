@@ -147,8 +147,11 @@ def delete_if_empty(draft: Draft, tenant: Tenant, *, keeps_volumes: bool = False
         text = ", ".join(f"{count} {table.replace('_', ' ')}" for table, count in content.items())
         # Older nodes must produce the same response.
         has_data = draft.state.feature_level >= NAMESPACE_OWNERSHIPS and not content.keys().isdisjoint(data_tables)
-        advice = "with `volumes` deletes them and their data" if has_data else "deletes them, too"
-        return conflict(f"tenant {tenant.id!r} still has {text}; `cascade` {advice}")
+        if has_data:
+            return conflict(
+                f"tenant {tenant.id!r} still has {text}; `cascade` with `volumes` deletes them and their data"
+            )
+        return conflict(f"tenant {tenant.id!r} still has {text}; `cascade` deletes them, too")
     namespace_ownership.delete_tenant(draft, tenant)
     emit_tenant_event(draft, EventType.TENANT_DELETED, tenant)
     for user in sorted((user for user in draft.state.users.values() if user.tenant == tenant.id), key=lambda u: u.id):

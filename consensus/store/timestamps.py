@@ -73,7 +73,10 @@ _FIELDS: Mapping[TimestampPurpose, str] = {
     """,
     TimestampPurpose.DURATION: "lag_s long_lease_s max_loss_s most_lost_s retry_delay_s sync_interval_s timeout_s",
 }
-USES: Mapping[str, TimestampPurpose] = {name: use for use, names in _FIELDS.items() for name in names.split()}
+_LEVEL_9_FIELDS = {"NamespaceOwnership.tenant_created_at_s": TimestampPurpose.RECORD}
+USES: Mapping[str, TimestampPurpose] = {
+    name: use for use, names in _FIELDS.items() for name in names.split()
+} | _LEVEL_9_FIELDS
 """The purpose of each field, keyed by ``Struct.field``, or by ``field`` as the default for all structs."""
 _CORRECTED = (TimestampPurpose.EVENT, TimestampPurpose.WAIT, TimestampPurpose.DEADLINE, TimestampPurpose.EXPIRY)
 

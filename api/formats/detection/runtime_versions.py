@@ -8,6 +8,8 @@ from datetime import UTC, date, datetime
 
 from msgspec import Struct
 
+from consensus import clock
+
 _NEWER_SERIES = 10
 """How many series beyond the table are tried if a project needs one."""
 _IN_SUMMARY = re.compile(r"\b(Node|Python|PHP|Hugo) ([0-9]+(?:\.[0-9]+){0,2})\b")
@@ -107,7 +109,7 @@ def read_versions(summary: str) -> dict[str, str]:
 
 
 def get_today() -> date:
-    return datetime.now(UTC).date()
+    return datetime.fromtimestamp(clock.now_s(), UTC).date()
 
 
 def warn_of_end_of_life(summary: str) -> Iterator[str]:

@@ -30,7 +30,10 @@ async def raise_first_refusal(call: Call, review: MountReview) -> None:
     for folder, error in {each.folder: each.error for each in reversed(suspicions) if each.folder}.items():
         assert review.own_node is not None
         # Only users with access to nodes may learn which paths exist there.
-        if not call.author.may_grant_node_access or await call.deps.nodes.call(review.own_node, FIND_PATHS, [folder]):
+        if not call.author.may_grant_node_access:
+            raise error
+        existing = await call.deps.nodes.call(review.own_node, FIND_PATHS, [folder])
+        if existing:
             raise error
     doubts = await trio.to_thread.run_sync(
         lambda: list(islice(replaced_homes.list_conditional_refusals(review), _MAX_LISTINGS))
