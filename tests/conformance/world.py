@@ -169,6 +169,8 @@ class World:
             "health_check": {"command": "true", "interval": "1s", "timeout": "5s", "retries": 3, "start_period": "0s"},
         }
         self.container_id = self.data("POST", "/deploy", body=spec)["container_ids"][0]
+        unused = self.data("POST", "/deployments", body={"app_name": APP, "replicas": 4})
+        self.data("POST", f"/deployments/{unused['id']}/rollback")
         self.tainted_node_id = self.cluster.node(3).name
         taint = {"key": "special", "value": "true", "effect": "PreferNoSchedule"}
         labels = {"zone": "zone1"}

@@ -27,6 +27,7 @@ BOUNDED = {
     "EventLog._events": "consensus.replica.event_history.MAX_RETAINED_EVENTS",
     "State.audit": "consensus.model.audit.MAX_AUDIT_RECORDS",
     "State.deployments": "consensus.apply.draft.MAX_FINISHED_DEPLOYMENTS",
+    "State.name_changes": "consensus.model.name_change.PROTECTION_S",
     "State.found_by": "the deployments; test_lookups.py shows that it has only keys of the tables",
     "StateMachine.checkpoints": "consensus.replica.state_machine.CHECKPOINTS_KEPT",
     "Journal._entries": "RaftConfig.snapshot_after_entries",

@@ -15,6 +15,7 @@ from api.resources.route import Route
 from consensus.authorization.access import NAMESPACED, VERBS, Access
 from consensus.log.feature_levels import LEVEL
 from consensus.queries.nodes.reboots import find_running_reboot
+from tests.api import git_stacks
 from tests.api.permissions.team import (
     Request,
     Team,
@@ -25,6 +26,7 @@ from tests.api.permissions.team import (
     make_workload,
     upgrade_chart,
 )
+from tests.api.populated_world import COMPOSE
 from tests.api.test_scopes import NEEDS_NODE_ACCESS, scoped
 from tests.api.valid_requests import ValidRequest, prepare_request
 
@@ -62,6 +64,10 @@ async def test_an_operator_succeeds_with_every_write_in_a_namespace(route: Route
             # The usual one is the login of a cloud provider.
             await request.world.send("POST", "/security/secrets/create", {"name": "own", "value": "text"})
             request = replace(request, variables=["own"])
+        if route.name == "POST /stacks/{stack_name}/rollback":
+            # Only the owner may return to a commit from before the webhook was created.
+            for digit in "de":
+                await git_stacks.push(request.world, digit, services=COMPOSE["services"])
         login = await become_member(request)
         if "point" in request.world.values and (route.path.startswith("/stacks/") or "{point_id}" in route.path):
             # Members cannot read the recovery points from before their tenant had the namespace.

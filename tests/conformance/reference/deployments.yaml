@@ -22,7 +22,8 @@
       - Deploy Application
       - Create Deployment
     values:
-      app_name: web-server
+      # Other examples delete and create web-server, and the filter omits the deployments of an earlier app.
+      app_name: world.app_name
       status: pending
     nullable:
       - deployments[].completed_at

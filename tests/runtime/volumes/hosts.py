@@ -25,6 +25,7 @@ from consensus.replica.backup_restore import convert_backup_snapshot
 from consensus.replica.proposer import CommittedCommand
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
+from hivemind.deploying.folder_origins import add_origins
 from hivemind.deploying.folder_upload import index_folder
 from runtime import labels
 from runtime.engine.process.engine import ProcessEngine
@@ -192,7 +193,8 @@ class Host:
 
     async def sync(self, volume: str, folder: Path, **orders: object) -> SyncReport:
         """Copy the edits of a client's folder."""
-        index = replace(index_folder(FolderBackedVolume(folder)), **orders)
+        index, _ = add_origins(index_folder(FolderBackedVolume(folder)), folder, is_commit=False)
+        index = replace(index, **orders)
         files = {
             each.content: (folder / path).read_bytes() for path, each in index.entries.items() if each.kind == "file"
         }

@@ -153,8 +153,9 @@ def test_a_written_folder_is_replaced_only_by_a_decision_and_the_old_mount_bring
     source = {"host-path": str(moved), "read-only": "./data/files"}.get(edit, "./b")
     name, mount = "front" if edit == "with-service" else "web", f"{source}:/files{':ro' * (edit == 'read-only')}"
     project.services[name] = edited = original | {"volumes": ["./data/db:/db", mount]}
-    if edit not in ("with-service", "read-only"):
-        assert "has written data in volume data/files" in run(project, "deploy", "--prune", code=ExitCode.CONFLICT)
+    if edit != "read-only":
+        fact = "whose written data is in" if edit == "with-service" else "has written data in"
+        assert f"{fact} volume data/files" in run(project, "deploy", "--prune", code=ExitCode.CONFLICT)
         assert call(project, "volume", "ls", "-n", project.name, "-q").split() == ["data"]
         call(project, "volume", "separate", "data", source, "-n", project.name)
     if edit == "after-failure":
