@@ -108,6 +108,7 @@ def test_a_missing_variable_is_set_from_the_failure_and_the_next_deploy_can_be_w
         steps = panel.get_by_role("list", name="Steps", exact=True).get_by_role("listitem")
         names = ("Fetch succeeded", "Build succeeded", "Migrate failed")
         expect(steps).to_have_text([re.compile(rf"{each}\s+\d.* s") for each in names])
+        expect(panel).to_contain_text("Not deployed: web.")
         assert not faults(page)
 
         panel.get_by_role("button", name="Set SECRET_KEY").click()

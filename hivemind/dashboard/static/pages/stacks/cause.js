@@ -26,7 +26,7 @@ export function Cause({ stack, cause }) {
     ${cause.details && html`<p>${sentence(cause.details)}</p>`}
     <p>
       ${cause.outcome && `${cause.outcome} `}
-      <${ServiceNames} label="Blocked" names=${cause.blocked} stack=${stack} /><${ServiceNames} label="Also failed" names=${cause.also_failed} stack=${stack} />
+      <${ServiceNames} label="Not deployed" names=${cause.blocked} stack=${stack} /><${ServiceNames} label="Also failed" names=${cause.also_failed} stack=${stack} />
     </p>
     ${isCurrent && !stack.next_steps?.length && cause.next_step && html`<p class="next"><b>Next step:</b> ${prose(cause.next_step.summary)}</p>`}
     ${isCurrent && html`<${NextSteps} stack=${stack} />`}
