@@ -249,6 +249,13 @@ def kill_service(node: LabNode) -> None:
     node.wait()
 
 
+def kill_service_and_engine(node: LabNode) -> None:
+    """Only the containers and their shims survive."""
+    kill_service(node)
+    node.host.kill_engine()
+    kill_containerd(node)
+
+
 def kill_service_during_freeze(node: LabNode) -> None:
     """Leave all containers frozen, and check that the next daemon thaws all but the one that a person has paused."""
     kill_service(node)
@@ -294,5 +301,6 @@ EVENTS: tuple[Event, ...] = (
     prune_networks,
     prune_docker_with_images,
     kill_service,
+    kill_service_and_engine,
     kill_service_during_freeze,
 )
