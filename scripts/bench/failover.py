@@ -1,12 +1,13 @@
 """Compares the time without writes after the loss of the leader with etcd's and the last release's.
 
-    .venv/bin/python -m scripts.bench.failover [--rounds 10] [--fsync 0.5]
+    .venv/bin/python -m scripts.bench.failover [--rounds 10] [--nodes 7] [--fsync 0.5]
 
-Three clusters of three real servers take turns, each with its default timeouts. The leader is killed, which closes its
-connections, or frozen, which looks like a machine without power. From then on a client begins a write at another node
-every 20 ms. The time ends with the first write that is acknowledged; it is infinite if none is within a minute.
+Three clusters of seven real servers take turns, each with its default timeouts. Five of Hivemind's nodes vote, and all
+of etcd's. The leader is killed, which closes its connections, or frozen, which looks like a machine without power. From
+then on a client begins a write at each other node every 50 ms. The time ends when the slowest node has acknowledged a
+write; it is infinite if that takes over a minute.
 
-With --fsync, strace delays each fsync and fdatasync of the two survivors, and writes begin less often.
+With --fsync, strace delays each fsync and fdatasync of the survivors, and writes begin less often.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ import signal
 import subprocess
 import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, contextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack, asynccontextmanager, contextmanager
 from pathlib import Path
 from statistics import median
 from typing import Protocol
@@ -32,12 +33,11 @@ from scripts.bench.crowd import Crowd
 from scripts.bench.etcd_client import EtcdClient, EtcdCluster
 from scripts.bench.requirements import require_programs
 from tests.support.addresses import free_addresses
-from tests.support.leaders import wait_all_voting
+from tests.support.leaders import wait_voters_chosen
 from tests.support.released import LAST_RELEASE, released_program
 
 FAULTS = {"killed": signal.SIGKILL, "frozen": signal.SIGSTOP}
-_NODES = 3
-_WRITE_EVERY_S = 0.02
+_WRITE_EVERY_S = 0.05
 _TIMEOUT_S = 60.0
 _ETCD_PORTS = (2379, 2380)
 
@@ -46,7 +46,7 @@ Write = Callable[[], Awaitable[bool]]
 
 
 class Servers(Protocol):
-    """A cluster whose servers have the numbers 0 to 2."""
+    """A cluster whose servers are numbered from 0."""
 
     @property
     def pids(self) -> Sequence[int]: ...
@@ -63,7 +63,7 @@ class Hivemind:
     def __init__(self, crowd: Crowd) -> None:
         self._crowd = crowd
         self._numbers = itertools.count()
-        wait_all_voting(crowd)
+        wait_voters_chosen(crowd)
 
     @property
     def pids(self) -> Sequence[int]:
@@ -92,7 +92,7 @@ class Hivemind:
         node = self._crowd.nodes[number]
         await trio.to_thread.run_sync(node.kill9)
         node.start()
-        await trio.to_thread.run_sync(wait_all_voting, self._crowd)
+        await trio.to_thread.run_sync(wait_voters_chosen, self._crowd)
 
 
 class Etcd:
@@ -157,24 +157,39 @@ async def time_first_write(write: Write, period_s: float = _WRITE_EVERY_S) -> fl
     return acknowledged_s[0] - began_s
 
 
+async def time_slowest_node(writes: Sequence[Write], period_s: float = _WRITE_EVERY_S) -> float:
+    """Return the seconds until each of `writes` has been acknowledged once, or infinity."""
+    times_s: list[float] = []
+
+    async def time_node(write: Write) -> None:
+        try:
+            times_s.append(await time_first_write(write, period_s))
+        except trio.TooSlowError:
+            times_s.append(math.inf)
+
+    async with trio.open_nursery() as nursery:
+        for write in writes:
+            nursery.start_soon(time_node, write)
+    return max(times_s)
+
+
 async def measure(servers: Servers, fault: signal.Signals, fsync_s: float) -> float:
-    """The seconds without writes after the leader gets a signal."""
+    """The seconds without writes at the slowest node, after the leader gets a signal."""
     leader = await servers.find_leader()
-    async with servers.connect(random.choice([number for number in range(_NODES) if number != leader])) as write:
-        await time_first_write(write)
+    async with AsyncExitStack() as clients:
+        survivors = [number for number in range(len(servers.pids)) if number != leader]
+        writes = [await clients.enter_async_context(servers.connect(number)) for number in survivors]
+        for write in writes:
+            await time_first_write(write)
         # Faults come at any point between two heartbeats.
         await trio.sleep(random.uniform(0.5, 1.0))
         if await servers.find_leader() != leader:
             raise RuntimeError("the leader changed without a fault: the machine is too busy for this benchmark")
         with ExitStack() as delays:
-            for number, pid in enumerate(servers.pids):
-                if fsync_s and number != leader:
-                    delays.enter_context(delay_syncs(pid, fsync_s))
+            for number in survivors if fsync_s else ():
+                delays.enter_context(delay_syncs(servers.pids[number], fsync_s))
             os.kill(servers.pids[leader], fault)
-            try:
-                pause_s = await time_first_write(write, max(_WRITE_EVERY_S, fsync_s / 2))
-            except trio.TooSlowError:
-                pause_s = math.inf
+            pause_s = await time_slowest_node(writes, max(_WRITE_EVERY_S, fsync_s / 2))
     await servers.restart(leader)
     return pause_s
 
@@ -187,7 +202,7 @@ async def compare(
             [await measure(each, FAULTS[fault], fsync_s) for each in (ours, *peers.values())] for _ in range(rounds)
         ]
         own_s, *others_s = zip(*results, strict=True)
-        print(f"leader {fault}: hivemind {_format_times(own_s)}")
+        print(f"leader {fault}, slowest node: hivemind {_format_times(own_s)}")
         for name, other_s in zip(peers, others_s, strict=True):
             print(f"  {name} {_format_times(other_s)}: ratio {median(own_s) / median(other_s):.2f}", flush=True)
     print(f"medians of {rounds} rounds; load {os.getloadavg()[0]:.1f}")
@@ -200,6 +215,7 @@ def _format_times(times_s: Sequence[float]) -> str:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rounds", type=int, default=10)
+    parser.add_argument("--nodes", type=int, default=7)
     parser.add_argument("--fsync", type=float, default=0.0, metavar="SECONDS")
     parser.add_argument("--faults", nargs="+", choices=FAULTS, default=list(FAULTS))
     settings = parser.parse_args()
@@ -207,11 +223,11 @@ def main() -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with (
         tempfile.TemporaryDirectory(prefix="hivemind-failover-") as folder,
-        EtcdCluster(Path(folder), free_addresses(_NODES, _ETCD_PORTS)).running() as etcd,
-        Crowd(data_dir=Path(folder, "hivemind"), nodes=_NODES) as crowd,
+        EtcdCluster(Path(folder), free_addresses(settings.nodes, _ETCD_PORTS)).running() as etcd,
+        Crowd(data_dir=Path(folder, "hivemind"), nodes=settings.nodes) as crowd,
         Crowd(
             data_dir=Path(folder, "released"),
-            nodes=_NODES,
+            nodes=settings.nodes,
             program=released_program(Path(folder, "source"), LAST_RELEASE),
         ) as released,
     ):

@@ -1,108 +1,205 @@
-"""Measures how much CPU learners (non-voting nodes) cost the leader, when idle and per write.
+"""Measures how much CPU learners (non-voting nodes) cost the leader, when idle, per write and at a change of leader.
 
-    .venv/bin/python -m scripts.bench.learners [--learners 0 10 100 300] [--seconds 8]
+    .venv/bin/python -m scripts.bench.learners [--learners 0 10 100 300] [--seconds 8] [--kills 3]
 
 Runs three voting consensus-only processes (tests/faults/log_node.py), and one process that simulates all learners. Each
 learner has its own peer channel and certificate, accepts every append, and stores nothing. The CPU per write is the
 leader's only. Its longest step is measured in CPU time, which other processes do not affect.
+
+The leader is then killed. The voters' outage ends with the first write that a survivor acknowledges. The learners run
+at a lower priority, because on machines of their own they would not take the voters' CPU.
 """
 
 from __future__ import annotations
 
 import argparse
 import json
+import math
 import os
 import random
+import resource
+import signal
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections import Counter
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from typing import Any
+from statistics import median
+from typing import Any, NamedTuple
 
 import structlog
 import trio
 
+from consensus.raft import RaftConfig
+from consensus.raft.corrections.learner_discovery import is_announcement_due
+from hivemind.node.memory_tuning import tune_garbage_collector
 from hivemind.peer import Identity, PeerChannel
 from hivemind.peer.ca import generate_private_key_pem, make_csr
 from scripts.bench.consensus import KEYS, VALUE, measure
 from scripts.bench.machine_load import machine_cpu_s, processes_cpu_s
+from tests.faults.log_client import Refused, Unknown
 from tests.faults.log_cluster import PEER_PORT, LogCluster
 
-_HELLO_S = 1.0
-_READY_TIMEOUT_S = 120.0
+_CONFIG = RaftConfig()
+_READY_TIMEOUT_S = 180.0
+_WRITE_EVERY_S = 0.005
+_LEARNER_NICENESS = 10
 
 
 class Learner:
-    """A simulated learner that follows any leader."""
+    """A simulated learner that follows any leader, and announces itself by the rules of `learner_discovery`.
 
-    def __init__(self, identity: Identity, peers: dict[str, tuple[str, int]], voters: list[str]) -> None:
+    `on_current` is called with the term, once the learner has a committed entry of a new leader.
+    """
+
+    def __init__(
+        self,
+        identity: Identity,
+        peers: dict[str, tuple[str, int]],
+        voters: list[str],
+        on_current: Callable[[int], None],
+    ) -> None:
         name = identity.node_id
         self.channel = PeerChannel(identity, bind=peers[name], resolve=peers.get, rng=random.SystemRandom())
         self.channel.listen(self)
-        self.heard = trio.Event()
         self._voters = voters
-        self._last_index = 1
+        self._on_current = on_current
+        self._started = trio.Event()
+        self._last_index, self._term, self._current_term = 1, 0, 0
+        self._contact_s = self._announced_s = -math.inf
         for voter in voters:
             self.channel.connect(voter)
 
-    async def run(self, ready: trio.CapacityLimiter) -> None:
-        async with trio.open_nursery() as nursery:
-            async with ready:
-                await nursery.start(self.channel.run)
-            while True:
-                if not self.heard.is_set():
-                    for voter in self._voters:
-                        self._send(voter, 0, {"type": "learner", "last_log_index": self._last_index})
-                await trio.sleep(_HELLO_S)
+    async def run(self, starting: trio.CapacityLimiter) -> None:
+        async with trio.open_nursery() as nursery, starting:
+            await nursery.start(self.channel.run)
+            nursery.start_soon(self._announce_when_due)
+            await self._started.wait()
 
-    def up(self, node_id: str) -> None: ...
+    async def _announce_when_due(self) -> None:
+        while True:
+            # A real learner checks this often if no message wakes it.
+            await trio.sleep(2 * _CONFIG.look_around_s)
+            now_s = trio.current_time()
+            if is_announcement_due(
+                _CONFIG,
+                announced_age_s=now_s - self._announced_s,
+                contact_age_s=now_s - self._contact_s,
+                is_voter=False,
+                knows_leader=now_s - self._contact_s <= _CONFIG.leader_fallback_s,
+            ):
+                self._announced_s = now_s
+                for voter in self._voters:
+                    self._announce_to(voter)
+
+    def _announce_to(self, node_id: str) -> None:
+        self._send(node_id, {"type": "learner", "last_log_index": self._last_index})
+
+    def up(self, node_id: str) -> None:
+        self._announce_to(node_id)
 
     def down(self, node_id: str) -> None: ...
     def refused(self, node_id: str) -> None: ...
 
     def on_message(self, node_id: str, body: Any) -> None:
-        if body["type"] != "append_entries":
+        if body["type"] not in ("append_entries", "snapshot_chunk") or body["term"] < self._term:
             return
-        if "prevLogIdx" in body:
-            self._last_index = body["prevLogIdx"] + len(body["entries"])
-            self.heard.set()
+        self._term, self._contact_s = body["term"], trio.current_time()
+        if body["type"] == "snapshot_chunk":
+            self._last_index = body["snapshot"]
+            response = {"type": "snapshot_answer", "snapshot": body["snapshot"], "offset": body["size"], "done": True}
+        else:
+            response = self._append(body)
         if not body.get("quiet"):
-            answer = {"type": "next_node_idx", "next_node_idx": self._last_index + 1, "reset": False, "success": True}
-            self._send(node_id, body["term"], answer | {"exchange": body["exchange"]})
+            self._send(node_id, response | {"exchange": body["exchange"]})
 
-    def _send(self, node_id: str, term: int, body: dict[str, Any]) -> None:
-        self.channel.send(node_id, body | {"from_term": term})
+    def _append(self, body: dict[str, Any]) -> dict[str, Any]:
+        """Return the response to an append. Learners get only committed entries, so their logs never conflict."""
+        previous = body.get("prevLogIdx")
+        if previous is None or previous > self._last_index:
+            wanted, is_gap = self._last_index + 1, previous is not None
+            return {"type": "next_node_idx", "next_node_idx": wanted, "reset": is_gap, "success": False}
+        verified = previous + len(body["entries"])
+        self._last_index = max(self._last_index, verified)
+        last_term = body["entries"][-1][2] if body["entries"] else body["prevLogTerm"]
+        if self._current_term < last_term == self._term and verified == body["commit_index"]:
+            self._current_term = last_term
+            self._started.set()
+            self._on_current(last_term)
+        return {"type": "next_node_idx", "next_node_idx": verified + 1, "reset": False, "success": True}
+
+    def _send(self, node_id: str, body: dict[str, Any]) -> None:
+        self.channel.send(node_id, body | {"from_term": self._term})
 
 
-def _learners(path: Path) -> list[Learner]:
-    about = json.loads(path.read_text())
+async def play(about: dict[str, Any]) -> None:
+    """Run the learners that `about` describes until killed.
+
+    Prints the term and the monotonic time whenever all learners are current in a new term.
+    """
     peers = {name: (host, port) for name, (host, port) in about["peers"].items()}
-    return [Learner(Identity.load(Path(folder)), peers, about["voters"]) for folder in about["folders"]]
+    current = Counter[int]()
 
+    def count(term: int) -> None:
+        current[term] += 1
+        if current[term] == len(about["folders"]):
+            print(term, time.monotonic(), flush=True)
 
-async def play(path: Path) -> None:
-    """Runs the learners described in the file `path` until killed. Prints `ready` once the leader appends to all."""
-    learners = _learners(path)
     # With all TLS handshakes at the same time, each would exceed its deadline.
-    dialling = trio.CapacityLimiter(8)
+    starting = trio.CapacityLimiter(8)
+    learners = [Learner(Identity.load(Path(folder)), peers, about["voters"], count) for folder in about["folders"]]
+    tune_garbage_collector()
     async with trio.open_nursery() as nursery:
         for learner in learners:
-            nursery.start_soon(learner.run, dialling)
-        for learner in learners:
-            await learner.heard.wait()
-        print("ready", flush=True)
+            nursery.start_soon(learner.run, starting)
+
+
+class LearnerProcess:
+    """The process that runs `play`."""
+
+    def __init__(self, process: trio.Process, count: int) -> None:
+        self.count = count
+        self._process = process
+        self._output = b""
+
+    async def wait_current(self, term: int) -> float:
+        """Wait until all learners are current in `term` or a later one, and return the monotonic time of that."""
+        assert self._process.stdout is not None
+        with trio.fail_after(_READY_TIMEOUT_S):
+            while self.count:
+                for line in self._output.split(b"\n")[:-1]:
+                    if int(line.split()[0]) >= term:
+                        return float(line.split()[1])
+                if not (output := await self._process.stdout.receive_some()):
+                    raise RuntimeError("the learners have ended")
+                self._output += output
+        return time.monotonic()
+
+
+async def wait_steady(cluster: LogCluster, learners: LearnerProcess) -> None:
+    """Start any stopped voter, and wait until all nodes are current and all links are open."""
+    await cluster.settle(_READY_TIMEOUT_S)
+    with trio.fail_after(_READY_TIMEOUT_S):
+        for name in cluster.names:
+            while await cluster.ask(name, "links", timeout_s=30) < learners.count + 2:  # noqa: ASYNC110
+                await trio.sleep(0.5)
+        while await cluster.ask(await cluster.leader(), "largest_lag", timeout_s=30):  # noqa: ASYNC110
+            await trio.sleep(0.5)
+    await learners.wait_current((await cluster.ask(await cluster.leader(), "status"))["term"])
+    # New links send more pings than idle ones.
+    await trio.sleep(3)
 
 
 @asynccontextmanager
-async def cluster_with(folder: Path, count: int) -> AsyncIterator[LogCluster]:
+async def cluster_with(folder: Path, count: int) -> AsyncIterator[tuple[LogCluster, LearnerProcess]]:
     net = f"127.{random.randrange(80, 250)}.{random.randrange(200)}"
-    voters = {f"n{number}": [f"{net}.{number}", PEER_PORT] for number in (1, 2, 3)}
+    addresses = [f"{net}.{number}" for number in (1, 2, 3)]
+    voters = {f"n{number}": [address, PEER_PORT] for number, address in enumerate(addresses, 1)}
     names = [f"learner{number}" for number in range(count)]
     places = {name: [f"{net}.{10 + number % 200}", 8000 + number] for number, name in enumerate(names)}
-    addresses = [host for host, _ in voters.values()]
     cluster = LogCluster(folder, 3, addresses=addresses, peers=voters | places, machine="values")
     for name in names:
         key = generate_private_key_pem()
@@ -117,25 +214,77 @@ async def cluster_with(folder: Path, count: int) -> AsyncIterator[LogCluster]:
     argv = [sys.executable, "-m", "scripts.bench.learners", "--play", str(folder / "learners.json")]
     async with cluster:
         await cluster.settle()
-        learners = await trio.lowlevel.open_process(argv, stdout=subprocess.PIPE)
+        process = await trio.lowlevel.open_process(argv, stdout=subprocess.PIPE)
         try:
-            assert learners.stdout is not None
-            with trio.fail_after(_READY_TIMEOUT_S):
-                output = await learners.stdout.receive_some()
-            if not output.startswith(b"ready"):
-                raise RuntimeError("the learners did not start")
-            yield cluster
+            learners = LearnerProcess(process, count)
+            await wait_steady(cluster, learners)
+            yield cluster, learners
         finally:
-            learners.kill()
+            process.kill()
 
 
-async def bench(count: int, seconds: float) -> None:
+class LeaderChange(NamedTuple):
+    """The cost of one killed leader. The times count from the kill; `step_cpu_s` is the new leader's longest step."""
+
+    elections: int
+    outage_s: float
+    current_s: float
+    step_cpu_s: float
+
+
+async def kill_leader(cluster: LogCluster, learners: LearnerProcess) -> LeaderChange:
+    old = await cluster.leader()
+    survivors = [name for name in cluster.names if name != old]
+    term = (await cluster.ask(old, "status"))["term"]
+    elections = sum([await cluster.ask(name, "elections") for name in survivors])
+    for name in survivors:
+        await cluster.ask(name, "reset_lag")
+    acknowledged_s: list[float] = []
+
+    async def write_until_acknowledged(name: str) -> None:
+        async with cluster.client(name) as client:
+            while not acknowledged_s:
+                with suppress(Refused, Unknown):
+                    await client("raw", b"%08d" % 0 + VALUE)
+                    acknowledged_s.append(time.monotonic())
+                await trio.sleep(_WRITE_EVERY_S)
+
+    killed_s = time.monotonic()
+    cluster[old].signal(signal.SIGKILL)
+    with trio.fail_after(_READY_TIMEOUT_S):
+        async with trio.open_nursery() as nursery:
+            for name in survivors:
+                nursery.start_soon(write_until_acknowledged, name)
+    current_s = await learners.wait_current(term + 1) - killed_s
+    cluster[old].kill()
+    # A second election would come within its timeout.
+    await trio.sleep(_CONFIG.election_timeout_max_s)
+    elections = sum([await cluster.ask(name, "elections") for name in survivors]) - elections
+    status = await cluster.ask(await cluster.leader(), "status")
+    return LeaderChange(elections, acknowledged_s[0] - killed_s, current_s, status["lag_cpu_s"])
+
+
+async def measure_leader_changes(cluster: LogCluster, learners: LearnerProcess, kills: int) -> None:
+    changes = []
+    for _ in range(kills):
+        await wait_steady(cluster, learners)
+        changes.append(await kill_leader(cluster, learners))
+    elections, outages_s, currents_s, steps_s = zip(*changes, strict=True)
+    print(
+        f"     {kills} killed leaders: at most {max(elections)} elections each,"
+        f" voters' outage {median(outages_s):.3f} s (at most {max(outages_s):.3f}),"
+        f" all learners current after {median(currents_s):.2f} s (at most {max(currents_s):.2f}),"
+        f" longest step {1000 * max(steps_s):.1f} ms of CPU",
+        flush=True,
+    )
+
+
+async def bench(count: int, seconds: float, kills: int) -> None:
     with tempfile.TemporaryDirectory(prefix="bench-learners-") as folder:
-        async with cluster_with(Path(folder), count) as cluster:
+        async with cluster_with(Path(folder), count) as (cluster, learners):
             leader = await cluster.leader()
             process = cluster[leader].process
             assert process is not None
-            await trio.sleep(2)
             followers = [member.process for name, member in cluster.members.items() if name != leader]
             pids = [process.pid, *(follower.pid for follower in followers if follower is not None)]
             before_s, others_s = {pid: processes_cpu_s([pid]) for pid in pids}, machine_cpu_s()
@@ -157,20 +306,26 @@ async def bench(count: int, seconds: float) -> None:
                     status = await client("status")
                     step = f"{1000 * status['lag_cpu_s']:.1f} ms of CPU ({status['lag_task']})"
                     print(f"     {outstanding:2} outstanding: {result}, longest step {step}", flush=True)
+            if kills:
+                await measure_leader_changes(cluster, learners, kills)
 
 
 async def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--learners", type=int, nargs="+", default=[0, 10, 100, 300])
     parser.add_argument("--seconds", type=float, default=8.0)
+    parser.add_argument("--kills", type=int, default=3)
     parser.add_argument("--play", type=Path, help=argparse.SUPPRESS)
     options = parser.parse_args()
+    _, max_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max_files, max_files))
     if options.play:
+        os.nice(_LEARNER_NICENESS)
         structlog.configure(logger_factory=structlog.ReturnLoggerFactory())
-        await play(options.play)
+        await play(json.loads(await trio.Path(options.play).read_text()))
         return
     for count in options.learners:
-        await bench(count, options.seconds)
+        await bench(count, options.seconds, options.kills)
 
 
 if __name__ == "__main__":

@@ -225,6 +225,20 @@ class LogNode:
             "time_s": time.time(),
         }
 
+    async def do_elections(self) -> int:
+        """How many elections this process has started."""
+        core = self.raft._core
+        return 0 if core is None else core.elections
+
+    async def do_largest_lag(self) -> int:
+        """The most committed entries that a follower of this leader lacks."""
+        core = self.raft._core
+        return 0 if core is None else max(core.follower_lags().values(), default=0)
+
+    async def do_links(self) -> int:
+        """The number of nodes that have a link to this one, or to which it has one, whichever is smaller."""
+        return min(len(self.channel.list_incoming_links()), self.channel.metrics().open_outbound)
+
     async def do_reset_lag(self) -> None:
         self.lag.__init__()  # type: ignore[misc]
         self.lag.start_counting()
