@@ -20,7 +20,7 @@ from tests.support.addresses import free_port
 from tests.support.apps import Sleeper, containers, delete, deploy, wait_running
 from tests.support.cluster import Cluster
 from tests.support.constant_requests import Requests
-from tests.support.leaders import NOT_YET, catch_up, wait_all_voting
+from tests.support.leaders import NOT_YET, catch_up, leader, status, wait_all_voting, wait_voters_chosen
 from tests.support.released import LAST_LEVEL, RELEASES, released_program
 from tests.support.waiting import wait_until
 
@@ -317,3 +317,32 @@ def test_an_upgrade_of_the_cluster_names_the_command_for_a_released_node(tmp_pat
         assert f"{new.address}:4483/install | sh" in done.stdout
         (backup,) = new.data_dir.glob("upgrades/*.backup")
         subprocess.run([*program, "admin", "inspect", backup], check=True)
+
+
+def test_a_worker_follows_leaders_of_either_version(tmp_path: Path) -> None:
+    """The worker is upgraded between two voters, so that it meets old and new leaders in both of its versions."""
+    program = released_program(tmp_path / "released", RELEASES[LAST_LEVEL])
+    options = ["--lost-after", "30s"]
+    with Cluster(data_dir=tmp_path / "cluster", nodes=4, options=options, program=program, executed=True) as cluster:
+        wait_voters_chosen(cluster)
+        names = status(cluster, 1)["voters"]
+        (worker,) = (node for node in cluster.nodes if node.name not in names)
+        voters = [node for node in cluster.nodes if node is not worker]
+        deploy(cluster, 1, {"name": "idle", "image": "idle", "replicas": 0}, running=False)
+
+        def write_at_worker() -> bool:
+            with cluster.client(worker.number, timeout_s=30) as client:
+                return client.post("/api/scale", json={"name": "idle", "replicas": 0}).is_success
+
+        for upgraded in (voters[0], worker):
+            assert upgraded.sigterm() == 0
+            upgraded.argv[: len(program)] = [sys.executable, "-m", "hivemind"]
+            upgraded.start()
+            wait_voters_chosen(cluster)
+            for heir in (voters[1], voters[0], voters[2]):
+                if leader(cluster) is not heir:
+                    done = cluster.cli(heir.number, "cluster", "transfer-leader", heir.name)
+                    assert done.returncode == 0, done.stderr
+                wait_until(write_at_worker, 30, "a write at the worker")
+                assert leader(cluster) is heir
+            assert status(cluster, worker.number)["voters"] == names
