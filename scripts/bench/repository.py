@@ -5,8 +5,8 @@
 restic    Compares a first backup, one after 1 % of the files has changed, and a restore with restic's. Each gigabyte
           has 50,000 files, which compress to a half. Both contenders encrypt, and reach Garage through a relay that
           adds the latency to each round trip. Each step is a new process, whose time, CPU time and peak memory are
-          reported; the files are in the page cache. Like a daemon, Hivemind's process is given the key, while restic
-          derives it in about 0.5 s. Run it at two sizes to see whether the memory grows.
+          reported; the files are in the page cache. Like a daemon, Hivemind's process tunes malloc and is given the
+          key, while restic derives it in about 0.5 s. Run it at two sizes to see whether the memory grows.
 daemon    Times the whole `hivemind backup run` for the same files and store, with its scans, frozen pass and prune.
           The daemon is real, and its container engine is simulated.
 index     Backs up 10 unchanged files into a directory with the synthetic index of 500 GB, also with version 0.7.0.
@@ -67,6 +67,7 @@ from consensus.model.backup import S3Target
 from consensus.model.cluster import Cluster
 from consensus.store.state import State
 from hivemind.backups.inventory_recording import record_inventory
+from hivemind.node.memory_tuning import tune_malloc
 from runtime.backups.repository.repository import Repository
 from runtime.volumes.backups.location import S3Location
 from tests.support.repositories import back_up
@@ -86,6 +87,7 @@ async def main(url, bucket, prefix, key_file, action, path=""):
     # As in a daemon, the size of the tree is determined first.
     await repository.restore_files(point, point.volumes[0], Path(path), reserve=lambda size: trio.sleep(0))
 
+tune_malloc()
 trio.run(main, *sys.argv[1:])
 """
 _INDEX_STEP = """

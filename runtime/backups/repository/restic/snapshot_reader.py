@@ -30,7 +30,8 @@ from runtime.volumes.backups.store import ObjectMissing, StoreError
 from runtime.waiting import open_first_error_nursery
 
 _PACKS_AT_ONCE = 2
-_BATCHES_AHEAD = 2
+_BATCHES_AHEAD = 4
+"""With fewer, the consumer waits for the round trips to a distant store."""
 _BATCH_ITEMS = 2000
 
 
@@ -323,6 +324,8 @@ async def stream_entries_with_data(
                     yield item, b"" if found is None else found[1]
                 if progress is not None and found is not None:
                     progress(len(found[1]))
+            # Free the data before waiting for the next batch.
+            batch.found.clear()
         if lost is None and damage.is_found:
             raise FilesDamaged(damage.paths, _describe_damage_causes(blobs))
 
