@@ -14,6 +14,7 @@ from hivemind.cli.commands.backups.clones import roll_back_stack_with_data
 from hivemind.cli.commands.backups.options import point_option
 from hivemind.cli.commands.backups.status import warn_of_unprotected_data
 from hivemind.cli.commands.stacks import git
+from hivemind.cli.commands.stacks.git_builds import fetch_newest_build, wait_for_build
 from hivemind.cli.commands.stacks.keep_secrets import keep_secrets_option, post_rollback
 from hivemind.cli.commands.volumes.losses import add_yes_option
 from hivemind.cli.connection.session import Session, pass_session
@@ -204,6 +205,8 @@ def wait(session: Session, name: str | None, number: int | None, timeout: float)
     )
 
     name = resolve_stack_name(name or session.flagged_namespace or ".")
+    if not number:
+        wait_for_build(session, name, timeout)
     own, number = session.with_namespace(name), number or _fetch_newest_deploy_number(session, name)
     with exit_if_deploy_unsuccessful():
         deploy = follow_deploy(own, name, number, timeout)
@@ -231,6 +234,10 @@ def cancel(session: Session, name: str | None, number: int | None, detach: bool,
     )
 
     name = resolve_stack_name(name or session.flagged_namespace or ".")
+    if not number and (build := fetch_newest_build(session, name)) is not None and not build["is_final"]:
+        raise click.ClickException(
+            f"stack {name} is being built; to cancel that, run `hivemind pipeline cancel {name} -n {name}`"
+        )
     own, number = session.with_namespace(name), number or _fetch_newest_deploy_number(session, name)
     canceled = session.ask(lambda client: client.post(f"{make_deploys_api_path(name, number)}/cancel"))
     if canceled["status"] == "failed":
