@@ -38,12 +38,13 @@ class LayerData(Struct, frozen=True, kw_only=True):
     """A database or upload folder that was found in a container's writable layer.
 
     `folder` is the path at which a volume would preserve it. It is "" for a database that shares its folder with the
-    image's code.
+    image's code. `is_site_file` marks anything else that a PHP site has written; `kind` is then for older nodes.
     """
 
     kind: Literal["database", "uploads"]
     path: str
     folder: str
+    is_site_file: bool = False
 
 
 class GatewayError(Exception):

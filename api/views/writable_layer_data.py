@@ -46,7 +46,13 @@ def describe_data_outside_volumes(state: State, app: App, found: Sequence[LayerD
 
 
 def describe_data_paths(found: Sequence[LayerData]) -> str:
-    return ", ".join(f"{'the database' if each.kind == 'database' else 'uploads in'} {each.path}" for each in found)
+    return ", ".join(f"{_name_data(each)} {each.path}" for each in found)
+
+
+def _name_data(data: LayerData) -> str:
+    if data.is_site_file:
+        return "files in" if data.folder else "the file"
+    return "the database" if data.kind == "database" else "uploads in"
 
 
 def suggest_database_path(database: LayerData) -> str:
@@ -61,20 +67,27 @@ def advise_persisting_data(state: State, app: App, found: Sequence[LayerData]) -
     All volumes are added in a single `set` command, because that command replaces the container.
     """
     target, mounted = f"{strip_namespace(app.name)} -n {app.spec.namespace}", list_mounted_paths(app.spec)
-    among_code = [each for each in found if not each.folder]
+    among_code = [each for each in found if not (each.folder or each.is_site_file)]
     moves = {each.path: posixpath.dirname(suggest_database_path(each)) for each in among_code}
     # Copying into a folder that already has a volume could overwrite the database that was saved there.
     moves = {path: folder for path, folder in moves.items() if not any(is_within(folder, each) for each in mounted)}
     folders = sorted({*filter(None, (each.folder for each in found)), *moves.values()})
     folders = [each for each in folders if not any(is_within(each, other) for other in folders if other != each)]
     steps, has_several = [], has_several_replicas(app)
+    if loose := [each.path for each in found if each.is_site_file and not each.folder]:
+        service, stack = strip_namespace(app.name), app.spec.namespace
+        copies = (
+            f"`hivemind cp {shlex.join([f'{service}:{path}', posixpath.relpath(path, '/app')])} -n {stack}`"
+            for path in loose
+        )
+        steps.append(f"in the project's folder, run {', '.join(copies)}")
     if has_several:
         steps.append("save each replica's files with `hivemind cp`, because only those of a single replica are copied")
     elif moves:
-        copies = (
+        commands = (
             f"mkdir -p {shlex.quote(to)} && cp -Rp {shlex.quote(path)}* {shlex.quote(to)}" for path, to in moves.items()
         )
-        steps.append(f"while nobody writes, run `hivemind exec {target} -- sh -c {shlex.quote(' && '.join(copies))}`")
+        steps.append(f"while nobody writes, run `hivemind exec {target} -- sh -c {shlex.quote(' && '.join(commands))}`")
     if folders:
         flags = " ".join(
             f"-v {shlex.quote(each)}" for each in _suggest_volume_mounts(state, app.spec.namespace, folders)
@@ -83,6 +96,8 @@ def advise_persisting_data(state: State, app: App, found: Sequence[LayerData]) -
     if among_code:
         paths, code = ", ".join(map(suggest_database_path, among_code)), posixpath.dirname(among_code[0].path)
         steps.append(f"change the app to open {paths} (a volume on {code} would hide new versions of the code)")
+    if loose:
+        steps.append("deploy the project at once, because the site lacks the copied files until then")
     return f"To keep it, {'; then '.join(steps)}"
 
 

@@ -118,6 +118,7 @@ def test_a_plain_php_site_has_its_rewrites_and_serves_no_file_of_its_project(sit
     page = "<?php echo $_GET['page'] ?? 'home', class_exists('mysqli'), class_exists('Redis'), session_start();"
     files = {"index.php": page, ".htaccess": rules, "vendor/bootstrap/a.css": "css", ".well-known/a": "known"}
     files |= {"OLD.PHP": "<? echo 'short';", "downloads/a.zip": "zip"}
+    files |= {"php.ini": "upload_max_filesize = 20M", "fail.php": "<?php new DateTime('s3cret');"}
     write_files(tmp_path / "plain", dict.fromkeys(private, "# s3cret") | files)
     monkeypatch.chdir(tmp_path / "plain")
     run(site, "stack", "deploy")
@@ -130,6 +131,8 @@ def test_a_plain_php_site_has_its_rewrites_and_serves_no_file_of_its_project(sit
         "short",
         "zip",
     ]
+    failure = request(site, "plain", "/fail.php")
+    assert (failure.status_code, failure.text) == (500, "")
     statuses = {name: request(site, "plain", f"/{name}").status_code for name in (*private, "leak", "missing")}
     assert set(statuses.values()) == {404}, statuses
 

@@ -96,6 +96,16 @@ def test_the_commands_of_the_warning_keep_a_database_and_uploads(site, tmp_path,
     assert "To keep it, change the app to open" in stack.read()["data_outside_volumes"][0]["message"]
 
 
+def test_the_commands_of_the_warning_keep_what_a_php_installer_has_written(site, tmp_path, monkeypatch):
+    stack = Stack(site, tmp_path, monkeypatch, "wiki", f"{_DOCKERFILE}COPY . /app/\n")
+    stack.execute("echo closed > config.php; mkdir pages; echo text > pages/home.txt")
+    for command in re.findall("`hivemind (.*?)`", stack.run("stack", "info", "wiki")):
+        stack.run(*shlex.split(command))
+    stack.run("stack", "deploy")
+    assert stack.execute("cat config.php pages/home.txt").split() == ["closed", "text"]
+    stack.wait_for_report()
+
+
 @pytest.mark.soak
 def test_a_failed_successor_returns_to_the_old_container(site, tmp_path, monkeypatch):
     stack = Stack(site, tmp_path, monkeypatch, "failing")

@@ -48,7 +48,8 @@ from consensus.model.stack_build_settings import StackBuild
 _PORT = 8080
 _INSTALL = "composer install --no-dev --no-interaction --no-progress"
 _HEROKU_SERVER = re.compile(r"\S*heroku-php-(?:apache2|nginx)\b(?: +-\w +\S+)*(?: +(\S+))?")
-_WRITTEN_FOLDERS = ("data", "uploads", "wp-content", "storage", "writable")
+_CODE_ENDINGS = (".php", ".css", ".js")
+_WRITTEN_FOLDERS = ("data", "uploads", "wp-content/uploads", "storage", "writable")
 _COPY_APPLICATION = f"COPY --from=application --chown={OWNER} /app /app"
 _HTTPS_CONDITION = re.compile(
     r"^\s*RewriteCond\s+%\{(?:HTTPS|SERVER_PORT|REQUEST_SCHEME)\}\s+(?:!|=?off|\^?80)", re.MULTILINE
@@ -207,16 +208,30 @@ def _make_asset_stage(folder: BoundedProjectFolder, inputs: DetectionInputs) -> 
     )
 
 
+def _warn_of_hidden_code(folder: BoundedProjectFolder, inputs: DetectionInputs) -> Iterator[str]:
+    tops = [path.removeprefix("/app/").rstrip("/") for path in inputs.deployed.volume_paths if path.startswith("/app/")]
+    code = [name for name in folder.walk(4) if name.endswith(_CODE_ENDINGS)] if tops else []
+    for top in tops:
+        # An index.php only keeps visitors from listing its folder.
+        hidden = (name for name in code if name.startswith(f"{top}/") and posixpath.basename(name) != "index.php")
+        if name := next(hidden, None):
+            yield (
+                f"the volume at /app/{top} hides the project's files there, so changes of {name} and others are not"
+                " deployed; copy them with `hivemind cp`, or mount volumes only on folders without code"
+            )
+
+
 def _list_warnings(
     folder: BoundedProjectFolder, project: PhpProject, root: str, inputs: DetectionInputs
 ) -> Iterator[str]:
     written = folder.find_first_existing(*_WRITTEN_FOLDERS, f"{root}/uploads")
-    if written and not (project.framework or inputs.deployed.volume_paths):
-        command = inputs.format_suggested_command(shlex.join(["-v", f"data:/app/{written}"]))
-        yield (
-            "each deploy deletes the files that the site has written, including an installer's settings; to keep a"
-            f" folder such as {written}, run {command} after this deploy"
-        )
+    if not (project.framework or inputs.deployed.volume_paths):
+        advice = "after an installation, `hivemind stack info` names them, with the commands to keep them"
+        if written:
+            command = inputs.format_suggested_command(shlex.join(["-v", f"data:/app/{written}"]))
+            advice += f". To keep a folder such as {written}, run {command} after this deploy"
+        yield f"each deploy deletes the files that the site has written, including an installer's settings; {advice}"
+    yield from _warn_of_hidden_code(folder, inputs)
     if any("/" in name for name in project.root.requirements) and not folder.has("composer.lock"):
         yield "there is no composer.lock, so builds may get other library versions"
     name = posixpath.normpath(f"{root}/.htaccess")

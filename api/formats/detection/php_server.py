@@ -58,10 +58,17 @@ DirectoryIndex index.php index.html index.htm
 </FilesMatch>
 RewriteEngine On
 RewriteRule /\.(?!well-known/) - [R=404]"""
-# Without short tags, a script that begins with `<?` would be sent as text.
+# Without short tags, a script that begins with `<?` would be sent as text. A php.ini in the project's root replaces the
+# distribution's, and PHP's own defaults show errors to visitors, with the arguments of each call.
 _PHP_SETTINGS = """variables_order = EGPCS
 session.gc_probability = 1
 short_open_tag = On
+display_errors = Off
+display_startup_errors = Off
+log_errors = On
+zend.exception_ignore_args = On
+expose_php = Off
+output_buffering = 4096
 auto_prepend_file = /etc/site.php"""
 # Apache does not put its environment into $_SERVER, where Symfony looks first.
 _PRELUDE = """<?php

@@ -22,7 +22,7 @@ _SYSTEM = re.compile(
 )
 _DISPOSABLE_FOLDER = re.compile(
     r"(.*[._-])?(caches?|logs?|te?mp)|__pycache__|node_modules|(site|dist)-packages|vendor|venv|framework|sessions"
-    r"|staticfiles|static_?root|(collected_?)static"
+    r"|templates_c|compiled?|staticfiles|static_?root|(collected_?)static"
     r"|\.(git|venv|npm|yarn|pnpm-store|bun|next|nuxt|output|svelte-kit|turbo|pki|mozilla|gunicorn)",
     re.IGNORECASE,
 )
@@ -59,6 +59,37 @@ def find_layer_data(changes: Mapping[str, bool]) -> list[LayerData]:
         if len(uploads) < MAX_FINDINGS and not any(is_within(folder, each.path) for each in uploads):
             uploads.append(LayerData(kind="uploads", path=folder, folder=folder))
     return [*databases.values(), *uploads][:MAX_FINDINGS]
+
+
+def find_application_data(changes: Mapping[str, bool]) -> list[LayerData]:
+    """Like `find_layer_data`, for an image that was built from a project. Adds what a PHP site has written.
+
+    Installers and flat-file systems keep their settings, users and pages in scripts, under any name. So once a script
+    was written below /app, every file that was written there counts.
+    """
+    found, parents = find_layer_data(changes), set(map(dirname, changes))
+    shown = (path for path in changes if len(path) <= _MAX_PATH_LENGTH and path.isprintable())
+    written = [
+        path for path in shown if path.startswith("/app/") and path not in parents and not _is_disposable_file(path)
+    ]
+    if not any(path.endswith(".php") for path in written):
+        return found
+    others = (path for path in written if not any(path.startswith(each.folder or each.path) for each in found))
+    folders = {path: _find_site_folder(path, changes) for path in others}
+    places = sorted({(not folder, folder or path, folder) for path, folder in folders.items()})
+    added = [
+        LayerData(kind="uploads" if folder else "database", path=path, folder=folder, is_site_file=True)
+        for _, path, folder in places
+    ]
+    return [*found, *added][: 3 * MAX_FINDINGS]
+
+
+def _find_site_folder(path: str, changes: Mapping[str, bool]) -> str:
+    """Return the folder on which a volume would keep `path` without hiding code, or "" if there is none."""
+    parts, root = path.split("/"), _find_outermost_added_directory(path, changes)
+    if len(parts) > 3 and _DATA_FOLDER.fullmatch(parts[2]):
+        return "/".join(parts[:3])
+    return root if changes.get(root) else ""
 
 
 def _is_disposable_file(path: str) -> bool:

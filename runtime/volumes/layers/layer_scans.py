@@ -85,7 +85,7 @@ class LayerScanner:
             scan.done.set()
 
     async def _detect_layer_data(self, scan: _Scan) -> None:
-        from runtime.volumes.layers.data_detection import find_layer_data
+        from runtime.volumes.layers.data_detection import find_application_data
 
         async with self._limit:
             try:
@@ -94,4 +94,4 @@ class LayerScanner:
                 log.info("layer_not_scanned", container=scan.engine_id, reason=str(error))
                 scan.problem = str(error)
                 return
-            scan.found = await trio.to_thread.run_sync(find_layer_data, changes) if changes else []
+            scan.found = await trio.to_thread.run_sync(find_application_data, changes) if changes else []

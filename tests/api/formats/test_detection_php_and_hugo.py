@@ -157,6 +157,15 @@ def test_laravel_names_only_what_the_stack_lacks(make):
     assert list_advice({**LARAVEL, "Procfile": "release: migrate"}, variables, deployed=deployed) == []
 
 
+def test_a_volume_on_a_folder_with_code_gets_a_warning(make):
+    def hides(path):
+        deployed = DeployedBuild(volume_paths=[path])
+        return "hides the project's files" in str(generate_project(folder, BaseImages(), deployed=deployed).warnings)
+
+    folder = BoundedProjectFolder(make(dict.fromkeys(["index.php", "site/theme/a.css", "site/uploads/index.php"], "")))
+    assert (hides("/app/site"), hides("/app/site/uploads")) == (True, False)
+
+
 @pytest.mark.parametrize(
     ("files", "expected", "in_image"),
     [

@@ -6,18 +6,30 @@ from posixpath import dirname
 
 import pytest
 
-from runtime.volumes.layers.data_detection import MAX_FINDINGS, find_layer_data
+from runtime.volumes.layers.data_detection import MAX_FINDINGS, find_application_data, find_layer_data
 
 IMAGE = {"/app", "/app/db", "/app/data", "/app/static", "/app/public", "/app/storage", "/home", "/home/app", "/var"}
 IMAGE |= {"/tmp", "/var/lib", "/srv", "/app/committed.sqlite3", "/app/public/logo.png"}
 
 
-def find(*files):
+def find(*files, scan=find_layer_data):
     changes = {}
     for path in files:
         while path != "/":
             changes[path], path = path not in IMAGE, dirname(path)
-    return [(each.kind, each.path, each.folder) for each in find_layer_data(changes)]
+    return [(each.kind, each.path, each.folder) for each in scan(changes)]
+
+
+def test_all_that_a_php_site_has_written_is_data_once_it_has_written_a_script():
+    files = ["/app/public/uploads/a.png", "/app/public/pages/about/index.txt", "/app/data/meta/a", "/app/cache/a.php"]
+    assert find(*files, scan=find_application_data) == find(*files)
+    found = find(*files, "/app/db/local.php", scan=find_application_data)
+    assert [(path, folder) for _, path, folder in found] == [
+        ("/app/public/uploads", "/app/public/uploads"),
+        ("/app/data", "/app/data"),
+        ("/app/public/pages", "/app/public/pages"),
+        ("/app/db/local.php", ""),
+    ]
 
 
 @pytest.mark.parametrize(
