@@ -490,7 +490,7 @@ def test_a_push_is_not_deployed_without_the_files_of_a_lost_folder(tmp_path, end
         steps = shop.read("stack", "info", "shop")["next_steps"]
         assert len(steps) == (outage_s == 400)
         for step in steps:
-            assert "edits of content cannot be copied" in shop.run("stack", "info", "shop")
+            assert "content cannot be copied to volume content" in shop.run("stack", "info", "shop")
             shop.run(*step["template"])
         (process,) = cluster.list_running()
         assert (process.volumes["/data"] / "second").read_text() == "second"
