@@ -84,6 +84,7 @@ def test_a_php_application_keeps_its_rows_and_uploads_through_a_push_and_a_rollb
         "src/Release.php": release % "one",
         "public/index.php": NOTES,
         "public/uploads/.gitkeep": "",
+        ".htaccess": "RewriteEngine On\nRewriteRule (.*) public/$1",
         **{f"public/{name}": "s3cret" for name in (*PRIVATE, "composer.json")},
     }
     site.follow("notes")
@@ -112,13 +113,31 @@ def test_a_php_application_keeps_its_rows_and_uploads_through_a_push_and_a_rollb
 def test_a_plain_php_site_has_its_rewrites_and_serves_no_file_of_its_project(site, tmp_path, monkeypatch):
     use_php_image(site)
     private = (*PRIVATE, ".git/config", "config.yaml", "Procfile", "vendor/library/test.php", "deploy.sh")
-    private += ("error_log", "a.log.1", "config.php.txt", "id_rsa", "data/users.json", "backup.zip", "files/a.php_old")
+    private += (
+        "error_log",
+        "a.log.1",
+        "config.php.txt",
+        "id_rsa",
+        "data/users.json",
+        "backup.zip",
+        "files/a.py",
+        "files/a.php_old",
+    )
     rules = "RewriteEngine On\nRewriteRule ^about$ index.php?page=about\nRewriteRule ^leak$ dump.sql\nHeader set A b"
     rules += "\n<FilesMatch \\.php$>\n  SetHandler application/x-lsphp81\n</FilesMatch>"
     page = "<?php echo $_GET['page'] ?? 'home', class_exists('mysqli'), class_exists('Redis'), session_start();"
     files = {"index.php": page, ".htaccess": rules, "vendor/bootstrap/a.css": "css", ".well-known/a": "known"}
     files |= {"OLD.PHP": "<? echo 'short';", "downloads/a.zip": "zip"}
     files |= {"php.ini": "upload_max_filesize = 20M", "fail.php": "<?php new DateTime('s3cret');"}
+    files |= {
+        "secure/.htaccess": "RewriteEngine On\nRewriteCond %{HTTPS} off\nRewriteRule ^ https://%{HTTP_HOST}/ [R=301]",
+        "secure/a.html": "secure",
+        "old/.htaccess": "<IfModule lsapi_module>\r\nAddHandler application/x-httpd-lsphp .html\r\n</IfModule>",
+        "old/a.html": "<?php echo 'run';",
+        "closed/.user.ini": 'auto_prepend_file = "/app/closed/login.php" ; first\r\n',
+        "closed/login.php": "<?php exit('log in');",
+        "closed/a.php": "s3cret",
+    }
     write_files(tmp_path / "plain", dict.fromkeys(private, "# s3cret") | files)
     monkeypatch.chdir(tmp_path / "plain")
     run(site, "stack", "deploy")
@@ -131,6 +150,9 @@ def test_a_plain_php_site_has_its_rewrites_and_serves_no_file_of_its_project(sit
         "short",
         "zip",
     ]
+    assert [request(site, "plain", path).text for path in ("/old/a.html", "/closed/a.php")] == ["run", "log in"]
+    assert request(site, "plain", "/secure/a.html").status_code == 301
+    assert request(site, "plain", "/secure/a.html", headers={"X-Forwarded-Proto": "https"}).text == "secure"
     failure = request(site, "plain", "/fail.php")
     assert (failure.status_code, failure.text) == (500, "")
     statuses = {name: request(site, "plain", f"/{name}").status_code for name in (*private, "leak", "missing")}

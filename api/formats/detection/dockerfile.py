@@ -6,6 +6,7 @@ import posixpath
 import re
 from itertools import islice
 
+from api.formats.compose.loader.built_images import GENERATED_MARKER
 from api.formats.compose.web_ports import HTTP_PORTS
 from api.formats.detection.procfile import WEB, has_only_workers
 from api.formats.detection.project_folder import BoundedProjectFolder
@@ -28,11 +29,14 @@ _INITS = frozenset({"tini", "tini-static", "dumb-init", "catatonit", "env", "--"
 _ASSIGNMENT = re.compile(r"\b(\w++)=(\S+)")
 _SECRET_ID = re.compile(r"[=,]id=(\w+)")
 _SERVER_ON_80 = re.compile(r"(?:^|/)(?:nginx|httpd|caddy|wordpress)(?:[:@]|\Z)|(?:^|/)php:\S*apache")
+_GENERATED_FOR_FRAMEWORK = re.compile(rf"{GENERATED_MARKER}: (Laravel|Symfony) on PHP")
+"""The header of a saved Dockerfile, whose project must keep getting production's variables."""
 
 
 def make_dockerfile_recipe(folder: BoundedProjectFolder, name: str, inputs: DetectionInputs) -> BuildRecipe:
     """Return a build recipe with the port and arguments of the existing Dockerfile `name`. Raises DetectionError."""
-    instructions = list(list_instructions(folder.read_for_search(name)))
+    text = folder.read_for_search(name)
+    instructions, generated = list(list_instructions(text)), _GENERATED_FOR_FRAMEWORK.match(text)
     base, final = _resolve_last_stage(instructions)
     declared = [word.partition("=") for key, rest in instructions if key == "ARG" for word in rest.split()]
     known = {argument: default.strip("\"'")[:_MAX_VALUE_CHARS] for argument, _, default in declared if default}
@@ -59,6 +63,7 @@ def make_dockerfile_recipe(folder: BoundedProjectFolder, name: str, inputs: Dete
     return BuildRecipe(
         method="dockerfile",
         summary=name,
+        framework="" if generated is None else generated[1],
         port=port or _DEFAULT_PORT,
         arguments=tuple(dict.fromkeys(argument for argument, _, _ in declared if argument.isidentifier())),
         starts_web=starts_web,

@@ -63,6 +63,11 @@ def make_hugo_recipe(folder: BoundedProjectFolder, inputs: DetectionInputs) -> B
         if script := package.get_script("build"):
             command = f"{installation.manager} run build" + f" && {_BUILD}" * ("hugo" not in script)
     command = command if own is None else own
+    found = re.search(
+        r"""^\W*publishdir\W*[=:]\s*["']?(\w[\w./-]*)""", _read_configuration(folder), re.IGNORECASE | re.MULTILINE
+    )
+    outputs = "public" if found is None else f"{posixpath.normpath(found[1])} public"
+    removed = " ".join(each for each in outputs.split() if not each.startswith("."))
     stage = [
         f"FROM {inputs.images.hugo_image.replace('{version}', version)} AS build",
         "USER 0:0",
@@ -70,8 +75,8 @@ def make_hugo_recipe(folder: BoundedProjectFolder, inputs: DetectionInputs) -> B
         *declare_arguments(inputs),
         f"ENV {_ENVIRONMENT}",
         *hooks,
-        # A page from a local build would hide that this one has made none.
-        *["RUN rm -rf public"] * bool(command.strip()),
+        # A page from a local build may be a draft, and would hide that this one has made none.
+        *[f"RUN rm -rf {removed}"] * bool(command.strip()),
         *make_run_instructions(command, inputs, is_trusted=own is None),
         _USE_TRANSLATED_404_PAGE,
     ]
@@ -86,10 +91,6 @@ def make_hugo_recipe(folder: BoundedProjectFolder, inputs: DetectionInputs) -> B
         install_command=install,
         build_command=command,
     )
-    found = re.search(
-        r"""^\W*publishdir\W*[=:]\s*["']?(\w[\w./-]*)""", _read_configuration(folder), re.IGNORECASE | re.MULTILINE
-    )
-    outputs = "public" if found is None else f"{posixpath.normpath(found[1])} public"
     remedy = "check that the theme is there, as after git submodule update --init, or name the site's folder"
     recipe = static_site.make_built_site_recipe(
         folder, inputs, builder, outputs, "static", is_single_page=False, remedy=remedy

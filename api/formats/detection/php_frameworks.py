@@ -54,7 +54,8 @@ def plan_framework_steps(project: PhpProject) -> FrameworkSteps:
         return FrameworkSteps(
             environment="APP_ENV=prod APP_DEBUG=0", before="rm -rf var/cache && touch .env", after=" && ".join(steps)
         )
-    return FrameworkSteps()
+    # These libraries fail without the file, whose variables come from the environment instead.
+    return FrameworkSteps(before="touch .env" * any(map(project.uses, ("vlucas/phpdotenv", "symfony/dotenv"))))
 
 
 def override_development_mode(env_file: bytes) -> bytes:

@@ -84,6 +84,11 @@ def find_document_root(folder: BoundedProjectFolder) -> str:
     return "." if has_scripts and folder.find_first_existing("index.html", "index.htm") else ""
 
 
+def find_folder_with_start_page(folder: BoundedProjectFolder) -> str:
+    """Return the document root of a site of HTML pages with a few scripts, or "" if there is none."""
+    return next((each for each in _DOCUMENT_ROOTS if folder.has(f"{each}/index.html")), "")
+
+
 def list_extension_packages(project: PhpProject) -> list[str]:
     """Return the Debian packages of the usual extensions, and of those that the project or its libraries require."""
     required = (name for package in (project.root, *project.locked) for name in package.requirements)

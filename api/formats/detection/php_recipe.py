@@ -25,6 +25,7 @@ from api.formats.detection.php_project import (
     PhpProject,
     choose_php_version,
     find_document_root,
+    find_folder_with_start_page,
     list_extension_packages,
     read_php_project,
 )
@@ -48,12 +49,10 @@ from consensus.model.stack_build_settings import StackBuild
 _PORT = 8080
 _INSTALL = "composer install --no-dev --no-interaction --no-progress"
 _HEROKU_SERVER = re.compile(r"\S*heroku-php-(?:apache2|nginx)\b(?: +-\w +\S+)*(?: +(\S+))?")
+_PASSWORD_RULE = re.compile(r"^\s*AuthType\s", re.MULTILINE | re.IGNORECASE)
 _CODE_ENDINGS = (".php", ".css", ".js")
 _WRITTEN_FOLDERS = ("data", "uploads", "wp-content/uploads", "storage", "writable")
 _COPY_APPLICATION = f"COPY --from=application --chown={OWNER} /app /app"
-_HTTPS_CONDITION = re.compile(
-    r"^\s*RewriteCond\s+%\{(?:HTTPS|SERVER_PORT|REQUEST_SCHEME)\}\s+(?:!|=?off|\^?80)", re.MULTILINE
-)
 
 
 def make_php_recipe(folder: BoundedProjectFolder, inputs: DetectionInputs) -> BuildRecipe:
@@ -62,6 +61,8 @@ def make_php_recipe(folder: BoundedProjectFolder, inputs: DetectionInputs) -> Bu
     heroku = _HEROKU_SERVER.match(start)
     start = "" if heroku else start
     root = _choose_document_root(folder, inputs, heroku and heroku[1], is_needed=not start)
+    if root != "." and _PASSWORD_RULE.search(folder.read_for_search(".htaccess")):
+        raise DetectionError(f".htaccess: its password would not protect the site; move that rule to {root}/.htaccess")
     version = choose_php_version(project, inputs.deployed.runtimes)
     install, application = _make_application_stage(folder, project, inputs)
     assets = _make_asset_stage(folder, inputs)
@@ -105,7 +106,10 @@ def _choose_document_root(
     folder: BoundedProjectFolder, inputs: DetectionInputs, of_procfile: str | None, *, is_needed: bool
 ) -> str:
     if (chosen := inputs.build.output_folder or of_procfile) is None:
-        if not (root := find_document_root(folder)) and is_needed:
+        root = find_document_root(folder)
+        if not root and inputs.build.build_method == "php":
+            root = find_folder_with_start_page(folder)
+        if not root and is_needed:
             command = inputs.format_suggested_command("--build-method php --output-folder DIR")
             raise DetectionError(
                 f"found no index.php in the project or in public/; name the site's folder with {command}"
@@ -155,7 +159,7 @@ def _make_application_stage(
         lines += make_run_instructions(f"{_INSTALL} --no-scripts --no-autoloader", inputs)
     lines += [
         COPY_ALL,
-        php_server.ADAPT_HANDLERS,
+        php_server.ADAPT_HOST_SETTINGS,
         *declare_arguments(inputs),
         *[f"RUN {steps.before}"] * bool(steps.before),
     ]
@@ -234,10 +238,3 @@ def _list_warnings(
     yield from _warn_of_hidden_code(folder, inputs)
     if any("/" in name for name in project.root.requirements) and not folder.has("composer.lock"):
         yield "there is no composer.lock, so builds may get other library versions"
-    name = posixpath.normpath(f"{root}/.htaccess")
-    rules = folder.read_for_search(name)
-    if _HTTPS_CONDITION.search(rules) and "x-forwarded-proto" not in rules.lower():
-        yield (
-            f"{name} seems to redirect to HTTPS, which would loop, because the proxy ends TLS and redirects already;"
-            " remove that rule"
-        )

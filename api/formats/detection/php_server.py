@@ -11,21 +11,34 @@ _MODULES = (
 )
 _PRIVATE_FILES = (
     r"(\.(sql|dump)(\.\w+)?|\.(sqlite3?|db)(-\w+)?|\.(bak|old|orig|save|swp|log|env|ini|inc|lock|dist|neon|twig"
-    r"|phar|key|pem)|\.php[^/]+|\.log\.[^/]*|[~#]|/error_log|/(composer|auth|package|package-lock)\.json|/phpunit\.xml)$"
+    r"|phar|key|pem|cgi|pl|py|rb)|\.php[^/]+|\.log\.[^/]*|[~#]|/error_log|/(composer|auth|package|package-lock)\.json|/phpunit\.xml)$"
 )
 _WEB_FILES = (
     r"\.(php|phtml|[xs]?html?|css|m?js|map|wasm|txt|webmanifest|rss|atom|xsl|ics|vcf|vtt|pdf|epub|docx?|pptx?|od[tp]"
-    r"|a?png|jpe?g|gif|svgz?|webp|avif|ico|cur|bmp|tiff?|woff2?|[ot]tf|eot|mp[34]|m4[av]|og[agv]|opus|wav|flac|webm|mov)$"
+    r"|a?png|jpe?g|gif|svgz?|webp|avif|heic|gpx|ico|cur|bmp|tiff?|woff2?|[ot]tf|eot|mp[34]|m4[av]|og[agv]|opus|wav|flac|webm|mov)$"
     r"|/(manifest\.json|(sitemap|feed|rss|atom|browserconfig|bingsiteauth|opensearch)[^/]*\.xml(\.gz)?)$"
-    r"|/(\.well-known|assets|static|build|dist|js|css|img|images|fonts|media|files|uploads?|downloads?)/"
+    r"|/(\.well-known|assets|static|build|dist|js|css|i18n|lang|locales?"
+    r"|img|images|fonts|media|files|uploads?|downloads?)/"
 )
 """What is served from a folder that mixes pages with settings and data, whose names no list could foresee."""
-ADAPT_HANDLERS = (
-    "RUN find . -name .htaccess -type f -exec sed -i -E"
-    " '/-source/!s,^(\\s*(SetHandler|AddHandler|AddType|ForceType)\\s+)"
-    "\\S*(php|fcgi)\\S*,\\1application/x-httpd-php,I' {} +"
+# Apache sends a script's source if it does not know the handler, or skips it with another host's <IfModule>. Rules that
+# redirect to HTTPS must see the visitor's connection, or they would loop.
+_HTACCESS_EDITS = (
+    r"/-source/!s,^(\s*(SetHandler|AddHandler|AddType|ForceType)\s+)\S*(php|fcgi)\S*,\1application/x-httpd-php,I",
+    r"/^\s*Rewrite/Is,%\{(HTTPS|SERVER_PORT|REQUEST_SCHEME)\},%{ENV:VISITOR_\1},g",
+    r"/^\s*Add(Handler|Type)\s+application\/x-httpd-php\s/IH",
+    "$G",
 )
-"""Replaces the PHP handlers of other hosts. Apache sends a script's source if it does not know the handler."""
+# Only PHP's CGI reads .user.ini, whose prepended script may be a site's login.
+_COPY_PREPENDED_SCRIPT = (
+    r"""sed -nE "s,^\s*(auto_(pre|ap)pend_file)\s*=\s*([^;\r]*[^;\r ]).*,\nphp_value \1 \3,p" "$0" >> """
+    '"${0%.user.ini}.htaccess"'
+)
+ADAPT_HOST_SETTINGS = (
+    f"RUN find . -name .htaccess -type f -exec sed -i -E '{';'.join(_HTACCESS_EDITS)}' {{}} + && \\\n"
+    f"  find . -name .user.ini -type f -exec sh -c '{_COPY_PREPENDED_SCRIPT}' {{}} \\;"
+)
+"""Adapts the settings that a site has for another host."""
 _PRIVATE_IN_PROJECT_ROOT = (
     r"\.(ya?ml|toml|sh|conf)$|^/(Dockerfile|Containerfile|Procfile|Makefile)|^/vendor/(composer/|.*\.php)"
 )
@@ -48,6 +61,8 @@ TypesConfig /etc/mime.types
 AddOutputFilterByType DEFLATE text/html text/css text/javascript application/javascript application/json
 RemoteIPHeader X-Forwarded-For
 RemoteIPInternalProxy 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 172.16.0.0/12 192.168.0.0/16 fc00::/7
+SetEnvIf Request_URI ^ VISITOR_HTTPS=off VISITOR_SERVER_PORT=80 VISITOR_REQUEST_SCHEME=http
+SetEnvIf X-Forwarded-Proto ^https$ HTTPS=on VISITOR_HTTPS=on VISITOR_SERVER_PORT=443 VISITOR_REQUEST_SCHEME=https
 SetEnvIf Authorization (.+) HTTP_AUTHORIZATION=$1
 php_value memory_limit 256M
 php_value upload_max_filesize 100M
@@ -98,6 +113,7 @@ def make_server_steps(root: str, *, has_front_controller: bool, is_laravel: bool
         *(line for pattern in refused for line in (is_file, f'RewriteRule "{pattern}" - [NC,R=404]')),
         f'DocumentRoot "{path}"',
         "<Directory />",
+        "  AllowOverride None",
         "  Require all denied",
         "</Directory>",
         f'<Directory "{path}">',

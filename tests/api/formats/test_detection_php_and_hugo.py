@@ -8,13 +8,13 @@ import json
 import pytest
 
 from api.formats.detection import runtime_versions
-from api.formats.detection.compose_generation import generate_project
+from api.formats.detection.compose_generation import adapt_env_file, generate_project
 from api.formats.detection.development_setup_warnings import find_undeployed_application, warn_of_development_servers
 from api.formats.detection.formats import detect_format
 from api.formats.detection.languages import FURTHER_MANIFESTS, OTHER_LANGUAGES, list_server_manifests
 from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
 from consensus.model.build_settings import BaseImages
-from consensus.model.stack_build_settings import DeployedBuild
+from consensus.model.stack_build_settings import DeployedBuild, StackBuild
 from hivemind.deploying.build_context import read_build_context
 from hivemind.deploying.errors import ImageNotBuilt
 from hivemind.deploying.private_files import list_private_files_in_image
@@ -292,3 +292,29 @@ def test_a_debugger_and_a_published_mail_catcher_show_a_development_setup():
 
 def test_advice_is_not_appended_to_the_output_of_a_failed_step():
     assert str(ImageNotBuilt("web", "a step failed\n  at main", "advice")).splitlines()[1:] == ["  at main", "advice"]
+
+
+def test_a_saved_dockerfile_keeps_laravel_in_production_mode(make):
+    folder = BoundedProjectFolder(make(LARAVEL))
+    (folder.path / "Dockerfile").write_text(generate_project(folder, BaseImages()).recipe.dockerfile)
+    data = adapt_env_file(BoundedProjectFolder(folder.path), StackBuild(), b"APP_DEBUG=true", is_encrypted=False)
+    assert data.endswith(b"APP_DEBUG=false")
+
+
+@pytest.mark.parametrize(
+    ("files", "method", "step"),
+    [
+        ({"public_html/index.html": "", "public_html/forms/a.php": ""}, "php", '"/app/public_html"'),
+        ({"index.php": "", "composer.json": '{"require": {"vlucas/phpdotenv": "^5"}}'}, None, "RUN touch .env"),
+        ({"hugo.toml": "publishDir = 'docs'"}, "hugo", "RUN rm -rf docs public"),
+    ],
+    ids=["pages with a script", "dotenv", "publishDir"],
+)
+def test_the_dockerfile_follows_the_layout_of_a_site(make, files, method, step):
+    folder, settings = BoundedProjectFolder(make(files)), StackBuild(build_method=method)
+    assert step in generate_project(folder, BaseImages(), settings=settings).recipe.dockerfile
+
+
+def test_a_password_above_the_document_root_is_refused(make):
+    with pytest.raises(DetectionError, match=r"move that rule to public/\.htaccess"):
+        generate(make({"public/index.php": "", ".htaccess": "AuthType Basic\nRequire valid-user"}))
