@@ -6,7 +6,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.http.errors import PermissionDenied
-from consensus.authorization.access import CHANGE_NODES, NAMESPACED, Access, RequiredPermission
+from consensus.authorization.access import CHANGE_NODES, NAMESPACED, READ_LOGS, Access, RequiredPermission
 from consensus.authorization.grants import Grant
 from consensus.authorization.namespace_scope import EVERYWHERE, NOWHERE, NamespaceScope
 from consensus.log.feature_levels import BOUND_CREDENTIALS
@@ -165,6 +165,10 @@ class Identity(Struct, frozen=True, kw_only=True):
         for each in self.input_limits:
             reach &= each.get_allowed_namespaces(need)
         return reach
+
+    def may_read_logs(self, namespace: str | None) -> bool:
+        """Return whether responses about `namespace` may quote the logs of containers and builds."""
+        return self.get_allowed_namespaces(READ_LOGS).holds(namespace)
 
     def authorise(self, need: RequiredPermission) -> NamespaceScope:
         """Return the namespaces in which the user has the permission `need`.

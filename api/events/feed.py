@@ -14,7 +14,8 @@ from msgspec import Struct
 from api.http.errors import InvalidRequest
 from api.resources.name_resolution import FilterNameResolver
 from api.resources.ownership_filter import OwnershipFilter
-from consensus.authorization.namespace_scope import NamespaceScope
+from api.views.log_excerpts import format_event_data
+from consensus.authorization.namespace_scope import NOWHERE, NamespaceScope
 from consensus.model.event import Event, EventId, EventPosition, EventType
 from consensus.model.namespace import strip_namespace
 from consensus.queries.namespace_authorization import NAMED_TABLES, WORKLOADS
@@ -58,15 +59,22 @@ class EventFilter(Struct, frozen=True):
     Attributes:
         resources: resource kinds, IDs, and names with their kind and namespace, such as ``app/shop/web``, or
             ``app/*/web`` for every namespace.
+        log_reach: the namespaces whose events keep the log lines in their messages.
     """
 
     reach: NamespaceScope
     types: frozenset[str] = frozenset()
     resources: frozenset[str] = frozenset()
+    log_reach: NamespaceScope = NOWHERE
 
     @classmethod
     def from_query_parameters(
-        cls, state: State, reach: NamespaceScope, types: Iterable[str], resources: Iterable[str]
+        cls,
+        state: State,
+        reach: NamespaceScope,
+        types: Iterable[str],
+        resources: Iterable[str],
+        log_reach: NamespaceScope = NOWHERE,
     ) -> EventFilter:
         """Build a filter from a client's query parameters.
 
@@ -89,6 +97,7 @@ class EventFilter(Struct, frozen=True):
             reach,
             frozenset(chosen),
             frozenset(one for name in resources for one in _expand_resource_filter(selector, name)),
+            log_reach,
         )
 
     def matches(self, event: Event) -> bool:
@@ -209,7 +218,8 @@ class EventFeed:
         await self._fsm.watch.wait_past_index(self._fsm.watch.index)
 
     def to_event_item(self, event: Event) -> EventItem:
-        return EventItem(event.type.value, event.data, format_event_id(self._fsm, event.position))
+        data = format_event_data(event, shows_logs=self._wanted.log_reach.holds(event.namespace))
+        return EventItem(event.type.value, data, format_event_id(self._fsm, event.position))
 
     def _skip_and_report_gap(self, after: str, until: EventPosition, message: str) -> EventItem:
         self._position = until

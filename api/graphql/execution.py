@@ -30,6 +30,7 @@ from api.graphql.singletons import VIEW_EVENTS
 from api.http.errors import InvalidRequest, to_api_error
 from api.resources.mirror_status import LIST_TIMEOUT_S
 from api.routes.images import list_node_images
+from consensus.authorization.access import READ_LOGS
 from consensus.store.state import State
 from runtime.container_access import GatewayError
 
@@ -159,7 +160,11 @@ async def _fetch_events(context: QueryContext, deps: Deps) -> None:
             context.events[query] = await list_stored_events(
                 deps.replica,
                 EventFilter.from_query_parameters(
-                    context.state, context.identity.get_allowed_namespaces(VIEW_EVENTS), query.types, query.resources
+                    context.state,
+                    context.identity.get_allowed_namespaces(VIEW_EVENTS),
+                    query.types,
+                    query.resources,
+                    context.identity.get_allowed_namespaces(READ_LOGS),
                 ),
                 since=query.since,
                 limit=query.limit,

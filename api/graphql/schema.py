@@ -335,7 +335,9 @@ def _resolve_metrics(row: ResourceRow, info: Info) -> StatsAnswer | None:
 
 def _resolve_deployment_progress(row: ResourceRow, info: Info) -> DeploymentProgress:
     context = get_context(info)
-    return make_deployment_progress(context.state, context.state.deployments[row.key], context.now_s)
+    deployment = context.state.deployments[row.key]
+    shows_logs = context.identity.may_read_logs(deployment.namespace)
+    return make_deployment_progress(context.state, deployment, context.now_s, shows_logs=shows_logs)
 
 
 def _resolve_app_history(row: ResourceRow, info: Info) -> list[RevisionItem]:
@@ -348,8 +350,9 @@ def _resolve_app_history(row: ResourceRow, info: Info) -> list[RevisionItem]:
 
 
 def _resolve_previews(row: ResourceRow, info: Info) -> list[PreviewItem]:
-    state = get_context(info).state
-    return [make_preview_item(state, preview) for preview in list_previews(state, row.key)]
+    context = get_context(info)
+    state, shows_logs = context.state, context.identity.may_read_logs(row.key)
+    return [make_preview_item(state, preview, shows_logs=shows_logs) for preview in list_previews(state, row.key)]
 
 
 def _resolve_stack_deploys(row: ResourceRow, info: Info) -> list[StackDeployItem]:
@@ -361,7 +364,11 @@ def _resolve_stack_deploys(row: ResourceRow, info: Info) -> list[StackDeployItem
 def _resolve_stack_history(row: ResourceRow, info: Info) -> list[StackHistoryEntry]:
     context = get_context(info)
     entries = list_history_entries(context.state, row.key)[::-1]
-    return [describe_history_entry(context.state, each, context.now_s, context.deploy_watch_s) for each in entries]
+    shows_logs = context.identity.may_read_logs(row.key)
+    return [
+        describe_history_entry(context.state, each, context.now_s, context.deploy_watch_s, shows_logs=shows_logs)
+        for each in entries
+    ]
 
 
 def _resolve_secret_or_config_versions(row: ResourceRow, info: Info) -> list[VersionItem]:

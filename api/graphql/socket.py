@@ -32,6 +32,7 @@ from api.http.errors import ApiError
 from api.http.leader_contact import compute_leader_check_delay_s, is_cut_off_from_leader
 from api.http.responses import encode
 from api.http.shutdown_signal import ShutdownSignal
+from consensus.authorization.access import READ_LOGS
 from consensus.store.state import State
 
 PROTOCOL = "graphql-transport-ws"
@@ -173,7 +174,11 @@ class GraphQLSession:
             arguments = get_argument_values(definition.fields["events"], cast(FieldNode, node), variables)
             reach = self._identity.get_allowed_namespaces(VIEW_EVENTS)
             wanted = EventFilter.from_query_parameters(
-                self._deps.replica.state, reach, arguments.get("types") or (), arguments.get("resources") or ()
+                self._deps.replica.state,
+                reach,
+                arguments.get("types") or (),
+                arguments.get("resources") or (),
+                self._identity.get_allowed_namespaces(READ_LOGS),
             )
             return EventFeed(self._deps.replica, since=arguments.get("since"), wanted=wanted)
         except ApiError as error:

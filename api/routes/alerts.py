@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from api.auth.identity import Identity
 from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.responses import Message, Response
@@ -12,6 +13,7 @@ from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import RouteTargetRow
 from api.views.container import format_optional_time
+from api.views.log_excerpts import format_alert_message
 from api.views.stack_failure_cause import AlertCause, find_failed_deploy_behind_alert, summarize_failed_run_alert
 from consensus.authorization.access import Access
 from consensus.commands import AcknowledgeAlert
@@ -50,14 +52,15 @@ class AlertItem(Struct, frozen=True, kw_only=True):
     summary: str = ""
 
 
-def make_alert_item(state: State, alert: Alert) -> AlertItem:
+def make_alert_item(state: State, alert: Alert, reader: Identity) -> AlertItem:
+    namespace = find_resource_namespace(state, alert.resource)
     kind, subject = alert.topic
     return AlertItem(
         id=alert.id,
-        namespace=find_resource_namespace(state, alert.resource),
+        namespace=namespace,
         severity=alert.severity.value,
         resource=alert.resource,
-        message=alert.message,
+        message=format_alert_message(alert.message, shows_logs=reader.may_read_logs(namespace)),
         kind=None if kind is None else kind.value,
         subject=subject,
         status="active" if alert.acknowledged_at_s is None else "acknowledged",
@@ -76,7 +79,7 @@ ALERT = ResourceType(
     permission="alerts:read",
     table="alerts",
     order=lambda state: sorted(state.alerts, key=lambda i: (-state.alerts[i].created_at_s, i)),
-    item=lambda context, key: make_alert_item(context.state, context.state.alerts[key]),
+    item=lambda context, key: make_alert_item(context.state, context.state.alerts[key], context.identity),
     listing=ListEndpointSpec("alerts", AlertItem),
 )
 

@@ -147,7 +147,12 @@ DEPLOYMENT = ResourceType(
     # The index omits the deployments of an earlier app with the same name.
     finders={"app_name": lambda state, name: state.find(secondary_indexes.DEPLOYMENTS_BY_APP_NAME, name)},
     item=lambda context, key: make_deployment_item(context.state, context.state.deployments[key], context.now_s),
-    detail=lambda context, key: make_deployment_detail(context.state, context.state.deployments[key], context.now_s),
+    detail=lambda context, key: make_deployment_detail(
+        context.state,
+        row := context.state.deployments[key],
+        context.now_s,
+        shows_logs=context.identity.may_read_logs(row.namespace),
+    ),
     listing=ListEndpointSpec("deployments", DeploymentItem),
     type=DeploymentDetail,
     env_need=VIEW_ENV,
@@ -195,7 +200,9 @@ async def create(call: Call) -> Response:
 
 async def get_status(call: Call) -> Response:
     """Get the progress of a deployment."""
-    return Response(make_deployment_progress(call.state, _require_deployment(call), call.now_s))
+    row = _require_deployment(call)
+    shows_logs = call.identity.may_read_logs(row.namespace)
+    return Response(make_deployment_progress(call.state, row, call.now_s, shows_logs=shows_logs))
 
 
 async def _propose_and_respond(call: Call, command: AnyCommand, message: str) -> Response:

@@ -154,13 +154,28 @@ class PipelineLogAnswer(Struct, frozen=True):
     attempt: int
 
 
+def _make_pipeline_item(context: ReadContext, key: str) -> PipelineItem:
+    row = context.state.pipelines[key]
+    shows_logs = context.identity.may_read_logs(row.namespace)
+    return make_pipeline_item(context.state, row, context.last_pipeline_runs.get(key), shows_logs=shows_logs)
+
+
+def _make_run_item(reader: Call | ReadContext, run: PipelineRun) -> PipelineRunItem:
+    return make_pipeline_run_item(reader.state, run, shows_logs=reader.identity.may_read_logs(run.namespace))
+
+
 def _make_pipeline_detail(context: ReadContext, key: str) -> PipelineDetail:
     """Return the details of a pipeline.
 
     Read-only users see only the scheme and host of `webhook_url`, because its path or query often contains a token.
     """
     row = context.state.pipelines[key]
-    detail = make_pipeline_detail(context.state, row, context.last_pipeline_runs.get(key))
+    detail = make_pipeline_detail(
+        context.state,
+        row,
+        context.last_pipeline_runs.get(key),
+        shows_logs=context.identity.may_read_logs(row.namespace),
+    )
     if not detail.webhook_url or context.identity.get_allowed_namespaces(
         RequiredPermission(Access.OPERATE, "apps:update")
     ).holds(row.namespace):
@@ -174,9 +189,7 @@ PIPELINE = ResourceType(
     plural="pipelines",
     permission="apps:read",
     table="pipelines",
-    item=lambda context, key: make_pipeline_item(
-        context.state, context.state.pipelines[key], context.last_pipeline_runs.get(key)
-    ),
+    item=_make_pipeline_item,
     detail=_make_pipeline_detail,
     listing=ListEndpointSpec("pipelines", PipelineItem),
     type=PipelineDetail,
@@ -189,7 +202,7 @@ PIPELINE_RUN = ResourceType(
     permission="apps:read",
     table="pipeline_runs",
     rank=lambda row: (-row.created_at_s, -row.number),
-    item=lambda context, key: make_pipeline_run_item(context.state, context.state.pipeline_runs[key]),
+    item=lambda context, key: _make_run_item(context, context.state.pipeline_runs[key]),
     listing=ListEndpointSpec("runs", PipelineRunItem),
     as_json=frozenset({"tests"}),
 )
@@ -351,13 +364,12 @@ def _make_trigger_response(pipeline: str, outcome: AnyOutcome) -> Response:
 async def list_pipeline_runs(call: Call) -> Response:
     """List the runs of a pipeline, newest first."""
     pipeline = call.require_row_named_in_path(call.state.pipelines, "id", "pipeline")
-    state = call.state
-    return await call.paginate(runs_of(state, pipeline.name)[::-1], lambda run: make_pipeline_run_item(state, run))
+    return await call.paginate(runs_of(call.state, pipeline.name)[::-1], lambda run: _make_run_item(call, run))
 
 
 async def get_pipeline_run(call: Call) -> Response:
     """Get a run of a pipeline."""
-    return Response(make_pipeline_run_item(call.state, _require_run(call)))
+    return Response(_make_run_item(call, _require_run(call)))
 
 
 async def cancel_pipeline_run(call: Call) -> Response:
@@ -371,7 +383,7 @@ async def get_pipeline_run_log(call: Call) -> Response:
     """Get a chunk of a pipeline run's log. Only the first 16 MiB are stored, on the node that executes the run."""
     run = _require_run(call)
     offset = call.query.integer("offset", least=0) or 0
-    ended, message = run.status.ended, explain_pipeline_run_status(call.state, run)
+    ended, message = run.status.ended, explain_pipeline_run_status(call.state, run, shows_logs=True)
     if not run.node_id:
         return Response(PipelineLogAnswer([], 0, ended, message, run.attempt))
     try:

@@ -50,8 +50,10 @@ def _list_visible_previews(call: Call) -> list[Preview]:
 
 async def list_previews(call: Call) -> Response:
     """List the preview environments of a stack's pull requests, newest first. Ended previews are listed for 30 days."""
-    state = call.state
-    return await call.paginate(_list_visible_previews(call), lambda row: make_preview_item(state, row))
+    state, shows_logs = call.state, call.identity.may_read_logs(call.path["stack_name"])
+    return await call.paginate(
+        _list_visible_previews(call), lambda row: make_preview_item(state, row, shows_logs=shows_logs)
+    )
 
 
 async def end_preview(call: Call) -> Response:

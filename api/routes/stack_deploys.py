@@ -111,7 +111,7 @@ def require_numbered_deploy(call: Call, stack: str, number: int) -> StackDeploy:
 
 
 def _make_deploy_response(call: Call, row: StackDeploy) -> Response:
-    shows_logs = call.identity.get_allowed_namespaces(RequiredPermission(Access.VIEW, "logs:read")).holds(row.stack)
+    shows_logs = call.identity.may_read_logs(row.stack)
     state, now_s, watch_s = call.state, call.now_s, call.deps.deploy_watch_s
     detail = make_stack_deploy_detail(state, row, now_s, watch_s, shows_logs=shows_logs)
     if row.status.is_final and row is find_newest_deploy(state, row.stack):

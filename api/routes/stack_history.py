@@ -53,23 +53,20 @@ class StackHistoryLog(Struct, frozen=True):
 async def list_stack_history(call: Call) -> Response:
     """List the retained deploys, failed builds, rollbacks and restores of a stack, newest first."""
     require_visible_stack_apps(call)
-    state, now_s, watch_s = call.state, call.now_s, call.deps.deploy_watch_s
-    entries = list_history_entries(state, call.path["stack_name"])[::-1]
-    return await call.paginate(entries, lambda entry: describe_history_entry(state, entry, now_s, watch_s))
+    entries = list_history_entries(call.state, call.path["stack_name"])[::-1]
+    return await call.paginate(entries, lambda entry: _describe_entry(call, entry))
 
 
 async def get_stack_history_entry(call: Call) -> Response:
     """Get an entry of a stack's history."""
-    return Response(
-        describe_history_entry(call.state, _require_history_entry(call), call.now_s, call.deps.deploy_watch_s)
-    )
+    return Response(_describe_entry(call, _require_history_entry(call)))
 
 
 async def get_stack_history_log(call: Call) -> Response:
     """Get a chunk of a history entry's log, which covers the git clone, the build and the result."""
     entry = _require_history_entry(call)
     call.identity.authorise_in_namespace(RequiredPermission(Access.VIEW, "logs:read"), call.path["stack_name"])
-    item, run = describe_history_entry(call.state, entry, call.now_s, call.deps.deploy_watch_s), entry.run
+    item, run = _describe_entry(call, entry), entry.run
     offset, has_ended = call.query.integer("offset", least=0) or 0, item.is_final and (run is None or run.status.ended)
     part = (
         LogChunk([], offset)
@@ -100,6 +97,11 @@ async def _read_pipeline_run_log(call: Call, entry: HistoryEntry, item: StackHis
     if run is not None and not run.status.ended:
         return LogChunk([], offset)
     return LogChunk([*remarks, *list_opening_log_lines(entry, item)], _OFFSET_AFTER_OPENING)
+
+
+def _describe_entry(call: Call, entry: HistoryEntry) -> StackHistoryEntry:
+    shows_logs = call.identity.may_read_logs(call.path["stack_name"])
+    return describe_history_entry(call.state, entry, call.now_s, call.deps.deploy_watch_s, shows_logs=shows_logs)
 
 
 def _require_history_entry(call: Call) -> HistoryEntry:

@@ -105,7 +105,7 @@ def _may_see_stack(context: ReadContext, name: str) -> bool:
 
 def _make_stack_view(context: ReadContext, name: str, apps: Sequence[App], watch_s: float = 0.0) -> LazyStackView:
     may_see = context.identity.get_allowed_namespaces(VIEW_ENV).holds(name)
-    shows_logs = context.identity.get_allowed_namespaces(RequiredPermission(Access.VIEW, "logs:read")).holds(name)
+    shows_logs = context.identity.may_read_logs(name)
     return LazyStackView(
         context.state,
         name,

@@ -14,7 +14,7 @@ from api.http.parameter import Kind, Parameter
 from api.http.responses import Response, StreamedResponse
 from api.resources.listing import DEFAULT_LIMIT, MAX_LIMIT, Pagination
 from api.resources.route import Route
-from consensus.authorization.access import Access
+from consensus.authorization.access import READ_LOGS, Access
 
 PARAMETERS = (
     Parameter("types", description="event types, separated by commas"),
@@ -40,7 +40,11 @@ async def list_events(call: Call) -> Response:
     """List past events."""
     query = call.query
     wanted = EventFilter.from_query_parameters(
-        call.state, call.reach, query.parse_comma_list("types"), query.parse_comma_list("resources")
+        call.state,
+        call.reach,
+        query.parse_comma_list("types"),
+        query.parse_comma_list("resources"),
+        call.identity.get_allowed_namespaces(READ_LOGS),
     )
     since = query.text("since")
     limit = query.integer("limit", least=1, most=MAX_LIMIT) or DEFAULT_LIMIT
@@ -62,7 +66,11 @@ async def list_events(call: Call) -> Response:
 async def stream_events(call: Call) -> StreamedResponse:
     """Stream events as they happen."""
     wanted = EventFilter.from_query_parameters(
-        call.state, call.reach, call.query.parse_comma_list("types"), call.query.parse_comma_list("resources")
+        call.state,
+        call.reach,
+        call.query.parse_comma_list("types"),
+        call.query.parse_comma_list("resources"),
+        call.identity.get_allowed_namespaces(READ_LOGS),
     )
     require_leader_contact(call.deps.cluster)
     # A browser reconnects with its first URL, so the header is the newer position.
@@ -84,7 +92,11 @@ async def event_websocket(call: SocketCall) -> None:
     """Stream events as they happen, one JSON message each. The schema KnownEvent lists their types."""
     query, deps = call.query, call.services.deps
     wanted = EventFilter.from_query_parameters(
-        deps.replica.state, call.reach, query.parse_comma_list("types"), query.parse_comma_list("resources")
+        deps.replica.state,
+        call.reach,
+        query.parse_comma_list("types"),
+        query.parse_comma_list("resources"),
+        call.identity.get_allowed_namespaces(READ_LOGS),
     )
     require_leader_contact(deps.cluster)
     since = call.headers.get("last-event-id") or query.text("since")

@@ -196,7 +196,9 @@ def _are_changes_kept_by_rollback(call: Call, before: StackDeploy, row: StackDep
 
 
 def _format_deploy_title(call: Call, row: StackDeploy) -> str:
-    entry = describe_history_entry(call.state, HistoryEntry((row.number, 0), row), call.now_s, call.deps.deploy_watch_s)
+    entry = describe_history_entry(
+        call.state, HistoryEntry((row.number, 0), row), call.now_s, call.deps.deploy_watch_s, shows_logs=False
+    )
     return f"deploy {row.number} ({'rollback ' * (entry.kind == 'rollback')}{entry.title})"
 
 

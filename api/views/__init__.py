@@ -17,6 +17,7 @@ node.py                          nodes; reboot.py: reboots of their machines
 overlay.py                       the overlay network
 automation_owner.py              automations, such as pipelines and schedules, and the users who own them
 pipeline.py                      pipelines; pipeline_run.py: their runs
+log_excerpts.py                  removes log lines from messages, for clients that may not read logs
 preview.py                       previews of pull requests
 service.py                       services
 stack.py                         stacks; stack_git_source.py: their git repositories; stack_deploy.py: their deploys

@@ -81,7 +81,8 @@ class FailedReplicaItem(Struct, frozen=True, kw_only=True):
     """A new replica that made the deployment fail.
 
     Attributes:
-        logs: the last lines of its log. Its node retains more of the log for a day.
+        logs: the last lines of its log; empty without the permission `logs:read`. Its node retains more of the log for
+            a day.
     """
 
     container_id: str
@@ -197,7 +198,7 @@ def _make_hook_item(state: State, hook: HookRun) -> HookItem:
     )
 
 
-def make_deployment_detail(state: State, deployment: Deployment, now_s: float) -> DeploymentDetail:
+def make_deployment_detail(state: State, deployment: Deployment, now_s: float, *, shows_logs: bool) -> DeploymentDetail:
     change = deployment.change
     return DeploymentDetail(
         id=deployment.id,
@@ -215,18 +216,18 @@ def make_deployment_detail(state: State, deployment: Deployment, now_s: float) -
         started_at=format_optional_time(deployment.started_at_s),
         completed_at=format_optional_time(deployment.completed_at_s),
         hooks=[_make_hook_item(state, hook) for hook in deployment.hook_runs],
-        failed_replicas=describe_failed_replicas(deployment.failed_replicas),
+        failed_replicas=describe_failed_replicas(deployment.failed_replicas, shows_logs=shows_logs),
         reason=deployment.reason,
     )
 
 
-def describe_failed_replicas(replicas: Iterable[FailedReplica]) -> list[FailedReplicaItem]:
+def describe_failed_replicas(replicas: Iterable[FailedReplica], *, shows_logs: bool) -> list[FailedReplicaItem]:
     return [
         FailedReplicaItem(
             container_id=replica.container_id,
             node_id=replica.node_id,
             message=replica.message,
-            logs="".join(f"{line}\n" for line in replica.last_lines),
+            logs="".join(f"{line}\n" for line in replica.last_lines) if shows_logs else "",
         )
         for replica in replicas
     ]
@@ -237,7 +238,9 @@ def _strategy_to_dict(deployment: Deployment) -> dict[str, Any]:
     return strategy
 
 
-def make_deployment_progress(state: State, deployment: Deployment, now_s: float) -> DeploymentProgress:
+def make_deployment_progress(
+    state: State, deployment: Deployment, now_s: float, *, shows_logs: bool
+) -> DeploymentProgress:
     app = state.apps.get(deployment.app)
     pending = deployment.status is DeploymentStatus.PENDING
     replicas = deployment.replicas if app is None or not pending else app.spec.replicas
@@ -253,7 +256,7 @@ def make_deployment_progress(state: State, deployment: Deployment, now_s: float)
         message=message,
         awaits=awaits,
         app_name=strip_namespace(deployment.app),
-        failed_replicas=describe_failed_replicas(deployment.failed_replicas),
+        failed_replicas=describe_failed_replicas(deployment.failed_replicas, shows_logs=shows_logs),
     )
 
 

@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from api.views.automation_owner import find_owner_name
 from api.views.lazy_mapping import LazyMapping
+from api.views.log_excerpts import format_run_message
 from api.views.struct_fields import extract_struct_fields
 from consensus.apply.pipeline_run import runs_of
 from consensus.encoding.timestamp import format_utc
@@ -86,7 +87,7 @@ def map_latest_runs(state: State) -> Mapping[str, PipelineRun]:
     return LazyMapping(lambda name: next(reversed(runs_of(state, name)), None), lambda: state.pipelines)
 
 
-def make_pipeline_item(state: State, row: Pipeline, last: PipelineRun | None) -> PipelineItem:
+def make_pipeline_item(state: State, row: Pipeline, last: PipelineRun | None, *, shows_logs: bool) -> PipelineItem:
     return PipelineItem(
         id=strip_namespace(row.name),
         name=strip_namespace(row.name),
@@ -96,16 +97,16 @@ def make_pipeline_item(state: State, row: Pipeline, last: PipelineRun | None) ->
         created_at=format_utc(row.created_at_s),
         updated_at=format_utc(row.updated_at_s),
         last_run_status=None if last is None else last.status.value,
-        last_run_message=None if last is None else last.message,
+        last_run_message=None if last is None else format_run_message(last, shows_logs=shows_logs),
         last_run_at=None if last is None else format_utc(last.created_at_s),
         owner=find_owner_name(state, "pipeline", row.name),
     )
 
 
-def make_pipeline_detail(state: State, row: Pipeline, last: PipelineRun | None) -> PipelineDetail:
+def make_pipeline_detail(state: State, row: Pipeline, last: PipelineRun | None, *, shows_logs: bool) -> PipelineDetail:
     spec = row.spec
     return PipelineDetail(
-        **extract_struct_fields(PipelineItem, make_pipeline_item(state, row, last)),
+        **extract_struct_fields(PipelineItem, make_pipeline_item(state, row, last, shows_logs=shows_logs)),
         build_config=spec.build_config,
         deployment_config=spec.deployment_config,
         test_config=spec.test_config,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from api.views.log_excerpts import format_run_message
 from consensus.apply.pipeline_run import explain_run_blocker, runs_of
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import strip_namespace
@@ -31,7 +32,8 @@ class PipelineRunItem(Struct, frozen=True, kw_only=True):
         tag: the git tag that it builds, or null if it builds a commit on a branch.
         status: pending, running, success, failed or canceled.
         step: the current step: clone, image, deploy, or the name of a command step such as build or test.
-        message: why the run failed, or what it is waiting for.
+        message: why the run failed, or what it is waiting for. With the permission `logs:read`, the last lines of the
+            log follow the reason of a failure.
         steps: the steps that the run has reached.
         tests: the results from the test reports, or null if there are none.
         image: the deployed image. Empty until it is deployed.
@@ -61,7 +63,7 @@ class PipelineRunItem(Struct, frozen=True, kw_only=True):
     node_id: str | None
 
 
-def explain_pipeline_run_status(state: State, run: PipelineRun) -> str:
+def explain_pipeline_run_status(state: State, run: PipelineRun, *, shows_logs: bool) -> str:
     node = state.nodes.get(run.node_id)
     if (
         run.status is PipelineRunStatus.RUNNING
@@ -73,7 +75,7 @@ def explain_pipeline_run_status(state: State, run: PipelineRun) -> str:
             f" {explain_run_blocker(state, run.namespace) or 'another node will restart the run'}"
         )
     if run.status is not PipelineRunStatus.PENDING:
-        return run.message
+        return format_run_message(run, shows_logs=shows_logs)
     if any(each.number < run.number and not each.status.ended for each in runs_of(state, run.pipeline)):
         return "waits for an earlier run"
     if reason := explain_run_blocker(state, run.namespace):
@@ -93,7 +95,7 @@ def _make_step_items(run: PipelineRun) -> list[RunStepItem]:
     ]
 
 
-def make_pipeline_run_item(state: State, run: PipelineRun) -> PipelineRunItem:
+def make_pipeline_run_item(state: State, run: PipelineRun, *, shows_logs: bool) -> PipelineRunItem:
     commit = Commit() if run.commit is None else run.commit
     deployed = DeployedImage(image="") if run.deployed is None else run.deployed
     return PipelineRunItem(
@@ -108,7 +110,7 @@ def make_pipeline_run_item(state: State, run: PipelineRun) -> PipelineRunItem:
         tag=commit.tag or None,
         status=run.status.value,
         step=run.step,
-        message=explain_pipeline_run_status(state, run),
+        message=explain_pipeline_run_status(state, run, shows_logs=shows_logs),
         steps=_make_step_items(run),
         start_time=format_utc(run.created_at_s),
         end_time=None if run.ended_at_s is None else format_utc(run.ended_at_s),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from api.views.log_excerpts import format_run_message
 from consensus.apply.pipeline_run import runs_of
 from consensus.encoding.timestamp import format_utc
 from consensus.model.pipeline_run import PipelineRunStatus
@@ -48,14 +49,15 @@ class PreviewItem(Struct, frozen=True, kw_only=True):
     expires_at: str | None
 
 
-def make_preview_item(state: State, row: Preview) -> PreviewItem:
+def make_preview_item(state: State, row: Preview, *, shows_logs: bool) -> PreviewItem:
     status: str = "ending" if row.status == "ended" and row.has_namespace else row.status
     message, run_id = row.message, None
     urls: list[str] = []
     pipeline = find_stack_pipeline(state, row.id) if row.status == "active" else None
     if pipeline is not None and pipeline.preview_of is not None:
         run = runs_of(state, pipeline.name)[-1]
-        status, message, run_id = _STATUS_BY_RUN_STATUS.get(run.status, "deploying"), run.message, run.id
+        status, run_id = _STATUS_BY_RUN_STATUS.get(run.status, "deploying"), run.id
+        message = format_run_message(run, shows_logs=shows_logs)
         port = "".join(pipeline.preview_of.url.removeprefix("https://").partition(":")[1:])
         domains = {domain for key in list_keys(state, "apps", row.id) for domain in state.apps[key].spec.domains}
         urls = sorted((f"https://{domain}{port}" for domain in domains), key=lambda url: (len(url), url))

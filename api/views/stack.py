@@ -289,7 +289,7 @@ class LazyStackView:
 
     @cached_property
     def source(self) -> StackSource | None:
-        return describe_git_source(self._state, self.name)
+        return describe_git_source(self._state, self.name, shows_logs=self._shows_logs)
 
     @cached_property
     def services(self) -> list[AppItem]:

@@ -202,7 +202,7 @@ def make_stack_deploy_detail(
             name=each.name,
             message=each.message,
             deployment_id=each.deployment_id or None,
-            failed_replicas=describe_failed_replicas(each.replicas if shows_logs else ()),
+            failed_replicas=describe_failed_replicas(each.replicas if shows_logs else (), shows_logs=shows_logs),
             advice=step.text
             if shows_logs and (step := advise_on_database_errors_in_logs(state, row.stack, each))
             else "",

@@ -136,9 +136,9 @@ class StackSource(Struct, frozen=True, kw_only=True):
     local_deploy: int | None = None
 
 
-def _describe_pipeline_run(state: State, run: PipelineRun) -> StackRun:
+def _describe_pipeline_run(state: State, run: PipelineRun, *, shows_logs: bool) -> StackRun:
     commit_hash = None if run.commit is None else run.commit.hash or None
-    message = explain_pipeline_run_status(state, run)
+    message = explain_pipeline_run_status(state, run, shows_logs=shows_logs)
     return StackRun(
         id=run.id,
         number=run.number,
@@ -164,7 +164,7 @@ def _find_local_deploy(state: State, stack: str, deployed: DeployedCommit) -> Cu
     return current if find_creation(state, stack, current).is_after(deployed.moment) else None
 
 
-def describe_git_source(state: State, stack: str) -> StackSource | None:
+def describe_git_source(state: State, stack: str, *, shows_logs: bool) -> StackSource | None:
     """Return the view of the stack's git source, or None if the stack is not deployed from git."""
     pipeline = find_stack_pipeline(state, stack)
     if pipeline is None or pipeline.spec.stack_config is None:
@@ -195,7 +195,7 @@ def describe_git_source(state: State, stack: str) -> StackSource | None:
         drifted=True if local is not None and not is_deploying else None if drift is None else bool(drift),
         local_deploy=None if local is None else local.number,
         drift=drift or [],
-        last_run=_describe_pipeline_run(state, runs[-1]) if runs else None,
+        last_run=_describe_pipeline_run(state, runs[-1], shows_logs=shows_logs) if runs else None,
         seen_at=format_utc(seen_at_s) if seen_at_s else None,
         poll_error=pipeline.poll_error or None,
         ignored_file=pipeline.ignored_file,

@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from api.views.container import format_optional_time
 from api.views.deploy_steps import StackDeployStep, list_deploy_steps
+from api.views.log_excerpts import format_run_message
 from api.views.pipeline_run import explain_pipeline_run_status
 from api.views.stack_deploy import StackDeployChange, make_stack_deploy_item
 from api.views.stack_restore import make_restore_detail
@@ -97,12 +98,14 @@ class StackHistoryEntry(Struct, frozen=True, kw_only=True):
     delay: str | None = None
 
 
-def describe_history_entry(state: State, entry: HistoryEntry, now_s: float, watch_s: float) -> StackHistoryEntry:
+def describe_history_entry(
+    state: State, entry: HistoryEntry, now_s: float, watch_s: float, *, shows_logs: bool
+) -> StackHistoryEntry:
     if isinstance(entry.row, StackDeploy):
-        return _describe_deploy(state, entry.row, entry.run, now_s, watch_s)
+        return _describe_deploy(state, entry.row, entry.run, now_s, watch_s, shows_logs=shows_logs)
     if isinstance(entry.row, Restore):
         return _describe_restore(state, entry.row, entry.number or "")
-    return _describe_build(state, entry.row, entry.number)
+    return _describe_build(state, entry.row, entry.number, shows_logs=shows_logs)
 
 
 def describe_version_origin(state: State, stack: str, source: DeploySource) -> str:
@@ -115,7 +118,7 @@ def describe_version_origin(state: State, stack: str, source: DeploySource) -> s
 
 
 def _describe_deploy(
-    state: State, row: StackDeploy, run: PipelineRun | None, now_s: float, watch_s: float
+    state: State, row: StackDeploy, run: PipelineRun | None, now_s: float, watch_s: float, *, shows_logs: bool
 ) -> StackHistoryEntry:
     item, source, current = (
         make_stack_deploy_item(state, row, now_s, watch_s),
@@ -130,7 +133,9 @@ def _describe_deploy(
         target = f"to deploy {source.restores}" if source.restores else "to the previous version"
         title = f"{target}, {title}" if source.commit else target
     # A Helm chart's hooks run after its deploy, so the run can still fail after that.
-    of_run = run.message if run is not None and run.status is PipelineRunStatus.FAILED else ""
+    of_run = ""
+    if run is not None and run.status is PipelineRunStatus.FAILED:
+        of_run = format_run_message(run, shows_logs=shows_logs)
     is_current = item.current and not (current is not None and current.restore)
     has_worked = row.status in (StackDeployStatus.SUCCEEDED, StackDeployStatus.SUPERSEDED)
     return StackHistoryEntry(
@@ -181,9 +186,9 @@ def _describe_restore(state: State, row: Restore, number: str) -> StackHistoryEn
     )
 
 
-def _describe_build(state: State, run: PipelineRun, number: str | None) -> StackHistoryEntry:
+def _describe_build(state: State, run: PipelineRun, number: str | None, *, shows_logs: bool) -> StackHistoryEntry:
     commit = run.commit if run.commit is not None and run.commit.hash else None
-    reason = explain_pipeline_run_status(state, run)
+    reason = explain_pipeline_run_status(state, run, shows_logs=shows_logs)
     return StackHistoryEntry(
         id=number or run.id,
         number=number,

@@ -124,7 +124,8 @@ def _add_pauses(state: State, summary: StackSummary, stack: SummaryInputs, stopp
 
 def _describe_with_first_failure(state: State, entry: HistoryEntry, now_s: float, watch_s: float) -> StackHistoryEntry:
     """Describe a history entry. If several services have failed, the message names only the first failure."""
-    item, cause = describe_history_entry(state, entry, now_s, watch_s), find_root_cause(state, entry)
+    item = describe_history_entry(state, entry, now_s, watch_s, shows_logs=False)
+    cause = find_root_cause(state, entry)
     if cause is None or not (cause.blocked or cause.also_failed):
         return item
     return replace(item, message="; ".join(filter(None, (cause.message, cause.details, cause.advice))))

@@ -52,6 +52,8 @@ class RequiredPermission(Struct, frozen=True):
 
 VIEW_ENV = RequiredPermission(Access.OPERATE, "apps:update")
 """The permission required to see the values of an app's environment variables."""
+READ_LOGS = RequiredPermission(Access.VIEW, "logs:read")
+"""The permission required to see logs, including the lines that failure messages quote."""
 CHANGE_NODES = RequiredPermission(Access.ADMIN, "nodes:update")
 """The permission that confers node-level privileges."""
 VERBS = ("read", "create", "update", "delete", "exec")

@@ -8,6 +8,9 @@ from msgspec import Struct
 
 from consensus.model.namespace import flatten_reference
 
+LOG_LINES_PREFIX = ". Last lines: "
+"""In the message of an alert, what follows this text comes from a log."""
+
 
 class Severity(enum.StrEnum):
     CRITICAL = "critical"

@@ -20,6 +20,7 @@ EXCEPTIONS = {
         "compares an alert with the text that it would have now, whatever the wording"
     ),
     "consensus/queries/root_causes.py": "words a report for people from deploys, which store only sentences",
+    "api/views/log_excerpts.py": "stored alerts have log lines in their message, after a shared constant",
     "hivemind/progress/diagnosis.py": _CHOOSES_ADVICE,
     "hivemind/dashboard/static/pages/app/next-step.js": _CHOOSES_ADVICE,
     "hivemind/dashboard/static/parts/alerts.js": _CHOOSES_ADVICE,

@@ -562,7 +562,8 @@ class FailedReplica(Struct, frozen=True, kw_only=True):
     """A new replica that made the deployment fail.
 
     Attributes:
-        logs: the last lines of its log. Its node retains more of the log for a day.
+        logs: the last lines of its log; empty without the permission `logs:read`. Its node retains more of the log for
+            a day.
     """
 
     container_id: str

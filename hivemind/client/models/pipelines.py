@@ -131,7 +131,8 @@ class PipelineRun(Struct, frozen=True, kw_only=True):
         tag: the git tag that it builds, or null if it builds a commit on a branch.
         status: pending, running, success, failed or canceled.
         step: the current step: clone, image, deploy, or the name of a command step such as build or test.
-        message: why the run failed, or what it is waiting for.
+        message: why the run failed, or what it is waiting for. With the permission `logs:read`, the last lines of the
+            log follow the reason of a failure.
         steps: the steps that the run has reached.
         tests: the results from the test reports, or null if there are none.
         image: the deployed image. Empty until it is deployed.

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from consensus.commands import AdvanceDeployment, RaiseAlert
 from consensus.log import feature_levels
+from consensus.model.alert import LOG_LINES_PREFIX
 from consensus.model.deployment import FailedReplica
 from consensus.model.task import Task, TaskState
 from consensus.queries.apps.dependencies import find_failed_dependency
@@ -80,7 +81,8 @@ async def append_run_log_to_alert(command: RaiseAlert, state: State, last_lines:
     with trio.move_on_after(READ_TIMEOUT_S):
         lines = [line.strip()[:_ALERT_LINE_LENGTH] for line in await last_lines(attempt, _ALERT_LINES)]
         if any(lines):
-            return RaiseAlert(replace(alert, message=f"{alert.message}. Last lines: {' | '.join(filter(None, lines))}"))
+            excerpt = " | ".join(filter(None, lines))
+            return RaiseAlert(replace(alert, message=f"{alert.message}{LOG_LINES_PREFIX}{excerpt}"))
     return command
 
 

@@ -332,7 +332,8 @@ type PipelineRun struct {
 	Status string `json:"status"`
 	// Step: the current step: clone, image, deploy, or the name of a command step such as build or test.
 	Step string `json:"step"`
-	// Message: why the run failed, or what it is waiting for.
+	// Message: why the run failed, or what it is waiting for. With the permission logs:read, the last lines of the log
+	// follow the reason of a failure.
 	Message string `json:"message"`
 	// Steps: the steps that the run has reached.
 	Steps           []RunStep `json:"steps"`

@@ -113,7 +113,8 @@ type FailedReplica struct {
 	ContainerID string `json:"container_id"`
 	NodeID      string `json:"node_id"`
 	Message     string `json:"message"`
-	// Logs: the last lines of its log. Its node retains more of the log for a day.
+	// Logs: the last lines of its log; empty without the permission logs:read. Its node retains more of the log for a
+	// day.
 	Logs string `json:"logs"`
 }
 
