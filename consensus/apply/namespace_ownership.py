@@ -102,7 +102,7 @@ def derive_ownerships(draft: Draft) -> None:
         earlier = [key for key in list_keys(state, "cluster_images", name) if _is_legacy_image(draft, key, row.current)]
         _move_images(draft, earlier, make_image_namespace(name, LEGACY))
     for name in sorted(state.list_terms(secondary_indexes.IN_NAMESPACE["cluster_images"])):
-        if name not in state.tenant_by_namespace and not has_contents(state, name, ("object", "data")):
+        if name not in state.tenant_by_namespace and not has_contents_to_hand_over(state, name):
             draft.put(replace(find_ownerships(state, name), has_legacy_images=True))
 
 

@@ -34,9 +34,15 @@ def has_contents(state: State, namespace: str, lifetimes: tuple[Lifetime, ...] =
 def has_contents_to_hand_over(state: State, namespace: str) -> bool:
     """Return whether the namespace's next owner gets its contents, and with them its history.
 
-    Kept copies alone do not count: they are what remains of deleted volumes, and the namespace is not even listed.
+    What the cluster keeps after a deletion does not count, because the user believes the namespace to be empty.
     """
-    return any(table != "kept_copies" for table, _ in list_contents(state, namespace, lifetimes=("object", "data")))
+    contents = list_contents(state, namespace, lifetimes=("object", "data"))
+    return not all(_is_leftover(state, table, key) for table, key in contents)
+
+
+def _is_leftover(state: State, table: str, key: str) -> bool:
+    """Return whether a row is the kept copy of a volume, or an automatic certificate, which outlives its route."""
+    return table == "kept_copies" or (table == "certificates" and state.certificates[key].source != "uploaded")
 
 
 def is_namespace_in_use(state: State, namespace: str) -> bool:

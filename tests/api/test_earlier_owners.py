@@ -412,6 +412,18 @@ async def test_the_kept_copies_of_deleted_volumes_are_not_handed_over(site: Reus
     assert len((await client.get("/kept-copies"))["kept_copies"]) == 2
 
 
+async def test_an_automatic_certificate_does_not_hand_over_the_history(site: ReusedNamespace) -> None:
+    """It outlives its route, until it expires."""
+    await site.do(commands.RequestCertificate("shop.test", SHOP, "cluster"))
+    (container,) = await site.deploy("left", namespace=SHOP, replicas=1, image=f"{MARKER}:3")
+    await site.send("DELETE", f"/apps/left?namespace={SHOP}")
+    await site.send("POST", "/tenants", {"name": "second", "namespaces": [SHOP]})
+    client = await site.add_member("second", "later-operator")
+    assert container not in str(await client.get("/events"))
+    assert (await client.send("GET", f"/containers/{container}/logs"))[0] == 404
+    assert container in str(await site.admin.get("/events"))
+
+
 async def test_the_owner_of_a_tenant_can_add_a_namespace_that_has_only_history(site: ReusedNamespace) -> None:
     await site.delete_owner(await site.add_owner("first", MARKER))
     await site.send("POST", "/tenants", {"name": "second"})
