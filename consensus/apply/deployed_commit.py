@@ -13,7 +13,7 @@ from consensus.apply import alert
 from consensus.apply.draft import Draft
 from consensus.apply.manual_changes import map_manual_changes
 from consensus.apply.stack_checkpoint import delete_checkpoint_if_unneeded
-from consensus.log.feature_levels import PAUSES, STACK_INTENT
+from consensus.log.feature_levels import PAUSES, STACK_INTENT, SUPERSEDED_RUN_ALERTS
 from consensus.model.alert import AlertKind
 from consensus.model.app_spec import AppSpec
 from consensus.model.job import JobSpec
@@ -137,7 +137,9 @@ def resolve_failed_run_if_deployed(draft: Draft, stack: str) -> None:
     draft.put(replace(pipeline, deployed=deployed, installed=replace(pipeline.installed, is_rollback=False)))
     if (checkpoint := state.last_deploys.get(stack)) is not None and checkpoint.is_of_run:
         delete_checkpoint_if_unneeded(draft, stack)
-    if (last := find_last_finished_run(draft.state, pipeline)) is None or last.has_deployed:
+    last = find_last_finished_run(draft.state, pipeline)
+    # The deploy of a cancelled run continues, and its success supersedes the failure of an earlier run.
+    if last is None or last.has_deployed or (state.feature_level >= SUPERSEDED_RUN_ALERTS and last.number < run.number):
         alert.resolve_alert_of_kind(draft, AlertKind.PIPELINE_FAILED, pipeline.name)
 
 

@@ -296,6 +296,8 @@ SAVED_GIT_SOURCES = 9
 """From this level on, recovery points name a git stack's repository, and a restore remembers to reconnect it."""
 STORED_DECISIONS = 9
 """From this level on, rows record log positions and other facts that were inferred from timestamps or messages."""
+SUPERSEDED_RUN_ALERTS = 9
+"""From this level on, the successful deploy of a cancelled run resolves the alert about an earlier failed run."""
 PHP_AND_HUGO_BUILDS = 9
 """From this level on, a stack's build method can be `php` or `hugo`. Older nodes could not read its settings."""
 SOURCE_HOMES = 9

@@ -131,6 +131,21 @@ def test_a_settings_change_does_not_hide_a_failed_push(site):
 
 
 @pytest.mark.soak
+def test_the_deploy_of_a_cancelled_run_resolves_the_alert_of_an_earlier_run(site):
+    site.commit(1)
+    site.check("deploy_failed", ("commit", site.commit(2, env={"KEY": "${KEY:?}"})), alerts=["pipeline-failed"])
+    site.write(3, healthcheck={"test": ["CMD", "sleep", "100"], "timeout": "200s"})
+    site.git.push("Version 3", {f"{site.name}/compose.yaml": site.file.read_text()})
+    site.run("stack", "deploy", site.name, "--repository", site.git.url, "--path", site.name, "-d")
+    wait_until(lambda: site.stack["last_deploy"]["number"] == 2, 3000, "the deploy", poll_s=1)
+    run = site.stack["source"]["last_run"]["id"]
+    site.request("POST", f"/cicd/pipelines/{site.name}/runs/{run}/cancel?namespace={site.name}")
+    assert site.stack["last_deploy"]["status"] != "succeeded"
+    wait_until(lambda: site.stack["last_deploy"]["status"] == "succeeded", 900, "the end of the deploy", poll_s=1)
+    site.check("running", sync="in sync")
+
+
+@pytest.mark.soak
 def test_a_stack_that_has_only_its_added_service(site):
     commit = site.commit(1, env={"KEY": "${KEY:?}"})
     site.patch(
