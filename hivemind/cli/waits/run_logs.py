@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 def report_run_result(run: Mapping[str, Any], *, to_stderr: bool) -> None:
     """Print the result of a run that has ended. Raises click.ClickException unless it has succeeded."""
     if run["status"] != "success":
-        raise click.ClickException(f"run {run['id']}: {run['status']}: {run['message']}")
+        raise click.ClickException(": ".join(filter(None, (f"run {run['id']}", run["status"], run["message"]))))
     steps = ", ".join(f"{step['name']} {step['duration_seconds']:g} s" for step in run["steps"])
     click.echo(f"run {run['id']}: success after {run['duration_seconds']} s ({steps})", err=to_stderr)
 

@@ -1,0 +1,15 @@
+"""The CLI's last line about a pipeline run."""
+
+from __future__ import annotations
+
+import click
+import pytest
+
+from hivemind.cli.waits.run_logs import report_run_result
+
+
+@pytest.mark.parametrize(("message", "text"), [("", "run r: canceled"), ("why", "run r: canceled: why")])
+def test_a_colon_is_always_followed_by_a_reason(message: str, text: str) -> None:
+    with pytest.raises(click.ClickException) as raised:
+        report_run_result({"id": "r", "status": "canceled", "message": message}, to_stderr=True)
+    assert raised.value.message == text
