@@ -97,6 +97,9 @@ class _Failure:
         if self._cause.stage == "placement" and not any(each.schedulable for each in self._state.nodes.values()):
             text = "No node accepts containers, so the deploy would fail again. Make a node available."
             yield NextStep(action="view_nodes", text=text, person="provide_node")
+        if row is not None and self._cause.stage == "cancelled" and self._entry.is_rollback:
+            yield self._repeat_rollback(row)
+            return
         if self._has_newer_settings() and not self._still_lacks_variable():
             kind = "build" if row is None else "deploy"
             yield self._deploy(f"The settings have changed since the last failed {kind}, so try its files again")
@@ -344,6 +347,17 @@ class _Failure:
                 return f"Correct the code or the command of {service}", "correct_code", "view_logs"
             case _:
                 return "Remove the cause", "investigate", "view_logs"
+
+    def _repeat_rollback(self, row: StackDeploy) -> NextStep:
+        """Return the step after a cancelled rollback. A deploy would install the version that the user was leaving."""
+        good = (each for each in list_deploys(self._state, self._stack) if each.status is StackDeployStatus.SUCCEEDED)
+        same = [each.number for each in good if row.source.commit and each.source.commit == row.source.commit]
+        command = ("rollback", self._stack, "--stack", "--to")
+        if target := row.source.restores or max(same, default=0):
+            text = f"When you are ready, roll back to deploy {target} again."
+            return NextStep(action="roll_back", text=text, command=(*command, str(target)))
+        text = "When you are ready, choose a deploy in the history, and roll back to it."
+        return NextStep(action="view_logs", text=text, person="investigate", template=(*command, "NUMBER"))
 
     def _list_rollbacks(self) -> Iterator[NextStep]:
         """Yield the ways back to the last working version."""

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Container, Mapping, Sequence
 from functools import cached_property
-from itertools import islice
 from typing import Any
 
 from msgspec import Struct, field
@@ -67,7 +66,7 @@ class StackItem(Struct, frozen=True, kw_only=True):
         running_apps: the number of apps that are running or have completed successfully.
         failed_updates: the apps that the last deploy failed to update. They may still be running their old version.
         source: the git repository that the stack is deployed from, or null.
-        urls: the URLs of up to ten of its routes, excluding redirects.
+        urls: the URLs of up to ten of its routes, excluding redirects. Those without a path come first.
         message: why requests to its domains fail. Empty if they do not.
         protection: how all of its data is protected against the loss of a machine: ``none``, ``backups``, ``copies``
             (replication) or ``copies_and_backups``. It is ``stateless`` if the stack has no data on nodes.
@@ -359,7 +358,8 @@ class LazyStackView:
     @cached_property
     def urls(self) -> list[str]:
         routes = (route for app in self._apps for route in app.spec.routes if route.redirect is None)
-        return [make_route_url(self._state, route) for route in islice(routes, _MAX_URLS)]
+        roots_first = sorted(routes, key=lambda route: route.path != "/")
+        return [make_route_url(self._state, route) for route in roots_first[:_MAX_URLS]]
 
     @cached_property
     def protection(self) -> Protection:

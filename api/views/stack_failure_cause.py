@@ -10,6 +10,7 @@ from api.interfaces.next_step import CHOOSE_A_STEP, FOLLOW_THE_STEPS
 from api.views.app import make_app_item
 from api.views.domain import count_serving_replicas
 from consensus.model.alert import Alert, AlertKind
+from consensus.model.app import App
 from consensus.model.database_connection_errors import (
     URL_ENGINES,
     advise_adding_database,
@@ -69,6 +70,8 @@ _STEPS: dict[Stage, tuple[StepKind, str]] = {
     "cancelled": ("deploy", "Deploy again when you are ready."),
     "deploy": ("deploy", "Fix the cause, and deploy again."),
 }
+_LATE_SITE_ALERT_S = 60.0
+"""How long after a rollback the failed version's errors can still raise an alert about the site."""
 _CONSEQUENCES = (
     AlertKind.APP_FAILING,
     AlertKind.ROLLOUT_FAILED,
@@ -91,6 +94,11 @@ class StackNextStep(Struct, frozen=True, kw_only=True):
     text: str
     summary: str
     engine: str | None = None
+
+
+_ROLL_BACK_AGAIN = StackNextStep(
+    kind="roll_back", text="roll back again when you are ready", summary="Roll back again when you are ready."
+)
 
 
 class StackFailureCause(Struct, frozen=True, kw_only=True):
@@ -194,12 +202,17 @@ def summarize_failed_run_alert(state: State, alert: Alert) -> str:
 def is_failure_superseded(state: State, stack: str, entry: HistoryEntry) -> bool:
     """Return whether a newer problem has superseded the failure of `entry`.
 
-    That is the case if the deploy was rolled back and a service is down now. A deploy that was rolled back does not
-    explain such an outage.
+    That is the case if the deploy was rolled back, and a service is down now or requests have begun to fail since. A
+    deploy that was rolled back does not explain such an outage.
     """
-    apps = (state.apps[key] for key in state.get_indexed_keys(secondary_indexes.APPS_BY_STACK, stack))
-    is_undone = entry.row.status is StackDeployStatus.ROLLED_BACK
-    return is_undone and any(make_app_item(state, app).status == "failed" for app in apps)
+    row = entry.row
+    if not isinstance(row, StackDeploy) or row.status is not StackDeployStatus.ROLLED_BACK:
+        return False
+    apps = _list_apps(state, stack)
+    alerts = (state.alerts.get(AlertKind.SITE_FAILING.get_lifecycle_id(app.name)) for app in apps)
+    settled_at_s = (row.finished_at_s or 0.0) + _LATE_SITE_ALERT_S
+    has_new_errors = any(each is not None and each.created_at_s > settled_at_s for each in alerts)
+    return has_new_errors or any(make_app_item(state, app).status == "failed" for app in apps)
 
 
 def find_current_failure(state: State, stack: str) -> HistoryEntry | None:
@@ -237,8 +250,12 @@ def _make_failure_cause(
         blocked=list(cause.blocked),
         also_failed=list(cause.also_failed),
         site=site,
-        outcome=" ".join(filter(None, (_describe_rollback_outcome(row), _SITES.get(site), discarded))),
-        next_step=_recommend_next_step(state, stack, row, cause, shows_logs=shows_logs),
+        outcome=" ".join(
+            filter(None, (_describe_rollback_outcome(row), _describe_site(state, stack, site), discarded))
+        ),
+        next_step=_ROLL_BACK_AGAIN
+        if cause.stage == "cancelled" and entry.is_rollback
+        else _recommend_next_step(state, stack, row, cause, shows_logs=shows_logs),
         alerts=list_alerts_caused_by_failure(state, entry, cause) if is_unresolved else [],
     )
 
@@ -261,15 +278,31 @@ def _list_discarded_variables(row: StackDeploy | None) -> list[str]:
     return [each.removeprefix("variable ") for each in names] if is_all else []
 
 
-def compute_site_status(state: State, stack: str) -> Site:
-    """Return whether the stack's domains are served, or its published ports if it has no domain."""
-    apps = [state.apps[key] for key in state.get_indexed_keys(secondary_indexes.APPS_BY_STACK, stack)]
+def _list_apps(state: State, stack: str) -> list[App]:
+    return [state.apps[key] for key in state.get_indexed_keys(secondary_indexes.APPS_BY_STACK, stack)]
+
+
+def _describe_site(state: State, stack: str, site: Site | None) -> str:
+    if site == "degraded" and all(_list_served_flags(state, _list_apps(state, stack))):
+        # The nodes' reports lag behind a rollback, and do not tell whether all requests fail.
+        return "At the last check, requests to the site were failing or slow."
+    return _SITES.get(site, "")
+
+
+def _list_served_flags(state: State, apps: list[App]) -> list[bool]:
+    """Return whether a replica serves each route, or each app with published ports if there is no route."""
     routes = ((app, route) for app in apps for route in app.spec.routes if route.redirect is None)
-    served = [count_serving_replicas(state, app, route) > 0 for app, route in routes] or [
+    return [count_serving_replicas(state, app, route) > 0 for app, route in routes] or [
         any(map(state.serves, state.list_app_tasks(app.name)))
         for app in apps
         if any(app.spec.published_container_ports.values())
     ]
+
+
+def compute_site_status(state: State, stack: str) -> Site:
+    """Return whether the stack's domains are served, or its published ports if it has no domain."""
+    apps = _list_apps(state, stack)
+    served = _list_served_flags(state, apps)
     if not any(served):
         return "down" if served else "none"
     has_trouble = any(any(list_persistent_problems(state, app.name)) for app in apps)

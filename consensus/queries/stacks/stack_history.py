@@ -40,6 +40,13 @@ class HistoryEntry(Struct, frozen=True):
         deploy, later = self.position
         return f"{deploy}.{later}" if later else str(deploy)
 
+    @property
+    def is_rollback(self) -> bool:
+        """Whether the entry is a deploy that returns to an earlier version."""
+        if not isinstance(self.row, StackDeploy):
+            return False
+        return self.row.source.kind == "rollback" or (self.run is not None and self.run.reason == "rollback")
+
 
 def list_history_entries(state: State, stack: str) -> list[HistoryEntry]:
     """Return the retained entries, the oldest first."""

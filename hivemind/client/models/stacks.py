@@ -211,7 +211,7 @@ class Stack(Struct, frozen=True, kw_only=True):
         running_apps: the number of apps that are running or have completed successfully.
         failed_updates: the apps that the last deploy failed to update. They may still be running their old version.
         source: the git repository that the stack is deployed from, or null.
-        urls: the URLs of up to ten of its routes, excluding redirects.
+        urls: the URLs of up to ten of its routes, excluding redirects. Those without a path come first.
         message: why requests to its domains fail. Empty if they do not.
         protection: how all of its data is protected against the loss of a machine: ``none``, ``backups``, ``copies``
             (replication) or ``copies_and_backups``. It is ``stateless`` if the stack has no data on nodes.

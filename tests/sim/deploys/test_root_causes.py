@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 import trio
 
+from consensus.commands import ReportDomains
+from consensus.model.domain_health import DomainReport, Trouble
 from consensus.queries.root_causes import drop_repeated_crash_output
 from tests.api.conftest import Client
 from tests.sim.deploys.world import AFTER_MIGRATION, route, service
@@ -49,6 +51,45 @@ async def test_a_later_success_resolves_the_cause(clock, world, image, stage, ki
     stack, old = await world.admin.get("/stacks/shop"), (await world.get(2))["cause"]
     assert (stack["cause"], stack["summary"]["headline"]) == (None, "Deploy 3 is running.")
     assert (old["message"], old["site"], old["alerts"]) == (cause["message"], None, [])
+
+
+async def report_failing_requests(world) -> None:
+    (node,) = world.fsm.state.nodes
+    trouble = Trouble(node_id=node, app=world.app("web").name, path="/", reason="status 500", is_lasting=True)
+    await world.api.propose(ReportDomains(node, (DomainReport("shop.example.com", False, (trouble,)),)))
+    await trio.sleep(20)
+
+
+@pytest.mark.parametrize("is_later", [False, True])
+async def test_failing_requests_after_a_rollback(clock, world, is_later):
+    await world.deploy({"web": service(1, **route())})
+    await world.deploy({"web": service(2, "broken", **route())})
+    await trio.sleep(600 * is_later)
+    await report_failing_requests(world)
+    stack = await world.admin.get("/stacks/shop")
+    if is_later:
+        assert (stack["cause"], stack["summary"]["headline"]) == (None, "Requests to the site are failing or slow.")
+        assert "why requests fail" in stack["next_steps"][0]["text"]
+    else:
+        assert stack["cause"]["outcome"].endswith("At the last check, requests to the site were failing or slow.")
+
+
+async def test_a_cancelled_rollback_is_followed_by_the_same_rollback(clock, world):
+    await world.deploy({"web": service(1, "slow-20", **route())})
+    await world.deploy({"web": service(2, **route())})
+    await world.admin.send("POST", "/stacks/shop/deploys/1/redeploy")
+    await trio.sleep(5)
+    await world.admin.send("POST", "/stacks/shop/deploys/3/cancel")
+    result = await world.wait(3)
+    (step,) = result["next_steps"]
+    assert (step["action"], step["command"]) == ("roll_back", ["rollback", "shop", "--stack", "--to", "1"])
+    assert result["cause"]["next_step"]["summary"] == "Roll back again when you are ready."
+
+
+async def test_the_root_of_the_site_is_its_first_url(clock, world):
+    api = {"x-hivemind": {"routes": [{"domain": "shop.example.com", "path": "/api", "port": 80, "tls": "off"}]}}
+    await world.deploy({"api": service(1, **api), "web": service(1, **route())})
+    assert ["/api" in url for url in (await world.admin.get("/stacks/shop"))["urls"]] == [False, True]
 
 
 async def add_reader(world, name: str, *resources: str) -> Client:

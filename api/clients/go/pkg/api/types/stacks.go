@@ -21,7 +21,7 @@ type Stack struct {
 	FailedUpdates []string `json:"failed_updates,omitempty"`
 	// Source: the files that Compose was read from. The cluster stores them, encrypted, for later changes.
 	Source *StackSource `json:"source,omitempty"`
-	// Urls: the URLs of up to ten of its routes, excluding redirects.
+	// Urls: the URLs of up to ten of its routes, excluding redirects. Those without a path come first.
 	Urls []string `json:"urls,omitempty"`
 	// Message: why requests to its domains fail. Empty if they do not.
 	Message string `json:"message,omitempty"`
