@@ -33,6 +33,23 @@ def test_nothing_comes_from_elsewhere_and_what_is_named_is_there() -> None:
             assert posixpath.normpath(posixpath.join(posixpath.dirname(path), name)) in FILES, f"{path}: {name}"
 
 
+def measure_luminance(colour: str) -> float:
+    digits = colour if len(colour) == 6 else "".join(each * 2 for each in colour)
+    linear = [each / 3294.6 if each <= 10 else ((each / 255 + 0.055) / 1.055) ** 2.4 for each in bytes.fromhex(digits)]
+    return 0.2126 * linear[0] + 0.7152 * linear[1] + 0.0722 * linear[2]
+
+
+@pytest.mark.parametrize("theme", [":root {", ':root[data-theme="dark"] {'])
+def test_every_text_colour_has_the_contrast_of_wcag_aa_on_every_background(theme: str) -> None:
+    """A browser test sees only the colours that the names in its log happen to get."""
+    tokens = TEXTS["/style/tokens.css"]
+    colours = dict(re.findall(r"--([\w-]+): #(\w+)", tokens.partition(theme)[2].partition("}")[0]))
+    for text in ("ink", "soft", "faint", "accent", "good", "busy", "bad", *(f"chart-{each}" for each in range(1, 7))):
+        for background in ("ground", "panel", "raised", "sunk"):
+            darker, lighter = sorted(measure_luminance(colours[each]) for each in (text, background))
+            assert (lighter + 0.05) / (darker + 0.05) >= 4.5, (text, background)
+
+
 def test_nothing_is_written_into_the_page_that_its_policy_forbids() -> None:
     for path, text in OWN.items():
         if path.endswith(".html") or (path.count("/") == 1 and "." not in path):
