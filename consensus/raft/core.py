@@ -123,6 +123,7 @@ class Core(
             self.announce_if_due(self.leader_contact_age_s)
             self.maintain_learner_links()
             self.transport.expire_silent_non_voters(now_s, self.settings.guest_expiry_s)
+            self.transport.close_links_of_removed_nodes(now_s, self.settings.guest_expiry_s)
 
     def _SyncObj__onMessageReceived(self, node: Node, message: Message) -> None:
         """Dispatch a peer's message to the mixin that handles its type.

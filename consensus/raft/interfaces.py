@@ -35,6 +35,9 @@ class RaftLinks(Protocol):
     def list_incoming_links(self) -> set[str]:
         """Return the nodes that have an open link to this node."""
 
+    def close_incoming_link(self, node_id: str) -> None:
+        """Close the node's link to this node. It has to pass the handshake again."""
+
     def is_removed(self, node_id: str) -> bool:
         """Return whether the node was removed from the cluster. Its links may still be open."""
 

@@ -54,6 +54,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
         self._learners: set[str] = set()
         self._up: set[str] = set()
         self._hints: set[str] = set()
+        self._removed_since_s: dict[str, float] = {}
         self.relays = RelayRoutes()
 
     @property
@@ -169,6 +170,17 @@ class LinkTransport(Transport):  # type: ignore[misc]
             if node_id not in self._hints:
                 self._links.disconnect(node_id)
                 self._up.discard(node_id)
+
+    def close_links_of_removed_nodes(self, now_s: float, grace_s: float) -> None:
+        """Close the link of each non-voter that was removed more than `grace_s` ago. Its next handshake is rejected.
+
+        Until then, a new leader can still send it the entry of its removal, for which a leaving node waits.
+        """
+        removed = filter(self.is_removed, self._links.list_incoming_links() - self._voters)
+        self._removed_since_s = {node_id: self._removed_since_s.get(node_id, now_s) for node_id in removed}
+        for node_id, since_s in self._removed_since_s.items():
+            if now_s - since_s > grace_s:
+                self._links.close_incoming_link(node_id)
 
     def forget_learners(self) -> None:
         """Stop replicating to learners after losing leadership."""

@@ -130,7 +130,7 @@ class PeerChannel:
         self._services.contact = handler
 
     def register_removed_node_check(self, why_removed: Callable[[str], str | None]) -> None:
-        """Reject all calls and new connections from removed nodes. Their open links stay, since they may still vote.
+        """Reject all calls and new connections from removed nodes. Raft closes their links once they no longer vote.
 
         `why_removed` returns the rejection message for a node id, or None for a member.
         """
@@ -177,6 +177,10 @@ class PeerChannel:
     def list_incoming_links(self) -> set[str]:
         """Return the nodes that have an open link to this node."""
         return self._incoming.list_peers()
+
+    def close_incoming_link(self, node_id: str) -> None:
+        """Close the node's link to this node."""
+        self._incoming.close(node_id)
 
     def is_removed(self, node_id: str) -> bool:
         """Return whether the check from `register_removed_node_check` rejects the node."""

@@ -157,14 +157,17 @@ class InboundLinks:
         """Return the nodes whose link is open."""
         return set(self._scopes)
 
+    def close(self, peer: str) -> None:
+        """End the peer's link, if it has one."""
+        if peer in self._scopes:
+            self._scopes[peer].cancel()
+
     async def run(self, connection: Connection, peer: str, receiver: LinkReceiver) -> None:
         """Deliver messages to `receiver` until the link closes or stays silent for too long.
 
         Raises `ConnectionLost`.
         """
-        older = self._scopes.get(peer)
-        if older is not None:
-            older.cancel()
+        self.close(peer)
         with trio.CancelScope() as scope:
             self._scopes[peer] = scope
             try:

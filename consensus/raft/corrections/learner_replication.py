@@ -30,6 +30,8 @@ class LearnerReplication(Replication):
         self._round_began_s = -math.inf
         self._round_commit = 0
         """The commit index when the round began; later commits wait for the next round."""
+        self._removal_indexes: dict[Node, int] = {}
+        """For each removed learner, the end of the log when this leader noticed the removal."""
         super().__init__(**parts)
 
     def replicate_to_learners(self) -> None:
@@ -44,11 +46,15 @@ class LearnerReplication(Replication):
         end_s = now_s + self.settings.fan_out_slice_s
         while self._round:
             node = self._round.popleft()
-            if node in self._SyncObj__connectedNodes and self.is_follower(node):
+            if node in self._SyncObj__connectedNodes and self.is_follower(node) and not self._is_locked_out(node):
                 self._replicate_to(node, now_s)
             if self._round and self.clock() >= end_s:
                 self.wants_pump = True
                 return
+
+    def _is_locked_out(self, node: Node) -> bool:
+        """Return whether a removed node would need a snapshot, which may be newer than its removal."""
+        return self._SyncObj__raftNextIndex[node] <= self.journal.first.index and self.transport.is_removed(node.id)
 
     def next_round_s(self) -> float:
         """Return when the next round may start: soon after a commit, otherwise after a fraction of a heartbeat."""
@@ -63,6 +69,10 @@ class LearnerReplication(Replication):
         if node in self._SyncObj__otherNodes:
             return super().last_sendable_index(node)
         committed: int = self.raftCommitIndex
+        if self.transport.is_removed(node.id):
+            # The node learns of its removal from the log, and of nothing that follows.
+            return min(committed, self._removal_indexes.setdefault(node, self.journal.last.index))
+        self._removal_indexes.pop(node, None)
         return committed
 
     def on_append_response(self, node: Node, progress: FollowerProgress, message: Message) -> None:
@@ -82,6 +92,7 @@ class LearnerReplication(Replication):
 
     def _SyncObj__onBecomeLeader(self) -> None:
         self._round.clear()
+        self._removal_indexes.clear()
         self._round_began_s, self._round_commit = -math.inf, 0
         super()._SyncObj__onBecomeLeader()
 

@@ -271,6 +271,9 @@ class ManualLinks:
     def list_incoming_links(self) -> set[str]:
         return self.incoming
 
+    def close_incoming_link(self, node_id: str) -> None:
+        self.incoming.remove(node_id)
+
     def is_removed(self, node_id: str) -> bool:
         return node_id in self.removed
 

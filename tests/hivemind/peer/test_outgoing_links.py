@@ -158,6 +158,21 @@ async def test_an_idle_link_stays_up(cluster: Any, recorder: Any) -> None:
     assert at_a.changes == [("up", "b")]
 
 
+async def test_a_removed_node_is_rejected_once_its_link_is_closed(cluster: Any, recorder: Any) -> None:
+    a, b, at_a = cluster.channel("a"), cluster.channel("b"), recorder()
+    a.listen(at_a)
+    b.listen(recorder())
+    await cluster.start(a, b)
+    a.connect("b")
+    await at_a.until(lambda r: r.changes == [("up", "b")])
+    b.register_removed_node_check(lambda node_id: "it was removed")
+    b.close_incoming_link("a")
+    with trio.fail_after(30):
+        while not a.removal_notices.reason:  # noqa: ASYNC110
+            await trio.sleep(0.01)
+    assert ("it was removed" in a.removal_notices.reason, b.list_incoming_links()) == (True, set())
+
+
 class Wire:
     """A dialler and its connection in one. Records when pings are sent."""
 

@@ -156,3 +156,33 @@ def test_a_learner_without_a_leader_does_not_spin(bench):
         assert due_s > bench.now_s
         bench.tick(due_s - bench.now_s)
     assert bench.take("learner")
+
+
+def test_a_removed_learner_gets_its_removal_and_no_later_entry(leading):
+    learner(leading, "gone")
+    level(leading, "gone")
+    commit(leading, 1)
+    leading.links.removed = {"gone"}
+    removal = leading.core.raftCommitIndex
+    for _ in range(3):
+        leading.tick(leading.settings.learner_heartbeat_s)
+        indexes = [entry[1] for to, body in leading.links.sent if to == "gone" for entry in body.get("entries", ())]
+        assert max(indexes, default=0) <= removal
+        level(leading, "gone")
+        commit(leading, 1)
+        leading.receive("gone", "learner", last_log_index=removal)
+    assert leading.core.follower_lags()["gone"] == 3
+
+    leading.links.removed = set()
+    leading.tick(leading.settings.learner_heartbeat_s)
+    level(leading, "gone")
+    assert leading.core.follower_lags()["gone"] == 0, "the name has joined again"
+
+
+def test_only_the_link_of_a_removed_non_voter_is_closed_after_a_grace_period(bench):
+    bench.links.incoming, bench.links.removed = {"b", "gone", "member"}, {"b", "gone"}
+    bench.tick(1)
+    bench.tick(bench.settings.guest_expiry_s - 1)
+    assert bench.links.incoming == {"b", "gone", "member"}
+    bench.tick(2)
+    assert bench.links.incoming == {"b", "member"}
