@@ -383,7 +383,7 @@ class Call:
         """Propose `command`, and return its outcome once this node has applied it.
 
         `about` is the table and key of the row that If-Match refers to; it defaults to the route's subject. Raises an
-        `ApiError` if the command is rejected, and may raise `consensus.errors.Unavailable` or `OutcomeUnknown`.
+        `ApiError` if the command is rejected, and may raise `consensus.log.errors.Unavailable` or `OutcomeUnknown`.
         """
         outcome = await self.propose_returning_refusal(command, about=about)
         if isinstance(outcome, Refusal):

@@ -20,7 +20,7 @@ def resolve_container_id(state: State, reference: str, find: Callable[[str, str]
     means the app of that name, if one exists.
 
     Args:
-        find: looks up a row's key by table and name, like `Names.find`.
+        find: looks up a row's key by table and name, like `NameResolver.find_visible_key`.
     """
     if reference in state.tasks:
         return reference

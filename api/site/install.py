@@ -33,7 +33,7 @@ _NONCE = re.compile(r"[0-9a-f]{32,64}")
 async def serve_installer(installer: Installer, request: Request, trusted_proxies: Sequence[Network]) -> Reply:
     """Serve the install script (`SCRIPT`) or the Hivemind download (`PROGRAM`).
 
-    Raises InvalidRequest, MethodNotAllowed or `consensus.errors.Unavailable`.
+    Raises InvalidRequest, MethodNotAllowed or `consensus.log.errors.Unavailable`.
     """
     if request.method not in ("GET", "HEAD"):
         raise MethodNotAllowed("this path does not support this method", headers={"Allow": "GET, HEAD"})
@@ -64,7 +64,7 @@ async def serve_installer(installer: Installer, request: Request, trusted_proxie
 async def record_install_progress(deps: Deps, request: Request, trusted_proxies: Sequence[Network]) -> Reply:
     """Record a new cloud machine's installation progress, and respond with the machine's source address.
 
-    Raises InvalidRequest, MethodNotAllowed, PermissionDenied or `consensus.errors.Unavailable`.
+    Raises InvalidRequest, MethodNotAllowed, PermissionDenied or `consensus.log.errors.Unavailable`.
     """
     if request.method != "POST":
         raise MethodNotAllowed("this path does not support this method", headers={"Allow": "POST"})

@@ -48,7 +48,7 @@ def _resource_type_name(table: TableDeclaration) -> str:
 
 
 def _emit_change_and_succeed(draft: Draft, table: TableDeclaration, key: str, change: str) -> Done:
-    """Return `Done`, after emitting the change's event, such as ``config_created``, if the table has a `kind`."""
+    """Return `Done`, after emitting the change's event, such as ``tenant_created``, if the table has a `kind`."""
     if table.kind:
         draft.emit_event(EventType(f"{table.kind.replace('-', '_')}_{change}"), [f"{table.kind}/{key}"], name=key)
     return Done()

@@ -2,8 +2,8 @@
 
 A command must not enter the Raft log until every node can apply it. Each version supports all levels up to `LEVEL`. The
 cluster has an agreed level that all of its nodes support, and refuses commands that need a higher one. After the last
-node is upgraded, the leader raises the cluster's level (orchestrator/nodes/feature_level.py). From then on, nodes that
-do not support it cannot join. Each named constant here is the level that enables one feature.
+node is upgraded, the leader raises the cluster's level (hivemind/orchestrator/nodes/feature_level.py). From then on,
+nodes that do not support it cannot join. Each named constant here is the level that enables one feature.
 
 A new command, or a new field that changes a command's effect, needs a higher `LEVEL` than the latest release, and an
 entry in `COMMANDS_SINCE` or `FIELDS_SINCE`. A field that is only stored and displayed needs no entry, but older

@@ -55,7 +55,7 @@ def find_command_table(command: type[Struct]) -> TableDeclaration:
 def get_row_table(kind: type[Struct]) -> TableDeclaration:
     """Return the table of a type of row. Raises LookupError if no table has rows of this type."""
     if kind not in TABLE_OF:
-        raise LookupError(f"State (consensus/store/state.py) has no table of {kind.__name__}: add a field with a Table")
+        raise LookupError(f"State (consensus/store/state.py) has no table of {kind.__name__}: add a TableDeclaration")
     return TABLE_OF[kind]
 
 

@@ -126,7 +126,7 @@ def read_member_cpu_usage(membership: Membership) -> dict[str, float]:
 
 
 class CpuCounterReader:
-    """Reads tasks' CPU counters from the node that runs them. Implements `Deps.cpu_times`."""
+    """Reads tasks' CPU counters from the node that runs them. Implements `OrchestratorDeps.cpu_times`."""
 
     def __init__(self, nodes: NodeRpc) -> None:
         self._nodes = nodes
@@ -140,7 +140,7 @@ class CpuCounterReader:
 
 
 class LogTailReader:
-    """Reads the last lines of a task's log from the node that runs it. Implements `Deps.last_lines`.
+    """Reads the last lines of a task's log from the node that runs it. Implements `OrchestratorDeps.last_lines`.
 
     Secrets are masked, because the lines are stored unencrypted, shown to viewers and sent to alert receivers.
     """

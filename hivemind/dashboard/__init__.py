@@ -40,7 +40,7 @@ _CONTENT_TYPES = {
 
 @cache
 def load_static_files() -> Mapping[str, StaticFile]:
-    """Return the dashboard's files, keyed by URL path. Every page in pages.js is served the same HTML document.
+    """Return the dashboard's files, keyed by URL path. Every page in static/pages.js gets the same HTML document.
 
     The document references the other files under a content-hashed folder, so browsers can cache them forever. The files
     are also served at their plain paths, for pages loaded from another version. /app.js is bundled with the modules

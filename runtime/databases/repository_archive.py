@@ -36,7 +36,7 @@ log = structlog.get_logger()
 
 
 class RepositoryArchive(WalArchive):
-    """A `WalArchive` in the backup repository, whose backup names (`Chain.backup`) are recovery point ids.
+    """A `WalArchive` in the backup repository, whose backup names (`RestoreChain.backup`) are recovery point ids.
 
     It reads the objects written by `incarnations` (current and earlier cluster ids), by default all of them. The
     repository encrypts the objects.

@@ -1,7 +1,7 @@
 """Enforce network isolation and network policies for connections through this node's userspace proxies.
 
-The kernel checks the packets that it forwards (`nft/isolation`, `nft/filter`), but to the kernel a proxied connection
-appears to come from the node itself. This module does no I/O.
+The kernel checks the packets that it forwards (`nft/isolation`, `nft/policy_rules`), but to the kernel a proxied
+connection appears to come from the node itself. This module does no I/O.
 """
 
 from __future__ import annotations

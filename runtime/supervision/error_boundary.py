@@ -149,7 +149,7 @@ class PersistentErrorBoundary:
 
 
 def describe_error_location(error: BaseException) -> str:
-    """Describe an error by its type and the line that raised it, as in ``ValueError in log_targets.py:36``.
+    """Describe an error by its type and the line that raised it, as in ``ValueError in agent.py:36``.
 
     The error's message is omitted, because it may contain a password and the description is shown to alert receivers
     and all users.

@@ -115,7 +115,7 @@ async def test_the_password_alone_opens_nothing(world: World) -> None:
 
 
 def test_each_check_of_a_password_is_known() -> None:
-    """A new caller must ask for the second factor before it grants access. users.py only confirms a login."""
+    """A new caller must ask for the second factor before granting access. api/routes/users.py only confirms a login."""
     root = Path(api.__file__).parent
     callers = {str(path.relative_to(root)) for path in root.rglob("*.py") if ".check_password(" in path.read_text()}
     assert callers == {"auth/authenticator.py", "routes/auth.py", "routes/users.py"}

@@ -31,7 +31,7 @@ _HANDLER = re.compile(r"_?(delete|remove|revoke)(_\w+)?")
 
 
 def places(name: str, text: str, helpers: Collection[str] = ()) -> dict[str, set[str]]:
-    """What the functions of the file `name` call that deletes or overwrites, by function, such as `Store.remove`.
+    """What the functions of the file `name` call that deletes or overwrites, by function, such as `Draft.delete`.
 
     Inner functions count as part of the outer one. `helpers`: further functions that delete or overwrite, by their bare
     names, or as `module.function`.

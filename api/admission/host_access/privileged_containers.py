@@ -95,7 +95,7 @@ def format_field_path_list(paths: Iterable[str]) -> str:
 
 
 def find_node_access_settings(state: State, spec: WorkloadSpec) -> dict[tuple[str, str], str]:
-    """Return the paths of the settings that give the containers access to their node, by `Finding.key`."""
+    """Return the paths of the settings that give containers access to their node, by `RestrictedValue.key`."""
     found = find_restricted_values(spec, CheckContext(state, spec.namespace, EVERYWHERE))
     return {finding.key: finding.path for finding in found if finding.is_power}
 

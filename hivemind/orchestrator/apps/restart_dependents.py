@@ -1,6 +1,6 @@
 """Restarts an app after a dependency restarts, if its `depends_on` entry has `restart` set.
 
-See `consensus/dependency_restarts`.
+See `consensus/queries/apps/dependency_restarts.py`.
 """
 
 from __future__ import annotations

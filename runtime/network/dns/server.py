@@ -103,7 +103,7 @@ class PacketFilter(Protocol):
 class StateSource(Protocol):
     """Provides the current cluster state, and notifies listeners when tasks change.
 
-    Implemented by `consensus.replica.state_machine.Machine`.
+    Implemented by `consensus.replica.state_machine.StateMachine`.
     """
 
     @property

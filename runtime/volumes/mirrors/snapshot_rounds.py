@@ -33,8 +33,8 @@ _UNFROZEN_ATTEMPTS = 6
 """How many attempts at a consistent set of snapshots are made before the containers are frozen."""
 _FROZEN_ATTEMPTS = 3
 _LOW_SPACE_THRESHOLD = 1.0
-"""The `Disk.free_to_minimum_ratio` below which snapshots are deleted to leave space for apps: 5 % free, capped at 5
-GiB.
+"""The `DiskSpace.free_to_minimum_ratio` below which snapshots are deleted to leave space for apps: 5 % free, capped at
+5 GiB.
 """
 MAX_INHERITED = 6
 """How many of the snapshots found at startup are kept for mirrors that have not yet reported what they have."""

@@ -1,4 +1,7 @@
-"""The command line needs nothing that macOS or Windows lack. `test_guide_laptop.py` uses it on a cluster that way."""
+"""The command line needs nothing that macOS or Windows lack.
+
+tests/integration/test_guide_laptop.py uses it on a cluster that way.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Only `parts/workloads.js`, which saves a setting in a stack, changes the spec of an app or a job."""
+"""Only hivemind/dashboard/static/parts/workloads.js, which saves a setting in a stack, changes a workload's spec."""
 
 from __future__ import annotations
 
