@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from itertools import pairwise
 
 import psutil
 import pytest
@@ -12,7 +13,8 @@ from tests.support.cluster import Cluster
 from tests.support.leaders import wait_all_voting
 
 CPU_PERCENT = 3.0
-RESIDENT_BYTES = 120 * 1024 * 1024
+LEAK_BYTES_PER_S = 32 * 1024
+INTERVALS = 5
 COUNTING_S = 0.07
 """The usual CPU time of `_slowness`'s computation."""
 
@@ -32,13 +34,26 @@ def _slowness() -> float:
     return max(1.0, (time.process_time() - start_s) / COUNTING_S)
 
 
+def _read_private_bytes(process: psutil.Process) -> int:
+    """Leaves out the pages of files, which the kernel may drop at any time."""
+    memory = process.memory_info()
+    return memory.rss - memory.shared
+
+
 @pytest.mark.parametrize("measured_s", [5.0, pytest.param(60.0, marks=pytest.mark.soak)])
 def test_an_idle_daemon_uses_few_resources(three: Cluster, measured_s: float, figure: Callable[[str], None]) -> None:
-    """Asserts twice the target for CPU, because other processes on a shared machine displace the caches."""
+    """Asserts twice the target for CPU, because other processes on a shared machine displace the caches.
+
+    A leak adds memory in every interval, unlike a late import or a buffer that grows once.
+    """
     processes = [psutil.Process(node.pid) for node in three.nodes]
     before = [sum(process.cpu_times()[:2]) for process in processes]
     start_s, slowness = time.monotonic(), _slowness()
-    time.sleep(measured_s)
+    readings = {process: [_read_private_bytes(process)] for process in processes}
+    for _ in range(INTERVALS):
+        time.sleep(measured_s / INTERVALS)
+        for process in processes:
+            readings[process].append(_read_private_bytes(process))
     slowness = max(slowness, _slowness())
     took_s = time.monotonic() - start_s
     for node, process, cpu_s in zip(three.nodes, processes, before, strict=True):
@@ -46,4 +61,5 @@ def test_an_idle_daemon_uses_few_resources(three: Cluster, measured_s: float, fi
         resident = process.memory_info().rss
         figure(f"idle: node {node.number}: {percent:.2f} % of one core, {resident / 2**20:.1f} MiB resident")
         assert percent < 2 * CPU_PERCENT * slowness
-        assert resident < RESIDENT_BYTES
+        growth_bytes = [later - earlier for earlier, later in pairwise(readings[process])]
+        assert min(growth_bytes) < LEAK_BYTES_PER_S * measured_s / INTERVALS, growth_bytes

@@ -71,7 +71,7 @@ def test_no_line_is_lost_or_stored_twice(
         answer = client.post("/api/observability/logging/configure", json={"endpoint": target.url})
         assert answer.status_code == 200, answer.text
         process, began_s = psutil.Process(one.node(1).pid), time.monotonic()
-        cpu_s = sum(process.cpu_times()[:2])
+        cpu_s, before = sum(process.cpu_times()[:2]), process.memory_info().rss
         deploy(one, 1, {**body, "replicas": 1}, running=False)
         largest = 0
         for answer_, pause_s in (((503, b"busy"), 0.0), (None, 1.0), (None, 0.0)):
@@ -94,7 +94,7 @@ def test_no_line_is_lost_or_stored_twice(
     assert target.doubled == []
     status = next(each for each in answer.json()["data"]["nodes"] if each["name"] == "logging")
     assert (status["state"], status["dropped"]) == ("working", 0)
-    assert largest < 250 * 2**20
+    assert largest - before < 125 * 2**20
     daemon = f"{cpu_s / took_s:.0%} of a core, at most {largest / 2**20:.0f} MiB, {longest_steps(one, 1)}"
     figure(f"log export: {total} lines, container ended after {took_s:.0f} s of {seconds}; daemon: {daemon}")
 
