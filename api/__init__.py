@@ -2,6 +2,7 @@
 
 admission/         admission checks, which every command passes before it is proposed to Raft
 auth/              authentication by JWT, HTTP Basic or API key, and role permissions
+compose_syntax/    Compose's variable interpolation and env files
 containers/        container and node data for clients: logs, exec, metrics and usage
 deploy_engine/     deploys compose projects, Kubernetes manifests and Helm releases, each as one change
 dispatch/          request dispatch, including batches and WebSockets

@@ -43,7 +43,7 @@ from runtime.volumes.folders.store import FolderStore
 from runtime.volumes.gateway import VolumeGateway
 
 if TYPE_CHECKING:
-    from api.formats.detection.inspection_types import InspectionRequest, ProjectDescription
+    from api.interfaces.inspection_types import InspectionRequest, ProjectDescription
 
 # -- the cluster as this node sees it
 

@@ -9,7 +9,33 @@ from functools import partial
 import trio
 from msgspec.structs import replace
 
-from api.deploy_engine.changes import (
+from api.deploy_engine.adapt.mount_downgrade import downgrade_mounts
+from api.deploy_engine.adapt.networking_downgrade import downgrade_host_port_mode, downgrade_networking
+from api.deploy_engine.check.loss_warnings import warn_of_losses
+from api.deploy_engine.check.missing_secrets import refuse_unresolved_secrets
+from api.deploy_engine.check.old_copies import check_planned_host_paths
+from api.deploy_engine.check.outdated_jobs import warn_of_outdated_jobs
+from api.deploy_engine.check.ownership_warnings import warn_of_ownership_changes
+from api.deploy_engine.check.revert_warnings import warn_of_lost_routes, warn_of_manual_changes
+from api.deploy_engine.check.second_writers import check_writers
+from api.deploy_engine.check.writable_layer_data import warn_of_layer_data
+from api.deploy_engine.commit.execution import (
+    DeployedObject,
+    DeployResult,
+    describe_object_change,
+    dry_run_plan,
+    execute_plan,
+)
+from api.deploy_engine.commit.submission import (
+    UNRECORDED,
+    SubmitOptions,
+    check_service_replacements,
+    must_queue_deploy,
+    submit_deploy,
+)
+from api.deploy_engine.model.desired_state import DeployNote, DesiredObjects, Owner
+from api.deploy_engine.model.secret_substitution import Variables
+from api.deploy_engine.plan.changes import (
     DISMISS,
     Misplaced,
     PlannedChange,
@@ -17,37 +43,16 @@ from api.deploy_engine.changes import (
     plan_changes,
     plan_deletions,
 )
-from api.deploy_engine.content_versions import find_pinned_versions, keep_pinned_versions, record_content_versions
-from api.deploy_engine.desired_state import DesiredObjects, Owner
-from api.deploy_engine.execution import DeployedObject, DeployResult, describe_object_change, dry_run_plan, execute_plan
-from api.deploy_engine.field_diff import PlanFieldDiffer
-from api.deploy_engine.image_digests import plan_with_digests
-from api.deploy_engine.loss_warnings import warn_of_losses
-from api.deploy_engine.missing_secrets import refuse_unresolved_secrets
-from api.deploy_engine.mount_downgrade import downgrade_mounts
-from api.deploy_engine.networking_downgrade import downgrade_host_port_mode, downgrade_networking
-from api.deploy_engine.notes import DeployNote
-from api.deploy_engine.old_copies import check_planned_host_paths
-from api.deploy_engine.outdated_jobs import warn_of_outdated_jobs
-from api.deploy_engine.ownership_warnings import warn_of_ownership_changes
-from api.deploy_engine.pauses import describe_pauses, select_pauses_for_run
+from api.deploy_engine.plan.content_versions import find_pinned_versions, keep_pinned_versions, record_content_versions
+from api.deploy_engine.plan.field_diff import PlanFieldDiffer
+from api.deploy_engine.plan.image_digests import plan_with_digests
+from api.deploy_engine.plan.pauses import describe_pauses, select_pauses_for_run
+from api.deploy_engine.plan.spec_equivalence import keep_equivalent_specs
+from api.deploy_engine.plan.stages import DeployPlan
+from api.deploy_engine.plan.volume_policies import describe_policy_effects
 from api.deploy_engine.rendering import Provenance, record_digests, render_files_with_settings
-from api.deploy_engine.revert_warnings import warn_of_lost_routes, warn_of_manual_changes
-from api.deploy_engine.second_writers import check_writers
-from api.deploy_engine.secret_rows import find_secret
-from api.deploy_engine.secret_substitution import Variables
-from api.deploy_engine.settings_store import plan_settings_update
-from api.deploy_engine.spec_equivalence import keep_equivalent_specs
-from api.deploy_engine.stages import DeployPlan
-from api.deploy_engine.submission import (
-    UNRECORDED,
-    SubmitOptions,
-    check_service_replacements,
-    must_queue_deploy,
-    submit_deploy,
-)
-from api.deploy_engine.volume_policies import describe_policy_effects
-from api.deploy_engine.writable_layer_data import warn_of_layer_data
+from api.deploy_engine.settings.secret_rows import find_secret
+from api.deploy_engine.settings.store import plan_settings_update
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.http.errors import Conflict, Overtaken, translate_refusal

@@ -13,21 +13,13 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.added_databases import (
-    add_database_resources,
-    list_databases_without_app,
-    with_images_matching_data,
-)
-from api.deploy_engine.ciphertext import find_sops_ciphertext
-from api.deploy_engine.clone_isolation import adapt_to_clone
-from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.free_ports import assign_free_ports
-from api.deploy_engine.missing_secrets import find_unresolved_secret_references
-from api.deploy_engine.notes import DeployNote
-from api.deploy_engine.previews import adapt_to_preview
-from api.deploy_engine.render.stack import RenderResult, Source, render
-from api.deploy_engine.secret_rows import find_secret
-from api.deploy_engine.secret_substitution import (
+from api.deploy_engine.adapt.clone_isolation import adapt_to_clone
+from api.deploy_engine.adapt.free_ports import assign_free_ports
+from api.deploy_engine.adapt.previews import adapt_to_preview
+from api.deploy_engine.check.ciphertext import find_sops_ciphertext
+from api.deploy_engine.check.missing_secrets import find_unresolved_secret_references
+from api.deploy_engine.model.desired_state import DeployNote, DesiredObjects
+from api.deploy_engine.model.secret_substitution import (
     Variables,
     convert_configs_to_secrets,
     list_used_secret_references,
@@ -35,7 +27,14 @@ from api.deploy_engine.secret_substitution import (
     replace_values_with_references,
     warn_of_exposed_secrets,
 )
-from api.deploy_engine.settings_store import limit_permissions_to_settings_author, load_settings_for_next_deploy
+from api.deploy_engine.render.stack import RenderResult, Source, render
+from api.deploy_engine.settings.added_databases import (
+    add_database_resources,
+    list_databases_without_app,
+    with_images_matching_data,
+)
+from api.deploy_engine.settings.secret_rows import find_secret
+from api.deploy_engine.settings.store import limit_permissions_to_settings_author, load_settings_for_next_deploy
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, PermissionDenied
 from api.resources.name_resolution import get_read_permission

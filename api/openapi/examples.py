@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 from msgspec import inspect
 
-from api.deploy_engine.settings_patch import StackSettingsChange
+from api.deploy_engine.settings.patch import StackSettingsChange
 from api.formats.compose.mounts.facts import ProjectFacts
 from api.interfaces.next_step import NextStep
 from api.views.address import NewAddressBody

@@ -8,7 +8,7 @@ from typing import TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from api.deploy_engine import clone_isolation
+from api.deploy_engine.adapt import clone_isolation
 from api.dispatch.call import Call
 from api.http.errors import Conflict, NotFound
 from api.restores.submission import collect_live_contents, load_recovery_point, make_restore

@@ -15,7 +15,8 @@ from api.http.errors import Conflict, NotFound
 from api.restores.host_paths import keep_excluded
 from api.restores.settings import replace_saved_settings
 from api.restores.submission import collect_live_contents, load_recovery_point, make_restore
-from api.stacks.rollbacks import cap_permissions_at_data_authors, mark_newer_objects_deleted
+from api.specs.stored_input_guard import cap_permissions_at_data_authors
+from api.stacks.rollbacks import mark_newer_objects_deleted
 from api.stacks.settings.rollback import plan_settings_rollback
 from consensus.model.moment import Moment
 from consensus.model.restore import Restore, RestoreSource, VolumeRestore, make_restore_id

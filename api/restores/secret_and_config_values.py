@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from api.deploy_engine.changes import PlannedChange
+from api.deploy_engine.plan.changes import PlannedChange
 from api.dispatch.batch import DeployMetadataWrite
 from api.restores.contents import DecryptionDeps, read_plaintext_version
 from consensus.log.feature_levels import STACK_STATES

@@ -6,8 +6,8 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from api.deploy_engine.changes import PlannedChange
-from api.deploy_engine.settings_store import (
+from api.deploy_engine.plan.changes import PlannedChange
+from api.deploy_engine.settings.store import (
     DESCRIPTION,
     SettingsStore,
     find_stack_pipeline_config,

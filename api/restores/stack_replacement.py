@@ -16,11 +16,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 from nacl.exceptions import CryptoError
 
-from api.deploy_engine.changes import PlannedChange, plan_changes
-from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.execution import list_named_operations
-from api.deploy_engine.revert_warnings import warn_of_lost_routes
-from api.deploy_engine.second_writers import check_writers
+from api.deploy_engine.check.revert_warnings import warn_of_lost_routes
+from api.deploy_engine.check.second_writers import check_writers
+from api.deploy_engine.commit.execution import list_named_operations
+from api.deploy_engine.model.desired_state import DesiredObjects
+from api.deploy_engine.plan.changes import PlannedChange, plan_changes
 from api.deps import CertificateRefused
 from api.dispatch.batch import Operation, dry_run_atomically, run_atomically
 from api.dispatch.call import Call

@@ -8,7 +8,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.second_writers import warn_of_second_writer
+from api.deploy_engine.check.second_writers import warn_of_second_writer
 from api.deps import PlannedReplica
 from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_detail_route, make_list_route

@@ -12,10 +12,9 @@ from msgspec import Struct
 from api.admission.host_access.admission import authorise_restricted_values
 from api.admission.host_access.privileged_containers import RequestAuthor
 from api.admission.host_access.privileged_inputs import authorise_image_change
-from api.deploy_engine.secret_variable_access import authorize_and_select_secret_values
+from api.deploy_engine.settings.secret_variable_access import authorize_and_select_secret_values
 from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_list_route
-from api.formats.compose.stored.stored_variables import list_secret_variables
 from api.http.body import reword_validation_error
 from api.http.errors import InvalidRequest
 from api.http.parameter import Kind, Parameter
@@ -25,6 +24,7 @@ from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.stacks.build_secret_substitution import list_substitutable_fields, substitute_build_secrets
+from api.stacks.source.stored_variables import list_secret_variables
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import RemoveImageName
 from consensus.encoding.timestamp import format_utc

@@ -5,8 +5,8 @@ from __future__ import annotations
 from msgspec import Struct
 
 from api.admission.host_access.privileged_containers import authorise_container_access, authorise_node_access
-from api.deploy_engine.database_specs import ENGINE_LABEL
-from api.deploy_engine.settings_store import translate_secret_unavailable
+from api.deploy_engine.model.database_specs import ENGINE_LABEL
+from api.deploy_engine.settings.store import translate_secret_unavailable
 from api.dispatch.call import Call
 from api.http.errors import NotFound
 from api.http.responses import Response

@@ -9,17 +9,15 @@ import trio
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from api.deploy_engine.decrypted import DecryptedValue, DecryptedValues
-from api.deploy_engine.desired_state import OWNER
-from api.deploy_engine.execution import DeployedObject
+from api.deploy_engine.commit.execution import DeployedObject
+from api.deploy_engine.model.decrypted import DecryptedValue, DecryptedValues
+from api.deploy_engine.model.desired_state import OWNER
 from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_list_route
-from api.formats.compose.stored.stored_variables import list_secret_variables
 from api.formats.helm import masking, secret_redaction
 from api.formats.helm.chart_sources import ChartSource, render_chart
 from api.formats.helm.charts.model import RenderedChart, overlay_values
 from api.formats.helm.hooks import Hook, is_hook, list_hooks
-from api.formats.helm.release_changes import ChangeOptions, ReleaseChange
 from api.formats.helm.releases import (
     VIEW_VALUES_PERMISSION,
     Revision,
@@ -43,6 +41,8 @@ from api.resources.resource_type import ReadContext, ResourceType
 from api.resources.route import Route
 from api.routes.helm_charts import NAMESPACE
 from api.specs.stored_input_guard import limit_to_author_permissions
+from api.stacks.release_changes import ChangeOptions, ReleaseChange
+from api.stacks.source.stored_variables import list_secret_variables
 from consensus.authorization.access import VIEW_ENV, Access
 from consensus.encoding.timestamp import format_utc
 from consensus.model.address_validation import without_credentials

@@ -9,7 +9,6 @@ import trio
 from msgspec import Struct, field
 
 from api.dispatch.call import Call
-from api.formats.compose.stored.stored_variables import list_secret_variables
 from api.formats.helm import masking, secret_redaction
 from api.formats.helm.chart_sources import ChartSource, fetch_chart_archive, render_chart, translate_chart_errors
 from api.formats.helm.charts.model import ChartRepository, ChartSearchCriteria, ChartVersion
@@ -20,6 +19,7 @@ from api.http.errors import ApiError
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Response
 from api.resources.route import Route
+from api.stacks.source.stored_variables import list_secret_variables
 from consensus.authorization.access import VIEW_ENV, Access
 from consensus.model.namespace import DEFAULT, Name
 

@@ -10,19 +10,17 @@ import trio
 from msgspec import Struct
 from msgspec.structs import asdict
 
+from api.deploy_engine.commit.execution import DeployedObject
+from api.deploy_engine.commit.submission import SubmitOptions, find_resumable_deploy, retry_on_stack_change
 from api.deploy_engine.deploying import delete, deploy
-from api.deploy_engine.desired_state import DesiredObjects, Owner
-from api.deploy_engine.execution import DeployedObject
+from api.deploy_engine.model.desired_state import DesiredObjects, Owner
+from api.deploy_engine.plan.stages import Stage
 from api.deploy_engine.rendering import Provenance
-from api.deploy_engine.secret_variable_access import authorize_and_select_secret_values
-from api.deploy_engine.settings_store import load_settings_for_next_deploy
-from api.deploy_engine.stages import Stage
-from api.deploy_engine.submission import SubmitOptions, Timeout, find_resumable_deploy, retry_on_stack_change
+from api.deploy_engine.settings.secret_variable_access import authorize_and_select_secret_values
+from api.deploy_engine.settings.store import load_settings_for_next_deploy
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.compose.secret_fields import select_exposed_secrets
-from api.formats.compose.stored.rendered_specs import load_source_and_rendered_specs
-from api.formats.compose.stored.stored_variables import list_secret_variables
 from api.formats.kubernetes.manifests import expand_list_objects, is_named, read_metadata, translate_manifests
 from api.formats.kubernetes.previous_manifests import drop_settings_from_manifests, list_affected_existing_apps
 from api.formats.kubernetes.secret_fields import substitute_and_translate
@@ -30,9 +28,12 @@ from api.formats.kubernetes.stored_data_guard import translate_with_escalation_g
 from api.http.errors import InvalidRequest
 from api.http.responses import Response
 from api.resources.route import Route
+from api.stacks.source.rendered_specs import load_source_and_rendered_specs
+from api.stacks.source.stored_variables import list_secret_variables
 from api.views.stack import LABEL
 from consensus.authorization.access import Access
 from consensus.model.namespace import DEFAULT, Name
+from consensus.model.stack_deploy import Timeout
 from consensus.model.stack_rendering import StoredSource
 
 

@@ -16,16 +16,16 @@ import trio
 from msgspec import Struct
 from msgspec.structs import asdict
 
-from api.deploy_engine.secret_rows import find_secret
-from api.deploy_engine.settings_store import load_settings_for_next_deploy
+from api.deploy_engine.settings.secret_rows import find_secret
+from api.deploy_engine.settings.store import load_settings_for_next_deploy
 from api.dispatch.call import Call, raise_for_problems
-from api.formats.detection.deploy_method_history import DeployMethodHistory
-from api.formats.detection.inspection_types import InspectionRequest, ProjectDescription
 from api.http.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable
 from api.http.responses import Response
+from api.interfaces.inspection_types import InspectionRequest, ProjectDescription
 from api.resources.name_resolution import get_read_permission
 from api.resources.route import Route
 from api.routes.stacks import parse_stack_name
+from api.stacks.source.deploy_method_history import DeployMethodHistory
 from api.views.stack import stack_has_workloads_or_source
 from api.views.stack_git_source import RepositoryInspectionBody
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission

@@ -13,12 +13,12 @@ from msgspec.structs import asdict, replace
 
 from api.auth.identity import PipelineRunScope
 from api.auth.pipeline_run_identity import find_owner_identity, format_take_ownership_hint
-from api.deploy_engine.pipeline_variables import (
+from api.deploy_engine.settings.pipeline_variables import (
     add_stack_variables_to_pipeline,
     has_unified_variable_store,
     propose_with_variables,
 )
-from api.deploy_engine.settings_store import get_git_variables
+from api.deploy_engine.settings.store import get_git_variables
 from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.formats import pull_request_webhooks, push_webhooks

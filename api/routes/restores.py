@@ -8,7 +8,7 @@ from typing import Annotated, Literal
 from msgspec import Meta, Struct
 from msgspec.structs import asdict, replace
 
-from api.deploy_engine.execution import DeployedObject, describe_object_change
+from api.deploy_engine.commit.execution import DeployedObject, describe_object_change
 from api.dispatch.call import Call, raise_for_problems
 from api.http.errors import Conflict, InvalidRequest, NotFound, translate_refusal
 from api.http.responses import Response

@@ -5,8 +5,8 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from api.deploy_engine.execution import DeployResult, dry_run_plan
-from api.deploy_engine.submission import Timeout, retry_on_stack_change
+from api.deploy_engine.commit.execution import DeployResult, dry_run_plan
+from api.deploy_engine.commit.submission import retry_on_stack_change
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.responses import Response
@@ -20,7 +20,7 @@ from api.views.stack_deploy import StackDeployDetail, StackDeployItem, make_stac
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import AdvanceStackDeploy
 from consensus.log.feature_levels import STORED_DECISIONS
-from consensus.model.stack_deploy import StackDeploy, StackDeployStatus, make_deploy_id
+from consensus.model.stack_deploy import StackDeploy, StackDeployStatus, Timeout, make_deploy_id
 from consensus.queries.stacks.stack_deploys import find_newest_deploy, find_rollback_checkpoint, list_deploys
 
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from api.dispatch.call import Call
-from api.formats.compose.stored.stored_variables import list_secret_variables
 from api.http.responses import Response
 from api.resources.route import Route
 from api.routes.stacks import parse_stack_name
 from api.stacks.one_off_container import OneOffAnswer, OneOffBody, prepare_one_off_container
+from api.stacks.source.stored_variables import list_secret_variables
 from consensus.authorization.access import VIEW_ENV, Access
 
 

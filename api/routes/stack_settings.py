@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.deploy_engine.settings_patch import StackSettingsChange
-from api.deploy_engine.settings_store import load_settings_for_next_deploy
+from api.deploy_engine.settings.patch import StackSettingsChange
+from api.deploy_engine.settings.store import load_settings_for_next_deploy
 from api.dispatch.call import Call, raise_for_problems
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.loader.built_images import GENERATED_MARKER
-from api.formats.compose.stored.stored_files import load_files
 from api.http.responses import Response
 from api.resources.route import Route
 from api.routes.stacks import parse_stack_name, require_visible_stack_apps
 from api.stacks.compose_deploy import StackAnswer
-from api.stacks.settings.change import change_settings
 from api.stacks.settings.view import StackSettingsAnswer, describe_settings
+from api.stacks.settings_change import change_settings
+from api.stacks.source.stored_files import load_files
 from api.views.stack import LABEL
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.model.build_settings import BaseImages, BuildSettings

@@ -6,7 +6,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api.deploy_engine.submission import Timeout, retry_on_stack_change
+from api.deploy_engine.commit.submission import retry_on_stack_change
 from api.dispatch.call import Call
 from api.http.responses import Response
 from api.resources.route import Route
@@ -14,6 +14,7 @@ from api.routes.stack_deploys import require_numbered_deploy
 from api.routes.stacks import require_visible_stack_apps
 from api.stacks.undo import StackUndoAnswer, undo_last_stack_change
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
+from consensus.model.stack_deploy import Timeout
 
 
 class StackChangeUndoBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

@@ -15,23 +15,20 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from api.containers.app_logs import LogSource, list_logged_tasks
-from api.deploy_engine.changes import PlannedChange
-from api.deploy_engine.execution import DeployedObject
-from api.deploy_engine.pipeline_variables import plan_secret_variable_removal
-from api.deploy_engine.secret_substitution import map_secret_references
-from api.deploy_engine.settings_store import load_settings_for_next_deploy
-from api.deploy_engine.stack_jobs import plan_scheduled_job_resumption, plan_scheduled_job_suspension
+from api.deploy_engine.check.writable_layer_data import list_stack_layer_data
+from api.deploy_engine.commit.execution import DeployedObject
+from api.deploy_engine.commit.submission import retry_on_stack_change
+from api.deploy_engine.model.secret_substitution import map_secret_references
+from api.deploy_engine.plan.changes import PlannedChange
+from api.deploy_engine.plan.stack_jobs import plan_scheduled_job_resumption, plan_scheduled_job_suspension
+from api.deploy_engine.settings.pipeline_variables import plan_secret_variable_removal
+from api.deploy_engine.settings.store import load_settings_for_next_deploy
 from api.deploy_engine.stack_removal import StackRemovalPlan
-from api.deploy_engine.submission import retry_on_stack_change
-from api.deploy_engine.writable_layer_data import list_stack_layer_data
 from api.deps import Deps
 from api.dispatch.batch import DeployMetadataWrite, Operation, run_atomically
 from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_resource_list_page
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
-from api.formats.compose.stored.rendered_specs import collect_deployed_objects, load_settings_and_rendering
-from api.formats.compose.stored.stored_files import load_files, plan_file_storage
-from api.formats.compose.stored.stored_variables import list_secret_variables
 from api.formats.compose.translation import ExistingObjects, list_existing_stack_objects
 from api.formats.helm.releases import find_release_secret
 from api.formats.helm.storage_secrets import plan_secret_deletion
@@ -47,6 +44,9 @@ from api.routes.containers import LOG_PARAMETERS, LOG_STREAMS, LogsAnswer, respo
 from api.stacks.compose_deploy import StackAnswer, StackBody, authorise_source_files, deploy_project
 from api.stacks.rollbacks import undo_last_deploy
 from api.stacks.settings.export import export_settings_to_files
+from api.stacks.source.rendered_specs import collect_deployed_objects, load_settings_and_rendering
+from api.stacks.source.stored_files import load_files, plan_file_storage
+from api.stacks.source.stored_variables import list_secret_variables
 from api.views.job import list_stack_jobs
 from api.views.stack import (
     LABEL,

@@ -7,9 +7,9 @@ from typing import Annotated
 import trio
 from msgspec import Meta, Struct
 
+from api.compose_syntax.env_file import parse_standalone_env_file
+from api.compose_syntax.errors import ComposeError
 from api.dispatch.call import Call
-from api.formats.compose.loader.env_file import parse_standalone_env_file
-from api.formats.compose.loader.errors import ComposeError
 from api.http.errors import InvalidRequest
 from api.http.responses import Response
 from api.resources.route import Route

@@ -17,7 +17,11 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.ownership import AuthorRights, lowest_permission_level
 from consensus.model.secret import Secret
 from consensus.model.secret_and_config_versions import SecretOrConfigMetadata
+from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.queries.apps import secret_and_config_usage
+from consensus.queries.security.delegates import has_node_privileges
 from consensus.queries.security.version_authors import find_author_permission_level, get_secret_or_config_version
+from consensus.queries.stacks.stack_deploys import find_row_by_name
 
 
 def limit_to_author_permissions(
@@ -49,3 +53,21 @@ def find_author_permissions_to_record(call: Call) -> AuthorRights | None:
     It is recorded as `author_rights`.
     """
     return call.record_rights or call.author.permission_level if call.state.feature_level >= INPUT_AUTHORS else None
+
+
+def cap_permissions_at_data_authors(call: Call, stack: str, objects: ReplacedObjects) -> None:
+    """Limit the request's permissions to those of the authors of what privileged services mount.
+
+    These are the users who wrote the mounted secrets and config files.
+
+    Once a privileged service is deleted, any member can overwrite the secrets and config files that it mounted.
+    """
+    for spec in (*objects.apps.values(), *objects.jobs.values()):
+        for table in (
+            secret_and_config_usage.FIELDS if spec is not None and has_node_privileges(call.state, spec) else ()
+        ):
+            assert spec is not None
+            for mount in secret_and_config_usage.list_secret_or_config_mounts(spec, table):
+                data = find_row_by_name(call.state, table, stack, mount.name)
+                if data is not None and (mount.used_version or data.version) in data.versions:
+                    limit_to_author_permissions(call, data, stack, mount.used_version or 0)

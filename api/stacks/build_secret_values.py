@@ -7,10 +7,10 @@ import hmac
 import msgspec
 from msgspec.structs import replace
 
-from api.deploy_engine.database_specs import make_password_mount
-from api.deploy_engine.settings_store import load_settings_for_next_deploy
+from api.deploy_engine.model.database_specs import make_password_mount
+from api.deploy_engine.settings.store import load_settings_for_next_deploy
 from api.dispatch.call import Call
-from api.formats.compose.stored.stored_variables import open_secret
+from api.stacks.source.stored_variables import open_secret
 from consensus.model.database_connections import format_password_reference, make_password_reference_name
 from consensus.model.secret_references import PREFIX
 from consensus.model.stack_build_settings import SECRETS_ARGUMENT

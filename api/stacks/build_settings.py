@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from api.deploy_engine.notes import DeployNote
-from api.deploy_engine.settings_patch import StackSettingsChange
+from api.deploy_engine.model.desired_state import DeployNote
+from api.deploy_engine.settings.patch import StackSettingsChange
 from api.dispatch.call import Call, raise_for_problems
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.loader.built_images import GENERATED_MARKER, has_build_settings

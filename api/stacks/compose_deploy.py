@@ -13,19 +13,18 @@ import trio
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from api.deploy_engine.changes import refuse_changed_volume_locations
-from api.deploy_engine.decrypted import DecryptedValues
+from api.deploy_engine.commit.execution import DeployedObject
+from api.deploy_engine.commit.submission import SubmitOptions, find_resumable_deploy, retry_on_stack_change
 from api.deploy_engine.deploying import deploy
-from api.deploy_engine.desired_state import DesiredObjects, Owner
-from api.deploy_engine.execution import DeployedObject
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.decrypted import DecryptedValues
+from api.deploy_engine.model.desired_state import DeployNote, DesiredObjects, Owner
+from api.deploy_engine.model.secret_substitution import Variables
+from api.deploy_engine.plan.changes import refuse_changed_volume_locations
+from api.deploy_engine.plan.stages import Stage
 from api.deploy_engine.render.variables import reinterpolate_objects
 from api.deploy_engine.rendering import Provenance
-from api.deploy_engine.secret_substitution import Variables
-from api.deploy_engine.secret_variable_access import authorize_and_select_secret_values
-from api.deploy_engine.settings_store import load_settings_for_next_deploy
-from api.deploy_engine.stages import Stage
-from api.deploy_engine.submission import SubmitOptions, Timeout, find_resumable_deploy, retry_on_stack_change
+from api.deploy_engine.settings.secret_variable_access import authorize_and_select_secret_values
+from api.deploy_engine.settings.store import load_settings_for_next_deploy
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.compose.extensions.backup_settings import build_backup_settings_request
@@ -35,10 +34,6 @@ from api.formats.compose.loader.built_images import GENERATED_MARKER
 from api.formats.compose.mounts.facts import ProjectFacts
 from api.formats.compose.networks import warn_if_isolation_unenforced
 from api.formats.compose.secret_fields import select_exposed_secrets, substitute_secret_values
-from api.formats.compose.stored.decrypted_values import extract_decrypted_values
-from api.formats.compose.stored.reinterpolation import compare_interpolations, read_files
-from api.formats.compose.stored.rendered_specs import load_source_and_rendered_specs, reinterpolate_source
-from api.formats.compose.stored.stored_files import plan_file_storage
 from api.formats.compose.translation import ExistingObjects, list_existing_stack_objects, translate_stack
 from api.http.errors import ApiError, Conflict, InvalidRequest, PermissionDenied, to_api_error
 from api.resources.name_resolution import get_read_permission
@@ -46,13 +41,17 @@ from api.stacks.adoption.messages import AdoptionPlan, AdoptionRequest
 from api.stacks.host_path_warnings import find_host_paths, warn_about_host_paths
 from api.stacks.project_collisions import exempt_other_projects_from_prune
 from api.stacks.shared_volumes import warn_about_same_name_volumes
+from api.stacks.source.decrypted_values import extract_decrypted_values
+from api.stacks.source.reinterpolation import compare_interpolations, read_files
+from api.stacks.source.rendered_specs import load_source_and_rendered_specs, reinterpolate_source
+from api.stacks.source.stored_files import plan_file_storage
 from api.views.stack import (
     LABEL,
 )
 from consensus.authorization.access import VIEW_ENV
 from consensus.model.database_variables import omit_database_variables
 from consensus.model.namespace import strip_namespace
-from consensus.model.stack_deploy import DeploySource
+from consensus.model.stack_deploy import DeploySource, Timeout
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.stack_settings import StackSettings
 from consensus.queries.apps.secret_and_config_usage import list_secret_or_config_mounts

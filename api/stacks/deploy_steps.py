@@ -15,20 +15,20 @@ from msgspec.structs import replace
 
 from api.auth.deploy_identity import build_author_identity, build_rollback_identity
 from api.auth.identity import Identity
-from api.deploy_engine.changes import DISMISS, PlannedChange, convert_pinned_versions_for_request, to_request_spec
-from api.deploy_engine.checkpoints import make_checkpoint, plan_checkpoint_write
-from api.deploy_engine.deploy_records import MEMBER_KINDS, describe_changes, plan_rendering_write
-from api.deploy_engine.execution import execute_plan
-from api.deploy_engine.pauses import select_pauses_for_rollback, select_pauses_for_run, select_suspended_jobs
-from api.deploy_engine.restoring import omit_objects, plan_object_restore
-from api.deploy_engine.stages import DeployPlan, FirstStage, plan_adoption_stage
-from api.deploy_engine.submission import validate_and_split_plan
+from api.deploy_engine.commit.checkpoints import make_checkpoint, plan_checkpoint_write
+from api.deploy_engine.commit.deploy_records import MEMBER_KINDS, describe_changes, plan_rendering_write
+from api.deploy_engine.commit.execution import execute_plan
+from api.deploy_engine.commit.submission import validate_and_split_plan
+from api.deploy_engine.plan.changes import DISMISS, PlannedChange, convert_pinned_versions_for_request, to_request_spec
+from api.deploy_engine.plan.pauses import select_pauses_for_rollback, select_pauses_for_run, select_suspended_jobs
+from api.deploy_engine.plan.stages import DeployPlan, FirstStage, plan_adoption_stage
+from api.deploy_engine.rollback.restoring import omit_objects, plan_object_restore
 from api.dispatch.call import Call, SharedApiServices
-from api.formats.compose.stored.stored_files import plan_restore_files
 from api.http.errors import Conflict
 from api.http.query import Query
 from api.stacks.rollbacks import mark_newer_objects_deleted, prepare_checkpoint_rollback
 from api.stacks.settings.rollback import plan_exact_settings_restore, plan_settings_rollback
+from api.stacks.source.stored_files import plan_restore_files
 from consensus.apply.stack_change_blockers import find_target_spec
 from consensus.authorization.namespace_scope import EVERYWHERE
 from consensus.commands import AdvanceStackDeploy, AnyCommand

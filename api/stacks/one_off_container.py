@@ -13,24 +13,24 @@ import trio
 from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
-from api.deploy_engine.decrypted import DecryptedValues
+from api.deploy_engine.check.old_copies import check_planned_host_paths
+from api.deploy_engine.check.second_writers import check_writers
+from api.deploy_engine.commit.execution import DeployedObject, execute_plan
 from api.deploy_engine.deploying import check_deploy_allowed, prepare_plan
-from api.deploy_engine.desired_state import DesiredObjects, Owner
-from api.deploy_engine.execution import DeployedObject, execute_plan
-from api.deploy_engine.old_copies import check_planned_host_paths
+from api.deploy_engine.model.decrypted import DecryptedValues
+from api.deploy_engine.model.desired_state import DesiredObjects, Owner
+from api.deploy_engine.model.secret_substitution import Variables
+from api.deploy_engine.plan.stages import DeployPlan
 from api.deploy_engine.rendering import Provenance, render_files_with_settings
-from api.deploy_engine.second_writers import check_writers
-from api.deploy_engine.secret_substitution import Variables
-from api.deploy_engine.secret_variable_access import authorize_and_select_secret_values
-from api.deploy_engine.settings_store import load_settings_for_next_deploy
-from api.deploy_engine.stages import DeployPlan
+from api.deploy_engine.settings.secret_variable_access import authorize_and_select_secret_values
+from api.deploy_engine.settings.store import load_settings_for_next_deploy
 from api.dispatch.call import Call
-from api.formats.compose.stored.decrypted_values import extract_decrypted_values
 from api.formats.compose.translation import translate_stack
 from api.http.errors import InvalidRequest
 from api.seeded_random import RANDOM
 from api.specs.retained_digests import RunningImageDigests
 from api.stacks.project_collisions import exempt_other_projects_from_prune
+from api.stacks.source.decrypted_values import extract_decrypted_values
 from api.views.stack import LABEL
 from consensus.apply.stack_change_blockers import find_target_spec
 from consensus.model.app_spec import AppSpec

@@ -11,7 +11,7 @@ from itertools import count
 
 from msgspec.structs import replace
 
-from api.deploy_engine.desired_state import PROJECT_LABEL, DesiredObjects
+from api.deploy_engine.model.desired_state import PROJECT_LABEL, DesiredObjects
 from api.views.stack import LABEL
 from consensus.model.namespace import strip_namespace
 from consensus.store.state import State

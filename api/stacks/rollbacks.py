@@ -12,44 +12,44 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.checkpoints import capture_objects_for_rollback, list_changed_names, make_checkpoint_id
-from api.deploy_engine.deploy_records import (
+from api.deploy_engine.check.outdated_jobs import warn_of_outdated_jobs
+from api.deploy_engine.check.replacement_checks import check_replacements_can_start
+from api.deploy_engine.check.revert_warnings import warn_of_lost_routes
+from api.deploy_engine.check.writable_layer_data import warn_of_layer_data
+from api.deploy_engine.commit.checkpoints import capture_objects_for_rollback, list_changed_names, make_checkpoint_id
+from api.deploy_engine.commit.deploy_records import (
     MEMBER_KINDS,
     make_begin_deploy_command,
     make_deploy_record,
     plan_rendering_write,
 )
-from api.deploy_engine.execution import DeployResult, describe_object_change, dry_run_plan, execute_plan
-from api.deploy_engine.outdated_jobs import warn_of_outdated_jobs
-from api.deploy_engine.replacement_checks import check_replacements_can_start
-from api.deploy_engine.restoring import (
-    keep_rotated_secrets_and_configs,
-    keep_started_services,
-    omit_objects,
-    plan_rollback,
-)
-from api.deploy_engine.revert_warnings import warn_of_lost_routes
-from api.deploy_engine.stages import DeployPlan
-from api.deploy_engine.submission import (
+from api.deploy_engine.commit.execution import DeployResult, describe_object_change, dry_run_plan, execute_plan
+from api.deploy_engine.commit.submission import (
     SubmitOptions,
     awaits_restore,
     is_migration_running,
     must_queue_deploy,
     submit_deploy,
 )
-from api.deploy_engine.writable_layer_data import warn_of_layer_data
+from api.deploy_engine.plan.stages import DeployPlan
+from api.deploy_engine.rollback.restoring import (
+    keep_rotated_secrets_and_configs,
+    keep_started_services,
+    omit_objects,
+    plan_rollback,
+)
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.formats.compose.stored.stored_files import plan_restore_files
 from api.http.errors import Conflict
 from api.resources.name_resolution import get_read_permission
-from api.specs.stored_input_guard import limit_to_author_permissions
+from api.specs.stored_input_guard import cap_permissions_at_data_authors
 from api.stacks.settings.rollback import (
     RestoredSettings,
     plan_exact_settings_restore,
     plan_failed_deploy_settings_revert,
     plan_settings_rollback,
 )
+from api.stacks.source.stored_files import plan_restore_files
 from api.views.stack import find_stack_files_secret
 from consensus.apply.stack_objects import map_stopped_replica_counts
 from consensus.authorization.access import VIEW_ENV
@@ -59,10 +59,8 @@ from consensus.model.app_spec import HOOK_LABEL
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_checkpoint import FailedDeploy, ReplacedObjects, StackCheckpoint
 from consensus.model.stack_deploy import DeploySource, StackDeploy, StackDeployStatus
-from consensus.queries.apps import secret_and_config_usage
-from consensus.queries.security.delegates import has_node_privileges
 from consensus.queries.stacks.rollback_targets import would_leave_only_databases
-from consensus.queries.stacks.stack_deploys import find_row_by_name, list_deploys
+from consensus.queries.stacks.stack_deploys import list_deploys
 from consensus.queries.stacks.stack_drift import list_stack_objects
 from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
@@ -308,21 +306,3 @@ def mark_newer_objects_deleted(state: State, stack: str, recorded: ReplacedObjec
         if HOOK_LABEL not in spec.labels:
             objects[MEMBER_KINDS[kind]].setdefault(strip_namespace(spec.name), None)
     return replace(recorded, **objects)
-
-
-def cap_permissions_at_data_authors(call: Call, stack: str, objects: ReplacedObjects) -> None:
-    """Limit the request's permissions to those of the authors of what privileged services mount.
-
-    These are the users who wrote the mounted secrets and config files.
-
-    Once a privileged service is deleted, any member can overwrite the secrets and config files that it mounted.
-    """
-    for spec in (*objects.apps.values(), *objects.jobs.values()):
-        for table in (
-            secret_and_config_usage.FIELDS if spec is not None and has_node_privileges(call.state, spec) else ()
-        ):
-            assert spec is not None
-            for mount in secret_and_config_usage.list_secret_or_config_mounts(spec, table):
-                data = find_row_by_name(call.state, table, stack, mount.name)
-                if data is not None and (mount.used_version or data.version) in data.versions:
-                    limit_to_author_permissions(call, data, stack, mount.used_version or 0)

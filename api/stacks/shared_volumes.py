@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import DeployNote, DesiredObjects
 from consensus.model.volume import COMPOSE_NAME_LABEL
 from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.store import secondary_indexes

@@ -6,21 +6,21 @@ from collections.abc import Iterator
 
 from msgspec.structs import asdict, replace
 
-from api.deploy_engine.changes import PlannedChange
-from api.deploy_engine.loss_warnings import warn_of_unmounted_volumes
-from api.deploy_engine.rollback_settings import (
+from api.deploy_engine.check.loss_warnings import warn_of_unmounted_volumes
+from api.deploy_engine.model.route_guards import format_route
+from api.deploy_engine.plan.changes import PlannedChange
+from api.deploy_engine.render.settings import list_volume_mounts
+from api.deploy_engine.settings.rollback_merge import (
     list_changed_variables,
     list_secret_variable_names,
-    list_volume_mounts,
     merge_rollback_settings,
 )
-from api.deploy_engine.route_guards import format_route
-from api.deploy_engine.settings_store import load_own_settings, load_settings_version
+from api.deploy_engine.settings.store import load_own_settings, load_settings_version
 from api.dispatch.call import Call
-from api.formats.compose.stored.rendered_specs import collect_deployed_objects
 from api.http.errors import Conflict
 from api.stacks.compose_deploy import StackAnswer
 from api.stacks.rollbacks import DeployRollback, prepare_rollback_to_deploy, submit_rollback
+from api.stacks.source.rendered_specs import collect_deployed_objects
 from api.views.stack_history import describe_history_entry, describe_version_origin
 from consensus.apply.manual_changes import list_changed_fields, map_manual_changes
 from consensus.apply.name_resolution import to_user_facing_spec

@@ -4,18 +4,13 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from api.http.errors import DecisionNeeded
 from api.interfaces.next_step import CHOOSE_A_STEP, FOLLOW_THE_STEPS, NextStep
-from consensus.model.mount_source import is_path_source
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import Volume
-
-if TYPE_CHECKING:
-    from api.formats.compose.mounts.facts import SourceHome
 
 _MAX_MENTIONS = 20
 
@@ -55,19 +50,6 @@ def _list_steps(heading: str, steps: Sequence[NextStep]) -> DecisionNeeded:
             f"Step {number}: {step.text}" + (f" Run `hivemind {shlex.join(step.command)}`" if step.command else "")
         )
     return DecisionNeeded("\n".join(lines), steps)
-
-
-def bind_source(stack: str, source: str, home: SourceHome) -> NextStep:
-    name = source if is_path_source(source) else f"the named volume {source}"
-    inner = ("--subpath", home.sub_path) if home.sub_path else ()
-    command = ("volume", "bind", home.volume, source, "-n", stack, *inner)
-    return NextStep(action="choose_data", text=f"Use the data in volume {home.address} for {name}.", command=command)
-
-
-def create_home(stack: str, source: str, home: SourceHome) -> NextStep:
-    step = bind_source(stack, source, home)
-    text = f"Give {source} a new volume, which starts with your local files."
-    return replace(step, text=text, command=(*(step.command or ()), "--create"))
 
 
 def separate_source(stack: str, source: str, volume: Volume) -> NextStep:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import enum
-from typing import Literal
+from typing import Annotated, Literal
 
-from msgspec import Struct, field
+from msgspec import Meta, Struct, field
 
 from consensus.model.compose_adoption import Adoption
 from consensus.model.deployment import FailedReplica
@@ -31,6 +31,7 @@ HistoryPosition = tuple[int, int]
 """An entry's position in a stack's history: (the newest deploy at that time, a count of other entries since)."""
 DeployStepName = Literal["wait", "migrate", "start", "check", "rollback"]
 """The steps of a submitted deploy, in their order. A deploy skips those that it does not need."""
+Timeout = Annotated[float, Meta(ge=0, le=10**9)]
 SourceKind = Literal["files", "git", "template", "upgrade", "rollback"]
 
 

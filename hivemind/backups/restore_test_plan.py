@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.clone_isolation import is_shared, list_host_access_fields
+from api.deploy_engine.adapt.clone_isolation import is_shared, list_host_access_fields
 from api.restores.cloning import rewrite_contents_for_clone
 from consensus.apply.draft import Draft
 from consensus.log.entry import CommandId

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from api.formats.compose.loader.errors import ComposeError
+from api.compose_syntax.errors import ComposeError
 from consensus.model.architecture import parse_architecture
 from consensus.model.sizes_and_durations import memory_bytes
 from hivemind.deploying.errors import InvalidInput

@@ -36,7 +36,7 @@ def resolve_stack_name(name: str) -> str:
     """
     if "." not in name:
         return name
-    from api.formats.compose.loader.errors import ComposeError
+    from api.compose_syntax.errors import ComposeError
     from api.formats.compose.loader.loading import find_project_name
 
     try:

@@ -12,8 +12,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from api.formats.compose.loader.env_file import parse_env_variables
-from api.formats.compose.loader.errors import ComposeError
+from api.compose_syntax.env_file import parse_env_variables
+from api.compose_syntax.errors import ComposeError
 from api.formats.compose.loader.loading import Project
 from consensus.model.secret_references import MIN_SECRET_LENGTH
 from hivemind.deploying.sops import SopsKeyring

@@ -53,7 +53,7 @@ def generate_compose_project(
     names the variables whose values a Git-deployed stack reads from secrets. Builds treat those variables as if they
     came from ``.env``.
     """
-    from api.formats.compose.loader.errors import ComposeError
+    from api.compose_syntax.errors import ComposeError
     from api.formats.compose.loader.loading import read_project_variables
     from api.formats.detection.compose_generation import generate_project
     from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError

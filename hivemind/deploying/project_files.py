@@ -82,8 +82,8 @@ def read_project(
     treat like stack variables: if there is no ``.env``, they are passed on to the services. For `secret_values`, see
     `load`. `is_checkout` says that the files are the cluster's temporary checkout of a repository. Raises InvalidInput.
     """
+    from api.compose_syntax.errors import ComposeError
     from api.formats.compose.loader.build_secrets import drop_build_only_secrets, make_build_secret_readers
-    from api.formats.compose.loader.errors import ComposeError
     from api.formats.compose.loader.loading import (
         FILE_NAMES,
         derive_project_name_from_folder,

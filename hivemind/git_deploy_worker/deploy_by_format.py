@@ -13,7 +13,7 @@ from typing import Any
 
 import click
 
-from api.formats.compose.loader.errors import ComposeError
+from api.compose_syntax.errors import ComposeError
 from api.formats.compose.loader.loading import FILE_NAMES, find_compose_files, read_project_variables
 from api.formats.compose.loader.secret_references import has_secret_reference
 from api.formats.detection.compose_generation import warn_about_env_file

@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 
 from api.formats.detection.inspection import describe_checkout
-from api.formats.detection.inspection_types import InspectionRequest, ProjectDescription
+from api.interfaces.inspection_types import InspectionRequest, ProjectDescription
 from hivemind.git_deploy_worker import sandbox
 from hivemind.git_deploy_worker.checkout_confinement import HOME
 

@@ -74,9 +74,9 @@ def _describe_inputs(state: State, stack: str) -> object:
 
 def _derive(state: State, stack: str, stored: bytes) -> RecordSources | None:
     # Imported here, because most daemons never need the compose loader.
-    from api.formats.compose.loader.errors import ComposeError
-    from api.formats.compose.stored.stored_files import decompress_files
+    from api.compose_syntax.errors import ComposeError
     from api.stacks.mounts.derivation import derive_sources
+    from api.stacks.source.stored_files import decompress_files
 
     if state.get_indexed_keys(secondary_indexes.OPEN_DEPLOYS, stack):
         return None  # The files are those of the new version, and the mounts may still be those of the old.

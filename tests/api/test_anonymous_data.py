@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.app import create_app
-from api.deploy_engine.desired_state import OWNER
+from api.deploy_engine.model.desired_state import OWNER
 from api.views.stack import LABEL
 from consensus import commands as c
 from consensus.log.feature_levels import ANONYMOUS_VOLUMES

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from api.formats.compose.loader.errors import ComposeError
+from api.compose_syntax.errors import ComposeError
 from api.formats.compose.loader.yaml_parsing import parse_documents
 from api.stacks.catalog.project_draft import BrokenTemplate
 from api.stacks.catalog.templates import parse_templates, search_templates

@@ -14,15 +14,15 @@ import yaml
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from api.formats.compose.loader.env_file import parse_env_variables
+from api.compose_syntax.env_file import parse_env_variables
 from api.formats.compose.server_side_parsing import read_project
-from api.formats.compose.stored.stored_variables import format_env_file
 from api.http.errors import InvalidRequest
 from api.stacks.catalog.project_draft import BrokenTemplate
 from api.stacks.catalog.template_files import read_templates
 from api.stacks.catalog.templates import parse_templates
 from api.stacks.catalog.three_way_merge import merge_texts
 from api.stacks.catalog.values import TemplateValues
+from api.stacks.source.stored_variables import format_env_file
 from tests.support.templates import make_coolify, make_dokploy, save
 
 NOW_S = 1_700_000_000

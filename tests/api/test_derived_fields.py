@@ -13,11 +13,11 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from api.deploy_engine.desired_state import DesiredObjects
+from api.deploy_engine.model.desired_state import DesiredObjects
 from api.deploy_engine.render.manual_changes import keep_manual_changes
 from api.deploy_engine.render.stack import Source, render
 from api.deploy_engine.render.variables import ParsedStackFiles
-from api.deploy_engine.settings_patch import StackSettingsChange, patch_settings
+from api.deploy_engine.settings.patch import StackSettingsChange, patch_settings
 from consensus.apply.manual_changes import list_changed_fields
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.http_route import HttpRoute

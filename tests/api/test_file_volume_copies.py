@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from api.formats.compose.loader.errors import ComposeError
+from api.compose_syntax.errors import ComposeError
 from api.formats.compose.loader.loading import load
 from consensus import commands
 from consensus.model.volume_copies import is_pooled

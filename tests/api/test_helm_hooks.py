@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import trio
 
-from api.formats.helm import release_changes
+from api.stacks import release_changes
 from consensus import commands
 from consensus.log.errors import OutcomeUnknown
 from consensus.model.task import TaskState, TaskStatus

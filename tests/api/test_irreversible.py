@@ -135,7 +135,14 @@ def test_every_operation_that_deletes_or_replaces_data_is_in_the_table() -> None
     destroying = [kind for kind in kinds.values() if reaches(get_handler(kind), "consensus.apply", _PRIMITIVES)]
     targets = (*destroying, run_atomically, RESTORE_DUMP)
     routes = {f"{route.method} {route.path}": route.handler for route in all_routes()}
-    packages = ("api.routes", "api.restores", "api.formats", "api.specs")
+    packages = (
+        "api.routes",
+        "api.restores",
+        "api.formats",
+        "api.specs",
+        "api.stacks.release_changes",
+        "api.stacks.source",
+    )
     found = {kind.__name__ for kind in destroying}
     found |= {name for name, handler in routes.items() if reaches(handler, packages, targets)}
     listed = [operation for row in TABLE for operation in row.operations]

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 import yaml
 
-from api.deploy_engine.desired_state import DesiredObjects
+from api.deploy_engine.model.desired_state import DesiredObjects
 from api.formats.kubernetes.manifests import translate_manifests
 from consensus.model.app_spec import AppSpec
 

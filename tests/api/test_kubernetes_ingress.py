@@ -9,7 +9,7 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from api.deploy_engine.desired_state import DesiredObjects
+from api.deploy_engine.model.desired_state import DesiredObjects
 from api.formats.kubernetes.manifests import translate_manifests
 from consensus.model.http_route import HttpRoute, Redirect
 from tests.api.conftest import NOW_S, World

@@ -9,8 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from api.formats.detection.formats import list_manifests
-from api.formats.detection.method_choice import MethodChanged, choose_deploy_method
 from api.formats.detection.project_folder import BoundedProjectFolder
+from api.stacks.source.method_choice import MethodChanged, choose_deploy_method
 from consensus.model.pipeline import Pipeline, PipelineSpec
 from consensus.model.pipeline_run import Commit
 from consensus.model.pipeline_stack import DeployedCommit, IgnoredFile, PipelineStack

@@ -8,7 +8,7 @@ from ipaddress import ip_network
 import pytest
 
 from api.formats.detection.inspection import describe_checkout
-from api.formats.detection.inspection_types import InspectionRequest
+from api.interfaces.inspection_types import InspectionRequest
 from consensus.model.build_settings import BuildSettings
 from consensus.model.stack_build_settings import StackBuild
 from hivemind.node.git.repository_inspection import describe_checkout_deploy

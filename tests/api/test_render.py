@@ -8,15 +8,15 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from api.deploy_engine.database_specs import make_database_app_spec
-from api.deploy_engine.desired_state import DesiredObjects
+from api.deploy_engine.model.database_specs import make_database_app_spec
+from api.deploy_engine.model.desired_state import DesiredObjects
+from api.deploy_engine.model.route_guards import find_serving_route, list_missing_guards
+from api.deploy_engine.model.secret_substitution import map_secret_references
 from api.deploy_engine.render.manual_changes import keep_manual_changes
 from api.deploy_engine.render.stack import Source, render
 from api.deploy_engine.render.variables import ParsedStackFiles
-from api.deploy_engine.route_guards import find_serving_route, list_missing_guards
-from api.deploy_engine.secret_substitution import map_secret_references
-from api.deploy_engine.settings_patch import StackSettingsChange, patch_settings
-from api.formats.compose.stored.legacy_stack_import import _remove_stack_settings_from_spec, _revert_mistaken_references
+from api.deploy_engine.settings.patch import StackSettingsChange, patch_settings
+from api.stacks.source.legacy_stack_import import _remove_stack_settings_from_spec, _revert_mistaken_references
 from consensus.model.app_spec import STACK_LABEL, AppSpec, Port
 from consensus.model.http_route import HttpRoute
 from consensus.model.mounts import VolumeMount

@@ -33,7 +33,7 @@ SMALL, LARGE = 4, 40
 ROUTES = all_routes()
 USERS = {"admin": "default", "tina": "crowd"}
 """With their namespaces. Tina only has a tenant, which has quotas."""
-BY_CHANCE = {"consensus/model/service.py:free_address", "api/deploy_engine/free_ports.py:_is_stored"}
+BY_CHANCE = {"consensus/model/service.py:free_address", "api/deploy_engine/adapt/free_ports.py:_is_stored"}
 """They try numbers from a hash on, of which more are taken in the larger cluster."""
 ABOUT_ALL = {
     "GET /domains": "has no table, and its total is that of the domains which the user may see",

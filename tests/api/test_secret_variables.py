@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.secret_substitution import replace_and_mount_secret_values
+from api.deploy_engine.model.desired_state import DesiredObjects
+from api.deploy_engine.model.secret_substitution import replace_and_mount_secret_values
 from api.formats.helm.charts.model import RenderedChart
 from consensus.model.app_spec import AppSpec
 from consensus.model.secret_references import expand_references

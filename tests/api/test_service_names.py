@@ -6,7 +6,7 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from api.deploy_engine.free_ports import FREE_PORTS
+from api.deploy_engine.adapt.free_ports import FREE_PORTS
 from consensus import commands
 from consensus.apply.stack_change_blockers import find_target_spec
 from consensus.log.feature_levels import LEVEL

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from api.deploy_engine.desired_state import DesiredObjects
+from api.deploy_engine.model.desired_state import DesiredObjects
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.project import translate_project
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from api.deploy_engine.secret_substitution import replace_and_mount_secret_values, warn_of_exposed_secrets
+from api.deploy_engine.model.secret_substitution import replace_and_mount_secret_values, warn_of_exposed_secrets
 from api.formats.compose.loader.loading import Project
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.project import translate_project

@@ -14,8 +14,8 @@ import trio
 import trio.testing
 from msgspec import inspect
 
-from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.secret_substitution import replace_and_mount_secret_values
+from api.deploy_engine.model.desired_state import DesiredObjects
+from api.deploy_engine.model.secret_substitution import replace_and_mount_secret_values
 from api.formats.helm.charts.model import RenderedChart
 from consensus import commands
 from consensus.log.feature_levels import LEVEL

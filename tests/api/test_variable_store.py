@@ -8,8 +8,8 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from api.deploy_engine.secret_substitution import derive_secret_name
-from api.deploy_engine.settings_store import SettingsStore, read_settings_with_secret_values
+from api.deploy_engine.model.secret_substitution import derive_secret_name
+from api.deploy_engine.settings.store import SettingsStore, read_settings_with_secret_values
 from consensus import commands as c
 from consensus.apply.stack_change_blockers import find_target_spec
 from consensus.log.feature_levels import LEVEL

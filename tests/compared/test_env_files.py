@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from api.formats.compose.loader.env_file import parse_env_variables
-from api.formats.compose.loader.errors import ComposeError
+from api.compose_syntax.env_file import parse_env_variables
+from api.compose_syntax.errors import ComposeError
 
 pytestmark = [pytest.mark.soak, pytest.mark.timeout(1800)]
 FILES = int(os.environ.get("HIVEMIND_ENV_FILES", "5000"))

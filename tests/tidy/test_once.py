@@ -15,10 +15,10 @@ MECHANISMS = {
             "hivemind/cli/connection/saved_contexts.py": "the token that `login` has written",
         },
     ),
-    "the syntax of .env is parsed by api/formats/compose/loader/env_file.py": (
+    "the syntax of .env is parsed by api/compose_syntax/env_file.py": (
         r"export\\s|export\[\^|removeprefix\(.export |startswith\(.export |import dotenv|from dotenv",
         {
-            "api/formats/compose/loader/env_file.py": "the mechanism",
+            "api/compose_syntax/env_file.py": "the mechanism",
             "hivemind/deploying/decrypted_variables.py": "the names in the metadata of SOPS",
         },
     ),

@@ -7,10 +7,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from api.deploy_engine.database_specs import make_password_mount
-from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.notes import DeployNote
-from api.deploy_engine.secret_substitution import decode_text, list_container_secret_references, map_containers
+from api.deploy_engine.model.database_specs import make_password_mount
+from api.deploy_engine.model.desired_state import DeployNote, DesiredObjects
+from api.deploy_engine.model.secret_substitution import decode_text, list_container_secret_references, map_containers
 from consensus.model.app_spec import AppSpec
 from consensus.model.database_connections import format_password_reference
 from consensus.model.dependency import Dependency

@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from api.deploy_engine.route_guards import find_serving_route, inherit_guards
+from api.deploy_engine.model.route_guards import find_serving_route, inherit_guards
 from api.specs.image_digest_pinning import ResolvedDigests
 from consensus.apply.manual_changes import strip_cluster_filled_fields
 from consensus.model.app_spec import AppSpec

@@ -9,14 +9,16 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from api.deploy_engine.database_specs import make_password_mount
-from api.deploy_engine.desired_state import OWNER_LABELS, ComposeContent, DesiredObjects
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.database_specs import make_password_mount
+from api.deploy_engine.model.desired_state import OWNER_LABELS, ComposeContent, DeployNote, DesiredObjects
+from api.deploy_engine.model.route_guards import find_serving_route, format_route, inherit_guards, list_missing_guards
+from api.deploy_engine.model.secret_substitution import (
+    derive_secret_name,
+    make_secret_variable_mount,
+    map_secret_references,
+)
 from api.deploy_engine.render.database_passwords import can_add_dependency
 from api.deploy_engine.render.service_extensions import extend_service
-from api.deploy_engine.rollback_settings import list_volume_mounts
-from api.deploy_engine.route_guards import find_serving_route, format_route, inherit_guards, list_missing_guards
-from api.deploy_engine.secret_substitution import derive_secret_name, make_secret_variable_mount, map_secret_references
 from api.specs.image_digest_pinning import ResolvedDigests
 from consensus.model.app_spec import STACK_LABEL, AppSpec, Port
 from consensus.model.database import POSTGRES_IMAGES
@@ -461,3 +463,7 @@ def describe_settings(settings: ServiceSettings) -> Iterator[str]:
     yield from settings.resources
     yield from ["replicas"] * (settings.replicas is not None)
     yield from (format_dotted_path(each.path) for each in settings.patch)
+
+
+def list_volume_mounts(settings: ServiceSettings) -> list[PatchEntry]:
+    return [each for each in settings.patch if each.path[0] == "volumes" and each.value is not None]

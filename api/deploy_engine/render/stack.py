@@ -7,8 +7,12 @@ from collections.abc import Collection, Iterator, Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.desired_state import OWNER, DesiredObjects
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import OWNER, DeployNote, DesiredObjects
+from api.deploy_engine.model.secret_substitution import (
+    has_secret_reference,
+    list_used_secret_references,
+    mount_referenced_secrets,
+)
 from api.deploy_engine.render.database_passwords import (
     add_database_dependencies,
     mount_database_passwords,
@@ -16,11 +20,6 @@ from api.deploy_engine.render.database_passwords import (
 )
 from api.deploy_engine.render.settings import ServiceSettingsApplier
 from api.deploy_engine.render.variables import ParsedStackFiles, reinterpolate_objects
-from api.deploy_engine.secret_substitution import (
-    has_secret_reference,
-    list_used_secret_references,
-    mount_referenced_secrets,
-)
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.database_variables import DATABASE_PREFIX
 from consensus.model.stack_rendering import StoredSource, Unapplied

@@ -14,7 +14,7 @@ from typing import TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.desired_state import DesiredObjects
+from api.deploy_engine.model.desired_state import DesiredObjects
 from api.specs.image_digest_pinning import ResolvedDigests, strip_image_digests
 from consensus.model.app_spec import AppSpec
 from consensus.model.image_pin import digests_by_image

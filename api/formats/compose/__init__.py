@@ -6,8 +6,6 @@ on stacks are in `api/stacks`.
 extensions/             the `x-hivemind` extension fields of compose files
 loader/                 loads compose projects as ``docker compose config`` does, including their local files
 mounts/                 decides which data each bind mount of a compose project gets
-stored/                 the compose files that are stored with a stack, and how they are rendered again without the
-                        client
 traefik/                translation of Traefik's labels and static configuration into Hivemind routes
 aliases.py              DNS aliases of the services in a compose project
 devices.py              translates `devices`, `gpus` and the device reservations of a compose service

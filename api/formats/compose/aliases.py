@@ -7,8 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import DeployNote, DesiredObjects
 from api.formats.compose.model import ComposeService
 from consensus.model.namespace import NAME_PATTERN
 

@@ -10,8 +10,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from api.deploy_engine.desired_state import convert_or_note
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import DeployNote, convert_or_note
 from api.formats.compose.model import ComposeDevice, ComposeService
 from consensus.model.devices import ALL, MAX_DEVICES, NVIDIA, is_cdi_name
 from consensus.model.sizes_and_durations import is_unsigned_integer

@@ -10,7 +10,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct, field
 
-from api.formats.compose.web_ports import WebPort
+from api.interfaces.inspection_types import WebPort
 from consensus.model.mounts import Id
 from consensus.model.secret_and_config_versions import Encoding
 

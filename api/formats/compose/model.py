@@ -6,7 +6,7 @@ from typing import Any
 
 from msgspec import Struct, field
 
-from api.deploy_engine.desired_state import ComposeContent, Texts
+from api.deploy_engine.model.desired_state import ComposeContent, Texts
 from api.formats.compose.mounts.facts import MOUNTS_KEY, ProjectMount
 from consensus.model.mounts import DataDirectory
 

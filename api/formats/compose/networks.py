@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import DeployNote
 from api.formats.compose.model import ComposeNetwork, ComposeProject, ComposeService
 from consensus.model.workload import WorkloadSpec
 from consensus.store.state import State

@@ -7,8 +7,7 @@ from collections.abc import Mapping
 import msgspec
 from msgspec.structs import replace
 
-from api.deploy_engine.desired_state import ComposeContent, DesiredObjects, convert_or_note
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import ComposeContent, DeployNote, DesiredObjects, convert_or_note
 from api.formats.compose.aliases import map_service_dns_aliases
 from api.formats.compose.extensions.databases import apply_database_settings, suggest_managed_databases
 from api.formats.compose.extensions.durable_responses import add_durable_responses

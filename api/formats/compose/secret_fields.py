@@ -12,9 +12,8 @@ from typing import Any, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.notes import DeployNote
-from api.formats.compose.loader.errors import ComposeError
+from api.compose_syntax.errors import ComposeError
+from api.deploy_engine.model.desired_state import DeployNote, DesiredObjects
 from api.formats.compose.loader.secret_references import FieldPath, format_field_path, map_strings_with_references
 from api.formats.compose.unsupported_keys import IGNORED_KEYS
 from consensus.model.app_spec import AppSpec

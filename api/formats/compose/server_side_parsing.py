@@ -10,10 +10,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from api.compose_syntax.errors import ComposeError
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
 from api.formats.compose.loader.build_secrets import drop_build_only_secrets
 from api.formats.compose.loader.built_images import get_service_image_name
-from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import EXPANSION_CAUSES, Project, load
 from api.formats.compose.loader.local_files import embed_local_files
 from api.formats.compose.loader.mounted_paths import MountedPaths, spell_source

@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import DeployNote
 from api.formats.compose.devices import translate_devices
 from api.formats.compose.model import ComposeDeploy, ComposeFileMount, ComposeHook, ComposeRestartPolicy, ComposeService
 from consensus.model.app_spec import AppSpec, Port

@@ -10,7 +10,7 @@ from graphlib import CycleError, TopologicalSorter
 
 from msgspec.structs import replace
 
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import DeployNote
 from api.formats.compose.model import ComposeService
 from consensus.model.app_spec import AppSpec
 from consensus.model.side_container import SETTINGS, SideContainer

@@ -9,7 +9,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.desired_state import DesiredObjects, MountPaths
+from api.deploy_engine.model.desired_state import DesiredObjects, MountPaths
 from api.formats.compose.extensions.schedules import check_schedule_feature_level
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.mounts.facts import ProjectMount

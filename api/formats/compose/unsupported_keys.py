@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import DeployNote
 
 _NO_EFFECT = "ignored: it has no effect on containers that run in the background"
 _TUNING_IGNORED = "ignored: the node's defaults apply"

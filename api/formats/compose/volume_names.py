@@ -12,7 +12,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import DeployNote
 from api.formats.compose.model import ComposeProject, ComposeVolume
 from api.views.stack import LABEL
 from consensus.model.mount_source import is_path_source

@@ -5,18 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from msgspec import Struct
+from api.interfaces.inspection_types import WebPort
 
 HTTP_PORTS = (80, 8080, 8000, 3000, 5000)
 """Common HTTP ports, in order of preference."""
 _NON_HTTP_PORTS = frozenset({22, 25, 53, 443, 465, 587, 1433, 1883, 3306, 5432, 5672, 6379, 9229, 11211, 27017})
-
-
-class WebPort(Struct, frozen=True):
-    """A container port that may serve HTTP."""
-
-    service: str
-    port: int
 
 
 def list_web_ports(document: Mapping[str, Any]) -> list[WebPort]:

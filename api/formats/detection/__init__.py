@@ -2,14 +2,11 @@
 
 formats.py                     detects whether a folder is a compose project, a chart, manifests, or an application to
                                build
-method_choice.py               the build method of a git deploy; deploy_method_history.py: the method of its stack's
-                               last deploy
 development_setup_warnings.py  detects an application that the chosen format leaves out, or runs in development mode
 compose_generation.py          generates the compose file of an application
 recipe_choice.py               chooses how it is built; languages.py: the manifests that show its language
 runtime_versions.py            the versions of Node, Python, PHP and Hugo, with their end of life
 inspection.py                  what a deploy of a checkout would do, for the web UI's New stack page
-inspection_types.py            the input and result types of that inspection
 project_folder.py              reads the application's files
 recipe.py                      the result of a detector, and the parts that all Dockerfiles share
 dockerfile_instructions.py     the instructions for commands, build secrets and system packages

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Literal
 
-from api.formats.compose.loader.errors import ComposeError
+from api.compose_syntax.errors import ComposeError
 from api.formats.compose.loader.loading import find_compose_files, read_project_variables
 from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
 from api.formats.detection.recipe_choice import has_common_application, is_buildable_application

@@ -8,9 +8,9 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from api.formats.compose.loader.errors import ComposeError
+from api.compose_syntax.errors import ComposeError
 from api.formats.compose.loader.loading import FILE_NAMES, Project, find_compose_files, load, read_project_variables
-from api.formats.compose.web_ports import WebPort, list_web_ports
+from api.formats.compose.web_ports import list_web_ports
 from api.formats.detection.compose_generation import adapt_env_file, generate_project, warn_about_env_file
 from api.formats.detection.development_setup_warnings import (
     find_undeployed_application,
@@ -20,11 +20,11 @@ from api.formats.detection.development_setup_warnings import (
     warn_of_unused_production_file,
 )
 from api.formats.detection.formats import detect_format
-from api.formats.detection.inspection_types import InspectionRequest, ProjectDescription
 from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError, open_checkout_folder
 from api.formats.detection.recipe import choose_dockerignore
 from api.formats.detection.recipe_choice import list_project_folders
 from api.formats.detection.source_variables import find_needed_variables
+from api.interfaces.inspection_types import InspectionRequest, ProjectDescription, WebPort
 from consensus.model.database_connection_errors import URL_ENGINES
 
 _EXAMPLE_ENV_FILES = (".env.example", ".env.sample", ".env.template", ".env.dist", "example.env", "env.example")

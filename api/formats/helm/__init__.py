@@ -1,7 +1,6 @@
 """Helm chart repositories and releases.
 
 charts/              fetches charts and renders them to Kubernetes objects, as ``helm template`` does
-release_changes.py   executes a release change: pre-hooks, objects, then post-hooks
 decrypted_values.py  stores the objects that contain decrypted values as secrets
 secret_redaction.py  redacts the values of a release's Secrets in API responses
 masking.py           masks known secrets in strings and documents

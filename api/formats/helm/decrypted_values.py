@@ -6,9 +6,9 @@ from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
-from api.deploy_engine.decrypted import assign_variable_names
-from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.secret_substitution import replace_and_mount_secret_values
+from api.deploy_engine.model.decrypted import assign_variable_names
+from api.deploy_engine.model.desired_state import DesiredObjects
+from api.deploy_engine.model.secret_substitution import replace_and_mount_secret_values
 from api.formats.helm.releases import Revision
 from api.formats.helm.secret_redaction import select_secrets_found_in_values
 from api.formats.kubernetes.manifests import Document, read_metadata

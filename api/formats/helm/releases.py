@@ -10,8 +10,8 @@ import msgspec
 import zstandard
 from msgspec import Struct
 
-from api.deploy_engine.decrypted import DecryptedValue, assign_variable_names
-from api.deploy_engine.secret_rows import find_secret, plan_secret_write
+from api.deploy_engine.model.decrypted import DecryptedValue, assign_variable_names
+from api.deploy_engine.settings.secret_rows import find_secret, plan_secret_write
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats import bounded_zstd

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import msgspec
 from msgspec.structs import replace
 
-from api.deploy_engine.secret_rows import find_secret, plan_secret_write
+from api.deploy_engine.settings.secret_rows import find_secret, plan_secret_write
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.helm.charts.model import ChartRepository

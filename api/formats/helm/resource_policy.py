@@ -13,8 +13,8 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from api.deploy_engine.desired_state import OWNER, DesiredObjects
-from api.deploy_engine.secret_rows import find_secret, plan_secret_write
+from api.deploy_engine.model.desired_state import OWNER, DesiredObjects
+from api.deploy_engine.settings.secret_rows import find_secret, plan_secret_write
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.helm.releases import VIEW_VALUES_PERMISSION, Revision, get_release_name

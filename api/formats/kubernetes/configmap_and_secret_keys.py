@@ -8,7 +8,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from api.deploy_engine.desired_state import ComposeContent
+from api.deploy_engine.model.desired_state import ComposeContent
 from api.formats.kubernetes.objects import ConfigMapOrSecretData
 from api.views.lazy_mapping import LazyMapping
 from consensus.model.namespace import make_valid_name, strip_namespace

@@ -12,7 +12,7 @@ from urllib.parse import parse_qs
 
 import msgspec
 
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import DeployNote
 from api.formats.kubernetes.ingress_annotations import NGINX
 from consensus.model.forward_auth import VARIABLE, ForwardAuth
 

@@ -12,7 +12,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import DeployNote
 from api.formats.kubernetes.external_auth import translate_external_auth
 from api.formats.kubernetes.ingress_annotations import (
     NGINX,

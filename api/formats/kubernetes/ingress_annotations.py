@@ -13,7 +13,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import DeployNote
 from api.formats.compose.traefik.static_config import StaticConfig
 
 NGINX = "nginx.ingress.kubernetes.io/"

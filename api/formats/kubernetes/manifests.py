@@ -10,8 +10,7 @@ from typing import Any, TypeVar, cast
 import msgspec
 from msgspec import Struct
 
-from api.deploy_engine.desired_state import ComposeContent, DesiredObjects, convert_or_note
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import ComposeContent, DeployNote, DesiredObjects, convert_or_note
 from api.formats.kubernetes.configmap_and_secret_keys import (
     Contents,
     DataKeyValue,

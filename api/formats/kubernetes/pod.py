@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import DeployNote
 from api.formats.kubernetes.configmap_and_secret_keys import Contents, DataKeyValue, Kind
 from api.formats.kubernetes.objects import (
     ConfigMapVolume,

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from api.deploy_engine.desired_state import OWNER
+from api.deploy_engine.model.desired_state import OWNER
 from api.formats.kubernetes.objects import AutoscalerSpec, DisruptionBudgetSpec, IngressSettings
 from api.views.stack import LABEL
 from consensus.apply.name_resolution import to_user_facing_spec

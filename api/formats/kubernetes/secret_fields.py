@@ -12,8 +12,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import DeployNote, DesiredObjects
 from api.formats.compose.loader.secret_references import FieldPath, format_field_path, map_strings_with_references
 from api.formats.kubernetes.manifests import expand_list_objects, read_metadata
 from consensus.model.expansion_limits import limit_document_expansion

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import DeployNote
 from api.formats.kubernetes.objects import ClaimSettings, NfsShare, PersistentVolumeSettings
 from api.formats.kubernetes.quantities import parse_quantity
 from api.formats.kubernetes.storage_classes import StorageClasses

@@ -9,8 +9,8 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from api.deploy_engine.notes import DeployNote
-from api.deploy_engine.volume_policies import parse_volume_policy
+from api.deploy_engine.model.desired_state import DeployNote
+from api.deploy_engine.plan.volume_policies import parse_volume_policy
 from consensus.model.volume_group import MAX_COPIES, PolicyRequest
 
 PROVISIONER = "hivemind"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from api.deploy_engine.desired_state import DesiredObjects
+from api.deploy_engine.model.desired_state import DesiredObjects
 from api.dispatch.call import Call
 from api.formats.kubernetes.configmap_and_secret_keys import Contents, list_existing_contents
 from api.specs.stored_input_guard import limit_to_author_permissions

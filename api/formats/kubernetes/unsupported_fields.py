@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec import Struct, inspect
 
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import DeployNote
 
 _SILENTLY_IGNORED = frozenset((
     "accessModes", "allocateLoadBalancerNodePorts", "apiVersion", "capacity", "clusterIPs",

@@ -12,7 +12,7 @@ import re
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import DeployNote
 from api.formats.compose.traefik.service_detection import runs_traefik
 from api.stacks.adoption.data_copy_plan import ReplacementContainer
 from consensus.model.app_spec import AppSpec

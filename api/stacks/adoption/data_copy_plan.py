@@ -19,8 +19,7 @@ from pathlib import PurePosixPath
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import DeployNote, DesiredObjects
 from api.stacks.adoption.shared_data import HostPathUse, list_other_docker_volume_users, map_shared_paths_to_users
 from api.views.stack import FOLDER_LABEL, LABEL
 from consensus.model.anonymous_volume import APP_LABEL, PATH_LABEL

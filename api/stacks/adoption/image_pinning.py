@@ -11,8 +11,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import DeployNote, DesiredObjects
 from api.specs.image_digest_pinning import W
 from consensus.model.architecture import normalize_architecture
 from consensus.model.cluster_image import tagged

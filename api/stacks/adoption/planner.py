@@ -14,8 +14,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 import trio
 from msgspec.structs import replace
 
-from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import DeployNote, DesiredObjects
 from api.dispatch.call import Call
 from api.formats.compose.aliases import add_dns_aliases_to_apps
 from api.http.errors import Conflict, PermissionDenied, translate_refusal

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.deploy_engine.desired_state import DesiredObjects
+from api.deploy_engine.model.desired_state import DesiredObjects
 from api.http.errors import translate_refusal
 from api.stacks.catalog.data_mount_checks import correct_mounts, find_mount_corrections, map_service_storage
 from api.stacks.catalog.data_protection import (

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 
 from msgspec import Struct
 
-from api.deploy_engine.desired_state import DesiredObjects
+from api.deploy_engine.model.desired_state import DesiredObjects
 from api.formats.compose.extensions.databases import list_command_line_words
 from api.stacks.catalog.database_servers import DatabaseServerLayout, detect_database_server, is_at_or_below
 from api.stacks.catalog.image_metadata import Facts

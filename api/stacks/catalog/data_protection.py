@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator, Mapping
 
 from msgspec import Struct
 
-from api.deploy_engine.desired_state import DesiredObjects
+from api.deploy_engine.model.desired_state import DesiredObjects
 from api.formats.compose.extensions.databases import list_unmanaged_postgres_apps
 from api.stacks.catalog.data_mount_checks import ServiceStorage
 from api.stacks.catalog.project_draft import ProjectDraft

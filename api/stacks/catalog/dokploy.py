@@ -18,10 +18,9 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
+from api.compose_syntax.errors import ComposeError
+from api.compose_syntax.interpolation import interpolate
 from api.formats import bounded_toml
-from api.formats.compose.loader.errors import ComposeError
-from api.formats.compose.loader.interpolation import interpolate
-from api.formats.compose.stored.stored_variables import format_env_file
 from api.seeded_random import RANDOM
 from api.stacks.catalog.dokploy_addresses import move_routes_to_user_domain, rewrite_urls_to_https
 from api.stacks.catalog.project_draft import (
@@ -42,6 +41,7 @@ from api.stacks.catalog.values import (
     make_random_username,
     sign_jwt,
 )
+from api.stacks.source.stored_variables import format_env_file
 from consensus.model.expansion_limits import check_nesting_depth, get_expansion_budget
 
 _USE = re.compile(r"\$\{([^{}]+)\}")

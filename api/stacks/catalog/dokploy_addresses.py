@@ -8,8 +8,8 @@ from __future__ import annotations
 import re
 from functools import partial
 
-from api.formats.compose.loader.errors import ComposeError
-from api.formats.compose.loader.interpolation import interpolate
+from api.compose_syntax.errors import ComposeError
+from api.compose_syntax.interpolation import interpolate
 from api.stacks.catalog.project_draft import ProjectDraft
 from api.stacks.catalog.values import TemplateValues, is_within_domain
 from consensus.model.expansion_limits import ExpansionBudget, get_expansion_budget

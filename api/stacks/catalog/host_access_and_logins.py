@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from api.admission.host_access.field_rules import RestrictedValue, find_restricted_values
 from api.admission.host_access.value_checks import CheckContext
-from api.deploy_engine.desired_state import DesiredObjects
+from api.deploy_engine.model.desired_state import DesiredObjects
 from consensus.authorization.namespace_scope import EVERYWHERE
 from consensus.model.mounts import BindMount
 from consensus.store.state import State

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from api.deploy_engine.desired_state import DesiredObjects
+from api.deploy_engine.model.desired_state import DesiredObjects
 from api.dispatch.call import Call
 from api.specs import image_digest_pinning
 from api.specs.parallel_image_lookup import run_concurrently_for_each

@@ -9,19 +9,19 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from api.deploy_engine.changes import to_request_spec
+from api.deploy_engine.commit.submission import SubmitOptions, retry_on_stack_change
 from api.deploy_engine.deploying import check_deploy_allowed, commit_plan, prepare_plan
-from api.deploy_engine.desired_state import DesiredObjects, Owner
-from api.deploy_engine.submission import SubmitOptions, retry_on_stack_change
+from api.deploy_engine.model.desired_state import DesiredObjects, Owner
+from api.deploy_engine.plan.changes import to_request_spec
 from api.deps import Deps, ImageUnresolved
 from api.dispatch.call import Call
-from api.formats.compose.stored.rendered_specs import load_source_and_rendered_specs
 from api.http.errors import Conflict, NotFound
 from api.specs.identical_images import is_same_image
 from api.specs.image_digest_pinning import list_unresolved_images, strip_image_digests
 from api.specs.parallel_image_lookup import run_concurrently_for_each
 from api.specs.retained_digests import RunningImageDigests, is_from_catalog
 from api.stacks.catalog.model import NewerImage, TemplateUpgradeAnswer, TemplateUpgradeBody
+from api.stacks.source.rendered_specs import load_source_and_rendered_specs
 from api.views.stack import apps_by_stack
 from consensus.apply.stack_change_blockers import find_target_spec
 from consensus.authorization.access import VIEW_ENV

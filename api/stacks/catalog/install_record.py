@@ -16,9 +16,9 @@ from msgspec.structs import replace
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
-from api.formats.compose.stored.stored_variables import open_secret, plan_stack_secret_write
 from api.http.errors import Conflict, InvalidRequest
 from api.stacks.catalog.values import InstalledValues
+from api.stacks.source.stored_variables import open_secret, plan_stack_secret_write
 from consensus.model.catalog_source import TEMPLATE_SECRET
 from consensus.model.secret_and_config_versions import MAX_BYTES
 from consensus.model.stack_deploy import KEPT_DEPLOYS

@@ -13,14 +13,12 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from api.admission.host_access.secret_and_config_writes import STACK_RECORDS
-from api.deploy_engine.clone_isolation import adapt_to_clone
-from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.secret_rows import find_secret
-from api.deploy_engine.settings_store import load_settings_for_next_deploy
+from api.deploy_engine.adapt.clone_isolation import adapt_to_clone
+from api.deploy_engine.model.desired_state import DesiredObjects
+from api.deploy_engine.settings.secret_rows import find_secret
+from api.deploy_engine.settings.store import load_settings_for_next_deploy
 from api.dispatch.call import Call
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
-from api.formats.compose.stored.stored_files import load_files
-from api.formats.compose.stored.stored_variables import load_secret_variables, plan_secret_variables_write
 from api.formats.compose.translation import ExistingObjects, list_existing_stack_objects, translate_stack
 from api.formats.helm.releases import VIEW_VALUES_PERMISSION
 from api.http.errors import ApiError, Conflict, InvalidRequest, to_api_error, translate_refusal
@@ -61,6 +59,8 @@ from api.stacks.catalog.templates import Template, parse_templates
 from api.stacks.catalog.three_way_merge import make_unified_diff, merge_files
 from api.stacks.catalog.values import TemplateValues, is_within_domain
 from api.stacks.compose_deploy import StackBody, deploy_project
+from api.stacks.source.stored_files import load_files
+from api.stacks.source.stored_variables import load_secret_variables, plan_secret_variables_write
 from api.views.stack import list_stack_names, stack_has_workloads_or_source
 from consensus.authorization.access import VIEW_ENV
 from consensus.log.feature_levels import CATALOG

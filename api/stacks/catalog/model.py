@@ -6,12 +6,12 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api.deploy_engine.execution import DeployedObject
-from api.deploy_engine.stages import Stage
-from api.deploy_engine.submission import Timeout
+from api.deploy_engine.commit.execution import DeployedObject
+from api.deploy_engine.plan.stages import Stage
 from api.views.backup_schedule import S3Body
 from consensus.model.backup import DirectoryTarget, Retention
 from consensus.model.namespace import Name
+from consensus.model.stack_deploy import Timeout
 
 PUBLIC_SOURCES = {
     "coolify": "https://github.com/coollabsio/coolify",

@@ -12,13 +12,13 @@ import msgspec
 import yaml
 from msgspec import Struct
 
+from api.compose_syntax.errors import ComposeError
+from api.compose_syntax.interpolation import interpolate
 from api.formats.compose.extensions.routes import EXTENSION
 from api.formats.compose.files import ComposeFiles, LocalFile
-from api.formats.compose.loader.errors import ComposeError
-from api.formats.compose.loader.interpolation import interpolate
 from api.formats.compose.loader.yaml_parsing import parse_documents
-from api.formats.compose.stored.stored_variables import format_env_file
 from api.formats.traefik_route_defaults import ASSUMED_PORT, TRAEFIK_DEFAULTS
+from api.stacks.source.stored_variables import format_env_file
 from consensus.model.expansion_limits import (
     ExpansionBudget,
     TooLarge,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 
-from api.deploy_engine.desired_state import DesiredObjects
+from api.deploy_engine.model.desired_state import DesiredObjects
 from api.stacks.catalog.values import TemplateValues, is_within_domain
 from consensus.model.http_route import OFF
 

@@ -4,7 +4,7 @@
 
 resolving.py        resolves a project's mounts, for a client that is about to upload its files
 checking.py         checks the mounts of a deploy, and plans their record
-review.py           the facts that the checks share; verdict.py: runs the checks, and raises the first refusal
+review.py           the facts and steps that the checks share; verdict.py: runs the checks, and raises the first refusal
 moved_folders.py    the refusals for folders that were moved on the client's machine
 replaced_homes.py   the refusals for container paths that would change from written data to other files
 nested_homes.py     the refusals for a source inside another one that has a separate home

@@ -10,8 +10,8 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.old_copies import is_never_refused
+from api.deploy_engine.check.old_copies import is_never_refused
+from api.deploy_engine.model.desired_state import DesiredObjects
 from api.dispatch.call import Call
 from api.formats.compose.extensions.routes import EXTENSION
 from api.formats.compose.mounts.facts import MOUNTS_KEY, ProjectFacts, ProjectMount, SourceHome

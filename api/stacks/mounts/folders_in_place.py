@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from api.http.errors import ApiError
-from api.stacks.mounts.review import MountReview
+from api.stacks.mounts.review import MountReview, bind_source
 from api.views import mount_steps as steps
 from consensus.model.mount_source import join_sub_paths
 
@@ -32,7 +32,7 @@ def check_copies_of_folders_in_place(review: MountReview) -> Iterator[ApiError]:
         if facts.samples and review.own_node == volume.node_id and origin and origin.place.path == live_path:
             keep = f"Keep using {live_path}. Do not delete it."
             switch = f"Use {path}. First stop the stacks that write to {live_path}, and copy its files again."
-            ways = steps.bind_source(review.stack, source, home), steps.separate_source(review.stack, source, volume)
+            ways = bind_source(review.stack, source, home), steps.separate_source(review.stack, source, volume)
             yield steps.make_refusal(problem, [replace(ways[0], text=keep), replace(ways[1], text=switch)])
         review.warnings.append(
             f"{problem}, which is not uploaded. Keep that folder, or see `hivemind help compose-mounts`"

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from api.formats.compose.mounts.facts import MovedPaths, SourceHome
 from api.formats.compose.mounts.recorded import HomeRecord
 from api.http.errors import ApiError, Conflict
-from api.stacks.mounts.review import MountReview, is_written_home
+from api.stacks.mounts.review import MountReview, bind_source, is_written_home
 from api.views import mount_steps as steps
 from consensus.model.mount_source import (
     join_sub_paths,
@@ -28,12 +28,12 @@ def check_moved_folders(review: MountReview) -> Iterator[ApiError]:
             continue
         if record is not None and _is_confirmed(review, record):
             continue
-        volume, bind = review.volumes[moved.volume], steps.bind_source(review.stack, source, moved)
+        volume, bind = review.volumes[moved.volume], bind_source(review.stack, source, moved)
         if moved.address != home.address and review.was_moved(source, moved) and is_written_home(volume):
             problem = f"{source} is the folder whose data is in {moved.address}, but its path leads to {home.address}"
             is_known = home.volume in review.volumes
             keep = (
-                steps.bind_source(review.stack, source, home)
+                bind_source(review.stack, source, home)
                 if is_known
                 else steps.separate_source(review.stack, source, volume)
             )
@@ -86,7 +86,7 @@ def check_folders_with_known_files(review: MountReview) -> Iterator[ApiError]:
                 problem = (
                     f"{source} has the files of {record.source.path}, whose written data is in volume {old.address}"
                 )
-                bind = steps.bind_source(review.stack, source, old)
+                bind = bind_source(review.stack, source, old)
                 yield steps.make_refusal(problem, [bind, steps.separate_source(review.stack, source, record.volume)])
 
 
@@ -105,5 +105,5 @@ def check_folders_moved_into_mounts(review: MountReview) -> Iterator[ApiError]:
             is_known = review.recorded.find_record(source) is not None or review.is_separate(source, record.volume)
             if not is_known and (around is None or around.volume != home.volume):
                 problem = f"{record.source.path} was moved to {source}, and has its data in volume {home.address}"
-                bind = steps.bind_source(review.stack, source, home)
+                bind = bind_source(review.stack, source, home)
                 yield steps.make_refusal(problem, [bind, steps.separate_source(review.stack, source, record.volume)])

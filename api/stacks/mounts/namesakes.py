@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from api.formats.compose.mounts.facts import ProjectOrigins, SourceHome
 from api.http.errors import ApiError
-from api.stacks.mounts.review import MountReview
+from api.stacks.mounts.review import MountReview, bind_source
 from api.views import mount_steps as steps
 from consensus.model.mount_source import MountSource, find_relative_path
 from consensus.model.namespace import make_valid_name
@@ -98,6 +98,6 @@ def _make_refusal(review: MountReview, origins: ProjectOrigins, source: str, hom
     same = f"If it is the same project, use the data in volume {home.address} for {source}."
     ways = (
         replace(steps.keep_stack_name(name), text=own),
-        replace(steps.bind_source(review.stack, source, home), text=same),
+        replace(bind_source(review.stack, source, home), text=same),
     )
     return steps.make_refusal(problem, ways)

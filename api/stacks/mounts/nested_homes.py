@@ -12,7 +12,7 @@ from api.stacks.mounts.container_paths import (
     MountedData,
     make_container_path,
 )
-from api.stacks.mounts.review import MountReview
+from api.stacks.mounts.review import MountReview, bind_source
 from api.views import mount_steps as steps
 from consensus.model.mount_source import (
     find_relative_path,
@@ -110,6 +110,4 @@ def check_returns_to_left_homes(review: MountReview) -> Iterator[ApiError]:
             if between and (around := review.recorded.find_record(outer)) and around.name != record.name:
                 old, new = record.make_home(), around.make_home(between)
                 problem = f"{source} has data in {new.address}, as a part of {outer}, and from before in {old.address}"
-                yield steps.make_refusal(
-                    problem, [steps.bind_source(review.stack, source, each) for each in (new, old)]
-                )
+                yield steps.make_refusal(problem, [bind_source(review.stack, source, each) for each in (new, old)])

@@ -17,7 +17,7 @@ from api.stacks.mounts.container_paths import (
     MountedData,
     find_enclosing_mount,
 )
-from api.stacks.mounts.review import MountReview, is_written_home
+from api.stacks.mounts.review import MountReview, bind_source, create_home, is_written_home
 from api.views import mount_steps as steps
 from api.views.stack import FOLDER_LABEL
 from consensus.model.host_path_home import can_have_home
@@ -66,7 +66,7 @@ def _list_replacements(review: MountReview) -> Iterator[tuple[str, list[NextStep
             is_data = BindMount(host_path=old.host_path or "/", mount_path="/").may_hold_corruptible_data
             if old.host_path and not old.read_only and is_data and gets_new_home:
                 problem = f"{place} has the host path {old.host_path}, and {new.source} would replace it with a copy"
-                create = steps.create_home(review.stack, new.source, SourceHome(new.volume, new.sub_path))
+                create = create_home(review.stack, new.source, SourceHome(new.volume, new.sub_path))
                 keep = steps.ask_person(f"Keep the absolute path {old.host_path} in the mount.")
                 yield problem, steps.mark_alternatives([keep, create])
             continue
@@ -136,7 +136,7 @@ def _can_move_to_host_path(review: MountReview, old: MountedData, new: MountedDa
 def _list_steps_to_host_path(review: MountReview, volume: Volume, path: str) -> list[NextStep]:
     text = f"Move the live files to {path}, which must exist on the volume's node."
     return [
-        steps.bind_source(review.stack, path, SourceHome(strip_namespace(volume.name))),
+        bind_source(review.stack, path, SourceHome(strip_namespace(volume.name))),
         replace(steps.share_volume(volume), text=text),
         replace(steps.separate_source(review.stack, path, volume), is_alternative=True),
     ]
@@ -157,7 +157,7 @@ def _list_steps_for_replacement(
     elif is_needed or is_own_folder or is_other_shape or not can_bind:
         yield steps.ask_person("Restore the mount as it was.")
     else:
-        yield steps.bind_source(review.stack, source, SourceHome(old.volume, old.sub_path))
+        yield bind_source(review.stack, source, SourceHome(old.volume, old.sub_path))
     yield steps.separate_source(review.stack, source, review.volumes[old.volume])
 
 
@@ -181,13 +181,13 @@ def list_conditional_refusals(review: MountReview) -> Iterator[ConditionalRefusa
         if not is_written_home(volume) or review.is_separate(new.source, volume):
             continue
         problem = f"{path[0]}: {path[1]} has files in volume {old.address}, and {new.source} would hide them"
-        bind = steps.bind_source(review.stack, new.source, SourceHome(old.volume, old.sub_path))
+        bind = bind_source(review.stack, new.source, SourceHome(old.volume, old.sub_path))
         if covered is not None and new.volume not in review.volumes and not new.read_only:
             ways = [bind, steps.separate_source(review.stack, new.source, volume)]
             yield ConditionalRefusal(steps.make_refusal(problem, ways), volume, old.sub_path)
         elif covered is None and find_relative_path(new.address, old.address):
             # The user may have moved the files down into that subfolder, which the volume has not seen.
-            narrow = steps.bind_source(review.stack, new.source, SourceHome(new.volume, new.sub_path))
+            narrow = bind_source(review.stack, new.source, SourceHome(new.volume, new.sub_path))
             text = f"Start {new.source} without those files, in the empty folder {new.address}."
             ways = [bind, replace(narrow, text=text)]
             yield ConditionalRefusal(steps.make_refusal(problem, ways), volume, old.sub_path, new.sub_path)
@@ -211,7 +211,7 @@ def note_left_homes(review: MountReview) -> None:
             continue
         if not any(find_relative_path(old.address, each) is not None for each in kept):
             source = added[max(added, key=lambda path: (path[1] == target, path[0] == service))]
-            bind = steps.bind_source(review.stack, source, SourceHome(old.volume, old.sub_path))
+            bind = bind_source(review.stack, source, SourceHome(old.volume, old.sub_path))
             review.warnings.append(
                 f"{source} starts with your local files. What {service} has written to {target} stays in volume"
                 f" {old.address}. If that folder was only renamed, run `hivemind {shlex.join(bind.command or ())}`,"

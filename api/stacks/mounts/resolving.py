@@ -5,7 +5,7 @@ from __future__ import annotations
 import trio
 from msgspec.structs import replace
 
-from api.deploy_engine.old_copies import is_never_refused
+from api.deploy_engine.check.old_copies import is_never_refused
 from api.dispatch.call import Call
 from api.formats.compose.mounts.facts import ProjectFacts, ResolvedMounts
 from api.formats.compose.mounts.layout import resolve_homes

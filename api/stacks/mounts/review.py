@@ -1,13 +1,16 @@
-"""The facts that the checks of a deploy's mounts share."""
+"""The facts that the checks of a deploy's mounts share, and the steps with which they offer a source a home."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
+from msgspec.structs import replace
+
 from api.admission.old_copies import MayRead
 from api.formats.compose.mounts.facts import ProjectFacts, ProjectMount, SourceHome
 from api.formats.compose.mounts.recorded import RecordedHomes
 from api.formats.compose.translation import list_stack_specs
+from api.interfaces.next_step import NextStep
 from api.stacks.mounts.container_paths import (
     ContainerPath,
     MountedData,
@@ -17,6 +20,7 @@ from api.stacks.mounts.container_paths import (
 )
 from consensus.model.mount_source import (
     Separation,
+    is_path_source,
 )
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import Volume
@@ -79,3 +83,16 @@ class MountReview:
 def is_written_home(volume: Volume) -> bool:
     """Return whether containers could write to a home. Those of other stacks can, if it is a folder of a node."""
     return any(each.is_written or volume.type == "hostpath" for each in volume.sources or ())
+
+
+def bind_source(stack: str, source: str, home: SourceHome) -> NextStep:
+    name = source if is_path_source(source) else f"the named volume {source}"
+    inner = ("--subpath", home.sub_path) if home.sub_path else ()
+    command = ("volume", "bind", home.volume, source, "-n", stack, *inner)
+    return NextStep(action="choose_data", text=f"Use the data in volume {home.address} for {name}.", command=command)
+
+
+def create_home(stack: str, source: str, home: SourceHome) -> NextStep:
+    step = bind_source(stack, source, home)
+    text = f"Give {source} a new volume, which starts with your local files."
+    return replace(step, text=text, command=(*(step.command or ()), "--create"))

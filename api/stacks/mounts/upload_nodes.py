@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 
-from api.deploy_engine.desired_state import DesiredObjects
+from api.deploy_engine.model.desired_state import DesiredObjects
 from consensus.model.node import Node
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.volumes.host_path_homes import find_home_node, may_run_on

@@ -16,12 +16,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.containers.fan_out import call_service_on_nodes
-from api.deploy_engine.desired_state import DesiredObjects
+from api.deploy_engine.model.desired_state import DesiredObjects
 from api.dispatch.call import Call
 from api.formats.compose.mounts.facts import ProjectMount
 from api.http.errors import DecisionNeeded
 from api.interfaces.next_step import FOLLOW_THE_STEPS, NextStep
 from api.stacks.mounts.container_paths import ContainerPath, make_container_path, map_spec_mounts
+from api.stacks.mounts.review import create_home
 from api.views import mount_steps as steps
 from api.views.stack import LABEL
 from consensus.model.mount_source import find_relative_path, join_sub_paths, list_parents, spell_path_source
@@ -175,9 +176,7 @@ def _is_chosen(state: State, stack: str, mount: ProjectMount | None) -> bool:
 def _list_steps(state: State, stack: str, file: _ReplacedFile) -> Iterator[NextStep]:
     mount, path = file.mount, file.query.path
     if mount is not None and mount.home is not None and not (mount.home.host_path or mount.home.on_all_nodes):
-        proceed = replace(
-            steps.create_home(stack, mount.source, mount.home), text=f"Accept the files of {mount.source}."
-        )
+        proceed = replace(create_home(stack, mount.source, mount.home), text=f"Accept the files of {mount.source}.")
     else:
         proceed = steps.ask_person(f"Deploy once with the former mount of {path} and `:ro`, and then change the mount.")
     if not any(task.wanted for task in state.list_app_tasks(file.query.app)) and file.query.app in state.apps:

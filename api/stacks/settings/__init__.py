@@ -1,6 +1,5 @@
 """Stack settings: the variables, domains and service fields that users set outside the stack's files.
 
-change.py            changes a stack's settings, and redeploys it from its stored definition
 export.py            exports a stack's settings into its compose files, in a form that docker compose can read
 rendering.py         computes a stack's new specs after a settings change, preserving manual changes to its services
 rollback.py          decides which settings a rollback restores or keeps

@@ -9,12 +9,12 @@ import msgspec
 import yaml
 from msgspec.structs import replace
 
-from api.deploy_engine.database_specs import make_password_mount
-from api.deploy_engine.desired_state import DesiredObjects
+from api.deploy_engine.model.database_specs import make_password_mount
+from api.deploy_engine.model.desired_state import DesiredObjects
 from api.formats.compose.files import ComposeFiles, LocalFile
-from api.formats.compose.stored.secret_variables import parse_stored_dot_env, select_used_database_variables
-from api.formats.compose.stored.stored_variables import format_env_file, quote_variable
 from api.formats.text_files import decode_file
+from api.stacks.source.secret_variables import parse_stored_dot_env, select_used_database_variables
+from api.stacks.source.stored_variables import format_env_file, quote_variable
 from consensus.model.app_spec import AppSpec
 from consensus.model.database_connections import format_password_reference, make_password_reference_name, make_url
 from consensus.model.database_variables import FALLBACK_PREFIX, expand_variable_references

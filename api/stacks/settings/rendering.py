@@ -15,24 +15,23 @@ import trio
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from api.deploy_engine.database_specs import make_data_volume_name
-from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.loss_warnings import warn_of_unmounted_volumes
+from api.deploy_engine.check.loss_warnings import warn_of_unmounted_volumes
+from api.deploy_engine.model.database_specs import make_data_volume_name
+from api.deploy_engine.model.desired_state import DesiredObjects
+from api.deploy_engine.model.route_guards import format_route
 from api.deploy_engine.render.manual_changes import keep_manual_changes, keep_secret_and_config_versions
 from api.deploy_engine.render.stack import RenderResult
 from api.deploy_engine.rendering import apply_isolation_and_databases, choose_settings_to_store, make_rendering_record
-from api.deploy_engine.route_guards import format_route
-from api.deploy_engine.secret_rows import find_secret
-from api.deploy_engine.settings_patch import StackSettingsChange
-from api.deploy_engine.settings_store import load_settings_version
-from api.deploy_engine.variable_secrets import find_referenced_secrets
-from api.deploy_engine.variable_validation import warn_of_database_url_conflicts
+from api.deploy_engine.settings.patch import StackSettingsChange
+from api.deploy_engine.settings.secret_rows import find_secret
+from api.deploy_engine.settings.store import load_settings_version
+from api.deploy_engine.settings.variable_secrets import find_referenced_secrets
+from api.deploy_engine.settings.variable_validation import warn_of_database_url_conflicts
 from api.dispatch.call import Call
-from api.formats.compose.stored.stored_stack import StoredStackRenderer
 from api.http.errors import InvalidRequest
 from api.specs.secret_comparison import secret_has_value
-from api.specs.stored_input_guard import limit_to_author_permissions
-from api.stacks.rollbacks import cap_permissions_at_data_authors
+from api.specs.stored_input_guard import cap_permissions_at_data_authors, limit_to_author_permissions
+from api.stacks.source.stored_stack import StoredStackRenderer
 from api.views.stack import LABEL, find_stack_files_secret
 from consensus.apply.manual_changes import strip_cluster_filled_fields, unpin_secret_and_config_versions
 from consensus.apply.stack_objects import list_stack_members

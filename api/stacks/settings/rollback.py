@@ -9,21 +9,20 @@ import trio
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from api.deploy_engine.added_databases import with_images_matching_data
-from api.deploy_engine.desired_state import ComposeContent, DesiredObjects
+from api.deploy_engine.model.desired_state import ComposeContent, DesiredObjects
+from api.deploy_engine.model.secret_substitution import make_secret_variable_mount
 from api.deploy_engine.render.manual_changes import keep_manual_changes, keep_secret_and_config_versions
-from api.deploy_engine.render.settings import map_generated_secrets
+from api.deploy_engine.render.settings import list_volume_mounts, map_generated_secrets
 from api.deploy_engine.rendering import apply_isolation_and_databases, choose_settings_to_store, make_rendering_record
-from api.deploy_engine.rollback_settings import (
+from api.deploy_engine.settings.added_databases import with_images_matching_data
+from api.deploy_engine.settings.rollback_merge import (
     list_changed_settings,
     list_changed_variables,
     list_unset_secret_variables,
-    list_volume_mounts,
     merge_rollback_settings,
 )
-from api.deploy_engine.secret_rows import find_secret
-from api.deploy_engine.secret_substitution import make_secret_variable_mount
-from api.deploy_engine.settings_store import (
+from api.deploy_engine.settings.secret_rows import find_secret
+from api.deploy_engine.settings.store import (
     find_stack_pipeline_config,
     limit_permissions_to_settings_author,
     load_initial_settings,
@@ -33,16 +32,20 @@ from api.deploy_engine.settings_store import (
     plan_settings_update,
     translate_secret_unavailable,
 )
-from api.deploy_engine.variable_secrets import find_referenced_secrets, find_version_read_by, resolve_secret_variables
+from api.deploy_engine.settings.variable_secrets import (
+    find_referenced_secrets,
+    find_version_read_by,
+    resolve_secret_variables,
+)
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.formats.compose.stored.legacy_stack_import import import_legacy_rollback_target
-from api.formats.compose.stored.rendered_specs import collect_deployed_objects, load_source_and_rendered_specs
-from api.formats.compose.stored.stored_files import load_files
-from api.formats.compose.stored.stored_stack import StoredStackRenderer
 from api.http.errors import translate_refusal
 from api.specs.secret_comparison import secret_has_value
 from api.stacks.settings.rollback_secrets import keep_current_secrets, warn_of_reverted_secrets
+from api.stacks.source.legacy_stack_import import import_legacy_rollback_target
+from api.stacks.source.rendered_specs import collect_deployed_objects, load_source_and_rendered_specs
+from api.stacks.source.stored_files import load_files
+from api.stacks.source.stored_stack import StoredStackRenderer
 from api.views.stack import find_stack_files_secret
 from consensus.apply.manual_changes import list_changed_fields
 from consensus.log.feature_levels import KEPT_SECRETS, STACK_SETTINGS, STORED_SOURCES

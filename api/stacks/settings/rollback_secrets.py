@@ -13,20 +13,20 @@ from collections.abc import Iterator, Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.changes import convert_pinned_versions_for_request, to_request_spec
-from api.deploy_engine.decrypted import NAME_PREFIX
-from api.deploy_engine.desired_state import ComposeContent
-from api.deploy_engine.job_mount_versions import pin_scheduled_jobs
+from api.deploy_engine.model.decrypted import NAME_PREFIX
+from api.deploy_engine.model.desired_state import ComposeContent
+from api.deploy_engine.model.secret_substitution import is_secret_variable_mount, make_secret_variable_mount
+from api.deploy_engine.plan.changes import convert_pinned_versions_for_request, to_request_spec
 from api.deploy_engine.render.settings import map_generated_secrets
-from api.deploy_engine.rollback_settings import list_changed_secret_variables
-from api.deploy_engine.secret_rows import find_secret
-from api.deploy_engine.secret_substitution import is_secret_variable_mount, make_secret_variable_mount
-from api.deploy_engine.settings_store import translate_secret_unavailable
+from api.deploy_engine.rollback.job_mount_versions import pin_scheduled_jobs
+from api.deploy_engine.settings.rollback_merge import list_changed_secret_variables
+from api.deploy_engine.settings.secret_rows import find_secret
+from api.deploy_engine.settings.store import translate_secret_unavailable
 from api.dispatch.call import Call
-from api.formats.compose.stored.stored_stack import StoredStackRenderer
 from api.http.errors import Conflict, InvalidRequest
 from api.specs.secret_comparison import secret_has_value
 from api.specs.stored_input_guard import limit_to_author_permissions
+from api.stacks.source.stored_stack import StoredStackRenderer
 from consensus.apply.stack_change_blockers import find_target_spec
 from consensus.apply.stack_objects import list_stack_members
 from consensus.model.app_spec import AppSpec

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from api.deploy_engine.desired_state import OWNER_LABELS
+from api.deploy_engine.model.desired_state import OWNER_LABELS
 from api.formats.compose.extensions.routes import EXTENSION, SCHEDULE_FIELDS
 from api.specs.image_digest_pinning import strip_image_digests
 from consensus.model.app_spec import AppSpec

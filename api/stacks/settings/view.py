@@ -10,15 +10,15 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.database_specs import make_data_volume_name, make_password_mount
-from api.deploy_engine.desired_state import DesiredObjects
+from api.deploy_engine.model.database_specs import make_data_volume_name, make_password_mount
+from api.deploy_engine.model.desired_state import DesiredObjects
 from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.loader.built_images import GENERATED_MARKER, has_build_settings
-from api.formats.compose.stored.rendered_specs import collect_deployed_objects, load_settings_and_rendering
-from api.formats.compose.stored.secret_variables import parse_stored_dot_env
-from api.formats.compose.stored.stored_files import load_files, omit_stack_variables
-from api.formats.compose.stored.stored_variables import list_secret_variables
+from api.stacks.source.rendered_specs import collect_deployed_objects, load_settings_and_rendering
+from api.stacks.source.secret_variables import parse_stored_dot_env
+from api.stacks.source.stored_files import load_files, omit_stack_variables
+from api.stacks.source.stored_variables import list_secret_variables
 from consensus.model.app_spec import AppSpec
 from consensus.model.catalog_source import TEMPLATE_SECRET
 from consensus.model.database_variables import FALLBACK_PREFIX, list_referenced_variables

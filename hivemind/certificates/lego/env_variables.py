@@ -11,8 +11,8 @@ import re
 from collections.abc import Collection, Mapping
 from urllib.parse import quote, quote_plus
 
-from api.formats.compose.loader.env_file import split_assignments
-from api.formats.compose.loader.errors import ComposeError
+from api.compose_syntax.env_file import split_assignments
+from api.compose_syntax.errors import ComposeError
 from hivemind.certificates.acme import AcmeError
 
 SETTING = "domains.dns_provider_secret"

@@ -52,8 +52,8 @@ def apply_env_flags(
 
 def _read_env_file(file: Path) -> dict[str, str]:
     """Read an env file. As with ``docker run``, quotes and dollar signs in a value are literal."""
-    from api.formats.compose.loader.env_file import parse_env_variables
-    from api.formats.compose.loader.errors import ComposeError
+    from api.compose_syntax.env_file import parse_env_variables
+    from api.compose_syntax.errors import ComposeError
     from hivemind.cli.inputs.secret_and_config_input import read_file
     from hivemind.cli.inputs.spec_file import decode_text
 

@@ -13,8 +13,8 @@ from pathlib import Path
 import msgspec
 import trio
 
-from api.formats.detection.inspection_types import InspectionRequest, ProjectDescription
 from api.http.errors import InternalError
+from api.interfaces.inspection_types import InspectionRequest, ProjectDescription
 from hivemind.git_deploy_worker.start import INSPECT_COMMAND
 from runtime import oom_scores
 from runtime.pipelines.deps import open_repository

@@ -17,11 +17,11 @@ from msgspec.structs import replace
 
 from api.auth import pipeline_run_tokens
 from api.auth.pipeline_run_identity import build_run_identity, format_take_ownership_hint
-from api.deploy_engine.settings_store import read_settings_with_secret_values
-from api.formats.detection.deploy_method_history import DeployMethodHistory
+from api.deploy_engine.settings.store import read_settings_with_secret_values
 from api.formats.helm.releases import find_release_secret
 from api.http.errors import AuthenticationFailed, Conflict, PermissionDenied
 from api.resources.name_resolution import get_read_permission
+from api.stacks.source.deploy_method_history import DeployMethodHistory
 from consensus import clock
 from consensus.apply.pipeline_run import runs_of
 from consensus.apply.rollout import is_in_monitoring_phase
@@ -153,7 +153,7 @@ class GitStackDeployer:
         Raises `StepFailed` if the method cannot be chosen.
         """
         # Imported lazily, so that idle daemons do not spend memory on the detector.
-        from api.formats.detection.method_choice import MethodChanged, choose_deploy_method
+        from api.stacks.source.method_choice import MethodChanged, choose_deploy_method
 
         state = self._fsm.state
         stack = pipeline.namespace if pipeline.preview_of is None else pipeline.preview_of.stack

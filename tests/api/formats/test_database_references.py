@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from api.formats.compose.loader.env_file import parse_standalone_env_file
-from api.formats.compose.loader.interpolation import interpolate
+from api.compose_syntax.env_file import parse_standalone_env_file
+from api.compose_syntax.interpolation import interpolate
 from api.formats.compose.loader.loading import load
 from consensus.model.database_connections import make_url
 from consensus.model.database_variables import expand_variable_references, map_database_variables

@@ -14,10 +14,10 @@ from hypothesis import strategies as st
 
 from api.formats.compose import server_side_parsing
 from api.formats.compose.files import ComposeFiles
-from api.formats.compose.stored.reinterpolation import replace_builds_with_images
 from api.formats.detection.compose_generation import generate_project
 from api.formats.detection.formats import detect_format
 from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
+from api.stacks.source.reinterpolation import replace_builds_with_images
 from consensus.model.build_settings import BaseImages
 from consensus.model.stack_build_settings import StackBuild
 from hivemind.deploying.build_context import read_build_context

@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from api.formats.detection.inspection import describe_checkout
-from api.formats.detection.inspection_types import InspectionRequest
+from api.interfaces.inspection_types import InspectionRequest
 from consensus.model.build_settings import BaseImages
 from tests.support.stack_site import write_files
 

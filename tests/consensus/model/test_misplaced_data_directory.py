@@ -8,7 +8,7 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from api.deploy_engine.database_specs import make_database_app_spec
+from api.deploy_engine.model.database_specs import make_database_app_spec
 from consensus.model.app_spec import AppSpec
 from consensus.model.misplaced_data_directory import find_misplaced_directory, restore_original_path
 from consensus.model.mounts import DataMount, VolumeMount

@@ -11,7 +11,7 @@ import pytest
 from msgspec import inspect
 from msgspec.structs import replace
 
-from api.deploy_engine.desired_state import convert_or_note
+from api.deploy_engine.model.desired_state import convert_or_note
 from consensus.commands import Placement, PlaceTasks
 from consensus.log.feature_levels import LEVEL
 from consensus.model.app_spec import AppSpec

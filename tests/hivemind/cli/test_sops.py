@@ -13,7 +13,7 @@ import yaml
 from hypothesis import given, reject, settings
 from hypothesis import strategies as st
 
-from api.deploy_engine.decrypted import DecryptedValue, assign_variable_names
+from api.deploy_engine.model.decrypted import DecryptedValue, assign_variable_names
 from api.formats import go_yaml
 from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.helm_charts import load_values

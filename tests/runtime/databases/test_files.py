@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from api.deploy_engine.database_specs import make_database_app_spec
+from api.deploy_engine.model.database_specs import make_database_app_spec
 from consensus.model.mounts import VolumeMount
 from runtime.databases import config_files, failover_wal, wal_positions
 from runtime.databases.major_version_check import check_major_version, map_container_path_to_volume

@@ -11,7 +11,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from api.deploy_engine import writable_layer_data
+from api.deploy_engine.check import writable_layer_data
 from runtime.engine.errors import EngineError
 from runtime.volumes.layers import container_copy
 from tests.support.simulated.engine import SimulatedEngine

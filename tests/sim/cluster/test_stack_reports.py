@@ -7,7 +7,7 @@ import time
 import pytest
 import trio
 
-from api.deploy_engine import writable_layer_data
+from api.deploy_engine.check import writable_layer_data
 from tests.sim.cluster import test_build_method
 from tests.sim.cluster.test_build_method import write_files
 from tests.support.simulated.engine import SimulatedEngine

@@ -9,7 +9,7 @@ import time
 import pytest
 import trio
 
-from api.deploy_engine import submission
+from api.deploy_engine.commit import submission
 from api.routes import stack_deploys
 from consensus.apply import stack_deploy
 from consensus.commands import AdvanceStackDeploy

@@ -9,10 +9,10 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from api.compose_syntax.errors import ComposeError
 from api.dispatch.batch import Operation
 from api.dispatch.call import raise_for_problems
 from api.formats.compose.extensions.routes import EXTENSION
-from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.value_parsers import parse_boolean
 from api.http.errors import InvalidRequest
 from consensus.model.backup_policy import StackBackupSettings

@@ -12,8 +12,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.desired_state import convert_or_note
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import DeployNote, convert_or_note
 from api.formats.compose.extensions.routes import EXTENSION, coerce_scalars
 from api.formats.compose.model import ComposeProject
 from consensus.model.app_spec import AppSpec

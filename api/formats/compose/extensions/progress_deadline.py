@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import DeployNote
 from api.formats.compose.extensions.routes import EXTENSION
 from api.formats.compose.model import ComposeProject
 from consensus.model.app_spec import AppSpec

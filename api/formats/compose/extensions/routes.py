@@ -9,8 +9,7 @@ from typing import Any
 from msgspec import Struct, inspect
 from msgspec.structs import replace
 
-from api.deploy_engine.desired_state import ComposeContent, convert_or_note
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import ComposeContent, DeployNote, convert_or_note
 from api.formats.compose.loader.value_parsers import FLAGS
 from api.formats.compose.model import ComposeService
 from api.formats.compose.traefik.static_config import StaticConfig, read_static_config

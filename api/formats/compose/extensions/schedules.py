@@ -11,8 +11,7 @@ from typing import Any
 from msgspec import inspect
 from msgspec.structs import replace
 
-from api.deploy_engine.desired_state import convert_or_note
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import DeployNote, convert_or_note
 from api.formats.compose.extensions.routes import EXTENSION, SCHEDULE_FIELDS, coerce_scalars
 from api.formats.compose.model import ComposeProject, ComposeService
 from consensus.log.feature_levels import SCHEDULED_SERVICES

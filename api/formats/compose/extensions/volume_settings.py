@@ -11,8 +11,8 @@ import msgspec
 from msgspec import inspect
 from msgspec.structs import replace
 
-from api.deploy_engine.notes import DeployNote
-from api.deploy_engine.volume_policies import parse_volume_policy
+from api.deploy_engine.model.desired_state import DeployNote
+from api.deploy_engine.plan.volume_policies import parse_volume_policy
 from api.formats.compose.extensions.routes import EXTENSION, coerce_scalars
 from api.formats.compose.model import ComposeProject
 from consensus.model.app_spec import AppSpec

@@ -1,7 +1,7 @@
 """Loads compose projects as ``docker compose config`` does, including the contents of their local files.
 
 loading.py            combines files, `include`, `extends`, profiles and variables into one project
-yaml_parsing.py       YAML parsing; interpolation.py: variable interpolation; env_file.py: .env files
+yaml_parsing.py       YAML parsing
 normalisation.py      expands short syntax and converts types, with value_parsers.py, ports.py and mount_syntax.py
 secret_references.py  the placeholders that stand for secret variables
 merging.py            merges override files
@@ -12,7 +12,7 @@ source_files.py       the unparsed source files, kept for later changes
 build_secrets.py      the secrets that builds mount
 built_images.py       the names of the images that services build
 volumes_from.py       expands `volumes_from`
-errors.py             `ComposeError`
 
+`api/compose_syntax` has the interpolation and the parser of env files.
 Variable values keep their original text: ``0755`` stays ``0755``, whereas docker compose converts it to 493.
 """

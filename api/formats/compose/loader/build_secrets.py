@@ -12,7 +12,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from api.formats.compose.loader.errors import ComposeError
+from api.compose_syntax.errors import ComposeError
 from api.formats.compose.loader.loading import Project
 from api.formats.compose.loader.local_files import read_size_limited_file
 

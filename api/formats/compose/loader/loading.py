@@ -11,9 +11,9 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from api.formats.compose.loader.env_file import parse_env_variables
-from api.formats.compose.loader.errors import ComposeError
-from api.formats.compose.loader.interpolation import interpolate
+from api.compose_syntax.env_file import parse_env_variables
+from api.compose_syntax.errors import ComposeError
+from api.compose_syntax.interpolation import interpolate
 from api.formats.compose.loader.merging import drop_merge_markers, merge
 from api.formats.compose.loader.mount_syntax import resolve_path
 from api.formats.compose.loader.normalisation import normalise_compose_document

@@ -17,8 +17,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from api.compose_syntax.errors import ComposeError
 from api.formats.compose.files import FileAccess
-from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import EXPANSION_CAUSES, FolderBackedVolume, Project
 from api.formats.compose.loader.mounted_paths import VALUES_PER_FILE, MountedPaths, is_local, spell_source
 from api.formats.compose.loader.volumes_from import expand_volumes_from

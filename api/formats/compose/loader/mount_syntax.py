@@ -8,7 +8,7 @@ import re
 from pathlib import Path, PureWindowsPath
 from typing import Any
 
-from api.formats.compose.loader.errors import ComposeError
+from api.compose_syntax.errors import ComposeError
 
 _DRIVE = re.compile(r"[A-Za-z]:[\\/]")
 _PROPAGATION = ("rprivate", "private", "rshared", "shared", "rslave", "slave")

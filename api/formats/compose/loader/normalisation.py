@@ -15,8 +15,8 @@ from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
+from api.compose_syntax.errors import ComposeError
 from api.formats.compose.loader.built_images import is_folder, is_remote_context
-from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.mount_syntax import expand_short_mount, resolve_path
 from api.formats.compose.loader.ports import expand_ports
 from api.formats.compose.loader.secret_references import has_secret_reference

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from api.formats.compose.loader.errors import ComposeError
+from api.compose_syntax.errors import ComposeError
 
 _SHORT_SYNTAX = re.compile(
     r"(?:(?:(?P<ip>\[[0-9a-fA-F:.]+\]|[^:\[\]]*):)?(?P<published>[0-9]{1,20}(?:-[0-9]{1,20})?|):)?"

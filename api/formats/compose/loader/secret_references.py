@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from api.formats.compose.loader.errors import ComposeError
+from api.compose_syntax.errors import ComposeError
 from api.formats.compose.loader.value_parsers import parse_command
 from api.formats.compose.loader.yaml_parsing import OverrideTag
 from consensus.model.secret_references import (

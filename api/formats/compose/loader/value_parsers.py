@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from api.formats.compose.loader.errors import ComposeError
+from api.compose_syntax.errors import ComposeError
 from api.formats.compose.loader.yaml_parsing import ResetTag
 
 _TRUE, _FALSE = ("true", "yes", "y", "on", "1"), ("false", "no", "n", "off", "0")

@@ -12,7 +12,7 @@ from typing import Any
 
 import yaml
 
-from api.formats.compose.loader.errors import ComposeError
+from api.compose_syntax.errors import ComposeError
 from api.formats.text_files import decode_file
 from consensus.encoding import bounded_yaml
 from consensus.model.expansion_limits import ExpansionBudget, TooLarge, get_expansion_budget

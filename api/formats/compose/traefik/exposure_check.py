@@ -16,7 +16,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import DeployNote
 from consensus.model.http_route import OFF, WILDCARD, HttpRoute, Redirect, wildcard_of
 
 EntryPointLane = tuple[str, bool]

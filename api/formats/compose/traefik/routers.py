@@ -17,7 +17,7 @@ from typing import Any
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.model.desired_state import DeployNote
 from api.formats.compose.traefik.exposure_check import TOP_PRIORITY, RouterRequestMatch
 from api.formats.compose.traefik.labels import (
     LabelDefinitions,

@@ -15,7 +15,7 @@ from typing import Any
 import yaml
 from msgspec import Struct
 
-from api.deploy_engine.desired_state import ComposeContent
+from api.deploy_engine.model.desired_state import ComposeContent
 from api.formats import bounded_toml
 from api.formats.compose.model import ComposeService
 from api.formats.compose.traefik.service_detection import runs_traefik

@@ -94,8 +94,8 @@ def read_env_variables(file: Path, *, expand: bool | None = None) -> dict[str, s
 
     `expand` says whether to expand `$NAME` references in values; see `parse_env_file_for_import`.
     """
-    from api.formats.compose.loader.env_file import parse_env_file_for_import
-    from api.formats.compose.loader.errors import ComposeError
+    from api.compose_syntax.env_file import parse_env_file_for_import
+    from api.compose_syntax.errors import ComposeError
     from hivemind.cli.inputs.spec_file import decode_text
 
     try:

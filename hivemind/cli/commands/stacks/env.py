@@ -209,8 +209,8 @@ def import_variables(session: Session, file: Path, secret: bool | None, **option
 
     Values may name the variables of added databases, as with `env set --expand`.
     """
-    from api.formats.compose.loader.env_file import parse_standalone_env_file
-    from api.formats.compose.loader.errors import ComposeError
+    from api.compose_syntax.env_file import parse_standalone_env_file
+    from api.compose_syntax.errors import ComposeError
     from api.formats.text_files import decode_file
     from consensus.model.database_variables import DATABASE_PREFIX, FALLBACK_PREFIX, expand_variable_references
     from consensus.model.expansion_limits import TooLarge

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from api.formats.compose.loader.errors import ComposeError
+from api.compose_syntax.errors import ComposeError
 from api.formats.compose.loader.loading import load
 
 PROJECTS = Path(__file__).parent / "projects"

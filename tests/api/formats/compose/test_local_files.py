@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from api.formats.compose.loader.errors import ComposeError
+from api.compose_syntax.errors import ComposeError
 from api.formats.compose.loader.loading import load
 from api.formats.compose.loader.local_files import embed_local_files
 

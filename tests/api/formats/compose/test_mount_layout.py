@@ -9,7 +9,7 @@ from itertools import combinations, product
 import msgspec
 import pytest
 
-from api.deploy_engine.mount_downgrade import downgrade_mounts
+from api.deploy_engine.adapt.mount_downgrade import downgrade_mounts
 from api.formats.compose.files import FileAccess
 from api.formats.compose.loader.loading import load
 from api.formats.compose.loader.local_files import embed_local_files

@@ -12,9 +12,9 @@ import msgspec
 import pytest
 import yaml
 
-from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.missing_secrets import find_unresolved_secret_references
-from api.formats.compose.loader.errors import ComposeError
+from api.compose_syntax.errors import ComposeError
+from api.deploy_engine.check.missing_secrets import find_unresolved_secret_references
+from api.deploy_engine.model.desired_state import DesiredObjects
 from api.formats.compose.loader.loading import Project, load
 from api.formats.compose.loader.local_files import embed_local_files
 from api.formats.compose.loader.secret_references import FieldPath, format_field_path

@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from api.formats.compose.loader.env_file import parse_env_variables
-from api.formats.compose.loader.errors import ComposeError
-from api.formats.compose.loader.interpolation import interpolate
+from api.compose_syntax.env_file import parse_env_variables
+from api.compose_syntax.errors import ComposeError
+from api.compose_syntax.interpolation import interpolate
 
 SET = {"A": "1", "EMPTY": ""}
 

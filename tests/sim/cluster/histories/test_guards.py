@@ -22,7 +22,7 @@ def empty(*_, **__):
 
 
 GUARDS = {
-    "api.deploy_engine.pauses:select_pauses_for_run": (
+    "api.deploy_engine.plan.pauses:select_pauses_for_run": (
         lambda *_: frozenset(),
         "pause-holds",
         "1 plain git; set worker; settle; pause worker; settle; deploy webhook",
@@ -47,8 +47,8 @@ GUARDS = {
         "migration-runs-once",
         "1 plain+; set stack-variable; settle; rollback",
     ),
-    "api.deploy_engine.stages:plan_first_stage": (nothing, "no-gap", "1 plain; deploy rename broken"),
-    "api.deploy_engine.second_writers:check_writers": (empty, "one-writer", "1 plain; deploy rename rename-db"),
+    "api.deploy_engine.plan.stages:plan_first_stage": (nothing, "no-gap", "1 plain; deploy rename broken"),
+    "api.deploy_engine.check.second_writers:check_writers": (empty, "one-writer", "1 plain; deploy rename rename-db"),
     "consensus.apply.volume:used_by": (nothing, "data-stays", "1 plain; volume-rm; wait 5; restart"),
     "hivemind.orchestrator.stacks.stack_deploys:_may_roll_back": (
         nothing,
