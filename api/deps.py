@@ -33,12 +33,12 @@ from runtime.builds.build_router import BuildGateway
 from runtime.container_gateway.client import ContainerGateway
 from runtime.engine.image_metadata import ImageFacts
 from runtime.engine.registry_login import RegistryLogins
+from runtime.images.image_pulls import ImageRequest
 from runtime.node.resource_sample import NodeResourceSample
 from runtime.peers.rpc import NodeRpc
 from runtime.registry.messages import RegistryHandler
 from runtime.scanning.scan_dispatch import ScanGateway
 from runtime.ssrf_protection import Network, UserUrlGuard
-from runtime.tasks.image_pulls import ImageRequest
 from runtime.volumes.folders.store import FolderStore
 from runtime.volumes.gateway import VolumeGateway
 

@@ -7,6 +7,7 @@ engine/             the container engine interface, implemented for Docker and t
 health/             health probes of running containers
 data_mounts/        provides secrets and configs to containers
 volumes/            named volumes: mounts, data and backups
+stores/             the directories and S3 buckets in which backups are stored
 backups/            backups of whole stacks, and their repository
 adoption/           takes over the Docker Compose projects that run on this node
 databases/          database apps: synchronous replication, WAL archiving, restores and upgrades
@@ -25,6 +26,7 @@ node/               measures this node, and reports its state to the cluster
 supervision/        error boundaries that confine an unexpected error to one component, task or app
 peers/              communication with other nodes
 container_access    types for a container's logs, statistics, health and commands, and the errors in fetching them
+bulk_transfer       bulk transfers in threads; `read_coalescing` coalesces their reads into large chunks
 outgoing_tls        the CAs that the daemon trusts for user-specified servers
 oom_scores          which processes the kernel kills first when memory runs out
 system_calls        Linux system calls that some Python builds lack

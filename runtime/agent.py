@@ -42,6 +42,7 @@ from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import EngineError
 from runtime.engine_watch import EngineWatch
 from runtime.health.prober import Prober
+from runtime.images.image_pulls import ImagePuller
 from runtime.logs.retained_logs import RetainedLogs
 from runtime.network.overlay.attachment import Admit, Attach, allow_every_task_start, attach_default_network
 from runtime.node.conditions import NodeConditions
@@ -50,8 +51,6 @@ from runtime.supervision.error_boundary import PersistentErrorBoundary
 from runtime.supervision.restarts import run_with_restarts
 from runtime.tasks.dependency_stop_order import wait_for_dependent_apps_to_stop
 from runtime.tasks.engine_operations import EngineOperationRunner
-from runtime.tasks.fences import Fences
-from runtime.tasks.image_pulls import ImagePuller
 from runtime.tasks.lifecycle_inputs import (
     AllowedActions,
     ContainerListed,
@@ -65,15 +64,16 @@ from runtime.tasks.service_links import make_service_env_vars
 from runtime.tasks.status_reporter import StatusReporter
 from runtime.tasks.task_driver import TaskDriver
 from runtime.volumes.copy_reconciler import VolumeCopyReconciler, watched_tables
-from runtime.volumes.copying.update_snapshots import PreUpdateSnapshotTaker
+from runtime.volumes.fence.fences import Fences
+from runtime.volumes.freezer import thaw_abandoned
 from runtime.volumes.layers.layer_scans import LayerScanner
 from runtime.volumes.layers.transfers import ContainerToVolumeCopier
-from runtime.volumes.mirrors.freezer import thaw_abandoned
 from runtime.volumes.mounting.anonymous import AnonymousVolumes
 from runtime.volumes.mounting.provider import ProvideFolder, VolumeProvider
 from runtime.volumes.mounting.scratch_manager import ScratchController
 from runtime.volumes.mounting.writer_lock import VolumeWriterLock
 from runtime.volumes.pool.pool import StoragePool
+from runtime.volumes.undo.update_snapshots import PreUpdateSnapshotTaker
 
 log = structlog.get_logger()
 

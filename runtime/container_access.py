@@ -7,7 +7,9 @@ GatewayError           the node's response cannot be read
 ├── ContainerGone      the container does not exist or is not running
 ├── FileMissing        the container has no such file or directory
 ├── EngineRefusal      the container engine permanently refuses the request; the message is the engine's
-└── EngineTrouble      temporary: the container engine is failing or not responding
+├── EngineTrouble      temporary: the container engine is failing or not responding
+├── ScannerMissing     no node can scan an image for vulnerabilities at the moment
+└── ImageNotScanned    the image cannot be scanned
 """
 
 from __future__ import annotations
@@ -84,6 +86,18 @@ class EngineTrouble(GatewayError):
     """The container engine is failing or not responding. The message is the engine's."""
 
     code: ClassVar[str] = "engine"
+
+
+class ScannerMissing(GatewayError):
+    """No node can scan the image at the moment. The message explains how to fix that."""
+
+    code: ClassVar[str] = "scanner_missing"
+
+
+class ImageNotScanned(GatewayError):
+    """This image cannot be scanned. The message gives the reason."""
+
+    code: ClassVar[str] = "image_not_scanned"
 
 
 class LogLine(Struct, frozen=True, omit_defaults=True):

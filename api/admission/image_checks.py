@@ -20,8 +20,7 @@ from consensus.model.security_policy import SecurityPolicy
 from consensus.queries.apps import image_policy
 from consensus.queries.apps.image_policy import IntroducedImages
 from consensus.store.state import State
-from runtime.container_access import GatewayError
-from runtime.scanning.messages import ImageNotScanned, ScannerMissing
+from runtime.container_access import GatewayError, ImageNotScanned, ScannerMissing
 from runtime.scanning.scan_dispatch import ScanGateway
 
 SCAN_WAIT_S = 20.0

@@ -16,8 +16,8 @@ from runtime.backups.integrity_checks import CHECK_BACKUPS, REQUEST_WAIT_S
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository_opener import RepositoryOpener
 from runtime.container_access import GatewayError
-from runtime.volumes.backups.retries import limit_retries_to_seconds
-from runtime.volumes.backups.store import StoreError
+from runtime.stores.retries import limit_retries_to_seconds
+from runtime.stores.store import StoreError
 
 
 def _make_repositories(deps: Deps) -> RepositoryOpener:

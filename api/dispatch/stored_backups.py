@@ -10,8 +10,8 @@ from consensus.model.backup import BackupSpec
 from consensus.model.namespace import strip_namespace
 from consensus.model.namespace_ownership import Provenance
 from runtime.databases.peer_calls import TimeRange
+from runtime.stores.store import StoredBackup
 from runtime.volumes.backups.naming_and_retention import parse_backup_name
-from runtime.volumes.results import StoredBackup
 
 
 def select_readable_backups(call: Call, spec: BackupSpec, stored: Iterable[StoredBackup]) -> list[StoredBackup]:

@@ -47,9 +47,15 @@ from api.interfaces.upgrade import UpgradeRefused
 from consensus.log import errors as consensus_errors
 from consensus.model.expansion_limits import TooLarge
 from consensus.outcomes import Refusal, RefusalCode
-from runtime.container_access import ContainerGone, EngineRefusal, FileMissing, GatewayError
+from runtime.container_access import (
+    ContainerGone,
+    EngineRefusal,
+    FileMissing,
+    GatewayError,
+    ImageNotScanned,
+    ScannerMissing,
+)
 from runtime.images.results import LoginRefused
-from runtime.scanning.messages import ImageNotScanned, ScannerMissing
 from runtime.volumes.results import (
     ArchiveRefused,
     BackupMissing,

@@ -22,8 +22,8 @@ from consensus.queries.backups.restores import find_volume, has_data
 from consensus.queries.stacks.operation_claims import make_restore_scope
 from consensus.store.state import State
 from runtime.container_access import GatewayError
+from runtime.images.image_pulls import ImageRequest
 from runtime.images.rpc_services import FIND
-from runtime.tasks.image_pulls import ImageRequest
 
 _FAILURE_WARNING = "unless that changes, the restore fails and changes nothing"
 

@@ -44,10 +44,10 @@ from runtime.backups.repository.errors import NoRepository, RepositoryExists, Wr
 from runtime.backups.repository.key_file import KEY_FILE, read_key_file, unwrap_key
 from runtime.backups.repository.object_names import CLUSTERS
 from runtime.backups.repository.repository import Repository
-from runtime.volumes.backups.location import open_location
-from runtime.volumes.backups.retries import limit_retries_to_seconds
-from runtime.volumes.backups.s3_store import S3Store
-from runtime.volumes.backups.store import DeletionRefused, StoreError
+from runtime.stores.location import open_location
+from runtime.stores.retries import limit_retries_to_seconds
+from runtime.stores.s3_store import S3Store
+from runtime.stores.store import DeletionRefused, StoreError
 from runtime.volumes.results import VolumeError
 
 _Passphrase = Annotated[str, Meta(min_length=1, max_length=4096)]

@@ -34,7 +34,7 @@ from consensus.queries.volumes.copy_records import describe_why_kept, is_node_lo
 from consensus.store import secondary_indexes
 from runtime.volumes.file_access import split_path
 from runtime.volumes.gateway import LIST_KEPT, RECOVER_KEPT, UnreplicatedFileSelection
-from runtime.volumes.kept.unreplicated_changes import ChangeKind
+from runtime.volumes.results import ChangeKind
 
 
 class RestoreCopyBody(Struct, frozen=True, forbid_unknown_fields=True):

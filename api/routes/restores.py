@@ -37,9 +37,9 @@ from consensus.queries.backups.stack_backups import NO_POLICY, is_covered_by_pol
 from consensus.store.state import State
 from runtime.backups.repository.errors import NoRepository, WrongPassphrase
 from runtime.backups.repository.repository import Repository
-from runtime.volumes.backups.location import open_location
-from runtime.volumes.backups.retries import limit_retries_to_seconds
-from runtime.volumes.backups.store import StoreError
+from runtime.stores.location import open_location
+from runtime.stores.retries import limit_retries_to_seconds
+from runtime.stores.store import StoreError
 
 PointChoice = Annotated[str, Meta(min_length=1, max_length=100)]
 ImageName = Annotated[str, Meta(min_length=1, max_length=512)]

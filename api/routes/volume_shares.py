@@ -44,7 +44,7 @@ from consensus.store.state import State
 from runtime.volumes.gateway import USAGE
 from runtime.volumes.results import VolumeError
 from runtime.volumes.sharing.service import CHECK_FOLDER, FINISH_SHARE, MERGE_INTO_FOLDER, KeptFiles, ShareRequest
-from runtime.volumes.sync.folder_guard import STOP_MARGIN_S
+from runtime.volumes.undo.folder_guard import STOP_MARGIN_S
 
 _START_TIMEOUT_S = 60.0
 

@@ -17,7 +17,7 @@ from consensus.store.state import State
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError, ImageNotFound, RegistryRefused
 from runtime.engine.registry_login import RegistryLogins, format_access_denied, get_registry_host
-from runtime.tasks.image_pulls import ImagePuller
+from runtime.images.image_pulls import ImagePuller
 
 log = structlog.get_logger()
 

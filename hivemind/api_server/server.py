@@ -13,7 +13,7 @@ from api.http.hypercorn_fixes.connection import TlsSettings
 from api.serve import Accept, ServeConfig, serve
 from hivemind.api_server.tls import ApiCertificates
 from hivemind.config import DaemonConfig
-from runtime.addresses.listeners import FloatingAddressWatcher
+from runtime.network.floating_listeners import FloatingAddressWatcher
 from runtime.network.tcp_proxy import listen_tcp
 from runtime.registry.listener import RegistryListener
 from runtime.supervision.error_boundary import report_error

@@ -22,7 +22,7 @@ from hivemind.credentials.sealing import MemberKeys
 from hivemind.lifecycle.errors import StartupError
 from hivemind.peer.ca import ClusterCA
 from hivemind.peer.identity import Identity
-from runtime.addresses.listeners import FloatingAddressWatcher
+from runtime.network.floating_listeners import FloatingAddressWatcher
 from runtime.supervision.problems import record_problem
 from runtime.supervision.supervisor import Component
 

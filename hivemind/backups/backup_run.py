@@ -42,7 +42,7 @@ from runtime.backups.repository.integrity_findings import IntegrityFindings
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository_opener import RepositoryOpener
 from runtime.peers.rpc import NodeRpc
-from runtime.volumes.backups.store import StoreError
+from runtime.stores.store import StoreError
 from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere, VolumeUnreachable
 
 _DEPLOY_WAIT_S = 600.0

@@ -24,8 +24,8 @@ from hivemind.backups.backup_run import BackupRunDeps, StackBackupRun
 from hivemind.orchestrator.leader_only import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.backups.integrity_checks import summarize_check
+from runtime.stores.retries import limit_retries_to_seconds
 from runtime.supervision.error_boundary import catch_and_report, explain_unexpected_error, report_error
-from runtime.volumes.backups.retries import limit_retries_to_seconds
 
 log = structlog.get_logger()
 

@@ -17,9 +17,9 @@ from runtime.backups.engine_images import STORE_IMAGE, ImageBackupRequest
 from runtime.backups.repository.image_blobs import BlobFolder
 from runtime.backups.repository.repository import Repository
 from runtime.container_access import GatewayError
+from runtime.images.image_pulls import ImageRequest
 from runtime.peers.rpc import NodeRpc
-from runtime.tasks.image_pulls import ImageRequest
-from runtime.volumes.backups.store import StoreError
+from runtime.stores.store import StoreError
 
 _MAX_REASON_CHARACTERS = 500
 

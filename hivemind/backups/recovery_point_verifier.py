@@ -27,8 +27,8 @@ from consensus.store.state import State
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.image_blobs import ImageBlobReader
 from runtime.backups.repository.repository import Repository
+from runtime.backups.repository_archive import RepositoryArchive
 from runtime.databases.archive_verification import verify_archive
-from runtime.databases.repository_archive import RepositoryArchive
 from runtime.databases.wal_catalog import Catalog, Chunk, Entry
 from runtime.engine.errors import EngineError
 from runtime.volumes.results import VolumeError

@@ -39,9 +39,9 @@ from runtime.backups.integrity_checks import (
     summarize_check,
 )
 from runtime.backups.repository.repository import Repository
+from runtime.stores.retries import StoreUnavailable, limit_retries_to_seconds
+from runtime.stores.store import StoreError
 from runtime.supervision.error_boundary import catch_and_report
-from runtime.volumes.backups.retries import StoreUnavailable, limit_retries_to_seconds
-from runtime.volumes.backups.store import StoreError
 
 log = structlog.get_logger()
 

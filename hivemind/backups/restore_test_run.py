@@ -48,8 +48,8 @@ from runtime.backups.repository_opener import RepositoryOpener
 from runtime.backups.restore.database_check import CHECK_DATABASE, DatabaseCheckRequest
 from runtime.container_access import GatewayError
 from runtime.node.resource_sample import NodeResourceSample
-from runtime.volumes.backups.retries import StoreUnavailable
-from runtime.volumes.backups.store import StoreError
+from runtime.stores.retries import StoreUnavailable
+from runtime.stores.store import StoreError
 from runtime.volumes.results import VolumeError
 
 _WATCH_S = 2.0

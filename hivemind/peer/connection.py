@@ -14,7 +14,7 @@ from hivemind.peer.messages import Message, decode_payload, encode_frame, make_d
 from hivemind.peer.metrics import Counters
 from hivemind.peer.tls_handshake import TlsRefused, convert_tls_error
 from hivemind.peer.tls_stream import TlsStream
-from runtime.network.bulk_transfer import Bytes, Steps
+from runtime.bulk_transfer import Bytes, Steps
 
 HANGUP_POLL_S = 3.0
 

@@ -9,7 +9,7 @@ import trio
 
 from hivemind.peer.connection import HANGUP_POLL_S, ConnectionLost
 from hivemind.peer.messages import Data, Eof, Message, Refused
-from runtime.network.bulk_transfer import Bytes, Steps
+from runtime.bulk_transfer import Bytes, Steps
 from runtime.peers.errors import PeerRefusal, PeerUnreachable
 
 

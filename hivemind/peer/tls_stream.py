@@ -13,8 +13,8 @@ import ssl
 
 import trio
 
-from runtime.network.bulk_transfer import Bytes, SocketWait, Steps, run_transfer_in_event_loop
-from runtime.network.read_coalescing import wait_for_bytes
+from runtime.bulk_transfer import Bytes, SocketWait, Steps, run_transfer_in_event_loop
+from runtime.read_coalescing import wait_for_bytes
 
 _READ_BYTES = 64 * 1024
 _RECORD_BYTES = 17 * 1024

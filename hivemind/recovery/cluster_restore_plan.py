@@ -44,7 +44,7 @@ from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.image_blobs import ImageBlobReader
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.wal_base_backups import describe_missing_archive
-from runtime.databases.recovery_point_replay import has_wal_archive
+from runtime.backups.restore.recovery_point_replay import has_wal_archive
 
 History = Sequence[tuple[Incarnation, float]]
 """A cluster and its ancestors, each with the Unix time up to which its backups apply. See

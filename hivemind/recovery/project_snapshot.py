@@ -7,8 +7,8 @@ from msgspec.structs import replace
 from consensus.model.recovery_point import RecoveryPoint
 from hivemind.recovery.export.exportable_point import ExportError
 from runtime.backups.repository.repository import Repository
-from runtime.volumes.backups.retries import StoreUnavailable
-from runtime.volumes.backups.store import StoreError
+from runtime.stores.retries import StoreUnavailable
+from runtime.stores.store import StoreError
 
 
 async def add_compose_project_snapshot(

@@ -41,8 +41,8 @@ from runtime.backups.repository.wal_base_backups import (
     select_base_backups,
 )
 from runtime.databases.wal_catalog import Catalog, Chunk, DamageMarker, Entry, History, parse_damage_marker, parse_entry
+from runtime.stores.store import StoreError
 from runtime.volumes.backups.naming_and_retention import BackupName
-from runtime.volumes.backups.store import StoreError
 
 _KEEP_ALL = PointRetention(last=sys.maxsize)
 

@@ -35,8 +35,8 @@ from runtime.backups.repository.image_blobs import ImageBlobReader
 from runtime.backups.repository.repository import Repository
 from runtime.registry.cluster_store import Content
 from runtime.registry.maintenance_plan import is_orphaned
+from runtime.stores.store import StoreError
 from runtime.supervision.restarts import run_with_restarts
-from runtime.volumes.backups.store import StoreError
 
 log = structlog.get_logger()
 

@@ -43,11 +43,11 @@ from hivemind.orchestrator.stacks.stack_deploys import Wait
 from hivemind.stack_drivers.deploys import RETRY_S, run_decision_loop
 from runtime.backups.registry_images import restore_lost_images
 from runtime.container_access import GatewayError
+from runtime.images.image_pulls import ImageRequest
 from runtime.images.rpc_services import ENSURE
 from runtime.registry.maintenance_plan import COPIES
+from runtime.stores.store import StoreError
 from runtime.supervision.workers import KeyedTaskSet
-from runtime.tasks.image_pulls import ImageRequest
-from runtime.volumes.backups.store import StoreError
 
 log = structlog.get_logger()
 

@@ -1,7 +1,6 @@
 """Floating IP addresses, which keepalived (VRRP) moves between nodes for high availability.
 
 rpcs                   the RPCs that other nodes call
-listeners              lets the API, the proxy and published ports listen on floating addresses
 conflict_probe         checks whether an address is on a subnet of this machine, and whether another machine uses it
 holder                 keeps keepalived in sync with the cluster's state, and responds to other nodes
 vrrp_sources           pure: chooses the interface, source address and VRRP peers for an address

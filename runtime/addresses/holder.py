@@ -36,7 +36,6 @@ from runtime.addresses.keepalived import (
     find_keepalived_executable,
 )
 from runtime.addresses.keepalived_config import PriorityAdjustment, VrrpInstance, render_config
-from runtime.addresses.listeners import FloatingAddressWatcher
 from runtime.addresses.rpcs import (
     ADDRESS_FORWARD,
     ADDRESS_MEET,
@@ -58,6 +57,7 @@ from runtime.addresses.vrrp_sources import (
 from runtime.backoff import Backoff
 from runtime.container_access import EngineRefusal, GatewayError
 from runtime.data_mounts.memory_folder import MemoryFolder
+from runtime.network.floating_listeners import FloatingAddressWatcher
 from runtime.network.nft.errors import NftError
 from runtime.peers.rpc import NodeRpc
 

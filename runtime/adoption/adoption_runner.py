@@ -44,14 +44,14 @@ from runtime.adoption.stop_and_restore import restore_project, stop_project
 from runtime.adoption.volume_copy import AdoptedVolumeCopy, require_disk_space
 from runtime.engine.base import Engine, PullPolicy
 from runtime.engine.errors import EngineError, EngineUnavailable
+from runtime.images.image_pulls import ImagePuller, ImageRequest
 from runtime.supervision.error_boundary import explain_unexpected_error, report_error
 from runtime.supervision.workers import KeyedTaskSet, Work
-from runtime.tasks.image_pulls import ImagePuller, ImageRequest
-from runtime.volumes.copying.pool_moves import is_worth_another_pass
 from runtime.volumes.copying.tree_copy import QUIET_S
 from runtime.volumes.data import VolumeData
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.pool import PoolUnavailable, StoragePool
+from runtime.volumes.pool_moves import is_worth_another_pass
 from runtime.volumes.results import VolumeError
 
 log = structlog.get_logger()

@@ -7,8 +7,9 @@ repository/           the encrypted repository of recovery points
 clusters/             the clusters that have written to a repository, and their saved states
 completeness/         decides whether a repository has everything in its newest inventories
 repository_opener.py  opens repositories with the cluster's keys
+repository_archive.py
+                      a database's WAL archive in the repository
 integrity_checks.py   checks the integrity of a stack's recovery points, and summarizes the result
 capture/              captures this node's volumes for a recovery point
-host_paths/           opens and restores the host paths that stacks include in their backups
 restore/              restores volumes to this node
 """

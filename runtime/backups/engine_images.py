@@ -40,13 +40,13 @@ from runtime.engine.errors import EngineError, ImageNotFound, ImagePullFailed
 from runtime.engine.registry_client import MAX_DOCUMENT_BYTES, RegistryError
 from runtime.engine.registry_connection import open_registry
 from runtime.engine.registry_login import RegistryLogins
+from runtime.images.image_pulls import ImagePuller, ImageRequest, Listener
 from runtime.images.needed_images import normalize_reference
 from runtime.images.usage_records import ImageRecords
 from runtime.peers.rpc import NodeRpc, Service
-from runtime.tasks.image_pulls import ImagePuller, ImageRequest, Listener
+from runtime.stores.retries import limit_retries_to_seconds
+from runtime.stores.store import StoreError
 from runtime.volumes.archives.archive import ArchiveError
-from runtime.volumes.backups.retries import limit_retries_to_seconds
-from runtime.volumes.backups.store import StoreError
 
 _STALL_S = 900.0
 """The maximum pause while reading an image archive. An engine packs a large image before it sends the first byte."""
@@ -187,7 +187,7 @@ class ImageSaver:
 
 
 class ImageLoader:
-    """Loads images from backups when they cannot be pulled. Implements `runtime.tasks.image_pulls.ImageBackups`.
+    """Loads images from backups when they cannot be pulled. Implements `runtime.images.image_pulls.ImageBackups`.
 
     A namespace can get only the images of its own recovery points, and of the point that is being restored into it.
     """

@@ -23,7 +23,7 @@ from runtime.registry.blob_readers import BlobUnavailable
 from runtime.registry.cluster_store import Content
 from runtime.registry.digests import BlobError
 from runtime.registry.maintenance_plan import is_unavailable
-from runtime.volumes.backups.store import StoreError
+from runtime.stores.store import StoreError
 
 log = structlog.get_logger()
 

@@ -11,7 +11,7 @@ from consensus.queries.backups.stack_backups import NO_POLICY
 from consensus.store.state import State
 from runtime.backups.repository.repository import Repository, open_repository
 from runtime.ssrf_protection import UserUrlGuard
-from runtime.volumes.backups.store import StoreError
+from runtime.stores.store import StoreError
 
 
 class RepositoryOpener:

@@ -16,7 +16,7 @@ from runtime.engine.docker.builds import BuildFailed, DockerBuilds, LogCallback
 from runtime.engine.errors import EngineError, ForeignImage, LoginUnavailable
 from runtime.engine.image_build import BuildRequest
 from runtime.engine.registry_login import RegistryLogins
-from runtime.tasks.image_pulls import ImagePuller, ImageRequest
+from runtime.images.image_pulls import ImagePuller, ImageRequest
 
 
 class PulledBaseImages(Struct, frozen=True, kw_only=True):

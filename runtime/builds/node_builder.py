@@ -28,11 +28,11 @@ from runtime.engine.docker.builds import BuildFailed, DockerBuilds
 from runtime.engine.errors import EngineError, ImageNotFound
 from runtime.engine.image_build import BuildEvent, BuildOptions, BuildRequest
 from runtime.engine.registry_login import RegistryLogins
+from runtime.images.image_pulls import ImagePuller, ImageRequest, ImageRetention
 from runtime.node.conditions import NodeConditions
 from runtime.registry.cluster_store import Content, ImageRefused
 from runtime.registry.listener import RegistryListener
 from runtime.registry.repository_paths import parse_repository_path, to_engine_name
-from runtime.tasks.image_pulls import ImagePuller, ImageRequest, ImageRetention
 
 log = structlog.get_logger()
 

@@ -5,7 +5,6 @@ keeps a replica of its volume. "Pure" modules do no I/O.
 
 peer_calls           handles the requests from the API and from a writer
 node_component       wires up the modules below, and reacts to changes of the cluster state
-major_version_check  prevents an image from starting on the data of another major version
 helper_containers    runs helper containers from the database's image, next to its replica
 
 On the server's node:
@@ -23,14 +22,12 @@ commit_alerts              alerts on blocked or unreplicated commits; `waiting_c
                            blocked
 archiving                  runs an archiver for each backup schedule, and raises the archive alerts
 wal_archiver               uploads the WAL to the target of one backup schedule
-repository_archive         the WAL archive in the backup repository
 wal_archive                reads and writes the WAL archive in a target; `wal_catalog` (pure) computes the restorable
                            times
 archive_verification       reads an archive back, and marks the damaged objects
 archive_inventory          lists all archives of a database; `history_selection` (pure) chooses the WAL history to
                            restore from
 restore                    point-in-time recovery into a new volume; `restore_losses` reports what a restore discards
-recovery_point_replay      replays the archived WAL on top of a recovery point, when a stack is restored
 major_upgrade              runs the stages of a major upgrade; `upgrade_first_start` decides whether to roll the upgrade
                            back
 major_version_conversion   builds a volume for another major version; upgrade_losses.sql finds what is not carried over

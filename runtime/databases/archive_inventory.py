@@ -22,7 +22,7 @@ from runtime.databases.history_selection import RestorableSpan
 from runtime.databases.wal_archive import OpenArchive, WalArchive
 from runtime.databases.wal_archiver import WalArchiver
 from runtime.databases.wal_catalog import BaseBackupEntry, BaseFacts, Catalog, History, RestoreChain
-from runtime.volumes.backups.store import StoreError
+from runtime.stores.store import StoreError
 
 log = structlog.get_logger()
 

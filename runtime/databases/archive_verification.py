@@ -14,7 +14,7 @@ import trio
 from runtime.databases.wal_archive import ObjectDamaged, WalArchive
 from runtime.databases.wal_archiver import WalArchiver
 from runtime.databases.wal_catalog import BaseBackupEntry, Catalog, Chunk, DamageMarker, Entry, History
-from runtime.volumes.backups.store import StoreError
+from runtime.stores.store import StoreError
 from runtime.volumes.results import ArchiveRefused, VolumeError
 
 CheckBackup = Callable[[str], Awaitable[None]]

@@ -10,7 +10,8 @@ from __future__ import annotations
 
 import re
 
-MARKER_DIRECTORY = "/.hivemind-database"
+from runtime.tasks.container_spec import MARKER_DIRECTORY
+
 AUTO_CONF = "postgresql.auto.conf"
 """The only configuration file that every server reads and that is always in the data directory."""
 HIVEMIND_CONF = "hivemind.conf"

@@ -14,7 +14,7 @@ from consensus.model.app_spec import AppSpec
 from runtime import labels
 from runtime.engine.base import ContainerSpec, Engine
 from runtime.engine.errors import ContainerNotFound
-from runtime.tasks.image_pulls import ImagePuller, ImageRequest
+from runtime.images.image_pulls import ImagePuller, ImageRequest
 
 
 class HelperContainers:

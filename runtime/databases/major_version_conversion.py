@@ -26,7 +26,6 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.database import DataFacts, ServerImage
 from consensus.model.namespace import strip_namespace
 from consensus.queries.volumes.databases import apply_server_image, find_data_mount
-from runtime.databases.major_version_check import map_container_path_to_volume
 from runtime.databases.startup_dry_run import StartFailed, StartupDryRuns
 from runtime.databases.upgrade_first_start import hash_copy_control_file
 from runtime.databases.workbench import (
@@ -36,6 +35,7 @@ from runtime.databases.workbench import (
     get_path_in_helper_container,
     make_volume_copy_mount,
 )
+from runtime.tasks.major_version_check import map_container_path_to_volume
 from runtime.volumes.data import VolumeData
 from runtime.volumes.results import DatabaseFailed
 

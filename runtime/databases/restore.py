@@ -53,7 +53,7 @@ from runtime.databases.wal_catalog import BaseFacts, Chunk, RestoreChain
 from runtime.databases.wal_positions import format_position, format_segment_name, format_timeline_history, name_history
 from runtime.databases.workbench import ROOT, Workbench, get_path_in_helper_container
 from runtime.node import disks
-from runtime.volumes.backups.store import StoreError
+from runtime.stores.store import StoreError
 from runtime.volumes.data import VolumeData
 from runtime.volumes.disk_errors import translate_disk_errors
 from runtime.volumes.results import (

@@ -26,6 +26,7 @@ from runtime.databases.config_files import PREFIX, ROLE
 from runtime.databases.psql_session import QueryFailed, Session, SessionLost, describe_first_error, quote
 from runtime.databases.required_settings import Configuration, SyncCommitOverride
 from runtime.databases.wal_positions import Timeline, format_position, name_history, parse_timeline_history
+from runtime.tasks.container_spec import MARKER_DIRECTORY
 
 T = TypeVar("T")
 STREAM_SLOTS = f"{PREFIX}stream_"
@@ -66,7 +67,7 @@ _OBSERVATION = f"""
     ARRAY(SELECT {_WAITER} FROM {_WAITERS}) AS waiters,
     {_FLUSHED} AS position,
     current_setting('synchronous_standby_names') AS standby,
-    position('{config_files.MARKER_DIRECTORY}'::bytea IN \
+    position('{MARKER_DIRECTORY}'::bytea IN \
 pg_read_binary_file('{config_files.AUTO_CONF}')) > 0 AS is_included,
     {_CONFIGURATION} AS configuration"""
 

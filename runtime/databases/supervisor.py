@@ -31,7 +31,6 @@ from runtime.databases.archiving import ArchiverManager
 from runtime.databases.commit_alerts import CommitAlerts
 from runtime.databases.config_files import PREFIX
 from runtime.databases.data_directory_check import explain_data_outside_volume
-from runtime.databases.major_version_check import map_container_path_to_volume
 from runtime.databases.peer_calls import RECEIVE, TRIM, ReceiveRequest, ServerStatus, TrimRequest
 from runtime.databases.postmaster import Postmaster
 from runtime.databases.psql_session import QueryFailed, SessionLost, describe_first_error, open_session
@@ -49,6 +48,7 @@ from runtime.databases.wal_archive import OpenArchive
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError
 from runtime.peers.rpc import NodeRpc
+from runtime.tasks.major_version_check import map_container_path_to_volume
 from runtime.volumes.results import VolumeError
 
 log = structlog.get_logger()

@@ -28,14 +28,14 @@ from runtime.databases.wal_catalog import (
     parse_damage_marker,
     parse_entry,
 )
+from runtime.stores.store import BackupStore, StoredBackup, StoreError
 from runtime.volumes import file_access
 from runtime.volumes.archives import encryption
 from runtime.volumes.archives.archive import ArchiveError
 from runtime.volumes.backups.dump_format import DumpPacker, unpack_dump
 from runtime.volumes.backups.naming_and_retention import BackupName, parse_backup_name
-from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
-from runtime.volumes.results import PathRefused, StoredBackup
+from runtime.volumes.results import PathRefused
 
 MAX_CHUNK_BYTES = 8 << 20
 _FOLDER = "wal"

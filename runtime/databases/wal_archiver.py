@@ -39,8 +39,8 @@ from runtime.databases.wal_catalog import (
     TimelineFork,
 )
 from runtime.databases.wal_positions import Timeline, floor_to_segment, format_segment_name
-from runtime.volumes.backups.retries import limit_retries_to_seconds
-from runtime.volumes.backups.store import StoreError
+from runtime.stores.retries import limit_retries_to_seconds
+from runtime.stores.store import StoreError
 from runtime.volumes.results import VolumeError
 
 log = structlog.get_logger()

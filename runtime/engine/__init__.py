@@ -13,6 +13,7 @@ volume_permissions   sets a volume's ownership and permissions; `sub_directories
 select               chooses and opens the node's engine
 system_reserve       caps all containers together, reserving memory and pids for the node; `cgroups` accesses control
                      groups
+process_trees        measures the CPU and memory of containers without cgroups, by summing their processes
 env_file             environment variables with secret values
 image_metadata       the volumes and ports that an image declares, read locally or from its registry
 image_storage_path   finds the directory in which the engine stores images

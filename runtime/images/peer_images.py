@@ -15,10 +15,10 @@ from consensus.store.state import State
 from runtime.container_access import GatewayError
 from runtime.engine.base import Engine, ImageRef
 from runtime.engine.errors import EngineError, ImageNotFound
+from runtime.images.image_pulls import ImageRequest
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.rpc import NodeRpc, Service
-from runtime.tasks.image_pulls import ImageRequest
 
 log = structlog.get_logger()
 

@@ -12,9 +12,9 @@ from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError, RegistryRefused
 from runtime.engine.registry_login import RegistryLogin, normalize_registry_prefix
 from runtime.images.garbage_collector import ImageCleaner
+from runtime.images.image_pulls import ImagePuller, ImageRequest
 from runtime.images.results import LoginRefused, NodeImage, PulledImage, PullUnderWay, RemovedImage
 from runtime.peers.rpc import NOTHING, NodeRpc, Service
-from runtime.tasks.image_pulls import ImagePuller, ImageRequest
 
 
 class PullRequest(Struct, frozen=True):

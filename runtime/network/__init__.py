@@ -18,10 +18,10 @@ tcp_proxy               the proxy of one TCP frontend; `stream_relay` copies its
 udp_proxy               the proxy of one UDP frontend; `udp_relay` copies its datagrams
 port_groups             the mesh's port groups; `port_group_sockets` keeps them open, and `port_group_proxy` forwards
                         their flows
+floating_listeners      lets the API, the proxy and published ports listen on floating addresses
 fd_budget               the share of the daemon's file descriptors that ports may use
 cooperative_steps       splits long work into steps that do not block the event loop
 udp_reply_source        pure: lets a UDP proxy reply from the address that the client sent to
-bulk_transfer           bulk transfers in threads; `read_coalescing` coalesces their reads into large chunks
 send_queue              how much unsent bulk data the kernel holds
 dial                    connects to a replica on this node or, through a peer stream, on another node
 pings                   pings other machines to see whether they are up; `packets` (pure) encodes for raw sockets
@@ -30,6 +30,7 @@ port_failures           reports published ports that cannot be opened
 occupied_port_reporter  reports host ports that other programs hold; `host_ports` reads them, `proc_net` (pure) parses
 netlink_messages, rtnetlink
                         pure: the netlink wire format; `netlink_dump` sends dump requests
+nft_driver              keeps the kernel's nftables tables in sync with the cluster's state and the mesh
 nft/                    load balancing and network policies in the kernel (nftables), if the overlay is on
 overlay/                the network that connects the containers of all nodes
 dns/                    DNS names of services, apps and tasks

@@ -28,12 +28,12 @@ from consensus.cooperative_steps import Steps
 from consensus.model.published_port import ALL_IPV4, PublishedPort
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from runtime.addresses.listeners import FloatingAddressWatcher, list_unbound_addresses
 from runtime.backoff import Backoff
 from runtime.network.balancer import Balancer
 from runtime.network.cooperative_steps import run_steps_cooperatively
 from runtime.network.dial import SERVICE, Dialer, MeshServer
 from runtime.network.fd_budget import FileDescriptorBudget
+from runtime.network.floating_listeners import FloatingAddressWatcher, list_unbound_addresses
 from runtime.network.frontends import (
     ALL_IPV6,
     Frontend,

@@ -5,6 +5,7 @@ A frontend is a published port or a port of the service's virtual IP address.
 
 from __future__ import annotations
 
+import ipaddress
 from collections.abc import Sequence
 
 from msgspec import Struct
@@ -19,7 +20,6 @@ from consensus.queries.network.endpoints import is_endpoint
 from consensus.store.state import State
 from runtime.network.frontends import Frontend as Frontend
 from runtime.network.frontends import VirtualAddressPort as VirtualAddressPort
-from runtime.network.nft.input_sanitizing import normalize_ipv4_address
 from runtime.network.port_layout import FrontendMapping, PublishOptions, Variant, compute_port_layout
 from runtime.network.weights import compute_weights
 
@@ -205,5 +205,5 @@ def _build_route(
 def _make_external_backend(endpoint: GivenEndpoint, port: ServicePort) -> Backend:
     number = endpoint.port or port.target
     assert isinstance(number, int), "refused when the service was stored"
-    address = normalize_ipv4_address(endpoint.ip_address)
+    address = str(ipaddress.IPv4Address(endpoint.ip_address))
     return Backend(f"{address}:{number}", "", number, address, number)

@@ -9,14 +9,14 @@ from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from typing import Any, Protocol
 
-from runtime.network.bulk_transfer import Steps
+from runtime.bulk_transfer import Steps
 
 
 class PeerStream(Protocol):
     """A bidirectional byte stream with half-close, for one sender and one receiver at a time.
 
     `sending` and `receiving` are generator versions of `send` and `receive`, for bulk transfers in worker threads
-    (`runtime.network.bulk_transfer.run_transfer_in_threads`). Only one of them may run at a time, and nothing else may
+    (`runtime.bulk_transfer.run_transfer_in_threads`). Only one of them may run at a time, and nothing else may
     use the stream meanwhile.
 
     `left` returns when the other side has closed the stream, even if input from it is still unread. However, any data

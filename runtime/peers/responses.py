@@ -18,11 +18,12 @@ from runtime.container_access import (
     EngineTrouble,
     FileMissing,
     GatewayError,
+    ImageNotScanned,
     NodeUnreachable,
+    ScannerMissing,
 )
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError, FrameReader
-from runtime.scanning.messages import ImageNotScanned, ScannerMissing
 
 Q = TypeVar("Q")
 

@@ -14,10 +14,10 @@ from runtime.engine.docker.build_step_cgroups import describe_exit_code
 from runtime.engine.docker.pipeline_caches import PipelineCacheVolumes
 from runtime.engine.docker.pipeline_workspaces import DockerWorkspace
 from runtime.engine.errors import PathNotFound
+from runtime.images.image_pulls import ImageRequest
 from runtime.pipelines import caches, junit, step_secrets, workspace_archives
 from runtime.pipelines.deps import PipelineDeps, StepFailed
 from runtime.pipelines.progress import AttemptProgress
-from runtime.tasks.image_pulls import ImageRequest
 
 
 class CommandStepRunner:

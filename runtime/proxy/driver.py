@@ -29,10 +29,10 @@ from consensus.model.setting import read_settings_section
 from consensus.queries.network.domains import get_api_domain
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from runtime.addresses.listeners import list_unbound_addresses
 from runtime.backoff import Backoff
 from runtime.data_mounts.memory_folder import MemoryFolder
 from runtime.network.dial import Dialer
+from runtime.network.floating_listeners import list_unbound_addresses
 from runtime.network.nft.load_balancing import LocalOverlayConfig
 from runtime.node.conditions import NodeConditions
 from runtime.proxy import request_holding

@@ -9,7 +9,7 @@ import msgspec
 import trio
 from msgspec import Struct
 
-from runtime.network.bulk_transfer import BulkChunks, Bytes, Steps, run_transfer_in_threads, with_idle_timeout
+from runtime.bulk_transfer import BulkChunks, Bytes, Steps, run_transfer_in_threads, with_idle_timeout
 from runtime.peers.channel import PeerStreams
 from runtime.peers.errors import PeerError
 from runtime.peers.rpc import Service

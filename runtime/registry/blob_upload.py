@@ -15,8 +15,8 @@ import msgspec
 import structlog
 import trio
 
+from runtime.bulk_transfer import BulkChunks, Steps, run_transfer_in_threads, with_idle_timeout
 from runtime.container_access import GatewayError
-from runtime.network.bulk_transfer import BulkChunks, Steps, run_transfer_in_threads, with_idle_timeout
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.responses import GATEWAY_ERRORS, Response

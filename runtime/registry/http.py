@@ -15,14 +15,14 @@ import h11
 import structlog
 import trio
 
-from runtime.engine.docker_api.chunked_body import ChunkError
-from runtime.network.bulk_transfer import (
+from runtime.bulk_transfer import (
     BulkChunks,
     SocketWait,
     Steps,
     run_transfer_in_event_loop,
     run_transfer_in_threads,
 )
+from runtime.engine.docker_api.chunked_body import ChunkError
 from runtime.registry.blob_readers import CHUNK_BYTES, LocalFileChunks
 from runtime.registry.chunked_body import ChunkedBuffer
 from runtime.registry.messages import Bytes, RegistryRequest, RegistryResponse, error_response

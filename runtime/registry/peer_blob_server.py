@@ -8,7 +8,7 @@ from typing import Any, BinaryIO
 import msgspec
 import trio
 
-from runtime.network.bulk_transfer import Steps, run_transfer_in_threads
+from runtime.bulk_transfer import Steps, run_transfer_in_threads
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.rpc import NodeRpc

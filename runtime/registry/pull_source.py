@@ -7,16 +7,16 @@ from collections.abc import Callable
 from consensus.model.image import pinned
 from consensus.store.state import State
 from runtime.engine.errors import ImagePullFailed
+from runtime.images.image_pulls import PullSource
 from runtime.registry.listener import RegistryListener
 from runtime.registry.repository_paths import to_engine_name
-from runtime.tasks.image_pulls import PullSource
 
 
 class ClusterImageSource:
     """Resolves cluster images to this node's loopback registry.
 
-    Implements `runtime.tasks.image_pulls.ClusterRegistryLookup`. `obstacle` is the reason why this node's engine cannot
-    reach the registry, or "" if it can.
+    Implements `runtime.images.image_pulls.ClusterRegistryLookup`. `obstacle` is the reason why this node's engine
+    cannot reach the registry, or "" if it can.
     """
 
     def __init__(self, state: Callable[[], State], door: RegistryListener, *, obstacle: str) -> None:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from runtime.scanning.messages import ImageNotScanned
+from runtime.container_access import ImageNotScanned
 
 _MANIFEST = "manifest.json"
 

@@ -1,11 +1,10 @@
-"""The request, report and error types of image vulnerability scans."""
+"""The request and report types of image vulnerability scans."""
 
 from __future__ import annotations
 
 from msgspec import Struct
 
 from consensus.model.image_scan import ImageScan, PackageVulnerability
-from runtime.container_access import GatewayError
 
 
 class ScanReport(Struct, frozen=True, kw_only=True):
@@ -36,15 +35,3 @@ class ScanRequest(Struct, frozen=True, kw_only=True, omit_defaults=True):
     confirmed: bool = False
     source: str = ""
     image_id: str = ""
-
-
-class ScannerMissing(GatewayError):
-    """No node can scan the image at the moment. The message explains how to fix that."""
-
-    code = "scanner_missing"
-
-
-class ImageNotScanned(GatewayError):
-    """This image cannot be scanned. The message gives the reason."""
-
-    code = "image_not_scanned"

@@ -25,18 +25,18 @@ from consensus.model.image_scan import (
 )
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
-from runtime.container_access import EngineTrouble, GatewayError
+from runtime.container_access import EngineTrouble, GatewayError, ImageNotScanned, ScannerMissing
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError, ImageNotFound, InvalidSpec, RegistryRefused
+from runtime.images.image_pulls import ImagePuller, ImageRequest
 from runtime.scanning.archive_check import require_all_layers
-from runtime.scanning.messages import ImageNotScanned, ScannerMissing, ScanReport, ScanRequest
+from runtime.scanning.messages import ScanReport, ScanRequest
 from runtime.scanning.package_list_cache import PackageList, PackageListCache
 from runtime.scanning.report import parse_trivy_report
 from runtime.scanning.trivy import Trivy
 from runtime.scanning.trivy_cache_dir import MIN_FREE_BYTES
 from runtime.scanning.trivy_databases import JavaDatabase, VulnerabilityDatabase
 from runtime.supervision.error_boundary import explain_unexpected_error, report_error
-from runtime.tasks.image_pulls import ImagePuller, ImageRequest
 
 READ_TIMEOUT_S = 900.0
 """Timeout for listing an image's packages. Most take 2.5 s; a 10 GB image on a slow disk takes minutes."""

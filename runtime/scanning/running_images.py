@@ -20,8 +20,8 @@ from consensus.model.node import NodeStatus
 from consensus.queries.apps.image_policy import list_images
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from runtime.container_access import GatewayError
-from runtime.scanning.messages import ScannerMissing, ScanRequest
+from runtime.container_access import GatewayError, ScannerMissing
+from runtime.scanning.messages import ScanRequest
 from runtime.scanning.node_scanner import NodeImageScanner
 from runtime.scanning.trivy_databases import VulnerabilityDatabase
 

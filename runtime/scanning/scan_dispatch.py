@@ -13,14 +13,14 @@ from msgspec.structs import replace
 from consensus.model.image import get_digest_from_reference
 from consensus.model.node import NodeStatus
 from consensus.replica.state_machine import StateMachine
-from runtime.container_access import EngineTrouble, GatewayError
+from runtime.container_access import EngineTrouble, GatewayError, ScannerMissing
 from runtime.peers.channel import PeerStream
 from runtime.peers.chunks import Chunk, ReceivedChunks, send_chunks
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameReader, send_frame
 from runtime.peers.responses import GATEWAY_ERRORS
 from runtime.peers.rpc import NodeRpc, Service
-from runtime.scanning.messages import ScannerMissing, ScanReport, ScanRequest
+from runtime.scanning.messages import ScanReport, ScanRequest
 from runtime.scanning.node_scanner import READ_TIMEOUT_S, NodeImageScanner, ScanCapability
 
 OFFER = Service("scan.offer", ScanRequest, ScanCapability, timeout_s=5.0)

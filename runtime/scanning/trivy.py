@@ -17,7 +17,7 @@ from typing import IO, Any
 import trio
 
 from runtime import oom_scores
-from runtime.scanning.messages import ImageNotScanned, ScannerMissing
+from runtime.container_access import ImageNotScanned, ScannerMissing
 from runtime.scanning.sandbox import SandboxSettings, get_nobody_ids, make_offline_sandbox, make_unprivileged_sandbox
 from runtime.scanning.trivy_cache_dir import TRIVY_CWD, DatabaseKind, create_temp_cache_dir, remove_leftover_caches
 from runtime.scanning.trivy_log import extract_fatal_error, find_unidentified_java_archives

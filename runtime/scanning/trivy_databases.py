@@ -14,7 +14,7 @@ import structlog
 import trio
 from msgspec import Struct
 
-from runtime.scanning.messages import ImageNotScanned, ScannerMissing
+from runtime.container_access import ImageNotScanned, ScannerMissing
 from runtime.scanning.trivy import Trivy
 from runtime.scanning.trivy_cache_dir import JAVA, METADATA, MIN_FREE_BYTES, VULNERABILITIES, DatabaseKind
 

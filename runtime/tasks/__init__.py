@@ -20,9 +20,8 @@ sidecar_specs      pure: the specs of sidecars and init containers
 
 task_driver            feeds inputs to the lifecycles and performs their effects
 replica_coordinator    orders the starts and stops of each replica's containers
-fences                 the interface for fencing replicas whose volumes fail over
 dependency_stop_order  stops the replicas of deleted apps in reverse dependency order
-engine_operations      executes operations on the engine; `image_pulls` shares pulls between tasks
-temporary_image_tags   stops containers from getting the wrong image while a build has temporarily moved a tag
+engine_operations      executes operations on the engine
+major_version_check    prevents a PostgreSQL image from starting on the data of another major version
 status_reporter        sends status changes to the cluster in batches
 """

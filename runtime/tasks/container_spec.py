@@ -26,7 +26,6 @@ from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
 from runtime import labels
-from runtime.databases.config_files import MARKER_DIRECTORY
 from runtime.engine.base import (
     CONTAINER_MODE_PREFIX,
     ContainerPort,
@@ -42,6 +41,8 @@ from runtime.health.inferred_ports import list_awaited_image_ports
 from runtime.network.overlay.attachment import NetworkAttachment
 from runtime.volumes.mounting.engine_mounts import build_engine_mounts
 
+MARKER_DIRECTORY = "/.hivemind-database"
+"""The directory that only the containers of managed databases have. `runtime.databases.config_files` explains why."""
 _REFERENCE = re.compile(r"\$\(([A-Za-z_][A-Za-z0-9_]*)\)")
 _NO_SEARCH, _EDNS0 = ".", "edns0"
 

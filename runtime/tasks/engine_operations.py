@@ -18,7 +18,6 @@ from runtime import labels
 from runtime.agent_config import AgentConfig
 from runtime.data_mounts.delivery import DataUnavailable, SecretAndConfigDelivery
 from runtime.data_mounts.plan import NOTHING_DELIVERED, DeliveredMountsAndEnv
-from runtime.databases.major_version_check import check_major_version
 from runtime.engine.base import ContainerSpec, ContainerState, Engine, PullProgress
 from runtime.engine.errors import (
     ContainerNotFound,
@@ -29,11 +28,10 @@ from runtime.engine.errors import (
     NameConflict,
     PathNotFound,
 )
+from runtime.images.image_pulls import ImagePuller, ImageRequest
 from runtime.logs.retained_logs import RetainedLogs
 from runtime.network.overlay.attachment import Admit, Attach, NetworkNotReady
 from runtime.tasks.container_spec import ReplicaSettings, container_spec
-from runtime.tasks.fences import Fences
-from runtime.tasks.image_pulls import ImagePuller, ImageRequest
 from runtime.tasks.lifecycle_effects import (
     CreateContainer,
     EnsureImage,
@@ -44,8 +42,9 @@ from runtime.tasks.lifecycle_effects import (
     StopContainer,
 )
 from runtime.tasks.lifecycle_inputs import OperationFailed, OperationProgressed, OperationSucceeded
+from runtime.tasks.major_version_check import check_major_version
 from runtime.tasks.sidecar_specs import SideContainerSpec
-from runtime.volumes.copying.update_snapshots import PreUpdateSnapshotTaker
+from runtime.volumes.fence.fences import Fences
 from runtime.volumes.layers.transfers import ContainerToVolumeCopier
 from runtime.volumes.mounting.anonymous import AnonymousVolumes
 from runtime.volumes.mounting.mount_directories import MountDirectoryPreparer, require_safe_mounts
@@ -53,6 +52,7 @@ from runtime.volumes.mounting.ownership import chown_added_volumes
 from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.mounting.scratch_manager import ScratchController
 from runtime.volumes.results import VolumeBusy, VolumeNotHere
+from runtime.volumes.undo.update_snapshots import PreUpdateSnapshotTaker
 
 _MEBIBYTE = 1024 * 1024
 

@@ -12,8 +12,8 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from runtime.engine import process_trees
 from runtime.engine.base import ContainerState, ContainerUsage
-from runtime.usage_history import process_trees
 
 _FILE_BYTES = 64 * 1024
 """A read size that is larger than any of these files."""

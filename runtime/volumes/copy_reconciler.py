@@ -27,7 +27,7 @@ from runtime import labels
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError, VolumeInUse, VolumeNotFound
 from runtime.supervision.problems import record_problem
-from runtime.volumes.directory_replacement import remove_left_over
+from runtime.volumes.copying.directory_replacement import remove_left_over
 from runtime.volumes.inventory import (
     InventoryDiff,
     belongs_to_earlier_volume,

@@ -40,8 +40,7 @@ from runtime.volumes.archives.archive import (
 )
 from runtime.volumes.archives.tar_writer import TarWriter
 from runtime.volumes.copy_reconciler import VolumeCopyReconciler
-from runtime.volumes.copying.undo_copies import UndoCopies
-from runtime.volumes.directory_replacement import copy_contents, open_sibling_staging_dir, replace_contents
+from runtime.volumes.copying.directory_replacement import copy_contents, open_sibling_staging_dir, replace_contents
 from runtime.volumes.disk_errors import translate_disk_errors
 from runtime.volumes.mounting.provider import VolumeProvider, undo_interrupted_restore_or_sync
 from runtime.volumes.pool import btrfs
@@ -57,11 +56,12 @@ from runtime.volumes.results import (
     VolumeUnreachable,
     VolumeUnsupported,
 )
-from runtime.volumes.sync.folder_guard import VolumeSyncGuard
 from runtime.volumes.sync.folder_plan import SyncReport
 from runtime.volumes.sync.folder_sync import sync_folder, unpack_initial_sync
 from runtime.volumes.sync.last_sync_record import read_sync_record, write_sync_record
 from runtime.volumes.thread_streams import BlockingChunkReader, iterate_in_thread
+from runtime.volumes.undo.folder_guard import VolumeSyncGuard
+from runtime.volumes.undo.undo_copies import UndoCopies
 
 log = structlog.get_logger()
 

@@ -11,19 +11,19 @@ from msgspec import Struct
 from runtime.peers.chunks import Download, declare_download, declare_upload
 from runtime.peers.responses import ErrorCodeMapping
 from runtime.peers.rpc import NOTHING, NodeRpc, Service
+from runtime.stores.store import StoredBackup
 from runtime.volumes.archives.archive import CHUNK_BYTES
 from runtime.volumes.backups.dump_restores import RestoreDumpRequest
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.data import VolumeData
 from runtime.volumes.file_access import Directory, FileEntry
-from runtime.volumes.kept.unreplicated_changes import UnreplicatedChange
 from runtime.volumes.results import (
     VOLUME_ERROR_TYPES,
     ArchiveRefused,
     ArrivedData,
     Compression,
     LoadedDump,
-    StoredBackup,
+    UnreplicatedChange,
     VolumeContents,
     VolumeError,
     VolumeUnreachable,

@@ -21,6 +21,7 @@ from msgspec import Struct
 
 from consensus.model.migration_record import MigrationRecords
 
+ChangeKind = Literal["missing", "modified", "deleted"]
 Compression = Literal["gzip", "zstd"]
 FAILURE_MARK = b"\0hivemind-failure\0"
 """Marks the error message that the API appends to an aborted archive download. The HTTP status was already sent."""
@@ -51,20 +52,23 @@ class LoadedDump(VolumeContents, frozen=True, omit_defaults=True):
     remark: str = ""
 
 
-class StoredBackup(Struct, frozen=True, omit_defaults=True):
-    """An archive or dump that a backup schedule created and that is still in its store.
+class UnreplicatedChange(Struct, frozen=True):
+    """A change to a file, link or empty directory that was not replicated before a failover.
 
-    For an incremental backup, `earlier_bytes` is the size of the earlier data in its chain. Older versions omit it.
+    Attributes:
+        path: relative to the volume's root. Names need not be UTF-8.
+        is_internal: whether the file belongs to a database or is a lock, and so must not be recovered on its own.
     """
 
-    name: str
-    size_bytes: int
-    earlier_bytes: int = 0
+    path: bytes
+    kind: ChangeKind
+    size: int
+    modified_s: float
+    is_internal: bool = False
 
     @property
-    def total_bytes(self) -> int:
-        """The number of bytes that a restore must read."""
-        return self.size_bytes + self.earlier_bytes
+    def is_recoverable(self) -> bool:
+        return self.kind == "missing" and not self.is_internal
 
 
 class VolumeError(Exception):

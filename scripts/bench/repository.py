@@ -44,8 +44,8 @@ from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.restic.crypto import OVERHEAD_BYTES, compute_content_id
 from runtime.backups.repository.restic.packs import IndexFile, PackBlobEntry, PackBlobList, compute_pack_size
 from runtime.backups.repository.restic.store import ResticStore
+from runtime.stores.location import DirectoryLocation
 from runtime.volumes.backups.increment_format import SETTLED_S
-from runtime.volumes.backups.location import DirectoryLocation
 from scripts.bench.backups import make_volume
 from scripts.bench.crowd import Crowd
 from scripts.bench.machine_load import processes_cpu_s
@@ -69,7 +69,7 @@ from consensus.store.state import State
 from hivemind.backups.inventory_recording import record_inventory
 from hivemind.node.memory_tuning import tune_malloc
 from runtime.backups.repository.repository import Repository
-from runtime.volumes.backups.location import S3Location
+from runtime.stores.location import S3Location
 from tests.support.repositories import back_up
 
 async def main(url, bucket, prefix, key_file, action, path=""):
@@ -94,8 +94,8 @@ _INDEX_STEP = """
 import sys, trio
 from pathlib import Path
 from runtime.backups.repository.repository import Repository
-from runtime.volumes.backups.location import DirectoryLocation
-from tests.support.repositories import back_up
+# This also runs on 0.7.0, which defines DirectoryLocation in another module.
+from tests.support.repositories import DirectoryLocation, back_up
 
 location, cache = DirectoryLocation(Path("repository").absolute()), Path(sys.argv[1]).absolute()
 trio.run(back_up, Repository(location, Path("key").read_bytes(), "first", cache), "shop", {"data": Path("volume")})

@@ -8,18 +8,12 @@ from typing import Any
 
 import trio
 
+from runtime.stores.store import StoredBackup
 from runtime.volumes.backups.dump_restores import RestoreDumpRequest
 from runtime.volumes.file_access import Directory, FileEntry
 from runtime.volumes.gateway import FileRequest, WrittenFile
 from runtime.volumes.mirrors.services import MirrorStatus
-from runtime.volumes.results import (
-    ArrivedData,
-    LoadedDump,
-    StoredBackup,
-    VolumeContents,
-    VolumeNotHere,
-    VolumeUnreachable,
-)
+from runtime.volumes.results import ArrivedData, LoadedDump, VolumeContents, VolumeNotHere, VolumeUnreachable
 from runtime.volumes.sync.folder_plan import SyncReport
 
 

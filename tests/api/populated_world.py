@@ -38,7 +38,7 @@ from runtime.proxy.access_log_types import HandledRequest
 from runtime.ssrf_protection import UserUrlGuard
 from runtime.volumes.archives import encryption
 from runtime.volumes.gateway import LIST_KEPT, RECOVER_KEPT, KeptChanges
-from runtime.volumes.kept.unreplicated_changes import UnreplicatedChange
+from runtime.volumes.results import UnreplicatedChange
 from tests.api import git_stacks
 from tests.api.conftest import NOW_S, Client, FakeCommand, FakeContainers, pieces
 from tests.api.copied_volumes import CopyWorld, mount

@@ -24,10 +24,10 @@ from consensus.model.stack_backup_contents import encode_contents
 from consensus.model.volume_copies import FoundCopy, copy_id
 from consensus.queries.namespace_ownership import get_ownership_id
 from runtime.backups.capture.rpcs import PROBE
+from runtime.backups.repository_archive import RepositoryArchive, open_archive
 from runtime.backups.repository_opener import RepositoryOpener
 from runtime.container_access import LogLine
 from runtime.databases.peer_calls import RANGES, RESTORE
-from runtime.databases.repository_archive import RepositoryArchive, open_archive
 from runtime.databases.restore import Restorer
 from runtime.databases.wal_catalog import BaseBackupEntry, BaseFacts, Chunk
 from runtime.logs.removed_container import FormerContainer

@@ -20,8 +20,8 @@ from consensus.queries.backups.lost_data import describe_missing_data
 from consensus.queries.nodes.stranded_tasks import explain_stranded_task
 from hivemind.recovery.missing_resources import list_resources_lost_with_nodes
 from runtime.databases.peer_calls import TimeRange
+from runtime.stores.store import StoredBackup
 from runtime.volumes.backups.naming_and_retention import make_backup_name
-from runtime.volumes.results import StoredBackup
 from tests.api.conftest import NOW_S, Client
 from tests.api.copied_volumes import CopyWorld, mount
 

@@ -11,7 +11,8 @@ from api.admission import image_checks
 from consensus.commands import Batch, DeployApp
 from consensus.model.app_spec import AppSpec
 from consensus.model.image_scan import PackageVulnerability, Severity, summarize_unidentified_archives
-from runtime.scanning.messages import ImageNotScanned, ScannerMissing, ScanReport
+from runtime.container_access import ImageNotScanned, ScannerMissing
+from runtime.scanning.messages import ScanReport
 from tests.api.conftest import Client, World
 from tests.api.test_scopes import OURS, scoped
 

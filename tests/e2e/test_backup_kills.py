@@ -15,7 +15,7 @@ import yaml
 
 from consensus.model.stack_backup_contents import decode_contents
 from runtime.backups.repository.repository import Repository
-from runtime.volumes.backups.location import DirectoryLocation
+from runtime.stores.location import DirectoryLocation
 from tests.e2e.lab_cluster import LabCluster
 from tests.lab.lab import Lab
 from tests.sim.cluster.test_backup_policy import Owner

@@ -11,7 +11,7 @@ import trio
 
 from consensus.model.backup import DirectoryTarget
 from runtime.backups.repository.repository import Repository
-from runtime.volumes.backups.location import open_location
+from runtime.stores.location import open_location
 from scripts.drill.database import ApiFailed
 from tests.e2e.managed_postgres import PASSPHRASE, open_postgres_site, start_postgres
 from tests.support.postgres_images import name_image, why_missing

@@ -9,7 +9,7 @@ from typing import Any
 import trio
 from trio.testing import memory_stream_pair
 
-from runtime.network.bulk_transfer import Steps
+from runtime.bulk_transfer import Steps
 from runtime.peers.errors import PeerError
 from runtime.peers.rpc import NodeRpc
 

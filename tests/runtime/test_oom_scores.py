@@ -29,7 +29,7 @@ PROTECTED = {
     "runtime/scanning/sandbox.py": "runs `true`",
     "runtime/trees.py": "rm",
     "runtime/volumes/archives/key_derivation.py": "the child sets its own score",
-    "runtime/volumes/mirrors/freezer.py": "the shell that thaws the containers must not be killed",
+    "runtime/volumes/freezer.py": "the shell that thaws the containers must not be killed",
     "runtime/volumes/mirrors/btrfs_processes.py": "btrfs send and receive, which a machine in distress needs most",
     "runtime/volumes/pool/image_file.py": "mkfs and mount",
 }

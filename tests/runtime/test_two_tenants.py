@@ -41,9 +41,9 @@ from runtime.engine.errors import ImageNotFound, RegistryRefused
 from runtime.engine.image_build import BuildOptions
 from runtime.engine.registry_login import RegistryLogin
 from runtime.images.garbage_collector import ImageCleaner
+from runtime.images.image_pulls import ImagePuller, ImageRequest
 from runtime.registry.pull_source import ClusterImageSource
 from runtime.registry.repository_paths import parse_repository_path
-from runtime.tasks.image_pulls import ImagePuller, ImageRequest
 from tests.api.conftest import Client, World
 from tests.runtime.builds.test_node_builder import _LIMITS, _context
 from tests.runtime.fake_engine import FakeEngine

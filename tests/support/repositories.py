@@ -10,7 +10,7 @@ from typing import Any
 from consensus.model.backup_selection import FileFilter
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry, make_point_id
 from runtime.backups.repository.repository import Repository
-from runtime.volumes.backups.location import DirectoryLocation
+from runtime.stores.location import DirectoryLocation
 
 PASSPHRASE = "correct horse battery staple"
 

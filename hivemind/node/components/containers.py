@@ -27,10 +27,10 @@ from runtime.agent import Agent
 from runtime.agent_config import AgentConfig
 from runtime.backups.capture.rpc_handlers import CaptureRpcHandler
 from runtime.backups.capture.session import CaptureDeps
-from runtime.backups.host_paths.restores import HostPathRestorer
-from runtime.backups.host_paths.safe_access import HostPathAccess
+from runtime.backups.repository_archive import open_archive
 from runtime.backups.repository_opener import RepositoryOpener
 from runtime.backups.restore.database_check import CHECK_DATABASE, check_database
+from runtime.backups.restore.host_path_restores import HostPathRestorer
 from runtime.backups.restore.restore_runner import RestoreStepRunner
 from runtime.backups.restore.schedule_sources import ScheduleSources
 from runtime.backups.restore.volume_fetch import VolumeFetcher
@@ -41,7 +41,6 @@ from runtime.data_mounts.memory_folder import node_memory_folder
 from runtime.data_mounts.written_files import FIND_WRITTEN_COPIES, WrittenFiles
 from runtime.databases.helper_containers import HelperContainers
 from runtime.databases.node_component import NodeDatabases
-from runtime.databases.repository_archive import open_archive
 from runtime.databases.supervisor import SupervisorDeps
 from runtime.engine.cgroups import Cgroups
 from runtime.logs.retained_logs import RetainedLogs
@@ -57,19 +56,20 @@ from runtime.volumes.backups.dump_execution import DumpCommandRunner
 from runtime.volumes.backups.dump_restores import DumpRestores
 from runtime.volumes.backups.runner import BackupRunner
 from runtime.volumes.backups.volume_backups import VolumeBackups
-from runtime.volumes.copying.pool_moves import PoolMoves
 from runtime.volumes.data import VolumeData
 from runtime.volumes.fence.override import OverrideFile
 from runtime.volumes.folders.copies import FolderCopies
 from runtime.volumes.folders.store import FolderStore
 from runtime.volumes.free_space import VolumeFreeSpaceMeter
 from runtime.volumes.gateway import RESTORE_DUMP, VolumeGateway
+from runtime.volumes.host_paths.safe_access import HostPathAccess
 from runtime.volumes.kept.unreplicated_files import UnreplicatedFiles
 from runtime.volumes.mirrors.node import NodeVolumeReplication
 from runtime.volumes.pool.growth import GrowthPolicy
 from runtime.volumes.pool.location import get_pool_directory
 from runtime.volumes.pool.pool import StoragePool
 from runtime.volumes.pool.report import make_pool_reporter
+from runtime.volumes.pool_moves import PoolMoves
 from runtime.volumes.sharing.service import FolderShares
 
 

@@ -17,8 +17,10 @@ from runtime.engine.docker.build_step_cgroups import StepLimits
 from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.registry_login import RegistryLogins
 from runtime.images.garbage_collector import ImageCleaner
+from runtime.images.image_pulls import ImagePuller
 from runtime.images.peer_images import PeerImages
 from runtime.images.rpc_services import NodeImages
+from runtime.images.temporary_image_tags import TemporaryImageTags
 from runtime.node.conditions import NodeConditions
 from runtime.registry.cluster_store import Content
 from runtime.registry.distribution import DistributionApi
@@ -34,8 +36,6 @@ from runtime.scanning.scan_dispatch import ScanGateway
 from runtime.scanning.trivy import Trivy
 from runtime.scanning.trivy_databases import JavaDatabase, VulnerabilityDatabase, derive_java_repository
 from runtime.supervision.supervisor import Component
-from runtime.tasks.image_pulls import ImagePuller
-from runtime.tasks.temporary_image_tags import TemporaryImageTags
 
 
 class ImageComponents:

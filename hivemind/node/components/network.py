@@ -29,7 +29,7 @@ from runtime.network.dns.upstream import UpstreamResolvers
 from runtime.network.mesh import Mesh, MeshConfig
 from runtime.network.nft.compiler import find_local_overlay_config
 from runtime.network.nft.connection_resets import reset_connections
-from runtime.network.nft.driver import NftablesController, NftablesControllerConfig
+from runtime.network.nft_driver import NftablesController, NftablesControllerConfig
 from runtime.network.occupied_port_reporter import OccupiedPortReporter, ports_in_use
 from runtime.network.overlay import engine_rule_store, wireguard_keys
 from runtime.network.overlay.driver import OverlayController

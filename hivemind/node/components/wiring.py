@@ -60,12 +60,12 @@ from hivemind.stack_drivers.restores import RestoreDriver
 from hivemind.stack_drivers.source_homes import SourceHomeRecorder
 from hivemind.upgrade.upgrader import Upgrader
 from membership import Membership
-from runtime.addresses.listeners import FloatingAddressWatcher
 from runtime.agent_config import AgentConfig, choose_container_start_concurrency
 from runtime.backups.clusters.saved_states import verify_newest_state
 from runtime.backups.registry_images import download_image_blobs, upload_image_blobs
 from runtime.container_gateway.client import ContainerGateway
 from runtime.engine.docker.engine import DockerEngine
+from runtime.network.floating_listeners import FloatingAddressWatcher
 from runtime.outgoing_tls import PRIVATE_CAS, PrivateCas
 from runtime.proxy.sync import wait_for_proxies_to_sync
 from runtime.ssrf_protection import UserUrlGuard

@@ -15,8 +15,8 @@ from membership import Membership, MemberState
 from runtime.engine.errors import EngineError
 from runtime.network.dns.service import DnsService
 from runtime.network.nft import connection_resets
-from runtime.network.nft.driver import NftablesController
 from runtime.network.nft.errors import NftError
+from runtime.network.nft_driver import NftablesController
 from runtime.network.overlay import engine_rule_store, wireguard_keys
 from runtime.network.overlay.driver import OverlayController
 from runtime.network.overlay.errors import OverlayError

@@ -23,9 +23,9 @@ from consensus.replica.background_proposals import try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.databases.wal_catalog import Chunk, parse_entry
+from runtime.stores.store import StoreError
 from runtime.supervision.error_boundary import catch_and_report
 from runtime.volumes.backups.naming_and_retention import parse_backup_name
-from runtime.volumes.backups.store import StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
 
 log = structlog.get_logger()

@@ -23,9 +23,9 @@ from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.orchestrator.leader_only import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
-from runtime.addresses.listeners import FloatingAddressWatcher
 from runtime.addresses.rpcs import ADDRESS_STATUS, AddressStatus
 from runtime.container_access import GatewayError
+from runtime.network.floating_listeners import FloatingAddressWatcher
 from runtime.peers.rpc import NodeRpc
 
 log = structlog.get_logger()

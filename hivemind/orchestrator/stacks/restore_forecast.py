@@ -21,7 +21,7 @@ from hivemind.orchestrator.stacks.restore_placement import (
     place_volumes,
     simulate_restored_app_starts,
 )
-from runtime.tasks.image_pulls import ImageRequest, list_image_requests
+from runtime.images.image_pulls import ImageRequest, list_image_requests
 
 
 class RestoreForecast(Struct, frozen=True):

@@ -20,7 +20,7 @@ from runtime.backups.completeness.check import Scope, check_repository
 from runtime.backups.repository.inventories import Inventory, make_point_key
 from runtime.backups.repository.object_names import make_wal_owner_prefix
 from runtime.backups.repository.repository import Repository
-from runtime.volumes.backups.store import StoreError
+from runtime.stores.store import StoreError
 
 
 class Findings(Struct, frozen=True):

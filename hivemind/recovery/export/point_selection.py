@@ -26,11 +26,12 @@ from runtime.backups.repository.object_names import make_base_backup_name
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.wal_base_backups import describe_missing_archive
 from runtime.databases.wal_catalog import Catalog, Chunk, parse_damage_marker, parse_entry
+from runtime.stores.location import DirectoryLocation, Location
+from runtime.stores.store import BackupStore, StoreError
 from runtime.volumes.archives import encryption
 from runtime.volumes.archives.archive import DUMP_MARKS
 from runtime.volumes.backups.encrypted_chunks import read_stored
 from runtime.volumes.backups.incremental_store import DATA_FOLDER
-from runtime.volumes.backups.location import DirectoryLocation, Location
 from runtime.volumes.backups.naming_and_retention import (
     BackupName,
     explain_ambiguous_restore,
@@ -39,7 +40,6 @@ from runtime.volumes.backups.naming_and_retention import (
     parse_backup_name,
     select_volume_backups,
 )
-from runtime.volumes.backups.store import BackupStore, StoreError
 
 _MAX_SHOWN_NAMES = 10
 _MAX_UNIX_TIME_S = 253_402_300_799

@@ -10,10 +10,10 @@ from hivemind.recovery.export.exportable_point import ExportError
 from runtime.backups.repository.errors import KeyFileMissing, NoRepository, WrongPassphrase
 from runtime.backups.repository.key_file import read_key_file
 from runtime.backups.repository.repository import Repository
+from runtime.stores.location import Location
+from runtime.stores.store import BackupStore, StoreError
 from runtime.volumes.archives.archive import ArchiveError
 from runtime.volumes.backups.encrypted_chunks import read_stored
-from runtime.volumes.backups.location import Location
-from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.results import ArchiveRefused, VolumeError
 
 

@@ -16,6 +16,7 @@ import trio
 from hivemind.recovery.export.exportable_point import ExportablePoint, ExportError, FileMetadata, PointSummary, Write
 from hivemind.recovery.export.output_files import create_new_directory_atomically, create_new_file_atomically
 from hivemind.recovery.export.unlocking import PassphraseCandidates, translate_read_errors
+from runtime.stores.location import Location
 from runtime.volumes.archives.archive import (
     CHUNK_BYTES,
     PeekableReader,
@@ -30,7 +31,6 @@ from runtime.volumes.archives.tar_writer import XATTR_PAX_PREFIX
 from runtime.volumes.backups.dump_format import unpack_dump, verify_dump_and_get_size
 from runtime.volumes.backups.encrypted_chunks import read_stored
 from runtime.volumes.backups.incremental_store import DATA_FOLDER, IncrementalBackupStore
-from runtime.volumes.backups.location import Location
 from runtime.volumes.backups.naming_and_retention import parse_backup_name
 from runtime.volumes.thread_streams import BlockingChunkReader
 

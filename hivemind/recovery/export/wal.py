@@ -27,10 +27,10 @@ from runtime.databases.wal_positions import (
     format_timeline_history,
     name_history,
 )
+from runtime.stores.store import BackupStore
 from runtime.volumes.archives.archive import CHUNK_BYTES, ArchiveError
 from runtime.volumes.backups.dump_format import unpack_dump
 from runtime.volumes.backups.encrypted_chunks import read_stored
-from runtime.volumes.backups.store import BackupStore
 
 VOLUME, WAL = "volume", "wal"
 _MAX_OBJECT_BYTES = 16 << 20

@@ -20,8 +20,8 @@ from runtime.backups.capture import rpcs
 from runtime.backups.capture.rpcs import Opening, Progress, Step, VolumeFacts
 from runtime.backups.capture.session import CaptureDeps, CaptureSession
 from runtime.peers.rpc import NodeRpc
+from runtime.stores.store import StoreError
 from runtime.supervision.error_boundary import catch_and_report
-from runtime.volumes.backups.store import StoreError
 from runtime.volumes.results import BackupStoreFailed, VolumeBusy, VolumeError
 
 S = TypeVar("S", bound=Step)

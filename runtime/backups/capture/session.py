@@ -26,7 +26,6 @@ from consensus.model.recovery_point import BackupDataReference, Consistency, Vol
 from runtime.backups.capture.directory_scan import DirectoryScan, scan_directory
 from runtime.backups.capture.rpcs import Dumping, Finishing, Freezing, Opening, Progress, Step, VolumeFacts
 from runtime.backups.capture.writer_freeze import WriterFreeze, list_containers_writing_volumes
-from runtime.backups.host_paths.safe_access import HostPathAccess, also_exclude_work_directory, translate_path_errors
 from runtime.backups.repository.encrypted_store import MAX_OBJECT_BYTES
 from runtime.backups.repository.legacy_file_backups import IncrementalDirectoryBackup
 from runtime.backups.repository.restic.backup import ResticVolumeBackup
@@ -39,6 +38,7 @@ from runtime.volumes.backups.runner import SLOT_WAIT_S
 from runtime.volumes.backups.volume_backups import SnapshotObserver
 from runtime.volumes.data import VolumeData
 from runtime.volumes.disk_errors import translate_disk_errors
+from runtime.volumes.host_paths.safe_access import HostPathAccess, also_exclude_work_directory, translate_path_errors
 from runtime.volumes.mirrors.consistent_snapshots import SnapshotSource, try_consistent_snapshots
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.pool import remove_tree

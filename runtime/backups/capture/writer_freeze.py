@@ -12,7 +12,7 @@ import trio
 from runtime.backups.capture.rpcs import NO_FREEZER
 from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import EngineError
-from runtime.volumes.mirrors.freezer import find_freezer_files, freeze
+from runtime.volumes.freezer import find_freezer_files, freeze
 from runtime.volumes.results import VolumeUnreachable
 
 _POLL_S = 0.005

@@ -27,7 +27,7 @@ from runtime.backups.repository.encrypted_store import EncryptedStore
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.object_names import STATE_TIME_FORMAT, make_state_name
 from runtime.backups.repository.repository import Repository
-from runtime.volumes.backups.store import StoreError
+from runtime.stores.store import StoreError
 
 _FOLDER = "state"
 _LINEAGE = "lineage"

@@ -10,9 +10,9 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from runtime.backups.repository.key_file import KEY_FILE
-from runtime.volumes.backups.location import Location
-from runtime.volumes.backups.retries import ReadFailed, StoreUnavailable, are_retries_limited, limit_retries_to_seconds
-from runtime.volumes.backups.store import ObjectUnreadable, StoreError
+from runtime.stores.location import Location
+from runtime.stores.retries import ReadFailed, StoreUnavailable, are_retries_limited, limit_retries_to_seconds
+from runtime.stores.store import ObjectUnreadable, StoreError
 
 T = TypeVar("T")
 

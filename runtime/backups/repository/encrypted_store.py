@@ -14,11 +14,17 @@ from typing import IO, cast
 from consensus.model.recovery_point import OBJECT_NAME
 from runtime.backups.repository.damage_or_outage import read_and_confirm_damage, require_store_reachable
 from runtime.backups.repository.errors import ObjectCorrupt, ObjectLost, RepositoryDamaged
+from runtime.stores.location import Location
+from runtime.stores.store import (
+    ObjectMissing,
+    ObjectUnreadable,
+    StoredBackup,
+    StoreError,
+    read_first_bytes,
+    write_bytes,
+)
 from runtime.volumes.archives import encryption
 from runtime.volumes.backups.encrypted_chunks import write_stored
-from runtime.volumes.backups.location import Location
-from runtime.volumes.backups.store import ObjectMissing, ObjectUnreadable, StoreError, read_first_bytes, write_bytes
-from runtime.volumes.results import StoredBackup
 from runtime.volumes.thread_streams import BlockingChunkReader, iterate_in_thread
 
 MAX_OBJECT_BYTES = 256 << 20

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from runtime.volumes.backups.store import StoreError
+from runtime.stores.store import StoreError
 
 DUMP_PATH = "."
 """The path that is reported for a damaged dump, which is the root of its snapshot."""
@@ -92,3 +92,12 @@ def suggest_point_removal_commands(stack: str, point_id: str) -> str:
         f"`hivemind backup rm {stack} {point_id}` if this is the cluster's current repository, and otherwise"
         f" `backup prune --delete {point_id}`"
     )
+
+
+def warn_of_lost_excluded_files(what: str, paths: Sequence[str]) -> list[str]:
+    if not paths:
+        return []
+    reason = "the recovery point has a file in place of their directory"
+    return [
+        f"{what}: of the excluded files, only the previous data has {format_truncated_paths(paths)}, because {reason}"
+    ]

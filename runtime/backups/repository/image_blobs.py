@@ -31,9 +31,9 @@ from runtime.backups.repository.encrypted_store import MAX_OBJECT_BYTES, Encrypt
 from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
 from runtime.backups.repository.object_names import IMAGES, LAYERS, make_blob_name
 from runtime.registry.digests import DIGEST, WrongDigest, compute_digest
-from runtime.volumes.backups.location import Location
-from runtime.volumes.backups.retries import ignore_rejected_write
-from runtime.volumes.backups.store import StoreError
+from runtime.stores.location import Location
+from runtime.stores.retries import ignore_rejected_write
+from runtime.stores.store import StoreError
 from runtime.waiting import open_first_error_nursery
 
 log = structlog.get_logger()

@@ -16,7 +16,7 @@ from runtime.backups.repository.restic.blobs import open_blobs
 from runtime.backups.repository.restic.lost_blobs import map_lost_packs_by_tree
 from runtime.backups.repository.restic.store import SNAPSHOTS, run_each_concurrently
 from runtime.backups.repository.stack_objects import StackFolders, StackObjects
-from runtime.volumes.backups.retries import ignore_rejected_write
+from runtime.stores.retries import ignore_rejected_write
 
 
 class StackIntegrityCheck:

@@ -26,7 +26,7 @@ from runtime.backups.repository.encrypted_store import EncryptedStore
 from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
 from runtime.backups.repository.object_names import make_state_name
 from runtime.databases.wal_catalog import History
-from runtime.volumes.backups.retries import ignore_rejected_write
+from runtime.stores.retries import ignore_rejected_write
 
 INVENTORIES = "0-inventories"
 KEPT = 32

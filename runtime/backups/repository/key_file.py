@@ -15,9 +15,9 @@ from nacl.secret import SecretBox
 
 from runtime.backups.repository.errors import KeyFileMissing, NoRepository, RepositoryDamaged, WrongPassphrase
 from runtime.backups.repository.object_names import CLUSTERS
+from runtime.stores.location import Location
+from runtime.stores.store import ObjectMissing, ObjectUnreadable, StoreError, read_first_bytes, write_bytes
 from runtime.volumes.archives import encryption
-from runtime.volumes.backups.location import Location
-from runtime.volumes.backups.store import ObjectMissing, ObjectUnreadable, StoreError, read_first_bytes, write_bytes
 
 KEY_FILE = "hivemind-repository.json"
 FORMAT = 1

@@ -22,8 +22,8 @@ from consensus.model.recovery_point import (
 from runtime.backups.repository.encrypted_store import EncryptedStore
 from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
 from runtime.backups.repository.pin_markers import PinMarker, group_markers_by_manifest
-from runtime.volumes.backups.retries import ignore_rejected_write
-from runtime.volumes.backups.store import StoreError
+from runtime.stores.retries import ignore_rejected_write
+from runtime.stores.store import StoreError
 from runtime.waiting import open_first_error_nursery
 
 _NAME = re.compile(rf"(?P<stack>.+)\.(?P<id>{POINT_ID})")

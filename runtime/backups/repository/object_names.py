@@ -10,8 +10,8 @@ import re
 from datetime import UTC, datetime
 
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
+from runtime.stores.store import StoreError
 from runtime.volumes.backups.naming_and_retention import BackupName
-from runtime.volumes.backups.store import StoreError
 
 CLUSTERS = "clusters"
 """The top-level folder, which has one folder for each cluster that has written to the repository."""

@@ -38,8 +38,8 @@ from runtime.backups.repository.stack_objects import (
     list_needed_objects,
     parse_point_id,
 )
-from runtime.volumes.backups.retries import ignore_rejected_write
-from runtime.volumes.backups.store import StoreError
+from runtime.stores.retries import ignore_rejected_write
+from runtime.stores.store import StoreError
 
 RESUMABLE_S = 7 * 86400.0
 """How long the uploads of failed backups are kept for the next attempt."""

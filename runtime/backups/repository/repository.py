@@ -78,12 +78,12 @@ from runtime.backups.repository.restic.snapshot_metadata import PROJECT_TAG
 from runtime.backups.repository.restic.store import DATA, INDEX, MARKS, SNAPSHOTS
 from runtime.backups.repository.restic_stores import ResticStores, hash_passphrase
 from runtime.backups.repository.stack_objects import DAMAGED, EXPECTED, FAILED, StackFolders
+from runtime.stores.location import Location, open_location
+from runtime.stores.retries import ignore_rejected_write, limit_retries_to_seconds
+from runtime.stores.s3_address_pinning import Resolve
+from runtime.stores.store import DeletionRefused, ObjectUnreadable, StoreError, read_first_bytes, write_bytes
 from runtime.volumes.archives.archive import CHUNK_BYTES, ArchiveError, compress_chunks, unpack_tar
 from runtime.volumes.backups.dump_format import DumpPacker, unpack_dump
-from runtime.volumes.backups.location import Location, open_location
-from runtime.volumes.backups.retries import ignore_rejected_write, limit_retries_to_seconds
-from runtime.volumes.backups.s3_address_pinning import Resolve
-from runtime.volumes.backups.store import DeletionRefused, ObjectUnreadable, StoreError, read_first_bytes, write_bytes
 from runtime.volumes.thread_streams import iterate_in_thread, open_chunks_as_file, rechunk
 from runtime.waiting import open_first_error_nursery
 

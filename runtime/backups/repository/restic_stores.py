@@ -19,8 +19,8 @@ from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.object_names import CLUSTERS
 from runtime.backups.repository.restic.crypto import PassphraseHash, compute_content_id, derive_passphrase_hash
 from runtime.backups.repository.restic.store import KEYS, ResticStore, run_each_concurrently
-from runtime.volumes.backups.location import Location
-from runtime.volumes.backups.store import StoreError
+from runtime.stores.location import Location
+from runtime.stores.store import StoreError
 
 _RESTIC, _PASSKEY = "restic", "passkey"
 

@@ -26,7 +26,7 @@ from runtime.backups.repository.encrypted_store import EncryptedStore
 from runtime.backups.repository.inventories import InventoryStore, ListedPoint
 from runtime.backups.repository.manifests import Manifests, PointListing
 from runtime.backups.repository.restic.store import SNAPSHOTS, ResticStore, Snapshot, run_each_concurrently
-from runtime.volumes.backups.retries import ignore_rejected_write
+from runtime.stores.retries import ignore_rejected_write
 
 EXPIRED, FAILED = ".expired", ".failed"
 DAMAGED = ".damaged"

@@ -21,13 +21,13 @@ from consensus.replica.background_proposals import retry_until_committed, try_pr
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store import secondary_indexes
-from runtime.backups.host_paths.restores import HostPathRestorer
 from runtime.backups.repository.errors import RepositoryDamaged
+from runtime.backups.restore.host_path_restores import HostPathRestorer
 from runtime.backups.restore.volume_fetch import FetchProgress, VolumeFetcher
+from runtime.stores.store import StoreError
 from runtime.supervision.error_boundary import report_error
 from runtime.supervision.workers import KeyedTaskSet, Work
 from runtime.volumes.backups.concurrency_slots import BackupSlots
-from runtime.volumes.backups.store import StoreError
 from runtime.volumes.results import DumpFailed, VolumeBusy, VolumeError, VolumeUnreachable
 
 log = structlog.get_logger()

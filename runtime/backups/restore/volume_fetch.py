@@ -30,20 +30,25 @@ from consensus.queries.backups.restores import find_volume, find_volume_key, has
 from consensus.queries.backups.stack_backups import get_stack_backup_state
 from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.queries.volumes.copy_records import find_live_copy
-from runtime.backups.repository.errors import SALVAGED, RepositoryDamaged, format_truncated_paths
+from runtime.backups.repository.errors import (
+    SALVAGED,
+    RepositoryDamaged,
+    format_truncated_paths,
+    warn_of_lost_excluded_files,
+)
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.restic.restoring import holds_interrupted_restore
 from runtime.backups.repository_opener import RepositoryOpener
-from runtime.backups.restore.excluded_files import keep_excluded, warn_of_lost_excluded_files
 from runtime.backups.restore.schedule_sources import ScheduleSources
 from runtime.databases.workbench import Workbench
 from runtime.engine.base import VolumeState
 from runtime.node import disks
+from runtime.stores.store import StoreError
 from runtime.volumes.archives.archive import contents
 from runtime.volumes.backups.dump_execution import DumpCommandRunner, StderrTail
 from runtime.volumes.backups.dump_format import unpack_dump
 from runtime.volumes.backups.dump_restores import inspect_dump
-from runtime.volumes.backups.store import StoreError
+from runtime.volumes.copying.excluded_files import keep_excluded
 from runtime.volumes.data import VolumeData
 from runtime.volumes.disk_errors import translate_disk_errors
 from runtime.volumes.mounting.provider import VolumeProvider
@@ -141,7 +146,7 @@ class VolumeFetcher:
         return ""
 
     async def _download(self, row: Restore, volume: VolumeRestore, copy: VolumeState, tally: FetchProgress) -> None:
-        from runtime.databases.recovery_point_replay import plan_replay, run_replay
+        from runtime.backups.restore.recovery_point_replay import plan_replay, run_replay
 
         repository, point, entry = await self._find_backup_entry(row, volume)
         if entry.dump:

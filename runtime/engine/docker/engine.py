@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from consensus.model.image import ImageFound
 from runtime.container_access import ContainerStats, LogLines
+from runtime.engine import process_trees
 from runtime.engine.base import (
     EXEC_OUTPUT_LIMIT_BYTES,
     ContainerSpec,
@@ -93,7 +94,6 @@ from runtime.engine.errors import (
 from runtime.engine.registry_login import RegistryLogin
 from runtime.engine.system_reserve import NodeReserveLimiter
 from runtime.engine.volume_permissions import DirectoryPermissions
-from runtime.usage_history import process_trees
 
 T = TypeVar("T")
 _PARALLEL_INSPECTS = 8

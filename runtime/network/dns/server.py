@@ -90,7 +90,7 @@ class DnsCounters(Struct):
 
 
 class PacketFilter(Protocol):
-    """This node's nftables rules. Implemented by `runtime.network.nft.driver.NftablesController`."""
+    """This node's nftables rules. Implemented by `runtime.network.nft_driver.NftablesController`."""
 
     @property
     def enforced(self) -> State | None:

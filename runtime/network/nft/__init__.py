@@ -20,6 +20,5 @@ conntrack           reads the kernel's connection tracking entries, and deletes 
 connection_resets   resets TCP connections whose server is down or fenced
 traffic_log         writes connections logged by policies to the daemon's log
 abandoned_replicas  keeps the rules of abandoned replicas until the proxy no longer uses them
-driver              keeps the kernel's tables up to date
 errors              the exception type of this package
 """

@@ -28,11 +28,6 @@ def encode_log_prefix(*words: str) -> str:
     return " ".join(quote(word, safe="") for word in words)[:_MAX_PREFIX_LENGTH]
 
 
-def normalize_ipv4_address(text: str) -> str:
-    """Validate an IPv4 address and return it in dotted decimal form."""
-    return str(ipaddress.IPv4Address(text))
-
-
 def parse_address_range(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
     """Parse an address range into a network whose `str` nft accepts. A range with an IPv6 zone is an error."""
     if "%" in text:

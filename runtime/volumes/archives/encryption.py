@@ -17,8 +17,8 @@ from nacl import pwhash, utils
 from nacl.bindings import crypto_secretstream as stream
 from nacl.exceptions import CryptoError
 
+from runtime.stores.store import StoreError
 from runtime.volumes.archives import key_derivation
-from runtime.volumes.backups.store import StoreError
 
 MAGIC = b"hivemind-sealed-1\n"
 CHUNK_BYTES = 256 * 1024

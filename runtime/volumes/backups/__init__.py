@@ -12,8 +12,4 @@ dump_migration_records stores a dump's migration records next to it
 incremental_store      stores and reads incremental backups; `increment_format` defines their format
 encrypted_chunks       encrypts and decrypts stored data
 naming_and_retention   pure: backup names, and which backups have expired
-store                  the interface of backup stores; `directory_store` and `s3_store` implement it
-retries                the retry policy for a store's transient errors
-location               a directory or an S3 prefix, whose subfolders are stores
-s3_address_pinning     makes botocore connect only to validated addresses
 """

@@ -12,10 +12,10 @@ from contextlib import aclosing
 import structlog
 
 from consensus.model.migration_record import MigrationRecords
+from runtime.stores.store import BackupStore, ObjectMissing, StoreError
 from runtime.volumes.archives.encryption import Key
 from runtime.volumes.archives.migration_comment import MAX_COMMENT_BYTES, decode_records, encode_records
 from runtime.volumes.backups.encrypted_chunks import read_stored, write_stored
-from runtime.volumes.backups.store import BackupStore, ObjectMissing, StoreError
 from runtime.volumes.results import VolumeError
 from runtime.volumes.thread_streams import iterate_in_thread
 

@@ -9,8 +9,8 @@ from typing import IO, cast
 
 import trio
 
+from runtime.stores.store import BackupStore, StoreError
 from runtime.volumes.archives import encryption
-from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.results import ArchiveRefused, BackupStoreFailed
 from runtime.volumes.thread_streams import BlockingChunkReader, iterate_in_thread
 

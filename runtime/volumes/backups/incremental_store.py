@@ -17,6 +17,7 @@ from typing import IO, cast
 import structlog
 import trio
 
+from runtime.stores.store import BackupStore, StoreError
 from runtime.volumes.archives import encryption
 from runtime.volumes.archives.archive import CHUNK_BYTES, ArchiveError
 from runtime.volumes.backups.encrypted_chunks import derive_key_of_backup, read_stored, write_stored
@@ -32,7 +33,6 @@ from runtime.volumes.backups.naming_and_retention import (
     make_data_object_name,
     parse_data_object_name,
 )
-from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.disk_errors import translate_disk_errors
 from runtime.volumes.results import ArchiveRefused, BackupStoreFailed, Compression
 from runtime.volumes.thread_streams import BlockingChunkReader, iterate_in_thread

@@ -14,7 +14,8 @@ from msgspec import Struct
 from consensus.clock_steps import NO_STEPS, ClockJumps
 from consensus.model.backup import MIN_KEPT, Retention
 from consensus.model.namespace import flatten_reference
-from runtime.volumes.results import Compression, StoredBackup
+from runtime.stores.store import StoredBackup
+from runtime.volumes.results import Compression
 
 _STAMP = "%Y%m%dT%H%M%SZ"
 _NAME = re.compile(

@@ -19,11 +19,11 @@ from consensus.model.sizes_and_durations import Duration
 from consensus.replica.background_proposals import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
+from runtime.stores.store import StoreError
 from runtime.supervision.error_boundary import report_error
 from runtime.supervision.workers import KeyedTaskSet, Work
 from runtime.volumes.backups.concurrency_slots import BackupSlots
 from runtime.volumes.backups.dump_execution import StderrTail
-from runtime.volumes.backups.store import StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.results import VolumeError
 

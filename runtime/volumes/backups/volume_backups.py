@@ -21,10 +21,13 @@ from consensus.model.namespace import flatten_reference, strip_namespace
 from consensus.queries.volumes.copy_records import tracks_volume_copies
 from consensus.store.state import State
 from runtime.ssrf_protection import UserUrlGuard
+from runtime.stores.directory_store import DirectoryStore
+from runtime.stores.retries import limit_retries_to_seconds
+from runtime.stores.s3_store import S3Store
+from runtime.stores.store import BackupStore, StoredBackup, StoreError
 from runtime.volumes.archives.archive import ArchiveError, verify_archive_checksum
 from runtime.volumes.backups import dump_migration_records
 from runtime.volumes.backups.concurrency_slots import BackupSlots
-from runtime.volumes.backups.directory_store import DirectoryStore
 from runtime.volumes.backups.dump_execution import DumpCommandRunner, StderrTail
 from runtime.volumes.backups.dump_format import verify_dump_and_get_size
 from runtime.volumes.backups.encrypted_chunks import BackupKeyProvider, read_stored, write_stored
@@ -37,9 +40,6 @@ from runtime.volumes.backups.naming_and_retention import (
     select_expired_backups,
     select_volume_backups,
 )
-from runtime.volumes.backups.retries import limit_retries_to_seconds
-from runtime.volumes.backups.s3_store import S3Store
-from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.data import ArchiveChunks, VolumeData
 from runtime.volumes.results import (
     ArchiveRefused,
@@ -47,7 +47,6 @@ from runtime.volumes.results import (
     BackupMissing,
     BackupStoreFailed,
     DumpFailed,
-    StoredBackup,
     VolumeBusy,
     VolumeError,
 )

@@ -13,7 +13,7 @@ import trio
 from runtime.engine.base import HOLDER_IMAGE, ContainerSpec, Engine, Mount, VolumeState
 from runtime.engine.docker.volume_permissions import is_reachable
 from runtime.engine.errors import ContainerNotFound
-from runtime.volumes.directory_replacement import copy_contents, replace_contents
+from runtime.volumes.copying.directory_replacement import copy_contents, replace_contents
 
 HELPER_MOUNT_PATH = "/volume"
 _REMOVE_TIMEOUT_S = 10.0

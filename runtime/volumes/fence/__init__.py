@@ -9,7 +9,7 @@ plan             pure: decides which volumes a container network needs a lease o
 networks         the steps of a renewal, and the known state of each fence; acts only through `interface`
 lease_renewer    renews the leases, reports to the cluster, and delays container starts
 lease_requests   obtains a renewal from the leader, the mirrors, or an admin's `override`, in that order
-mirror_promises  the mirror's side of a renewal without a leader
+fences           the interface through which the agent uses fencing
 interface        the kernel operations that fencing needs
 kernel           implements them with nftables in the containers' network namespaces; `rules` encodes the rules
 """

@@ -31,7 +31,7 @@ from runtime.engine.errors import EngineError
 from runtime.network.overlay.attachment import NetworkNotReady
 from runtime.supervision.problems import record_problem
 from runtime.supervision.restarts import run_with_restarts
-from runtime.tasks.fences import Fences
+from runtime.volumes.fence.fences import Fences
 from runtime.volumes.fence.interface import FenceError, FencingKernel
 from runtime.volumes.fence.lease_requests import LeaseRequester
 from runtime.volumes.fence.networks import FencedNetworks

@@ -28,7 +28,7 @@ from runtime.registry.maintenance_plan import is_orphaned
 from runtime.registry.manifests import OCI_MANIFEST, parse_manifest
 from runtime.trees import remove_tree
 from runtime.volumes.archives.archive import CHUNK_BYTES, read_archive, write_archive
-from runtime.volumes.directory_replacement import replace_contents
+from runtime.volumes.copying.directory_replacement import replace_contents
 from runtime.volumes.disk_errors import translate_disk_errors
 from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere, VolumeStorageFull
 from runtime.volumes.sync.folder_plan import SyncReport

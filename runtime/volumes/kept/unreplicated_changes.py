@@ -10,38 +10,16 @@ import os
 import stat
 from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
-from typing import Literal
-
-from msgspec import Struct
 
 from runtime.volumes.archives.xattrs import attributes
 from runtime.volumes.kept.shared_extents import share_all_blocks
+from runtime.volumes.results import ChangeKind, UnreplicatedChange
 
-ChangeKind = Literal["missing", "modified", "deleted"]
 _CHUNK_BYTES = 1 << 20
 _DATABASE_MARKS = frozenset({"PG_VERSION", "ibdata1", "aria_log_control", "WiredTiger", "CURRENT", "write.lock"})
 """Files that identify the data directories of PostgreSQL, MySQL, MariaDB, MongoDB, LevelDB, RocksDB and Lucene."""
 _STATE_SUFFIXES = ("-wal", "-shm", "-journal", ".wal", ".aof", ".rdb", ".lock", ".pid")
 """Suffixes of journals and locks. A stale journal corrupts its database, and a stale lock blocks its program."""
-
-
-class UnreplicatedChange(Struct, frozen=True):
-    """A change to a file, link or empty directory that was not replicated before a failover.
-
-    Attributes:
-        path: relative to the volume's root. Names need not be UTF-8.
-        is_internal: whether the file belongs to a database or is a lock, and so must not be recovered on its own.
-    """
-
-    path: bytes
-    kind: ChangeKind
-    size: int
-    modified_s: float
-    is_internal: bool = False
-
-    @property
-    def is_recoverable(self) -> bool:
-        return self.kind == "missing" and not self.is_internal
 
 
 def list_changes(

@@ -50,11 +50,18 @@ from runtime.volumes.gateway import (
     UnreplicatedFileSelection,
 )
 from runtime.volumes.kept.missing_file_merge import add_missing, fingerprint_paths
-from runtime.volumes.kept.unreplicated_changes import UnreplicatedChange, list_changes, list_files_changed_since
+from runtime.volumes.kept.unreplicated_changes import list_changes, list_files_changed_since
 from runtime.volumes.mirrors.store import MirrorStore
 from runtime.volumes.mounting.usage_tracker import ALIVE
 from runtime.volumes.pool.pool import PoolUnavailable, remove_tree
-from runtime.volumes.results import ArchiveRefused, PathMissing, VolumeBusy, VolumeError, VolumeNotHere
+from runtime.volumes.results import (
+    ArchiveRefused,
+    PathMissing,
+    UnreplicatedChange,
+    VolumeBusy,
+    VolumeError,
+    VolumeNotHere,
+)
 from runtime.volumes.thread_streams import BlockingChunkReader
 
 log = structlog.get_logger()

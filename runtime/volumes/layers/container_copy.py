@@ -17,8 +17,8 @@ from consensus.model.database_data_paths import is_within
 from runtime.engine.base import HOLDER_IMAGE, Engine, VolumeState
 from runtime.engine.docker.volume_permissions import is_reachable
 from runtime.volumes.archives.archive import translate_archive_errors, unpack_tar, walk_archive
+from runtime.volumes.copying.directory_replacement import replace_contents
 from runtime.volumes.copying.engine_volume_copy import HELPER_MOUNT_PATH, open_helper_container
-from runtime.volumes.directory_replacement import replace_contents
 from runtime.volumes.disk_errors import translate_disk_errors
 from runtime.volumes.thread_streams import BlockingChunkReader, produce_in_thread
 

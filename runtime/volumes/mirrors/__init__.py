@@ -14,7 +14,7 @@ On a group's writer:
 writer                runs the group's links and its handover
 snapshot_rounds       takes the group's snapshots, and deletes those that no mirror needs
 lineage               pure: snapshot names that reveal if the writer's disk was rolled back
-consistent_snapshots  takes consistent snapshots of several volumes; `freezer` pauses containers if that keeps failing
+consistent_snapshots  takes consistent snapshots of several volumes, and freezes containers if that keeps failing
 sender                the link that sends rounds to one mirror
 handover              the writer's steps in a planned move
 
@@ -29,6 +29,7 @@ On a mirror:
 
 receiver        receives rounds
 promotion       reports the received rounds, and turns them into live volumes
+promises        promises not to be promoted, so that a writer can renew its lease without a leader
 lag_clock       measures the age of a round by the mirror's own clocks
 image_prefetch  pre-pulls the images of the group's apps
 cleaner         removes snapshots on request, and retains those that the cluster has no record of

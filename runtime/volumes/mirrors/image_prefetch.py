@@ -11,9 +11,9 @@ from consensus.model.volume_group import VolumeGroup
 from consensus.queries.volumes.volume_groups import list_group_tasks
 from consensus.store.state import State
 from runtime.engine.errors import EngineError
+from runtime.images.image_pulls import ImagePuller, ImageRequest, list_image_requests
 from runtime.peers.rpc import NOTHING, Service
 from runtime.supervision.problems import end_problem, record_problem
-from runtime.tasks.image_pulls import ImagePuller, ImageRequest, list_image_requests
 from runtime.volumes.gateway import VOLUME_ERRORS
 from runtime.volumes.results import VolumeError
 

@@ -15,17 +15,17 @@ from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.engine.base import Engine
+from runtime.images.image_pulls import ImagePuller
 from runtime.peers.rpc import NodeRpc
 from runtime.supervision.problems import record_problem
 from runtime.supervision.workers import KeyedTaskSet, Work
-from runtime.tasks.image_pulls import ImagePuller
 from runtime.volumes.copy_reconciler import VolumeCopyReconciler
-from runtime.volumes.fence.mirror_promises import MirrorPromises
 from runtime.volumes.mirrors.cleaner import MirrorCleaner, list_discarded_volume_keys, list_used_keys
 from runtime.volumes.mirrors.image_prefetch import PULL_IMAGES, MirrorImagePrefetcher
 from runtime.volumes.mirrors.in_sync import InSyncDeps
 from runtime.volumes.mirrors.lag_clock import measure_stamp_age_s, read_stamp
 from runtime.volumes.mirrors.pool_health import PoolHealth
+from runtime.volumes.mirrors.promises import MirrorPromises
 from runtime.volumes.mirrors.promotion import ApplyLaterWrites, MirrorPromoter
 from runtime.volumes.mirrors.receiver import ReplicationReceiver
 from runtime.volumes.mirrors.sender import ReplicationLink

@@ -16,6 +16,7 @@ import trio
 from msgspec import Struct
 
 from consensus import clock
+from runtime.volumes.freezer import freeze
 from runtime.volumes.mirrors import lineage
 from runtime.volumes.mirrors.consistent_snapshots import (
     Snapshot,
@@ -23,7 +24,6 @@ from runtime.volumes.mirrors.consistent_snapshots import (
     is_unchanged_since_snapshot,
     try_consistent_snapshots,
 )
-from runtime.volumes.mirrors.freezer import freeze
 from runtime.volumes.mirrors.lag_clock import Stamp
 from runtime.volumes.mirrors.store import MirrorStore, StoredRound
 

@@ -24,7 +24,7 @@ import msgspec
 import trio
 from msgspec import Meta, Struct
 
-from runtime.network.bulk_transfer import SocketWait, Steps, run_transfer_in_threads, with_idle_timeout
+from runtime.bulk_transfer import SocketWait, Steps, run_transfer_in_threads, with_idle_timeout
 from runtime.peers.channel import PeerStream
 from runtime.peers.framing import MAX_FRAME_BYTES, FrameError, send_frame
 from runtime.volumes.mirrors.lag_clock import Stamp

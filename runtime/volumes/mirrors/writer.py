@@ -26,7 +26,7 @@ from runtime.engine.errors import EngineError
 from runtime.peers.rpc import NodeRpc
 from runtime.supervision.workers import KeyedTaskSet, Work
 from runtime.volumes.copy_reconciler import VolumeCopyReconciler
-from runtime.volumes.mirrors.freezer import find_freezer_files
+from runtime.volumes.freezer import find_freezer_files
 from runtime.volumes.mirrors.handover import HandoverRunner
 from runtime.volumes.mirrors.sender import ReplicationLink
 from runtime.volumes.mirrors.snapshot_rounds import SnapshotRounds

@@ -43,7 +43,7 @@ from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import ContainerNotFound, EngineError, InvalidSpec
 from runtime.ssrf_protection import UserUrlGuard
 from runtime.supervision.problems import end_problem, record_problem
-from runtime.volumes.directory_replacement import is_interrupted, undo_interrupted_overwrite
+from runtime.volumes.copying.directory_replacement import is_interrupted, undo_interrupted_overwrite
 from runtime.volumes.inventory import (
     CREATED_LABEL,
     IDENTIFIED_LABEL,

@@ -22,14 +22,14 @@ from msgspec import Struct
 from consensus.model.mount_source import Place, SourceOrigin, find_relative_path
 from consensus.queries.volumes.folder_shares import SharedFolder, list_paths_written_in_place
 from consensus.store.state import State
-from runtime.backups.host_paths.content_swap import WorkDirectory, open_work_directory, require_disk_space
-from runtime.backups.host_paths.safe_access import HostPathAccess, ResolvedHostPath, translate_path_errors
 from runtime.file_identity import read_file_identity
 from runtime.peers.rpc import NodeRpc, Service
 from runtime.trees import remove_tree
 from runtime.volumes.archives.archive import read_archive
 from runtime.volumes.disk_errors import translate_disk_errors
 from runtime.volumes.gateway import BACKUP, SYNC_BASE, VOLUME_ERRORS, BackupRequest
+from runtime.volumes.host_paths.content_swap import WorkDirectory, open_work_directory, require_disk_space
+from runtime.volumes.host_paths.safe_access import HostPathAccess, ResolvedHostPath, translate_path_errors
 from runtime.volumes.pool import btrfs
 from runtime.volumes.results import VolumeError
 from runtime.volumes.sync.folder_plan import Entry

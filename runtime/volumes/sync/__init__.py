@@ -1,7 +1,6 @@
 """Synchronisation of a client's folder into a volume.
 
 folder_entries.py      builds the `Entry` that describes a file when a client's folder is synced to a volume
-folder_guard.py        protects a volume that is in use during a sync, and while a sync is undone
 folder_plan.py         plans the sync of a client's folder to the volume that was created from it
 database_sync_plan.py  plans how a folder sync treats each edited store, such as a database, as a single unit
 database_detection.py  detects stores: groups of files that are valid only together, such as a database and its WAL

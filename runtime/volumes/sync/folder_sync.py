@@ -32,7 +32,7 @@ from runtime.volumes.archives.archive import (
     translate_archive_errors,
     unpack_tar,
 )
-from runtime.volumes.directory_replacement import open_sibling_staging_dir
+from runtime.volumes.copying.directory_replacement import open_sibling_staging_dir
 from runtime.volumes.file_access import open_regular_file
 from runtime.volumes.results import PathMissing, PathRefused, VolumeBusy, VolumeContents
 from runtime.volumes.sync.database_detection import HEAD_BYTES, Store

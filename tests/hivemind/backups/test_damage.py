@@ -27,10 +27,10 @@ from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobReader
 from runtime.backups.repository.key_file import KEY_FILE
 from runtime.backups.repository.repository import Repository
 from runtime.registry.digests import compute_digest
+from runtime.stores.store import StoreError
 from runtime.volumes.archives import encryption
 from runtime.volumes.backups import increment_format
 from runtime.volumes.backups.dump_format import DumpPacker
-from runtime.volumes.backups.store import StoreError
 from tests.hivemind.recovery.test_stack_export import SHOP
 from tests.support.damage import DAMAGES, damage_object, emulate_bad_sectors
 from tests.support.repositories import PASSPHRASE, make_repository

@@ -30,12 +30,12 @@ from runtime.backups.completeness.check import Scope, check_repository
 from runtime.backups.repository.encrypted_store import EncryptedStore
 from runtime.backups.repository.inventories import INVENTORIES, KEPT, InventoryStore
 from runtime.backups.repository.repository import Repository
-from runtime.databases.recovery_point_replay import plan_replay
-from runtime.databases.repository_archive import RepositoryArchive
+from runtime.backups.repository_archive import RepositoryArchive
+from runtime.backups.restore.recovery_point_replay import plan_replay
 from runtime.databases.wal_catalog import BaseBackupEntry, BaseFacts, Chunk
+from runtime.stores.location import DirectoryLocation
+from runtime.stores.store import StoreError
 from runtime.volumes.archives import encryption
-from runtime.volumes.backups.location import DirectoryLocation
-from runtime.volumes.backups.store import StoreError
 from tests.sim.cluster.test_disaster_recovery import Site
 from tests.support.restic import run_restic
 from tests.support.simulated.cluster import SimulatedCluster

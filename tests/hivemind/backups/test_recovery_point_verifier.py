@@ -22,7 +22,7 @@ from runtime.backups.repository import image_blobs
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.object_names import make_base_backup_name, make_wal_owner_prefix
 from runtime.backups.repository.repository import Repository
-from runtime.databases.repository_archive import RepositoryArchive
+from runtime.backups.repository_archive import RepositoryArchive
 from runtime.databases.wal_catalog import BaseBackupEntry, BaseFacts, Chunk, History
 from runtime.engine.errors import EngineError
 from runtime.volumes.archives import encryption

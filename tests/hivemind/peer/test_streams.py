@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from hivemind.peer import PeerConfig, PeerRefusal, PeerStream, PeerUnreachable
-from runtime.network.bulk_transfer import Steps, run_transfer_in_threads
+from runtime.bulk_transfer import Steps, run_transfer_in_threads
 from tests.support.send_queues import wait_until_blocked
 
 

@@ -25,7 +25,7 @@ from hivemind.recovery.cluster_restore_plan import _plan_volumes
 from hivemind.recovery.export.stacks import StackRecoveryPoint
 from runtime.backups.repository.object_names import IMAGES, make_blob_name, make_wal_owner_prefix
 from runtime.backups.repository.repository import Repository
-from runtime.databases.recovery_point_replay import plan_replay
+from runtime.backups.restore.recovery_point_replay import plan_replay
 from runtime.databases.wal_catalog import BaseBackupEntry, BaseFacts, Chunk, History
 from runtime.volumes.archives import encryption
 from runtime.volumes.archives.archive import write_archive

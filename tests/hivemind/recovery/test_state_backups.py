@@ -11,7 +11,7 @@ from hivemind.credentials.sealing import MemberKeys
 from hivemind.recovery.lost_images import LostImageReloader
 from hivemind.recovery.state_backups import StateBackupUploader
 from runtime.backups.repository.image_blobs import ImageBlobReader
-from runtime.volumes.backups.store import StoreError
+from runtime.stores.store import StoreError
 from tests.runtime.registry.registries import Registries
 from tests.support.repositories import back_up, make_repository
 

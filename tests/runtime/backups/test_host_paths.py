@@ -12,9 +12,9 @@ import pytest
 
 from consensus.model.backup_selection import make_exclusion_filter
 from consensus.store.state import State
-from runtime.backups.host_paths.content_swap import open_work_directory
-from runtime.backups.host_paths.safe_access import HostPathAccess, ResolvedHostPath
-from runtime.backups.restore.excluded_files import keep_excluded
+from runtime.volumes.copying.excluded_files import keep_excluded
+from runtime.volumes.host_paths.content_swap import open_work_directory
+from runtime.volumes.host_paths.safe_access import HostPathAccess, ResolvedHostPath
 from runtime.volumes.results import VolumeError
 
 OLD, NEW = {"a": "old", "b/c": "old", "cache/d": "old"}, {"a": "new", "e/f": "new"}
@@ -129,7 +129,7 @@ def test_an_interrupted_exchange_is_resumed_or_undone(tmp_path, monkeypatch, err
 
 def test_a_mount_point_keeps_its_work_directory_inside(tmp_path, monkeypatch):
     path = write(tmp_path / "media", OLD)
-    monkeypatch.setattr("runtime.backups.host_paths.content_swap._list_mount_points", lambda: mounts)
+    monkeypatch.setattr("runtime.volumes.host_paths.content_swap._list_mount_points", lambda: mounts)
     mounts = ["/", str(path)]
     with open_work_directory(ResolvedHostPath(tmp_path, str(path), {}), is_file=False) as work:
         write(work.path / "new-1", NEW)

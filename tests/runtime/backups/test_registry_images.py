@@ -5,7 +5,7 @@ import pytest
 from runtime.backups.registry_images import download_image_blobs, prune_image_blobs, upload_image_blobs
 from runtime.backups.repository.image_blobs import ImageBlobReader
 from runtime.registry.digests import compute_digest
-from runtime.volumes.backups.store import StoreError
+from runtime.stores.store import StoreError
 from tests.runtime.registry.registries import Registries
 from tests.support.repositories import make_repository
 

@@ -17,9 +17,9 @@ from runtime.engine.docker_api import Docker
 from runtime.engine.errors import EngineBusy, EngineError, EngineUnavailable, ImageNotFound
 from runtime.engine.image_build import BuildRequest
 from runtime.engine.registry_login import NoLogins
+from runtime.images.image_pulls import ImagePuller, ImageRequest, PullSource
+from runtime.images.temporary_image_tags import TemporaryImageTags
 from runtime.node.conditions import NodeConditions
-from runtime.tasks.image_pulls import ImagePuller, ImageRequest, PullSource
-from runtime.tasks.temporary_image_tags import TemporaryImageTags
 from tests.runtime.builds.test_node_builder import _KEEPER, _LIMITS, _context, _make_content
 from tests.support.images import BUSYBOX_IMAGE
 

@@ -21,9 +21,9 @@ from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker_api import Docker
 from runtime.engine.image_build import BuildEvent, BuildRequest
 from runtime.engine.registry_login import NoLogins
+from runtime.images.temporary_image_tags import TemporaryImageTags
 from runtime.node.conditions import NodeConditions
 from runtime.registry.blob_store import BlobStore
-from runtime.tasks.temporary_image_tags import TemporaryImageTags
 from tests.support.images import BUSYBOX_IMAGE
 
 pytestmark = pytest.mark.docker

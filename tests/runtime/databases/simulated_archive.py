@@ -5,8 +5,7 @@ from types import SimpleNamespace
 
 import trio
 
-from runtime.volumes.backups.store import StoreError
-from runtime.volumes.results import StoredBackup
+from runtime.stores.store import StoredBackup, StoreError
 from tests.runtime.databases.test_wal_archiver import OWNER, FakeServer
 
 LATENCY_S = 0.1

@@ -4,7 +4,7 @@ import pytest
 
 from runtime.databases import wal_archive as archive_module
 from runtime.databases.archive_verification import verify_archive
-from runtime.volumes.backups.store import StoreError
+from runtime.stores.store import StoreError
 from runtime.volumes.results import ArchiveRefused
 from tests.runtime.databases.test_wal_archiver import LINE, SEGMENT, SYSTEM, Scene, open_archive
 

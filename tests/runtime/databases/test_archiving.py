@@ -10,8 +10,8 @@ from consensus import commands
 from consensus.model.alert import AlertKind
 from consensus.model.backup import BackupSpec, S3Target
 from consensus.model.database import DataFacts
+from runtime.backups.repository_archive import open_archive
 from runtime.databases.archiving import MAX_ARCHIVE_LAG_S, ArchiverManager
-from runtime.databases.repository_archive import open_archive
 from runtime.volumes.backups.naming_and_retention import make_backup_name
 from tests.api.copied_volumes import CopyWorld, mount
 from tests.runtime.databases.simulated_archive import Bucket, SlowStore, TimedServer, make_backups, run_threads_inline

@@ -13,8 +13,8 @@ from consensus.model.database import ARCHIVE_PERIOD_S
 from runtime.databases.wal_archive import WalArchive
 from runtime.databases.wal_archiver import ArchiverDeps, WalArchiver
 from runtime.databases.wal_catalog import BaseBackupEntry, BaseFacts, Chunk, History
+from runtime.stores.s3_store import S3Store
 from runtime.volumes.backups.naming_and_retention import make_backup_name
-from runtime.volumes.backups.s3_store import S3Store
 from tests.runtime.databases.simulated_archive import (
     LATENCY_S,
     Bucket,

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 from api.deploy_engine.model.database_specs import make_database_app_spec
 from consensus.model.mounts import VolumeMount
 from runtime.databases import config_files, failover_wal, wal_positions
-from runtime.databases.major_version_check import check_major_version, map_container_path_to_volume
 from runtime.databases.major_version_conversion import choose_data_mount_layout
 from runtime.databases.wal_positions import Timeline
 from runtime.engine.errors import InvalidSpec
+from runtime.tasks.major_version_check import check_major_version, map_container_path_to_volume
 from runtime.volumes.results import DatabaseFailed, VolumeError
 from runtime.volumes.sizes import measure
 from tests.consensus.making import spec

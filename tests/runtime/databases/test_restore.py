@@ -13,13 +13,13 @@ from consensus.model.backup import BackupSpec, DirectoryTarget
 from consensus.model.backup_policy import BackupCheck, CheckReport, StackBackup
 from consensus.model.database import DataFacts
 from consensus.model.volume_copies import make_unique_engine_name
+from runtime.backups.repository_archive import open_archive
 from runtime.databases.peer_calls import RestoreRequest
-from runtime.databases.repository_archive import open_archive
 from runtime.databases.restore import Restorer
 from runtime.databases.wal_archive import WalArchive
 from runtime.databases.wal_catalog import BaseBackupEntry, BaseFacts, Chunk
+from runtime.stores.directory_store import DirectoryStore
 from runtime.volumes.archives import encryption
-from runtime.volumes.backups.directory_store import DirectoryStore
 from runtime.volumes.backups.naming_and_retention import make_backup_name
 from runtime.volumes.results import ArchiveRefused, VolumeError
 from tests.api.copied_volumes import CopyWorld, mount

@@ -13,9 +13,9 @@ from runtime.databases.wal_archive import MAX_CHUNK_BYTES, WalArchive
 from runtime.databases.wal_archiver import ArchiverDeps, WalArchiver
 from runtime.databases.wal_catalog import BaseFacts, Chunk, parse_entry
 from runtime.databases.wal_positions import Timeline, floor_to_segment, parse_segment_start
-from runtime.volumes.backups.directory_store import DirectoryStore
+from runtime.stores.directory_store import DirectoryStore
+from runtime.stores.store import StoreError
 from runtime.volumes.backups.naming_and_retention import make_backup_name
-from runtime.volumes.backups.store import StoreError
 
 SEGMENT = 1024
 OWNER, LINE, SYSTEM = "abcdef", "0123456789", "7300000000000000001"

@@ -21,13 +21,14 @@ import trio
 from msgspec.structs import replace
 
 from consensus.model.alert import AlertKind
-from runtime.databases.config_files import MARKER_DIRECTORY, ROLE
+from runtime.databases.config_files import ROLE
 from runtime.databases.peer_calls import RECEIVE
 from runtime.databases.server import STREAM_SLOTS
 from runtime.databases.supervisor import ServerSupervisor, SupervisorDeps
 from runtime.databases.sync_replication import make_standby_name
 from runtime.engine.base import ContainerState
 from runtime.engine.errors import EngineUnavailable
+from runtime.tasks.container_spec import MARKER_DIRECTORY
 from runtime.volumes.results import VolumeError
 from tests.consensus.apply.test_database_reports import OLD_PATH, make_site
 from tests.consensus.making import running

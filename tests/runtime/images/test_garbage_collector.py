@@ -20,9 +20,9 @@ from runtime.engine.base import ImageLayer, ImageRef, PullPolicy, StoredImage
 from runtime.engine.errors import ImageNotFound, ImagePullFailed
 from runtime.engine.registry_login import NoLogins, RegistryLogin
 from runtime.images.garbage_collector import MIN_AGE_S, RECHECK_S, ImageCleaner, compute_bytes_to_free
+from runtime.images.image_pulls import ImagePuller, ImageRequest
 from runtime.node.disks import DiskSpace
 from runtime.registry.repository_paths import to_engine_name
-from runtime.tasks.image_pulls import ImagePuller, ImageRequest
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import NODE, LocalCluster
 

@@ -19,7 +19,7 @@ from consensus.model.floating_address import FloatingAddress
 from consensus.model.published_port import PublishedPort
 from consensus.model.service import GivenEndpoint, ServicePort, Strategy
 from runtime import ssrf_protection
-from runtime.addresses.listeners import list_unbound_addresses
+from runtime.network.floating_listeners import list_unbound_addresses
 from runtime.network.frontends import VirtualAddressPort, first_port
 from runtime.network.host_ports import list_listening_ports
 from runtime.network.nft.load_balancing import kernel_can_balance
@@ -119,7 +119,7 @@ async def test_ipv4_works_while_a_program_has_the_port_for_ipv6(nursery, first: 
 async def test_a_port_for_ipv4_stays_closed_at_floating_addresses_of_ipv6(nursery, monkeypatch, protocol: str) -> None:
     """The daemon listens at one address. The sockets bind freely, so no address is put on an interface."""
     four, six = "198.51.100.50", "2001:db8::50"
-    monkeypatch.setattr("runtime.addresses.listeners.list_unbound_addresses", _as_if_on_a_lan)
+    monkeypatch.setattr("runtime.network.floating_listeners.list_unbound_addresses", _as_if_on_a_lan)
     net = Net(nursery)
     net.addresses = {"n1": "127.0.0.1"}
     await net.start()

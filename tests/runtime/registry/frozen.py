@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from runtime.network.bulk_transfer import SocketWait, Steps
+from runtime.bulk_transfer import SocketWait, Steps
 
 
 class _Stream:

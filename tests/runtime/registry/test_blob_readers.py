@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import trio
 
-from runtime.network.bulk_transfer import Bytes, SocketWait, Steps
+from runtime.bulk_transfer import Bytes, SocketWait, Steps
 from runtime.registry import blob_readers
 from runtime.registry.blob_readers import READ_SERVICE, SIZE_BYTES, BlobUnavailable, RemoteBlob
 from tests.runtime.peer_net import PeerNet

@@ -5,8 +5,8 @@ import tarfile
 
 import pytest
 
+from runtime.container_access import ImageNotScanned
 from runtime.scanning.archive_check import require_all_layers
-from runtime.scanning.messages import ImageNotScanned
 
 
 def write_archive(path, *layers):

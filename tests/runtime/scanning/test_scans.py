@@ -20,20 +20,21 @@ from msgspec.structs import replace
 from consensus.commands import DeployApp
 from consensus.model.app_spec import AppSpec
 from consensus.model.image_scan import Severity
+from runtime.container_access import ImageNotScanned, ScannerMissing
 from runtime.engine.base import ImageRef
 from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker_api import Docker
 from runtime.engine.errors import ImageNotFound
 from runtime.engine.registry_login import RegistryLogin
+from runtime.images.image_pulls import ImagePuller, ImageRequest, PullSource
 from runtime.scanning import node_scanner as scanning
-from runtime.scanning.messages import ImageNotScanned, ScannerMissing, ScanReport, ScanRequest
+from runtime.scanning.messages import ScanReport, ScanRequest
 from runtime.scanning.node_scanner import NodeImageScanner
 from runtime.scanning.package_list_cache import PackageListCache
 from runtime.scanning.running_images import RunningImageScanner
 from runtime.scanning.trivy import MEMORY_LIMIT_KB, Trivy
 from runtime.scanning.trivy_cache_dir import JAVA, VULNERABILITIES, create_temp_cache_dir
 from runtime.scanning.trivy_databases import OFF, JavaDatabase, VulnerabilityDatabase
-from runtime.tasks.image_pulls import ImagePuller, ImageRequest, PullSource
 from tests.runtime.local_cluster import NODE, LocalCluster
 from tests.support import java_images
 from tests.support.debian_images import ADVISORIES, FIXED, VULNERABLE, debian_archive

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from runtime.scanning.messages import ScannerMissing
+from runtime.container_access import ScannerMissing
 from runtime.scanning.trivy import Trivy
 from runtime.scanning.trivy_databases import OFF, RETRY_S, JavaDatabase, VulnerabilityDatabase, derive_java_repository
 from tests.support.debian_images import ADVISORIES

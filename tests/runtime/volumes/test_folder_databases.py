@@ -17,9 +17,10 @@ from runtime import labels
 from runtime.engine.base import ContainerState
 from runtime.volumes.pool import btrfs
 from runtime.volumes.results import VolumeBusy, VolumeStorageFull
-from runtime.volumes.sync import folder_guard, folder_sync, folder_undo
+from runtime.volumes.sync import folder_sync, folder_undo
 from runtime.volumes.sync.folder_plan import ROOT
 from runtime.volumes.sync.last_sync_record import write_sync_record
+from runtime.volumes.undo import folder_guard
 from tests.runtime.volumes.hosts import World
 from tests.runtime.volumes.sync.test_folder_sync import Pair, read, write
 

@@ -19,7 +19,7 @@ import pytest
 from consensus.log.feature_levels import LEVEL
 from runtime.engine.errors import EngineError, InvalidSpec
 from runtime.ssrf_protection import UserUrlGuard
-from runtime.volumes.backups import s3_store
+from runtime.stores import s3_store
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.results import BackupStoreFailed

@@ -12,7 +12,7 @@ from consensus.model.volume import Volume
 from consensus.model.volume_copies import DumpLoad
 from consensus.queries.backups.undo_copies import MAX_UNDO_COPIES, find_undo_copy
 from hivemind.orchestrator.stacks import undo_copy_expiry as expiry
-from runtime.volumes.copying import undo_copies
+from runtime.volumes.undo import undo_copies
 from tests.runtime.volumes.hosts import World, pieces_of
 from tests.runtime.volumes.sync.test_folder_sync import read, write
 

@@ -10,7 +10,7 @@ import pytest
 
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.restic.blobs import BlobStore
-from runtime.volumes.backups.retries import StoreUnavailable
+from runtime.stores.retries import StoreUnavailable
 from tests.sim.cluster import test_clones
 from tests.sim.cluster.test_append_only_backups import run_offline
 from tests.sim.cluster.test_backup_status import DAMAGED, ORPHANED, Shop

@@ -14,7 +14,7 @@ import trio
 from hivemind.backups import backup_scheduler, repository_checker
 from hivemind.backups.repository_checker import POLL_S
 from runtime.backups.repository.repository import Repository
-from runtime.volumes.backups.retries import StoreUnavailable
+from runtime.stores.retries import StoreUnavailable
 from tests.sim.cluster.test_append_only_backups import run_offline
 from tests.sim.cluster.test_backup_policy import SQLITE, Owner
 from tests.support.leaders import leader, wait_all_voting

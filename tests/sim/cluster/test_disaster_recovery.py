@@ -20,9 +20,9 @@ from hivemind.recovery import state_backups
 from hivemind.terminal.notes_and_exit_codes import ExitCode
 from runtime.backups.clusters import incarnations
 from runtime.backups.repository.repository import Repository
-from runtime.databases.repository_archive import RepositoryArchive
+from runtime.backups.repository_archive import RepositoryArchive
 from runtime.databases.wal_catalog import Chunk
-from runtime.volumes.backups.location import DirectoryLocation
+from runtime.stores.location import DirectoryLocation
 from tests.sim.cluster.test_append_only_backups import run_offline
 from tests.support.simulated.cluster import SimulatedCluster, current_node
 from tests.support.waiting import wait_until

@@ -12,9 +12,9 @@ import trio
 import yaml
 
 from hivemind.recovery import state_backups
-from runtime.backups.host_paths.content_swap import WorkDirectory
-from runtime.backups.host_paths.restores import HostPathRestorer
+from runtime.backups.restore.host_path_restores import HostPathRestorer
 from runtime.backups.restore.volume_fetch import VolumeFetcher
+from runtime.volumes.host_paths.content_swap import WorkDirectory
 from tests.sim.cluster.test_backup_policy import Owner
 from tests.sim.cluster.test_disaster_recovery import Site
 from tests.support.leaders import wait_all_voting

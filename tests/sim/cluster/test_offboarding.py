@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from unittest.mock import AsyncMock
 
-from runtime.volumes.backups.s3_store import S3Store
+from runtime.stores.s3_store import S3Store
 from tests.support.cli import command_line
 
 

@@ -22,8 +22,8 @@ from runtime.backups.repository.restic import directory_writer, snapshot_reader
 from runtime.backups.restore import volume_fetch
 from runtime.node import disks
 from runtime.node.disks import DiskSpace
+from runtime.stores.directory_store import DirectoryStore
 from runtime.supervision import problems
-from runtime.volumes.backups.directory_store import DirectoryStore
 from tests.sim.cluster.test_backup_policy import Owner
 from tests.support.leaders import wait_all_voting
 from tests.support.waiting import wait_until

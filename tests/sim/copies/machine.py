@@ -29,10 +29,10 @@ from runtime.network.overlay.attachment import NetworkNotReady
 from runtime.volumes.fence.interface import EnforcedFence, FenceError, LeaseTimer
 from runtime.volumes.fence.lease_renewer import FenceController
 from runtime.volumes.fence.lease_requests import LeaseRequester
-from runtime.volumes.fence.mirror_promises import MirrorPromises
 from runtime.volumes.mirrors.handover import HandoverRunner
 from runtime.volumes.mirrors.image_prefetch import PULL_IMAGES
 from runtime.volumes.mirrors.in_sync import InSyncDeps
+from runtime.volumes.mirrors.promises import MirrorPromises
 from runtime.volumes.mirrors.sender import DeliveredRound
 from runtime.volumes.mirrors.services import LEASE, PROMISE, VERIFY_REPLICAS, MirrorStatus
 from runtime.volumes.mirrors.write_confirmation import WriteConfirmationServer

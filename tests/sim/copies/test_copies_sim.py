@@ -35,8 +35,8 @@ from hivemind.orchestrator.nodes import rescheduling
 from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
 from hivemind.orchestrator.volumes import writer_leases
-from runtime.volumes.fence.mirror_promises import MirrorPromises
 from runtime.volumes.fence.networks import FencedNetworks
+from runtime.volumes.mirrors.promises import MirrorPromises
 from tests.consensus.making import Feed, spec
 from tests.sim.copies.machine import RESTART_LEASE_S, Machine, Row, run_inline
 from tests.sim.copies.network import WALL_START_S, LeaderProposer, Member, Network

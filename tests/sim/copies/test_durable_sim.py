@@ -26,9 +26,9 @@ from consensus.model.http_route import HttpRoute
 from consensus.model.volume_settings import VolumeSettings
 from consensus.queries.volumes.volume_groups import find_replication_policy
 from hivemind.orchestrator.volumes import failover
-from runtime.volumes.fence.mirror_promises import MirrorPromises
 from runtime.volumes.mirrors.barrier import NotConfirmed, ReplicationBarrier
 from runtime.volumes.mirrors.in_sync import InSyncMirrors
+from runtime.volumes.mirrors.promises import MirrorPromises
 from tests.sim.copies.machine import Machine, Row
 from tests.sim.copies.test_copies_sim import LOSSES, WRITE_EVERY_S, World, simulate
 

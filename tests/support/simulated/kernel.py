@@ -23,11 +23,12 @@ from hivemind.reboots import machine_rebooter
 from runtime.engine.base import ContainerState, ContainerUsage
 from runtime.network import occupied_port_reporter
 from runtime.node import disks
+from runtime.stores.directory_store import DirectoryStore
+from runtime.stores.store import StoreError
 from runtime.usage_history import sampler
-from runtime.volumes.backups.directory_store import DirectoryStore
-from runtime.volumes.backups.store import StoreError
+from runtime.volumes import freezer
 from runtime.volumes.fence.interface import FenceError
-from runtime.volumes.mirrors import freezer, lag_clock
+from runtime.volumes.mirrors import lag_clock
 from tests.support.simulated.btrfs import SimulatedBtrfs
 from tests.support.simulated.engine import SimulatedEngine
 from tests.support.simulated.fence import SimulatedFence

@@ -24,7 +24,7 @@ import trio
 from greenlet import getcurrent, greenlet
 
 from hivemind.client._sync import transport
-from runtime.network import bulk_transfer
+from runtime import bulk_transfer
 from tests.support.simulated.host import current_host
 from tests.support.simulated.loop import SimulatedLoop
 

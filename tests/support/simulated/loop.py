@@ -43,7 +43,7 @@ _BRIEF_WORKERS = frozenset(
         "runtime.health.listener_check",
         "runtime.health.port_check",
         "runtime.usage_history.sampler",
-        "runtime.volumes.backups.directory_store",
+        "runtime.stores.directory_store",
     }
 )
 """Modules with frequent work that only touches small local files. It runs in the loop, since a thread costs more."""

@@ -160,7 +160,7 @@ def _restore_repository(
     from hivemind.node.host.lockfile import AlreadyRunning
     from hivemind.recovery import cluster_restore_plan, portable_settings, unused_node
     from runtime.backups.repository.repository import Repository
-    from runtime.volumes.backups.store import StoreError
+    from runtime.stores.store import StoreError
 
     if passphrase is None:
         raise click.UsageError("--passphrase-file is required with LOCATION")

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from hivemind.recovery.export.cluster_check import Findings
     from hivemind.recovery.export.exportable_point import ExportablePoint
     from hivemind.recovery.export.unlocking import PassphraseCandidates
-    from runtime.volumes.backups.location import Location
+    from runtime.stores.location import Location
 
 _COLUMNS = {"NAME": "name", "KIND": "kind", "TIME": "time", "BYTES": "bytes", "ENCRYPTED": "encrypted"}
 
@@ -146,7 +146,7 @@ async def _judge_location(
 ) -> bool:
     """Print whether the location's repository is complete, if it has one. Return whether the verification passes."""
     from hivemind.recovery.export.cluster_check import judge_repository
-    from runtime.volumes.backups.store import StoreError
+    from runtime.stores.store import StoreError
 
     try:
         # A name with a slash is a schedule.

@@ -16,7 +16,7 @@ from hivemind.terminal.notes_and_exit_codes import print_note
 
 if TYPE_CHECKING:
     from consensus.model.backup import Target
-    from runtime.volumes.backups.location import Location
+    from runtime.stores.location import Location
 
 F = TypeVar("F", bound=Callable[..., Any])
 S3_SCHEME = "s3://"
@@ -56,7 +56,7 @@ class BackupLocationArgument(NamedTuple):
 
     def open(self) -> Location:
         """Open the location for direct access from this machine."""
-        from runtime.volumes.backups.location import open_location
+        from runtime.stores.location import open_location
 
         return open_location(self.target, self.secret_key)
 

@@ -40,7 +40,7 @@ def prune(
     from hivemind.interruptible import run_interruptible
     from hivemind.recovery.repository_pruning import prune_repository
     from runtime.backups.repository.repository import Repository
-    from runtime.volumes.backups.store import StoreError
+    from runtime.stores.store import StoreError
 
     given = parse_backup_location(location, s3)
     results: list[PruneResult] = []

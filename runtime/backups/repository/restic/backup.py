@@ -22,11 +22,11 @@ from runtime.backups.repository.restic.index import run_index_call_in_thread
 from runtime.backups.repository.restic.packs import NewPack, PackBlobEntry, make_blob_key
 from runtime.backups.repository.restic.store import SNAPSHOTS
 from runtime.backups.repository.restic.trees import DUMP, TreeBuilder, TreeEntry, format_time
+from runtime.stores.retries import Backoff, StoreUnavailable
+from runtime.stores.store import StoreError
 from runtime.volumes.archives.archive import fail_if_directory_replaced
 from runtime.volumes.backups import increment_format
 from runtime.volumes.backups.dump_format import unpack_dump
-from runtime.volumes.backups.retries import Backoff, StoreUnavailable
-from runtime.volumes.backups.store import StoreError
 from runtime.volumes.thread_streams import BlockingChunkReader, rechunk
 from runtime.waiting import open_first_error_nursery, wait_all
 

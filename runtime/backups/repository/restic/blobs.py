@@ -24,7 +24,7 @@ from runtime.backups.repository.restic.packs import (
 )
 from runtime.backups.repository.restic.store import DATA, INDEX, PARALLEL_REQUESTS, ResticStore, run_each_concurrently
 from runtime.backups.repository.restic.trees import TreeEntry, decode_tree
-from runtime.volumes.backups.store import ObjectMissing, StoreError
+from runtime.stores.store import ObjectMissing, StoreError
 
 log = structlog.get_logger()
 

@@ -22,7 +22,7 @@ import trio
 from runtime.backups.repository.restic import index_cache
 from runtime.backups.repository.restic.crypto import OVERHEAD_BYTES
 from runtime.backups.repository.restic.packs import PackBlobList, compute_pack_size, join_data_blob_keys, make_blob_key
-from runtime.volumes.backups.store import StoreError
+from runtime.stores.store import StoreError
 
 T = TypeVar("T")
 _SPOOLED_BYTES = 1 << 20

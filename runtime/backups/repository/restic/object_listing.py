@@ -16,7 +16,7 @@ from runtime.backups.repository.restic.packs import (
     verify_content_id,
 )
 from runtime.backups.repository.restic.store import DATA, INDEX, MARKS, ResticStore, run_each_concurrently
-from runtime.volumes.backups.store import ObjectMissing
+from runtime.stores.store import ObjectMissing
 
 _MAX_HEADER_BYTES = 32 << 20
 

@@ -16,8 +16,8 @@ from runtime.backups.repository.restic.crypto import Corrupt
 from runtime.backups.repository.restic.index import BlobUsage, Pack, run_index_call_in_thread
 from runtime.backups.repository.restic.packs import PACK_BYTES, IndexFile, PackBlobList, make_blob_key
 from runtime.backups.repository.restic.store import DATA, INDEX, MARKS, SNAPSHOTS, run_each_concurrently
-from runtime.volumes.backups.retries import ignore_rejected_write
-from runtime.volumes.backups.store import ObjectMissing, StoreError
+from runtime.stores.retries import ignore_rejected_write
+from runtime.stores.store import ObjectMissing, StoreError
 
 MAX_SMALL_PACKS = 20
 """The number of small packs above which they are merged.

@@ -24,8 +24,8 @@ from runtime.backups.repository.restic.snapshot_reader import (
     stream_entries_with_data,
 )
 from runtime.backups.repository.restic.trees import FORMATS, TreeEntry
+from runtime.stores.store import StoreError
 from runtime.volumes.archives.xattrs import set_attributes
-from runtime.volumes.backups.store import StoreError
 
 _MARKER = ".hivemind-restoring-"
 """The name prefix of the empty file that marks a restore in progress, followed by the tree's id.

@@ -23,10 +23,10 @@ from runtime.backups.repository.restic.index import BlobLocation, Pack, run_inde
 from runtime.backups.repository.restic.packs import MAX_DATA_BYTES, compute_zero_blob_id, make_blob_key
 from runtime.backups.repository.restic.store import DATA, run_each_concurrently
 from runtime.backups.repository.restic.trees import FORMATS, TreeEntry, batch_nodes, unquote_name
+from runtime.stores.store import ObjectMissing, StoreError
 from runtime.volumes.archives import tar_writer
 from runtime.volumes.archives.archive import CHUNK_BYTES
 from runtime.volumes.archives.fast_tar_headers import encode_file_headers
-from runtime.volumes.backups.store import ObjectMissing, StoreError
 from runtime.waiting import open_first_error_nursery
 
 _PACKS_AT_ONCE = 2

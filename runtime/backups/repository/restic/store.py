@@ -28,14 +28,14 @@ from runtime.backups.repository.damage_or_outage import read_and_confirm_damage
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.restic.crypto import Corrupt, Id, Key, PassphraseHash, compute_content_id
 from runtime.backups.repository.restic.snapshot_metadata import list_possible_snapshot_documents, make_snapshot_document
-from runtime.volumes.backups.location import Location
-from runtime.volumes.backups.retries import (
+from runtime.stores.location import Location
+from runtime.stores.retries import (
     ReadFailed,
     StoreUnavailable,
     ignore_rejected_write,
     limit_retries_to_seconds,
 )
-from runtime.volumes.backups.store import ObjectMissing, ObjectUnreadable, StoreError
+from runtime.stores.store import ObjectMissing, ObjectUnreadable, StoreError
 from runtime.waiting import open_first_error_nursery
 
 log = structlog.get_logger()

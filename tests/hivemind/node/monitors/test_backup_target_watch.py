@@ -18,9 +18,8 @@ from hivemind.node.monitors.backup_target_watch import (
     find_other_cluster_write_time,
 )
 from runtime.databases.wal_catalog import Chunk, History
+from runtime.stores.store import StoredBackup, StoreError
 from runtime.volumes.backups.naming_and_retention import make_backup_name
-from runtime.volumes.backups.store import StoreError
-from runtime.volumes.results import StoredBackup
 from tests.consensus.apply.test_volume_backup import feed_with, spec
 
 OWN, OTHER, NOW_S = "aaaaaa", "bbbbbb", 1_800_000_000

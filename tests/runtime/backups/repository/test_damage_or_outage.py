@@ -9,9 +9,9 @@ import pytest
 
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.repository import Repository
-from runtime.volumes.backups import retries, s3_store
-from runtime.volumes.backups.location import S3Location
-from runtime.volumes.backups.retries import StoreUnavailable
+from runtime.stores import retries, s3_store
+from runtime.stores.location import S3Location
+from runtime.stores.retries import StoreUnavailable
 from tests.support.damage import BAD_SECTOR, emulate_bad_sectors
 from tests.support.faulty_s3 import serve_faulty_s3
 from tests.support.repositories import back_up

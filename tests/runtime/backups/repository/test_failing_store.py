@@ -11,7 +11,7 @@ import trio
 
 from consensus.model.recovery_point import PointRetention
 from runtime.backups.repository.repository import Repository
-from runtime.volumes.backups.location import S3Location
+from runtime.stores.location import S3Location
 from tests.support.faulty_s3 import FAULTS, serve_faulty_s3
 from tests.support.repositories import back_up, make_repository
 from tests.support.restic import describe_tree, run_restic

@@ -19,7 +19,7 @@ STEP = """
 import sys, trio
 from pathlib import Path
 from runtime.backups.repository.repository import Repository
-from runtime.volumes.backups.location import DirectoryLocation
+from runtime.stores.location import DirectoryLocation
 from tests.support.repositories import back_up
 
 async def main(key, action):

@@ -7,7 +7,7 @@ import pytest
 from consensus.model.recovery_point import NoSuchPoint, PointRetention
 from runtime.backups.repository.errors import PointPinned
 from runtime.backups.repository.repository import Repository
-from runtime.volumes.backups.directory_store import DirectoryStore
+from runtime.stores.directory_store import DirectoryStore
 from tests.support.repositories import back_up
 
 ONE = PointRetention(last=1, daily=0, weekly=0, monthly=0)

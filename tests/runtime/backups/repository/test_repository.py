@@ -21,11 +21,11 @@ from runtime.backups.repository import legacy_file_backups
 from runtime.backups.repository.errors import NoRepository, RepositoryDamaged, RepositoryExists, WrongPassphrase
 from runtime.backups.repository.key_file import KEY_FILE
 from runtime.backups.repository.repository import Repository
+from runtime.stores.directory_store import DirectoryStore
+from runtime.stores.retries import StoreUnavailable
+from runtime.stores.store import StoreError
 from runtime.volumes.archives.archive import read_archive
 from runtime.volumes.backups import increment_format
-from runtime.volumes.backups.directory_store import DirectoryStore
-from runtime.volumes.backups.retries import StoreUnavailable
-from runtime.volumes.backups.store import StoreError
 from tests.support.repositories import PASSPHRASE, back_up
 
 pytestmark = pytest.mark.slow

@@ -20,11 +20,12 @@ from runtime.backups.repository.errors import FilesDamaged, RepositoryDamaged
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.restic import directory_writer, packs, pruning, snapshot_reader, trees
 from runtime.backups.repository.restic.restoring import holds_interrupted_restore
+from runtime.stores import retries
+from runtime.stores.directory_store import DirectoryStore
+from runtime.stores.store import StoreError
 from runtime.volumes.archives.archive import read_archive
-from runtime.volumes.backups import increment_format, retries
-from runtime.volumes.backups.directory_store import DirectoryStore
+from runtime.volumes.backups import increment_format
 from runtime.volumes.backups.dump_format import DumpPacker, unpack_dump
-from runtime.volumes.backups.store import StoreError
 from tests.support.released import RELEASES, unpack_release
 from tests.support.repositories import PASSPHRASE, back_up
 from tests.support.restic import describe_tree, generate_tree, restore_with_restic, run_restic

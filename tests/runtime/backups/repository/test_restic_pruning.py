@@ -22,9 +22,10 @@ from runtime.backups.repository.manifests import Manifests
 from runtime.backups.repository.pruning import RESUMABLE_S
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.restic import packs, pruning
-from runtime.volumes.backups import directory_store, increment_format
-from runtime.volumes.backups.directory_store import DirectoryStore
-from runtime.volumes.backups.store import StoreError
+from runtime.stores import directory_store
+from runtime.stores.directory_store import DirectoryStore
+from runtime.stores.store import StoreError
+from runtime.volumes.backups import increment_format
 from tests.support.repositories import back_up
 from tests.support.restic import describe_tree, restore_with_restic, run_restic
 

@@ -15,7 +15,7 @@ from runtime.engine.docker.registry_digest import fetch_registry_digest
 from runtime.engine.docker_api import Docker
 from runtime.engine.errors import ImageInUse, ImageNotFound, RegistryRefused
 from runtime.engine.registry_login import RegistryLogin
-from runtime.tasks.image_pulls import ImagePuller, ImageRequest
+from runtime.images.image_pulls import ImagePuller, ImageRequest
 from tests.support.docker_registry import DockerRegistry
 
 pytestmark = pytest.mark.docker

@@ -16,8 +16,8 @@ from consensus import commands as c
 from consensus.model.node import NodeStatus
 from runtime.network.nft import traffic_log
 from runtime.network.nft.abandoned_replicas import AbandonedReplicas
-from runtime.network.nft.driver import NftablesController, NftablesControllerConfig
 from runtime.network.nft.nft import Nft
+from runtime.network.nft_driver import NftablesController, NftablesControllerConfig
 from runtime.network.overlay import netlink_reader
 from tests.runtime.network.nft.overlay_state import overlay_cluster, serve
 from tests.runtime.network.nft.test_large_rulesets import apply, needs_kernel

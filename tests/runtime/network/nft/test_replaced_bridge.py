@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from runtime.network.nft import bridge_probe, traffic_log
-from runtime.network.nft.driver import NftablesController, NftablesControllerConfig
+from runtime.network.nft_driver import NftablesController, NftablesControllerConfig
 from tests.runtime.network.nft.overlay_state import overlay_cluster
 from tests.runtime.network.nft.test_bridge_filter import run_in_own_network
 from tests.runtime.network.nft.test_bridge_probe import sh

@@ -30,6 +30,7 @@ from consensus.model.volume_copies import DumpLoad
 from consensus.queries.backups.undo_copies import find_dump_load, find_undo_copy
 from runtime.engine.base import ContainerSpec
 from runtime.node import disks
+from runtime.stores.store import StoredBackup
 from runtime.volumes.archives import encryption
 from runtime.volumes.archives.archive import ArchiveError
 from runtime.volumes.backups.dump_command_lines import build_preset_environment
@@ -44,7 +45,6 @@ from runtime.volumes.results import (
     BackupMissing,
     BackupStoreFailed,
     DumpFailed,
-    StoredBackup,
     VolumeBusy,
     VolumeStorageFull,
 )

@@ -19,6 +19,9 @@ from msgspec.structs import replace
 
 from consensus.log.feature_levels import LEVEL
 from consensus.model.backup import BackupResult, BackupSpec, DirectoryTarget, Dump, Retention, S3Target
+from runtime.stores.directory_store import DirectoryStore
+from runtime.stores.s3_store import S3Store
+from runtime.stores.store import StoreError
 from runtime.volumes.archives import tar_writer
 from runtime.volumes.archives.archive import (
     ArchiveError,
@@ -28,7 +31,6 @@ from runtime.volumes.archives.archive import (
     write_archive,
 )
 from runtime.volumes.backups import increment_format, incremental_store
-from runtime.volumes.backups.directory_store import DirectoryStore
 from runtime.volumes.backups.increment_format import (
     BLOCK_BYTES,
     SPAN_BYTES,
@@ -42,8 +44,6 @@ from runtime.volumes.backups.naming_and_retention import (
     make_data_object_name,
     parse_backup_name,
 )
-from runtime.volumes.backups.s3_store import S3Store
-from runtime.volumes.backups.store import StoreError
 from runtime.volumes.results import ArchiveRefused
 from tests.runtime.volumes.backups.test_volume_backups import (  # noqa: F401
     HELD,

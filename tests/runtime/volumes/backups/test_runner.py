@@ -14,10 +14,9 @@ from consensus.model.backup import BackupRun, BackupSchedule
 from consensus.model.volume import Volume
 from consensus.replica.proposer import RaftlessTestProposer
 from consensus.replica.state_machine import StateMachine
+from runtime.stores.store import StoredBackup, StoreError
 from runtime.volumes.backups.runner import SLOT_WAIT_S, BackupRunner
-from runtime.volumes.backups.store import StoreError
 from runtime.volumes.backups.volume_backups import FinishedBackup
-from runtime.volumes.results import StoredBackup
 from tests.consensus.apply.test_volume_backup import feed_with, spec
 from tests.support.contained import record_failures
 

@@ -34,15 +34,15 @@ from consensus.model.backup import (
 )
 from consensus.model.volume import Volume
 from consensus.store.state import State
+from runtime.stores import retries, s3_store
+from runtime.stores.s3_store import S3Store
+from runtime.stores.store import StoreError, write_bytes
 from runtime.volumes.archives import encryption, key_derivation
 from runtime.volumes.archives.encryption import MAGIC, SealBroken, StreamEncryptor, decrypt_chunks
-from runtime.volumes.backups import retries, s3_store
 from runtime.volumes.backups.encrypted_chunks import BackupKeyProvider
-from runtime.volumes.backups.s3_store import S3Store
-from runtime.volumes.backups.store import StoreError, write_bytes
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.results import ArchiveRefused, BackupMissing, BackupStoreFailed, VolumeNotHere
-from tests.runtime.volumes.backups.strict_store import StrictStore
+from tests.runtime.stores.strict_store import StrictStore
 from tests.runtime.volumes.hosts import World
 from tests.support.addresses import refusing_server
 

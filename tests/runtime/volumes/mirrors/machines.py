@@ -17,8 +17,8 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import VolumeMount
 from consensus.model.volume_group import Promotion, VolumePolicy
 from consensus.queries.volumes.volume_groups import find_volume_group
+from runtime.images.image_pulls import ImagePuller
 from runtime.peers.rpc import NodeRpc
-from runtime.tasks.image_pulls import ImagePuller
 from runtime.volumes.mirrors.node import NodeVolumeReplication
 from runtime.volumes.mirrors.services import MIRROR_STATUS, PREPARE, PrepareRequest
 from runtime.volumes.pool import btrfs

@@ -9,7 +9,8 @@ from contextlib import ExitStack, asynccontextmanager
 import pytest
 import trio
 
-from runtime.volumes.mirrors import consistent_snapshots, freezer, snapshot_rounds
+from runtime.volumes import freezer
+from runtime.volumes.mirrors import consistent_snapshots, snapshot_rounds
 from runtime.volumes.mirrors.store import MirrorStore
 from runtime.volumes.pool import btrfs
 

@@ -13,7 +13,7 @@ import zstandard
 from consensus import commands as c
 from consensus.model.volume import Volume
 from consensus.model.volume_group import Mirror
-from runtime.volumes.directory_replacement import replace_contents
+from runtime.volumes.copying.directory_replacement import replace_contents
 from runtime.volumes.mirrors.services import PREPARE, PrepareRequest
 from runtime.volumes.pool import btrfs
 from runtime.volumes.results import VolumeNotHere

@@ -14,9 +14,9 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.volume import Volume
 from consensus.queries.volumes.volume_groups import find_volume_group, is_in_pool
 from runtime.engine.base import ContainerSpec, Mount
-from runtime.volumes.copying import pool_moves
-from runtime.volumes.copying.pool_moves import PoolMoves, is_worth_another_pass
+from runtime.volumes import pool_moves
 from runtime.volumes.pool import quotas
+from runtime.volumes.pool_moves import PoolMoves, is_worth_another_pass
 from runtime.volumes.results import VolumeBusy
 from runtime.volumes.sync import last_sync_record
 from tests.runtime.volumes.hosts import World, pieces_of

@@ -16,10 +16,10 @@ from consensus.model.volume_copies import is_pooled
 from consensus.model.volume_group import VolumePolicy
 from runtime.engine.errors import EngineError
 from runtime.volumes.archives.archive import read_archive
-from runtime.volumes.copying import update_snapshots
-from runtime.volumes.copying.update_snapshots import PreUpdateSnapshotTaker
 from runtime.volumes.pool import btrfs, quotas
 from runtime.volumes.results import VolumeBusy
+from runtime.volumes.undo import update_snapshots
+from runtime.volumes.undo.update_snapshots import PreUpdateSnapshotTaker
 from tests.consensus.apply.test_deploy_recovery_point import LABELS, begin_deploy
 from tests.consensus.apply.test_pre_update_snapshot import begin_migration
 from tests.consensus.making import spec

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 import pytest
 import trio
 
-from runtime.network import bulk_transfer
-from runtime.network.bulk_transfer import SocketWait, Steps, run_transfer_in_threads, with_idle_timeout
+from runtime import bulk_transfer
+from runtime.bulk_transfer import SocketWait, Steps, run_transfer_in_threads, with_idle_timeout
 
 DATA = os.urandom(5_000_000)
 

@@ -15,8 +15,8 @@ from typing import Any
 
 import pytest
 
-from runtime.volumes import directory_replacement
-from runtime.volumes.directory_replacement import copy_contents, replace_contents
+from runtime.volumes.copying import directory_replacement
+from runtime.volumes.copying.directory_replacement import copy_contents, replace_contents
 
 
 @pytest.fixture

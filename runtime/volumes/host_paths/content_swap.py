@@ -19,18 +19,18 @@ from pathlib import Path
 from consensus.model.backup_selection import FileFilter, is_within
 from consensus.model.namespace import make_valid_name
 from consensus.model.sizes_and_durations import format_size
-from runtime.backups.host_paths.safe_access import (
-    ResolvedHostPath,
-    also_exclude_work_directory,
-    open_directory_as_proc_path,
-)
-from runtime.backups.restore.excluded_files import keep_excluded
 from runtime.node import disks
 from runtime.portable_files import WORK_PREFIX
 from runtime.trees import remove_tree
 from runtime.volumes.archives.archive import contents
 from runtime.volumes.archives.xattrs import attributes
+from runtime.volumes.copying.excluded_files import keep_excluded
 from runtime.volumes.copying.tree_copy import apply_metadata
+from runtime.volumes.host_paths.safe_access import (
+    ResolvedHostPath,
+    also_exclude_work_directory,
+    open_directory_as_proc_path,
+)
 from runtime.volumes.pool import btrfs
 from runtime.volumes.results import VolumeError, VolumeStorageFull
 

@@ -27,10 +27,10 @@ from runtime.backups.repository.wal_base_backups import WAL, list_snapshot_consi
 from runtime.backups.repository_opener import RepositoryOpener
 from runtime.databases.wal_archive import ObjectDamaged, WalArchive
 from runtime.databases.wal_catalog import DamageMarker, Entry, History, parse_entry
+from runtime.stores.store import BackupStore, StoredBackup, StoreError
 from runtime.volumes.backups.naming_and_retention import BackupName
-from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
-from runtime.volumes.results import ArchiveRefused, BackupMissing, BackupStoreFailed, StoredBackup
+from runtime.volumes.results import ArchiveRefused, BackupMissing, BackupStoreFailed
 
 log = structlog.get_logger()
 

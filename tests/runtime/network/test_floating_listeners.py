@@ -10,7 +10,7 @@ import trio
 
 from consensus import commands as c
 from consensus.model.floating_address import FloatingAddress
-from runtime.addresses.listeners import FloatingAddressWatcher, list_unbound_addresses
+from runtime.network.floating_listeners import FloatingAddressWatcher, list_unbound_addresses
 from runtime.network.port_group_sockets import open_bound_socket
 from runtime.proxy.ports import check_port_shareable
 from tests.consensus.making import Feed, facts

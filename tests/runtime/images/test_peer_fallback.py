@@ -7,7 +7,7 @@ from consensus.model.image import make_local_tag_for_digest
 from runtime.engine import errors
 from runtime.engine.base import ImageRef
 from runtime.engine.registry_login import RegistryLogin
-from runtime.tasks.image_pulls import ImagePuller, ImageRequest, PullSource
+from runtime.images.image_pulls import ImagePuller, ImageRequest, PullSource
 
 IMAGE = f"ghcr.io/web:1@sha256:{'1' * 64}"
 FETCHED = make_local_tag_for_digest(IMAGE)

@@ -23,8 +23,7 @@ from consensus.queries.backups.undo_copies import (
 )
 from runtime import labels
 from runtime.engine.base import ContainerState, Engine, VolumeState
-from runtime.volumes.copying.undo_copies import MAX_FREEZE_S, UndoCopies, can_snapshot
-from runtime.volumes.mirrors.freezer import find_freezer_files, freeze
+from runtime.volumes.freezer import find_freezer_files, freeze
 from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.mounting.usage_tracker import ALIVE
 from runtime.volumes.results import VolumeBusy
@@ -32,6 +31,7 @@ from runtime.volumes.sync import folder_undo
 from runtime.volumes.sync.folder_plan import FolderIndex, SyncPlan, is_within
 from runtime.volumes.sync.folder_sync import VolumeFiles
 from runtime.volumes.sync.folder_undo import FILES, SyncUndoRecord
+from runtime.volumes.undo.undo_copies import MAX_FREEZE_S, UndoCopies, can_snapshot
 
 STOP_MARGIN_S = 60.0
 """How long a container may take to stop, beyond its drain timeout and its grace period."""

@@ -1,4 +1,4 @@
-"""The interface of stores for scheduled backups. A backup appears in a store only when it is complete."""
+"""The interface of backup stores. A backup appears in a store only when it is complete."""
 
 from __future__ import annotations
 
@@ -6,9 +6,25 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, aclosing
 from typing import Protocol
 
-from runtime.volumes.results import StoredBackup
+from msgspec import Struct
 
 _CHUNK_BYTES = 1 << 20
+
+
+class StoredBackup(Struct, frozen=True, omit_defaults=True):
+    """An archive or dump that a backup schedule created and that is still in its store.
+
+    For an incremental backup, `earlier_bytes` is the size of the earlier data in its chain. Older versions omit it.
+    """
+
+    name: str
+    size_bytes: int
+    earlier_bytes: int = 0
+
+    @property
+    def total_bytes(self) -> int:
+        """The number of bytes that a restore must read."""
+        return self.size_bytes + self.earlier_bytes
 
 
 class StoreError(Exception):

@@ -24,10 +24,9 @@ import trio
 
 from consensus.model.backup import S3Target
 from runtime.outgoing_tls import provide_combined_ca_bundle
-from runtime.volumes.backups.retries import Backoff, ReadFailed, StoreUnavailable
-from runtime.volumes.backups.s3_address_pinning import Resolve, pin_addresses
-from runtime.volumes.backups.store import DeletionRefused, ObjectMissing, ObjectUnreadable, StoreError
-from runtime.volumes.results import StoredBackup
+from runtime.stores.retries import Backoff, ReadFailed, StoreUnavailable
+from runtime.stores.s3_address_pinning import Resolve, pin_addresses
+from runtime.stores.store import DeletionRefused, ObjectMissing, ObjectUnreadable, StoredBackup, StoreError
 from runtime.waiting import open_first_error_nursery
 
 log = structlog.get_logger()

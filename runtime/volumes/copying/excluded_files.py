@@ -9,12 +9,10 @@ import errno
 import fcntl
 import os
 import stat
-from collections.abc import Sequence
 from contextlib import closing, suppress
 from pathlib import Path
 
 from consensus.model.backup_selection import FileFilter
-from runtime.backups.repository.errors import format_truncated_paths
 from runtime.volumes.archives.tar_writer import SymlinkSafePaths, find_data_regions
 from runtime.volumes.archives.xattrs import attributes
 from runtime.volumes.copying.tree_copy import apply_metadata
@@ -67,15 +65,6 @@ def keep_excluded(live: Path, restored: Path, is_excluded: FileFilter, skips: Fi
                     if (live / path).is_symlink() or (live / path).exists():
                         raise
     return sorted(lost)
-
-
-def warn_of_lost_excluded_files(what: str, paths: Sequence[str]) -> list[str]:
-    if not paths:
-        return []
-    reason = "the recovery point has a file in place of their directory"
-    return [
-        f"{what}: of the excluded files, only the previous data has {format_truncated_paths(paths)}, because {reason}"
-    ]
 
 
 def _link_or_copy(source: str, target: str) -> None:

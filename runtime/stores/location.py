@@ -7,9 +7,9 @@ from abc import ABC, abstractmethod
 from pathlib import Path
 
 from consensus.model.backup import S3Target, Target
-from runtime.volumes.backups.directory_store import DirectoryStore
-from runtime.volumes.backups.s3_address_pinning import Resolve
-from runtime.volumes.backups.s3_store import S3Store
+from runtime.stores.directory_store import DirectoryStore
+from runtime.stores.s3_address_pinning import Resolve
+from runtime.stores.s3_store import S3Store
 
 
 class Location(ABC):

@@ -10,7 +10,7 @@ from contextvars import ContextVar
 import structlog
 import trio
 
-from runtime.volumes.backups.store import StoreError
+from runtime.stores.store import StoreError
 
 log = structlog.get_logger()
 

@@ -8,7 +8,7 @@ import trio.testing
 
 from runtime.engine.errors import ImagePullFailed, RegistryRefused
 from runtime.engine.registry_login import RegistryLogin
-from runtime.tasks.image_pulls import REFUSAL_BACKOFF_S, ImagePuller, ImageRequest, PullSource
+from runtime.images.image_pulls import REFUSAL_BACKOFF_S, ImagePuller, ImageRequest, PullSource
 from tests.runtime.fake_engine import FakeEngine
 
 

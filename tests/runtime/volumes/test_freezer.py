@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import VolumeMount
-from runtime.volumes.mirrors import freezer
+from runtime.volumes import freezer
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import LocalCluster
 from tests.runtime.tasks.test_transitions import container

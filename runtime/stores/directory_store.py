@@ -14,8 +14,7 @@ import trio
 
 from consensus import atomic_files
 from runtime.directory_listing import read_entries
-from runtime.volumes.backups.store import ObjectMissing, ObjectUnreadable, StoreError, write_bytes
-from runtime.volumes.results import StoredBackup
+from runtime.stores.store import ObjectMissing, ObjectUnreadable, StoredBackup, StoreError, write_bytes
 
 _UNFINISHED = ".unfinished"
 _CHUNK_BYTES = 256 * 1024

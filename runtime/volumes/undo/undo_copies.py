@@ -21,7 +21,7 @@ from runtime.engine.base import Engine, VolumeState
 from runtime.node import disks
 from runtime.volumes.archives.archive import contents
 from runtime.volumes.copying.tree_copy import TreeCopy
-from runtime.volumes.mirrors.freezer import find_freezer_files, freeze
+from runtime.volumes.freezer import find_freezer_files, freeze
 from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.pool import btrfs
 from runtime.volumes.sync.last_sync_record import copy_sync_record

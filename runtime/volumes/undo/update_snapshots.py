@@ -32,8 +32,8 @@ from consensus.queries.volumes.update_snapshots import (
 from runtime.engine.base import ContainerState, VolumeState
 from runtime.engine.errors import EngineError
 from runtime.volumes.copy_reconciler import VolumeCopyReconciler
-from runtime.volumes.directory_replacement import copy_contents, replace_contents
-from runtime.volumes.mirrors.freezer import find_freezer_files, freeze
+from runtime.volumes.copying.directory_replacement import copy_contents, replace_contents
+from runtime.volumes.freezer import find_freezer_files, freeze
 from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.volumes import PoolFailed

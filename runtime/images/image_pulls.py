@@ -30,7 +30,7 @@ from runtime.engine.errors import (
     RegistryRefused,
 )
 from runtime.engine.registry_login import NoLogins, RegistryLogin, RegistryLogins, format_access_denied
-from runtime.tasks.temporary_image_tags import TemporaryImageTags
+from runtime.images.temporary_image_tags import TemporaryImageTags
 
 Listener = Callable[[PullProgress], None]
 REFUSAL_BACKOFF_S = 60.0

@@ -15,14 +15,14 @@ from consensus.model.backup_policy import POLICY_ARCHIVE
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.wal_base_backups import describe_missing_archive
+from runtime.backups.repository_archive import RepositoryArchive
 from runtime.databases.archive_inventory import ScheduleArchive, format_utc_second
 from runtime.databases.history_selection import TIME_TOLERANCE_S
-from runtime.databases.repository_archive import RepositoryArchive
 from runtime.databases.restore import AttemptFailed, fetch_wal, replay_wal_on_copy
 from runtime.databases.wal_archive import ObjectDamaged
 from runtime.databases.wal_catalog import BaseBackupEntry, Catalog, Chunk, Entry, RestoreChain, WalGap
 from runtime.databases.workbench import Workbench
-from runtime.volumes.backups.store import StoreError
+from runtime.stores.store import StoreError
 from runtime.volumes.results import DatabaseFailed
 
 

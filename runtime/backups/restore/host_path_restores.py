@@ -13,12 +13,16 @@ import trio
 
 from consensus.model.backup_selection import make_exclusion_filter
 from consensus.model.restore import PathRestore, Restore
-from runtime.backups.host_paths.content_swap import BEFORE, NEW, WorkDirectory, open_work_directory, require_disk_space
-from runtime.backups.host_paths.safe_access import HostPathAccess, translate_path_errors
-from runtime.backups.repository.errors import SALVAGED, RepositoryDamaged, format_truncated_paths
+from runtime.backups.repository.errors import (
+    SALVAGED,
+    RepositoryDamaged,
+    format_truncated_paths,
+    warn_of_lost_excluded_files,
+)
 from runtime.backups.repository.restic.restoring import holds_interrupted_restore
 from runtime.backups.repository_opener import RepositoryOpener
-from runtime.backups.restore.excluded_files import warn_of_lost_excluded_files
+from runtime.volumes.host_paths.content_swap import BEFORE, NEW, WorkDirectory, open_work_directory, require_disk_space
+from runtime.volumes.host_paths.safe_access import HostPathAccess, translate_path_errors
 from runtime.volumes.pool import btrfs
 from runtime.volumes.results import VolumeError
 

@@ -17,7 +17,7 @@ from typing import NamedTuple, TypeVar
 
 import trio
 
-from runtime.network.read_coalescing import wait_for_bytes
+from runtime.read_coalescing import wait_for_bytes
 
 T = TypeVar("T")
 Bytes = bytes | bytearray | memoryview

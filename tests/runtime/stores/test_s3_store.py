@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 import trio
 
-from runtime.volumes.backups import retries, s3_store
-from runtime.volumes.backups.directory_store import DirectoryStore
-from runtime.volumes.backups.s3_store import S3Store
-from runtime.volumes.backups.store import ObjectMissing, StoreError, read_first_bytes, write_bytes
+from runtime.stores import retries, s3_store
+from runtime.stores.directory_store import DirectoryStore
+from runtime.stores.s3_store import S3Store
+from runtime.stores.store import ObjectMissing, StoreError, read_first_bytes, write_bytes
 from tests.support.faulty_s3 import FAULTS, serve_faulty_s3
 
 pytestmark = pytest.mark.slow

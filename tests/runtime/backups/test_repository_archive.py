@@ -9,8 +9,8 @@ from consensus.model.recovery_point import RecoveryPoint, VolumeEntry, make_poin
 from consensus.model.stack_backup_contents import StackContents, encode_contents
 from consensus.model.volume import Volume
 from runtime.backups.repository.repository import Repository
-from runtime.databases.recovery_point_replay import plan_replay
-from runtime.databases.repository_archive import RepositoryArchive
+from runtime.backups.repository_archive import RepositoryArchive
+from runtime.backups.restore.recovery_point_replay import plan_replay
 from runtime.databases.wal_archive import ObjectDamaged
 from runtime.databases.wal_catalog import BaseBackupEntry, BaseFacts, Chunk
 from runtime.volumes.archives import encryption
