@@ -403,7 +403,7 @@ class FakeBuilds:
         raise EngineRefusal("no node can build images")
 
 
-class FakeUpkeep:
+class FakeClusterMaintenance:
     """Makes the named node the leader (default: node-2); the backup is b"one" and b"two"."""
 
     def __init__(self, cluster: FakeCluster) -> None:
@@ -427,12 +427,12 @@ class FakeUpkeep:
     async def stream_state_backup(self) -> AsyncIterator[AsyncIterator[bytes]]:
         if self._cluster.leader_id is None:
             raise StorageFull("there is no room")
-        async with pieces(b"one", b"two") as backup:
+        async with open_chunks(b"one", b"two") as backup:
             yield backup
 
 
 @asynccontextmanager
-async def pieces(*data: bytes) -> AsyncIterator[AsyncIterator[bytes]]:
+async def open_chunks(*data: bytes) -> AsyncIterator[AsyncIterator[bytes]]:
     """An iterator over `data`."""
     send, receive = trio.open_memory_channel[bytes](len(data))
     for piece in data:
@@ -665,7 +665,7 @@ class World:
         self.addresses = FakeAddresses(lambda: self.fsm.state)
         self.usage = FakeUsage()
         self.requests = FakeRequests()
-        self.upkeep = FakeUpkeep(self.cluster)
+        self.upkeep = FakeClusterMaintenance(self.cluster)
         self.nodes = FakeNodes(self)
         self.hasher = PlainHasher()
         self.scans = FakeScans(self.fsm, self.proposer)

@@ -40,7 +40,7 @@ from runtime.volumes.archives import encryption
 from runtime.volumes.gateway import LIST_KEPT, RECOVER_KEPT, KeptChanges
 from runtime.volumes.results import UnreplicatedChange
 from tests.api import git_stacks
-from tests.api.conftest import NOW_S, Client, FakeCommand, FakeContainers, pieces
+from tests.api.conftest import NOW_S, Client, FakeCommand, FakeContainers, open_chunks
 from tests.api.copied_volumes import CopyWorld, mount
 from tests.hivemind.certificates.making import made
 from tests.support.openid_provider import CLIENT_ID, CLIENT_SECRET
@@ -106,7 +106,7 @@ class _Containers(FakeContainers):
     """Adds files, and a page of metrics on every port."""
 
     def read_files(self, task: Any, path: str, *, container: str) -> Any:
-        return pieces(b"archive")
+        return open_chunks(b"archive")
 
     async def write_files(self, task: Any, path: str, archive: AsyncIterator[bytes], *, container: str) -> None:
         assert b"".join([piece async for piece in archive])
@@ -122,7 +122,7 @@ class _Builder:
     @asynccontextmanager
     async def build(self, request: Any, context: AsyncIterator[bytes]) -> AsyncIterator[Any]:
         assert b"".join([piece async for piece in context])
-        async with pieces(BuildEvent(log="Step 1"), BuildEvent(digest="sha256:1")) as events:
+        async with open_chunks(BuildEvent(log="Step 1"), BuildEvent(digest="sha256:1")) as events:
             yield events
 
 

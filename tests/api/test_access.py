@@ -29,7 +29,7 @@ def concrete(route: Route) -> str:
 
 
 @pytest.mark.parametrize("route", ROUTES, ids=lambda route: route.name)
-async def test_matrix(world: Any, make_client: Any, route: Route) -> None:
+async def test_each_route_enforces_its_access_level_for_each_role(world: Any, make_client: Any, route: Route) -> None:
     world.containers.lines = []
     public = route.access is Access.PUBLIC
     body: dict[str, Any] | None = None if route.body is None else {}
@@ -75,7 +75,7 @@ def basic(name: str, password: str) -> dict[str, str]:
     return {"Authorization": "Basic " + base64.b64encode(f"{name}:{password}".encode()).decode()}
 
 
-async def test_a_node_without_leader_contact_answers_503_to_unknown_credentials(world: Any, make_client: Any) -> None:
+async def test_a_node_without_leader_contact_returns_503_for_unknown_credentials(world: Any, make_client: Any) -> None:
     """A daemon that has just started has an empty or outdated replica, and a 401 would make clients log out."""
     world.cluster.last_leader_contact_s = None
     good = await world.login("vera")
@@ -90,7 +90,7 @@ async def test_an_empty_replica_knows_no_credentials(make_client: Any) -> None:
     assert (await make_client(World(), basic("vera", "vera-password")).send("GET", "/apps"))[0] == 503
 
 
-async def test_basic_costs_one_slow_hash_until_the_password_changes(world: Any, make_client: Any) -> None:
+async def test_basic_auth_costs_one_slow_hash_until_the_password_changes(world: Any, make_client: Any) -> None:
     client = make_client(world, basic("vera", "vera-password"))
     for _ in range(5):
         await client.get("/apps")
@@ -115,7 +115,7 @@ async def test_a_401_names_the_authentication_schemes(make_client: Any, world: A
     assert "Basic" in headers["WWW-Authenticate"]
 
 
-async def test_login_and_logout_as_in_the_reference(world: Any, make_client: Any) -> None:
+async def test_login_and_logout_match_the_api_reference(world: Any, make_client: Any) -> None:
     client = make_client(world, {})
     status, data = await client.send("POST", "/auth/login", {"username": "vera", "password": "vera-password"})
     assert status == 200
@@ -129,7 +129,7 @@ async def test_login_and_logout_as_in_the_reference(world: Any, make_client: Any
     assert (status, error["code"]) == (401, "authentication_failed")
 
 
-async def test_api_keys(world: Any, make_client: Any) -> None:
+async def test_api_keys_are_created_used_expired_and_deleted(world: Any, make_client: Any) -> None:
     olga = make_client(world, await world.login("olga"))
     status, made = await olga.send("POST", "/auth/api-keys", {"name": "ci", "role": "viewer", "expires_in": "1h"})
     assert status == 201
@@ -161,7 +161,7 @@ async def test_an_api_key_has_at_most_the_current_permissions_of_its_creator(wor
     assert (await client.send("POST", "/restart", {"name": "x"}))[0] == 403
 
 
-async def test_users(world: Any, make_client: Any, admin: Any) -> None:
+async def test_users_are_created_updated_and_deleted(world: Any, make_client: Any, admin: Any) -> None:
     body = {"username": "nina", "password": "nina-password", "role": "operator"}
     status, made = await admin.send("POST", "/users", body)
     assert (status, made["id"]) == (201, "nina")
@@ -184,7 +184,9 @@ async def test_users(world: Any, make_client: Any, admin: Any) -> None:
 
 
 @pytest.mark.parametrize("by_token", [False, True])
-async def test_credentials_made_at_another_node_are_known_at_once(world: Any, make_client: Any, by_token: bool) -> None:
+async def test_credentials_created_on_another_node_are_valid_immediately(
+    world: Any, make_client: Any, by_token: bool
+) -> None:
     """This node hears of the new user only when it asks the leader."""
     ann = user("ann", Role.VIEWER)
     token = login_tokens.issue(ann, key=world.token_key, token_id="t1", now_s=world.clock(), lifetime_s=60)[0]
@@ -202,7 +204,7 @@ async def test_credentials_made_at_another_node_are_known_at_once(world: Any, ma
     assert (await client.send("GET", "/apps"))[0] == 200
 
 
-async def test_a_user_who_arrives_while_the_password_is_checked_is_known(world: Any, make_client: Any) -> None:
+async def test_a_user_replicated_during_the_password_check_can_log_in(world: Any, make_client: Any) -> None:
     check = world.hasher.verify
 
     async def verify(password_hash: str, password: str) -> bool:
@@ -214,7 +216,7 @@ async def test_a_user_who_arrives_while_the_password_is_checked_is_known(world: 
     assert (await make_client(world, basic("ann", "ann-password")).send("GET", "/apps"))[0] == 200
 
 
-async def test_refused_credentials_ask_the_leader_once_for_all(world: Any, make_client: Any) -> None:
+async def test_rejected_credentials_share_one_call_to_the_leader(world: Any, make_client: Any) -> None:
     asked, answer = 0, trio.Event()
 
     async def barrier() -> None:

@@ -139,7 +139,7 @@ def test_variables_are_listed_by_name():
     ]
 
 
-def test_the_advice_for_data_in_a_layer_copies_into_a_new_folder():
+def test_the_advice_for_data_in_a_container_layer_copies_it_into_a_new_folder():
     containers = [make_container(name) for name in "ab"]
     found = {
         each.engine_id: [LayerData(path="/data/db.sqlite3", kind="database", folder="/data")] for each in containers
@@ -199,13 +199,13 @@ def test_a_built_image_replaces_the_running_one():
         (["/srv/web/data:ro", "/link:ro"], "/elsewhere", 0),
     ],
 )
-def test_folders_that_another_container_sees_are_shared(own, other, shared):
+def test_folders_that_another_container_mounts_are_shared(own, other, shared):
     neighbour = make_container("backup", other, is_running=False)
     survey = make_survey([make_container("web", *own)], [neighbour], places={"/link": "/srv/web/data"})
     assert len(map_shared_paths_to_users(survey, list_host_path_uses(survey, {}))) == shared
 
 
-def test_every_member_of_a_group_gets_the_same_order():
+def test_connected_projects_get_the_same_adoption_order_from_any_member():
     group = [
         make_container("cache", networks=["backend"], image="redis:7"),
         make_container("api", networks=["proxy", "backend"], mentions=("cache", "sso")),
@@ -232,7 +232,7 @@ def test_every_member_of_a_group_gets_the_same_order():
         ({}, {"environment": {"PUBLIC_URL": "http://192.0.2.1:15432"}}, {}, ""),
     ],
 )
-def test_lost_connections_are_refused(neighbour, keys, stacks, message):
+def test_an_adoption_that_would_break_a_connection_is_refused(neighbour, keys, stacks, message):
     own, other = make_container("web", networks=["proxy"]), make_container("other", **neighbour)
     database = {"image": "app", "ports": [{"published": "15432", "target": 5432}]}
     wanted = translate(web={"image": "app", "networks": {"proxy": None}, **keys}, db=database)
@@ -241,7 +241,7 @@ def test_lost_connections_are_refused(neighbour, keys, stacks, message):
     assert [(note.refused, message in note.message) for note in notes] == [(True, True)] * bool(message)
 
 
-def test_a_moved_folder_is_the_same_project_and_a_namesake_is_not():
+def test_a_moved_folder_is_the_same_project_but_another_folder_of_that_name_is_not():
     survey = make_survey([make_container(name, project="docker") for name in ("web", "db", "other")])
     assert [each.name for each in exclude_same_name_projects(survey, "/srv/web", ["renamed", "db"]).containers] == [
         "web",

@@ -56,7 +56,9 @@ async def warnings(admin: Any, method: str, path: str, body: Any) -> list[str]:
         ({"image": "redis", "keep_lost": True}, ""),
     ],
 )
-async def test_a_deploy_warns_beforehand(path: str, fields: dict[str, Any], paths: str, admin: Any) -> None:
+async def test_a_deploy_warns_about_anonymous_volumes_in_advance(
+    path: str, fields: dict[str, Any], paths: str, admin: Any
+) -> None:
     found = await warnings(admin, "POST", path, {"name": "db", **fields})
     assert [text.partition(" in an anonymous")[0] for text in found] == ([f"db has its data at {paths}"] * bool(paths))
     assert all("whose node is lost starts empty" in text and f"NAME:{paths}" in text for text in found)

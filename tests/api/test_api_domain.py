@@ -48,7 +48,7 @@ async def test_a_setting_that_some_nodes_do_not_know_names_the_feature_level(mak
                 assert f"needs feature level {kind.level}, the cluster is at {level}" in answer["message"]
 
 
-async def test_apps_and_the_api_do_not_share_a_domain(admin: Any) -> None:
+async def test_apps_and_the_api_cannot_share_a_domain(admin: Any) -> None:
     routed = app(routes=[{"domain": DOMAIN, "path": "/api/auth"}])
     assert (await admin.send("PUT", SETTING, {"value": "Hive.Shop.dev."}))[0] == 200
     status, error = await admin.send("POST", "/deploy", routed)

@@ -61,7 +61,7 @@ async def test_following_includes_replicas_created_later(world: Any) -> None:
     assert world.containers.read == ["web-1", "web-2"]
 
 
-async def test_following_goes_on_when_a_container_starts_again(world: Any) -> None:
+async def test_following_continues_when_a_container_restarts(world: Any) -> None:
     """A container's log stream ends whenever the container is not running: before its start, and after its exit."""
     await world.deploy("web", replicas=1)
     world.containers.lines = [LogLine("stdout", 1.0, b"first")]
@@ -115,7 +115,7 @@ async def test_following_ends_when_the_app_is_deleted(world: Any) -> None:
             await ended.wait()
 
 
-async def test_logs_as_server_sent_events(world: Any) -> None:
+async def test_logs_are_streamed_as_server_sent_events(world: Any) -> None:
     await world.deploy("web", replicas=1)
     client, headers = world.app.test_client(), await world.login()
     headers["Accept"] = "text/event-stream"
@@ -148,7 +148,7 @@ async def test_removed_replicas_are_read_when_asked_for(admin: Any, world: Any) 
     assert "web-1 | up" in (await admin.get("/apps/web/logs?previous=true"))["logs"]
 
 
-async def test_nodes_search_for_a_text(admin: Any, world: Any) -> None:
+async def test_log_search_runs_on_the_nodes(admin: Any, world: Any) -> None:
     await world.deploy("web", replicas=1)
     await admin.get("/apps/web/logs?grep=a%2Bb&ignore_case=true")
     assert world.containers.asked["search"] == LogSearch("a+b", ignore_case=True)
@@ -158,7 +158,7 @@ async def test_nodes_search_for_a_text(admin: Any, world: Any) -> None:
         assert "'grep'" in json.dumps(body)
 
 
-async def test_replicas_that_are_removed_while_the_nodes_answer(admin: Any, world: Any) -> None:
+async def test_logs_include_a_replica_that_is_removed_during_the_request(admin: Any, world: Any) -> None:
     """Their node has no kept log yet when it is asked, and the replica has no task any more afterwards."""
     await world.deploy("web", replicas=1)
     (task,) = world.fsm.state.tasks.values()

@@ -11,7 +11,7 @@ from tests.api.conftest import Client, World
 
 
 @pytest.mark.parametrize("level", [3, LEVEL])
-async def test_commands_and_refusals_name_their_login(level: int) -> None:
+async def test_audit_records_of_commands_and_refusals_identify_the_login(level: int) -> None:
     world = World()
     await world.found(feature_level=level)
     basic = {"Authorization": "Basic " + base64.b64encode(b"olga:olga-password").decode()}

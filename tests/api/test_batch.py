@@ -8,7 +8,7 @@ DEPLOY = {"method": "POST", "path": "/deploy", "body": {"image": "nginx:latest",
 VOLUME = {"method": "POST", "path": "/volumes/create", "body": {"name": "data-volume"}}
 
 
-async def test_the_example_of_the_api_reference(admin: Any, world: Any) -> None:
+async def test_the_batch_example_of_the_api_reference_works(admin: Any, world: Any) -> None:
     status, data = await admin.send("POST", "/batch", {"operations": [DEPLOY, VOLUME]})
     assert status == 200
     first, second = data["results"]
@@ -85,7 +85,7 @@ async def test_an_atomic_batch_does_all_or_nothing(admin: Any, world: Any) -> No
     assert world.upkeep.left == []
 
 
-async def test_a_retried_batch_acts_once(admin: Any, world: Any) -> None:
+async def test_a_retried_batch_is_applied_once(admin: Any, world: Any) -> None:
     for atomic in (False, True):
         deploy = {**DEPLOY, "body": {"image": "x", "name": f"web-{atomic}".lower()}}
         body = {"operations": [deploy], "atomic": atomic}
@@ -96,7 +96,7 @@ async def test_a_retried_batch_acts_once(admin: Any, world: Any) -> None:
     assert len(world.fsm.state.tasks) == 2
 
 
-async def test_limits(world: Any, make_client: Any, make_world: Any) -> None:
+async def test_batch_size_and_rate_limits_are_enforced(world: Any, make_client: Any, make_world: Any) -> None:
     admin = make_client(world, await world.login())
     assert (await admin.send("POST", "/batch", {"operations": [VOLUME] * 101}))[0] == 400
     assert (await admin.send("POST", "/batch", {"operations": []}))[0] == 400

@@ -8,7 +8,7 @@ from api.auth.audit_journal import AuditJournal
 from api.dispatch.background import BackgroundTasks
 
 
-async def test_a_note_that_cannot_be_stored_costs_no_other_note(world):
+async def test_an_unstorable_audit_record_does_not_drop_the_others(world):
     errors = []
     journal = AuditJournal(replace(world.deps, contain=lambda unit, error: errors.append(type(error))))
     for target in ("first", "lone surrogate \ud800", "last"):
@@ -18,7 +18,7 @@ async def test_a_note_that_cannot_be_stored_costs_no_other_note(world):
     assert (stored, errors) == (["first", "last"], [ValueError])
 
 
-async def test_work_that_raises_does_not_cancel_other_work(nursery):
+async def test_a_failing_background_task_does_not_cancel_the_others(nursery):
     errors, go, done = [], trio.Event(), trio.Event()
     background = BackgroundTasks(lambda unit, error: errors.append(unit))
     nursery.start_soon(background.run)

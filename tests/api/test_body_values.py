@@ -45,7 +45,9 @@ async def refusal(admin: Any, world: Any, method: str, path: str, body: Any) -> 
         ),
     ],
 )
-async def test_an_app_is_refused(admin: Any, world: Any, fields: dict[str, Any], message: str) -> None:
+async def test_an_app_with_an_invalid_value_is_refused(
+    admin: Any, world: Any, fields: dict[str, Any], message: str
+) -> None:
     assert message in await refusal(admin, world, "POST", "/deploy", APP | fields)
 
 
@@ -63,12 +65,12 @@ async def test_batches_stacks_and_manifests_are_refused_alike(admin: Any, world:
         assert "args[0]: expected text without control characters" in await refusal(admin, world, *request)
 
 
-async def test_a_variable_of_the_path_that_is_no_name_does_not_enter_the_log(admin: Any, world: Any) -> None:
+async def test_an_invalid_name_in_the_path_does_not_enter_the_log(admin: Any, world: Any) -> None:
     assert (await admin.send("POST", "/tenants", {"id": "shop", "name": "Shop"}))[0] == 201
     assert (await refusal(admin, world, "DELETE", "/tenants/shop/namespaces/Shop", None)).startswith("namespace: ")
 
 
-async def test_a_write_is_refused_for_a_namespace_that_is_no_name(admin: Any, world: Any) -> None:
+async def test_a_write_to_an_invalid_namespace_name_is_refused(admin: Any, world: Any) -> None:
     for method, path in (
         ("POST", "/images/build?image=a&namespace=Shop"),
         ("DELETE", "/helm/releases/a?namespace=Shop"),
@@ -76,7 +78,7 @@ async def test_a_write_is_refused_for_a_namespace_that_is_no_name(admin: Any, wo
         assert "'namespace': expected a name" in await refusal(admin, world, method, path, None)
 
 
-async def test_a_group_is_refused_with_the_field_that_names_nothing(admin: Any, world: Any) -> None:
+async def test_a_group_with_an_unknown_role_or_member_is_refused_by_field(admin: Any, world: Any) -> None:
     for field in ("roles", "members"):
         message = await refusal(admin, world, "POST", "/groups", {"name": "g", field: ["nobody"]})
         assert message.startswith(f"{field}: there is no ")
@@ -94,7 +96,7 @@ async def test_a_group_is_refused_with_the_field_that_names_nothing(admin: Any, 
         },
     ],
 )
-async def test_a_number_of_any_length_is_no_internal_error(admin: Any, service: dict[str, Any]) -> None:
+async def test_a_huge_number_causes_no_internal_error(admin: Any, service: dict[str, Any]) -> None:
     status, answer = await admin.send("PUT", "/stacks/a", {"compose": {"services": {"a": {"image": "a", **service}}}})
     assert status in (200, 400), answer
 
@@ -107,7 +109,7 @@ async def test_scripts_colours_and_binary_contents_are_accepted(admin: Any) -> N
 
 
 @pytest.mark.parametrize("server", BROKEN_SERVERS)
-async def test_urls_need_a_host_and_a_port_that_can_exist(admin: Any, world: Any, server: str) -> None:
+async def test_urls_need_a_valid_host_and_port(admin: Any, world: Any, server: str) -> None:
     url = f"https://{server}"
     pipeline = {"name": "p", "repository_url": "https://git.test/a"}
     provider = {"name": "p", "provider_type": "hetzner", "region": "x", "secret": "token"}
@@ -137,7 +139,7 @@ async def test_unusual_servers_are_accepted(admin: Any, server: str) -> None:
     assert (await admin.send("PUT", "/config/logging.endpoint", {"value": f"syslog://{server}"}))[0] == 200
 
 
-async def test_no_setting_takes_a_broken_url(admin: Any, world: Any) -> None:
+async def test_no_setting_accepts_an_invalid_url(admin: Any, world: Any) -> None:
     url = "https://host.test:5l4"
     accepted = {
         key
@@ -147,7 +149,9 @@ async def test_no_setting_takes_a_broken_url(admin: Any, world: Any) -> None:
     assert accepted == {"tracing.service_name"}, "which is any text"
 
 
-async def test_what_earlier_versions_stored_can_be_read_corrected_and_deleted(admin: Any, world: Any) -> None:
+async def test_invalid_values_stored_by_earlier_versions_can_be_read_corrected_and_deleted(
+    admin: Any, world: Any
+) -> None:
     check = HealthCheck(http=HttpProbe(port=80, headers={"Host": "müller.test"}))
     for name in ("web", "db\n"):
         await world.propose(DeployApp(spec=AppSpec(name=name, image="nginx", args=["\0"], health_check=check)))

@@ -15,7 +15,7 @@ from api.formats.compose.loader.built_images import GENERATED_MARKER
 from consensus.model.stack_build_settings import SECRETS_ARGUMENT
 from runtime.builds.secret_protection import BuildSecretMask
 from tests.api.conftest import Client, World
-from tests.api.test_owners import must
+from tests.api.test_owners import send_expecting_success
 from tests.api.test_previews import Shop, github
 from tests.api.test_registry import FakeBuilder, _send
 from tests.api.test_scopes import scoped
@@ -31,7 +31,9 @@ async def world() -> Any:
     made.deps = replace(made.deps, builder=made.builder)
     made.app = create_app(made.deps)
     admin = Client(made, await made.login())
-    await must(admin, "PATCH", "/stacks/shop/settings", {"variables": {"TOKEN": {"value": VALUE, "secret": True}}})
+    await send_expecting_success(
+        admin, "PATCH", "/stacks/shop/settings", {"variables": {"TOKEN": {"value": VALUE, "secret": True}}}
+    )
     return made
 
 
@@ -52,7 +54,7 @@ async def test_a_build_secret_gets_the_value_without_a_warning(world: Any, admin
     assert "warning" not in answer
 
 
-async def test_arguments_and_names_get_the_value_with_a_warning(world: Any, admin: Client) -> None:
+async def test_build_arguments_and_names_get_the_value_with_a_warning(world: Any, admin: Client) -> None:
     status, answer = await build(admin, image=f"web:{REFERENCE}", args={"NPM": REFERENCE})
     request = world.builder.request
     assert (status, request.images, request.options.args) == (200, [f"web:{VALUE}"], {"NPM": VALUE})
@@ -79,7 +81,9 @@ async def test_a_preview_or_another_namespace_has_no_value(world: Any, admin: Cl
 
 async def test_a_stack_and_its_new_preview_get_the_deployed_runtime(world: Any, admin: Client) -> None:
     source = {"file": f"{GENERATED_MARKER}: Laravel on PHP 8.3, with assets built by Node 22 with npm\nservices: {{}}"}
-    await must(admin, "PUT", "/stacks/shop", {"compose": {"services": {"web": {"image": "web:1"}}}, "source": source})
+    await send_expecting_success(
+        admin, "PUT", "/stacks/shop", {"compose": {"services": {"web": {"image": "web:1"}}}, "source": source}
+    )
     await (await Shop(world, admin).open()).send(github(7))
     shown = [await admin.get(f"/stacks/{name}/variables") for name in ("shop", "shop-pr-7", "other")]
     assert [each["deployed"]["runtimes"] for each in shown] == [{"PHP": "8.3", "Node": "22"}] * 2 + [{}]
@@ -116,7 +120,9 @@ async def test_builds_get_only_the_chosen_secrets_and_previews_their_own(world: 
         return request.credentials.secrets["npm"].decode(), request.options.args[SECRETS_ARGUMENT]
 
     shop = await Shop(world, admin).open()
-    await must(admin, "PATCH", "/stacks/shop/settings", {"services": {"db": {"database": {"engine": "postgres"}}}})
+    await send_expecting_success(
+        admin, "PATCH", "/stacks/shop/settings", {"services": {"db": {"database": {"engine": "postgres"}}}}
+    )
     url = "postgresql://postgres:$(HIVEMIND_SECRET_PASSWORD_OF_DB)@db:5432/postgres"
     assert (await fetch_secrets(), (await build(admin, secret=url.encode()))[0]) == ({}, 400)
     assert [await choose(NONE=True), await choose(NODE_ENV=True)] == [404, 400]
@@ -133,5 +139,5 @@ async def test_builds_get_only_the_chosen_secrets_and_previews_their_own(world: 
     assert await fetch_secrets("shop-pr-7") == {"DATABASE_URL": url}
     assert password not in (await resolve("shop-pr-7", url))[0]
 
-    await must(admin, "PATCH", "/stacks/shop/settings", {"variables": {"TOKEN": None}})
+    await send_expecting_success(admin, "PATCH", "/stacks/shop/settings", {"variables": {"TOKEN": None}})
     assert (await admin.get("/stacks/shop/settings"))["build"] == {"secrets": ["DATABASE_URL"]}

@@ -85,7 +85,7 @@ def test_minio_is_public_only_if_the_template_uses_its_url_variables() -> None:
     assert [found[name] for name in "ABC"] == ["https://minio.app.test", "https://minio.app.test", "https://own.test"]
 
 
-def test_the_declared_domain_of_logto_leads_to_its_endpoint() -> None:
+def test_the_declared_domain_of_logto_points_to_its_endpoint() -> None:
     uses = ["SERVICE_URL_LOGTO", "A=$LOGTO_ENDPOINT", "B=$LOGTO_ADMIN_ENDPOINT"]
     files = coolify(web={"image": "svhd/logto:${TAG:-1}", "environment": uses})
     assert list_routes(read(files)[0]) == [("web", "app.test", "3001"), ("web", "admin.app.test", "3002")]

@@ -40,7 +40,7 @@ APP = {"template": "app", "name": "book"}
         (make_template("A=CHANGE_ME", "B=<your key>", "C=http://", "D=https://a.example.com"), ["placeholder"] * 4),
     ],
 )
-async def test_each_violation_has_a_warning(files: dict[str, str], violated: list[str]) -> None:
+async def test_each_invariant_violation_has_a_warning(files: dict[str, str], violated: list[str]) -> None:
     shop = await Shop().start(files, nodes=1)
     plan = await check_template(shop.world, shop.admin, "team/app", files)
     assert (plan.refusal, plan.unnamed) == ("", [])

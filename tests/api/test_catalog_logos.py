@@ -12,7 +12,7 @@ from api.stacks.catalog.templates import parse_templates
 from tests.support.templates import LOGO, make_dokploy, save
 
 
-def test_only_image_files_inside_the_source_count(tmp_path: Path) -> None:
+def test_only_image_files_inside_the_source_are_used_as_logos(tmp_path: Path) -> None:
     paths = ["../outside.svg", f"{tmp_path}/outside.svg", "link.svg", "https://a.test/a.svg", "a.html", "none.svg"]
     files = {f"t{number}.yaml": f"# logo: {path}" for number, path in enumerate(["a.svg", "big.svg", *paths])}
     folder = save(files | {"a.svg": LOGO, "a.html": LOGO, "big.svg": LOGO + " " * MAX_BYTES}, tmp_path / "source")

@@ -39,7 +39,7 @@ def get_schedule(shop: Shop) -> BackupSpec:
     return schedule.spec
 
 
-def tell(answer: Any) -> str:
+def join_protection_and_warnings(answer: Any) -> str:
     return "\n".join([*answer["protection"], *answer["warnings"]])
 
 
@@ -77,23 +77,25 @@ async def test_a_new_install_mounts_and_backs_up_the_data_directory(
     image: str, given: str, more: dict[str, Any], mounted: str, preset: str | None
 ) -> None:
     shop = await Shop().start(make(image, given, **more), nodes=1)
-    assert ("instead of the template's" in tell(await shop.install(backups=BACKUPS, protect=False))) == bool(mounted)
+    assert (
+        "instead of the template's" in join_protection_and_warnings(await shop.install(backups=BACKUPS, protect=False))
+    ) == bool(mounted)
     assert [each.mount_path for each in get_app(shop).volumes] == [mounted or given]
     dump = get_schedule(shop).dump
     assert (dump and dump.preset) == preset
     assert shop.world.fsm.state.volume_policies["book/v0"].pooled
 
 
-async def test_a_correction_outlasts_updates_and_the_removal_of_the_stack() -> None:
+async def test_a_correction_survives_updates_and_the_removal_of_the_stack() -> None:
     shop = await Shop().start(make("postgres:18", f"{PG}/data"))
-    assert "none is lost" in tell(await shop.install())
+    assert "none is lost" in join_protection_and_warnings(await shop.install())
     assert list_changes(await shop.install()) == {}
     await shop.send("DELETE", "/stacks/book")
     await shop.install()
     assert (get_app(shop).volumes[0].mount_path, get_app(shop).database) == (PG, "postgres")
 
 
-async def test_the_image_outranks_its_tag_and_a_stack_is_judged_by_the_digest_that_it_runs() -> None:
+async def test_the_image_digest_takes_precedence_over_its_tag() -> None:
     shop, digest = await Shop().start(make("postgres", f"{PG}/data")), "sha256:" + "1" * 64
     registry = shop.world.registry
     registry.facts[f"postgres@{digest}"] = ImageFacts(volumes=(f"{PG}/data",), env={"PGDATA": f"{PG}/data"})
@@ -103,34 +105,36 @@ async def test_the_image_outranks_its_tag_and_a_stack_is_judged_by_the_digest_th
         assert get_app(shop).volumes[0].mount_path == f"{PG}/data"
 
 
-async def test_data_outside_the_volumes_is_named_for_any_image() -> None:
+async def test_data_outside_the_volumes_is_reported_for_any_image() -> None:
     shop = await Shop().start(make("app", volumes=["data:/app/dta", "/srv/media:/media"]))
     shop.world.registry.facts["app"] = ImageFacts(volumes=("/app/data",))
-    text = tell(await shop.install(dry_run=True))
+    text = join_protection_and_warnings(await shop.install(dry_run=True))
     assert "db: /app/data is in no named volume" in text
     assert "neither copies nor backs up the files that db writes to /media, /app/data" in text
 
 
 @pytest.mark.parametrize("is_removed", [False, True])
-async def test_an_existing_stack_keeps_a_wrong_mount_and_gets_no_promise(is_removed: bool) -> None:
+async def test_an_existing_stack_keeps_a_wrong_mount_and_is_not_reported_as_protected(is_removed: bool) -> None:
     shop = await Shop().start(make("postgres:18", "/var/lib/postgres/data"))
     await install_as_released(shop)
     if is_removed:
         await shop.send("DELETE", "/stacks/book")
-    text = tell(await shop.install(backups=BACKUPS))
+    text = join_protection_and_warnings(await shop.install(backups=BACKUPS))
     assert get_app(shop).volumes[0].mount_path == "/var/lib/postgres/data"
     assert [each in text for each in ("in no named volume", "a dump of db", "none is lost", "WAL")] == [1, 1, 0, 0]
     await shop.offer(make("postgres:18", PG))
-    assert "the data does not follow" in tell(await shop.install(dry_run=True))
+    assert "the data does not follow" in join_protection_and_warnings(await shop.install(dry_run=True))
 
 
 async def test_an_existing_stack_gets_no_pool_and_an_existing_schedule_no_retention() -> None:
     shop = await Shop().start(make("mongo", "/data/db"), nodes=1)
     await install_as_released(shop)
-    assert "beyond the newest 7" in tell(await shop.install(backups=BACKUPS, dry_run=True)), "for a new schedule"
+    assert "beyond the newest 7" in join_protection_and_warnings(await shop.install(backups=BACKUPS, dry_run=True)), (
+        "for a new schedule"
+    )
     await shop.install(backups=BACKUPS | {"keep": {}})
     for backups in (BACKUPS, None, BACKUPS | {"keep": {"count": 2}}):
-        text = tell(await shop.install(backups=backups))
+        text = join_protection_and_warnings(await shop.install(backups=backups))
         assert (get_schedule(shop).keep, len(shop.world.fsm.state.volume_policies)) == (Retention(), 0)
         assert "has no retention" in text
         assert "`hivemind volume update v0 -n book --pooled`" in text
@@ -149,15 +153,15 @@ async def test_an_existing_stack_gets_no_pool_and_an_existing_schedule_no_retent
 )
 async def test_the_plan_states_the_retention(keep: Any, stored: Retention, words: str) -> None:
     shop = await Shop().start(make("app", "/data"), nodes=1)
-    text = tell(await shop.install(protect=False, backups=BACKUPS | {"keep": keep}))
+    text = join_protection_and_warnings(await shop.install(protect=False, backups=BACKUPS | {"keep": keep}))
     assert (get_schedule(shop).keep, words in text, "files, read from a snapshot" in text) == (stored, True, True)
 
 
 @pytest.mark.parametrize("protect", [None, True])
-async def test_nothing_that_needs_a_pool_is_promised_without_one(protect: bool | None) -> None:
+async def test_no_protection_that_needs_a_pool_is_offered_without_one(protect: bool | None) -> None:
     shop = await Shop().start(make_coolify(), nodes=1)
     await shop.world.do(ReportPool(StoragePoolReport(node_id="node-1", problem="no btrfs")))
-    text = tell(await shop.install(**BOOK, protect=protect, backups=BACKUPS))
+    text = join_protection_and_warnings(await shop.install(**BOOK, protect=protect, backups=BACKUPS))
     assert "volume uploads: its backups may be inconsistent" in text
     assert not [each for each in ("A second node", "none is lost", "WAL", "get snapshots") if each in text]
     assert protect or not shop.world.fsm.state.volume_policies
@@ -165,7 +169,9 @@ async def test_nothing_that_needs_a_pool_is_promised_without_one(protect: bool |
 
 @pytest.mark.parametrize("nodes", [1, 2, 3])
 async def test_the_plan_describes_the_failover_that_the_cluster_can_do(nodes: int) -> None:
-    text = tell(await (await Shop().start(make_coolify(), nodes=nodes)).install(**BOOK, protect=True, dry_run=True))
+    text = join_protection_and_warnings(
+        await (await Shop().start(make_coolify(), nodes=nodes)).install(**BOOK, protect=True, dry_run=True)
+    )
     assert (
         ("none is lost" in text)
         == ("can lose the latest writes to the files in volume uploads:" in text)
@@ -188,7 +194,7 @@ async def test_a_template_is_installed_twice_with_other_ports(port: Any, publish
     assert (await shop.send("GET", "/catalog/templates/book"))["ports"] == [2222]
     await shop.install()
     assert "--port" in (await shop.refuse(name="two"))[1]
-    assert "SSH_PORT" in tell(await shop.install(name="two", ports={"2222": 3000}))
+    assert "SSH_PORT" in join_protection_and_warnings(await shop.install(name="two", ports={"2222": 3000}))
     assert list_changes(await shop.install(name="two")) == {}
     assert [each.host_port for each in get_app(shop, "two").ports] == published
 
@@ -221,26 +227,28 @@ async def test_a_route_without_a_port_uses_the_image(variables: list[str], expos
 @pytest.mark.parametrize(
     "files", [coolify("SERVICE_URL_WEB"), dokploy('config.domains = [{serviceName = "web", host = "${domain}"}]')]
 )
-async def test_a_port_that_nothing_names_has_a_warning(files: dict[str, str]) -> None:
+async def test_an_undeclared_port_causes_a_warning(files: dict[str, str]) -> None:
     shop = await Shop().start(files, nodes=1)
-    assert "so 80 is assumed" in tell(await shop.install(template="app", domain="app.test", dry_run=True))
+    assert "so 80 is assumed" in join_protection_and_warnings(
+        await shop.install(template="app", domain="app.test", dry_run=True)
+    )
 
 
-async def test_an_earlier_stack_gets_copies_when_the_cluster_grows_and_its_dumps_are_not_called_an_archive() -> None:
+async def test_an_older_stack_gets_replicas_when_the_cluster_grows_and_its_dumps_are_not_called_an_archive() -> None:
     shop = await Shop().start(make("postgres:18", PG), nodes=1)
     await install_as_released(shop, backups=BACKUPS)
     for node in ("node-2", "node-3"):
         await shop.world.add_node(node)
         await shop.world.do(ReportPool(StoragePoolReport(node_id=node, kind="file")))
-    text = tell(await shop.install())
+    text = join_protection_and_warnings(await shop.install())
     assert shop.world.fsm.state.volume_policies["book/v0"].copies == 2
     assert ("none is lost" in text, "a dump of db" in text, "WAL" in text) == (True, True, False)
 
 
 @pytest.mark.parametrize("protect", [None, False])
-async def test_an_install_on_one_node_is_ready_to_grow_unless_that_is_declined(protect: bool | None) -> None:
+async def test_a_single_node_install_is_prepared_for_replication_unless_declined(protect: bool | None) -> None:
     shop = await Shop().start(make("postgres:18", PG), nodes=1)
-    text, grows = tell(await shop.install(protect=protect, backups=BACKUPS)), protect is None
+    text, grows = join_protection_and_warnings(await shop.install(protect=protect, backups=BACKUPS)), protect is None
     assert shop.world.fsm.state.volume_policies["book/v0"].awaits_replica == grows
     assert ("replicas are added automatically" in text, get_app(shop).database == "postgres") == (grows, grows)
     assert [each.run_now for each in shop.world.fsm.state.backup_schedules.values()] == [not grows]
@@ -256,7 +264,7 @@ async def test_declining_protection_later_deletes_no_replica() -> None:
 async def test_durable_responses_are_offered_with_their_latency_and_remembered() -> None:
     shop = await Shop().start(make("app", "/data", environment=["SERVICE_URL_DB_80"]))
     for choice, is_on in ((None, False), (True, True), (None, True), (False, False)):
-        text = tell(await shop.install(domain="book.example.com", durable_responses=choice))
+        text = join_protection_and_warnings(await shop.install(domain="book.example.com", durable_responses=choice))
         assert "each write waits for replication" in text
         assert ("loses no acknowledged HTTP write" in text, "--durable-responses" in text) == (is_on, not is_on)
         state = shop.world.fsm.state
@@ -265,7 +273,7 @@ async def test_durable_responses_are_offered_with_their_latency_and_remembered()
 
 async def test_the_plan_says_whether_the_backup_policy_covers_the_application() -> None:
     shop = await Shop().start(make("app", "/data", "/cache"), nodes=1)
-    text = tell(await shop.install(backups=BACKUPS))
+    text = join_protection_and_warnings(await shop.install(backups=BACKUPS))
     assert ("`hivemind backup init" in text, "lack the generated passwords" in text) == (True, True)
     await shop.world.do(SetBackupPolicy(RepositoryAccess(target=DirectoryTarget(path="/b"), key_sealed=b"k"), "r"))
     for settings, expected in (
@@ -274,5 +282,5 @@ async def test_the_plan_says_whether_the_backup_policy_covers_the_application() 
         (StackBackupSettings(schedule=OFF), "No backup policy covers this application, because its schedule is off"),
     ):
         await shop.world.do(SetStackBackupSettings("book", settings))
-        text = tell(await shop.install(dry_run=True))
+        text = join_protection_and_warnings(await shop.install(dry_run=True))
         assert (expected in text, "backup init" in text) == (True, False)

@@ -67,7 +67,7 @@ def list_routes(project: dict[str, Any]) -> list[tuple[Any, ...]]:
         ("NAME_WEB", "web"),
     ],
 )
-def test_coolify_generates_by_the_name_of_a_variable(name: str, form: str) -> None:
+def test_coolify_generates_values_from_variable_names(name: str, form: str) -> None:
     project, _ = read(coolify(f"A=$SERVICE_{name}", f"B=${{SERVICE_{name}}}"))
     environment = project["services"]["web"]["environment"]
     assert re.fullmatch(form, environment["A"])
@@ -81,7 +81,7 @@ def test_coolify_signs_the_keys_of_supabase_with_its_secret() -> None:
     assert jwt.decode(environment["A"], environment["B"], ["HS256"])["role"] == "anon"
 
 
-def test_a_default_of_coolify_holds_everywhere_and_a_required_variable_is_asked_for() -> None:
+def test_a_coolify_default_applies_everywhere_and_a_required_variable_is_prompted_for() -> None:
     uses = "A=$DB", "B=${DB:-app}", "C=${OTHER:-$DB}", "D=${KEY:?}", "E=${SIZE:?10}", "F=$$DB", "G=${WHO:?name one}"
     project, values = read(coolify(*uses), WHO="it's $me")
     found = project["services"]["web"]["environment"]
@@ -89,7 +89,7 @@ def test_a_default_of_coolify_holds_everywhere_and_a_required_variable_is_asked_
     assert [each.name for each in values.missing] == ["KEY"]
 
 
-def test_the_domains_of_coolify() -> None:
+def test_coolify_domains_become_routes() -> None:
     others = {
         "worker": {"image": "x", "environment": ["SERVICE_URL_APP"]},
         "api": {"image": "x", "environment": {"SERVICE_URL_APP_81": "/api", "SERVICE_FQDN_FILES_9000": None}},
@@ -104,7 +104,7 @@ def test_the_domains_of_coolify() -> None:
     assert project["services"]["web"]["environment"]["A"] == "files.app.test"
 
 
-def test_the_mounts_of_coolify() -> None:
+def test_coolify_mounts_are_translated() -> None:
     file = {"type": "bind", "source": "/etc/a.conf", "target": "/a.conf", "content": "a = $SERVICE_PASSWORD_A"}
     job = {"image": "blog", "exclude_from_hc": True, "volumes": ["posts/:/posts", file, "./conf.d:/conf.d"]}
     project, values = read(coolify(job=job))
@@ -118,7 +118,7 @@ def test_the_mounts_of_coolify() -> None:
     assert not values.secret
 
 
-def test_the_helpers_of_dokploy() -> None:
+def test_dokploy_helpers_generate_values() -> None:
     text = """
 [variables]
 url = "postgres://${user}:${password}@db"
@@ -158,7 +158,7 @@ DEBUG = false
     ]
 
 
-def test_the_domains_and_files_of_dokploy() -> None:
+def test_dokploy_domains_and_files_are_translated() -> None:
     text = """
 variables = {s3_domain = "${domain}", main_domain = "${domain}"}
 [config]
@@ -191,7 +191,7 @@ mounts = [{filePath = "conf/a.conf", content = "host = ${main_domain} \\${HOME}"
         {"image": None, "build": "/etc"},
     ],
 )
-def test_a_template_reads_no_file_of_the_node(keys: dict[str, Any]) -> None:
+def test_a_template_cannot_read_files_on_the_node(keys: dict[str, Any]) -> None:
     with pytest.raises(
         (BrokenTemplate, InvalidRequest), match=r"does not have this file|no such file|builds no images"
     ):
@@ -207,7 +207,7 @@ def test_a_template_reads_no_file_of_the_node(keys: dict[str, Any]) -> None:
     ],
     ids=["long", "wide", "deep"],
 )
-def test_variables_cannot_grow_without_end(variables: str) -> None:
+def test_variable_expansion_is_bounded(variables: str) -> None:
     with pytest.raises(BrokenTemplate):
         read(dokploy(f'config.env.A = "${{a}}"\n[variables]\n{variables}'))
 
@@ -237,7 +237,7 @@ def test_variables_are_read_as_they_were_written(variables: dict[str, str]) -> N
 
 
 @pytest.mark.parametrize("place", ["", "templates/compose", "blueprints"])
-def test_templates_are_found_as_people_save_them(tmp_path: Path, place: str) -> None:
+def test_templates_are_found_in_common_folder_layouts(tmp_path: Path, place: str) -> None:
     folder = save(make_dokploy("two") | {"empty/README.md": ""}, tmp_path / "source" / place)
     text = make_coolify()["book.yaml"]
     (folder / "one.yml").write_bytes(text.replace("\n", "\r\n").encode("utf-16"))
@@ -264,7 +264,7 @@ _BASE = "services:\n  web:\n    image: a:1\n    user: x\nvolumes:\n"
         (("\n", "\r\n"), ("a:1", "a:2"), ("a:1", "a:2"), 0),
     ],
 )
-def test_both_sides_of_an_update_are_kept(own: Any, new: Any, merged: Any, lost: int) -> None:
+def test_a_merge_keeps_both_the_template_update_and_the_users_edits(own: Any, new: Any, merged: Any, lost: int) -> None:
     text, left_out = merge_texts(_BASE, _BASE.replace(*own), _BASE.replace(*new))
     assert (text, len(left_out)) == (_BASE.replace(*merged), lost)
 

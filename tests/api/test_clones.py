@@ -79,7 +79,7 @@ def test_a_restore_test_needs_free_reservations_but_not_the_time_zone_of_its_nod
     assert "no node fits" in plan(make_contents(resources={"cpu": 500}))[1]
 
 
-def test_the_host_network_is_no_way_out_of_a_clone():
+def test_a_clone_cannot_escape_isolation_through_the_host_network():
     feed = cluster()
     feed.accepted(c.CreateClone(TEST), c.DeployApp(spec("web", namespace="copy", network_mode="host")))
     feed.accepted(*placement.plan(feed.state, NodeLoadAndCoordinates()))

@@ -20,7 +20,7 @@ import pytest
         ("x-1", None),
     ],
 )
-async def test_short_names(admin: Any, world: Any, reference: str, place: int | None) -> None:
+async def test_containers_are_found_by_short_name(admin: Any, world: Any, reference: str, place: int | None) -> None:
     """The first replica is not running yet, so the app's name means the second one."""
     ids = await world.deploy("web", running=False)
     await world.run(ids[1:])
@@ -31,19 +31,19 @@ async def test_short_names(admin: Any, world: Any, reference: str, place: int | 
         assert (status, answer["id"]) == (200, ids[place])
 
 
-async def test_names_come_before_numbers(admin: Any, world: Any) -> None:
+async def test_an_app_name_takes_precedence_over_a_replica_number(admin: Any, world: Any) -> None:
     await world.deploy("web")
     (other,) = await world.deploy("web-1", replicas=1)
     assert (await admin.get("/containers/web-1"))["id"] == other
 
 
-async def test_names_are_those_of_the_namespace(admin: Any, world: Any) -> None:
+async def test_container_names_are_resolved_in_the_namespace(admin: Any, world: Any) -> None:
     ids = {namespace: (await world.deploy("web", namespace=namespace))[0] for namespace in ("default", "shop")}
     assert (await admin.get("/containers/web-1?namespace=shop"))["id"] == ids["shop"]
     assert (await admin.get("/containers/web-1"))["id"] == ids["default"]
 
 
-async def test_logs_with_times(admin: Any, world: Any) -> None:
+async def test_log_lines_can_have_timestamps(admin: Any, world: Any) -> None:
     await world.deploy("web", replicas=1)
     for path in ("/containers/web-1/logs", "/apps/web/logs"):
         plain, stamped = [(await admin.get(path + query))["logs"] for query in ("", "?timestamps=true")]

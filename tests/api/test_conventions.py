@@ -25,7 +25,7 @@ from consensus.log.feature_levels import LEVEL
         ("text/html", 200),
     ],
 )
-async def test_versions(admin: Any, accept: str, status: int) -> None:
+async def test_the_accept_header_selects_the_api_version(admin: Any, accept: str, status: int) -> None:
     got, body, _ = await admin.request("GET", "/apps", Accept=accept)
     assert got == status
     if status == 406:
@@ -69,7 +69,7 @@ async def test_if_match_ignores_changes_of_status(admin: Any, world: Any) -> Non
 
 
 @pytest.mark.parametrize("level", [2, LEVEL])
-async def test_a_retry_with_the_same_idempotency_key_acts_once_and_gets_the_same_response(
+async def test_a_retry_with_the_same_idempotency_key_is_applied_once_and_gets_the_same_response(
     admin: Any, world: Any, make_client: Any
 ) -> None:
     key = {"Idempotency-Key": "k-1"}
@@ -128,7 +128,7 @@ async def test_a_blocking_read_returns_after_the_next_change(admin: Any, world: 
     assert (await admin.get(f"/apps?wait={world.fsm.index}&timeout=10ms"))["total"] == 1
 
 
-async def test_a_change_during_an_answer_ends_the_next_wait(admin: Any, world: Any) -> None:
+async def test_a_change_during_a_response_ends_the_next_wait(admin: Any, world: Any) -> None:
     """The answer has the index that it was made from, not that of its end."""
     read = world.usage.read
 

@@ -59,7 +59,7 @@ async def prepare(world: CopyWorld, admin: Client, namespace: str) -> None:
     world.volumes.backups[f"{namespace}/nightly"] = {"nightly-20250615T140000Z-1.tar.zst": b"old"}
 
 
-def test_every_write_of_volumes_with_a_node_is_tried() -> None:
+def test_every_write_that_sets_the_node_of_a_volume_is_covered() -> None:
     def names_node(route: Any) -> bool:
         schema = {} if route.body is None else msgspec.json.schema(route.body)
         return '"node": ' in json.dumps(schema) or any(each.name == "node" for each in route.parameters)
@@ -71,7 +71,7 @@ def test_every_write_of_volumes_with_a_node_is_tried() -> None:
 
 @pytest.mark.parametrize("operation", PLACING)
 @pytest.mark.parametrize(("namespace", "foreign"), [("gamma", SHARED), ("alpha", RESERVED)])
-async def test_a_foreign_node_is_refused(
+async def test_a_node_of_another_tenant_is_refused(
     world: CopyWorld, admin: Client, operation: str, namespace: str, foreign: str
 ) -> None:
     await prepare(world, admin, namespace)
@@ -85,6 +85,6 @@ async def test_a_foreign_node_is_refused(
     assert (world.volumes.held, dict(world.fsm.state.volume_groups)) == (held, {})
 
 
-async def test_data_without_a_node_goes_to_the_tenants_own(world: CopyWorld, admin: Client) -> None:
+async def test_data_without_a_node_is_placed_on_the_tenants_own_node(world: CopyWorld, admin: Client) -> None:
     await prepare(world, admin, "gamma")
     assert {node_id for node_id, _ in world.volumes.held} == {RESERVED}

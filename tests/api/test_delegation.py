@@ -77,7 +77,7 @@ async def test_a_key_creates_only_keys_within_its_role(level: int) -> None:
         assert answers == {to: 201 if to in within else 403 for to in WITHIN}, role
 
 
-async def test_a_child_key_ends_with_its_parent(world: World, admin: Client) -> None:
+async def test_a_child_key_is_revoked_with_its_parent(world: World, admin: Client) -> None:
     parent, made = await make_key(world, admin, "parent", role="operator", expires_in="1h")
     child, inherited = await make_key(world, parent, "child")
     grandchild, shortened = await make_key(world, child, "grandchild", role="viewer", expires_in="90d")
@@ -89,7 +89,7 @@ async def test_a_child_key_ends_with_its_parent(world: World, admin: Client) -> 
     assert (await status(child), await status(grandchild), await names(admin)) == (401, 401, [])
 
 
-async def test_a_child_key_does_not_grow_with_its_role(world: World, admin: Client) -> None:
+async def test_a_child_key_gains_no_permissions_when_its_role_does(world: World, admin: Client) -> None:
     await scoped(world, ("read", "apps", "*"), name="small")
     parent, _ = await make_key(world, admin, "parent", role="viewer")
     child, _ = await make_key(world, parent, "child", role="small")
@@ -97,7 +97,7 @@ async def test_a_child_key_does_not_grow_with_its_role(world: World, admin: Clie
     assert (await status(child, "/nodes"), await status(child, "/users")) == (200, 403)
 
 
-async def test_a_key_sees_and_revokes_nothing_stronger_or_longer_lived(world: World, admin: Client) -> None:
+async def test_a_key_cannot_see_or_revoke_stronger_or_longer_lived_keys(world: World, admin: Client) -> None:
     lasting, of_lasting = await make_key(world, admin, "lasting")
     brief, _ = await make_key(world, admin, "brief", expires_in="1h")
     viewer, _ = await make_key(world, admin, "viewer", role="viewer")
@@ -140,7 +140,7 @@ async def test_names_of_keys_are_unique_for_each_user(world: World, admin: Clien
     assert (await admin.send("POST", KEYS, {"name": "ci"}))[0] == 409
 
 
-async def test_a_join_token_ends_with_the_key_or_user_that_created_it(world: World, admin: Client) -> None:
+async def test_a_join_token_is_revoked_with_the_key_or_user_that_created_it(world: World, admin: Client) -> None:
     key, made = await make_key(world, admin, "machines", expires_in="1h")
     assert (await key.send("POST", "/cluster/join-tokens", {}))[1]["expires_at"] == made["expires_at"]
     await admin.send("DELETE", f"{KEYS}/{made['id']}")
@@ -194,7 +194,7 @@ GRANTING = {
 
 
 @pytest.mark.slow
-def test_every_route_that_hands_out_access_has_a_case() -> None:
+def test_every_route_that_grants_access_has_a_case() -> None:
     def find_calls(function: Any, seen: set[str]) -> set[str]:
         """The names that `function` calls, also through other functions of its module."""
         calls = (node.func for node in ast.walk(ast.parse(inspect.getsource(function))) if isinstance(node, ast.Call))
@@ -211,7 +211,9 @@ def test_every_route_that_hands_out_access_has_a_case() -> None:
 
 
 @pytest.mark.parametrize("name", HANDING_OUT)
-async def test_access_is_handed_out_only_within_own_rights_and_lifetime(world: World, admin: Client, name: str) -> None:
+async def test_granted_access_is_limited_to_the_grantors_permissions_and_lifetime(
+    world: World, admin: Client, name: str
+) -> None:
     clerk = await scoped(world, *(("*", r, "*") for r in ("users", "groups", "roles", "tenants")), name="clerk")
     await make_tenant(world, admin)
     await admin.send("POST", "/groups", {"name": "crew"})
@@ -228,7 +230,7 @@ async def test_access_is_handed_out_only_within_own_rights_and_lifetime(world: W
     assert (await (brief if name in NO_NEW_HOLDER else lasting).send(*request))[0] in (200, 201)
 
 
-async def test_a_manager_of_users_manages_only_those_within_own_rights(world: World, admin: Client) -> None:
+async def test_a_user_manager_manages_only_users_within_its_own_permissions(world: World, admin: Client) -> None:
     await scoped(world, OURS, name="shop")
     clerk = await scoped(world, ("*", "users", "*"), OURS, name="clerk")
     assert (await clerk.send("POST", "/users", {"username": "ann", "password": STRONG, "role": "shop"}))[0] == 201
@@ -252,13 +254,15 @@ async def test_a_new_password_revokes_the_keys_unless_they_are_kept(level: int) 
     assert (await status(key), answer["message"].endswith("API keys ci")) == (401, True)
 
 
-async def test_a_key_cannot_guess_the_password_of_its_user_without_end(world: World, admin: Client) -> None:
+async def test_password_guesses_with_an_api_key_are_limited(world: World, admin: Client) -> None:
     key, _ = await make_key(world, admin, "viewer", role="viewer")
     guess = {"password": STRONG, "current_password": "a guess"}
     assert [(await key.send("PUT", "/users/admin/password", guess))[0] for _ in range(6)] == [403] * 5 + [429]
 
 
-async def test_credentials_of_a_removed_user_stay_dead_when_the_name_is_used_again(world: World, admin: Client) -> None:
+async def test_credentials_of_a_removed_user_stay_invalid_when_the_name_is_used_again(
+    world: World, admin: Client
+) -> None:
     await admin.send("POST", "/users", {"username": "eve", "password": "eve-password"})
     token, password = Client(world, await world.login("eve")), Client(world, basic("eve", "eve-password"))
     key, _ = await make_key(world, password, "eve")
@@ -267,7 +271,7 @@ async def test_credentials_of_a_removed_user_stay_dead_when_the_name_is_used_aga
     assert [await status(client) for client in (token, password, key)] == [401] * 3
 
 
-async def test_that_holds_for_tokens_and_users_of_released_versions(world: World) -> None:
+async def test_old_tokens_stay_invalid_for_a_reused_user_name_of_a_released_version(world: World) -> None:
     """They gave version 1 to every new user."""
     now_s = int(world.clock())
     await world.propose(commands.CreateUser(user=user("eve", Role.ADMIN)))
@@ -283,7 +287,9 @@ async def test_a_login_works_at_a_node_whose_clock_is_behind(world: World, admin
     assert await status(Client(world, await world.login("eve"))) == 200
 
 
-async def test_rights_in_a_deleted_tenant_do_not_apply_to_the_next_of_its_id(world: World, admin: Client) -> None:
+async def test_permissions_in_a_deleted_tenant_do_not_apply_to_a_new_tenant_with_its_id(
+    world: World, admin: Client
+) -> None:
     tenant = {"name": "red", "namespaces": ["red"]}
     await admin.send("POST", "/tenants", tenant)
     rita = await scoped(world, ("*", "*", "tenant/red"), ("read", "nodes", "*"), name="rita")
@@ -296,7 +302,7 @@ async def test_rights_in_a_deleted_tenant_do_not_apply_to_the_next_of_its_id(wor
 # -- requests that are under way
 
 
-async def test_a_command_is_refused_if_its_credentials_ended_on_the_way(world: World, admin: Client) -> None:
+async def test_a_command_is_refused_if_its_credentials_are_revoked_in_flight(world: World, admin: Client) -> None:
     olga = Client(world, await world.login("olga"))
     key, made = await make_key(world, olga, "ci")
     propose = world.proposer.propose
@@ -312,7 +318,7 @@ async def test_a_command_is_refused_if_its_credentials_ended_on_the_way(world: W
     assert not world.fsm.state.api_keys
 
 
-async def test_a_waiting_read_gets_no_answer_after_the_revocation(world: World, admin: Client) -> None:
+async def test_a_blocking_read_returns_no_data_after_revocation(world: World, admin: Client) -> None:
     key, made = await make_key(world, admin, "ci")
     answers = []
 
@@ -326,7 +332,7 @@ async def test_a_waiting_read_gets_no_answer_after_the_revocation(world: World, 
     assert answers == [401]
 
 
-async def test_a_download_ends_with_the_revocation(world: World, admin: Client) -> None:
+async def test_a_download_is_aborted_on_revocation(world: World, admin: Client) -> None:
     key, made = await make_key(world, admin, "ci")
     backup = world.upkeep.stream_state_backup
 
@@ -340,7 +346,7 @@ async def test_a_download_ends_with_the_revocation(world: World, admin: Client) 
     assert "revoked meanwhile" in repr(caught.value)
 
 
-async def test_a_stream_that_checks_permissions_itself_ends_when_they_do(world: World, admin: Client) -> None:
+async def test_a_self_authorizing_stream_ends_when_its_permissions_are_revoked(world: World, admin: Client) -> None:
     """The logs of a stack and GraphQL's socket are open to every user, and show what the user's rights allow."""
     _, joe = await make_tenant(world, admin)
     authenticator = world.app.dispatcher.services.authenticator
@@ -379,7 +385,7 @@ async def test_downloads_and_reads_of_the_join_token_are_audited() -> None:
 # -- tenants
 
 
-async def test_users_of_a_tenant_create_keys_for_their_own_rights(world: World, admin: Client) -> None:
+async def test_users_of_a_tenant_create_keys_for_their_own_permissions(world: World, admin: Client) -> None:
     sue, joe = await make_tenant(world, admin)
     await world.deploy("theirs")
     deploy = ("POST", "/deploy", {"name": "web", "image": "x", "namespace": "ours"})
@@ -398,7 +404,7 @@ async def test_users_of_a_tenant_create_keys_for_their_own_rights(world: World, 
     assert await status(own, "/users") == 403
 
 
-async def test_an_owner_takes_no_namespace_that_a_role_refers_to(world: World, admin: Client) -> None:
+async def test_an_owner_cannot_take_a_namespace_that_a_role_refers_to(world: World, admin: Client) -> None:
     sue, _ = await make_tenant(world, admin)
     await scoped(world, ("*", "*", "namespace/shop"))
     code, error = await sue.send("POST", "/tenants/ours/namespaces", {"namespace": "shop"})
@@ -407,13 +413,13 @@ async def test_an_owner_takes_no_namespace_that_a_role_refers_to(world: World, a
 
 
 @pytest.mark.parametrize(("name", "status"), [("billing", 200), ("com", 403), ("de", 403), ("dev", 403), ("lan", 403)])
-async def test_an_owner_takes_no_top_level_domain(world: World, admin: Client, name: str, status: int) -> None:
+async def test_an_owner_cannot_take_a_top_level_domain(world: World, admin: Client, name: str, status: int) -> None:
     sue, _ = await make_tenant(world, admin)
     assert (await sue.send("POST", "/tenants/ours/namespaces", {"namespace": name}))[0] == status
     assert (await admin.send("POST", "/tenants/ours/namespaces", {"namespace": name}))[0] == 200
 
 
-async def test_an_owner_does_not_delete_a_member_who_has_got_other_rights(world: World, admin: Client) -> None:
+async def test_an_owner_cannot_delete_a_member_who_has_other_permissions(world: World, admin: Client) -> None:
     sue, _ = await make_tenant(world, admin)
     await admin.send("PUT", "/users/joe/role", {"role": "admin"})
     assert (await sue.send("DELETE", "/tenants/ours/members/joe"))[0] == 200

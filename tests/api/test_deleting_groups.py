@@ -47,7 +47,7 @@ async def test_a_volume_that_became_external_outlives_its_stack(admin: Any, worl
     assert list(world.fsm.state.volumes) == ([] if source is None else ["shop/data"])
 
 
-async def test_a_release_deletes_no_secret_that_was_there_before(admin: Any, world: Any) -> None:
+async def test_a_release_does_not_delete_a_preexisting_secret(admin: Any, world: Any) -> None:
     """As when `install --atomic` fails. Its earlier value is in an earlier version."""
     secret = {"name": "login.password", "namespace": "shop", "value": "mine"}
     assert (await admin.send("POST", "/security/secrets/create", secret))[0] == 201
@@ -59,7 +59,7 @@ async def test_a_release_deletes_no_secret_that_was_there_before(admin: Any, wor
     assert any(warning.startswith("secret login.password: ") for warning in answer["warnings"])
 
 
-async def test_a_release_deletes_no_secret_of_another_one(admin: Any, world: Any) -> None:
+async def test_a_release_does_not_delete_the_secret_of_another_release(admin: Any, world: Any) -> None:
     await installed(admin, name="first", values={})
     await installed(admin, values={})
     assert (await admin.send("DELETE", "/apps/first?namespace=shop"))[0] == 200
@@ -79,7 +79,7 @@ async def test_a_release_of_an_earlier_version_is_deleted_with_its_data(admin: A
     assert not [key for key in (*state.secrets, *state.config_files) if key.startswith("shop/")]
 
 
-async def test_a_release_deletes_no_app_that_only_has_the_name_of_an_earlier_one(admin: Any, world: Any) -> None:
+async def test_a_release_does_not_delete_an_unrelated_app_with_a_reused_name(admin: Any, world: Any) -> None:
     await installed(admin)
     assert (await admin.send("PUT", RELEASE, {"chart": "bitnami/nginx", "values": {"extra": False}}))[0] == 200
     assert (await admin.send("POST", "/deploy", {"name": "extra", "namespace": "shop", "image": "x"}))[0] == 201
@@ -87,7 +87,7 @@ async def test_a_release_deletes_no_app_that_only_has_the_name_of_an_earlier_one
     assert list(world.fsm.state.apps) == ["shop/extra"]
 
 
-async def test_an_object_with_the_policy_keep_outlives_its_place_in_the_chart(
+async def test_an_object_with_the_keep_policy_survives_its_removal_from_the_chart(
     admin: Any, world: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Also after more upgrades than the release has revisions."""

@@ -17,7 +17,7 @@ KEYGEN = "/security/secrets/keygen"
 PIPELINE = {"name": "web", "repository_url": "git@git.example:ann/web.git", "repository_secret": "key"}
 
 
-async def test_the_answer_has_the_public_half_of_the_stored_key(world: Any, admin: Any) -> None:
+async def test_the_response_has_the_public_key_of_the_stored_deploy_key(world: Any, admin: Any) -> None:
     status, answer = await admin.send("POST", KEYGEN, {"name": "key"})
     assert status == 201
     assert (await admin.send("POST", KEYGEN, {"name": "key"}))[0] == 409, "a key in use is never replaced"
@@ -39,7 +39,7 @@ async def test_a_pipeline_shows_its_host_key_and_can_be_written_back(admin: Any)
 
 
 @pytest.mark.parametrize("level", [DEPLOY_KEYS - 1])
-async def test_ssh_addresses_wait_for_older_nodes(world: Any, admin: Any) -> None:
+async def test_ssh_urls_are_refused_until_all_nodes_are_upgraded(world: Any, admin: Any) -> None:
     await admin.send("POST", KEYGEN, {"name": "key"})
     assert (await admin.send("POST", "/cicd/pipelines", PIPELINE))[0] == 409
     assert not world.fsm.state.pipelines

@@ -95,7 +95,7 @@ def test_the_manual_values_have_every_field() -> None:
 
 
 @pytest.mark.parametrize("name", DERIVATIONS)
-def test_a_manual_change_of_another_field_stays_the_only_one(name: str) -> None:
+def test_a_manual_change_of_one_field_marks_no_derived_field_as_manual(name: str) -> None:
     for (applied, rendered, _), (field, value) in itertools.product(list_renderings([name]), MANUAL_VALUES.items()):
         manual = getattr(msgspec.convert({"name": "web", "image": "web", field: value}, AppSpec), field)
 
@@ -143,7 +143,7 @@ def test_a_manual_route_keeps_the_port_that_it_needs(
 
 
 @pytest.mark.parametrize("scaling", [{"mode": "global"}, {"autoscale": {"min": 1, "max": 9, "cpu_target": 50}}])
-def test_a_count_that_the_cluster_has_chosen_is_no_manual_change(scaling: dict[str, Any]) -> None:
+def test_a_replica_count_chosen_by_the_cluster_is_not_a_manual_change(scaling: dict[str, Any]) -> None:
     applied = msgspec.convert({"name": "web", "image": "web", **scaling}, AppSpec)
     rendered = AppSpec(name="web", image="web", replicas=2)
     assert keep_manual_changes(rendered, applied, replace(applied, replicas=5)) == rendered

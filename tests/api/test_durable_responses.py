@@ -37,11 +37,11 @@ def test_the_innermost_setting_wins():
 
 
 @pytest.mark.parametrize("place", ["top", "service", "route"])
-def test_other_values_are_refused(place):
+def test_invalid_values_are_refused(place):
     assert "durable_responses" in str(translate(make_project(**{place: "always"})).refusals[0])
 
 
-def test_routes_from_labels_get_it_and_a_stack_without_routes_is_warned():
+def test_the_setting_applies_to_label_routes_and_a_stack_without_routes_gets_a_warning():
     top = {"x-hivemind": setting(True)}
     labelled = describe(labels={"traefik.http.routers.db.rule": "Host(`a.example`)"}, expose=["80"])
     assert translate(labelled | top).apps["db"].has_durable_routes
@@ -83,7 +83,7 @@ async def test_the_status_follows_the_record_and_the_nodes(without_copy, state):
 
 
 @pytest.mark.parametrize("is_shared", [False, True])
-async def test_a_managed_database_needs_no_round_unless_it_shares_its_volume(is_shared):
+async def test_a_managed_database_needs_no_replication_round_unless_it_shares_its_volume(is_shared):
     project = make_project(db=LINE)
     project["services"]["web"]["volumes"] = project["services"]["db"]["volumes"] * is_shared
     world, _ = await replicate(project)

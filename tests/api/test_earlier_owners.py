@@ -220,7 +220,7 @@ async def _require_own_data(owner: Owner) -> None:
     assert status == 200, result
 
 
-async def test_a_new_owner_gets_nothing_of_a_deleted_one(site: ReusedNamespace) -> None:
+async def test_a_new_owner_sees_nothing_of_a_deleted_owner(site: ReusedNamespace) -> None:
     """The new tenant has the same ID, and the clock was set back, so neither a name nor a time tells them apart."""
     old = await site.add_owner("acme", MARKER)
     assert {table for table, _ in list_contents(site.fsm.state, SHOP)} | {"kept_copies"} == {
@@ -239,7 +239,7 @@ async def test_a_new_owner_gets_nothing_of_a_deleted_one(site: ReusedNamespace) 
 
 @pytest.mark.parametrize("level", [HISTORY_STARTS])
 @pytest.mark.parametrize("upgrade", ["before the deletion", "before the new owner", "at the end", "never"])
-async def test_a_new_owner_gets_nothing_of_data_without_ids(site: ReusedNamespace, upgrade: str) -> None:
+async def test_a_new_owner_cannot_access_data_without_owner_ids(site: ReusedNamespace, upgrade: str) -> None:
     old = await site.add_owner("first", MARKER)
     if upgrade == "before the deletion":
         await _upgrade(site)
@@ -260,7 +260,7 @@ async def test_a_new_owner_gets_nothing_of_data_without_ids(site: ReusedNamespac
     await _require_own_data(new)
 
 
-async def test_an_admin_reaches_earlier_data_and_grants_it(site: ReusedNamespace) -> None:
+async def test_an_admin_can_access_and_grant_an_earlier_owners_data(site: ReusedNamespace) -> None:
     old = await site.add_owner("first", MARKER)
     await site.delete_owner(old)
     new = await site.add_owner("second", "later")
@@ -393,7 +393,7 @@ async def test_a_deletion_without_volumes_leaves_only_data(site: ReusedNamespace
     assert {table for table, _ in list_contents(site.fsm.state, SHOP)} == {"volumes", "cluster_images"}
 
 
-async def test_the_kept_copies_of_deleted_volumes_are_not_handed_over(site: ReusedNamespace) -> None:
+async def test_the_retained_copies_of_deleted_volumes_are_not_given_to_the_next_owner(site: ReusedNamespace) -> None:
     """Their node is lost, so deleting the volumes keeps their data."""
     old = await site.add_owner("first", MARKER)
     await site.lose("node-1")
@@ -412,7 +412,7 @@ async def test_the_kept_copies_of_deleted_volumes_are_not_handed_over(site: Reus
     assert len((await client.get("/kept-copies"))["kept_copies"]) == 2
 
 
-async def test_an_automatic_certificate_does_not_hand_over_the_history(site: ReusedNamespace) -> None:
+async def test_an_automatic_certificate_does_not_expose_the_history_to_the_next_owner(site: ReusedNamespace) -> None:
     """It outlives its route, until it expires."""
     await site.do(commands.RequestCertificate("shop.test", SHOP, "cluster"))
     (container,) = await site.deploy("left", namespace=SHOP, replicas=1, image=f"{MARKER}:3")

@@ -15,14 +15,14 @@ PAGE = "https://app.example"
 BALANCER = {"client": ("10.0.0.1", 1)}
 
 
-async def world_of(**settings: Any) -> World:
+async def make_edge_world(**settings: Any) -> World:
     world = World(**settings)
     await world.found()
     return world
 
 
 async def test_health_checks_and_metrics_do_not_count_against_the_rate_limit() -> None:
-    world = await world_of(requests_per_ip_per_minute=3, requests_per_user_per_hour=2)
+    world = await make_edge_world(requests_per_ip_per_minute=3, requests_per_user_per_hour=2)
     client, admin = world.app.test_client(), await world.login()
     for _ in range(10):
         answer = await client.get("/api/health")
@@ -37,7 +37,7 @@ async def test_health_checks_and_metrics_do_not_count_against_the_rate_limit() -
 
 async def test_clients_behind_a_trusted_proxy_are_distinguished() -> None:
     """The rate limit, the lockout and the audit log use the forwarded address."""
-    world = await world_of(requests_per_ip_per_minute=8, trusted_proxies=(ip_network("10.0.0.0/8"),))
+    world = await make_edge_world(requests_per_ip_per_minute=8, trusted_proxies=(ip_network("10.0.0.0/8"),))
     client, admin = world.app.test_client(), await world.login()
 
     async def login(address: str, password: str) -> int:
@@ -54,7 +54,7 @@ async def test_clients_behind_a_trusted_proxy_are_distinguished() -> None:
 
 
 async def test_a_page_of_an_allowed_origin_may_use_the_api() -> None:
-    world = await world_of(cors_origins=frozenset({PAGE}), requests_per_ip_per_minute=3)
+    world = await make_edge_world(cors_origins=frozenset({PAGE}), requests_per_ip_per_minute=3)
     client = world.app.test_client()
     preflight = {
         "Origin": PAGE,
@@ -78,7 +78,7 @@ async def test_a_page_of_an_allowed_origin_may_use_the_api() -> None:
 
 @pytest.mark.parametrize("origins", [frozenset(), frozenset({PAGE})])
 async def test_pages_of_other_origins_get_no_cors_headers(origins: frozenset[str]) -> None:
-    world = await world_of(cors_origins=origins)
+    world = await make_edge_world(cors_origins=origins)
     client, headers = world.app.test_client(), {"Origin": "https://elsewhere.example"}
     answer = await client.options("/api/apps", headers={**headers, "Access-Control-Request-Method": "GET"})
     assert answer.status_code == 405
@@ -87,7 +87,7 @@ async def test_pages_of_other_origins_get_no_cors_headers(origins: frozenset[str
 
 
 async def test_streams_have_cors_headers() -> None:
-    world = await world_of(cors_origins=frozenset({PAGE}))
+    world = await make_edge_world(cors_origins=frozenset({PAGE}))
     headers = {**await world.login(), "Origin": PAGE, "Last-Event-ID": "e1.0.0"}
     with trio.fail_after(5):
         async with world.app.test_client().request("/api/stream/events", headers=headers) as connection:
@@ -100,7 +100,7 @@ async def test_streams_have_cors_headers() -> None:
 
 @pytest.mark.parametrize("origin", [None, PAGE, "http://localhost"])
 async def test_websockets_are_accepted_from_allowed_origins_and_without_an_origin(origin: str | None) -> None:
-    world = await world_of(cors_origins=frozenset({PAGE}))
+    world = await make_edge_world(cors_origins=frozenset({PAGE}))
     with trio.fail_after(5):
         async with opened(world, await world.login(), origin) as socket:
             assert "id" in await socket.receive_json()
@@ -108,7 +108,7 @@ async def test_websockets_are_accepted_from_allowed_origins_and_without_an_origi
 
 async def test_websockets_from_other_origins_are_refused() -> None:
     """Browsers send no preflight request for a WebSocket, so the server must check the origin."""
-    world = await world_of(cors_origins=frozenset({PAGE}))
+    world = await make_edge_world(cors_origins=frozenset({PAGE}))
     async with opened(world, await world.login(), "https://elsewhere.example") as socket:
         with pytest.raises(WebsocketResponseError) as caught:
             await socket.receive()

@@ -100,7 +100,7 @@ async def test_a_consistent_read_waits_for_a_read_barrier(admin: Any, world: Any
     assert (status, "consistent" in error["message"]) == (400, True)
 
 
-async def test_unknown_parameters_are_named(admin: Any) -> None:
+async def test_unknown_parameters_are_reported(admin: Any) -> None:
     for path in ("/nodes/node-1?colour=red", "/apps?colour=red", "/health?colour=red"):
         status, error = await admin.send("GET", path)
         assert (status, "'colour'" in error["message"]) == (400, True), path
@@ -116,7 +116,7 @@ async def test_every_response_has_the_replica_headers(admin: Any) -> None:
         assert int(headers["X-Hivemind-Index"]) > 0
 
 
-async def test_the_rate_limit_of_an_address_behaves_as_in_the_api_reference(make_world: Any, make_client: Any) -> None:
+async def test_the_rate_limit_of_an_address_matches_the_api_reference(make_world: Any, make_client: Any) -> None:
     world = make_world(requests_per_ip_per_minute=5)
     await world.found()
     client = make_client(world, await world.login())
@@ -144,7 +144,7 @@ async def test_each_user_has_a_separate_hourly_limit(make_world: Any, make_clien
 
 
 @pytest.mark.parametrize("is_refused", [False, True])
-async def test_a_client_that_leaves_is_no_internal_error(world: Any, monkeypatch: Any, is_refused: bool) -> None:
+async def test_a_client_disconnect_is_not_an_internal_error(world: Any, monkeypatch: Any, is_refused: bool) -> None:
     async def wait_in_tasks(*_: Any) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(trio.sleep_forever)

@@ -34,7 +34,7 @@ async def connect(world: Any, path: str, name: str = "olga") -> Any:
 
 
 @pytest.mark.parametrize("level", [2, LEVEL])
-async def test_stdin_stdout_stderr_resize_and_the_exit_code(world: Any) -> None:
+async def test_exec_relays_stdin_stdout_stderr_resize_and_the_exit_code(world: Any) -> None:
     (task_id,) = await world.deploy("web", replicas=1)
     async with await connect(world, f"/containers/{task_id}/exec?command=cat+-u&tty=true&columns=80&rows=24") as socket:
         await socket.send(b"\x00hello")
@@ -55,7 +55,7 @@ async def test_stdin_stdout_stderr_resize_and_the_exit_code(world: Any) -> None:
     assert [(r.user_id, r.target, r.message) for r in records] == [("olga", f"/containers/{task_id}/exec", "cat -u")]
 
 
-async def test_a_connection_to_a_port(world: Any) -> None:
+async def test_a_websocket_is_forwarded_to_a_container_port(world: Any) -> None:
     (task_id,) = await world.deploy("web", replicas=1)
     async with await connect(world, "/containers/web/port-forward?port=5432") as socket:
         await socket.send(b"\x00hello")
@@ -168,7 +168,7 @@ async def test_the_connection_stays_open_after_the_close_frame(ended_by: str, mo
         assert returned.is_set()
 
 
-def test_commands() -> None:
+def test_exec_commands_are_parsed_from_shell_or_json_syntax() -> None:
     assert parse_command(None) == ("sh",)
     assert parse_command("sh -c 'echo hi'") == ("sh", "-c", "echo hi")
     assert parse_command('["a b", "c"]') == ("a b", "c")

@@ -39,7 +39,7 @@ def list_expiring(world):
     return {each.copy_id for each in undo_copy_expiry.plan_expiry(world.fsm.state, NOW_S + 1e9)[0]}
 
 
-async def test_each_combination_of_results(world):
+async def test_failover_alerts_and_expiry_match_each_combination_of_comparison_results(world):
     keys = await fail_over(world, "shop/a", "shop/b", "blog/a")
     assert (list_alerts(world), list_expiring(world)) == ([], set())
     for chosen in itertools.product(QUIET + LOUD, QUIET + LOUD, (SAME, NEWER)):
@@ -86,7 +86,7 @@ async def test_a_tenant_sees_its_alert_until_the_last_copy_is_deleted(world):
     assert [each.subject for each in list_alerts(world)] == ["blog/failover"]
 
 
-async def test_an_acknowledgement_does_not_cover_a_later_copy(world, admin):
+async def test_an_acknowledgement_does_not_cover_a_later_retained_copy(world, admin):
     first, second = await fail_over(world, "shop/a", "shop/b")
     await world.do(c.ReportComparisons("node-1", {first: NEWER}))
     await world.do(c.AcknowledgeAlert(list_alerts(world)[0].id, "admin"))
@@ -99,7 +99,7 @@ async def test_an_acknowledgement_does_not_cover_a_later_copy(world, admin):
 @pytest.mark.parametrize(
     "order", [None, c.DeleteVolume("a"), c.ResetVolume("a"), c.BindVolume("a", "node-2", "node-3", "x")]
 )
-async def test_an_identical_copy_stays_once_it_may_be_the_only_one(world, order):
+async def test_an_identical_retained_copy_is_kept_once_it_may_be_the_only_one(world, order):
     (key,) = await fail_over(world, "a")
     await world.do(c.ReportComparisons("node-1", {key: SAME}))
     await world.lose("node-2")

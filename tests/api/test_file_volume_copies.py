@@ -47,7 +47,7 @@ def find_change(answer, name="data"):
     return found["change"], {field["field"]: (field["old"], field["new"]) for field in found["fields"]}
 
 
-async def test_the_top_covers_the_volumes_that_can_have_copies(admin, world):
+async def test_the_top_level_setting_applies_to_all_volumes_that_can_be_replicated(admin, world):
     await admin.send("POST", "/volumes/create", {"name": "theirs", "namespace": "shop"})
     text = """
     x-hivemind: {copies: "${COPIES:-2}", max_loss: 30s, routes: [a.example.com=80]}
@@ -67,7 +67,7 @@ async def test_the_top_covers_the_volumes_that_can_have_copies(admin, world):
     assert (data["max_loss"], data["failover"], data["pooled"]) == (30, "manual", True)
 
 
-async def test_a_redeploy_sets_what_the_file_names_and_keeps_the_rest(admin, world):
+async def test_a_redeploy_sets_the_fields_in_the_file_and_keeps_the_rest(admin, world):
     await put(admin, DB + "volumes: {data: }")
     two = DB + "volumes: {data: {x-hivemind: {copies: 2, max_loss: 1m30s}}}"
     plan = await put(admin, two, dry_run=True)
@@ -161,7 +161,7 @@ async def test_all_containers_of_a_stateful_set_mount_the_same_claim(admin, worl
     assert names == ["data-db"] * 3
 
 
-async def test_claims_get_the_copies_of_their_classes(admin, world):
+async def test_claims_get_the_replica_count_of_their_storage_class(admin, world):
     default = CLASS % ("{storageclass.kubernetes.io/is-default-class: 'true'}", "{copies: '3'}")
     classes = {"two": "hivemind-2-copies", "named": "db", "unnamed": "null", "none": "''", "foreign": "standard"}
     answer = await apply(admin, default, *(CLAIM % each for each in classes.items()))
@@ -183,11 +183,11 @@ async def test_claims_get_the_copies_of_their_classes(admin, world):
         (CLASS % ("{}", "{copies: '2'}"), "StorageClass db: ignored: it applies only to claims in the same manifests"),
     ],
 )
-async def test_a_class_that_would_give_no_copies_is_refused(admin, text, expected):
+async def test_a_storage_class_that_would_not_replicate_is_refused(admin, text, expected):
     assert expected in str(await apply(admin, text, expected=400))
 
 
-async def test_later_replicas_get_the_copies_of_their_template_on_nodes_with_a_pool(admin, world):
+async def test_later_app_replicas_get_the_volume_replication_of_their_template(admin, world):
     await world.do(commands.ReportPool(StoragePoolReport(node_id="node-3", problem="no btrfs")))
     await apply(admin, SET % "hivemind-2-copies")
     await place(world)

@@ -69,7 +69,7 @@ def rank(task):
 @pytest.mark.slow
 @given(st.integers(0, 2**32))
 @settings(max_examples=15, deadline=None)
-def test_views_equal_scans_after_any_states(seed):
+def test_incremental_views_equal_full_scans_after_any_changes(seed):
     health, order = HealthCounts(), OrderedKeys("tasks", rank)
     returned = []
     for state in list_states(seed):
@@ -101,7 +101,7 @@ def test_a_successor_that_waits_for_a_drain_does_not_count():
     assert health.compute_counts(feed.state, EVERYWHERE)[1]["containers"] == 1
 
 
-def test_many_changes_at_once_and_nothing_stays_of_deleted_rows(monkeypatch):
+def test_bulk_changes_leave_no_trace_of_deleted_rows(monkeypatch):
     monkeypatch.setattr(ordered_keys, "_MAX_INCREMENTAL_CHANGES", 5)
     feed, health, order = found(), HealthCounts(), OrderedKeys("apps", lambda app: ())
     empty = feed.state

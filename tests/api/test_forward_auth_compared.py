@@ -47,7 +47,7 @@ def observe(server, host, answer, method):
 
 
 @pytest.mark.parametrize("method", ["GET", "POST"])
-def test_both_proxies_do_the_same(tmp_path, method):
+def test_forward_auth_behaves_the_same_in_haproxy_and_traefik(tmp_path, method):
     (address,) = free_addresses(1, (PORT,))
     with serving(App, address, PORT), serving(AuthServer) as port:
 

@@ -64,7 +64,7 @@ def test_options_of_the_middleware_become_fields(options, fields):
         ({"middlewares": "strip,sso"}, "name it before `stripPrefix`"),
     ],
 )
-def test_a_router_gets_no_route_if_its_server_would_decide_otherwise(options, reason):
+def test_a_router_gets_no_route_if_its_auth_server_would_decide_differently(options, reason):
     found, (note,) = label(**{"address": AUTHELIA, **options})
     assert not found
     assert reason in note
@@ -136,12 +136,12 @@ def test_of_two_ingresses_with_one_path_the_guarded_one_wins():
         *(({"signin": url}, "signin") for url in ("", "//other", "https://a\r\nb: c", "https://a/$")),
     ],
 )
-def test_bad_fields_are_named(fields, place):
+def test_invalid_fields_are_reported(fields, place):
     route = HttpRoute(domain="a.example", login=RouteLogin(forward=ForwardAuth(**{"url": AUTHELIA, **fields})))
     assert [name for name, _ in route.problems()] == [f"login.forward.{place}"]
 
 
-def test_groups_are_refused_beside_another_server():
+def test_groups_are_refused_together_with_an_external_auth_server():
     assert [name for name, _ in RouteLogin(groups=("staff",), forward=ForwardAuth(url=AUTHELIA)).problems()] == [
         "groups"
     ]

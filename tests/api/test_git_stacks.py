@@ -71,7 +71,7 @@ async def test_bad_settings_name_their_field_and_change_nothing(
     assert (status, field in error["message"], dict(world.fsm.state.pipelines)) == (400, True, {}), error
 
 
-async def test_older_nodes_and_the_pipeline_of_an_app_are_in_the_way(admin: Any, make_world: Any) -> None:
+async def test_older_nodes_or_an_app_pipeline_block_a_git_stack(admin: Any, make_world: Any) -> None:
     older = make_world()
     await older.found(feature_level=3)
     assert (await follow(Client(older, await older.login())))[0] == 409
@@ -82,7 +82,9 @@ async def test_older_nodes_and_the_pipeline_of_an_app_are_in_the_way(admin: Any,
     assert (await admin.send("POST", "/cicd/pipelines", {**body, "name": "other"}))[0] == 400
 
 
-async def test_whoever_connects_a_repository_owns_the_stack_and_viewers_change_nothing(admin: Any, world: Any) -> None:
+async def test_the_user_who_connects_a_repository_owns_the_stack_and_viewers_cannot_change_it(
+    admin: Any, world: Any
+) -> None:
     await follow(admin, stack_config={"variables": {"TOKEN": "t0ken"}})
     await execute(world, services=SERVICES)
     await push(world, "b")
@@ -130,7 +132,7 @@ async def test_the_deployed_commit_outlives_its_run(admin: Any, world: Any) -> N
     assert (await admin.send("POST", "/stacks/shop/rollback"))[1]["commit_hash"] == "a" * 40
 
 
-async def test_drift_is_what_has_changed_since_the_commit(admin: Any, world: Any) -> None:
+async def test_changes_since_the_deployed_commit_are_reported_as_drift(admin: Any, world: Any) -> None:
     await follow(admin)
     await execute(world, services=SERVICES)
     await admin.send("POST", "/stacks/shop/restart")
@@ -213,7 +215,7 @@ def test_the_folder_is_the_default_filter_whatever_its_name(folder: str) -> None
     assert [spec.effective_triggers.matches_changes([path]) for path in paths] == [True, True, False, False, False]
 
 
-def test_given_paths_win_and_the_root_filters_nothing() -> None:
+def test_explicit_path_filters_win_and_the_root_folder_filters_nothing() -> None:
     settings = {"repository_url": URL, "stack_config": {"path": "a"}, "trigger_config": {"paths": ["b"]}}
     assert msgspec.convert(settings, PipelineSpec).effective_triggers.paths == ["b"]
     assert not PipelineSpec(repository_url=URL, stack_config=PipelineStack(path=".")).effective_triggers.paths

@@ -24,7 +24,7 @@ async def ask(client: Any, query: str, **more: Any) -> Any:
     return body
 
 
-async def test_the_query_of_the_api_reference(admin: Any, world: Any) -> None:
+async def test_the_graphql_example_of_the_api_reference_works(admin: Any, world: Any) -> None:
     (task_id,) = await world.deploy("web-server", replicas=1)
     await world.deploy("other", replicas=1, running=False)
     assert await ask(admin, REFERENCE) == {
@@ -149,7 +149,7 @@ async def test_invalid_arguments_are_reported_as_graphql_errors(admin: Any) -> N
     assert "colour" in body["errors"][0]["message"]
 
 
-async def test_variables_and_operation_names(admin: Any, world: Any) -> None:
+async def test_variables_and_operation_names_are_supported(admin: Any, world: Any) -> None:
     await world.deploy("web")
     query = "query A($app: String, $n: Int) { containers(app: $app, limit: $n) { name } } query B { apps { name } }"
     body = await ask(admin, query, variables={"app": "web", "n": 1}, operationName="A")
@@ -196,7 +196,7 @@ def socket(world: Any, token: str) -> Any:
     )
 
 
-async def test_queries_and_subscriptions_over_a_websocket(world: Any, admin: Any) -> None:
+async def test_queries_and_subscriptions_work_over_a_websocket(world: Any, admin: Any) -> None:
     token = admin.headers["Authorization"].split()[1]
     with trio.fail_after(10):
         async with socket(world, token) as ws:
@@ -271,7 +271,7 @@ async def test_violations_of_the_protocol_close_the_socket_with_its_codes(
     assert codes == [code]
 
 
-async def test_roles_groups_audit_records_and_priority_classes(admin: Any) -> None:
+async def test_roles_groups_audit_records_and_priority_classes_can_be_queried(admin: Any) -> None:
     await admin.send("POST", "/roles", {"name": "r", "permissions": [{"verb": "read", "resource": "apps"}]})
     await admin.send("POST", "/groups", {"name": "g", "roles": ["r"], "members": ["vera"]})
     query = """{

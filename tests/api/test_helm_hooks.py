@@ -76,7 +76,7 @@ class Chart:
         return sorted(self.world.fsm.state.apps)
 
 
-async def test_hooks_run_one_after_the_other_around_the_change(admin: Any, world: Any) -> None:
+async def test_hooks_run_in_sequence_before_and_after_the_change(admin: Any, world: Any) -> None:
     chart = Chart(
         admin,
         world,
@@ -191,7 +191,7 @@ async def test_tests_run_on_demand(admin: Any, world: Any) -> None:
     assert chart.jobs == ["smoke"]
 
 
-async def test_no_hooks(admin: Any, world: Any) -> None:
+async def test_hooks_can_be_skipped(admin: Any, world: Any) -> None:
     chart = Chart(admin, world, migrate="pre-install,pre-upgrade,pre-delete")
     assert (await chart.install(hooks=False))["status"] == "deployed"
     assert (await admin.send("PUT", PATH, chart.body(dry_run=True)))[1]["message"] == "Nothing was changed"

@@ -22,7 +22,7 @@ ABOUT_ROWS = [route for route in all_routes() if route.place is not None]
 IN_BODY = ("/scale", "/restart", "/deployments", "/volumes/delete")
 
 
-class InDefault(Seeded):
+class DefaultNamespaceNames(Seeded):
     """The objects of `default`, under names that do not say so."""
 
     def __init__(self, world: Any, word: str) -> None:
@@ -30,7 +30,7 @@ class InDefault(Seeded):
         self.namespace = "default"
 
 
-class Missing(InDefault):
+class MissingNames(DefaultNamespaceNames):
     """Names that no object has, as long as those of InDefault."""
 
     def __init__(self, world: Any, word: str) -> None:
@@ -38,7 +38,9 @@ class Missing(InDefault):
         self.container, self.run, self.deployment, self.pipeline_run = (f"{word}-{n}" for n in range(4))
 
 
-async def answer(client: Client, method: str, path: str, body: Any, names: Seeded) -> tuple[int, str]:
+async def fetch_normalized_response(
+    client: Client, method: str, path: str, body: Any, names: Seeded
+) -> tuple[int, str]:
     """Status and body, with the names of `names` replaced."""
     sent = {} if body is None else {"json": body}
     got = await client._client.open("/api" + path, method=method, headers=client.headers, **sent)
@@ -51,9 +53,9 @@ async def answer(client: Client, method: str, path: str, body: Any, names: Seede
 
 @pytest.mark.slow
 @pytest.mark.parametrize("route", ABOUT_ROWS, ids=lambda route: route.name)
-async def test_a_hidden_row_is_answered_as_a_missing_one(world: Any, route: Route) -> None:
+async def test_a_hidden_row_gets_the_same_response_as_a_missing_one(world: Any, route: Route) -> None:
     """Also where the request is wrong in other ways."""
-    hidden, absent = await InDefault(world, "hidden").make(), Missing(world, "absent")
+    hidden, absent = await DefaultNamespaceNames(world, "hidden").make(), MissingNames(world, "absent")
     clients = [await scoped(world, OURS), await scoped(world, OURS, ("*", "*", "namespace/b"), name="both")]
     await world.app.journal.flush()
     before = world.fsm.state
@@ -67,7 +69,7 @@ async def test_a_hidden_row_is_answered_as_a_missing_one(world: Any, route: Rout
             for names in (hidden, absent):
                 body = None if route.reads else {"wrong": 1} if is_wrong else names.body(route)
                 index = world.fsm.index
-                got = await answer(client, route.method, names.path(route) + query, body, names)
+                got = await fetch_normalized_response(client, route.method, names.path(route) + query, body, names)
                 await world.app.journal.flush()
                 growth = world.fsm.index - index
                 assert growth == 0 or route.required_permission.access is not Access.VIEW, "a read has written"
@@ -80,27 +82,33 @@ async def test_a_hidden_row_is_answered_as_a_missing_one(world: Any, route: Rout
 
 @pytest.mark.parametrize("prefix", ["", "default/", "ours/"])
 @pytest.mark.parametrize("path", IN_BODY)
-async def test_names_in_bodies_tell_nothing_of_hidden_rows(world: Any, path: str, prefix: str) -> None:
-    hidden, absent = await InDefault(world, "hidden").make(), Missing(world, "absent")
+async def test_names_in_request_bodies_do_not_reveal_hidden_rows(world: Any, path: str, prefix: str) -> None:
+    hidden, absent = await DefaultNamespaceNames(world, "hidden").make(), MissingNames(world, "absent")
     client = await scoped(world, OURS)
     route = next(route for route in all_routes() if route.name == f"POST {path}")
     answers = []
     for names in (hidden, absent):
         body = names.body(route)
         field = "app_name" if "app_name" in body else "name"
-        answers.append(await answer(client, "POST", path, body | {field: prefix + body[field]}, names))
+        answers.append(
+            await fetch_normalized_response(client, "POST", path, body | {field: prefix + body[field]}, names)
+        )
     assert answers[0] == answers[1]
     assert answers[0][0] == 404, answers[0]
 
 
-async def test_batches_and_graphql_answer_alike(world: Any) -> None:
-    hidden, absent = await InDefault(world, "hidden").make(), Missing(world, "absent")
+async def test_batches_and_graphql_treat_hidden_rows_as_missing(world: Any) -> None:
+    hidden, absent = await DefaultNamespaceNames(world, "hidden").make(), MissingNames(world, "absent")
     client = await scoped(world, OURS)
     for atomic in (False, True):
         answers = []
         for names in (hidden, absent):
             operations = [{"method": "DELETE", "path": f"/apps/{names.app}"}]
-            answers.append(await answer(client, "POST", "/batch", {"operations": operations, "atomic": atomic}, names))
+            answers.append(
+                await fetch_normalized_response(
+                    client, "POST", "/batch", {"operations": operations, "atomic": atomic}, names
+                )
+            )
         assert answers[0] == answers[1]
         assert "resource_not_found" in answers[0][1]
     for names in (hidden, absent):
@@ -113,8 +121,8 @@ async def test_batches_and_graphql_answer_alike(world: Any) -> None:
 
 
 @pytest.mark.parametrize("path", ["exec", "port-forward?port=80"])
-async def test_sockets_answer_alike(world: Any, path: str) -> None:
-    hidden, absent = await InDefault(world, "hidden").make(), Missing(world, "absent")
+async def test_websockets_treat_hidden_rows_as_missing(world: Any, path: str) -> None:
+    hidden, absent = await DefaultNamespaceNames(world, "hidden").make(), MissingNames(world, "absent")
     client = await scoped(world, OURS)
     answers = []
     for names in (hidden, absent):
@@ -130,7 +138,7 @@ async def test_sockets_answer_alike(world: Any, path: str) -> None:
     assert answers[0][0] == 404
 
 
-async def test_a_hidden_app_does_not_stand_in_front_of_what_the_client_may_see(world: Any, admin: Client) -> None:
+async def test_a_hidden_app_does_not_shadow_a_visible_one(world: Any, admin: Client) -> None:
     """Short names of containers, filters, and repeated requests, with another team's `web` and `web-1` in `default`."""
     client = await scoped(world, OURS)
     (mine, _) = await world.deploy("web", namespace="ours")
@@ -162,7 +170,7 @@ async def test_logs_of_removed_containers_are_hidden_too(world: Any) -> None:
     assert {line.partition(" ")[0] for line in lines} == {"web.1.ours"}
 
 
-async def test_visible_rows_stay_forbidden_and_refusals_are_noted(world: Any, admin: Client) -> None:
+async def test_visible_rows_return_403_and_refusals_are_audited(world: Any, admin: Client) -> None:
     await world.deploy("web")
     reader = await scoped(world, OURS, ("read", "apps", "namespace/default"))
     status, error = await reader.send("DELETE", "/apps/web")

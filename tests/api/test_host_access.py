@@ -26,7 +26,7 @@ APP = {"name": "web", "image": "nginx"}
 
 
 @pytest.mark.parametrize("power", POWERS, ids=lambda power: next(iter(power)))
-async def test_an_operator_cannot_give_access_to_a_node(power: Any, world: Any, make_client: Any, admin: Any) -> None:
+async def test_an_operator_cannot_grant_node_access(power: Any, world: Any, make_client: Any, admin: Any) -> None:
     olga = make_client(world, await world.login("olga"))
     for path in ("/deploy", "/jobs"):
         status, error = await olga.send("POST", path, {**APP, **power})
@@ -41,7 +41,9 @@ async def test_an_operator_may_restrict_containers(world: Any, make_client: Any)
     assert (await olga.send("POST", "/deploy", {**APP, **harmless}))[0] == 201
 
 
-async def test_an_operator_may_update_a_delegated_app_with_access(world: Any, make_client: Any, admin: Any) -> None:
+async def test_an_operator_may_update_a_delegated_app_with_access_to_nodes(
+    world: Any, make_client: Any, admin: Any
+) -> None:
     olga = make_client(world, await world.login("olga"))
     app = {**APP, "binds": [BIND], "labels": {"hivemind.delegated": "true"}}
     await admin.send("POST", "/deploy", app)
@@ -51,7 +53,7 @@ async def test_an_operator_may_update_a_delegated_app_with_access(world: Any, ma
     assert (status, error["message"].partition(":")[0]) == (403, "binds")
 
 
-async def test_an_operator_cannot_bring_back_access_that_an_admin_took(
+async def test_an_operator_cannot_restore_node_access_that_an_admin_removed(
     world: Any, make_client: Any, admin: Any
 ) -> None:
     olga = make_client(world, await world.login("olga"))

@@ -78,7 +78,7 @@ NFS = {"name": "shop/v", "type": "nfs", "server": "nas.test", "path": "/export/s
 CIFS = {**NFS, "type": "network", "filesystem": "cifs"}
 
 
-def inside(*roots: type) -> set[type]:
+def find_nested_structs(*roots: type) -> set[type]:
     found, waiting = set(roots), list(roots)
     while waiting:
         new = {kind for field in list_fields(waiting.pop()) for kind in field.structs} - found
@@ -88,14 +88,14 @@ def inside(*roots: type) -> set[type]:
 
 
 def test_every_field_has_a_decision() -> None:
-    fields = {f"{kind.__name__}.{name}" for kind in inside(*ROOTS) for name in kind.__struct_fields__}
+    fields = {f"{kind.__name__}.{name}" for kind in find_nested_structs(*ROOTS) for name in kind.__struct_fields__}
     decided = {f"{kind.__name__}.{name}" for kind, rules in RULES.items() for name in rules}
     assert fields == decided, "decide in api/admission/host_access/field_rules.py who may set these"
 
 
 def test_every_command_with_a_spec_is_checked() -> None:
     kinds = set(get_args(commands.AnyCommand)) - {commands.Batch}
-    with_spec = {kind for kind in kinds if issubclass(kind, ROOTS) or inside(kind) & set(ROOTS)}
+    with_spec = {kind for kind in kinds if issubclass(kind, ROOTS) or find_nested_structs(kind) & set(ROOTS)}
     assert commands.DeployApp in with_spec
     assert with_spec <= CHECKS.keys(), "add a check in api/admission/host_access/admission.py"
 
@@ -104,7 +104,7 @@ def test_every_field_of_a_request_has_a_decision() -> None:
     """Requests for operations on nodes, as far as they are no specs. Their fields are in host_requests.txt."""
     prefixes = tuple(f"/{word}" for word in ON_NODES.split())
     bodies = [route.body for route in all_routes() if route.body is not None and route.path.startswith(prefixes)]
-    kinds = inside(*(kind for body in bodies for kind in find_struct_types(body))) - RULES.keys()
+    kinds = find_nested_structs(*(kind for body in bodies for kind in find_struct_types(body))) - RULES.keys()
     found = {f"{kind.__module__}.{kind.__name__}: {' '.join(sorted(kind.__struct_fields__))}" for kind in kinds}
     lines = Path(__file__).with_name("host_requests.txt").read_text().splitlines()
     decided = {line for line in lines if line and not line.startswith("#")}
@@ -138,7 +138,7 @@ class Shop:
         await self.world.propose(commands.StartNode(node_id=node_id, boot_id="b2", facts=facts))
 
 
-async def done(client: Any, method: str, path: str, body: Any = None) -> Any:
+async def send_expecting_success(client: Any, method: str, path: str, body: Any = None) -> Any:
     status, data = await client.send(method, path, body)
     assert status < 300, (path, data)
     return data
@@ -151,17 +151,19 @@ async def shop(make_world: Any, make_client: Any) -> Shop:
     await world.found()
     made.admin = make_client(world, await world.login())
     everything = {"resource": "*", "verb": "*", "scope": "namespace/shop"}
-    await done(made.admin, "POST", "/roles", {"name": "shop", "permissions": [everything]})
+    await send_expecting_success(made.admin, "POST", "/roles", {"name": "shop", "permissions": [everything]})
     await world.propose(commands.UpdateUser(user_id="vera", role="shop"))
     made.sue = make_client(world, await world.login("vera"))
-    await done(made.admin, "POST", "/deploy", {"name": "blog/db", "image": "db", "networks": ["blog_back"]})
+    await send_expecting_success(
+        made.admin, "POST", "/deploy", {"name": "blog/db", "image": "db", "networks": ["blog_back"]}
+    )
     return made
 
 
 @pytest.mark.parametrize("name", RESTRICTED)
-async def test_every_door_refuses_every_restricted_field(shop: Shop, name: str) -> None:
-    await done(shop.sue, "POST", "/deploy", APP)
-    await done(shop.sue, "POST", "/jobs", {**APP, "name": "job"})
+async def test_every_endpoint_refuses_every_restricted_field(shop: Shop, name: str) -> None:
+    await send_expecting_success(shop.sue, "POST", "/deploy", APP)
+    await send_expecting_success(shop.sue, "POST", "/jobs", {**APP, "name": "job"})
     given = {name: RESTRICTED[name]}
     places = [given]
     if name in RULES[SideContainer]:
@@ -178,7 +180,7 @@ async def test_every_door_refuses_every_restricted_field(shop: Shop, name: str) 
             if "dry_run" not in path:
                 operations = [{"method": method, "path": path, "body": body}]
                 await shop.refuses(name, "POST", "/batch", {"operations": operations, "atomic": True})
-    await done(shop.admin, "POST", "/deploy", {**APP, **given, "name": "new"})
+    await send_expecting_success(shop.admin, "POST", "/deploy", {**APP, **given, "name": "new"})
 
 
 @pytest.mark.parametrize("dry", [False, True])
@@ -188,7 +190,9 @@ async def test_stacks_and_manifests_refuse_in_dry_runs_too(shop: Shop, dry: bool
     container = {"name": "web", "image": "nginx", "securityContext": {"privileged": True}}
     pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web"}, "spec": {"containers": [container]}}
     await shop.refuses("privileged", "POST", "/manifests", {"objects": [pod], "namespace": "shop", "dry_run": dry})
-    await done(shop.admin, "POST", "/services", {"name": "blog/s", "ports": [{"port": 80, "host_port": 8080}]})
+    await send_expecting_success(
+        shop.admin, "POST", "/services", {"name": "blog/s", "ports": [{"port": 80, "host_port": 8080}]}
+    )
     compose = {"services": {"web": {"image": "nginx", "ports": [{"target": 80, "published": "8080"}]}}}
     await shop.refuses("8080", "PUT", "/stacks/shop", {"compose": compose, "dry_run": dry}, 409)
 
@@ -212,8 +216,10 @@ async def helm(shop: Shop, nursery: trio.Nursery) -> Shop:
     """With a repository, and the member's release `web`."""
     nursery.start_soon(shop.world.app.background.run)
     await trio.testing.wait_all_tasks_blocked()
-    await done(shop.admin, "POST", "/helm/repositories", {"name": "charts", "url": "https://charts.test"})
-    await done(shop.sue, "POST", "/helm/releases", chart(name="web", namespace="shop"))
+    await send_expecting_success(
+        shop.admin, "POST", "/helm/repositories", {"name": "charts", "url": "https://charts.test"}
+    )
+    await send_expecting_success(shop.sue, "POST", "/helm/releases", chart(name="web", namespace="shop"))
     return shop
 
 
@@ -233,7 +239,9 @@ async def test_charts_get_no_restricted_field(helm: Shop, field: str, pod: dict[
     )
     await helm.refuses(field, "PUT", "/helm/releases/web?namespace=shop", after_a_hook)
     assert helm.world.fsm.state.secrets == secrets
-    await done(helm.admin, "PUT", "/helm/releases/web?namespace=shop", chart(chart_object("Deployment", pod)))
+    await send_expecting_success(
+        helm.admin, "PUT", "/helm/releases/web?namespace=shop", chart(chart_object("Deployment", pod))
+    )
 
 
 @pytest.mark.parametrize(("field", "pod"), RESTRICTED_PODS)
@@ -241,21 +249,21 @@ async def test_later_hooks_of_a_chart_get_no_restricted_field(helm: Shop, field:
     """As in Helm, these hooks are only stored at first. They are refused when they would run."""
     hook = chart_object("Pod", pod, "test,pre-rollback,post-delete")
     for _ in range(2):
-        await done(helm.sue, "PUT", "/helm/releases/web?namespace=shop", chart(hook))
+        await send_expecting_success(helm.sue, "PUT", "/helm/releases/web?namespace=shop", chart(hook))
     await helm.refuses(field, "POST", "/helm/releases/web/test?namespace=shop", {"detach": True})
     await helm.refuses(field, "POST", "/helm/releases/web/rollback?namespace=shop", {"revision": 2, "detach": True})
     await helm.refuses(field, "DELETE", "/helm/releases/web?namespace=shop")
-    await done(helm.sue, "DELETE", "/helm/releases/web?namespace=shop&no_hooks=true")
+    await send_expecting_success(helm.sue, "DELETE", "/helm/releases/web?namespace=shop&no_hooks=true")
 
 
-async def test_a_member_does_not_roll_back_to_the_privileged_revision_of_an_admin(helm: Shop) -> None:
+async def test_a_member_cannot_roll_back_to_an_admins_privileged_revision(helm: Shop) -> None:
     for objects in ([chart_object("Deployment", RESTRICTED_PODS[0][1])], []):
-        await done(helm.admin, "PUT", "/helm/releases/web?namespace=shop", chart(*objects))
+        await send_expecting_success(helm.admin, "PUT", "/helm/releases/web?namespace=shop", chart(*objects))
     await helm.refuses("privileged", "POST", "/helm/releases/web/rollback?namespace=shop", {"revision": 2})
 
 
 @pytest.mark.parametrize("source", ["hostPath", "local"])
-async def test_a_chart_gets_no_folder_of_a_node_by_a_claim(helm: Shop, source: str) -> None:
+async def test_a_chart_cannot_mount_a_host_folder_through_a_claim(helm: Shop, source: str) -> None:
     volume = {"kind": "PersistentVolume", "metadata": {"name": "v"}, "spec": {source: {"path": "/etc"}}}
     claim = {"kind": "PersistentVolumeClaim", "metadata": {"name": "v"}, "spec": {"volumeName": "v"}}
     await helm.refuses("volume v: type", "PUT", "/helm/releases/web?namespace=shop", chart(volume, claim))
@@ -275,25 +283,31 @@ async def test_a_chart_gets_no_folder_of_a_node_by_a_claim(helm: Shop, source: s
         ("type", {"name": "shop/v", "type": "hostpath", "path": "/etc"}),
     ],
 )
-async def test_volumes_that_reach_a_node_are_for_admins(shop: Shop, field: str, volume: Any) -> None:
-    await done(shop.admin, "POST", "/volumes/create", {**NFS, "name": "blog/v", "path": "/export/blog"})
+async def test_only_admins_create_volumes_with_node_access(shop: Shop, field: str, volume: Any) -> None:
+    await send_expecting_success(
+        shop.admin, "POST", "/volumes/create", {**NFS, "name": "blog/v", "path": "/export/blog"}
+    )
     await shop.refuses(field, "POST", "/volumes/create", volume)
-    await done(shop.admin, "POST", "/volumes/create", volume)
+    await send_expecting_success(shop.admin, "POST", "/volumes/create", volume)
 
 
-async def test_members_create_usual_network_volumes(shop: Shop) -> None:
-    await done(shop.sue, "POST", "/volumes/create", {**NFS, "mount_options": "nfsvers=4.1,hard,noatime"})
-    await done(shop.sue, "POST", "/volumes/create", {**CIFS, "name": "w", "mount_options": "username=a,password=b"})
+async def test_members_can_create_ordinary_network_volumes(shop: Shop) -> None:
+    await send_expecting_success(
+        shop.sue, "POST", "/volumes/create", {**NFS, "mount_options": "nfsvers=4.1,hard,noatime"}
+    )
+    await send_expecting_success(
+        shop.sue, "POST", "/volumes/create", {**CIFS, "name": "w", "mount_options": "username=a,password=b"}
+    )
 
 
-async def test_a_stored_bind_in_disguise_gets_no_new_users(shop: Shop) -> None:
+async def test_a_stored_volume_that_is_really_a_bind_mount_gets_no_new_users(shop: Shop) -> None:
     bind = {"type": "network", "filesystem": "none", "server": "etc", "path": "/ssh", "mount_options": "bind"}
     await shop.world.propose(commands.CreateVolume(Volume(name="v", namespace="shop", created_at_s=0, **bind)))
     await shop.refuses("volumes[0]", "POST", "/jobs", {**APP, "volumes": [{"name": "v", "mount_path": "/v"}]})
 
 
-async def test_a_hard_tenant_gets_no_bind_in_disguise(shop: Shop) -> None:
-    tenant = await done(shop.admin, "POST", "/tenants", {"name": "t", "namespaces": ["shop"]})
+async def test_a_hard_isolated_tenant_cannot_create_a_volume_that_is_really_a_bind_mount(shop: Shop) -> None:
+    tenant = await send_expecting_success(shop.admin, "POST", "/tenants", {"name": "t", "namespaces": ["shop"]})
     state = shop.world.fsm.state
     hard = msgspec.structs.replace(state.tenants[tenant["id"]], isolation_level="hard")
     author = RequestAuthor(
@@ -310,38 +324,38 @@ async def test_a_hard_tenant_gets_no_bind_in_disguise(shop: Shop) -> None:
         )
 
 
-async def test_services_have_the_guards_of_apps(shop: Shop) -> None:
+async def test_services_have_the_same_restrictions_as_apps(shop: Shop) -> None:
     service = {"name": "s", "ports": [{"port": 80}]}
     for address in ("127.0.0.1", "169.254.1.1", "10.244.1.2", "10.0.0.1", "172.17.0.1"):
         await shop.refuses("ip_address", "POST", "/services", {**service, "endpoints": [{"ip_address": address}]})
     for port in (80, 4483, 7946):
         await shop.refuses("host_port", "POST", "/services", {"name": "s", "ports": [{"port": 80, "host_port": port}]})
-    await done(shop.sue, "POST", "/services", {**service, "endpoints": [{"ip_address": "192.0.2.7"}]})
-    await done(shop.admin, "PUT", "/services/s", {"endpoints": [{"ip_address": "127.0.0.1"}]})
-    await done(shop.sue, "PUT", "/services/s", {"prefer": "local"})
+    await send_expecting_success(shop.sue, "POST", "/services", {**service, "endpoints": [{"ip_address": "192.0.2.7"}]})
+    await send_expecting_success(shop.admin, "PUT", "/services/s", {"endpoints": [{"ip_address": "127.0.0.1"}]})
+    await send_expecting_success(shop.sue, "PUT", "/services/s", {"prefer": "local"})
     await shop.refuses("ip_address", "PUT", "/services/s", {"ports": [{"port": 5432, "host_port": 9000}]})
     site = {"name": "blog/site", "image": "a", "ports": [{"container_port": 80}], "routes": [{"domain": "blog.test"}]}
-    await done(shop.admin, "POST", "/deploy", site)
+    await send_expecting_success(shop.admin, "POST", "/deploy", site)
     status, error = await shop.admin.send("POST", "/services", {"name": "t", "ports": [{"port": 1, "host_port": 80}]})
     assert (status, "serves domains" in error["message"]) == (409, True)
 
 
-async def test_backups_get_neither_the_credentials_nor_the_sockets_of_a_node(shop: Shop) -> None:
-    await done(shop.sue, "POST", "/volumes/create", {"name": "v"})
+async def test_backups_cannot_use_the_credentials_or_sockets_of_a_node(shop: Shop) -> None:
+    await send_expecting_success(shop.sue, "POST", "/volumes/create", {"name": "v"})
     schedule, s3 = {"name": "b", "volume": "v", "schedule": "@daily"}, {"type": "s3", "bucket": "backups"}
     key = {"access_key_id": "a", "secret_access_key": "b"}
     await shop.refuses("credentials", "POST", "/backup-schedules", {**schedule, "target": s3})
     local = {**s3, **key, "endpoint": "http://127.0.0.1:9000"}
     await shop.refuses("endpoint", "POST", "/backup-schedules", {**schedule, "target": local})
-    await done(shop.sue, "POST", "/backup-schedules", {**schedule, "target": {**s3, **key}})
+    await send_expecting_success(shop.sue, "POST", "/backup-schedules", {**schedule, "target": {**s3, **key}})
     moved = {**schedule, "target": {**s3, "bucket": "others", "access_key_id": "a"}}
     await shop.refuses("secret_access_key", "PUT", "/backup-schedules/b", moved, 400)
 
 
-async def test_a_member_does_not_choose_what_a_privileged_app_runs(shop: Shop) -> None:
-    await done(shop.admin, "POST", "/config-files", {"name": "shop/run", "content": "a"})
+async def test_a_member_cannot_choose_what_a_privileged_app_runs(shop: Shop) -> None:
+    await send_expecting_success(shop.admin, "POST", "/config-files", {"name": "shop/run", "content": "a"})
     app = {**APP, "privileged": True, "configs": [{"name": "run"}], "volumes": [{"name": "v", "mount_path": "/v"}]}
-    task = (await done(shop.admin, "POST", "/deploy", app))["container_ids"][0]
+    task = (await send_expecting_success(shop.admin, "POST", "/deploy", app))["container_ids"][0]
     await shop.world.run([task])
     for name, value in {"image": "other", "command": ["sh"], "env": {"A": "b"}, "sidecars": [SIDE]}.items():
         await shop.refuses(name, "PUT", "/apps/web", {**app, name: value})
@@ -363,16 +377,16 @@ async def test_a_member_does_not_choose_what_a_privileged_app_runs(shop: Shop) -
     await shop.refuses("privileged", "GET", f"/containers/{task}/files?path=/etc")
     pipeline = {"name": "web", "repository_url": "https://git.test/a/b", "deployment_config": {}}
     await shop.refuses("deployment_config", "POST", "/cicd/pipelines", pipeline)
-    await done(shop.sue, "POST", "/scale", {"name": "web", "replicas": 2})
-    await done(shop.sue, "POST", "/restart", {"name": "web"})
-    await done(shop.sue, "PUT", "/apps/web", {**app, "replicas": 3})
-    await done(shop.sue, "DELETE", "/apps/web")
+    await send_expecting_success(shop.sue, "POST", "/scale", {"name": "web", "replicas": 2})
+    await send_expecting_success(shop.sue, "POST", "/restart", {"name": "web"})
+    await send_expecting_success(shop.sue, "PUT", "/apps/web", {**app, "replicas": 3})
+    await send_expecting_success(shop.sue, "DELETE", "/apps/web")
 
 
 async def test_an_admin_admits_a_namespace_to_a_network(shop: Shop) -> None:
     await shop.refuses("networks", "POST", "/deploy", {**APP, "networks": ["blog_not_yet"]})
-    await done(shop.admin, "POST", "/deploy", {**APP, "name": "first", "networks": ["blog_back"]})
-    await done(shop.sue, "POST", "/deploy", {**APP, "networks": ["blog_back", "my_own"]})
+    await send_expecting_success(shop.admin, "POST", "/deploy", {**APP, "name": "first", "networks": ["blog_back"]})
+    await send_expecting_success(shop.sue, "POST", "/deploy", {**APP, "networks": ["blog_back", "my_own"]})
 
 
 async def test_the_process_engine_runs_commands_of_members_only_if_it_trusts_them(shop: Shop) -> None:
@@ -386,25 +400,27 @@ async def test_the_process_engine_runs_commands_of_members_only_if_it_trusts_the
 
     assert nodes() == {"node-1"}
     role = {"name": "more", "permissions": [{"resource": "*", "verb": "*", "scope": "namespace/shop"}]}
-    assert "hivemind.trusts=shop" in (await done(shop.admin, "POST", "/roles", role))["message"]
-    await done(shop.admin, "DELETE", "/nodes/node-1?force=true")
+    assert "hivemind.trusts=shop" in (await send_expecting_success(shop.admin, "POST", "/roles", role))["message"]
+    await send_expecting_success(shop.admin, "DELETE", "/nodes/node-1?force=true")
     await shop.refuses("hivemind.trusts=shop", "POST", "/jobs", {**APP, "command": ["id"]})
-    await done(shop.admin, "PATCH", "/nodes/node-2/labels", {"labels": {"hivemind.trusts": "blog+shop"}})
+    await send_expecting_success(
+        shop.admin, "PATCH", "/nodes/node-2/labels", {"labels": {"hivemind.trusts": "blog+shop"}}
+    )
     assert nodes() == {"node-2"}
-    await done(shop.sue, "POST", "/jobs", {**APP, "command": ["id"]})
+    await send_expecting_success(shop.sue, "POST", "/jobs", {**APP, "command": ["id"]})
 
 
 async def test_volumes_of_replicas_count_for_the_quota(shop: Shop) -> None:
     tenant = {"name": "t", "namespaces": ["shop"], "resource_quotas": {"storage_limit": "2G"}}
-    await done(shop.admin, "POST", "/tenants", tenant)
+    await send_expecting_success(shop.admin, "POST", "/tenants", tenant)
     app = {**APP, "volumes": [{"name": "data", "mount_path": "/data", "per_replica": True}]}
     await shop.refuses("storage", "POST", "/deploy", {**app, "replicas": 5}, 409)
-    await done(shop.sue, "POST", "/deploy", {**app, "replicas": 2})
+    await send_expecting_success(shop.sue, "POST", "/deploy", {**app, "replicas": 2})
     await shop.refuses("storage", "POST", "/scale", {"name": "web", "replicas": 3}, 409)
-    await done(shop.sue, "POST", "/scale", {"name": "web", "replicas": 1})
+    await send_expecting_success(shop.sue, "POST", "/scale", {"name": "web", "replicas": 1})
 
 
-async def test_a_member_does_not_enter_a_privileged_container(shop: Shop) -> None:
+async def test_a_member_cannot_exec_into_a_privileged_container(shop: Shop) -> None:
     (task,) = await shop.world.deploy("shop/web", replicas=1, privileged=True)
     token = shop.sue.headers["Authorization"].removeprefix("Bearer ")
     for action in ("exec?command=sh", "port-forward?port=22"):
@@ -417,19 +433,19 @@ async def test_a_member_does_not_enter_a_privileged_container(shop: Shop) -> Non
                 await socket.receive()
 
 
-async def test_a_pipeline_does_not_deploy_an_app_that_has_got_power_since(shop: Shop) -> None:
+async def test_a_pipeline_does_not_deploy_an_app_that_has_since_gained_node_access(shop: Shop) -> None:
     pipeline = {"name": "web", "repository_url": "https://git.test/a/b", "deployment_config": {}}
-    await done(shop.sue, "POST", "/cicd/pipelines", pipeline)
-    await done(shop.admin, "POST", "/deploy", {**APP, "privileged": True})
-    await done(shop.sue, "POST", "/cicd/pipelines/web/trigger")
+    await send_expecting_success(shop.sue, "POST", "/cicd/pipelines", pipeline)
+    await send_expecting_success(shop.admin, "POST", "/deploy", {**APP, "privileged": True})
+    await send_expecting_success(shop.sue, "POST", "/cicd/pipelines/web/trigger")
     (run,) = shop.world.fsm.state.pipeline_runs
     await shop.world.propose(commands.AssignPipelineRun(run_id=run, node_id="node-1"))
     image = BuiltImage(name="web:main", digest="sha256:" + "a" * 64, architectures=[])
     deploy = commands.DeployPipelineRun(run_id=run, attempt=1, image=image)
     assert "privileged" in (await shop.world.propose(deploy)).message
-    await done(shop.admin, "PUT", "/cicd/pipelines/web", pipeline)
+    await send_expecting_success(shop.admin, "PUT", "/cicd/pipelines/web", pipeline)
     assert "--node-power" in (await shop.world.propose(deploy)).message
-    await done(shop.admin, "PUT", "/cicd/pipelines/web/owner", {"node_power": True})
+    await send_expecting_success(shop.admin, "PUT", "/cicd/pipelines/web/owner", {"node_power": True})
     assert "has ended" in (await shop.world.propose(deploy)).message
     run = (await shop.sue.send("POST", "/cicd/pipelines/web/trigger"))[1]["run_id"]
     await shop.world.propose(commands.AssignPipelineRun(run_id=run, node_id="node-1"))

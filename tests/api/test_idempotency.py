@@ -41,7 +41,9 @@ def add_api(world: World, client: Client, node_id: str = "node-2", **deps: Any) 
 
 
 @pytest.mark.parametrize("request_", [UPDATE, ("DELETE", "/stacks/shop", None), ("POST", "/stacks/shop/stop", None)])
-async def test_concurrent_attempts_at_two_nodes_act_once_and_agree(world: World, admin: Client, request_: Any) -> None:
+async def test_concurrent_attempts_at_two_nodes_are_applied_once_with_the_same_response(
+    world: World, admin: Client, request_: Any
+) -> None:
     await admin.request(*STACK)
     _, other = add_api(world, admin)
     records, responses = len(world.fsm.state.audit), []
@@ -180,7 +182,7 @@ async def test_an_interrupted_batch_resumes(world: World, admin: Client) -> None
 
 
 @pytest.mark.parametrize("level", [5])
-async def test_a_key_from_before_the_upgrade_still_acts_once(world: World, admin: Client) -> None:
+async def test_a_key_from_before_the_upgrade_still_is_applied_once(world: World, admin: Client) -> None:
     request = ("POST", "/deploy", {"name": "web", "image": "x"})
     first = await admin.request(*request, **KEY)
     await world.app.responses.flush()

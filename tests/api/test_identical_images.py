@@ -44,14 +44,14 @@ def list_revisions(site):
 
 @pytest.mark.parametrize("send", REQUESTS.values(), ids=REQUESTS)
 @pytest.mark.parametrize("rebuilt", ["amd64", "arm64"])
-async def test_only_a_new_image_for_the_replicas_nodes_replaces_them(send, rebuilt):
+async def test_replicas_are_replaced_only_if_the_image_for_their_platform_changes(send, rebuilt):
     site = await open_site(rebuilt)
     before = list_revisions(site)
     await send(site)
     assert (NEW in site.digests, list_revisions(site) != before) == (rebuilt == "amd64",) * 2
 
 
-async def test_a_change_of_one_service_spares_the_others_with_its_tag():
+async def test_a_change_of_one_service_does_not_restart_others_with_the_same_tag():
     site = await open_site("arm64", nodes=["amd64"])
     site.file = site.file.replace("always\n    environment", "missing\n    environment")
     answer = await site.change("B=1", "B=2")
@@ -76,7 +76,7 @@ async def test_a_digest_in_the_request_is_deployed():
 
 
 @pytest.mark.parametrize(("rebuilt", "digest"), [("amd64", NEW), ("arm64", OLD)])
-async def test_the_catalogue_offers_only_new_images(rebuilt, digest):
+async def test_the_catalog_offers_only_new_images(rebuilt, digest):
     site = await open_site(rebuilt, is_template=True)
     assert bool(await site.list_new()) == (digest == NEW)
     await site.upgrade()

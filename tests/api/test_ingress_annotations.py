@@ -27,7 +27,7 @@ def apply(*ingresses, service=None):
 
 @pytest.mark.slow
 @given(st.sampled_from(PREFIXES), st.from_regex(r"new[a-z.-]{0,12}", fullmatch=True))
-def test_an_unknown_annotation_of_a_controller_is_refused_with_the_way_out(prefix, name):
+def test_an_unknown_annotation_of_a_controller_is_refused_with_advice(prefix, name):
     (note,) = apply({prefix + name: "x"}).refusals
     assert note.place == f"Ingress i0.annotations.{prefix}{name}"
     assert "remove it, and guard the app by" in note.message
@@ -63,7 +63,7 @@ def test_an_unknown_annotation_of_a_controller_is_refused_with_the_way_out(prefi
         ("proxy.example.com/auth-url", "https://sso.example"),
     ],
 )
-def test_guards_without_a_counterpart_are_refused(annotation, value):
+def test_access_restrictions_without_an_equivalent_are_refused(annotation, value):
     assert [note.place for note in apply({annotation: value}).refusals] == [f"Ingress i0.annotations.{annotation}"]
 
 
@@ -111,7 +111,7 @@ def test_usual_annotations_of_charts_pass(annotations):
         ({"kubernetes.io/ingress.allow-http": "false"}, "tls", "auto"),
     ],
 )
-def test_guards_of_all_controllers_are_translated(annotations, field, value):
+def test_access_restrictions_of_all_controllers_are_translated(annotations, field, value):
     result = apply(annotations)
     assert not result.refusals
     assert [getattr(route, field) for route in result.apps["web"].routes] == [value]
@@ -125,7 +125,7 @@ def test_guards_of_all_controllers_are_translated(annotations, field, value):
         {"haproxy.org/allow-list": "patterns/office"},
     ],
 )
-def test_an_allow_list_that_is_not_clear_is_refused(annotations):
+def test_an_ambiguous_allow_list_is_refused(annotations):
     assert apply(annotations).refusals
 
 
@@ -134,7 +134,7 @@ def test_of_two_ingresses_for_one_path_the_guarded_one_wins():
     assert route.allow_from == ("10.0.0.0/8",)
 
 
-def test_guards_on_the_service_behind_an_ingress_are_refused():
+def test_access_restrictions_on_the_service_behind_an_ingress_are_refused():
     annotations = {"konghq.com/plugins": "sso", f"{TRAEFIK}service.sticky.cookie": "true", "example.com/auth": "x"}
     assert [note.place for note in apply({}, service=annotations).refusals] == [
         "Service web.annotations.konghq.com/plugins"

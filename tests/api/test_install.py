@@ -16,7 +16,7 @@ NONCE = "0123456789abcdef" * 2
 
 
 @asynccontextmanager
-async def pieces() -> AsyncIterator[AsyncIterator[bytes]]:
+async def open_chunks() -> AsyncIterator[AsyncIterator[bytes]]:
     async def read() -> AsyncIterator[bytes]:
         yield b"pro"
         yield b"gram"
@@ -29,7 +29,7 @@ class Installer:
         return f"{scheme}://{host}".encode()
 
     async def program(self, nonce: str) -> BuildArchive:
-        return BuildArchive(7, {"Hivemind-Proof": f"of {nonce}"}, pieces())
+        return BuildArchive(7, {"Hivemind-Proof": f"of {nonce}"}, open_chunks())
 
 
 @pytest.fixture
@@ -37,7 +37,7 @@ def client(make_world: Any) -> Any:
     return create_app(replace(make_world().deps, installer=Installer())).test_client()
 
 
-async def test_the_script_has_the_address_by_which_the_machine_reached_the_node(client: Any) -> None:
+async def test_the_install_script_uses_the_address_at_which_the_node_was_reached(client: Any) -> None:
     for host in ("10.0.0.1:4483", "node-1.example", "[fd00::1]:4483"):
         answer = await client.get("/install", headers={"Host": host})
         assert (answer.status_code, await answer.get_data()) == (200, f"http://{host}".encode())
@@ -48,7 +48,7 @@ async def test_the_script_has_the_address_by_which_the_machine_reached_the_node(
     assert (await client.post("/install")).status_code == 405
 
 
-async def test_the_program_comes_with_its_proof(client: Any) -> None:
+async def test_the_build_archive_is_served_with_a_proof_for_the_nonce(client: Any) -> None:
     answer = await client.get(f"/install/program?nonce={NONCE}")
     assert (answer.status_code, await answer.get_data()) == (200, b"program")
     assert (answer.headers["Hivemind-Proof"], answer.headers["Content-Length"]) == (f"of {NONCE}", "7")

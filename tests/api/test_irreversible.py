@@ -153,7 +153,7 @@ def test_every_operation_that_deletes_or_replaces_data_is_in_the_table() -> None
 
 
 @pytest.mark.parametrize("undo", sorted({row.undo for row in TABLE if row.undo}))
-def test_each_way_back_is_a_command(undo: str) -> None:
+def test_each_undo_command_exists_in_the_cli(undo: str) -> None:
     command = cli
     for word in undo.split():
         command = command.get_command(click.Context(command), word)
@@ -237,7 +237,9 @@ async def reset(volume: Volume) -> None:
 
 
 @pytest.mark.parametrize("replace_data", [Volume.fill, roll_back, restore_stored, reset])
-async def test_an_undo_returns_to_the_replaced_data_and_a_second_one_back(volume: Volume, replace_data: Any) -> None:
+async def test_an_undo_restores_the_replaced_data_and_a_second_undo_reverses_it(
+    volume: Volume, replace_data: Any
+) -> None:
     first = volume.find_copy()
     assert (await volume.admin.send("POST", "/volumes/v/undo"))[0] == 409
     await replace_data(volume)

@@ -110,7 +110,7 @@ IMPLICIT = {
 
 @POLICIES
 @pytest.mark.parametrize("first", [OLD, ImageUnresolved("down")], ids=["pinned", "unpinned"])
-async def test_no_change_of_settings_upgrades_a_catalogue_app(policy: str, first: Any) -> None:
+async def test_no_change_of_settings_upgrades_a_catalog_app(policy: str, first: Any) -> None:
     site = await Site().open(policy, is_template=True, first=first)
     before = site.digests
     await site.reinstall(A="2")
@@ -143,7 +143,7 @@ async def test_a_rolled_back_digest_is_not_retried_implicitly(policy: str, how: 
 
 
 @pytest.mark.slow
-async def test_a_rollback_outlasts_the_history_and_ends_with_a_retry_or_the_app() -> None:
+async def test_a_rollback_is_remembered_beyond_the_history_until_a_retry_or_deletion() -> None:
     site = await Site().open(is_template=False)
     await site.try_and_roll_back("app")
     for number in range(MAX_HISTORY_REVISIONS + 2):
@@ -156,7 +156,7 @@ async def test_a_rollback_outlasts_the_history_and_ends_with_a_retry_or_the_app(
 
 
 @POLICIES
-async def test_a_change_of_routes_alone_looks_nothing_up(policy: str) -> None:
+async def test_a_route_only_change_does_not_query_the_registry(policy: str) -> None:
     site = await Site().open(policy, is_template=False)
     route = "    x-hivemind:\n      routes: [{domain: book.test, port: 80, timeout: 10s}]\n"
     labels = "    labels: [traefik.enable=true, 'traefik.http.routers.a.rule=Host(`c.test`)']\n"
@@ -248,7 +248,7 @@ async def test_a_scheduled_service_has_the_digest_of_its_stack(policy: str) -> N
 
 
 @pytest.mark.parametrize(("edit", "pull", "digest"), [("B=1", False, OLD), ("B=2", False, NEW), ("B=1", True, NEW)])
-async def test_a_one_off_has_the_digest_that_a_deploy_would_run(edit: str, pull: bool, digest: str) -> None:
+async def test_a_one_off_container_uses_the_digest_that_a_deploy_would_run(edit: str, pull: bool, digest: str) -> None:
     site = await Site().open(is_template=False)
     read = await site.send("POST", "/stacks/book/compose", {"file": site.file.replace("B=1", edit)})
     body = {"compose": read["compose"], "service": "web", "pull": pull}

@@ -43,7 +43,7 @@ KINDS: dict[str, tuple[str | None, list[str | None], Access, Access]] = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
-async def test_each_kind_gets_past_exactly_the_operations_of_its_rights(kind: str) -> None:
+async def test_each_kind_of_user_is_allowed_exactly_its_permitted_operations(kind: str) -> None:
     name, roles, in_cluster, in_namespace = KINDS[kind]
     world = World()
     await world.found()

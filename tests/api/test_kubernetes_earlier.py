@@ -51,7 +51,7 @@ def applied(text: str, earlier: AppSpec | None = None) -> AppSpec:
     return found.apps["web"]
 
 
-def test_an_update_of_an_app_keeps_what_other_objects_gave_it() -> None:
+def test_an_app_update_keeps_the_settings_from_other_objects() -> None:
     before = applied(f"{WEB}---{AROUND_WEB}")
     assert [(port.service, port.service_port, port.host_port) for port in before.ports] == [("front", 80, 30080)]
     assert ([route.domain for route in before.routes], before.min_available) == (["a.example"], 1)
@@ -61,7 +61,7 @@ def test_an_update_of_an_app_keeps_what_other_objects_gave_it() -> None:
     assert [route.port for route in moved.routes] == [9090]
 
 
-def test_objects_around_an_app_may_be_applied_one_by_one() -> None:
+def test_objects_related_to_an_app_may_be_applied_one_by_one() -> None:
     app = applied(WEB)
     for text in AROUND_WEB.split("---"):
         app = applied(text, app)
@@ -81,7 +81,7 @@ def test_other_apps_are_left_alone() -> None:
     assert translate_manifests(documents(other), "default", earlier={"web": before}).apps.keys() == {"other"}
 
 
-def test_deleted_objects_take_their_settings_along() -> None:
+def test_deleting_an_object_removes_its_settings_from_the_app() -> None:
     alone = applied(WEB)
     assert drop_settings_from_manifests(applied(f"{WEB}---{AROUND_WEB}"), documents(AROUND_WEB)) == alone
     assert drop_settings_from_manifests(alone, documents(AROUND_WEB)) == alone

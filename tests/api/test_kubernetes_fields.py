@@ -15,35 +15,35 @@ DEPLOYMENT = "{kind: Deployment, metadata: {name: web}, spec: {template: {spec: 
 CONTAINER = "name: web, image: nginx"
 
 
-def wanted(text: str) -> DesiredObjects:
+def translate_text(text: str) -> DesiredObjects:
     return translate_manifests(yaml.safe_load_all(text), "shop")
 
 
 def app(pod: str) -> AppSpec:
     """The app of a Deployment with this pod, of which everything is honoured."""
-    found = wanted(DEPLOYMENT % pod)
+    found = translate_text(DEPLOYMENT % pod)
     assert found.notes == ()
     return found.apps["web"]
 
 
-def notes(text: str) -> list[str]:
-    return [f"{'refused ' if note.refused else ''}{note}" for note in wanted(text).notes]
+def list_notes(text: str) -> list[str]:
+    return [f"{'refused ' if note.refused else ''}{note}" for note in translate_text(text).notes]
 
 
 def test_gpus_are_counted() -> None:
     pod = f"{{containers: [{{{CONTAINER}, resources: {{limits: {{nvidia.com/gpu: %s}}}}}}]}}"
     assert (app(pod % '"2"').gpus, app(pod % 2).gpu_vendor, app(pod % 0).gpus) == (2, "nvidia.com", None)
-    (refusal,) = notes(DEPLOYMENT % (pod % 0.5))
+    (refusal,) = list_notes(DEPLOYMENT % (pod % 0.5))
     assert refusal.startswith("refused Deployment web.containers[web].resources: expected a whole number")
 
 
-def test_unknown_fields_are_named() -> None:
+def test_unknown_fields_are_reported() -> None:
     pod = f"{{dnsConfig: {{options: [{{name: ndots}}]}}, containers: [{{{CONTAINER}, livenesProbe: {{a: 1}}}}]}}"
-    assert notes(DEPLOYMENT % pod) == [
+    assert list_notes(DEPLOYMENT % pod) == [
         "Deployment web: ignored: template.spec.dnsConfig, template.spec.containers[web].livenesProbe"
     ]
     claim = "{kind: PersistentVolumeClaim, metadata: {name: a}, spec: {dataSource: {kind: VolumeSnapshot, name: b}}}"
-    assert notes(claim) == ["PersistentVolumeClaim a: ignored: dataSource"]
+    assert list_notes(claim) == ["PersistentVolumeClaim a: ignored: dataSource"]
 
 
 def test_fields_without_effect_have_no_note() -> None:
@@ -53,7 +53,7 @@ def test_fields_without_effect_have_no_note() -> None:
         f" [{{{CONTAINER}, terminationMessagePath: /dev/termination-log, env: []}}]}}"
     )
     service = "{kind: Service, metadata: {name: a}, spec: {loadBalancerSourceRanges: [0.0.0.0/0]}}"
-    assert notes(service) == ["Service a: selects none of the apps"]
+    assert list_notes(service) == ["Service a: selects none of the apps"]
 
 
 @pytest.mark.parametrize(
@@ -74,8 +74,8 @@ def test_fields_without_effect_have_no_note() -> None:
         ),
     ],
 )
-def test_fields_with_a_note_of_their_own(text: str, expected: str) -> None:
-    assert expected in notes(text)
+def test_unsupported_fields_get_a_specific_note(text: str, expected: str) -> None:
+    assert expected in list_notes(text)
 
 
 def test_a_host_port_is_published_at_its_address() -> None:
@@ -88,14 +88,14 @@ def test_standard_input_stays_open() -> None:
     assert app(f"{{containers: [{{{CONTAINER}, stdin: true, tty: true}}]}}").stdin_open
 
 
-def test_a_part_of_a_volume_may_have_variables() -> None:
+def test_a_volume_subpath_may_contain_variables() -> None:
     text = (
         f"{{containers: [{{{CONTAINER}, env: [{{name: A, value: x}}, {{name: POD, valueFrom: {{fieldRef: {{fieldPath:"
         " metadata.name}}}], volumeMounts: [{name: v, mountPath: /v, subPathExpr: logs/$(%s)}]}],"
         " volumes: [{name: v, persistentVolumeClaim: {claimName: v}}]}"
     )
     assert app(text % "A").volumes[0].sub_path == "logs/x"
-    assert notes(DEPLOYMENT % (text % "POD")) == [
+    assert list_notes(DEPLOYMENT % (text % "POD")) == [
         "refused Deployment web.containers[web].volumeMounts[v].subPathExpr: expected only variables with a `value`,"
         " got 'logs/$(POD)'"
     ]
@@ -104,7 +104,7 @@ def test_a_part_of_a_volume_may_have_variables() -> None:
 def test_a_suspended_job_does_not_run() -> None:
     template = f"{{spec: {{containers: [{{{CONTAINER}}}]}}}}"
     text = f"{{kind: Job, metadata: {{name: a}}, spec: {{suspend: true, template: {template}}}}}"
-    assert wanted(text).jobs["a"].suspended
+    assert translate_text(text).jobs["a"].suspended
 
 
 def node_affinity(*terms: dict[str, Any]) -> str:
@@ -113,13 +113,13 @@ def node_affinity(*terms: dict[str, Any]) -> str:
     return DEPLOYMENT % yaml.safe_dump(pod, default_flow_style=True, width=10_000)
 
 
-def test_required_node_affinity() -> None:
+def test_required_node_affinity_is_translated() -> None:
     conditions = [
         {"key": "kubernetes.io/arch", "operator": "In", "values": ["amd64", "arm64"]},
         {"key": "kubernetes.io/os", "operator": "In", "values": ["linux"]},
         {"key": "disk", "operator": "NotIn", "values": ["hdd"]},
     ]
-    found = wanted(node_affinity({"matchExpressions": conditions}))
+    found = translate_text(node_affinity({"matchExpressions": conditions}))
     assert (found.notes, found.apps["web"].node_affinity) == ((), "node.arch in (amd64, arm64), disk notin (hdd)")
 
 
@@ -130,8 +130,8 @@ def test_required_node_affinity() -> None:
         [{"matchExpressions": [{"key": "a", "operator": "In", "values": [each]}]} for each in "xy"],
     ],
 )
-def test_node_affinity_that_nodes_do_not_know(terms: list[dict[str, Any]]) -> None:
-    assert notes(node_affinity(*terms)) == [
+def test_unsupported_node_affinity_is_ignored_with_a_note(terms: list[dict[str, Any]]) -> None:
+    assert list_notes(node_affinity(*terms)) == [
         "Deployment web.affinity.nodeAffinity: ignored: expected one term with In and NotIn"
     ]
 
@@ -140,14 +140,14 @@ def test_node_affinity_that_nodes_do_not_know(terms: list[dict[str, Any]]) -> No
     ("kind", "expected"),
     [("Deployment", []), ("StatefulSet", ["PodDisruptionBudget a.maxUnavailable: ignored: use minAvailable"])],
 )
-def test_budgets_of_unavailable_replicas(kind: str, expected: list[str]) -> None:
+def test_disruption_budgets_get_a_note_only_for_stop_first_workloads(kind: str, expected: list[str]) -> None:
     """Only replicas that must not run twice stop before their successors start."""
     template = f"{{metadata: {{labels: {{a: b}}}}, spec: {{containers: [{{{CONTAINER}}}]}}}}"
     workload = f"{{kind: {kind}, metadata: {{name: a}}, spec: {{replicas: 2, template: {template}}}}}"
     budget = (
         "{kind: PodDisruptionBudget, metadata: {name: a}, spec: {maxUnavailable: 1, selector: {matchLabels: {a: b}}}}"
     )
-    assert notes(f"{workload}\n---\n{budget}") == expected
+    assert list_notes(f"{workload}\n---\n{budget}") == expected
 
 
 CLAIM = "{kind: PersistentVolumeClaim, metadata: {name: data}, spec: {storageClassName: manual%s}}"
@@ -164,7 +164,9 @@ CLAIM = "{kind: PersistentVolumeClaim, metadata: {name: data}, spec: {storageCla
 )
 def test_a_claim_gets_the_persistent_volume_that_fits(volume: str, claim: str, expected: Any) -> None:
     """https://kubernetes.io/docs/concepts/storage/persistent-volumes/#binding"""
-    found = wanted(f"{{kind: PersistentVolume, metadata: {{name: pv}}, spec: {{{volume}}}}}\n---\n{CLAIM % claim}")
+    found = translate_text(
+        f"{{kind: PersistentVolume, metadata: {{name: pv}}, spec: {{{volume}}}}}\n---\n{CLAIM % claim}"
+    )
     assert not found.refusals
     data = found.volumes["data"]
     assert (data.type, data.server, data.path) == expected
@@ -172,20 +174,24 @@ def test_a_claim_gets_the_persistent_volume_that_fits(volume: str, claim: str, e
 
 def test_storage_classes_are_ignored() -> None:
     expected = "StorageClass a: ignored: claims without a PersistentVolume get volumes of the cluster"
-    assert notes("{kind: StorageClass, metadata: {name: a}, provisioner: kubernetes.io/no-provisioner}") == [expected]
+    assert list_notes("{kind: StorageClass, metadata: {name: a}, provisioner: kubernetes.io/no-provisioner}") == [
+        expected
+    ]
 
 
 def test_persistent_volumes_of_drivers_are_refused() -> None:
     text = "{kind: PersistentVolume, metadata: {name: pv}, spec: {storageClassName: manual, csi: {driver: a}}}"
-    assert notes(f"{text}\n---\n{CLAIM % ''}")[-1] == "refused PersistentVolume pv: expected nfs, hostPath or local"
+    assert (
+        list_notes(f"{text}\n---\n{CLAIM % ''}")[-1] == "refused PersistentVolume pv: expected nfs, hostPath or local"
+    )
 
 
-def test_nfs_shares_in_pods() -> None:
+def test_nfs_volumes_of_pods_are_translated() -> None:
     pod = (
         f"{{containers: [{{{CONTAINER}, volumeMounts: [{{name: a, mountPath: /a}}]}}],"
         " volumes: [{name: a, nfs: {server: 10.0.0.1, path: /data/films}}]}"
     )
-    found = wanted(DEPLOYMENT % pod)
+    found = translate_text(DEPLOYMENT % pod)
     assert found.notes == ()
     ((name, share),) = found.volumes.items()
     assert (share.type, share.server, share.path) == ("nfs", "10.0.0.1", "/data/films")
@@ -203,7 +209,7 @@ def test_nfs_shares_in_pods() -> None:
         ("resource: requests.cpu", "1"),
     ],
 )
-def test_variables_with_resources_have_the_unit_of_their_divisor(reference: str, value: str) -> None:
+def test_resource_variables_use_the_unit_of_their_divisor(reference: str, value: str) -> None:
     """They are rounded up.
     https://kubernetes.io/docs/tasks/inject-data-application/environment-variable-expose-pod-information/
     """
@@ -216,16 +222,18 @@ def test_a_variable_with_a_missing_limit_is_left_out() -> None:
     """Programs would take 0 for the limit, as Go does with GOMEMLIMIT."""
     env = "[{name: GOMEMLIMIT, valueFrom: {resourceFieldRef: {resource: limits.memory}}}]"
     text = DEPLOYMENT % f"{{containers: [{{{CONTAINER}, env: {env}}}]}}"
-    assert wanted(text).apps["web"].env == {}
-    assert notes(text) == ["Deployment web.containers[web].env.GOMEMLIMIT: ignored: the container has no limits.memory"]
+    assert translate_text(text).apps["web"].env == {}
+    assert list_notes(text) == [
+        "Deployment web.containers[web].env.GOMEMLIMIT: ignored: the container has no limits.memory"
+    ]
 
 
-def test_two_dollar_signs_are_one() -> None:
+def test_a_double_dollar_sign_is_an_escaped_dollar() -> None:
     web = app(f"{{containers: [{{{CONTAINER}, env: [{{name: A, value: a$$b}}], args: [$$HOME, $$$(A), $$(A), $]}}]}}")
     assert (web.env, web.args) == ({"A": "a$b"}, ["$HOME", "$a$b", "$(A)", "$"])
 
 
-def test_a_claim_that_is_read_only_is_so_in_every_mount() -> None:
+def test_a_read_only_claim_is_read_only_in_every_mount() -> None:
     volumes = "[{name: v, persistentVolumeClaim: {claimName: v, readOnly: true}}]"
     web = app(f"{{containers: [{{{CONTAINER}, volumeMounts: [{{name: v, mountPath: /v}}]}}], volumes: {volumes}}}")
     assert web.volumes[0].read_only
@@ -240,6 +248,6 @@ def test_a_claim_that_is_read_only_is_so_in_every_mount() -> None:
         ("readinessProbe: {tcpSocket: {port: 80}, successThreshold: 3}", "successThreshold: ignored"),
     ],
 )
-def test_fields_with_another_effect_are_named(fields: str, named: str) -> None:
-    (note,) = notes(DEPLOYMENT % f"{{containers: [{{{CONTAINER}, {fields}}}]}}")
+def test_fields_that_behave_differently_are_reported(fields: str, named: str) -> None:
+    (note,) = list_notes(DEPLOYMENT % f"{{containers: [{{{CONTAINER}, {fields}}}]}}")
     assert named in note

@@ -30,7 +30,7 @@ RULE = """{host: a.example, http: {paths: [
   {path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}"""
 
 
-def mapped(ingress: str, **annotations: str) -> DesiredObjects:
+def translate_ingress(ingress: str, **annotations: str) -> DesiredObjects:
     documents = list(yaml.safe_load_all(APPS + ingress))
     documents[-1] |= {"apiVersion": "networking.k8s.io/v1", "kind": "Ingress"}
     named = {f"{NGINX}{name.replace('_', '-')}": value for name, value in annotations.items()}
@@ -39,7 +39,7 @@ def mapped(ingress: str, **annotations: str) -> DesiredObjects:
 
 
 def routes(ingress: str, **annotations: str) -> list[HttpRoute]:
-    result = mapped(ingress, **annotations)
+    result = translate_ingress(ingress, **annotations)
     assert not result.refusals
     return result.apps["web"].routes
 
@@ -54,11 +54,11 @@ def routes(ingress: str, **annotations: str) -> list[HttpRoute]:
         ("traefik", "/api/", "Prefix", "24d", False),
     ],
 )
-def test_the_controllers_limits_and_prefixes(
+def test_controller_limits_and_path_prefixes_are_translated(
     controller: str, path: str, kind: str, timeout: str, is_noted: bool
 ) -> None:
     rule = RULE.replace("path: /, pathType: Prefix", f"path: '{path}', pathType: {kind}")
-    result = mapped(f"spec: {{ingressClassName: {controller}, rules: [{rule}]}}")
+    result = translate_ingress(f"spec: {{ingressClassName: {controller}, rules: [{rule}]}}")
     assert [each.timeout for each in result.apps["web"].routes] == [timeout]
     assert any("but not /apiv2" in note.message for note in result.notes) == is_noted
 
@@ -104,7 +104,7 @@ def test_annotations_of_nginx_become_settings(annotations: dict[str, str], field
     assert routes(f"spec: {{rules: [{RULE}]}}", **annotations) == [HttpRoute(**{**plain, **fields})]
 
 
-def test_more_names_of_a_domain() -> None:
+def test_server_aliases_and_www_redirects_become_routes() -> None:
     found = routes(f"spec: {{rules: [{RULE}], tls: [{{}}]}}", server_alias="b.example", from_to_www_redirect="true")
     assert found == [
         HttpRoute(domain="a.example", port=8080),
@@ -113,7 +113,7 @@ def test_more_names_of_a_domain() -> None:
     ]
 
 
-def test_the_root_of_an_app_is_a_redirect_of_that_path_only() -> None:
+def test_app_root_redirects_only_the_root_path() -> None:
     assert routes(f"spec: {{rules: [{RULE}]}}", app_root="/login") == [
         HttpRoute(domain="a.example", port=8080, tls="off"),
         HttpRoute(
@@ -147,7 +147,7 @@ def test_the_root_of_an_app_is_a_redirect_of_that_path_only() -> None:
         ),
     ],
 )
-def test_redirects_lead_all_requests_to_one_address(annotations: dict[str, str], redirect: Redirect) -> None:
+def test_redirect_annotations_send_all_requests_to_one_url(annotations: dict[str, str], redirect: Redirect) -> None:
     rule = RULE.replace("path: /,", "path: /old,")
     assert routes(f"spec: {{rules: [{rule}]}}", **annotations) == [
         HttpRoute(domain="a.example", path="/old", tls="off", redirect=replace(redirect, keep_path=False))
@@ -177,7 +177,7 @@ def test_a_redirect_keeps_the_path_by_a_variable() -> None:
 )
 def test_a_rewrite_strips_the_path_or_is_refused(path: str, target: str, route: tuple[str, bool] | None) -> None:
     rule = RULE.replace("path: /, pathType: Prefix", f"path: '{path}', pathType: ImplementationSpecific")
-    result = mapped(f"spec: {{rules: [{rule}]}}", rewrite_target=target)
+    result = translate_ingress(f"spec: {{rules: [{rule}]}}", rewrite_target=target)
     assert [(each.path, each.strip_path) for each in result.apps["web"].routes] == ([] if route is None else [route])
     assert len(result.refusals) == (route is None)
 
@@ -206,12 +206,12 @@ def test_a_rewrite_strips_the_path_or_is_refused(path: str, target: str, route: 
         (RULE.replace("a.example", "'*.a.example'"), {"app_root": "/login"}, "expected a path and a host without *"),
     ],
 )
-def test_what_cannot_be_honoured_is_refused(rule: str, annotations: dict[str, str], refusal: str) -> None:
-    (note,) = mapped(f"spec: {{rules: [{rule}]}}", **annotations).refusals
+def test_unsupported_annotations_are_refused(rule: str, annotations: dict[str, str], refusal: str) -> None:
+    (note,) = translate_ingress(f"spec: {{rules: [{rule}]}}", **annotations).refusals
     assert refusal in str(note)
 
 
-def test_a_load_balancer_leaves_the_ports_of_domains_free() -> None:
+def test_a_load_balancer_does_not_take_the_http_and_https_ports() -> None:
     documents = [*yaml.safe_load_all(APPS), {"apiVersion": "networking.k8s.io/v1", "kind": "Ingress"}]
     documents[1]["spec"]["type"] = "LoadBalancer"
     documents[-1] |= {"metadata": {"name": "i"}, "spec": {"rules": [yaml.safe_load(RULE)]}}

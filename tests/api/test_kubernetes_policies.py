@@ -52,7 +52,7 @@ def peers_of(*peers: dict[str, Any]) -> Any:
         ({"ipBlock": {"cidr": "10.0.0.0/8", "except": ["10.0.0.0/8"]}}, None),
     ],
 )
-def test_peers(peer: dict[str, Any], expected: Any) -> None:
+def test_network_policy_peers_are_translated(peer: dict[str, Any], expected: Any) -> None:
     assert peers_of(peer) == expected
 
 
@@ -76,7 +76,7 @@ def test_peers(peer: dict[str, Any], expected: Any) -> None:
         ),
     ],
 )
-def test_expressions_select_what_they_select_in_kubernetes(selectors: dict[str, Any], selected: str) -> None:
+def test_selector_expressions_match_as_in_kubernetes(selectors: dict[str, Any], selected: str) -> None:
     spec = {"podSelector": {}, "ingress": [{"from": [selectors]}]}
     wanted = translate_manifests([{"kind": "NetworkPolicy", "metadata": {"name": "p"}, "spec": spec}], "shop")
     (peer,) = wanted.policies["shop.p"].as_cluster_wide.ingress_rules[0].peers

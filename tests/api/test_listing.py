@@ -65,7 +65,7 @@ def ids(answer: dict[str, Any]) -> list[str]:
 
 
 @given(limit=st.integers(1, 30), count=st.integers(0, 60))
-def test_following_next_offset_sees_everything_once(limit: int, count: int) -> None:
+def test_following_next_offset_returns_every_item_once(limit: int, count: int) -> None:
     items = [item(i) for i in range(count)]
     seen, offset = [], 0
     while offset is not None:
@@ -78,7 +78,7 @@ def test_following_next_offset_sees_everything_once(limit: int, count: int) -> N
     assert seen == items
 
 
-def test_the_pagination_example_of_the_api_reference() -> None:
+def test_the_pagination_example_of_the_api_reference_works() -> None:
     items = [item(i) for i in range(100)]
     page = select(items, Query([("limit", "10"), ("offset", "20")]), LISTING)["pagination"]
     assert (page.total, page.limit, page.offset, page.next_offset, page.prev_offset) == (100, 10, 20, 30, 10)

@@ -20,7 +20,7 @@ class RecordingWorld(World):
         return await super()._rotate_member_key()
 
 
-async def test_no_secret_that_the_old_member_key_sealed_stays_in_use(make_client: Any) -> None:
+async def test_no_secret_encrypted_with_the_old_member_key_stays_in_use(make_client: Any) -> None:
     world = RecordingWorld()
     await world.found()
     await world.proposer.propose(AddNode("stolen", facts(9)))

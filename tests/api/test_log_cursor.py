@@ -15,7 +15,7 @@ WRITTEN = [(1, b"a"), (2, b"b"), (2, b"c"), (2, b"c"), (2, b"d"), (3, b"d")]
 LINES = [LogLine("stdout", time_s, text, source) for time_s, text in WRITTEN for source in ("web-1", "web-2")]
 
 
-def test_any_two_interruptions() -> None:
+def test_a_cursor_resumes_without_loss_or_duplicates_after_any_two_interruptions() -> None:
     for cuts in itertools.combinations_with_replacement(range(len(LINES) + 1), 2):
         positions, received = {}, []
         for cut in (*cuts, None):
@@ -27,7 +27,7 @@ def test_any_two_interruptions() -> None:
 
 
 @pytest.mark.parametrize("tail", [0, 2])
-def test_lines_before_the_tail_stay_out(tail: int) -> None:
+def test_lines_before_the_tail_are_excluded(tail: int) -> None:
     first = LogCursor("{}", 2.5)
     first.take_new_lines(LINES[10 - tail : 10])
     assert (

@@ -22,7 +22,9 @@ KEY = {"secret": {"secretName": "key", "defaultMode": 0o400}}
         ({"configMap": {"name": "none", "optional": True}}, {}, {}, True, []),
     ],
 )
-async def test_what_a_container_finds(admin, volume, mount, context, hides, files):
+async def test_manifest_volumes_are_mounted_with_the_expected_files_and_modes(
+    admin, volume, mount, context, hides, files
+):
     container = {"name": "web", "image": "nginx", "volumeMounts": [{"name": "v", "mountPath": "/m", **mount}]}
     pod = {"volumes": [{"name": "v", **volume}], "containers": [container], "securityContext": context}
     objects = [

@@ -22,7 +22,7 @@ from consensus.log.struct_fields import find_struct_types
 from consensus.model.mount_passwords import hide_passwords
 from consensus.queries.security import encrypted_values
 from tests.api.conftest import NOW_S, Client, World
-from tests.api.test_host_fields import inside
+from tests.api.test_host_fields import find_nested_structs
 from tests.api.test_scopes import STREAMS
 from tests.hivemind.certificates import making
 
@@ -269,7 +269,7 @@ def test_every_text_field_of_a_request_has_a_case_or_is_public() -> None:
         for route in routes:
             if re.fullmatch(re.sub(r"\{\w+\}", "[^/]+", route.name), request):
                 marked |= set(list_marked_fields(msgspec.convert(body, route.body)))
-    kinds = inside(*(kind for route in routes for kind in find_struct_types(route.body)))
+    kinds = find_nested_structs(*(kind for route in routes for kind in find_struct_types(route.body)))
     fields = {name_field(kind, f.name) for kind in kinds for f in msgspec.structs.fields(kind) if has_text(f.type)}
     public = set(re.sub("#.*", "", Path(__file__).with_name("public_fields.txt").read_text()).split())
     undecided = {field for field in fields - marked - public if field.partition(".")[2] not in public}
@@ -338,7 +338,7 @@ async def test_viewers_read_no_variables_and_nobody_reads_secrets(world: World, 
 
 
 @pytest.mark.slow
-async def test_a_mount_password_is_stored_sealed_and_not_quoted_in_refusals(
+async def test_a_mount_password_is_stored_encrypted_and_not_quoted_in_refusals(
     world: World, planted: dict[str, str]
 ) -> None:
     volume = next(volume for volume in world.fsm.state.volumes.values() if volume.type == "network")
@@ -365,7 +365,7 @@ async def test_hidden_values_of_a_release_can_be_sent_back(admin: Client, plante
     assert (status, error["message"].partition(":")[0]) == (400, "values.password")
 
 
-async def test_a_login_in_the_url_of_a_repository_is_used_and_not_shown(world: World, admin: Client) -> None:
+async def test_credentials_in_a_repository_url_are_used_but_not_shown(world: World, admin: Client) -> None:
     await admin.send("POST", "/helm/repositories", {"name": "it", "url": "https://ann:a%2Fb@charts.test/x"})
     await admin.send("POST", "/helm/charts/fetch", {"chart": "it/nginx"})
     ((repository, _, _),) = world.charts.asked

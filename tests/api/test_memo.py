@@ -8,7 +8,7 @@ from api.resources.identity_cache import SourceIdentityCache
 from consensus.model.task import TaskState, TaskStatus
 
 
-def test_a_new_source_is_computed_again_and_the_cache_is_bounded() -> None:
+def test_a_new_source_is_recomputed_and_the_cache_is_bounded() -> None:
     memo: SourceIdentityCache[list[int], int] = SourceIdentityCache(most=2)
     one, other = [1], [1]
     assert memo.get("a", one, lambda: 1) == 1

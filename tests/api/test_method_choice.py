@@ -76,7 +76,7 @@ def test_a_rollback_uses_the_method_of_its_commit(tmp_path, earlier, now, is_exp
     assert choose(tmp_path, now, rollback_to=earlier, files=files, **config).config == PipelineStack(format=earlier)
 
 
-def test_naming_a_compose_file_chooses_it_and_rewriting_a_named_file_does_not(tmp_path):
+def test_selecting_a_compose_file_sets_the_method_but_editing_the_file_does_not(tmp_path):
     lay_out(tmp_path, "compose", "kubernetes", "dockerfile")
     files = ["docker-compose.yml"]
     assert choose(tmp_path, "dockerfile", files=files).config.format == "compose"
@@ -96,7 +96,7 @@ def test_a_preview_is_built_like_its_original_if_it_can_be(tmp_path):
     assert choose(tmp_path, "dockerfile", preview_of=link).config.format == "dockerfile"
 
 
-def test_the_files_of_other_methods_are_no_manifests(tmp_path):
+def test_files_of_other_build_methods_are_not_treated_as_manifests(tmp_path):
     lay_out(tmp_path, *FILES)
     (tmp_path / "package.json").write_text("{}")
     (tmp_path / "compose.yaml").write_text("kind: Job")

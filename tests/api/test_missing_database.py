@@ -47,7 +47,7 @@ def test_a_url_that_the_code_reads_is_a_missing_variable(tmp_path, name, source,
         ("ImproperlyConfigured: settings.DATABASES is improperly configured. Please supply the", ["DATABASE_URL"]),
     ],
 )
-def test_the_symptoms_in_a_log(line, expected):
+def test_missing_url_variables_are_inferred_from_log_lines(line, expected):
     assert infer_missing_url_variables(["starting", line]) == expected
 
 
@@ -59,7 +59,7 @@ def test_the_symptoms_in_a_log(line, expected):
         (["POSTGRES_URL", "DATABASE_URL"], ""),
     ],
 )
-def test_other_names_get_their_own_advice_unless_the_code_also_reads_a_given_one(tmp_path, names, advice):
+def test_other_variable_names_get_their_own_advice_unless_the_code_also_reads_a_provided_one(tmp_path, names, advice):
     (tmp_path / "db.js").write_text(" ?? ".join(f"process.env.{name}" for name in names))
     warnings = warn_of_unset_database_urls("shop", tmp_path, ["POSTGRES_URL", "MONGODB_URI"])
     assert [advice in each for each in warnings] == [True] * bool(advice)

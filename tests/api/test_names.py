@@ -49,7 +49,7 @@ async def ask(client: Client, route: Route, path: str, body: Any) -> tuple[int, 
     return int(answer.status_code), str(await answer.get_data(as_text=True))
 
 
-def test_the_tables_of_names() -> None:
+def test_the_named_tables_are_exactly_those_in_route_paths() -> None:
     assert {"apps", "jobs", "services", "volumes", "backup_schedules"} <= NAMED_TABLES
     assert {table for route in NAMED for table in map_path_variable_tables(route.path).values()} == NAMED_TABLES
 
@@ -260,7 +260,7 @@ async def test_a_filter_by_name_is_refused_if_ambiguous_and_still_works_after_a_
     assert len((await admin.get("/events?resources=app/web&types=service_updated"))["events"]) >= 2
 
 
-async def test_events_of_a_named_resource(world: Any, admin: Client) -> None:
+async def test_events_can_be_filtered_by_resource_name(world: Any, admin: Client) -> None:
     for namespace in BOTH:
         await world.deploy("web", namespace=namespace)
 

@@ -83,7 +83,7 @@ async def test_a_source_without_a_branch_follows_main_or_else_the_default_branch
 
 
 @pytest.mark.slow
-async def test_a_server_that_deploys_may_not_reach_is_not_read(admin, tmp_path):
+async def test_a_git_server_that_deploys_may_not_reach_is_not_contacted(admin, tmp_path):
     with GitServer(tmp_path) as git:
         status, error = await admin.send("POST", "/stacks/shop/inspect", {"repository_url": git.url})
     assert (status, "allowed_targets" in error["message"], git.logins) == (400, True, []), error
@@ -114,7 +114,7 @@ services:
 
 
 @pytest.mark.parametrize("name", ["package.json", "Dockerfile", "compose.yaml", ".env", "Procfile", ".env.example"])
-def test_no_link_leads_out_of_the_checkout(tmp_path, name):
+def test_symlinks_cannot_escape_the_checkout(tmp_path, name):
     write_files(tmp_path, {"outside": "PRIVATE=1", "checkout/index.html": ""})
     (tmp_path / "checkout" / name).symlink_to(tmp_path / "outside")
     assert describe(tmp_path / "checkout", {}).problem == f"{name}: leads out of the repository"
@@ -136,7 +136,7 @@ async def test_an_inspection_ends_at_its_limits(tmp_path, files, limits):
     assert (await describe_checkout_deploy(request)).problem == request.format_limit_exceeded_message()
 
 
-async def test_a_free_name_is_offered_an_unused_domain(world, admin):
+async def test_an_unused_stack_name_is_offered_an_unused_domain(world, admin):
     assert await admin.get("/stacks/shop/availability") == {
         "is_taken": False,
         "domain": None,

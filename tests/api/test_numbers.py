@@ -110,14 +110,14 @@ def schedule(**more):
         ),
     ],
 )
-async def test_the_request_is_carried_out_with_a_warning(admin, method, path, body, words):
+async def test_a_request_with_an_extreme_number_succeeds_with_a_warning(admin, method, path, body, words):
     await admin.send("POST", "/volumes/create", {"name": "v"})
     status, answer = await admin.send(method, path, body)
     assert status < 300, answer
     assert any(all(word in text for word in words) for text in answer["warnings"]), answer
 
 
-async def test_sensible_numbers_get_none(admin):
+async def test_reasonable_numbers_get_no_warning(admin):
     await admin.send("POST", "/volumes/create", {"name": "v"})
     body = schedule(keep={"age": "30d", "count": 7}, verify_schedule="*/15 */24 * * *")
     assert "warnings" not in (await admin.send("POST", "/backup-schedules", body))[1]

@@ -25,7 +25,7 @@ def test_a_new_class_cannot_rename_a_released_schema():
         build_schemas([ServiceChange, dict[str, defstruct("ServiceChange", [])]])
 
 
-def test_a_former_name_is_a_copy_with_its_former_title():
+def test_a_former_schema_name_is_kept_as_a_copy_with_its_former_title():
     schema_of, components = build_schemas([ServiceChange])
     assert schema_of[ServiceChange] == {"$ref": "#/components/schemas/ServiceChange"}
     alias = components["consensus.model.service.ServiceChange"]

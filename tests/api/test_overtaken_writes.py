@@ -22,7 +22,7 @@ TAKING_TURNS = {"POST /volumes/{volume_name}/undo"}
 """A second request waits for the first, so it cannot overtake it."""
 
 
-def overtake(world: World, write: Callable[[], Awaitable[object]], *, always: bool = False) -> None:
+def inject_concurrent_write(world: World, write: Callable[[], Awaitable[object]], *, always: bool = False) -> None:
     """Run `write` right before the next command of a user commits."""
     propose = world.proposer.propose
 
@@ -44,11 +44,11 @@ async def secret(admin: Client) -> None:
 @pytest.mark.parametrize("level", [PREMISES - 1, LEVEL])
 @pytest.mark.parametrize("value", ["old", "own"])
 @pytest.mark.parametrize("form", ["plain", "keyed", "batch", "atomic"])
-async def test_a_secret_update_takes_effect(
+async def test_a_secret_update_takes_effect_despite_a_concurrent_write(
     admin: Client, world: World, secret: None, level: int, value: str, form: str
 ) -> None:
     world.fsm.state = replace(world.fsm.state, cluster=replace(world.fsm.state.cluster, feature_level=level))
-    overtake(world, partial(admin.send, "PUT", SECRET, {"value": "other"}))
+    inject_concurrent_write(world, partial(admin.send, "PUT", SECRET, {"value": "other"}))
     if form in ("batch", "atomic"):
         operations = [{"method": "PUT", "path": SECRET, "body": {"value": value}}]
         _, data = await admin.send("POST", "/batch", {"operations": operations, "atomic": form == "atomic"})
@@ -60,21 +60,23 @@ async def test_a_secret_update_takes_effect(
     assert world.deps.secret_values.open(world.fsm.state, "one", 3) == value.encode()
 
 
-async def test_a_conditional_update_is_refused(admin: Client, world: World, secret: None) -> None:
+async def test_a_conditional_update_is_refused_after_a_concurrent_write(
+    admin: Client, world: World, secret: None
+) -> None:
     tag = (await admin.request("GET", SECRET))[2]["ETag"]
-    overtake(world, partial(admin.send, "PUT", SECRET, {"value": "other"}))
+    inject_concurrent_write(world, partial(admin.send, "PUT", SECRET, {"value": "other"}))
     assert (await admin.request("PUT", SECRET, {"value": "old"}, **{"If-Match": tag}))[0] == 412
 
 
 async def test_endless_contention_is_503(admin: Client, world: World, secret: None) -> None:
     force_setattr(world.deps.settings, "propose_timeout_s", 0.02)
-    overtake(world, lambda: admin.send("PUT", SECRET, {"value": str(world.fsm.index)}), always=True)
+    inject_concurrent_write(world, lambda: admin.send("PUT", SECRET, {"value": str(world.fsm.index)}), always=True)
     assert (await admin.send("PUT", SECRET, {"value": "own"}))[0] == 503
 
 
 async def test_each_operation_of_a_batch_reports_its_own_version(admin: Client, world: World) -> None:
     await admin.send("POST", "/config-files", {"name": "one", "content": "old"})
-    overtake(world, partial(admin.send, "PUT", "/config-files/one", {"content": "other"}))
+    inject_concurrent_write(world, partial(admin.send, "PUT", "/config-files/one", {"content": "other"}))
     operations = [{"method": "PUT", "path": "/config-files/one", "body": {"content": each}} for each in "aab"]
     _, data = await admin.send("POST", "/batch", {"operations": operations, "atomic": True})
     assert [each["data"]["version"] for each in data["results"]] == [3, 3, 4]
@@ -97,7 +99,7 @@ async def test_patches_of_different_fields_both_take_effect(path: str, first: An
         await world.send("PATCH", path, second)
         expected = await world.send("GET", path)
         world.fsm.restore(snapshot)
-        overtake(world, partial(world.send, "PATCH", path, first))
+        inject_concurrent_write(world, partial(world.send, "PATCH", path, first))
         await world.send("PATCH", path, second)
         assert await world.send("GET", path) == expected
 
@@ -110,13 +112,13 @@ async def test_patches_of_different_fields_both_take_effect(path: str, first: An
         for name in sorted(ROUTES.keys() - TAKING_TURNS)
     ],
 )
-async def test_a_request_that_can_follow_its_twin_can_also_overlap_it(name: str) -> None:
+async def test_a_request_that_can_be_repeated_also_succeeds_concurrently(name: str) -> None:
     async with prepare_request(ROUTES[name]) as request:
         world = request.world
         snapshot = world.fsm.freeze()()
         await request.send()
         in_turn = await request.send()
         world.fsm.restore(snapshot)
-        overtake(world, request.send)
+        inject_concurrent_write(world, request.send)
         overlapping = await request.send()
         assert overlapping.status_code in (request.route.status, in_turn.status_code) or in_turn.status_code >= 400

@@ -39,7 +39,7 @@ from hivemind.orchestrator.alerts.owner_alerts import OwnerPermissionWatcher
 from hivemind.orchestrator.scheduled.backups import BackupPlanner
 from tests.api.conftest import Client, World
 from tests.api.test_delegation import make_key
-from tests.api.test_host_fields import inside
+from tests.api.test_host_fields import find_nested_structs
 from tests.consensus.making import Feed
 from tests.consensus.random_commands import random_command
 
@@ -50,7 +50,7 @@ S3 = {"type": "s3", "bucket": "store", "access_key_id": "id", "secret_access_key
 MOUNTING = {"image": "nginx", "volumes": [{"type": "bind", "source": "/srv", "target": "/srv"}]}
 
 
-async def must(client: Client, method: str, path: str, body: Any = None) -> Any:
+async def send_expecting_success(client: Client, method: str, path: str, body: Any = None) -> Any:
     status, data = await client.send(method, path, body)
     assert status < 300, data
     return data
@@ -115,7 +115,7 @@ async def run_export(world: World) -> bool:
 
 
 @dataclass
-class Noun:
+class OwnedResource:
     """`save` is the request that creates the object, `edit` one that changes it. `acts` tries what it does later."""
 
     kind: str
@@ -132,22 +132,26 @@ class Noun:
         return f"{self.path}/owner" + ("?namespace=shop" if self.role == "operator" else "")
 
 
-def make_noun(kind: str, many: str, body: dict[str, Any], acts: Any, **more: Any) -> Noun:
+def make_owned_resource(kind: str, many: str, body: dict[str, Any], acts: Any, **more: Any) -> OwnedResource:
     place = "" if more.get("role") else "?namespace=shop"
     body = {"name": "shop", **body}
-    return Noun(kind, f"{many}/shop", ("POST", many + place), ("PUT", f"{many}/shop{place}"), body, acts, **more)
+    return OwnedResource(
+        kind, f"{many}/shop", ("POST", many + place), ("PUT", f"{many}/shop{place}"), body, acts, **more
+    )
 
 
 APP = {"name": "shop", "image": "web:1", "image_digest": DIGEST, "image_updates": {"mode": "auto"}}
 CONFIGURE = ("POST", "/observability/logging/configure")
 NOUNS = {
-    "pipeline": make_noun("pipeline", "/cicd/pipelines", {"repository_url": URL}, run_pipeline),
-    "stack": make_noun("pipeline", "/cicd/pipelines", {"repository_url": URL, "stack_config": {}}, run_pipeline),
-    "job": make_noun("job", "/jobs", {"image": "x", "schedule": "@daily"}, run_job, stops_with_owner=False),
-    "backups": make_noun(
+    "pipeline": make_owned_resource("pipeline", "/cicd/pipelines", {"repository_url": URL}, run_pipeline),
+    "stack": make_owned_resource(
+        "pipeline", "/cicd/pipelines", {"repository_url": URL, "stack_config": {}}, run_pipeline
+    ),
+    "job": make_owned_resource("job", "/jobs", {"image": "x", "schedule": "@daily"}, run_job, stops_with_owner=False),
+    "backups": make_owned_resource(
         "backup-schedule", "/backup-schedules", {"volume": "data", "schedule": "@daily", "target": S3}, run_backup
     ),
-    "updates": Noun(
+    "updates": OwnedResource(
         "image-updates",
         "/apps/shop/image-updates",
         ("POST", "/deploy?namespace=shop"),
@@ -155,10 +159,10 @@ NOUNS = {
         APP,
         run_update,
     ),
-    "receiver": make_noun(
+    "receiver": make_owned_resource(
         "alert-receiver", "/alert-receivers", {"webhook": {"url": "https://chat.test"}}, run_receiver, role="admin"
     ),
-    "export": Noun(
+    "export": OwnedResource(
         "export", "/observability/logging", CONFIGURE, CONFIGURE, {"endpoint": "https://a.test"}, run_export, "admin"
     ),
 }
@@ -169,7 +173,7 @@ async def make_world(level: int) -> World:
     world = World()
     await world.found(feature_level=level)
     admin = Client(world, await world.login())
-    await must(admin, "POST", "/volumes/create", {"name": "data", "namespace": "shop"})
+    await send_expecting_success(admin, "POST", "/volumes/create", {"name": "data", "namespace": "shop"})
     await world.propose(c.BindVolume(name="shop/data", expected=None, node_id="node-1"))
     return world
 
@@ -180,18 +184,20 @@ async def world() -> World:
 
 
 async def add_user(world: World, admin: Client, name: str, role: str) -> Client:
-    await must(admin, "POST", "/users", {"username": name, "password": f"{name}-password", "role": role})
+    await send_expecting_success(
+        admin, "POST", "/users", {"username": name, "password": f"{name}-password", "role": role}
+    )
     return Client(world, await world.login(name))
 
 
-async def create(world: World, admin: Client, noun: Noun, role: str = "", **more: Any) -> Client:
+async def create(world: World, admin: Client, noun: OwnedResource, role: str = "", **more: Any) -> Client:
     mona = await add_user(world, admin, "monika", role or noun.role)
-    await must(mona, *noun.save, noun.body | more)
+    await send_expecting_success(mona, *noun.save, noun.body | more)
     assert await noun.acts(world)
     return mona
 
 
-async def show(admin: Client, noun: Noun) -> Any:
+async def show(admin: Client, noun: OwnedResource) -> Any:
     (row,) = (row for row in (await admin.get("/owners"))["objects"] if row["kind"] == noun.kind)
     return row
 
@@ -240,46 +246,52 @@ NEVER_FOR_A_PERSON = {
 """The tables whose rows name a schedule, a command or another server, and that have no owner; with the reason."""
 
 
-def test_every_stored_noun_that_can_act_later_has_a_case_or_a_reason() -> None:
+def test_every_stored_resource_type_that_can_act_later_has_a_case_or_a_reason() -> None:
     acts = re.compile(r"schedule|interval|command|url|endpoint|issuer|server$")
     acting = {
         name
         for name, table in TABLES.items()
-        if any(acts.search(field) for kind in inside(table.row) for field in kind.__struct_fields__)
+        if any(acts.search(field) for kind in find_nested_structs(table.row) for field in kind.__struct_fields__)
     }
     assert acting - set(NEVER_FOR_A_PERSON) - set(OWNED_TABLES.values()) == set()
     assert {noun.kind for noun in NOUNS.values()} == set(OWNED_TABLES) == set(get_args(DelegateKind))
 
 
 @every_noun
-async def test_it_stops_with_an_alert_while_its_owner_lacks_the_rights(world: World, admin: Client, noun: Noun) -> None:
+async def test_an_owned_object_stops_with_an_alert_while_its_owner_lacks_permissions(
+    world: World, admin: Client, noun: OwnedResource
+) -> None:
     await create(world, admin, noun)
     assert ((await show(admin, noun))["owner"], await list_alerts(world)) == ("monika", [])
-    await must(admin, "PUT", "/users/monika/role", {"role": "viewer"})
+    await send_expecting_success(admin, "PUT", "/users/monika/role", {"role": "viewer"})
     assert not await noun.acts(world)
     assert await list_alerts(world) == [(await show(admin, noun))["stopped"]]
     assert "monika lacks permission" in (await show(admin, noun))["stopped"]
-    await must(admin, "PUT", "/users/monika/role", {"role": noun.role})
+    await send_expecting_success(admin, "PUT", "/users/monika/role", {"role": noun.role})
     assert await noun.acts(world)
     assert await list_alerts(world) == []
 
 
 @every_noun
-async def test_when_its_owner_is_deleted_it_stops_or_passes_on(world: World, admin: Client, noun: Noun) -> None:
+async def test_an_object_stops_or_is_transferred_when_its_owner_is_deleted(
+    world: World, admin: Client, noun: OwnedResource
+) -> None:
     await create(world, admin, noun)
     assert (await show(admin, noun))["stops_with_owner"] == noun.stops_with_owner
-    (fate,) = (await must(admin, "DELETE", "/users/monika"))["warnings"]
+    (fate,) = (await send_expecting_success(admin, "DELETE", "/users/monika"))["warnings"]
     await add_user(world, admin, "monika", "admin")
     assert ("has stopped" in fate, len(await list_alerts(world))) == (noun.stops_with_owner,) * 2
     assert await noun.acts(world) != noun.stops_with_owner
     assert (await show(admin, noun))["owner"] == (None if noun.stops_with_owner else "admin")
-    assert (await must(admin, "PUT", noun.owner_path))["owner"] == "admin"
+    assert (await send_expecting_success(admin, "PUT", noun.owner_path))["owner"] == "admin"
     assert await noun.acts(world)
     assert await list_alerts(world) == []
 
 
 @every_noun
-async def test_it_is_handed_only_to_somebody_with_its_rights(world: World, admin: Client, noun: Noun) -> None:
+async def test_ownership_is_transferred_only_to_a_user_with_the_required_permissions(
+    world: World, admin: Client, noun: OwnedResource
+) -> None:
     await create(world, admin, noun)
     await add_user(world, admin, "henrike", noun.role)
     for heir, status in (("vera", 409), ("nobody", 400), ("monika", 400), ("henrike", 200)):
@@ -289,16 +301,18 @@ async def test_it_is_handed_only_to_somebody_with_its_rights(world: World, admin
 
 
 @every_noun
-async def test_an_edit_by_an_admin_lends_nothing(world: World, admin: Client, noun: Noun) -> None:
+async def test_an_edit_by_an_admin_does_not_change_the_owner_or_its_permissions(
+    world: World, admin: Client, noun: OwnedResource
+) -> None:
     mona = await create(world, admin, noun)
     before = await show(admin, noun)
-    await must(admin, *noun.edit, noun.body)
+    await send_expecting_success(admin, *noun.edit, noun.body)
     assert await show(admin, noun) == before
-    await must(mona, *noun.edit, noun.body)
+    await send_expecting_success(mona, *noun.edit, noun.body)
 
 
 @every_noun
-async def test_only_a_manager_of_users_lets_it_act_for_another(world: World, admin: Client, noun: Noun) -> None:
+async def test_only_a_user_manager_can_assign_another_owner(world: World, admin: Client, noun: OwnedResource) -> None:
     await create(world, admin, noun)
     for name in ("olga", "vera"):
         client = Client(world, await world.login(name))
@@ -309,7 +323,7 @@ async def test_only_a_manager_of_users_lets_it_act_for_another(world: World, adm
 
 
 @every_noun
-async def test_an_object_of_a_released_version_goes_on_and_can_be_adopted(noun: Noun) -> None:
+async def test_an_object_of_a_released_version_continues_and_can_be_adopted(noun: OwnedResource) -> None:
     world = await make_world(4)
     admin = Client(world, await world.login())
     await create(world, admin, noun)
@@ -317,11 +331,11 @@ async def test_an_object_of_a_released_version_goes_on_and_can_be_adopted(noun: 
     await world.propose(c.StartNode(node_id="node-1", boot_id="b1", facts=facts))
     await world.propose(c.RaiseFeatureLevel(LEVEL))
     is_stack = "stack_config" in noun.body
-    await must(admin, *noun.edit, noun.body)
+    await send_expecting_success(admin, *noun.edit, noun.body)
     assert (await show(admin, noun))["owner"] == ("monika" if is_stack else None)
-    await must(admin, "DELETE", "/users/monika")
+    await send_expecting_success(admin, "DELETE", "/users/monika")
     assert await noun.acts(world) != is_stack
-    assert (await must(admin, "PUT", noun.owner_path))["owner"] == "admin"
+    assert (await send_expecting_success(admin, "PUT", noun.owner_path))["owner"] == "admin"
     assert await noun.acts(world)
 
 
@@ -330,30 +344,32 @@ POWERFUL = {"job": BIND, "updates": BIND, "backups": {"target": {"type": "direct
 
 @pytest.mark.parametrize("name", POWERFUL)
 @pytest.mark.parametrize("loss", [("PUT", "/users/monika/role", {"role": "operator"}), ("DELETE", "/users/monika")])
-async def test_power_over_nodes_ends_with_its_grantors(world: World, admin: Client, name: str, loss: Any) -> None:
+async def test_node_access_ends_with_the_users_who_granted_it(
+    world: World, admin: Client, name: str, loss: Any
+) -> None:
     noun, olga = NOUNS[name], Client(world, await world.login("olga"))
     await create(world, admin, noun, "admin", **POWERFUL[name])
-    await must(admin, *loss)
+    await send_expecting_success(admin, *loss)
     assert not await noun.acts(world)
     assert "--node-power" in (await show(admin, noun))["stopped"]
     assert (await olga.send("PUT", noun.owner_path))[0] == 403
     assert (await admin.send("PUT", noun.owner_path))[0] == 409
-    assert (await must(admin, "PUT", noun.owner_path, {"node_power": True}))["granted_by"] == "admin"
+    assert (await send_expecting_success(admin, "PUT", noun.owner_path, {"node_power": True}))["granted_by"] == "admin"
     assert await noun.acts(world)
 
 
-async def test_an_admin_who_gives_a_members_job_power_does_not_stop_it(world: World, admin: Client) -> None:
+async def test_a_members_job_keeps_running_after_an_admin_grants_it_node_access(world: World, admin: Client) -> None:
     noun = NOUNS["job"]
     await create(world, admin, noun)
-    await must(admin, *noun.edit, noun.body | BIND)
+    await send_expecting_success(admin, *noun.edit, noun.body | BIND)
     row = await show(admin, noun)
     assert (row["owner"], row["granted_by"], await noun.acts(world)) == ("monika", "admin", True)
 
 
 async def test_image_updates_that_a_rollout_turns_on_belong_to_its_author(world: World, admin: Client) -> None:
-    await must(admin, "POST", "/deploy?namespace=shop", {"name": "shop", "image": "web:0"})
+    await send_expecting_success(admin, "POST", "/deploy?namespace=shop", {"name": "shop", "image": "web:0"})
     olga = Client(world, await world.login("olga"))
-    await must(olga, "PUT", "/apps/shop?namespace=shop", APP)
+    await send_expecting_success(olga, "PUT", "/apps/shop?namespace=shop", APP)
     assert world.fsm.state.ownerships["image-updates/shop/shop"].owner.user_id == "olga"
 
 
@@ -361,7 +377,7 @@ async def test_the_expiry_of_a_stacks_key_raises_the_alert_without_any_write(
     world: World, admin: Client, nursery: trio.Nursery, autojump_clock: Any
 ) -> None:
     key, _ = await make_key(world, admin, "ci", expires_in="1h")
-    await must(key, *NOUNS["stack"].save, NOUNS["stack"].body)
+    await send_expecting_success(key, *NOUNS["stack"].save, NOUNS["stack"].body)
     start_s = world.clock() - trio.current_time()
     nursery.start_soon(
         OwnerPermissionWatcher(
@@ -375,9 +391,9 @@ async def test_the_expiry_of_a_stacks_key_raises_the_alert_without_any_write(
     assert "has expired" in alert.message
 
 
-async def test_a_stopped_receiver_is_told_only_that(world: World, admin: Client) -> None:
+async def test_a_stopped_receiver_is_sent_only_the_alert_about_its_stop(world: World, admin: Client) -> None:
     await create(world, admin, NOUNS["receiver"])
-    await must(admin, "DELETE", "/users/monika")
+    await send_expecting_success(admin, "DELETE", "/users/monika")
     (message,) = await list_alerts(world)
     notice = build_notification(world.fsm.state, world.fsm.state.alert_receivers["shop"], world.clock())
     assert [alert.message for alert in notice.begun] == [message]
@@ -401,37 +417,41 @@ async def push(world: World, services: dict[str, Any]) -> tuple[int, Any]:
 STACK = NOUNS["stack"]
 
 
-async def test_a_teams_push_gets_power_only_by_a_grant_that_names_who_has_it(world: World, admin: Client) -> None:
+async def test_a_teams_push_gets_node_access_only_by_an_explicit_grant(world: World, admin: Client) -> None:
     await create(world, admin, STACK)
-    await must(admin, *STACK.edit, STACK.body | {"stack_config": {"previews": {"domain": "preview.test"}}})
+    await send_expecting_success(
+        admin, *STACK.edit, STACK.body | {"stack_config": {"previews": {"domain": "preview.test"}}}
+    )
     status, error = await push(world, {"web": MOUNTING})
     assert (status, "hivemind owner set pipeline shop -n shop --node-power" in error["message"]) == (403, True)
-    granted = await must(admin, "PUT", STACK.owner_path, {"node_power": True})
+    granted = await send_expecting_success(admin, "PUT", STACK.owner_path, {"node_power": True})
     assert (granted["owner"], granted["granted_by"]) == ("monika", "admin")
     assert f"push to branch main of {URL}" in granted["warnings"][0]
     assert (await push(world, {"web": MOUNTING}))[0] == 200
-    await must(admin, "PUT", STACK.owner_path, {"node_power": False})
+    await send_expecting_success(admin, "PUT", STACK.owner_path, {"node_power": False})
     assert (await push(world, {"web": MOUNTING | {"image": "other"}}))[0] == 403
 
 
 @pytest.mark.parametrize(("first", "status"), [(MOUNTING, 200), ({"image": "nginx"}, 403)])
-async def test_an_admins_stack_keeps_power_only_if_its_first_deploy_has_used_it(
+async def test_an_admins_stack_keeps_node_access_only_if_its_first_deploy_has_used_it(
     world: World, admin: Client, first: Any, status: int
 ) -> None:
-    await must(admin, *STACK.save, STACK.body)
+    await send_expecting_success(admin, *STACK.save, STACK.body)
     assert (await push(world, {"web": first}))[0] == 200
     assert (await push(world, {"web": first, "new": MOUNTING}))[0] == status
 
 
-async def test_a_members_edit_before_the_first_deploy_ends_the_power(world: World, admin: Client) -> None:
-    await must(admin, *STACK.save, STACK.body)
-    await must(Client(world, await world.login("olga")), *STACK.edit, STACK.body | {"branch": "mine"})
+async def test_a_members_edit_before_the_first_deploy_ends_the_node_access(world: World, admin: Client) -> None:
+    await send_expecting_success(admin, *STACK.save, STACK.body)
+    await send_expecting_success(Client(world, await world.login("olga")), *STACK.edit, STACK.body | {"branch": "mine"})
     assert (await push(world, {"web": MOUNTING}))[0] == 403
 
 
-async def test_a_role_that_only_edits_does_not_borrow_the_owners_other_rights(world: World, admin: Client) -> None:
+async def test_a_role_that_only_edits_does_not_borrow_the_owners_other_permissions(world: World, admin: Client) -> None:
     await create(world, admin, STACK)
-    await must(admin, "POST", "/roles", {"name": "editor", "permissions": [{"verb": "*", "resource": "apps"}]})
+    await send_expecting_success(
+        admin, "POST", "/roles", {"name": "editor", "permissions": [{"verb": "*", "resource": "apps"}]}
+    )
     status, error = await (await add_user(world, admin, "eduard", "editor")).send(*STACK.edit, STACK.body)
     assert (status, "hivemind owner set pipeline shop" in error["message"]) == (403, True)
 
@@ -452,33 +472,39 @@ INPUTS = {
 async def member(world: World, admin: Client) -> Client:
     """An operator of the namespace in which an admin's stack mounts a path of its node."""
     for name in ("variables", "mounted"):
-        await must(admin, "POST", f"{SECRETS}/create", {"name": name, "namespace": "shop", "value": "A=1"})
-    await must(admin, "POST", "/config-files", {"name": "mounted", "namespace": "shop", "content": "a"})
-    await must(admin, *STACK.save, STACK.body | {"stack_config": {"variables_secret": "variables"}})
+        await send_expecting_success(
+            admin, "POST", f"{SECRETS}/create", {"name": name, "namespace": "shop", "value": "A=1"}
+        )
+    await send_expecting_success(
+        admin, "POST", "/config-files", {"name": "mounted", "namespace": "shop", "content": "a"}
+    )
+    await send_expecting_success(admin, *STACK.save, STACK.body | {"stack_config": {"variables_secret": "variables"}})
     data = {"secrets": [{"name": "mounted"}], "configs": [{"name": "mounted"}]}
-    await must(admin, "POST", "/deploy", {"name": "web", "namespace": "shop", "image": "x", **BIND, **data})
-    await must(admin, "PUT", STACK.owner_path, {"node_power": True})
-    await must(admin, "POST", "/tenants", {"name": "red", "namespaces": ["shop"]})
-    await must(
+    await send_expecting_success(
+        admin, "POST", "/deploy", {"name": "web", "namespace": "shop", "image": "x", **BIND, **data}
+    )
+    await send_expecting_success(admin, "PUT", STACK.owner_path, {"node_power": True})
+    await send_expecting_success(admin, "POST", "/tenants", {"name": "red", "namespaces": ["shop"]})
+    await send_expecting_success(
         admin, "POST", "/tenants/red/members", {"username": "tina", "password": "tina-password", "role": "operator"}
     )
     return Client(world, await world.login("tina"))
 
 
 @pytest.mark.parametrize("request_", INPUTS.values(), ids=list(INPUTS))
-async def test_a_member_changes_no_input_of_a_stack_with_power(member: Client, request_: Any) -> None:
+async def test_a_member_cannot_change_any_input_of_a_stack_with_node_access(member: Client, request_: Any) -> None:
     status, error = await member.send(*request_)
     assert (status, "nodes:update" in error["message"]) == (403, True), error
 
 
-async def test_a_member_neither_pushes_its_images_nor_builds_them_by_a_pipeline(world: World, member: Client) -> None:
+async def test_a_member_cannot_push_or_build_the_images_of_a_privileged_stack(world: World, member: Client) -> None:
     version = ImageVersion(digest=DIGEST, size_bytes=1, blobs=[], holders=["node-1"])
     command = c.PushImage(namespace="shop", image="registry.test/library/app:1", version=version)
     for user, is_refused in (("tina", True), ("admin", False)):
         origin = Origin(user_id=user, address="", action="push image")
         assert isinstance((await world.proposer.propose(command, origin=origin)).outcome, Refusal) == is_refused
-    await must(member, "POST", "/cicd/pipelines", {"name": "app", "repository_url": URL})
-    run_id = (await must(member, "POST", "/cicd/pipelines/app/trigger"))["run_id"]
+    await send_expecting_success(member, "POST", "/cicd/pipelines", {"name": "app", "repository_url": URL})
+    run_id = (await send_expecting_success(member, "POST", "/cicd/pipelines/app/trigger"))["run_id"]
     await world.propose(c.AssignPipelineRun(run_id, "node-1"))
     assert "has node access" in (await world.propose(c.AdvancePipelineRun(run_id, 1, IMAGE))).message
 
@@ -496,19 +522,19 @@ async def test_a_member_neither_pushes_its_images_nor_builds_them_by_a_pipeline(
     ],
     ids=lambda request: request[0],
 )
-async def test_an_operator_does_not_overwrite_the_secret_of_an_admins_object(
+async def test_an_operator_cannot_overwrite_the_secret_of_an_admins_object(
     world: World, admin: Client, request_: Any
 ) -> None:
     olga = Client(world, await world.login("olga"))
-    await must(olga, "POST", f"{SECRETS}/create", {"name": "login", "value": "first"})
-    await must(admin, "POST", request_[0], request_[1] | {"secret": "login"})
+    await send_expecting_success(olga, "POST", f"{SECRETS}/create", {"name": "login", "value": "first"})
+    await send_expecting_success(admin, "POST", request_[0], request_[1] | {"secret": "login"})
     assert (await olga.send("PUT", f"{SECRETS}/login", {"value": "second"}))[0] == 403
-    await must(admin, "PUT", f"{SECRETS}/login", {"value": "second"})
+    await send_expecting_success(admin, "PUT", f"{SECRETS}/login", {"value": "second"})
 
 
 @every_noun
-async def test_the_audit_log_names_it(world: World, admin: Client, noun: Noun) -> None:
-    await must(admin, *noun.save, noun.body)
+async def test_the_audit_log_records_the_saved_object(world: World, admin: Client, noun: OwnedResource) -> None:
+    await send_expecting_success(admin, *noun.save, noun.body)
     (named,) = (await admin.get("/audit?limit=1"))["records"][0]["objects"]
     assert named.endswith("logging.endpoint" if noun.kind == "export" else "shop")
 

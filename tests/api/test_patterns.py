@@ -33,7 +33,7 @@ def find_patterns():
     return patterns - {None}
 
 
-def test_patterns_admit_no_line_break_and_no_lookalike():
+def test_patterns_reject_line_breaks_and_lookalike_characters():
     patterns = find_patterns()
     assert len(patterns) > 10
     for pattern in patterns:

@@ -38,14 +38,14 @@ TRUSTED = (ip_network("127.0.0.1"), ip_network(PROXY))
         ("http", "127.0.0.1", {"x-forwarded-for": FAR, "x-forwarded-proto": "https, http"}, True),
     ],
 )
-def test_which_requests_travel_in_clear(scheme: str, peer: str, headers: dict[str, str], in_clear: bool) -> None:
+def test_cleartext_requests_are_detected(scheme: str, peer: str, headers: dict[str, str], in_clear: bool) -> None:
     listed = [(name.encode(), value.encode()) for name, value in headers.items()]
     scope = {"scheme": scheme, "client": (peer, 1), "server": (OWN, 4483), "headers": listed}
     assert is_sent_in_cleartext(scope, TRUSTED) is in_clear
 
 
 @pytest.mark.slow
-async def test_every_door_refuses_but_that_of_acme(make_world: Any) -> None:
+async def test_cleartext_is_refused_on_every_endpoint_except_acme(make_world: Any) -> None:
     deps = make_world().deps
     client = create_app(replace(deps, settings=replace(deps.settings, requires_tls=True))).test_client()
     far = {"client": (FAR, 1)}

@@ -23,7 +23,7 @@ async def put(client, compose, **options):
     }
 
 
-async def test_the_plan_has_what_the_file_changes_and_what_it_undoes(admin, world):
+async def test_the_plan_lists_the_changed_and_the_reverted_fields(admin, world):
     await put(admin, {"services": {"web": WEB}})
     assert await put(admin, {"services": {"web": WEB}}, dry_run=True) == {"app web": {}}
     spec = (await admin.get("/apps/web/history?namespace=shop"))["revisions"][0]["spec"]
@@ -76,6 +76,6 @@ def test_the_changed_lines_turn_the_old_file_into_the_new_one(old, new):
     assert lines == new
 
 
-def test_other_data_differs_by_its_size():
+def test_binary_data_is_compared_by_size():
     (change,) = diff_file_contents(b"\xff\0", b"\xff\0\1")
     assert (change.field, change.old, change.new) == ("content", "2 bytes", "3 bytes")

@@ -8,7 +8,7 @@ from consensus import commands
 from consensus.apply.stack_change_blockers import find_target_spec
 from consensus.log.feature_levels import compute_required_feature_level
 from consensus.model.app_spec import Port
-from tests.api.test_kubernetes_fields import notes
+from tests.api.test_kubernetes_fields import list_notes
 from tests.api.test_service_names import apply, deploy, join_overlay, list_changes, list_ports
 from tests.consensus.making import spec
 
@@ -52,7 +52,7 @@ async def test_a_stack_is_deployed_as_before_until_all_nodes_know_the_mode(world
     assert compute_required_feature_level(commands.DeployApp(spec(ports=[Port(80, 81, mode="host")]))) == 4
 
 
-async def test_a_deploy_warns_if_the_scheduler_chooses_the_nodes_that_answer(world, admin):
+async def test_a_deploy_warns_if_the_scheduler_chooses_the_serving_nodes(world, admin):
     await world.add_node("node-2")
     for settings, is_warned in (
         ({}, True),
@@ -73,12 +73,12 @@ async def test_bad_modes_are_refused(world, admin):
         status, answer = await admin.send("POST", path, body)
         assert status == 400
         assert "ports[0].host_port: required with mode host" in answer["message"]
-    (refusal,) = notes(DEPLOYMENT % "" + SERVICE % ("NodePort", "", "local"))
+    (refusal,) = list_notes(DEPLOYMENT % "" + SERVICE % ("NodePort", "", "local"))
     assert refusal.startswith("refused Service web")
     assert "externalTrafficPolicy" in refusal
 
 
-async def test_a_stack_closes_ipv6_by_the_address_of_ipv4_unless_it_names_both(world, admin):
+async def test_an_ipv4_bind_address_disables_ipv6_unless_both_are_given(world, admin):
     given = [(80, "0.0.0.0"), (81, "0.0.0.0"), (81, "::")]
     await deploy(admin, web={"ports": [{"target": n, "published": str(8000 + n), "host_ip": ip} for n, ip in given]})
     assert list_ports(world, "shop/web") == [("0.0.0.0", 8080, 80), (None, 8081, 81)]
@@ -111,8 +111,8 @@ async def test_a_service_that_gives_up_its_policy_publishes_on_all_nodes_again(w
     assert list_modes(world, "web") == ["ingress"]
 
 
-def test_an_internal_policy_is_not_ignored_without_a_word():
+def test_an_ignored_internal_traffic_policy_causes_a_warning():
     text = DEPLOYMENT % "" + SERVICE.replace("external", "internal")
-    assert notes(text % ("ClusterIP", "", "Cluster")) == []
-    (note,) = notes(text % ("ClusterIP", "", "Local"))
+    assert list_notes(text % ("ClusterIP", "", "Cluster")) == []
+    (note,) = list_notes(text % ("ClusterIP", "", "Local"))
     assert "internalTrafficPolicy: ignored" in note

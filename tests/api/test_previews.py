@@ -132,7 +132,7 @@ async def shop(world, admin):
     return await Shop(world, admin).open()
 
 
-async def test_a_request_has_a_preview_beside_production_until_its_merge(shop, world):
+async def test_a_pull_request_has_a_preview_until_it_is_merged(shop, world):
     await shop.must("PUT", "/stacks/shop", {"compose": PROJECT})
     production = shop.list_rows("shop")
     run_id = (await shop.send(github()))["run_id"]
@@ -265,7 +265,7 @@ async def test_a_repeated_delivery_within_one_second_deploys_no_earlier_commit(s
     assert [run is not None for run in runs] == [True, True, False, False]
 
 
-async def test_after_its_lifetime_only_a_new_commit_starts_a_preview_again(shop):
+async def test_an_expired_preview_restarts_only_on_a_new_commit(shop):
     await shop.configure(lifetime="1h")
     await shop.send(github())
     assert previews.plan_preview_steps(shop.state, NOW_S) == ([], NOW_S + 3600)
@@ -283,7 +283,7 @@ async def test_after_its_lifetime_only_a_new_commit_starts_a_preview_again(shop)
     assert (await shop.send(github(commit=B, after_s=3800)))["message"] == "Ignored: the event is too old"
 
 
-async def test_previews_beyond_the_limit_wait_for_a_place(shop):
+async def test_previews_beyond_the_limit_wait_for_a_free_slot(shop):
     await shop.configure(limit=1)
     await shop.send(github(1))
     assert (await shop.send(github(2)))["message"] == "Preview shop-pr-2 is waiting: the limit of 1 is reached"
@@ -301,7 +301,7 @@ async def test_previews_beyond_the_limit_wait_for_a_place(shop):
         (github() | {"comment": {"body": "Fine"}}, "no push"),
     ],
 )
-async def test_other_requests_get_no_preview(shop, event, reason):
+async def test_ineligible_pull_requests_get_no_preview(shop, event, reason):
     assert reason in (await shop.send(event))["message"]
     assert not shop.state.previews
 
@@ -379,7 +379,7 @@ async def test_a_team_reads_the_runs_of_its_previews_and_no_others(shop, make_cl
 
 
 @pytest.mark.parametrize(("head", "has_login"), [(1, True), (2, False)], ids=["branch", "fork"])
-async def test_a_preview_pulls_with_the_logins_of_its_stack_unless_it_is_of_a_fork(shop, head, has_login):
+async def test_a_preview_pulls_with_the_stacks_credentials_unless_it_is_from_a_fork(shop, head, has_login):
     login = {"name": "hub", "namespace": "shop", "type": "registry", "host": "registry.test", "username": "ann"}
     await shop.must("POST", "/security/secrets/create", login | {"value": "pw"})
     await shop.configure(forks=True)
@@ -446,7 +446,7 @@ async def test_bad_settings_are_refused_by_their_field(shop, settings):
 
 @pytest.mark.parametrize("time", ["2025-01-02 03:04:05 UTC", "2025-01-02T03:04:05.000Z", "2025-01-02 04:04:05 +0100"])
 @pytest.mark.parametrize(("state", "source"), [("opened", 1), ("merged", 2), ("closed", None)])
-def test_the_events_of_gitlab_are_read(time, state, source):
+def test_gitlab_merge_request_events_are_parsed(time, state, source):
     about = {"iid": 3, "state": state, "source_branch": "cart", "target_branch": "main", "updated_at": time}
     about |= {"source_project_id": source, "target_project_id": 1, "last_commit": {"id": A}}
     request = parse_pull_request({}, json.dumps({"object_kind": "merge_request", "object_attributes": about}).encode())
@@ -470,13 +470,13 @@ def test_a_broken_event_is_refused_by_its_field(event, field):
         parse_pull_request({}, json.dumps(event).encode())
 
 
-def test_the_names_of_previews_are_distinct_labels_of_domains():
+def test_preview_names_are_distinct_dns_labels():
     names = {make_preview_id(stack, 12345) for stack in ("a-b", "a.b", "a_b", "x" * 62, "x" * 63)}
     assert len(names) == 5
     assert all(len(name) <= 63 and name.replace("-", "").isalnum() for name in names)
 
 
-async def test_a_scheduled_service_comes_and_goes_with_its_preview(shop):
+async def test_a_scheduled_service_is_created_and_deleted_with_its_preview(shop):
     await shop.send(github())
     services = {"bill": {"image": "nginx:1", "x-hivemind": {"schedule": "@daily"}}}
     await shop.must("PUT", "/stacks/shop-pr-7", {"compose": {"services": services}})

@@ -76,7 +76,7 @@ async def test_a_push_starts_a_run_with_its_commit_once(world: Any, admin: Any, 
     assert len(world.fsm.state.pipeline_runs) == 1
 
 
-async def test_the_signing_token_of_gitlab(world: Any, admin: Any) -> None:
+async def test_a_gitlab_signing_token_is_verified(world: Any, admin: Any) -> None:
     """As the example of the Standard Webhooks specification verifies it."""
     path, _ = await _hook(world, admin)
     _, made = await admin.send("POST", "/cicd/pipelines/web/webhook")
@@ -95,7 +95,7 @@ async def test_the_signing_token_of_gitlab(world: Any, admin: Any) -> None:
         assert (status, answer["data"]["run_id"] is not None) == (202, begins)
 
 
-async def test_a_newer_push_replaces_the_run_that_waits(world: Any, admin: Any) -> None:
+async def test_a_newer_push_replaces_the_queued_run(world: Any, admin: Any) -> None:
     path, secret = await _hook(world, admin)
     for commit in (FIRST, SECOND):
         assert (await _post(world, path, json.dumps(_payload(commit)).encode(), x_gitlab_token=secret))[0] == 202
@@ -157,7 +157,7 @@ async def test_a_push_that_is_known_to_change_only_other_paths_starts_nothing(
         ({"ref": "refs/heads/other"}, "n1", [], False),
     ],
 )
-async def test_a_node_compares_the_commits_unless_the_server_says_that_none_was_dropped(
+async def test_a_node_compares_commits_unless_the_webhook_lists_all_of_them(
     world: Any, admin: Any, monkeypatch: pytest.MonkeyPatch, more: Any, node: str, looks: list[str], begins: bool
 ) -> None:
     """A force push looks like any other in the webhooks of Gitea, Forgejo and GitLab."""
@@ -176,7 +176,7 @@ async def test_a_node_compares_the_commits_unless_the_server_says_that_none_was_
     assert (asked, answer["data"]["run_id"] is not None) == (looks, begins)
 
 
-async def test_a_pipeline_of_tags(world: Any, admin: Any) -> None:
+async def test_a_tag_pipeline_runs_only_for_matching_tags(world: Any, admin: Any) -> None:
     path, secret = await _hook(world, admin, tags=["v*", "!*-rc*"])
     for ref in ("refs/heads/main", "refs/tags/other", "refs/tags/v2-rc1"):
         _, answer = await _post(world, path, json.dumps(_payload(ref=ref)).encode(), x_gitlab_token=secret)
@@ -201,7 +201,7 @@ async def test_a_run_is_repeated_with_its_commit(world: Any, admin: Any) -> None
     assert (run["commit_hash"], run["commit_message"], run["reason"]) == (FIRST, "Fix sums", "rerun")
 
 
-async def test_only_the_present_secret_is_accepted(world: Any, admin: Any) -> None:
+async def test_only_the_current_secret_is_accepted(world: Any, admin: Any) -> None:
     path, secret = await _hook(world, admin)
     body = json.dumps(_payload()).encode()
     wrong = [
@@ -231,7 +231,7 @@ async def test_every_tag_is_built_with_its_commit(world: Any, admin: Any) -> Non
 
 
 @pytest.mark.slow
-async def test_a_push_of_many_commits(world: Any, admin: Any) -> None:
+async def test_a_large_push_payload_is_accepted_up_to_the_size_limit(world: Any, admin: Any) -> None:
     path, secret = await _hook(world, admin)
     body = json.dumps(_changing(*(f"src/{number}{'a' * 200}" for number in range(30_000)))).encode()
     assert len(body) > world.deps.settings.body_limit_bytes

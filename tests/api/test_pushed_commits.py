@@ -79,7 +79,7 @@ async def test_whoever_has_the_secret_of_a_stacks_webhook_cannot_choose_the_comm
     assert (await tags.deliver(A, B, "refs/tags/v1")).commit == Commit(tag="v1")
 
 
-async def test_a_push_whose_clone_fails_has_a_commit_to_mark(world, admin, monkeypatch, tmp_path):
+async def test_a_run_whose_clone_fails_still_records_its_commit(world, admin, monkeypatch, tmp_path):
     pipeline = await Hooked(world, admin, "shop").create(stack_config={})
     run = await pipeline.deliver(A, B)
     await world.propose(c.AssignPipelineRun(run.id, "node-1"))
@@ -102,7 +102,7 @@ async def test_a_push_whose_clone_fails_has_a_commit_to_mark(world, admin, monke
     assert list_runs(world)[-1].commit == Commit(B)
 
 
-async def test_commits_of_an_earlier_owners_choice_do_not_get_the_rights_of_the_next(world, admin):
+async def test_commits_chosen_by_an_earlier_owner_do_not_get_the_next_owners_permissions(world, admin):
     olga = Client(world, await world.login("olga"))
 
     async def rerun(run):

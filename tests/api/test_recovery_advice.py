@@ -86,7 +86,7 @@ async def plan(admin: Client) -> Any:
     return response
 
 
-def describe_fate(state: Any) -> str:
+def describe_failure_impact(state: Any) -> str:
     loss = NodeFailureImpact(state, "node-1", voters=["node-1"], homeless={}, find_copies=lambda volume: None)
     return next(each.message for each in loss.list_impacts([], [state.volumes["data"]]) if each.kind == "volume")
 
@@ -96,7 +96,7 @@ def describe_fate(state: Any) -> str:
     ("archived_s", "dumped_s", "best"),
     [(None, 900, "archive"), (950, 900, "archive"), (800, 900, "dump"), (0, 900, "dump"), (0, 50, "files")],
 )
-async def test_all_advice_takes_the_newest_data(
+async def test_all_recovery_advice_uses_the_newest_data(
     world: CopyWorld, admin: Client, files: str, dumps: str, archived_s: int | None, dumped_s: int, best: str
 ) -> None:
     await schedule(world, files)
@@ -117,8 +117,8 @@ async def test_all_advice_takes_the_newest_data(
     )
     assert shown is not None
     assert (shown.kind, shown.schedule, shown.data_at) == (best, name, at_s and format_utc(at_s))
-    assert ("WAL archive" in describe_fate(state)) == (best == "archive")
-    assert ("last 30 s" in describe_fate(state)) == ("last 30 s" in shown.message) == (archived_s is None)
+    assert ("WAL archive" in describe_failure_impact(state)) == (best == "archive")
+    assert ("last 30 s" in describe_failure_impact(state)) == ("last 30 s" in shown.message) == (archived_s is None)
 
 
 async def test_a_bucket_is_used_if_no_node_has_the_directory(world: CopyWorld, admin: Client) -> None:
@@ -126,7 +126,7 @@ async def test_a_bucket_is_used_if_no_node_has_the_directory(world: CopyWorld, a
     await world.lose("node-1")
     state = with_backups(world.fsm.state, local=100)
     check_advice(state)
-    assert "unless /backups is on another machine" in describe_fate(state)
+    assert "unless /backups is on another machine" in describe_failure_impact(state)
     await schedule(world, "dumps", is_dump=True)
     store_backup(world, "dumps", 50, "postgres")
     assert "of schedule dumps" in (await plan(admin))["data"][0]["description"]
@@ -137,10 +137,10 @@ async def test_a_backup_of_the_state_may_be_older_than_the_first_base_backup(wor
     await schedule(world, "nightly")
     state = with_backups(world.fsm.state, dumps=50)
     assert list_advice(state)[0].startswith(RECOVER)
-    assert "WAL archive" not in describe_fate(state)
+    assert "WAL archive" not in describe_failure_impact(state)
 
 
-async def test_the_stored_alert_is_that_of_earlier_versions_until_all_nodes_are_upgraded(world: CopyWorld) -> None:
+async def test_the_stored_alert_keeps_its_old_format_until_all_nodes_are_upgraded(world: CopyWorld) -> None:
     await schedule(world, "dumps", is_dump=True)
     await schedule(world, "nightly")
     state = with_backups(world.fsm.state, dumps=50, nightly=100)
@@ -196,7 +196,7 @@ async def test_a_new_schedule_on_the_target_of_a_lost_cluster_names_the_archive_
 
 
 @pytest.mark.parametrize("late", [{}, {POLICY_ARCHIVE: 0}])
-async def test_all_advice_knows_the_backup_repository(world: CopyWorld, late: dict[str, float]) -> None:
+async def test_all_recovery_advice_considers_the_backup_repository(world: CopyWorld, late: dict[str, float]) -> None:
     await schedule(world, "dumps", is_dump=True)
     await world.do(commands.SetBackupPolicy(RepositoryAccess(target=BUCKET, key_sealed=b""), "repository"))
     await world.do(commands.BeginStackBackup("default", 1))
@@ -206,4 +206,6 @@ async def test_all_advice_knows_the_backup_repository(world: CopyWorld, late: di
     await world.lose("node-1")
     state = with_backups(world.fsm.state, dumps=50)
     check_advice(state)
-    assert ("since its last backup" if late else "WAL archive in the backup repository") in describe_fate(state)
+    assert ("since its last backup" if late else "WAL archive in the backup repository") in describe_failure_impact(
+        state
+    )

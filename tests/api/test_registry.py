@@ -86,7 +86,7 @@ async def _upload(client: Any, repository: str, data: bytes) -> int:
     return (await _send(client, "PUT", f"{headers['Location']}?digest={compute_digest(data)}"))[0]
 
 
-async def test_push_and_pull_with_the_rights_in_a_namespace(registry: Any) -> None:
+async def test_push_and_pull_need_permissions_in_the_namespace(registry: Any) -> None:
     client = await scoped(registry, OURS)
     assert await _upload(client, "theirs/web", LAYER) == 403
     assert [await _upload(client, "ours/web", data) for data in (CONFIG, LAYER)] == [201, 201]
@@ -107,7 +107,7 @@ async def test_push_and_pull_with_the_rights_in_a_namespace(registry: Any) -> No
     assert (await _send(client, "HEAD", f"/v2/theirs/web/{blob}"))[0] == 404
 
 
-async def test_wrong_pushes_are_refused_with_the_reason(registry: Any) -> None:
+async def test_invalid_pushes_are_refused_with_the_reason(registry: Any) -> None:
     client = type(await scoped(registry, OURS))(registry, await registry.login())
     status, _, body = await _send(client, "PUT", "/v2/ours/web/manifests/1", _manifest(b"missing"))
     assert (status, "was not uploaded" in body.decode()) == (400, True)
@@ -122,7 +122,7 @@ async def test_wrong_pushes_are_refused_with_the_reason(registry: Any) -> None:
 
 
 @pytest.mark.parametrize("leaves", [False, True], ids=["silent", "gone"])
-async def test_a_client_that_vanishes_leaves_no_upload(
+async def test_a_disconnected_client_leaves_no_partial_upload(
     registry: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, leaves: bool
 ) -> None:
     """The server cancels the request of a client that disconnects. One without power says nothing."""

@@ -104,7 +104,7 @@ def test_the_record_for_older_nodes_recovers_the_source(order):
     )
 
 
-def test_a_variable_waits_where_the_client_has_read_the_files_differently():
+def test_a_variable_change_is_deferred_if_the_client_parsed_the_files_differently():
     made = patch_settings(StackSettings(), StackSettingsChange(variables={"MODE": "new"}))
     source = Source(objects=read({"MODE": "from the client"}), labels={})
     for readings in (None, ParsedStackFiles(original=read({}), present=read({"MODE": "new"}))):

@@ -51,7 +51,9 @@ def test_the_enumerations_are_complete() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("route", TAKING_A_NAME, ids=lambda route: route.name)
-async def test_only_destructive_routes_refuse_the_namesake(world: Any, admin: Client, route: Route[Any]) -> None:
+async def test_only_destructive_routes_refuse_a_same_named_object_in_another_namespace(
+    world: Any, admin: Client, route: Route[Any]
+) -> None:
     for namespace in ("default", "shop"):
         shop = Alike(world, namespace)
         shop.certificate = "db"
@@ -90,7 +92,7 @@ async def test_a_deletion_outside_default_names_the_namespace(world: Any, admin:
     assert answer["data"]["namespace"] == headers["X-Hivemind-Namespace"] == "shop"
 
 
-async def test_following_the_error_deletes_the_namesake(world: Any, admin: Client) -> None:
+async def test_the_command_in_the_error_deletes_the_same_named_object(world: Any, admin: Client) -> None:
     await deploy(admin, "default", "shop")
     assert (await admin.send("DELETE", "/apps/web"))[0] == 200
     status, error = await admin.send("DELETE", "/apps/web")

@@ -13,11 +13,11 @@ from api.http.request import Request
 END = {"type": "http.request", "body": b"", "more_body": False}
 
 
-def piece(body: bytes) -> dict[str, Any]:
+def make_body_chunk(body: bytes) -> dict[str, Any]:
     return {"type": "http.request", "body": body, "more_body": True}
 
 
-def receiving(*messages: dict[str, Any]) -> tuple[Callable[[], Awaitable[Any]], list[dict[str, Any]]]:
+def make_receive(*messages: dict[str, Any]) -> tuple[Callable[[], Awaitable[Any]], list[dict[str, Any]]]:
     """An ASGI `receive` that returns `messages` in turn, and the list of those not yet received."""
     left = list(messages)
 
@@ -36,7 +36,7 @@ def request(
 
 
 async def test_a_body_is_received_only_when_it_is_read() -> None:
-    receive, left = receiving(piece(b"one"), piece(b""), piece(b"two"), END)
+    receive, left = make_receive(make_body_chunk(b"one"), make_body_chunk(b""), make_body_chunk(b"two"), END)
     body = request(receive).body
     assert len(left) == 4
     assert [part async for part in body] == [b"one", b"two"]
@@ -44,7 +44,7 @@ async def test_a_body_is_received_only_when_it_is_read() -> None:
 
 
 async def test_a_whole_body_can_be_read_twice() -> None:
-    receive, _ = receiving(piece(b"one"), piece(b"two"), END)
+    receive, _ = make_receive(make_body_chunk(b"one"), make_body_chunk(b"two"), END)
     body = request(receive).body
     assert await body.read_all(6) == await body.read_all(6) == b"onetwo"
 
@@ -53,21 +53,21 @@ async def test_a_whole_body_can_be_read_twice() -> None:
     ("messages", "headers", "error"),
     [
         ([], {"content_length": "7"}, PayloadTooLarge),
-        ([piece(b"1234"), piece(b"567")], {}, PayloadTooLarge),
-        ([piece(b"1"), {"type": "http.disconnect"}], {"content_length": "2"}, InvalidRequest),
+        ([make_body_chunk(b"1234"), make_body_chunk(b"567")], {}, PayloadTooLarge),
+        ([make_body_chunk(b"1"), {"type": "http.disconnect"}], {"content_length": "2"}, InvalidRequest),
     ],
 )
 async def test_bodies_that_are_too_large_or_incomplete_are_refused(
     messages: list[dict[str, Any]], headers: dict[str, str], error: type[ApiError]
 ) -> None:
-    receive, left = receiving(*messages)
+    receive, left = make_receive(*messages)
     with pytest.raises(error):
         await request(receive, **headers).body.read_all(6)
     assert not left
 
 
 def test_method_path_headers_and_query_come_from_the_scope() -> None:
-    receive, _ = receiving()
+    receive, _ = make_receive()
     parsed = request(receive, path="http://elsewhere:80/api/apps", query=b"a=%C3%BC+1&b=", Accept="x")
     assert (parsed.method, parsed.path) == ("GET", "/api/apps")
     assert parsed.headers == {"accept": "x"}

@@ -41,7 +41,7 @@ def nest(kind: inspect.Type) -> object:
     return None
 
 
-def test_every_body_that_takes_any_json_limits_its_depth() -> None:
+def test_every_body_that_accepts_arbitrary_json_limits_its_depth() -> None:
     kinds = {route.body for route in all_routes() if route.body is not None}
     bodies = {kind: body for kind in kinds if (body := nest(inspect.type_info(kind)))}
     assert len(bodies) >= 5
@@ -85,7 +85,7 @@ async def test_aliases_of_a_long_graphql_field_are_counted(world: World, admin: 
     assert (status, len(answer["data"]["app"])) == (200, 3)
 
 
-async def test_a_batch_stops_when_its_answer_is_full(world: World, admin: Client, monkeypatch) -> None:
+async def test_a_batch_stops_when_its_response_reaches_the_size_limit(world: World, admin: Client, monkeypatch) -> None:
     monkeypatch.setattr(batch, "MAX_RESPONSE_BYTES", 1 << 20)
     await world.deploy("web", replicas=1, labels={"a": "x" * 600_000})
     operations = [{"method": "GET", "path": "/apps/web"}] * 2 + [{"method": "DELETE", "path": "/apps/web"}]

@@ -21,7 +21,7 @@ async def ask(socket: Any, **message: Any) -> None:
     await socket.send(json.dumps(message))
 
 
-async def test_reads_changes_and_errors_are_those_of_ordinary_requests(world: Any) -> None:
+async def test_reads_writes_and_errors_match_those_of_http_requests(world: Any) -> None:
     await world.deploy("web", replicas=1)
     async with await opened(world) as socket:
         greeting = (await socket.receive_json())["greeting"]
@@ -40,7 +40,7 @@ async def test_reads_changes_and_errors_are_those_of_ordinary_requests(world: An
             assert (answer["status"], answer["body"]["success"]) == (status, False), path
 
 
-async def test_a_request_waits_for_a_change_while_others_are_answered(world: Any) -> None:
+async def test_a_blocking_read_does_not_delay_other_requests(world: Any) -> None:
     await world.deploy("web", replicas=1)
     async with await opened(world) as socket:
         await socket.receive_json()
@@ -59,7 +59,7 @@ async def test_a_request_waits_for_a_change_while_others_are_answered(world: Any
         assert answers[2]["body"]["data"]["apps"][0]["replicas"] == 3
 
 
-async def test_streams_come_in_pieces(world: Any) -> None:
+async def test_streams_are_sent_in_chunks(world: Any) -> None:
     (task_id,) = await world.deploy("web", replicas=1)
     async with await opened(world) as socket:
         await socket.receive_json()
@@ -67,7 +67,7 @@ async def test_streams_come_in_pieces(world: Any) -> None:
         assert isinstance((await socket.receive_json())["piece"], str)
 
 
-async def test_the_greeting_names_what_a_user_of_one_namespace_may_do(world: Any, make_client: Any) -> None:
+async def test_the_greeting_lists_the_permitted_operations_of_a_namespaced_user(world: Any, make_client: Any) -> None:
     admin = make_client(world, await world.login())
     granted = [{"verb": "read", "resource": "apps", "scope": "namespace/shop"}]
     await admin.send("POST", "/roles", {"name": "reader", "permissions": granted})
@@ -78,7 +78,7 @@ async def test_the_greeting_names_what_a_user_of_one_namespace_may_do(world: Any
     assert "GET /nodes" not in operations
 
 
-async def test_reads_count_for_no_rate_limit_and_changes_do(make_world: Any) -> None:
+async def test_only_writes_count_against_the_rate_limit(make_world: Any) -> None:
     world = make_world(requests_per_ip_per_minute=4)
     await world.found()
     async with await opened(world) as socket:
@@ -93,7 +93,7 @@ async def test_reads_count_for_no_rate_limit_and_changes_do(make_world: Any) -> 
         assert statuses == [404, 404, 404, 429]
 
 
-async def test_too_many_requests_at_a_time_are_refused(world: Any) -> None:
+async def test_too_many_concurrent_requests_are_refused(world: Any) -> None:
     async with await opened(world) as socket:
         await socket.receive_json()
         for number in range(MAX_REQUESTS + 1):

@@ -53,7 +53,7 @@ async def test_a_change_of_access_names_the_unreachable_node(route: Route[Any]) 
 
 
 @pytest.mark.parametrize("is_atomic", [False, True])
-async def test_a_batch_waits_once_and_names_silent_and_lagging_nodes(
+async def test_a_batch_waits_once_and_names_unresponsive_and_lagging_nodes(
     world: Any, admin: Client, is_atomic: bool
 ) -> None:
     asked = []

@@ -57,7 +57,7 @@ async def test_any_spelling_of_an_ipv6_address_names_the_same_row(admin: Any) ->
     assert (await admin.send("GET", "/addresses/nonsense"))[0] == 404
 
 
-async def test_a_repeated_request_gets_the_first_answer(admin: Any) -> None:
+async def test_a_repeated_request_gets_the_first_response(admin: Any) -> None:
     for _ in range(2):
         assert (await admin.request("POST", "/addresses", {"address": ADDRESS}, **{"Idempotency-Key": "k"}))[0] == 201
 
@@ -71,7 +71,7 @@ async def test_only_admins_change_addresses(world: Any, admin: Any, user: str) -
     assert (await other.send("DELETE", f"/addresses/{ADDRESS}"))[0] == 403
 
 
-async def test_the_state_refuses_before_any_node_is_asked(world: Any, admin: Any) -> None:
+async def test_conflicts_with_the_state_are_refused_before_any_node_is_called(world: Any, admin: Any) -> None:
     cases = [
         *(({"address": text}, 400, "address: expected an IP address") for text in ("", "web", "10.0.0.50/24")),
         ({"address": "127.0.0.2"}, 400, "loopback"),
@@ -109,21 +109,23 @@ async def test_older_nodes_are_not_asked() -> None:
         ({}, NODES, 503, "cannot find out whether"),
     ],
 )
-async def test_the_probes_refuse(world: Any, admin: Any, results: Any, silent: Any, expected: int, text: str) -> None:
+async def test_an_address_is_refused_if_its_probes_fail(
+    world: Any, admin: Any, results: Any, silent: Any, expected: int, text: str
+) -> None:
     world.addresses.results, world.addresses.silent = results, set(silent)
     status, error = await create(admin)
     assert (status, text in error["message"]) == (expected, True), error
     assert not world.fsm.state.addresses
 
 
-async def test_nodes_that_cannot_hold_it_are_named(world: Any, admin: Any) -> None:
+async def test_nodes_that_cannot_hold_the_address_are_reported(world: Any, admin: Any) -> None:
     world.addresses.results, world.addresses.silent = {"node-2": NO_SUBNET}, {"node-3"}
     status, answer = await create(admin)
     unable, alone = answer["warnings"]
     assert (status, f"node-2: {NO_SUBNET.problem}; node-3: " in unable, "only node-1" in alone) == (201, True, True)
 
 
-async def test_only_nodes_with_the_labels_count(world: Any, admin: Any) -> None:
+async def test_only_nodes_with_matching_labels_are_candidates(world: Any, admin: Any) -> None:
     await admin.send("PUT", "/nodes/node-2/labels", {"labels": {"edge": "yes"}})
     assert (await create(admin, node_selector={"edge": "yes"}))[0] == 201
     assert [node_id for node_id, _ in world.addresses.probes] == ["node-2"]
@@ -165,7 +167,7 @@ async def test_a_creation_waits_for_the_holder_of_a_deleted_address(
         ((BROKEN, BROKEN, BROKEN), "unheld", "unfit unfit unfit", "node-1: HAProxy does not run"),
     ],
 )
-async def test_the_status_follows_the_answers(
+async def test_the_status_reflects_the_responses_of_the_nodes(
     world: Any, admin: Any, answers: Any, status: str, states: str, text: str
 ) -> None:
     await create(admin)
@@ -177,7 +179,7 @@ async def test_the_status_follows_the_answers(
     assert text in item["message"] if text else not item["message"]
 
 
-async def test_drained_nodes_and_those_that_gossip_doubts_are_no_standby(world: Any, admin: Any) -> None:
+async def test_drained_and_suspect_nodes_are_not_standbys(world: Any, admin: Any) -> None:
     await create(admin)
     await world.propose(commands.SetMaintenance(node_id="node-2", enable=True, drain=True))
     doubted = MemberView(state="suspect", vitals=None, rtt_s=None, last_seen_s=0.0)
@@ -199,7 +201,7 @@ async def test_a_suspended_address_is_probed_again(world: Any, admin: Any) -> No
     assert (await admin.get(f"/addresses/{ADDRESS}"))["status"] == "held"
 
 
-async def test_a_provider_decides_about_its_addresses(world: Any, admin: Any) -> None:
+async def test_cloud_addresses_are_validated_by_their_provider(world: Any, admin: Any) -> None:
     await world.propose(commands.CreateCloudProvider(CloudProvider(name="aws", provider_type="aws", region="r")))
     body, path = {"address": "203.0.113.9", "provider": "aws"}, "/addresses/203.0.113.9"
     for error, expected in ((CloudRefusal("the account has no such address"), 400), (CloudAway("timeout"), 503)):

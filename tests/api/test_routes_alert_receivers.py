@@ -48,7 +48,7 @@ async def test_invalid_receivers_are_refused(admin: Any, body: dict[str, Any], e
     assert (await admin.get("/alert-receivers"))["alert_receivers"] == []
 
 
-async def test_silences_end(admin: Any) -> None:
+async def test_silences_expire(admin: Any) -> None:
     silence = {"name": "work", "kind": "node-lost", "subject": "node-1", "until": "2020-01-01"}
     assert (await admin.send("POST", "/silences", silence))[0] == 201
     assert (await admin.send("POST", "/silences", {**silence, "until": "2999-01-01T00:00:00Z"}))[0] == 201

@@ -8,7 +8,7 @@ from runtime.proxy.access_log_types import HandledRequest, RequestQuery
 from tests.api.conftest import World
 
 
-def handled(at_s: float, path: str) -> HandledRequest:
+def make_handled_request(at_s: float, path: str) -> HandledRequest:
     return HandledRequest(
         ended_at_s=at_s,
         client="192.0.2.1",
@@ -26,10 +26,13 @@ def handled(at_s: float, path: str) -> HandledRequest:
     )
 
 
-async def test_the_newest_requests_of_all_nodes(admin: Any, world: World) -> None:
+async def test_recent_requests_are_merged_from_all_nodes(admin: Any, world: World) -> None:
     await world.deploy("web")
     await world.add_node("node-2")
-    world.requests.handled = {"node-1": [handled(1.0, "/a"), handled(3.0, "/c")], "node-2": [handled(2.0, "/b")]}
+    world.requests.handled = {
+        "node-1": [make_handled_request(1.0, "/a"), make_handled_request(3.0, "/c")],
+        "node-2": [make_handled_request(2.0, "/b")],
+    }
     answer = await admin.get("/apps/web/requests?limit=2&status=2xx&since=0")
     assert [(each["node_id"], each["path"]) for each in answer["requests"]] == [("node-2", "/b"), ("node-1", "/c")]
     assert set(world.requests.asked) == {RequestQuery(namespace="default", app="web", limit=2, since_s=0.0, status="2")}

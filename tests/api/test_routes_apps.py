@@ -82,7 +82,7 @@ async def test_an_invalid_field_is_named_by_its_path(admin: Any) -> None:
     assert (status, error["message"]) == (400, "resources.memory: expected a size such as 256M or 1Gi, got 'lots'")
 
 
-async def test_scale_restart_delete(admin: Any, world: Any) -> None:
+async def test_an_app_is_scaled_restarted_and_deleted(admin: Any, world: Any) -> None:
     await world.deploy("web", replicas=2)
     assert await admin.send("POST", "/scale", {"name": "web", "replicas": 5}) == (
         200,
@@ -135,7 +135,7 @@ async def test_a_deploy_updates_an_app_on_request(world: Any, admin: Any) -> Non
     assert world.fsm.state.deployments[updated["deployment_id"]].image == "y"
 
 
-async def test_settings_that_an_engine_ignores_are_named(admin: Any, world: Any) -> None:
+async def test_settings_that_an_engine_ignores_are_reported(admin: Any, world: Any) -> None:
     """By a plan, a deploy and an update."""
     spec = {"name": "web", "image": "x", "command": ["x"], "cpuset": "0"}
     requests = (
@@ -156,7 +156,7 @@ async def test_settings_that_an_engine_ignores_are_named(admin: Any, world: Any)
         await admin.send("DELETE", "/apps/web")
 
 
-async def test_a_memory_limit_that_a_node_ignores_is_named(admin: Any, world: Any) -> None:
+async def test_a_memory_limit_that_a_node_ignores_is_reported(admin: Any, world: Any) -> None:
     async def list_warnings(**fields: Any) -> list[str]:
         spec = {"name": "web", "image": "x", "command": ["x"], **fields}
         status, answer = await admin.send("POST", "/deploy?dry_run=true", spec)

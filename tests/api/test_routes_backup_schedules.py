@@ -21,7 +21,7 @@ async def volume(admin: Any) -> None:
     assert (await admin.send("POST", "/volumes/create", {"name": "v", "node": "node-1"}))[0] == 201
 
 
-async def test_the_life_of_a_schedule(admin: Any, volume: None, world: Any) -> None:
+async def test_a_schedule_is_created_updated_and_deleted(admin: Any, volume: None, world: Any) -> None:
     assert (await admin.send("POST", "/backup-schedules", BODY))[0] == 201
     assert (await admin.send("POST", "/backup-schedules", BODY))[0] == 409
     shown = await admin.get("/backup-schedules/nightly")
@@ -94,13 +94,13 @@ async def test_only_an_admin_writes_to_a_host_directory(admin: Any, volume: None
         ({"name": "../x"}, "name"),
     ],
 )
-async def test_an_invalid_field_is_named(admin: Any, volume: None, wrong: dict[str, Any], field: str) -> None:
+async def test_an_invalid_field_is_reported(admin: Any, volume: None, wrong: dict[str, Any], field: str) -> None:
     status, error = await admin.send("POST", "/backup-schedules", {**BODY, **wrong})
     assert (status, field in error["message"]) == (400, True), error
     assert (await admin.get("/backup-schedules"))["total"] == 0
 
 
-async def test_the_list_of_stored_backups_takes_the_node_that_reads_them(admin: Any, volume: None, world: Any) -> None:
+async def test_listing_stored_backups_accepts_the_node_to_read_from(admin: Any, volume: None, world: Any) -> None:
     await admin.send("POST", "/backup-schedules", BODY)
     world.volumes.backups["nightly"] = {NAME: b"old"}
     listed = await admin.get("/backup-schedules/nightly/backups?node=node-1&bytes=3")
@@ -127,7 +127,7 @@ async def test_stored_backups_are_listed_and_restored(admin: Any, volume: None, 
     assert (status, error["message"]) == (503, "bucket 'b' does not respond")
 
 
-async def test_a_target_with_backups_of_another_cluster(admin: Any, volume: None, world: Any) -> None:
+async def test_backups_of_another_cluster_on_the_target_are_pointed_out(admin: Any, volume: None, world: Any) -> None:
     lost = "v-20260101T030000Z-9.aaaaaa.aaaaaaaaaa.tar.zst"
     world.volumes.backups["nightly"] = stored = {lost: b"many files"}
     hint = f"`hivemind volume backup-schedule restore nightly {lost} -n default` restores the one from 2026-01-01 03:00"

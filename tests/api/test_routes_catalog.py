@@ -87,7 +87,7 @@ def list_changes(answer: Any) -> dict[str, str]:
 
 
 @FORMATS
-async def test_an_install_is_protected_and_its_passwords_are_only_in_secrets(make: Any) -> None:
+async def test_an_install_has_data_protection_and_stores_passwords_only_in_secrets(make: Any) -> None:
     shop = await Shop().start(make())
     plan = await shop.install(**BOOK, dry_run=True)
     assert not shop.world.fsm.state.apps
@@ -133,7 +133,7 @@ async def test_an_update_keeps_the_passwords_and_the_changes_of_the_user(make: A
 
 
 @pytest.mark.slow
-async def test_an_update_does_not_bring_back_the_choices_that_were_rolled_back() -> None:
+async def test_an_update_does_not_restore_the_choices_that_were_rolled_back() -> None:
     shop = await Shop().start(make_coolify())
     await shop.install(**BOOK)
     await shop.install(domain="wrong.test")
@@ -142,7 +142,7 @@ async def test_an_update_does_not_bring_back_the_choices_that_were_rolled_back()
     assert (list_changes(again), again["addresses"]) == ({}, ["https://book.test/"])
 
 
-async def test_the_user_wins_a_conflict_and_hears_of_it() -> None:
+async def test_the_users_edit_wins_a_conflict_which_is_reported() -> None:
     shop = await Shop().start(make_coolify())
     await shop.install(**BOOK)
     await shop.edit("image: postgres:18", "image: mine")
@@ -154,7 +154,7 @@ async def test_the_user_wins_a_conflict_and_hears_of_it() -> None:
     assert "image: mine" in (await shop.send("GET", "/stacks/book/file"))["file"]
 
 
-async def test_data_that_was_kept_gets_its_passwords_again_and_no_other_template() -> None:
+async def test_retained_data_gets_its_passwords_back_and_cannot_be_used_by_another_template() -> None:
     shop = await Shop().start(make_coolify() | make_dokploy("other"))
     logins = (await shop.install(**BOOK))["logins"]
     await shop.send("DELETE", "/stacks/book")
@@ -163,7 +163,7 @@ async def test_data_that_was_kept_gets_its_passwords_again_and_no_other_template
     assert (await shop.install())["logins"] == logins
 
 
-async def test_an_install_replaces_no_stack_that_it_does_not_know() -> None:
+async def test_an_install_does_not_replace_an_unrelated_stack() -> None:
     shop = await Shop().start(make_coolify())
     compose = {"services": {"web": {"image": "mine"}}}
     await shop.send("PUT", "/stacks/book", {"compose": compose})
@@ -190,7 +190,7 @@ async def test_an_install_replaces_no_stack_that_it_does_not_know() -> None:
         ({"backups": {"target": S3, "schedule": "often"}, "dry_run": True}, "schedule"),
     ],
 )
-async def test_a_mistake_names_its_field(body: dict[str, Any], message: str) -> None:
+async def test_a_validation_error_names_its_field(body: dict[str, Any], message: str) -> None:
     assert message in (await (await Shop().start(make_coolify())).refuse(**body))[1]
 
 
@@ -218,7 +218,9 @@ async def test_protection_follows_the_size_of_the_cluster_unless_it_was_declined
         ("nginx", "/data", True, None),
     ],
 )
-async def test_backups_have_the_right_dump(image: str, path: str, protect: bool, preset: str | None) -> None:
+async def test_backups_use_the_dump_command_of_the_database(
+    image: str, path: str, protect: bool, preset: str | None
+) -> None:
     shop = await Shop().start({"book.yaml": f"services: {{db: {{image: '{image}', volumes: ['data:{path}']}}}}"})
     for _ in range(2):
         await shop.install(protect=protect, backups={"target": S3, "passphrase": "correct horse"})
@@ -226,7 +228,7 @@ async def test_backups_have_the_right_dump(image: str, path: str, protect: bool,
     assert (spec.volume, spec.dump and spec.dump.preset, bool(spec.passphrase_sealed)) == ("book/data", preset, True)
 
 
-async def test_a_template_has_the_rights_of_its_installer() -> None:
+async def test_a_template_has_the_permissions_of_its_installer() -> None:
     web = {"image": "x", "volumes": ["/var/run/docker.sock:/d", "/:/host:ro"], "privileged": True, "ports": ["25:25"]}
     shop = await Shop().start({"root.yaml": json.dumps({"services": {"web": web}})} | make_coolify())
     wants = (await shop.send("GET", "/catalog/templates/root"))["wants"]
@@ -305,7 +307,7 @@ async def test_a_public_source_is_fetched_once_and_pinned(tmp_path: Path, filter
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("trusting")
-async def test_the_login_of_a_source_goes_only_to_its_repository(tmp_path: Path) -> None:
+async def test_the_credentials_of_a_source_are_sent_only_to_its_repository(tmp_path: Path) -> None:
     with GitServer(tmp_path, login="ann:secret") as private, GitServer(tmp_path) as other:
         for git in (private, other):
             git.push("One", make_dokploy())
@@ -351,7 +353,7 @@ async def test_references_are_not_deployed_by_a_user_who_cannot_fill_them_in() -
 
 
 @pytest.mark.slow
-def test_the_readers_are_not_loaded_before_their_first_use() -> None:
+def test_template_parsers_are_imported_lazily() -> None:
     program = (
         "import sys, api.app, api.catalog; print(*(m for m in sys.modules if m.startswith('api.stacks.catalog.')))"
     )

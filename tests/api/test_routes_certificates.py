@@ -61,7 +61,7 @@ async def test_a_certificate_is_uploaded_replaced_and_deleted(world: World, admi
     assert await served.current() == {}
 
 
-async def test_which_certificate_serves_a_domain(world: World, admin: Any) -> None:
+async def test_the_best_matching_certificate_serves_a_domain(world: World, admin: Any) -> None:
     for name, domains, days in (
         ("old", ("*.example.com",), 30),
         ("new", ("*.example.com",), 60),
@@ -85,7 +85,7 @@ async def test_which_certificate_serves_a_domain(world: World, admin: Any) -> No
     assert {given: choice.find_route_certificate(*given) for given in expected} == expected
 
 
-async def test_any_node_answers_acme_servers_also_for_orders_that_it_gets_late(world: World) -> None:
+async def test_any_node_serves_acme_challenges_even_for_orders_replicated_late(world: World) -> None:
     client, path = world.app.test_client(), "/.well-known/acme-challenge/the-token"
     responder = ChallengeResponder(AcmeChallengeResponder(world.fsm), "127.0.0.1")
 

@@ -66,7 +66,7 @@ async def test_invalid_providers_are_refused(world: Any, admin: Any, body: dict[
     assert not world.fsm.state.cloud_providers
 
 
-async def test_a_machine_is_answered_once_the_provider_has_it(world: Any, admin: Any) -> None:
+async def test_creating_a_machine_responds_once_the_provider_has_it(world: Any, admin: Any) -> None:
     await admin.send("POST", "/cloud/providers", AWS)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_lead, world, MachinePhase.CREATED)
@@ -129,7 +129,7 @@ async def test_a_dry_run_creates_nothing(world: Any, admin: Any) -> None:
     assert not world.fsm.state.cloud_machines
 
 
-async def test_a_silent_provider_is_named(world: Any, admin: Any) -> None:
+async def test_an_unresponsive_provider_is_reported(world: Any, admin: Any) -> None:
     await admin.send("POST", "/cloud/providers", AWS)
     world.cloud.refuses = CloudAway("AWS: timeout")
     listed = await admin.get("/cloud/instances")
@@ -154,7 +154,7 @@ async def test_a_node_pool_is_created_changed_and_deleted(world: Any, admin: Any
     assert (await admin.get("/cloud/pools"))["total"] == 0
 
 
-async def test_types_come_by_price_and_size(world: Any, admin: Any) -> None:
+async def test_machine_types_are_sorted_by_price_and_size(world: Any, admin: Any) -> None:
     """Providers have no order of their own, so pages would lack some types."""
     await admin.send("POST", "/cloud/providers", AWS)
     for name, cores, price in (("x2", 2, None), ("m5", 2, 0.1), ("x1", 1, None)):
@@ -197,7 +197,7 @@ async def test_invalid_node_pools_are_refused(
     assert not world.fsm.state.node_pools
 
 
-async def test_a_machine_that_the_provider_breaks_is_an_error(world: Any, admin: Any) -> None:
+async def test_a_machine_that_fails_at_the_provider_is_an_error(world: Any, admin: Any) -> None:
     async def lead() -> None:
         while not world.fsm.state.cloud_machines:
             await world.fsm.watch.wait_past_index(world.fsm.watch.index)

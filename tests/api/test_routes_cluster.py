@@ -13,7 +13,7 @@ from consensus.model.alert import Alert, Severity
 GIB = 1 << 30
 
 
-async def test_nodes(admin: Any, world: Any) -> None:
+async def test_node_list_and_detail_have_the_documented_fields_and_filters(admin: Any, world: Any) -> None:
     await world.add_node("node-2")
     (task_id,) = await world.deploy(replicas=1)
     first, second = (await admin.get("/nodes"))["nodes"]
@@ -45,7 +45,7 @@ async def test_nodes(admin: Any, world: Any) -> None:
     assert (await admin.get("/nodes?labels.zone=zone1"))["total"] == 2
 
 
-async def test_maintenance_labels_removal_leave(admin: Any, world: Any, unreachable: Any) -> None:
+async def test_a_node_is_put_in_maintenance_labelled_and_removed(admin: Any, world: Any, unreachable: Any) -> None:
     await world.deploy(replicas=1)
     assert await admin.send("POST", "/nodes/node-1/maintenance", {"enable": True, "drain": True}) == (
         200,
@@ -77,7 +77,7 @@ async def test_maintenance_labels_removal_leave(admin: Any, world: Any, unreacha
         assert (await admin.send(method, path, body))[0] == 404, path
 
 
-async def test_node_health(admin: Any, world: Any) -> None:
+async def test_node_health_reports_usage_and_connectivity(admin: Any, world: Any) -> None:
     health = await admin.get("/health/node/node-1")
     entry = {
         "timestamp": "2025-06-15T15:06:40Z",
@@ -104,7 +104,7 @@ async def test_node_health(admin: Any, world: Any) -> None:
 
 
 @pytest.mark.parametrize(("level", "data_status"), [(VOLUME_COPIES - 1, "unknown"), (LEVEL, "empty")])
-async def test_volumes(admin: Any, world: Any, data_status: str) -> None:
+async def test_volumes_are_created_listed_and_deleted(admin: Any, world: Any, data_status: str) -> None:
     body = {"name": "data", "size": "10G", "type": "local", "labels": {"app": "db"}}
     status, created = await admin.send("POST", "/volumes/create", body)
     assert [each.partition(":")[0] for each in created.pop("warnings")] == ["size"]
@@ -210,7 +210,7 @@ async def test_the_endpoints_of_a_service_follow_its_containers(admin: Any, worl
     assert (await admin.send("GET", "/services/none"))[0] == 404
 
 
-async def test_cluster_token_alerts_metrics(admin: Any, world: Any) -> None:
+async def test_the_cluster_token_alert_and_metrics_routes_return_the_expected_fields(admin: Any, world: Any) -> None:
     cluster = await admin.get("/cluster")
     expected = {"id": "c1", "node_id": "node-1", "leader": "node-1", "voters": ["node-1"], "version": "1.2.3"}
     assert {name: cluster[name] for name in expected} == expected

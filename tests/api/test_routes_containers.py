@@ -50,7 +50,7 @@ async def test_list_and_detail_have_the_fields_of_the_api_reference(admin: Any, 
     assert detail["health"] == {"status": "healthy", "last_check": "2025-06-15T15:06:40Z"}
 
 
-async def test_the_documented_filters(admin: Any, world: Any) -> None:
+async def test_the_documented_container_filters_work(admin: Any, world: Any) -> None:
     web = await world.deploy("web")
     db = await world.deploy("db", replicas=1, running=False)
     for query, expected in (
@@ -77,7 +77,7 @@ async def test_a_container_of_a_deleted_app_is_stopping(admin: Any, world: Any) 
     assert [c["status"] for c in (await admin.get("/containers"))["containers"]] == ["stopping"]
 
 
-async def test_logs_and_their_parameters(admin: Any, world: Any) -> None:
+async def test_log_parameters_select_the_returned_lines(admin: Any, world: Any) -> None:
     (task_id,) = await world.deploy(replicas=1)
     path = f"/containers/{task_id}/logs"
     assert (await admin.get(path))["logs"] == "line 0\nline 1\nline 2\nline 3\nline 4\n"
@@ -106,7 +106,7 @@ async def test_logs_that_are_too_large_keep_the_newest_lines(admin: Any, world: 
     assert data["logs"].count("\n") == 8
 
 
-async def test_logs_of_a_replica_removed_by_a_failed_deployment(world: Any, admin: Any) -> None:
+async def test_logs_of_a_replica_removed_by_a_failed_deployment_are_still_readable(world: Any, admin: Any) -> None:
     """The node keeps the log of a failed replica."""
     await world.deploy("web", replicas=1)
     await world.propose(RaiseFeatureLevel(LEVEL))
@@ -142,7 +142,7 @@ async def test_logs_in_the_multiplexed_format_separate_stdout_and_stderr(admin: 
 
 
 @pytest.mark.parametrize(("form", "heartbeat"), [(EVENTS, b": heartbeat\n\n"), (FRAMES, b"\1\0\0\0\0\0\0\0")])
-async def test_a_silent_log_sends_heartbeats(
+async def test_an_idle_log_stream_sends_heartbeats(
     world: Any, form: LogFormat, heartbeat: bytes, autojump_clock: MockClock
 ) -> None:
     """Proxies close connections that are idle for a minute."""
@@ -162,7 +162,7 @@ async def test_a_silent_log_sends_heartbeats(
 
 
 @pytest.mark.parametrize("accept", ["*/*", "text/event-stream"])
-async def test_followed_logs_stream(admin: Any, world: Any, accept: str) -> None:
+async def test_followed_logs_are_streamed(admin: Any, world: Any, accept: str) -> None:
     (task_id,) = await world.deploy(replicas=1)
     world.containers.lines = [LogLine("stderr", 1_750_000_000.0, b"first")]
     client = world.app.test_client()
@@ -202,7 +202,7 @@ async def test_failures_of_the_node_have_their_own_status(admin: Any, world: Any
         assert (await admin.get(f"/containers/{task_id}"))["health"]["last_check"] is None
 
 
-async def test_stats(admin: Any, world: Any) -> None:
+async def test_container_stats_have_the_documented_fields(admin: Any, world: Any) -> None:
     (task_id,) = await world.deploy(replicas=1)
     assert await admin.get(f"/containers/{task_id}/stats") == {
         "cpu_usage": 12.5,
@@ -216,7 +216,7 @@ async def test_stats(admin: Any, world: Any) -> None:
     }
 
 
-async def test_unknown_and_pending_containers(admin: Any, world: Any) -> None:
+async def test_unknown_containers_and_the_logs_of_pending_ones_are_404(admin: Any, world: Any) -> None:
     (pending,) = await world.deploy(replicas=1, running=False)
     for path in ("/containers/x", "/containers/x/logs", "/containers/x/stats", f"/containers/{pending}/logs"):
         status, error = await admin.send("GET", path)
@@ -224,7 +224,7 @@ async def test_unknown_and_pending_containers(admin: Any, world: Any) -> None:
     assert (await admin.get(f"/containers/{pending}"))["health"] == {"status": "unknown", "last_check": None}
 
 
-async def test_container_health(admin: Any, world: Any) -> None:
+async def test_container_health_has_the_documented_fields(admin: Any, world: Any) -> None:
     (task_id,) = await world.deploy(replicas=1)
     assert await admin.get(f"/health/container/{task_id}") == {
         "id": task_id,
@@ -236,7 +236,9 @@ async def test_container_health(admin: Any, world: Any) -> None:
     }
 
 
-async def test_system_health(admin: Any, make_client: Any, world: Any) -> None:
+async def test_system_health_reflects_components_services_and_the_leader(
+    admin: Any, make_client: Any, world: Any
+) -> None:
     client = make_client(world, {})
     task_ids = await world.deploy(replicas=2, service="web.local")
     good = await client.get("/health")
@@ -257,7 +259,7 @@ async def test_system_health(admin: Any, make_client: Any, world: Any) -> None:
     assert (await client.get("/health"))["status"] == "unhealthy"
 
 
-async def test_a_request_names_a_container_of_the_replica(admin: Any, world: Any) -> None:
+async def test_the_container_parameter_selects_a_sidecar_or_init_container(admin: Any, world: Any) -> None:
     sides = {"init_containers": [{"name": "migrate", "image": "m"}], "sidecars": [{"name": "proxy", "image": "p"}]}
     (task_id,) = await world.deploy(replicas=1, **sides)
     detail = await admin.get(f"/containers/{task_id}")

@@ -71,7 +71,7 @@ async def test_protection_needs_both_the_server_and_the_record(
     assert (await admin.get("/databases"))["databases"] == [shown]
 
 
-async def test_each_answer_has_the_present_state_of_the_archive(world: CopyWorld, admin: Client) -> None:
+async def test_each_response_has_the_current_state_of_the_archive(world: CopyWorld, admin: Client) -> None:
     for archive, state in (
         (ArchiveStatus(), "starting"),
         (ArchiveStatus(until_s=NOW_S), "current"),
@@ -85,7 +85,7 @@ async def test_each_answer_has_the_present_state_of_the_archive(world: CopyWorld
         assert [each["state"] for each in listed["archives"]] == [state]
 
 
-async def test_a_silent_node_and_a_stopped_app_are_told_apart(world: CopyWorld, admin: Client) -> None:
+async def test_an_unresponsive_node_is_distinguished_from_a_stopped_app(world: CopyWorld, admin: Client) -> None:
     world.databases.fault = VolumeUnreachable("timeout")
     shown = await admin.get("/databases/db")
     assert (shown["protection"], shown["archives"][0]["state"]) == ("unknown", "unknown")
@@ -93,7 +93,7 @@ async def test_a_silent_node_and_a_stopped_app_are_told_apart(world: CopyWorld, 
     assert (await admin.get("/databases/db"))["protection"] == "stopped"
 
 
-async def test_ranges_come_with_the_problems_of_other_targets(world: CopyWorld, admin: Client) -> None:
+async def test_recovery_ranges_include_the_errors_of_other_targets(world: CopyWorld, admin: Client) -> None:
     origin = {"history": "3f9a1c07", "is_latest": True, "is_present": True, "size_bytes": 5}
     times = {"first_s": int(NOW_S - 600), "last_s": int(NOW_S)}
     world.databases.ranges = [TimeRange(schedule="nightly", cluster="c0", node="old", **times, **origin)]
@@ -112,7 +112,7 @@ async def test_ranges_come_with_the_problems_of_other_targets(world: CopyWorld, 
     assert shown["problems"] == ["schedule offsite: no route"]
 
 
-async def test_graphql_leads_to_the_volume_once_it_is_known(world: CopyWorld, admin: Client) -> None:
+async def test_graphql_links_to_the_volume_once_it_is_known(world: CopyWorld, admin: Client) -> None:
     await world.deploy("new", replicas=1, database="postgres")
     world.databases.statuses["db"] = ServerStatus(commits="waiting")
     _, body, _ = await admin.request("POST", "/graphql", {"query": "{ databases { protection volume { name } } }"})
@@ -132,7 +132,7 @@ async def test_restored_data_has_its_migration_records(world: CopyWorld, admin: 
     assert (status, world.fsm.state.volumes[answer["volume"]].migrations) == (200, make_records(1))
 
 
-async def test_a_restore_is_a_new_app_that_reaches_nothing(world: CopyWorld, admin: Client) -> None:
+async def test_a_restore_creates_a_new_isolated_app(world: CopyWorld, admin: Client) -> None:
     before = world.fsm.state
     status, answer = await admin.send("POST", RESTORE, {"to": EARLIER})
     assert (status, answer["name"], answer["volume"]) == (200, "db-restored", "db-restored")
@@ -185,7 +185,7 @@ async def test_a_node_in_maintenance_refuses_a_replacement_before_the_download(
 @pytest.mark.parametrize(
     "to", ["", "soon", "2025-13-01", "0001-01-01T00:00:00+23:00", "1969-12-31", "nan", "1e999", format_utc(NOW_S + 2)]
 )
-async def test_a_bad_time_asks_no_node(world: CopyWorld, admin: Client, to: str) -> None:
+async def test_an_invalid_time_is_refused_without_calling_a_node(world: CopyWorld, admin: Client, to: str) -> None:
     status, message = await refusal(admin, RESTORE, {"to": to})
     assert (status, message.partition(":")[0], world.databases.restores) == (400, "to", [])
 
@@ -218,7 +218,7 @@ async def test_a_failed_restore_leaves_nothing(world: CopyWorld, admin: Client) 
     assert (world.fsm.state.apps, world.fsm.state.volumes) == (before.apps, before.volumes)
 
 
-async def test_what_cannot_be_restored_says_what_is_missing(world: CopyWorld, admin: Client) -> None:
+async def test_an_impossible_restore_reports_what_is_missing(world: CopyWorld, admin: Client) -> None:
     await world.deploy("web")
     await world.deploy("new", replicas=1, database="postgres")
     body = {"to": EARLIER}
@@ -232,14 +232,14 @@ async def test_what_cannot_be_restored_says_what_is_missing(world: CopyWorld, ad
 
 
 @pytest.mark.parametrize("lacking", ["apps", "volumes"])
-async def test_a_new_app_needs_the_rights_to_create_it_in_that_namespace(world: CopyWorld, lacking: str) -> None:
+async def test_a_new_app_needs_the_permissions_to_create_it_in_that_namespace(world: CopyWorld, lacking: str) -> None:
     held = [(verb, "*", "namespace/default") for verb in ("read", "update")]
     held += [("create", each, f"namespace/{'other' if each == lacking else 'default'}") for each in ("apps", "volumes")]
     status, message = await refusal(await scoped(world, *held), RESTORE, {"to": EARLIER})
     assert (status, f"{lacking}:create" in message, world.databases.restores) == (403, True, [])
 
 
-async def test_another_image_needs_the_right_to_update_the_app(world: CopyWorld) -> None:
+async def test_another_image_needs_the_permission_to_update_the_app(world: CopyWorld) -> None:
     client = await scoped(world, ("read", "*", "namespace/default"), ("update", "volumes", "namespace/default"))
     assert (await refusal(client, UPGRADE, {"image": "postgres:18"}))[0] == 403
 

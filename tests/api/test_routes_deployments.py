@@ -203,7 +203,7 @@ async def test_an_update_warns_if_it_scales_only_because_replicas_is_omitted(
     assert any("scaled from 3 to the default of 1" in each for each in answer.get("warnings", ())) is (not given)
 
 
-async def test_a_new_app_does_not_list_the_deployments_of_a_deleted_namesake(world: Any, admin: Any) -> None:
+async def test_a_new_app_does_not_list_the_deployments_of_a_deleted_app_of_that_name(world: Any, admin: Any) -> None:
     async def deploy_and_update() -> str:
         await world.deploy("web", namespace="shop")
         return str((await admin.send("PUT", "/apps/web", {"name": "web", "image": "other"}))[1]["deployment_id"])

@@ -22,12 +22,12 @@ ROUTES = [
 ]
 
 
-async def closed(world: World, message: str) -> None:
+async def report_closed_domains(world: World, message: str) -> None:
     condition = NodeCondition(kind=ConditionKind.DOMAINS_CLOSED, message=message)
     await world.propose(ReportConditions("node-1", boot_id="b1", conditions=(condition,)))
 
 
-async def test_a_domain_says_why_it_does_not_answer(admin: Any, world: World) -> None:
+async def test_a_domain_reports_why_it_is_not_served(admin: Any, world: World) -> None:
     app = {"name": "web", "image": "web", "ports": [{"container_port": 80}], "routes": ROUTES}
     status, answer = await admin.send("POST", "/deploy", app)
     assert status == 201, answer
@@ -44,10 +44,10 @@ async def test_a_domain_says_why_it_does_not_answer(admin: Any, world: World) ->
     assert (certificate["name"], certificate["status"]) == ("own", "valid")
     plain = await admin.get("/domains/plain.example.com")
     assert (plain["certificate"], plain["message"]) == (None, "app 'web' has no serving replica")
-    await closed(world, "port 80 cannot be opened for domains: address already in use")
+    await report_closed_domains(world, "port 80 cannot be opened for domains: address already in use")
     (node,) = (await admin.get("/domains/plain.example.com"))["by_node"]
     assert node["reason"] == "port 80 cannot be opened for domains: address already in use"
-    await closed(world, "shop.example.com: secret staff: expected htpasswd")
+    await report_closed_domains(world, "shop.example.com: secret staff: expected htpasswd")
     domains = (await admin.get("/domains"))["domains"]
     assert {each["name"]: (each["answering_nodes"], each["nodes"], each["message"]) for each in domains} == {
         "plain.example.com": (0, 1, "app 'web' has no serving replica"),
@@ -85,7 +85,7 @@ async def test_users_see_the_domains_of_their_apps(admin: Any, world: World) -> 
     assert answer["data"] == {"domains": [{"name": "a.example"}, {"name": "red.example"}], "domain": None}
 
 
-async def test_a_deploy_that_gives_up_the_port_of_domains_is_not_warned_of_it(admin: Any) -> None:
+async def test_a_deploy_that_releases_the_http_port_gets_no_warning_about_it(admin: Any) -> None:
     before = {"image": "web", "ports": [{"target": 80, "published": "80"}]}
     after = {"image": "web", "x-hivemind": {"routes": ["a.example=80"]}}
     for service in (before, after):
@@ -93,7 +93,7 @@ async def test_a_deploy_that_gives_up_the_port_of_domains_is_not_warned_of_it(ad
         assert (status, "cannot serve domains" in str(answer)) == (200, False), answer
 
 
-async def test_an_app_that_has_the_port_of_domains_is_named(admin: Any) -> None:
+async def test_an_app_that_occupies_the_http_port_is_reported(admin: Any) -> None:
     old = {"name": "old", "image": "web", "ports": [{"container_port": 80, "host_port": 80}]}
     web = {"name": "web", "image": "web", "ports": [{"container_port": 80}], "routes": [{"domain": "a.example"}]}
     assert (await admin.send("POST", "/deploy", old))[0] == 201
@@ -105,7 +105,7 @@ async def test_an_app_that_has_the_port_of_domains_is_named(admin: Any) -> None:
     assert (status, "every node serves domains on port 443" in error["message"]) == (409, True)
 
 
-async def test_a_member_takes_no_requests_from_another_namespace(admin: Any, world: World) -> None:
+async def test_a_member_cannot_capture_requests_of_another_namespace(admin: Any, world: World) -> None:
     async def deploy(client: Any, namespace: str, name: str, domain: str, path: str = "/") -> int:
         routes = [{"domain": domain, "path": path}]
         app = {"name": name, "namespace": namespace, "image": "i", "ports": [{"container_port": 80}], "routes": routes}
@@ -123,11 +123,11 @@ async def test_a_member_takes_no_requests_from_another_namespace(admin: Any, wor
     assert await deploy(shop, "shop", "own", "shop.test") == 201
 
 
-async def test_the_problem_of_a_deleted_domain_concerns_no_other(admin: Any, world: World) -> None:
+async def test_an_error_of_a_deleted_domain_does_not_affect_other_domains(admin: Any, world: World) -> None:
     await admin.send(
         "POST", "/deploy", {"name": "web", "image": "i", "ports": [{"container_port": 80}], "routes": ROUTES}
     )
-    await closed(world, "gone.example.com: route /admin is left out: haproxy refuses it")
+    await report_closed_domains(world, "gone.example.com: route /admin is left out: haproxy refuses it")
     (node,) = (await admin.get("/domains/plain.example.com"))["by_node"]
     assert node["reason"] == "app 'web' has no serving replica"
 

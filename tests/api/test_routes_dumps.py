@@ -75,7 +75,7 @@ async def shop(make_world: Any, make_client: Any) -> Shop:
         (["*:*"], {"privileged": True, "labels": {"hivemind.delegated": "true"}}, True),
     ],
 )
-async def test_every_use_needs_the_right_to_run_commands(
+async def test_every_use_of_a_dump_needs_the_exec_permission(
     shop: Shop, permissions: list[str], settings: dict[str, Any], allowed: bool
 ) -> None:
     await shop.prepare(permissions, **settings)
@@ -83,7 +83,7 @@ async def test_every_use_needs_the_right_to_run_commands(
     assert shop.world.volumes.loaded == [("node-1", "db", DUMP)] * 2 * allowed
 
 
-async def test_commands_get_more_power_only_by_approval(shop: Shop) -> None:
+async def test_dump_commands_get_more_privileges_only_after_approval(shop: Shop) -> None:
     await shop.prepare(["*:*"])
     own = {**BODY, "name": "s", "dump": {"app": "db", "command": "id", "restore_command": "id"}}
     assert (await shop.member.send("PUT", "/backup-schedules/s", own))[0] == 200
@@ -108,7 +108,7 @@ async def test_commands_get_more_power_only_by_approval(shop: Shop) -> None:
         ({"preset": "redis", "app": "web"}, "dump.app"),
     ],
 )
-async def test_an_invalid_dump_is_named(shop: Shop, dump: dict[str, Any], field: str) -> None:
+async def test_an_invalid_dump_is_reported(shop: Shop, dump: dict[str, Any], field: str) -> None:
     await shop.prepare(["*:*"])
     status, error = await shop.admin.send("PUT", "/backup-schedules/s", {**BODY, "name": "s", "dump": dump})
     assert (status, field in error["message"]) == (400, True), error
@@ -130,7 +130,7 @@ async def test_a_dump_is_restored_in_the_app_of_the_chosen_volume(shop: Shop) ->
     assert (status, "is a dump" in error["message"]) == (409, True)
 
 
-async def test_an_older_backup_is_no_default_while_the_newest_is_on_another_node(shop: Shop) -> None:
+async def test_an_older_backup_is_not_the_default_while_the_newest_is_on_another_node(shop: Shop) -> None:
     await shop.prepare(["*:*"])
     await shop.do("PUT", "/backup-schedules/s", {**BODY, "name": "s", "target": {"type": "directory", "path": "/b"}})
     newest = "v-20260202T030000Z-2.postgres.dump.zst"

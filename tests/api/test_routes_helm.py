@@ -23,7 +23,7 @@ FIRST_PASSWORD = f"<hidden> sha256 {hashlib.sha256(b'random-1').hexdigest()[:12]
 RELEASE: dict[str, Any] = {"name": "my-release", "chart": "bitnami/nginx", "values": {"extra": True}}
 
 
-async def test_the_operations_of_the_reference(admin: Any) -> None:
+async def test_the_helm_operations_of_the_api_reference_work(admin: Any) -> None:
     public = {name: REPOSITORY[name] for name in ("name", "url", "is_oci")}
     status, answer = await admin.send("POST", "/helm/repositories", REPOSITORY)
     assert (status, answer) == (201, {**public, "message": "Repository added successfully"})
@@ -44,7 +44,7 @@ async def installed(client: Any, **more: Any) -> Any:
     return answer
 
 
-async def test_the_life_of_a_release(admin: Any, world: Any) -> None:
+async def test_a_release_is_installed_upgraded_rolled_back_and_deleted(admin: Any, world: Any) -> None:
     answer = await installed(admin)
     assert {f"{each['kind']} {each['name']}": each["change"] for each in answer["objects"]} == {
         "secret login.password": "create",
@@ -74,7 +74,7 @@ async def test_the_life_of_a_release(admin: Any, world: Any) -> None:
     assert (await admin.get("/config-files?namespace=shop"))["config_files"] == []
 
 
-async def test_reused_values(admin: Any) -> None:
+async def test_reuse_values_merges_new_values_with_the_stored_ones(admin: Any) -> None:
     await installed(admin)
     body = {"chart": "bitnami/nginx", "values": {"image": "nginx:2"}, "reuse_values": True}
     await admin.send("PUT", "/helm/releases/my-release?namespace=shop", body)
@@ -162,7 +162,9 @@ async def test_charts_are_found_and_fetched(admin: Any) -> None:
         ({"chart": "oci://private.test/team/web"}, "oci://private.test/team", "web"),
     ],
 )
-async def test_where_charts_are(admin: Any, world: Any, body: dict[str, Any], url: str, chart: str) -> None:
+async def test_chart_references_resolve_to_their_repository_and_credentials(
+    admin: Any, world: Any, body: dict[str, Any], url: str, chart: str
+) -> None:
     await admin.send("POST", "/helm/repositories", REPOSITORY)
     private = {**REPOSITORY, "name": "private", "url": "private.test/team", "is_oci": True}
     await admin.send("POST", "/helm/repositories", private)
@@ -173,12 +175,12 @@ async def test_where_charts_are(admin: Any, world: Any, body: dict[str, Any], ur
 
 
 @pytest.mark.parametrize("body", [{"chart": "ftp://a/b"}, {"chart": "https://"}, {"chart": "web", "repo": "x"}])
-async def test_charts_at_malformed_places(admin: Any, body: dict[str, Any]) -> None:
+async def test_malformed_chart_urls_are_refused(admin: Any, body: dict[str, Any]) -> None:
     status, error = await admin.send("POST", "/helm/charts/fetch", body)
     assert (status, "expected https://, http:// or oci:// with a host" in error["message"]) == (400, True)
 
 
-async def test_objects_with_the_policy_keep_outlive_their_release(admin: Any) -> None:
+async def test_objects_with_the_keep_policy_outlive_their_release(admin: Any) -> None:
     """https://helm.sh/docs/howto/charts_tips_and_tricks/#tell-helm-not-to-uninstall-a-resource"""
     values = {"extra": True, "annotations": {"helm.sh/resource-policy": "keep"}}
     await installed(admin, values=values)
@@ -194,7 +196,7 @@ async def test_objects_with_the_policy_keep_outlive_their_release(admin: Any) ->
     assert changes["login.password"] == "none", "the chart finds the password that it generated before"
 
 
-def test_an_object_whose_kind_is_no_text_does_not_keep_a_release_from_being_deleted() -> None:
+def test_an_object_with_a_non_string_kind_does_not_block_deleting_a_release() -> None:
     texts = dict.fromkeys(("chart", "version", "app_version", "notes", "updated_at"), "")
     revision = Revision(number=1, values={}, objects=[{"kind": [None], "metadata": {"name": "a"}}], **texts)
     assert list_objects_to_keep([revision]) == []

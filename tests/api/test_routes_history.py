@@ -11,7 +11,7 @@ from api.containers.usage_sums import sum_usage
 from runtime.usage_history.usage import Usage, UsageSeries
 
 
-async def test_apps_are_added_up_over_nodes(admin: Any, world: Any) -> None:
+async def test_app_usage_is_summed_over_nodes(admin: Any, world: Any) -> None:
     nodes = len(world.fsm.state.nodes)
     data = await admin.get("/history?by=app&step=1m")
     assert data["step_s"] == 60
@@ -52,13 +52,13 @@ def test_requests_of_all_nodes_count_for_a_container() -> None:
         ("node=none", "node"),
     ],
 )
-async def test_bad_parameters_are_named(admin: Any, query: str, named: str) -> None:
+async def test_bad_parameters_are_reported(admin: Any, query: str, named: str) -> None:
     status, body = await admin.send("GET", f"/history?{query}")
     assert status == 400
     assert named in json.dumps(body)
 
 
-async def test_an_app_without_figures_is_missing_only_if_it_does_not_exist(admin: Any, world: Any) -> None:
+async def test_an_app_without_metrics_is_404_only_if_it_does_not_exist(admin: Any, world: Any) -> None:
     world.usage.known = False
     assert (await admin.send("GET", "/history?app=web"))[0] == 404
     await world.deploy("web", replicas=1)

@@ -44,7 +44,7 @@ async def admin(vulnerable: World) -> Client:
     return Client(vulnerable, await vulnerable.login())
 
 
-async def test_the_answer_of_the_api_reference(vulnerable: World, admin: Any) -> None:
+async def test_the_scan_response_matches_the_api_reference(vulnerable: World, admin: Any) -> None:
     status, answer = await admin.send("POST", "/security/scan", {"image": "nginx:latest"})
     assert status == 200
     assert {key: answer[key] for key in ("image", "scan_time", "vulnerabilities", "compliant", "scan_status")} == {
@@ -68,7 +68,7 @@ async def test_the_answer_of_the_api_reference(vulnerable: World, admin: Any) ->
     assert vulnerable.scans.asked == [(f"nginx:latest@{DIGEST}", "default", True)]
 
 
-async def test_an_answer_without_a_scanner_is_no_empty_list(vulnerable: World, admin: Any) -> None:
+async def test_a_missing_scanner_is_not_reported_as_an_empty_result(vulnerable: World, admin: Any) -> None:
     vulnerable.scans.found["nginx:latest"] = ScannerMissing("no node can scan images: install Trivy")
     status, error = await admin.send("POST", "/security/scan", {"image": "nginx:latest"})
     assert (status, error["message"]) == (503, "no node can scan images: install Trivy")
@@ -115,7 +115,7 @@ async def test_an_image_that_cannot_be_scanned_is_refused_with_the_reason(
 
 @pytest.mark.parametrize("policy", [{}, {"enforce": False}, {"unscanned": "allow"}])
 @pytest.mark.parametrize("looked_up", [False, True])
-async def test_unidentified_archives_are_never_passed_in_silence(
+async def test_unidentified_archives_are_always_reported(
     vulnerable: World, admin: Any, policy: dict[str, Any], looked_up: bool
 ) -> None:
     vulnerable.scans.unidentified = summarize_unidentified_archives(["spring.jar"], looked_up=looked_up)
@@ -141,7 +141,7 @@ async def test_a_long_scan_is_not_waited_for(vulnerable: World, admin: Any, monk
     assert (status, error["message"].endswith("which is still running; try again")) == (503, True)
 
 
-async def test_nothing_is_scanned_with_the_logins_of_another_namespace(vulnerable: World, admin: Any) -> None:
+async def test_nothing_is_scanned_with_the_credentials_of_another_namespace(vulnerable: World, admin: Any) -> None:
     await admin.send("POST", "/security/policies", POLICY)
     client = await scoped(vulnerable, OURS)
     body = {"name": "web", "image": "nginx:latest", "namespace": "theirs"}
@@ -151,7 +151,7 @@ async def test_nothing_is_scanned_with_the_logins_of_another_namespace(vulnerabl
     assert vulnerable.scans.asked == []
 
 
-async def test_the_images_of_a_batch_are_scanned_at_the_same_time(
+async def test_the_images_of_a_batch_are_scanned_concurrently(
     vulnerable: World, admin: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each scan waits until both have begun."""
@@ -171,7 +171,9 @@ async def test_the_images_of_a_batch_are_scanned_at_the_same_time(
     assert status == 200, answer
 
 
-async def test_a_change_of_several_rows_needs_no_reach_for_each(vulnerable: World, admin: Any) -> None:
+async def test_all_images_of_a_batch_are_checked_without_a_scope_for_each_command(
+    vulnerable: World, admin: Any
+) -> None:
     await admin.send("POST", "/security/policies", POLICY)
     command = Batch(commands=[DeployApp(AppSpec(name=name, image=name)) for name in "ab"])
     assert await image_checks.check_image_policies(vulnerable.deps, vulnerable.fsm.state, [None], command) == []

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 
-async def test_images_of_all_nodes(world: Any, admin: Any) -> None:
+async def test_images_of_all_nodes_are_listed(world: Any, admin: Any) -> None:
     await world.add_node("node-2")
     listed = await admin.get("/images")
     assert [(each["names"], each["node_id"]) for each in listed["images"]] == [
@@ -25,7 +25,7 @@ async def test_images_of_all_nodes(world: Any, admin: Any) -> None:
     assert (status, error["message"]) == (400, "node: there is no node 'x'")
 
 
-async def test_pull_and_prune(world: Any, admin: Any, make_client: Any) -> None:
+async def test_images_are_pulled_and_pruned(world: Any, admin: Any, make_client: Any) -> None:
     await world.add_node("node-2")
     _, done = await admin.send("POST", "/images/pull", {"image": "web:1", "namespace": "shop"})
     assert [each["node_id"] for each in done["pulled"]] == ["node-1", "node-2"]
@@ -40,14 +40,14 @@ async def test_pull_and_prune(world: Any, admin: Any, make_client: Any) -> None:
     assert (await vera.send("POST", "/images/prune", {}))[0] == 403
 
 
-async def test_a_login_is_checked(admin: Any) -> None:
+async def test_registry_credentials_are_checked(admin: Any) -> None:
     login = {"host": "ghcr.io", "username": "ann", "password": "right"}
     assert (await admin.send("POST", "/images/check-login", login))[0] == 200
     status, error = await admin.send("POST", "/images/check-login", {**login, "password": "s3cret"})
     assert (status, error["message"]) == (400, "registry ghcr.io rejects the credentials: unauthorized")
 
 
-async def test_images_in_graphql(world: Any, admin: Any) -> None:
+async def test_images_can_be_queried_in_graphql(world: Any, admin: Any) -> None:
     await world.add_node("node-2")
     query = '{ images(node: "node-2") { node_id names size } all: images { id } }'
     _, body, _ = await admin.request("POST", "/graphql", {"query": query})

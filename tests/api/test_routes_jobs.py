@@ -30,7 +30,7 @@ async def test_a_job_and_its_run_are_shown(admin: Client) -> None:
     assert (await admin.get("/jobs/backup/runs?status=succeeded"))["runs"] == []
 
 
-async def test_stop_and_delete_a_run(admin: Client) -> None:
+async def test_a_run_is_stopped_and_deleted(admin: Client) -> None:
     run_id = (await created(admin))["run_id"]
     path = f"/jobs/backup/runs/{run_id}"
     assert (await admin.send("DELETE", path))[0] == 409
@@ -41,7 +41,7 @@ async def test_stop_and_delete_a_run(admin: Client) -> None:
     assert (await admin.send("GET", path))[0] == 404
 
 
-async def test_a_schedule_is_suspended_resumed_and_overridden_by_hand(admin: Client) -> None:
+async def test_a_schedule_is_suspended_resumed_and_triggered_manually(admin: Client) -> None:
     assert (await created(admin, schedule="0 3 * * *", time_zone="Europe/Berlin"))["run_id"] is None
     assert (await admin.get("/jobs/backup"))["next_run_at"] is not None
     await admin.send("POST", "/jobs/backup/suspend")
@@ -85,7 +85,7 @@ async def test_existing_names_conflict_and_unknown_names_are_not_found(admin: Cl
     assert (await admin.send("GET", "/jobs/backup/runs/none"))[0] == 404
 
 
-async def test_graphql_leads_from_a_job_to_its_containers(admin: Client) -> None:
+async def test_graphql_links_a_job_to_its_containers(admin: Client) -> None:
     answer = await created(admin)
     query = '{ job(id: "backup") { runs(limit: 5) { id job { name } containers(limit: 5) { id } } } }'
     status, body, _ = await admin.request("POST", "/graphql", {"query": query})

@@ -39,7 +39,7 @@ async def filled(admin: Any, world: Any, node: str) -> CopyName:
     return name
 
 
-async def test_a_volume_that_has_moved_returns_to_a_snapshot_on_its_former_node(admin: Any, world: Any) -> None:
+async def test_a_moved_volume_is_rolled_back_to_a_snapshot_on_its_former_node(admin: Any, world: Any) -> None:
     await filled(admin, world, "node-1")
     world.volumes.held["node-1", "shop/v"] = b"monday"
     assert (await admin.send("POST", "/volumes/v/snapshots?namespace=shop", {"name": "monday"}))[0] == 201
@@ -49,7 +49,7 @@ async def test_a_volume_that_has_moved_returns_to_a_snapshot_on_its_former_node(
     assert (status, done["node_id"], world.volumes.held["node-2", "shop/v"]) == (200, "node-2", b"monday")
 
 
-async def test_a_copy_is_listed_read_restored_and_deleted(admin: Any, world: Any) -> None:
+async def test_a_retained_copy_is_listed_read_restored_and_deleted(admin: Any, world: Any) -> None:
     await filled(admin, world, "node-2")
     key = await keep(world)
     (item,) = (await admin.get("/kept-copies"))["kept_copies"]
@@ -67,7 +67,7 @@ async def test_a_copy_is_listed_read_restored_and_deleted(admin: Any, world: Any
     assert (await admin.send("DELETE", f"/kept-copies/{previous['id']}"))[0] == 404
 
 
-async def test_a_copy_does_not_replace_data_in_use_but_becomes_a_new_volume(admin: Any, world: Any) -> None:
+async def test_a_retained_copy_does_not_replace_data_in_use_but_becomes_a_new_volume(admin: Any, world: Any) -> None:
     key = await keep(world)
     await world.deploy(replicas=1, namespace="shop", volumes=[{"name": "v", "mount_path": "/data"}])
     status, error = await admin.send("POST", f"/kept-copies/{key}/restore", {})
@@ -77,7 +77,7 @@ async def test_a_copy_does_not_replace_data_in_use_but_becomes_a_new_volume(admi
     assert (await admin.get("/volumes/old?namespace=shop"))["status"] == "present"
 
 
-async def test_a_user_of_one_namespace_sees_and_changes_only_its_copies(world: Any) -> None:
+async def test_a_user_of_one_namespace_sees_and_changes_only_its_retained_copies(world: Any) -> None:
     own, other = await keep(world), await keep(world, "other")
     nora = await scoped(world, ("*", "*", "namespace/shop"))
     assert [item["id"] for item in (await nora.get("/kept-copies"))["kept_copies"]] == [own]

@@ -163,7 +163,7 @@ async def test_unchanged_config_maps_stay(data: bytes, admin: Any) -> None:
     assert changes == ["create", "none"]
 
 
-async def test_zeros(admin: Any) -> None:
+async def test_group_zero_is_root_but_a_zero_port_or_size_means_unset(admin: Any) -> None:
     """The group 0 is that of root. The host port 0 and the size 0 stand for none."""
     pod = """
 apiVersion: apps/v1
@@ -195,7 +195,7 @@ async def test_a_changed_job_runs_again(admin: Any) -> None:
     assert len((await admin.get("/jobs/a/runs"))["runs"]) == 2
 
 
-async def test_a_suspended_job_runs_once_it_may(admin: Any) -> None:
+async def test_a_suspended_job_runs_when_resumed(admin: Any) -> None:
     text = (
         "{kind: Job, metadata: {name: a}, spec: {suspend: IS, template: {spec: {containers: [{name: a, image: x}]}}}}"
     )
@@ -207,7 +207,7 @@ async def test_a_suspended_job_runs_once_it_may(admin: Any) -> None:
     assert runs == [0, 1, 1]
 
 
-async def test_manifests_use_what_the_namespace_has(admin: Any) -> None:
+async def test_manifests_can_use_existing_objects_of_the_namespace(admin: Any) -> None:
     objects = documents()
     await applied(admin, [each for each in objects if each["kind"] in ("ConfigMap", "PersistentVolumeClaim")])
     await admin.send("POST", "/security/secrets/create", {"name": "login.password", "value": "pw"})
@@ -259,7 +259,7 @@ async def test_a_node_port_without_a_number_gets_a_free_one(admin: Any) -> None:
     assert any(text.startswith("web.ports: published on free ports of the nodes") for text in answer["warnings"])
 
 
-async def test_empty_values(admin: Any) -> None:
+async def test_empty_secret_and_config_values_are_accepted(admin: Any) -> None:
     status, answer = await applied(admin, documents(EMPTY))
     assert (status, answer["warnings"]) == (200, []), answer
     app = await admin.get("/apps/a")
@@ -268,7 +268,7 @@ async def test_empty_values(admin: Any) -> None:
     assert sorted(each.get("env") or each["target"] for each in app["secrets"]) == ["/s/y", "y"]
 
 
-async def test_manifests_delete_what_they_made(admin: Any) -> None:
+async def test_deleting_manifests_deletes_the_objects_that_they_created(admin: Any) -> None:
     await applied(admin, documents())
     body = {"objects": documents()}
     _, answer = await admin.send("POST", "/manifests/delete", body)
@@ -326,7 +326,7 @@ async def test_an_object_without_a_name_stops_a_deletion(admin: Any, nameless: A
         ),
     ],
 )
-async def test_what_would_not_work_is_refused(text: str, message: str, admin: Any) -> None:
+async def test_unsupported_manifests_are_refused(text: str, message: str, admin: Any) -> None:
     status, error = await applied(admin, documents(text))
     assert status == 400
     assert message in error["message"]
@@ -338,7 +338,7 @@ async def test_objects_of_several_namespaces_are_refused(admin: Any) -> None:
     assert (status, error["message"].partition(";")[0]) == (400, "objects: expected one namespace, got x, y")
 
 
-async def test_pods_without_a_controller(admin: Any, world: Any) -> None:
+async def test_pods_without_a_controller_become_apps_or_jobs(admin: Any, world: Any) -> None:
     pod = """
 apiVersion: v1
 kind: Pod
@@ -366,7 +366,7 @@ spec:
     assert world.fsm.state.jobs["once"].spec.backoff_limit == 0
 
 
-async def test_what_kubernetes_made_for_other_objects_is_left_out(admin: Any) -> None:
+async def test_objects_generated_by_kubernetes_controllers_are_skipped(admin: Any) -> None:
     """As `kubectl get all -o yaml` prints a Deployment with its ReplicaSet and its pods."""
     template = {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [{"name": "main", "image": "nginx"}]}}
 

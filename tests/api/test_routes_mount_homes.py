@@ -74,7 +74,7 @@ async def test_a_wrong_binding_changes_nothing(admin, world, body, status, messa
     assert (got, message in error["message"], dict(world.fsm.state.volumes)) == (status, True, {})
 
 
-async def test_spellings_of_a_source_are_one_source(admin, world):
+async def test_different_spellings_of_a_source_are_treated_as_equal(admin, world):
     for spelling in ("./data/", "data/", "./x/../data"):
         body = {"source": spelling, "volume": "files", "create": True}
         assert (await admin.send("POST", "/stacks/shop/sources", body))[0] == 200

@@ -28,14 +28,14 @@ async def test_namespaces_are_listed_with_the_numbers_of_their_rows(world: Any, 
     assert answer["total"] == 3
 
 
-async def test_a_namespace_ends_with_its_last_row(world: Any, admin: Client) -> None:
+async def test_a_namespace_disappears_with_its_last_object(world: Any, admin: Client) -> None:
     assert (await admin.send("POST", "/volumes/create", {"name": "shop/data"}))[0] == 201
     assert await names(admin) == ["default", "shop"]
     assert (await admin.send("POST", "/volumes/delete", {"name": "shop/data"}))[0] == 200
     assert await names(admin) == ["default"]
 
 
-async def test_pages_filters_and_order(world: Any, admin: Client) -> None:
+async def test_namespaces_are_paginated_filtered_and_sorted(world: Any, admin: Client) -> None:
     for namespace in ("a", "b"):
         await world.deploy("web", namespace=namespace)
     assert await names(admin, "?limit=1&offset=1") == ["b"]

@@ -41,7 +41,7 @@ async def test_a_policy_is_not_shown_as_enforced_on_a_node_that_cannot_isolate(a
     assert (await admin.get(f"{PATH}/web-to-db"))["not_enforced_on"] == ["node-1"]
 
 
-async def test_users_learn_that_a_guarded_app_waits_or_runs_unguarded(admin: Any, world: World) -> None:
+async def test_users_see_whether_an_app_waits_for_its_policy_or_runs_without_it(admin: Any, world: World) -> None:
     await admin.send("POST", PATH, WEB_TO_DB)
     _, answer = await admin.send("POST", "/deploy", {"name": "web", "image": "x", "resolve_image": False})
     (warning,) = answer["warnings"]

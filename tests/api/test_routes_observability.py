@@ -11,7 +11,7 @@ from tests.api.conftest import World
 ALL = ["node", "container", "health", "network", "scheduler"]
 
 
-async def test_metrics_get_a_port_and_lose_it(world: Any, admin: Any) -> None:
+async def test_the_metrics_port_is_set_and_unset(world: Any, admin: Any) -> None:
     assert (await admin.get("/observability"))["metrics"] == {"port": 0, "path": "/metrics", "collectors": ALL}
     configure, end = "/observability/metrics/configure", "/observability/metrics"
     assert (await admin.send("POST", configure, {}))[1]["port"] == 9090
@@ -52,7 +52,7 @@ async def test_invalid_settings_change_nothing(admin: Any, body: dict[str, Any],
     assert (await admin.get("/observability"))["metrics"]["port"] == 0
 
 
-async def test_traces_get_a_target_and_lose_it(admin: Any) -> None:
+async def test_the_trace_target_is_set_and_unset(admin: Any) -> None:
     off = {"endpoint": "", "service_name": "hivemind", "sample_rate": 1.0, "secret": ""}
     assert (await admin.get("/observability"))["tracing"] == off
     configure, test = "/observability/tracing/configure", "/observability/tracing/test"
@@ -68,7 +68,7 @@ async def test_traces_get_a_target_and_lose_it(admin: Any) -> None:
     assert (await admin.get("/observability"))["tracing"] == off
 
 
-async def test_logs_get_a_target_and_lose_it(world: Any, admin: Any) -> None:
+async def test_the_log_target_is_set_and_unset(world: Any, admin: Any) -> None:
     off = {"endpoint": "", "index": "hivemind-logs", "level": "info", "secret": "", "tenant_id": ""}
     assert (await admin.get("/observability"))["logging"] == off
     configure, test = "/observability/logging/configure", "/observability/logging/test"
@@ -115,7 +115,7 @@ async def test_only_admins_configure_exports(world: Any, make_client: Any) -> No
     assert (await operator.send("POST", "/observability/metrics/configure", {"port": 9100}))[0] == 403
 
 
-async def test_during_an_upgrade_logs_get_no_tenant_and_their_export_can_end(make_client: Any) -> None:
+async def test_during_an_upgrade_log_export_refuses_a_tenant_but_can_be_turned_off(make_client: Any) -> None:
     world, configure = World(), "/observability/logging/configure"
     await world.found(feature_level=3)
     admin = make_client(world, await world.login())

@@ -60,7 +60,7 @@ async def test_nodes_and_replicas_are_listed(world: Any, admin: Any) -> None:
     }
 
 
-async def test_the_metrics_of_a_replica(world: Any, admin: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_metrics_of_a_replica_are_proxied(world: Any, admin: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tests.api.conftest.FakeCommand", Server)
     labels = {**SCRAPED, "prometheus.io/port": "9100", "prometheus.io/path": "/numbers"}
     (task_id,) = await world.deploy("web", replicas=1, labels=labels)
@@ -89,7 +89,7 @@ async def test_the_metrics_of_a_replica(world: Any, admin: Any, monkeypatch: pyt
         ({**SCRAPED, "prometheus.io/port": "80", "prometheus.io/path": "a b"}, 400, "label prometheus.io/path"),
     ],
 )
-async def test_replicas_without_metrics(
+async def test_a_replica_without_metrics_returns_an_error_with_the_reason(
     world: Any, admin: Any, labels: dict[str, str], status: int, expected: str
 ) -> None:
     (task_id,) = await world.deploy("web", replicas=1, labels=labels)

@@ -20,7 +20,7 @@ async def world():
     return world
 
 
-def answer(world, service, value):
+def stub_node_response(world, service, value):
     async def handle(node_id, request):
         return value
 
@@ -29,17 +29,17 @@ def answer(world, service, value):
 
 async def test_no_reboot_begins_during_an_upgrade(admin, world):
     about = {"id": "1", "source": "node-1", "version": "1", "digest": "d", "started_at": "now", "nodes": []}
-    answer(world, READ_UPGRADE, LastUpgrade(Upgrade(status=UpgradeStatus.RUNNING, **about)))
+    stub_node_response(world, READ_UPGRADE, LastUpgrade(Upgrade(status=UpgradeStatus.RUNNING, **about)))
     status, error = await admin.send("POST", PATH, {"all": True, "accept_gap": True})
     assert (status, "an upgrade of the cluster is in progress" in error["message"]) == (409, True)
     assert await admin.get(PATH) == {"reboot": None}
 
 
-async def test_only_who_may_read_all_containers_learns_the_names_of_apps(admin, world):
+async def test_only_users_who_may_read_all_containers_see_app_names(admin, world):
     role = {"name": "janitor", "permissions": [{"verb": "*", "resource": "nodes"}]}
     assert (await admin.send("POST", "/roles", role))[0] == 201
     key, _ = await make_key(world, admin, "reboots", role="janitor")
-    answer(world, CHECK_REBOOT, RebootBlockers([], ["node-1: app hidden would stop"]))
+    stub_node_response(world, CHECK_REBOOT, RebootBlockers([], ["node-1: app hidden would stop"]))
     for client, sees in ((admin, True), (key, False)):
         status, error = await client.send("POST", PATH, {"all": True})
         assert (status, "hidden" in error["message"]) == (409, sees)
@@ -52,26 +52,26 @@ async def test_only_who_may_read_all_containers_learns_the_names_of_apps(admin, 
     assert (await admin.send("POST", PATH, {"all": True, "accept_gap": True}))[0] == 409
 
 
-async def test_an_operator_reboots_nothing(admin, world):
+async def test_an_operator_cannot_reboot_nodes(admin, world):
     key, _ = await make_key(world, admin, "operator", role="operator")
     assert (await key.send("POST", PATH, {"all": True}))[0] == 403
     assert (await key.send("POST", f"{PATH}/cancel"))[0] == 403
 
 
-async def test_an_order_whose_answer_was_lost_is_not_reported_as_refused(admin, world):
+async def test_a_reboot_request_whose_response_was_lost_is_not_reported_as_refused(admin, world):
     order = ("POST", PATH, {"all": True})
     assert (await admin.request(*order, **{"Idempotency-Key": "first"}))[0] == 200
     run = await admin.get(PATH)
-    answer(world, CHECK_REBOOT, RebootBlockers(["the reboot of node node-2 is in progress"], []))
+    stub_node_response(world, CHECK_REBOOT, RebootBlockers(["the reboot of node node-2 is in progress"], []))
     status, again, _ = await admin.request(*order, **{"Idempotency-Key": "first"})
     assert (status, again["data"]["problems"], await admin.get(PATH)) == (200, [], run)
     assert (await admin.request(*order, **{"Idempotency-Key": "second"}))[0] == 409
 
 
 @pytest.mark.parametrize("dry_run", [False, True])
-async def test_a_cluster_with_older_nodes_is_told_to_upgrade_and_not_to_accept_a_gap(dry_run):
+async def test_a_cluster_with_older_nodes_is_told_to_upgrade_and_not_to_accept_downtime(dry_run):
     world = World()
     await world.found(feature_level=3)
-    answer(world, CHECK_REBOOT, RebootBlockers([], ["node-1: the cluster would lose its quorum"]))
+    stub_node_response(world, CHECK_REBOOT, RebootBlockers([], ["node-1: the cluster would lose its quorum"]))
     status, error = await Client(world, await world.login()).send("POST", PATH, {"all": True, "dry_run": dry_run})
     assert (status, "level" in error.get("message", "")) == (409, True)

@@ -47,7 +47,7 @@ def make_ticket(world, url="https://www.wiki.test/admin?a=1", *, left_s=60, path
     return {"ticket": sign(derive_login_signing_key(world.deps.token_key()), kind, "", fields)}
 
 
-async def test_a_member_gets_a_code_without_the_token(world, vera):
+async def test_a_member_gets_a_login_code_without_the_token(world, vera):
     status, answer = await vera.send("POST", PATH, make_ticket(world))
     assert status == 200, answer
     assert answer["url"].startswith(f"https://www.wiki.test/admin?a=1&hivemind_code={int(NOW_S) + 60}.{'A' * 64}.")
@@ -55,14 +55,14 @@ async def test_a_member_gets_a_code_without_the_token(world, vera):
     assert not any(part in answer["url"] for part in vera.headers["Authorization"].split("."))
 
 
-async def test_other_users_and_api_keys_get_none(world, admin, vera):
+async def test_other_users_and_api_keys_get_no_login_code(world, admin, vera):
     status, error = await admin.send("POST", PATH, make_ticket(world))
     assert (status, error["message"]) == (403, "admin is in no group that has access to www.wiki.test/admin")
     key, _ = await make_key(world, vera, "key")
     assert (await key.send("POST", PATH, make_ticket(world)))[0] == 403
 
 
-async def test_a_user_who_lacks_a_required_second_factor_gets_no_code_and_loses_the_session(world, vera):
+async def test_a_user_without_required_2fa_gets_no_code_and_loses_the_session(world, vera):
     def find_members(state):
         route = HttpRoute(domain="wiki.test", login=RouteLogin(groups=("staff",)))
         return collect_logins(state, [route], key=b"", domain="hive.test").members["staff"]
@@ -73,7 +73,7 @@ async def test_a_user_who_lacks_a_required_second_factor_gets_no_code_and_loses_
     assert (await vera.send("POST", PATH, make_ticket(world)))[0] == 403
 
 
-async def test_only_a_present_ticket_of_a_route_with_a_login_leads_anywhere(world, vera):
+async def test_only_a_valid_ticket_for_a_login_protected_route_is_accepted(world, vera):
     good = make_ticket(world)["ticket"]
     other = make_ticket(world, "https://example.org/")["ticket"]
     for body in (
@@ -118,7 +118,7 @@ def test_older_nodes_never_get_a_route_whose_login_they_would_drop():
     assert (find_level(make_app(login=None)), find_level(make_app())) == (3, 4)
 
 
-async def test_the_audit_log_says_who_entered_an_app_and_who_was_refused(world, admin, vera):
+async def test_the_audit_log_records_who_logged_in_to_an_app_and_who_was_refused(world, admin, vera):
     for client in (vera, admin):
         await client.send("POST", PATH, make_ticket(world))
     await world.app.journal.flush()

@@ -17,7 +17,7 @@ VALUE = "correct horse battery staple"
 PATH = "/security/secrets"
 
 
-async def test_the_operations_of_the_reference(admin: Any) -> None:
+async def test_the_secret_operations_of_the_api_reference_work(admin: Any) -> None:
     body = {
         "name": "db-password",
         "description": "Database password",
@@ -41,7 +41,7 @@ async def test_the_operations_of_the_reference(admin: Any) -> None:
     assert (status, "PUT /security/secrets/db-password" in error["message"]) == (409, True)
 
 
-async def test_values_are_versions_that_can_be_opened_and_are_stored_sealed(world: Any, admin: Any) -> None:
+async def test_secret_values_are_versioned_readable_and_stored_encrypted(world: Any, admin: Any) -> None:
     body = {"name": "shop/db-password", "value": VALUE}
     assert (await admin.send("POST", f"{PATH}/create", body))[0] == 201
     path = f"{PATH}/db-password"
@@ -57,7 +57,7 @@ async def test_values_are_versions_that_can_be_opened_and_are_stored_sealed(worl
     assert VALUE not in shown
 
 
-async def test_a_secret_in_use_is_not_deleted_and_knows_when_it_was_used(world: Any, admin: Any) -> None:
+async def test_a_secret_in_use_cannot_be_deleted_and_records_its_last_use(world: Any, admin: Any) -> None:
     await admin.send("POST", f"{PATH}/create", {"name": "token", "value": VALUE, "namespace": "shop"})
     await world.deploy("web", namespace="shop", replicas=1, secrets=[{"name": "token"}])
     detail = await admin.get(f"{PATH}/token")
@@ -93,7 +93,7 @@ async def test_ten_versions_are_kept_and_those_that_a_revision_uses(world: Any, 
         ({"host": "ghcr.io"}, "host: only secrets of type registry have it"),
     ],
 )
-async def test_bad_values_are_refused_without_being_repeated(
+async def test_invalid_values_are_refused_without_being_echoed(
     world: Any, admin: Any, change: dict[str, str], message: str
 ) -> None:
     status, error = await admin.send("POST", f"{PATH}/create", {"name": "x", "value": VALUE, **change})
@@ -115,7 +115,7 @@ async def test_using_a_secret_needs_the_permission_to_read_it(world: Any, admin:
     assert (await client.send("PUT", "/apps/web", {**app, "image": "y"}))[0] == 403
 
 
-async def test_whoever_puts_secrets_into_containers_needs_to_read_them(
+async def test_mounting_secrets_in_containers_needs_permission_to_read_them(
     admin: Any, make_client: Any, world: Any
 ) -> None:
     await admin.send("POST", f"{PATH}/create", {"name": "token", "value": VALUE})
@@ -140,7 +140,7 @@ async def test_whoever_puts_secrets_into_containers_needs_to_read_them(
     assert (status, error["message"]) == (400, "secrets: secret 'nothing' does not exist in namespace 'default'")
 
 
-async def test_values_that_arrive_together_become_versions_of_their_own(world: Any, admin: Any) -> None:
+async def test_concurrent_updates_become_separate_versions(world: Any, admin: Any) -> None:
     """Each is sealed for a number, and the second one is sealed again."""
     await admin.send("POST", f"{PATH}/create", {"name": "token", "value": "first"})
     answers: list[Any] = []

@@ -20,7 +20,7 @@ REFERENCE = {
 
 
 @pytest.mark.parametrize("level", [3, LEVEL])
-async def test_a_policy_with_the_fields_of_the_api_reference(admin: Any) -> None:
+async def test_a_policy_has_the_fields_of_the_api_reference(admin: Any) -> None:
     assert (await admin.send("POST", PATH, REFERENCE))[0] == 201
     assert (await admin.send("POST", PATH, REFERENCE))[0] == 409
     default, shown = (await admin.get(PATH))["policies"]
@@ -36,7 +36,7 @@ async def test_a_policy_with_the_fields_of_the_api_reference(admin: Any) -> None
     assert (await admin.send("DELETE", f"{PATH}/images"))[0] == 404
 
 
-async def test_the_built_in_policy_is_replaced_and_comes_back(admin: Any) -> None:
+async def test_the_built_in_policy_is_replaced_and_restored(admin: Any) -> None:
     shown = await admin.get(f"{PATH}/default")
     assert (await admin.send("PUT", f"{PATH}/default", {**shown, "enforce": True}))[0] == 200
     assert (await admin.get(f"{PATH}/default"))["enforce"] is True

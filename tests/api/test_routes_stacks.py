@@ -43,15 +43,15 @@ async def put(client: Any, compose: Any, stack: str = "shop", **options: Any) ->
     return status, data
 
 
-def of(answer: Any) -> dict[str, str]:
+def map_object_changes(answer: Any) -> dict[str, str]:
     return {f"{each['kind']} {each['name']}": each["change"] for each in answer["objects"]}
 
 
-async def test_the_life_of_a_stack(admin: Any, world: Any) -> None:
+async def test_a_stack_is_deployed_updated_and_removed(admin: Any, world: Any) -> None:
     index = world.fsm.index
     status, answer = await put(admin, PROJECT)
     assert status == 200, answer
-    assert of(answer) == {
+    assert map_object_changes(answer) == {
         "volume data": "create",
         "secret password": "create",
         "config-file settings": "create",
@@ -63,14 +63,17 @@ async def test_the_life_of_a_stack(admin: Any, world: Any) -> None:
     assert (web["args"], web["depends_on"]) == (["-v"], [{"app": "db", "condition": "healthy"}])
 
     _, again = await put(admin, PROJECT)
-    assert set(of(again).values()) == {"none"}
+    assert set(map_object_changes(again).values()) == {"none"}
 
     changed = with_service("web", image="nginx:2")
     del changed["services"]["db"]
     _, plan = await put(admin, changed, dry_run=True)
     _, update = await put(admin, changed)
-    assert (of(plan)["app db"], of(plan)["app web"]) == (of(update)["app db"], of(update)["app web"])
-    assert (of(update)["app db"], of(update)["app web"]) == ("delete", "update")
+    assert (map_object_changes(plan)["app db"], map_object_changes(plan)["app web"]) == (
+        map_object_changes(update)["app db"],
+        map_object_changes(update)["app web"],
+    )
+    assert (map_object_changes(update)["app db"], map_object_changes(update)["app web"]) == ("delete", "update")
     (deployment_id,) = [each["deployment_id"] for each in update["objects"] if each["name"] == "web"]
     assert deployment_id
     _, again = await put(admin, changed)
@@ -80,7 +83,7 @@ async def test_the_life_of_a_stack(admin: Any, world: Any) -> None:
     status, error = await put(admin, with_service("web", image="nginx:3"))
     assert (status, "goes on; wait for it" in error["message"]) == (409, True), error
     _, back = await put(admin, PROJECT)
-    assert (of(back)["app web"], of(back)["app db"]) == ("update", "create")
+    assert (map_object_changes(back)["app web"], map_object_changes(back)["app db"]) == ("update", "create")
     assert (await admin.get(f"/deployments/{deployment_id}"))["status"] == "rolling_back"
     await admin.send("DELETE", "/apps/db?namespace=shop")
 
@@ -100,11 +103,11 @@ async def test_two_stacks_have_services_of_the_same_name(admin: Any) -> None:
     assert [stack["name"] for stack in (await admin.get("/stacks"))["stacks"]] == ["blog", "shop"]
 
 
-async def test_a_deploy_starts_what_was_stopped(admin: Any, world: Any) -> None:
+async def test_a_deploy_starts_stopped_services(admin: Any, world: Any) -> None:
     await put(admin, PROJECT)
     await admin.send("POST", "/scale?namespace=shop", {"name": "web", "replicas": 0})
     status, answer = await put(admin, PROJECT)
-    assert (status, of(answer)["app web"]) == (200, "start")
+    assert (status, map_object_changes(answer)["app web"]) == (200, "start")
     assert world.fsm.state.apps["shop/web"].spec.replicas == 1
 
 
@@ -113,7 +116,7 @@ async def test_the_number_of_replicas_stays_unless_the_file_sets_it(admin: Any, 
     for name in ("web", "db"):
         await admin.send("POST", "/scale?namespace=shop", {"name": name, "replicas": 2})
     _, answer = await put(admin, PROJECT)
-    assert (of(answer)["app web"], of(answer)["app db"]) == ("none", "update")
+    assert (map_object_changes(answer)["app web"], map_object_changes(answer)["app db"]) == ("none", "update")
 
 
 @pytest.mark.parametrize(
@@ -150,14 +153,14 @@ async def test_the_number_of_replicas_stays_unless_the_file_sets_it(admin: Any, 
         ({"image": "x", "ports": [{"target": 80, "published": "8080"}]}, "app new: host_port 8080"),
     ],
 )
-async def test_what_would_not_work_is_refused_and_changes_nothing(service: Any, message: str, admin: Any) -> None:
+async def test_an_invalid_stack_is_refused_and_changes_nothing(service: Any, message: str, admin: Any) -> None:
     status, error = await put(admin, with_service("new", **service))
     assert status in (400, 409)
     assert message in error["message"]
     assert (await admin.get("/apps"))["apps"] == []
 
 
-async def test_what_an_engine_ignores_is_named(admin: Any, world: Any) -> None:
+async def test_settings_that_the_engine_ignores_are_reported(admin: Any, world: Any) -> None:
     facts = replace(world.fsm.state.nodes["node-1"].facts, engine="process")
     await world.propose(ReportFacts(node_id="node-1", boot_id="b1", facts=facts))
     _, answer = await put(admin, with_service("web", image="nginx:1", cpuset="0"))
@@ -186,7 +189,7 @@ async def test_an_image_that_no_node_can_run_is_explained_at_once(
     assert any(reason in text for text in response.get("warnings", ())) == fails
 
 
-async def test_what_is_ignored_is_named(admin: Any) -> None:
+async def test_ignored_compose_keys_are_reported(admin: Any) -> None:
     networks = {"front": {"ipv4_address": "172.20.0.2"}}
     project = with_service("new", image="x", cpu_count=2, networks=networks, container_name="-")
     _, answer = await put(admin, {**project, "networks": {"front": {"external": True}, "back": {"internal": True}}})
@@ -225,7 +228,7 @@ async def test_networks_belong_to_the_stack_unless_they_have_names_of_their_own(
     }
 
 
-async def test_services_have_the_names_that_they_have_on_networks_of_docker(admin: Any) -> None:
+async def test_services_have_the_same_network_aliases_as_in_docker(admin: Any) -> None:
     db = {
         "image": "x",
         "container_name": "Shop_DB",
@@ -235,12 +238,12 @@ async def test_services_have_the_names_that_they_have_on_networks_of_docker(admi
     project = {"services": {"db": db, "web": {"image": "x", "links": ["db:mysql", "db"]}}}
     for change in ("create", "none"):
         _, answer = await put(admin, project)
-        assert of(answer) == {"app db": change, "app web": change}
+        assert map_object_changes(answer) == {"app db": change, "app web": change}
     assert (await admin.get("/apps/db?namespace=shop"))["aliases"] == ["shop_db", "data", "mysql"]
 
 
 @pytest.mark.slow
-async def test_long_chains_and_ranges_of_ports(admin: Any) -> None:
+async def test_long_dependency_chains_and_large_port_ranges_are_accepted(admin: Any) -> None:
     """As those of media servers. Checks of each port against all others took 20 s."""
     chain = {f"s{i}": {"image": "x", "depends_on": {f"s{i + 1}": {}}} for i in range(1100)}
     ports = [{"target": port, "published": str(port), "protocol": "udp"} for port in range(10000, 20000)]
@@ -250,7 +253,7 @@ async def test_long_chains_and_ranges_of_ports(admin: Any) -> None:
     assert [each["name"] for each in answer["objects"]][:2] == ["s1100", "s1099"]
 
 
-async def test_services_with_one_network_are_one_app(admin: Any) -> None:
+async def test_services_that_share_a_network_namespace_become_one_app(admin: Any) -> None:
     healthy = {"condition": "service_healthy"}
     project = {
         "services": {
@@ -272,7 +275,7 @@ async def test_services_with_one_network_are_one_app(admin: Any) -> None:
     for change in ("create", "none"):
         status, answer = await put(admin, project)
         assert status == 200, answer
-        assert of(answer) == {f"app {name}": change for name in ("dns", "index", "web")}
+        assert map_object_changes(answer) == {f"app {name}": change for name in ("dns", "index", "web")}
     app = await admin.get("/apps/index?namespace=shop")
     assert (app["image"], app.get("cap_add", []), app["restart"]["policy"]) == ("i", [], "always")
     assert [(side["name"], side["image"], side.get("cap_add", [])) for side in app["sidecars"]] == [
@@ -306,7 +309,7 @@ async def test_external_objects_have_names_of_their_own(admin: Any) -> None:
     assert [volume["name"] for volume in (await admin.get("/volumes?namespace=shop"))["volumes"]] == ["old-data"]
 
 
-async def test_volumes_of_the_stack_go_with_it_if_wanted(admin: Any) -> None:
+async def test_stack_volumes_are_deleted_with_the_stack_on_request(admin: Any) -> None:
     await put(admin, PROJECT)
     assert (await admin.send("DELETE", "/stacks/shop?volumes=true"))[0] == 200
     assert (await admin.get("/volumes?namespace=shop"))["volumes"] == []
@@ -325,7 +328,9 @@ async def test_an_app_of_another_origin_is_never_taken_over(admin: Any) -> None:
     assert advice == "use another name or namespace, or delete that app first"
 
 
-async def test_permissions_are_those_of_the_single_operations(admin: Any, world: Any, make_client: Any) -> None:
+async def test_a_stack_deploy_needs_the_permissions_of_its_individual_operations(
+    admin: Any, world: Any, make_client: Any
+) -> None:
     vera, olga = [make_client(world, await world.login(name)) for name in ("vera", "olga")]
     project = {"services": {"web": {"image": "x"}}}
     for dry_run in (False, True):
@@ -404,7 +409,7 @@ async def test_a_new_location_of_a_volume_is_refused_until_it_is_renamed(
     assert new["device"].lstrip(":") == world.fsm.state.volumes["shop/moved"].path
 
 
-async def test_options_of_a_tmpfs_are_kept_or_named(admin: Any) -> None:
+async def test_options_of_a_tmpfs_are_kept_or_reported(admin: Any) -> None:
     tmpfs = ["/run:exec,mode=755,uid=1000,gid=2000,size=1m", "/tmp:rw,noexec,mode=1777,nr_inodes=9"]
     small = {"type": "tmpfs", "target": "/small", "tmpfs": {"mode": 0o700}}
     status, answer = await put(admin, {"services": {"web": {"image": "x", "tmpfs": tmpfs, "volumes": [small]}}})
@@ -426,7 +431,7 @@ async def test_options_of_a_tmpfs_are_kept_or_named(admin: Any) -> None:
 
 
 @pytest.mark.parametrize("label", ["z", "Z"])
-async def test_an_selinux_label_of_a_path_is_announced_as_ignored(admin: Any, label: str) -> None:
+async def test_an_selinux_label_of_a_path_is_reported_as_ignored(admin: Any, label: str) -> None:
     mount = {"type": "bind", "source": "/srv/data", "target": "/data", "bind": {"selinux": label}}
     status, answer = await put(admin, {"services": {"db": {"image": "x", "volumes": [mount]}}})
     assert status == 200

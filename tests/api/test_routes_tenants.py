@@ -53,7 +53,7 @@ async def test_an_owner_manages_the_namespaces_and_the_members(
     assert (await admin.send("DELETE", "/users/sue"))[0] == 409
 
 
-async def test_an_owner_gets_no_more_than_the_tenant(admin: Any, owner: Any) -> None:
+async def test_an_owner_gets_no_permissions_beyond_the_tenant(admin: Any, owner: Any) -> None:
     for method, path, body in (
         ("PUT", "/tenants/finance/quotas", {"cpu_limit": 100}),
         ("PUT", "/tenants/finance", {"isolation_level": "soft"}),
@@ -89,7 +89,7 @@ async def test_the_usage_is_what_the_quota_compares(admin: Any, owner: Any) -> N
     assert (status, error["message"].partition(":")[0]) == (400, "memory_limit")
 
 
-async def test_a_tenant_ends_with_its_content_on_request(world: Any, admin: Any, owner: Any) -> None:
+async def test_a_tenant_is_deleted_with_its_content_on_request(world: Any, admin: Any, owner: Any) -> None:
     body = {"name": "db", "image": "x", "namespace": "finance", "volumes": [{"name": "data", "mount_path": "/data"}]}
     assert (await owner.send("POST", "/deploy", body))[0] == 201
     value = {"name": "password", "value": "secret", "namespace": "finance"}
@@ -118,7 +118,7 @@ async def test_a_refused_deletion_ends_a_cascade_at_once_and_changes_nothing(
     assert (list(world.fsm.state.apps), list(world.fsm.state.tenants)) == (["finance/db"], ["finance"])
 
 
-async def test_the_largest_quota_limits_nothing(admin: Any, owner: Any) -> None:
+async def test_the_maximum_quota_is_unlimited(admin: Any, owner: Any) -> None:
     assert (await admin.send("PUT", "/tenants/finance/quotas", {"cpu_limit": 1e308}))[0] == 200
     body = {"name": "db", "image": "x", "namespace": "finance", "resources": {"cpu": 1}}
     assert (await owner.send("POST", "/deploy", body))[0] == 201

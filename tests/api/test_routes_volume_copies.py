@@ -117,7 +117,7 @@ async def test_the_size_changes_only_in_the_pool(admin: Any, world: Any) -> None
         assert (await admin.get("/volumes/data"))["size"] == stored
 
 
-async def test_changes_at_the_same_time_do_not_undo_each_other(admin: Any, world: Any, monkeypatch: Any) -> None:
+async def test_concurrent_changes_do_not_undo_each_other(admin: Any, world: Any, monkeypatch: Any) -> None:
     await world.fill("data", copies=2)
     propose = world.proposer.propose
 
@@ -143,7 +143,9 @@ async def test_a_policy_is_part_of_an_atomic_batch(admin: Any, world: Any) -> No
 # -- warnings
 
 
-async def test_a_volume_with_data_restarts_its_apps_and_takes_its_companions_along(admin: Any, world: Any) -> None:
+async def test_replicating_a_volume_with_data_restarts_its_apps_and_includes_co_mounted_volumes(
+    admin: Any, world: Any
+) -> None:
     await world.fill("data")
     await world.fill("wal")
     assert await patch(admin, "data", max_loss=5) == ""
@@ -163,14 +165,16 @@ async def test_a_volume_with_data_restarts_its_apps_and_takes_its_companions_alo
         ({"mode": "global"}, "copies: db is a global app"),
     ],
 )
-async def test_apps_that_rule_out_copies_or_failovers(admin: Any, world: Any, spec: Any, warning: str) -> None:
+async def test_an_app_that_prevents_replication_or_failover_causes_a_warning(
+    admin: Any, world: Any, spec: Any, warning: str
+) -> None:
     await world.fill("data", pooled=True)
     await world.deploy("db", replicas=1, running=False, volumes=mount("data"), **spec)
     assert (await patch(admin, "data", copies=2)).startswith(warning)
     assert "failover:" not in await patch(admin, "data", failover="manual")
 
 
-async def test_too_few_nodes_are_counted_only_for_those_who_may_read_nodes() -> None:
+async def test_a_node_shortage_is_reported_only_to_users_who_may_read_nodes() -> None:
     world = await CopyWorld().start(nodes=2)
     admin, nora = Client(world, await world.login()), await scoped(world, ("*", "*", "namespace/shop"))
     status, answer = await admin.send("POST", "/volumes/create", {"name": "shop/data", "copies": 3})
@@ -187,14 +191,14 @@ async def test_too_few_nodes_are_counted_only_for_those_who_may_read_nodes() -> 
 # -- views
 
 
-async def test_volumes_without_copies_ask_no_node(admin: Any, world: Any) -> None:
+async def test_unreplicated_volumes_need_no_call_to_a_node(admin: Any, world: Any) -> None:
     await world.copy("data")
     await world.fill("plain")
     volume = await admin.get("/volumes/plain")
     assert (volume["replication"], volume["in_pool"], world.volumes.asked_for_rounds) == (None, False, [])
 
 
-async def test_a_list_asks_each_node_once_and_graphql_says_the_same(admin: Any, world: Any) -> None:
+async def test_a_list_calls_each_node_once_and_graphql_matches_it(admin: Any, world: Any) -> None:
     await world.copy("data", "wal", mirrors=("node-2", "node-3"))
     await world.copy("files")
     data, files, _ = (await admin.get("/volumes"))["volumes"]
@@ -237,7 +241,7 @@ async def test_a_lag_that_was_not_observed_is_null(admin: Any, world: Any) -> No
 
 
 @pytest.mark.slow
-async def test_a_silent_node_delays_a_list_briefly_and_a_lost_one_is_not_asked(admin: Any, world: Any) -> None:
+async def test_an_unresponsive_node_delays_a_list_briefly_and_a_lost_one_is_not_called(admin: Any, world: Any) -> None:
     await world.copy("data", mirrors=("node-2", "node-3"))
     world.volumes.rounds["node-2"] = None
     with trio.fail_after(2 * LIST_TIMEOUT_S):
@@ -262,7 +266,7 @@ async def test_a_move_and_its_failure_are_shown(admin: Any, world: Any) -> None:
 # -- promotions
 
 
-async def test_a_promotion_says_what_is_lost_before_it_is_ordered(admin: Any, world: Any) -> None:
+async def test_a_promotion_reports_the_data_loss_before_it_is_confirmed(admin: Any, world: Any) -> None:
     await world.copy("data", "wal", mirrors=("node-2", "node-3"), unfenced="db has the host's network")
     for body in (None, {"dry_run": True}):
         status, error = await admin.send("POST", "/volumes/data/promote", body)
@@ -292,7 +296,7 @@ async def test_a_promotion_says_what_is_lost_before_it_is_ordered(admin: Any, wo
     assert (shown["writer"], shown["last_failover"]["data_at"]) == ("node-2", "2025-06-15T15:06:39Z")
 
 
-async def test_no_order_is_recorded_for_copies_that_are_away(admin: Any, world: Any) -> None:
+async def test_no_promotion_is_recorded_for_unreachable_replicas(admin: Any, world: Any) -> None:
     await world.copy("data")
     await world.lose("node-1")
     await world.lose("node-2")
@@ -319,7 +323,7 @@ async def test_a_member_changes_and_promotes_only_in_the_namespace_and_sees_no_z
     assert {copy["zone"] for copy in (*volume["replication"]["copies"], *plan["copies"])} == {None}
 
 
-async def test_a_group_across_namespaces_needs_rights_in_all(world: Any) -> None:
+async def test_a_group_across_namespaces_needs_permissions_in_all(world: Any) -> None:
     """Apps of the first version could mount any volume."""
     await world.copy("other/secret", "shop/data")
     await world.lose("node-1")
@@ -350,7 +354,7 @@ async def refuse_for_quota(admin: Any, method: str, path: str, body: Any) -> Non
     assert (status, "quota of tenant 'shop': storage" in error["message"]) == (409, True), error
 
 
-async def test_each_copy_counts(admin: Any, world: Any, tenant: Any) -> None:
+async def test_each_volume_replica_counts_against_the_quota(admin: Any, world: Any, tenant: Any) -> None:
     await refuse_for_quota(admin, "POST", "/volumes/create", {"name": "shop/data", "size": "2G", "copies": 3})
     await admin.send("POST", "/volumes/create", {"name": "shop/data", "size": "2G", "copies": 2})
     await admin.send("POST", "/volumes/create", {"name": "elsewhere", "size": "2G", "copies": 2})
@@ -363,7 +367,9 @@ async def test_each_copy_counts(admin: Any, world: Any, tenant: Any) -> None:
 
 
 @pytest.mark.parametrize("strategy", [None, {"type": "blue-green"}])
-async def test_volumes_that_are_mounted_with_a_copied_one_count(admin: Any, tenant: Any, strategy: Any) -> None:
+async def test_volumes_mounted_with_a_replicated_one_count_against_the_quota(
+    admin: Any, tenant: Any, strategy: Any
+) -> None:
     await admin.send("POST", "/volumes/create", {"name": "shop/data", "copies": 2})
     await admin.send("POST", "/volumes/create", {"name": "shop/large", "size": "2G"})
     app = {
@@ -385,7 +391,7 @@ async def test_volumes_that_are_mounted_with_a_copied_one_count(admin: Any, tena
     assert await tenant() == 5
 
 
-async def test_the_default_of_the_cluster_counts(admin: Any, world: Any, tenant: Any) -> None:
+async def test_the_default_replica_count_counts_against_the_quota(admin: Any, world: Any, tenant: Any) -> None:
     await world.fill("shop/old")
     await world.do(commands.SetSetting("volumes.copies", 2))
     app = {"name": "db", "namespace": "shop", "image": "x"}
@@ -399,7 +405,7 @@ async def test_the_default_of_the_cluster_counts(admin: Any, world: Any, tenant:
 # -- advice
 
 
-async def test_a_waiting_app_names_the_recovery_only_when_a_person_is_needed(admin: Any, world: Any) -> None:
+async def test_a_waiting_app_suggests_recovery_only_when_manual_action_is_needed(admin: Any, world: Any) -> None:
     await world.copy("data", "wal")
     (task_id,) = await world.deploy("db", replicas=1, volumes=mount("data", "wal"))
 
@@ -420,7 +426,7 @@ async def test_a_waiting_app_names_the_recovery_only_when_a_person_is_needed(adm
 
 
 @pytest.mark.parametrize("cause", ["reschedule_after", "many nodes"])
-async def test_no_takeover_is_announced_that_the_leader_will_hold_back(admin: Any, world: Any, cause: str) -> None:
+async def test_no_failover_is_announced_if_the_leader_will_postpone_it(admin: Any, world: Any, cause: str) -> None:
     await world.copy("data")
     await world.deploy("db", replicas=1, volumes=mount("data"), reschedule_after=None if " " in cause else "1h")
     state = world.fsm.state
@@ -437,7 +443,7 @@ async def test_no_takeover_is_announced_that_the_leader_will_hold_back(admin: An
     assert cause in shown["replication"]["pending_failover"]["problem"]
 
 
-async def test_an_app_that_waits_for_its_node_rules_out_a_failover(admin: Any, world: Any) -> None:
+async def test_an_app_that_waits_for_its_node_prevents_a_failover(admin: Any, world: Any) -> None:
     await world.copy("data", "wal")
     await admin.send("POST", "/volumes/create", {"name": "far", "type": "nfs", "server": "10.9.9.9", "path": "/far"})
     await world.deploy("db", replicas=1, volumes=[*mount("wal"), *mount("far")])
@@ -448,7 +454,7 @@ async def test_an_app_that_waits_for_its_node_rules_out_a_failover(admin: Any, w
     assert "`hivemind stack recover default`" in (await admin.get("/volumes/data"))["message"]
 
 
-async def test_a_drained_node_names_one_move_for_volumes_in_the_pool(world: Any) -> None:
+async def test_a_drained_node_suggests_one_move_for_volumes_in_the_pool(world: Any) -> None:
     await world.fill("data", pooled=True)
     await world.fill("wal", pooled=True)
     (task_id,) = await world.deploy("db", replicas=1, volumes=mount("data", "wal"))
@@ -458,7 +464,7 @@ async def test_a_drained_node_names_one_move_for_volumes_in_the_pool(world: Any)
     assert commands_named == ["hivemind node activate node-1", "hivemind volume move data NODE -n default"]
 
 
-async def test_missing_data_names_the_recovery_first(admin: Any, world: Any) -> None:
+async def test_missing_data_suggests_recovery_first(admin: Any, world: Any) -> None:
     await world.copy("data")
     await world.do(commands.ReportCopies("node-1", absent=(world.choose_copy_name("data"),)))
     volume, (alert,) = await admin.get("/volumes/data"), (await admin.get("/alerts"))["alerts"]

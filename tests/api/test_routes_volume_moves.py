@@ -48,7 +48,7 @@ async def finish(world):
     await world.do(commands.FinishHandover(group.id, group.epoch, group.handover.since_s, names))
 
 
-async def test_a_volume_in_use_moves_with_its_companions_and_the_answer_comes_at_the_end(admin, world):
+async def test_a_volume_in_use_moves_with_co_mounted_volumes_and_responds_when_done(admin, world):
     for name in ("data", "logs"):
         await world.fill(name, pooled=True)
     await deploy(admin, world, "data", "logs")
@@ -97,7 +97,7 @@ async def test_the_refusal_names_the_volumes_that_must_go_into_the_pool(admin, w
     assert tuple(name for name in ("data", "logs") if f"`hivemind volume update {name} " in str(answer)) == named
 
 
-async def test_an_unused_volume_reaches_a_node_without_a_pool_unless_it_has_copies(admin, world):
+async def test_an_unused_volume_moves_to_a_node_without_a_pool_unless_it_is_replicated(admin, world):
     await world.do(commands.ReportPool(StoragePoolReport(node_id="node-3", problem="no btrfs")))
     await world.fill("plain", pooled=True)
     world.volumes.held["node-1", "plain"] = b"rows"

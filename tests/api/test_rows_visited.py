@@ -110,18 +110,18 @@ async def make_snapshots():
 
 
 @pytest.fixture(scope="module")
-def made():
+def prepared_snapshots():
     return trio.run(make_snapshots)
 
 
 @pytest.fixture
-def snapshots(made):
-    return made[0]
+def snapshots(prepared_snapshots):
+    return prepared_snapshots[0]
 
 
 @pytest.fixture
-def seeded(made):
-    return made[1]
+def seeded(prepared_snapshots):
+    return prepared_snapshots[1]
 
 
 async def log_in(snapshots, user):
@@ -172,7 +172,7 @@ def make_request(route, objects):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("user", USERS)
-async def test_no_route_grows(snapshots, seeded, user):
+async def test_rows_visited_by_a_route_do_not_grow_with_the_cluster(snapshots, seeded, user):
     clients, growing, accepted = await log_in(snapshots, user), {}, 0
     for route in ROUTES:
         status, growth = await compare(clients, *make_request(route, seeded[user]), undo=True)
@@ -245,7 +245,7 @@ def list_steps(namespace):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("user", "namespace"), USERS.items())
-async def test_nothing_that_users_do_grows(snapshots, user, namespace):
+async def test_rows_visited_by_user_workflows_do_not_grow_with_the_cluster(snapshots, user, namespace):
     clients, faults = await log_in(snapshots, user), {}
     for number, (method, path, body) in enumerate(list_steps(namespace)):
         status, growth = await compare(clients, method, path, body)
@@ -274,7 +274,7 @@ def find_growing_commands(snapshots, count):
 
 
 @pytest.mark.slow
-def test_no_command_grows(snapshots):
+def test_rows_visited_by_a_command_do_not_grow_with_the_cluster(snapshots):
     growing = find_growing_commands(snapshots, 1200)
     assert growing.keys() <= COMMANDS_ABOUT_ALL.keys(), pformat(growing, width=200)
 

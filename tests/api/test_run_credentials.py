@@ -22,7 +22,7 @@ from consensus.model.request_origin import Origin
 from consensus.outcomes import Refusal
 from tests.api.conftest import Client, World
 from tests.api.test_delegation import make_key
-from tests.api.test_routes_stacks import PROJECT, of, put, with_service
+from tests.api.test_routes_stacks import PROJECT, map_object_changes, put, with_service
 
 SPEC = {"name": "shop", "namespace": "shop", "repository_url": "https://example.com/shop", "stack_config": {}}
 BIND = {"image": "nginx", "volumes": [{"type": "bind", "source": "/srv", "target": "/srv"}]}
@@ -61,7 +61,7 @@ async def test_a_run_deploys_only_its_own_stack_and_is_named_in_the_audit_log(wo
 
 
 @pytest.mark.slow
-async def test_every_request_that_is_no_part_of_a_deploy_is_refused(world, admin):
+async def test_every_request_that_is_not_part_of_a_deploy_is_refused(world, admin):
     _, run = await begin_run(world, admin)
     routes = [route for route in all_routes() if route.access is not Access.PUBLIC]
     assert {route.name for route in routes} >= _ALLOWED_REQUESTS
@@ -70,12 +70,12 @@ async def test_every_request_that_is_no_part_of_a_deploy_is_refused(world, admin
     assert [name for name, answer in answers.items() if answer[0] != 403] == []
 
 
-async def test_no_volume_goes_with_what_left_the_files(world, admin):
+async def test_a_run_deletes_no_volume_of_an_object_removed_from_the_files(world, admin):
     _, run = await begin_run(world, admin)
     await put(run, with_service("cache", image="redis", volumes=[{"type": "volume", "target": "/data"}]))
     before = set(world.fsm.state.volumes)
     _, answer = await put(run, {"services": {"web": {"image": "nginx:1"}}})
-    assert (of(answer)["app db"], of(answer)["app cache"]) == ("delete", "delete")
+    assert (map_object_changes(answer)["app db"], map_object_changes(answer)["app cache"]) == ("delete", "delete")
     assert set(world.fsm.state.volumes) == before != set()
     identity = world.app.dispatcher.services.authenticator.identify_token(run.headers["Authorization"].split()[1])
     (deletion,) = (route for route in all_routes() if route.name == "DELETE /volumes/{volume_name}")
@@ -83,7 +83,7 @@ async def test_no_volume_goes_with_what_left_the_files(world, admin):
 
 
 @pytest.mark.parametrize(("owner", "status"), [("admin", 200), ("olga", 403)])
-async def test_paths_of_nodes_are_a_matter_of_the_owners_rights(world, owner, status):
+async def test_host_paths_depend_on_the_owners_permissions(world, owner, status):
     _, run = await begin_run(world, Client(world, await world.login(owner)))
     assert (await put(run, {"services": {"web": BIND}}))[0] == status
 
@@ -97,7 +97,7 @@ async def test_the_key_that_saved_the_stack_limits_its_runs_and_ends_them(world,
     assert (status, "saved the stack was revoked" in error["message"]) == (401, True)
 
 
-async def test_the_key_that_saved_the_stack_expires(world, admin):
+async def test_runs_stop_when_the_key_that_saved_the_stack_expires(world, admin):
     key, _ = await make_key(world, admin, "ci", expires_in="1h")
     _, run = await begin_run(world, key)
     world.clock.now_s += 3601
@@ -113,7 +113,9 @@ async def test_the_key_that_saved_the_stack_expires(world, admin):
         (("DELETE", "/cicd/pipelines/shop"), 401, "has ended"),
     ],
 )
-async def test_a_run_has_the_present_rights_of_the_owner_that_it_began_with(world, admin, request_, status, reason):
+async def test_a_run_has_the_current_permissions_of_the_owner_that_it_began_with(
+    world, admin, request_, status, reason
+):
     _, run = await begin_run(world, Client(world, await world.login("olga")))
     changed = await admin.send(*request_)
     assert changed[0] == 200, changed
@@ -124,7 +126,7 @@ async def test_a_run_has_the_present_rights_of_the_owner_that_it_began_with(worl
 @pytest.mark.parametrize(
     "end", [c.CancelPipelineRun, lambda run_id: c.AssignPipelineRun(run_id=run_id, node_id="node-1")]
 )
-async def test_an_attempt_that_has_ended_changes_nothing_even_if_its_node_has_not_heard(world, admin, end):
+async def test_an_attempt_that_has_ended_changes_nothing_even_if_its_node_is_out_of_date(world, admin, end):
     run_id, run = await begin_run(world, admin)
     await world.propose(c.AdvancePipelineRun(run_id=run_id, attempt=1, step="deploy"))
     identity = world.app.dispatcher.services.authenticator.identify_token(run.headers["Authorization"].split()[1])
@@ -147,12 +149,12 @@ async def test_a_token_of_another_daemon_or_with_other_claims_is_refused(world, 
     assert not world.app.is_run_token(admin.headers["Authorization"])
 
 
-async def test_manifests_take_over_what_was_applied_by_hand_and_prune_only_their_own(world, admin):
+async def test_manifests_adopt_manually_applied_objects_and_prune_only_their_own(world, admin):
     await apply(admin, make_deployment("web"), make_deployment("tool"))
     _, run = await begin_run(world, admin)
     _, answer = await apply(run, make_deployment("web"), make_deployment("old"))
-    assert of(answer) == {"app web": "update", "app old": "create"}
-    assert of((await apply(run, make_deployment("web")))[1]) == {"app old": "delete", "app web": "none"}
+    assert map_object_changes(answer) == {"app web": "update", "app old": "create"}
+    assert map_object_changes((await apply(run, make_deployment("web")))[1]) == {"app old": "delete", "app web": "none"}
 
 
 async def test_a_run_changes_only_the_network_policies_of_its_namespace(world, admin):
@@ -171,7 +173,7 @@ async def test_a_run_changes_only_the_network_policies_of_its_namespace(world, a
 
 
 @pytest.mark.parametrize(("owner", "status"), [("admin", 403), ("olga", 200)])
-async def test_variables_are_no_way_to_the_rights_of_the_owner(world, admin, owner, status):
+async def test_variables_cannot_escalate_to_the_owners_permissions(world, admin, owner, status):
     for name in ("variables", "other"):
         await admin.send(
             "POST", "/security/secrets/create", {"name": name, "namespace": "shop", "value": "DATA=./data"}
@@ -189,7 +191,7 @@ async def test_variables_are_no_way_to_the_rights_of_the_owner(world, admin, own
         assert (again[0] == 403) is (status == 403)
 
 
-async def test_the_port_of_runs_answers_only_their_tokens_and_has_no_rate_limit():
+async def test_the_port_for_runs_accepts_only_run_tokens_and_has_no_rate_limit():
     world = World(requests_per_ip_per_minute=5, requests_per_user_per_hour=5)
     await world.found()
     admin = Client(world, await world.login())
@@ -212,7 +214,7 @@ async def test_the_port_of_runs_answers_only_their_tokens_and_has_no_rate_limit(
         shutdown.set()
 
 
-async def test_a_chart_is_a_stack_and_goes_with_it(world, admin):
+async def test_a_chart_is_deployed_as_a_stack_and_deleted_with_it(world, admin):
     _, run = await begin_run(world, admin)
     policy = {
         "apiVersion": "networking.k8s.io/v1",

@@ -8,7 +8,7 @@ import pytest
 
 from api.deps import ImageUnresolved
 from consensus.apply.stack_change_blockers import find_target_spec
-from tests.api.test_routes_stacks import of, put
+from tests.api.test_routes_stacks import map_object_changes, put
 
 OLD, NEW = (f"sha256:{digit * 64}" for digit in "12")
 CIPHERTEXT = "ENC[AES256_GCM,data:Tr7o=,iv:1=,tag:No=,type:str]"
@@ -32,39 +32,54 @@ async def deploy_text(admin: Any, text: str, *, profiles: str = "", **options: A
         ("never", {"pull": True}, "none"),
     ],
 )
-async def test_a_tag_is_followed_if_the_user_says_so(
+async def test_a_tag_is_resolved_again_on_request(
     admin: Any, world: Any, policy: str, options: Any, change: str
 ) -> None:
     text = f"services: {{web: {{image: web, pull_policy: {policy}}}}}"
     world.registry.images["web"] = OLD
     await deploy_text(admin, text)
-    assert of(await deploy_text(admin, text, **options)) == {"app web": "none"}
+    assert map_object_changes(await deploy_text(admin, text, **options)) == {"app web": "none"}
     world.registry.images["web"] = ImageUnresolved("the registry is down")
     answer = await deploy_text(admin, text, **options)
-    assert (of(answer), "the registry is down" in str(answer["warnings"])) == ({"app web": "none"}, change == "update")
+    assert (map_object_changes(answer), "the registry is down" in str(answer["warnings"])) == (
+        {"app web": "none"},
+        change == "update",
+    )
     world.registry.images["web"] = NEW
-    assert of(await deploy_text(admin, text, **options)) == {"app web": change}
+    assert map_object_changes(await deploy_text(admin, text, **options)) == {"app web": change}
 
 
 async def test_the_services_of_other_profiles_stay(admin: Any, world: Any) -> None:
     text = "services: {web: {image: a}, backup: {image: a, profiles: [ops]}}"
     await deploy_text(admin, text, profiles="ops")
-    assert of(await deploy_text(admin, text, prune=True)) == {"app web": "none"}
-    assert of(await deploy_text(admin, "services: {web: {image: a}}")) == {"app web": "none", "app backup": "delete"}
+    assert map_object_changes(await deploy_text(admin, text, prune=True)) == {"app web": "none"}
+    assert map_object_changes(await deploy_text(admin, "services: {web: {image: a}}")) == {
+        "app web": "none",
+        "app backup": "delete",
+    }
 
 
-async def test_another_project_of_the_same_name_deletes_nothing_unasked(admin: Any, world: Any) -> None:
+async def test_another_project_of_the_same_name_deletes_nothing_without_confirmation(admin: Any, world: Any) -> None:
     await deploy_text(admin, "services: {web: {image: a, ports: ['81:80']}}")
     status, error = await put(
         admin, {"services": {"wiki": {"image": "a", "ports": [{"target": 1, "published": "81"}]}}}
     )
     assert (status, "--prune" in error["message"]) == (409, True)
     answer = await deploy_text(admin, "services: {wiki: {image: a}}")
-    assert (of(answer), "may be another project's" in str(answer["warnings"])) == ({"app wiki": "create"}, True)
+    assert (map_object_changes(answer), "may be another project's" in str(answer["warnings"])) == (
+        {"app wiki": "create"},
+        True,
+    )
     again = await deploy_text(admin, "services: {wiki: {image: a}}")
-    assert of(again) == {"app wiki": "none"}, "the second deploy must not delete what the first one has spared"
-    assert of(await deploy_text(admin, "services: {web: {image: a, ports: ['81:80']}}")) == {"app web": "none"}
-    assert of(await deploy_text(admin, "services: {wiki: {image: a}}", prune=True))["app web"] == "delete"
+    assert map_object_changes(again) == {"app wiki": "none"}, (
+        "the second deploy must not delete what the first one has spared"
+    )
+    assert map_object_changes(await deploy_text(admin, "services: {web: {image: a, ports: ['81:80']}}")) == {
+        "app web": "none"
+    }
+    assert (
+        map_object_changes(await deploy_text(admin, "services: {wiki: {image: a}}", prune=True))["app web"] == "delete"
+    )
 
 
 def with_volume(key: str, name: str | None) -> str:
@@ -82,7 +97,7 @@ def with_volume(key: str, name: str | None) -> str:
         [("old", None, 0), ("old", "rows", 0), ("new", "rows", 0), ("newer", "rows", 0)],
     ],
 )
-async def test_a_name_says_which_volume_it_is(admin: Any, world: Any, history: Any) -> None:
+async def test_a_volume_is_identified_by_its_name_field(admin: Any, world: Any, history: Any) -> None:
     """Each step has the key, the name, and the number of the volume that the service must get."""
     seen: list[str] = []
     if history[0] == ("old", None, 0):
@@ -103,7 +118,7 @@ async def test_a_name_says_which_volume_it_is(admin: Any, world: Any, history: A
 
 async def test_two_keys_with_one_name_are_one_volume(admin: Any, world: Any) -> None:
     text = "services: {db: {image: a, volumes: ['one:/a', 'two:/b']}}\nvolumes: {one: {name: rows}, two: {name: rows}}"
-    assert of(await deploy_text(admin, text)) == {"volume one": "create", "app db": "create"}
+    assert map_object_changes(await deploy_text(admin, text)) == {"volume one": "create", "app db": "create"}
 
 
 @pytest.mark.parametrize(
@@ -123,7 +138,7 @@ async def test_two_keys_with_one_name_are_one_volume(admin: Any, world: Any) -> 
         ),
     ],
 )
-async def test_a_refusal_names_the_way_out(admin: Any, project: Any, words: str) -> None:
+async def test_a_refusal_says_how_to_fix_the_project(admin: Any, project: Any, words: str) -> None:
     status, error = await put(admin, project)
     assert (status, words in error["message"]) == (400, True), error
 
@@ -133,19 +148,22 @@ async def test_services_that_share_a_tag_get_its_new_image_together(admin: Any, 
     await deploy_text(admin, "services: {web: {image: shop}, worker: {image: shop}}")
     world.registry.images["shop"] = NEW
     answer = await deploy_text(admin, "services: {web: {image: shop, user: ann}, worker: {image: shop}}")
-    assert of(answer) == {"app web": "update", "app worker": "update"}
+    assert map_object_changes(answer) == {"app web": "update", "app worker": "update"}
     assert "shop: is a new image" in str(answer["warnings"])
     assert {find_target_spec(world.fsm.state, app).image_digest for app in world.fsm.state.apps.values()} == {NEW}
 
 
-async def test_a_volume_that_gets_a_name_is_another_one_and_the_deploy_says_so(admin: Any) -> None:
+async def test_naming_a_volume_creates_a_new_one_with_a_warning(admin: Any) -> None:
     text = "{services: {db: {image: a, volumes: ['data:/data']}}, volumes: {data: {%s}}}"
     await deploy_text(admin, text % "")
-    assert of(await deploy_text(admin, text % "name: shop_data")) == {"volume data": "none", "app db": "none"}
+    assert map_object_changes(await deploy_text(admin, text % "name: shop_data")) == {
+        "volume data": "none",
+        "app db": "none",
+    }
     assert "volume data, which db has there now, stays" in str(
         (await deploy_text(admin, text % "name: other"))["warnings"]
     )
-    assert of(await deploy_text(admin, text % ""))["volume data"] == "none"
+    assert map_object_changes(await deploy_text(admin, text % ""))["volume data"] == "none"
 
 
 @pytest.mark.parametrize(("policy", "digest"), [("always", NEW), ("missing", OLD)])

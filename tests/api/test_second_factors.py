@@ -67,7 +67,7 @@ async def olga(world: World) -> Person:
     return await Person(world, "olga").enrol()
 
 
-async def knock(world: World, headers: dict[str, str]) -> dict[str, int]:
+async def try_every_operation(world: World, headers: dict[str, str]) -> dict[str, int]:
     """Return the status of every operation that needs credentials, also of sockets and of the registry."""
     client, found = world.app.test_client(), {}
     for route in all_routes():
@@ -85,7 +85,7 @@ async def knock(world: World, headers: dict[str, str]) -> dict[str, int]:
     return found
 
 
-async def test_the_secret_counts_only_after_its_confirmation(world: World) -> None:
+async def test_a_totp_secret_takes_effect_only_after_confirmation(world: World) -> None:
     olga = await Person(world, "olga").begin()
     assert olga.url.startswith("otpauth://totp/Hivemind:olga%40c1?")
     assert await olga.try_codes(None) == [200]
@@ -99,13 +99,13 @@ async def test_the_secret_counts_only_after_its_confirmation(world: World) -> No
 
 
 @pytest.mark.slow
-async def test_the_password_alone_opens_nothing(world: World) -> None:
+async def test_the_password_alone_grants_no_access(world: World) -> None:
     password = basic("admin", "admin-password")
     assert await Client(world, password).get("/apps")
     earlier = Client(world, await world.login())
     key, _ = await make_key(world, earlier, "ci")
     admin = await Person(world, "admin").enrol()
-    assert set((await knock(world, password)).values()) == {401}
+    assert set((await try_every_operation(world, password)).values()) == {401}
     clients = (Client(world, password), earlier, admin.client, key)
     assert [(await client.send("GET", "/auth/me"))[0] for client in clients] == [401, 401, 200, 200]
     await key.send("PUT", "/users/admin/password", {"password": STRONG, "current_password": admin.password})
@@ -114,7 +114,7 @@ async def test_the_password_alone_opens_nothing(world: World) -> None:
     assert await admin.try_codes(None, admin.wait_for_code()) == [401, 200]
 
 
-def test_each_check_of_a_password_is_known() -> None:
+def test_every_password_check_in_the_source_is_listed() -> None:
     """A new caller must ask for the second factor before granting access. api/routes/users.py only confirms a login."""
     root = Path(api.__file__).parent
     callers = {str(path.relative_to(root)) for path in root.rglob("*.py") if ".check_password(" in path.read_text()}
@@ -159,7 +159,7 @@ async def test_guesses_cause_growing_waits_at_all_nodes(world: World, olga: Pers
     assert await olga.try_codes(*[olga.read_code(900)] * 6, olga.recovery_codes[0]) == [401] * 5 + [429, 200]
 
 
-async def test_guesses_at_once_are_limited_like_successive_ones(world: World, olga: Person) -> None:
+async def test_concurrent_guesses_are_limited_like_sequential_ones(world: World, olga: Person) -> None:
     """All requests pass the node's own look at the lock before the first one is counted."""
     answers, propose, go = [], world.proposer.propose, trio.Event()
 
@@ -206,7 +206,7 @@ async def test_a_repeated_request_gets_the_same_secrets(world: World) -> None:
     assert await olga.try_codes(made["recovery_codes"][0]) == [200]
 
 
-async def test_only_somebody_with_all_rights_of_a_user_resets_the_factor(world: World, olga: Person) -> None:
+async def test_only_a_user_with_all_permissions_of_another_can_reset_their_2fa(world: World, olga: Person) -> None:
     clerk = await scoped(world, ("*", "users", "*"), name="clerk")
     admin = (await Person(world, "admin").enrol()).client
     brief, _ = await make_key(world, admin, "brief", expires_in="1h")
@@ -217,7 +217,7 @@ async def test_only_somebody_with_all_rights_of_a_user_resets_the_factor(world: 
     assert (await admin.send("DELETE", "/users/admin/totp"))[0] == 409
 
 
-async def test_a_new_user_of_the_same_name_has_no_factor(world: World, admin: Client, olga: Person) -> None:
+async def test_a_new_user_of_the_same_name_has_no_2fa(world: World, admin: Client, olga: Person) -> None:
     assert (await admin.get("/users/olga"))["totp"] is True
     await admin.send("DELETE", "/users/olga")
     await admin.send("POST", "/users", {"username": "olga", "password": olga.password})
@@ -225,10 +225,10 @@ async def test_a_new_user_of_the_same_name_has_no_factor(world: World, admin: Cl
 
 
 @pytest.mark.slow
-async def test_who_must_enrol_can_do_nothing_else(world: World, admin: Client) -> None:
+async def test_a_user_who_must_enrol_in_2fa_can_do_nothing_else(world: World, admin: Client) -> None:
     key, _ = await make_key(world, admin, "ci")
     assert (await admin.send("PUT", "/config/auth.require_totp", {"value": True}))[0] == 200
-    assert set((await knock(world, admin.headers)).values()) == {403}
+    assert set((await try_every_operation(world, admin.headers)).values()) == {403}
     assert (await Client(world, basic("admin", "admin-password")).send("GET", "/apps"))[0] == 403
     assert (await Person(world, "admin").log_in())[1]["must_enrol"] is True
     assert await key.get("/users")
@@ -236,7 +236,7 @@ async def test_who_must_enrol_can_do_nothing_else(world: World, admin: Client) -
     assert {each.name for each in (*all_routes(), *list_websocket_routes())} >= ENROLMENT_OPERATIONS
 
 
-async def test_the_secret_is_sealed_and_recovery_codes_outlast_its_key(world: World, olga: Person) -> None:
+async def test_the_totp_secret_is_encrypted_and_recovery_codes_survive_its_key(world: World, olga: Person) -> None:
     state = world.fsm.state
     assert state.second_factors["olga"] in encrypted_values.list_rows_with_encryption(state)
     assert not re.search("|".join([olga.secret, *olga.recovery_codes]), repr((state.second_factors, state.audit)))
@@ -257,7 +257,7 @@ async def test_a_lagging_node_asks_for_the_code(world: World) -> None:
     assert await Client(world, basic("olga", olga.password)).get("/apps")
 
 
-async def test_nothing_is_set_up_during_an_upgrade() -> None:
+async def test_2fa_cannot_be_set_up_during_an_upgrade() -> None:
     world = World()
     await world.found(feature_level=3)
     admin = Client(world, await world.login())

@@ -57,12 +57,14 @@ async def test_the_rename_of_the_only_service_needs_prune(admin: Any, world: Any
         ),
     ],
 )
-async def test_a_service_that_is_no_longer_in_the_files(admin: Any, old: str, new: str, verdict: str) -> None:
+async def test_a_service_dropped_from_the_files_is_checked_as_a_second_writer(
+    admin: Any, old: str, new: str, verdict: str
+) -> None:
     assert await deploy(admin, db=old, web=WEB) == "accepted"
     assert (await deploy(admin, postgres=new, web=WEB, prune=False)).startswith(verdict)
 
 
-async def test_a_service_of_another_profile(admin: Any) -> None:
+async def test_a_service_of_another_profile_is_checked_as_a_second_writer(admin: Any) -> None:
     await deploy(admin, db=DB, backup=BACKUP, profiles="ops")
     assert await deploy(admin, db=DB, backup=BACKUP) == "accepted"
     assert await deploy(admin, postgres=DB, backup=BACKUP) == "accepted"
@@ -89,7 +91,9 @@ def make_deployment(name: str, image: str, port: int) -> dict[str, Any]:
 @pytest.mark.parametrize(
     ("image", "port", "verdict"), [("mysql:9", 1, "409"), ("mariadb", 3306, "409"), ("nginx", 80, "warning")]
 )
-async def test_manifests_that_are_applied_one_by_one(admin: Any, image: str, port: int, verdict: str) -> None:
+async def test_manifests_applied_one_by_one_are_checked_for_a_second_writer(
+    admin: Any, image: str, port: int, verdict: str
+) -> None:
     async def apply(*objects: Any) -> str:
         return describe(*await admin.send("POST", "/manifests", {"namespace": "shop", "objects": objects}))
 
@@ -100,7 +104,7 @@ async def test_manifests_that_are_applied_one_by_one(admin: Any, image: str, por
     assert await apply(second) == "accepted"
 
 
-async def test_a_single_app_is_warned_about_its_twin(admin: Any) -> None:
+async def test_a_single_app_gets_a_warning_about_a_second_writer(admin: Any) -> None:
     app = {"image": "pg", "volumes": [{"name": "data", "mount_path": "/pg"}]}
     verdicts = [
         describe(*await admin.send("POST", "/deploy", {**app, **more}))

@@ -23,5 +23,5 @@ from api.containers.secret_mask import SecretMask
         ("a-b", "a-b", "a-b"),
     ],
 )
-def test_a_line_is_masked(value: str, line: str, shown: str) -> None:
+def test_secret_values_in_a_log_line_are_masked(value: str, line: str, shown: str) -> None:
     assert SecretMask([value.encode()]).apply(line.encode()).decode() == shown

@@ -18,7 +18,7 @@ from consensus.model.secret_references import expand_references
 from consensus.store.tables import TABLES
 from tests.api.conftest import Client, World
 from tests.api.test_marked_secrets import find, read_everything
-from tests.api.test_owners import must
+from tests.api.test_owners import send_expecting_success
 
 SINGLE, LISTED = "MARKED-single", "MARKED-listed"
 TEXT = f"a {SINGLE} and {LISTED}"
@@ -82,9 +82,13 @@ async def world(monkeypatch: pytest.MonkeyPatch) -> World:
     await made.found()
     admin = Client(made, await made.login())
     for name, value in (("one", f"{SINGLE}\n"), ("list", f"TWO={LISTED}\nPORT=80")):
-        await must(admin, "POST", "/security/secrets/create", {"name": name, "namespace": "stack", "value": value})
+        await send_expecting_success(
+            admin, "POST", "/security/secrets/create", {"name": name, "namespace": "stack", "value": value}
+        )
     config = {"secret_variables": {"ONE": "one"}, "variables_secret": "list"}
-    await must(admin, "PUT", "/stacks/stack/source", {"repository_url": "https://a.test/b", "stack_config": config})
+    await send_expecting_success(
+        admin, "PUT", "/stacks/stack/source", {"repository_url": "https://a.test/b", "stack_config": config}
+    )
 
     async def render(request: Any) -> RenderedChart:
         notes = f"Log in with {TEXT}, or {base64.b64encode(SINGLE.encode()).decode()}"
@@ -98,17 +102,17 @@ async def world(monkeypatch: pytest.MonkeyPatch) -> World:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
-async def test_a_secret_variable_is_in_no_answer_and_no_row(world: World, admin: Client, way: str) -> None:
+async def test_a_secret_variable_appears_in_no_response_and_no_row(world: World, admin: Client, way: str) -> None:
     method, path, body = WAYS[way]
-    answers = {"plan": await must(admin, method, path, body | {"dry_run": True})}
-    answers["deploy"] = await must(admin, method, path, body)
+    answers = {"plan": await send_expecting_success(admin, method, path, body | {"dry_run": True})}
+    answers["deploy"] = await send_expecting_success(admin, method, path, body)
     assert "shows the secret" not in str(answers)
     # The history of a release, and the stored files, still have the earlier value.
-    await must(admin, "PUT", "/security/secrets/one?namespace=stack", {"value": "another value"})
+    await send_expecting_success(admin, "PUT", "/security/secrets/one?namespace=stack", {"value": "another value"})
     if way == "helm":
         answers["release"] = await admin.get("/helm/releases/chart?namespace=stack")
         again = {"chart": "web", "repo": "https://a.test", "reuse_values": True, "dry_run": True}
-        answers["upgrade"] = await must(admin, "PUT", "/helm/releases/chart?namespace=stack", again)
+        answers["upgrade"] = await send_expecting_success(admin, "PUT", "/helm/releases/chart?namespace=stack", again)
     answers |= await read_everything(world, "admin")
     assert "HIVEMIND_SECRET_ONE" in answers["/apps/it"]
     # The key of these tests seals nothing.
@@ -118,18 +122,20 @@ async def test_a_secret_variable_is_in_no_answer_and_no_row(world: World, admin:
 
 
 async def test_the_stored_files_can_be_deployed_again_with_their_references(world: World, admin: Client) -> None:
-    await must(admin, *WAYS["compose"])
+    await send_expecting_success(admin, *WAYS["compose"])
     hidden = (await admin.get("/stacks/stack/file"))["environment"]
     text = (
         msgspec.json.encode(COMPOSE["compose"]).decode().replace(SINGLE, hidden["ONE"]).replace(LISTED, hidden["TWO"])
     )
-    again = await must(admin, "PUT", "/stacks/stack", {"compose": msgspec.json.decode(text), "dry_run": True})
+    again = await send_expecting_success(
+        admin, "PUT", "/stacks/stack", {"compose": msgspec.json.decode(text), "dry_run": True}
+    )
     assert {each["change"] for each in again["objects"]} == {"none"}
 
 
-async def test_a_field_that_cannot_hide_a_value_is_named(admin: Client) -> None:
+async def test_a_field_that_cannot_hide_a_value_is_reported(admin: Client) -> None:
     compose = {"services": {"web": {"image": "x", "working_dir": f"/{SINGLE}"}}}
-    warnings = (await must(admin, "PUT", "/stacks/stack", {"compose": compose}))["warnings"]
+    warnings = (await send_expecting_success(admin, "PUT", "/stacks/stack", {"compose": compose}))["warnings"]
     assert "web: working_dir: shows the secret variable ONE to all who may see the stack" in warnings
 
 
@@ -154,7 +160,9 @@ async def test_a_reference_is_filled_into_a_field_that_cannot_hide_it(admin: Cli
     container = {"name": "main", "image": "x", "workingDir": f"/{reference}", "args": [reference]}
     deployment = OBJECTS[1] | {"spec": {"template": {"spec": {"containers": [container]}}}}
     body = {"compose": {"services": {"it": service}}} if way == "compose" else {"objects": [deployment]}
-    answer = await must(admin, *WAYS[way][:2], body | ({} if way == "compose" else {"namespace": "stack"}))
+    answer = await send_expecting_success(
+        admin, *WAYS[way][:2], body | ({} if way == "compose" else {"namespace": "stack"})
+    )
     app = await admin.get("/apps/it?namespace=stack")
     assert (app["working_dir"], app["args"]) == (f"/{SINGLE}", [reference])
     field = "services.it.working_dir" if way == "compose" else "containers[0].workingDir"

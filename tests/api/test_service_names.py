@@ -69,7 +69,7 @@ async def join_overlay(world):
     assert world.fsm.state.filters_packets("node-1")
 
 
-async def test_a_port_without_a_number_gets_a_free_one_which_stays(world, admin):
+async def test_a_port_without_a_number_gets_a_free_one_and_keeps_it(world, admin):
     web = {"ports": [{"target": 80}, {"target": 81, "published": "0", "host_ip": "127.0.0.1"}, {"target": 80}]}
     plan = await deploy(admin, web=web, dry_run=True)
     wished = int(plan["warnings"][0].rpartition("80 at ")[2].partition("/")[0])
@@ -114,7 +114,7 @@ async def test_a_node_port_stays_whichever_objects_are_applied_again(world, admi
     assert {change for _, change in list_changes(await apply(admin, text))} == {"none"}
 
 
-async def test_a_service_with_the_network_of_its_node_publishes_nothing(world, admin):
+async def test_a_service_on_the_host_network_publishes_no_ports(world, admin):
     ports = [{"target": 8123, "published": "8123"}, {"target": 8123, "published": "80"}, {"target": 53}]
     answer = await deploy(admin, home={"network_mode": "host", "ports": ports})
     assert list_ports(world, "shop/home") == [(None, None, 8123), (None, None, 53)]
@@ -136,7 +136,7 @@ async def test_replicas_drain_without_declared_ports_unless_their_successors_wai
     assert [world.fsm.state.apps[name].spec.drain_timeout_s > 0 for name in ("shop/api", "shop/db")] == [True, False]
 
 
-async def test_an_endpoint_mode_without_the_overlay_is_named(admin):
+async def test_an_endpoint_mode_without_the_overlay_causes_a_warning(admin):
     answer = await deploy(admin, db={"deploy": {"endpoint_mode": "vip"}})
     assert answer["warnings"] == ["db.endpoint_mode: ignored: no node is in the overlay, which names need"]
 
@@ -197,14 +197,14 @@ async def test_a_service_that_an_update_adds_is_announced_to_its_new_replicas(wo
     assert make_service_env_vars(world.fsm.state, "default")["REDIS_PRIMARY_SERVICE_HOST"] == "redis-primary"
 
 
-async def test_a_pod_may_do_without_the_variables(world, admin):
+async def test_a_pod_can_disable_the_service_variables(world, admin):
     await apply(
         admin, MANIFESTS.replace("    spec:\n      cont", "    spec:\n      enableServiceLinks: false\n      cont")
     )
     assert not world.fsm.state.apps["cache"].spec.service_links
 
 
-async def test_a_virtual_service_must_be_one_of_the_app(admin):
+async def test_a_virtual_service_must_belong_to_the_app(admin):
     status, answer = await admin.send(
         "POST", "/deploy", {"name": "a", "image": "a", "virtual_services": [{"name": "b"}]}
     )

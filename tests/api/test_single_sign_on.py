@@ -155,7 +155,7 @@ async def test_another_node_finishes_the_login_also_after_a_new_token_key(site: 
         ({"groups": None, "_claim_names": {"groups": "src1"}}, "more groups than"),
     ],
 )
-async def test_wrong_claims_are_refused(site: Site, claims: dict[str, Any], expected: str) -> None:
+async def test_invalid_claims_are_refused(site: Site, claims: dict[str, Any], expected: str) -> None:
     """OpenID Connect Core 1.0, section 3.1.3.7."""
     site.provider.claims |= claims
     await site.expect_refusal(expected)
@@ -166,7 +166,7 @@ async def test_several_audiences_and_a_small_clock_skew_are_accepted(site: Site)
     assert site.list_places() == ["operators"]
 
 
-async def test_only_the_present_keys_of_the_provider_sign(site: Site) -> None:
+async def test_only_signatures_by_the_providers_current_keys_are_accepted(site: Site) -> None:
     """OpenID Connect Core 1.0, section 10.1.1."""
     provider = site.provider
     await site.log_in()
@@ -185,7 +185,7 @@ async def test_only_the_present_keys_of_the_provider_sign(site: Site) -> None:
         await site.expect_refusal(expected)
 
 
-async def test_an_answer_finishes_only_its_own_login_once_and_in_time(site: Site) -> None:
+async def test_a_callback_finishes_only_its_own_login_once_and_before_it_expires(site: Site) -> None:
     first, second = await site.start(), await site.start()
     await site.expect_refusal("state:", first | {"state": second["state"]})
     await site.expect_refusal("invalid_grant", first | {"code": second["code"]})
@@ -218,7 +218,7 @@ async def test_the_log_refuses_a_flow_that_two_nodes_finish_at_once(site: Site) 
         ({"padding": "x" * 2**20}, "responded with more than"),
     ],
 )
-async def test_a_wrong_discovery_document_is_refused(site: Site, metadata: dict[str, Any], expected: str) -> None:
+async def test_an_invalid_discovery_document_is_refused(site: Site, metadata: dict[str, Any], expected: str) -> None:
     site.provider.metadata = metadata
     status, error = await site.anybody.send("POST", "/auth/sso/start", {"provider": "company"})
     assert status == 409
@@ -232,7 +232,7 @@ async def test_a_provider_on_the_node_itself_needs_allowed_targets(site: Site) -
     assert "allowed_targets" in error["message"]
 
 
-async def test_a_provider_that_promises_iss_must_send_it(site: Site) -> None:
+async def test_a_provider_that_advertises_iss_must_send_it(site: Site) -> None:
     """RFC 9207, section 2.4."""
     site.provider.metadata = {"authorization_response_iss_parameter_supported": True}
     await site.expect_refusal("iss:")
@@ -255,7 +255,7 @@ async def test_claims_that_the_token_lacks_come_from_the_user_info_of_the_same_s
     await site.expect_refusal("another subject")
 
 
-async def test_groups_may_be_nested_single_or_a_verified_address(site: Site) -> None:
+async def test_the_groups_claim_may_be_nested_a_single_value_or_a_verified_email(site: Site) -> None:
     for claim, claims in (
         ("realm.roles", {"realm": {"roles": ["ops", 1]}}),
         ("https://a.test/groups", {"https://a.test/groups": {"ops": {}}}),
@@ -274,7 +274,7 @@ async def test_groups_may_be_nested_single_or_a_verified_address(site: Site) -> 
     ("supported", "given", "is_asked"),
     [(None, {}, True), (["groups"], {}, True), (["email"], {}, False), (["email"], {"scopes": ["groups"]}, True)],
 )
-async def test_the_default_scope_of_groups_is_asked_for_only_where_it_may_exist(site, supported, given, is_asked):
+async def test_the_groups_scope_is_requested_only_if_the_provider_may_support_it(site, supported, given, is_asked):
     site.provider.metadata["scopes_supported"] = supported
     site.world.clock.now_s += 61
     await site.change(**given)
@@ -282,7 +282,7 @@ async def test_the_default_scope_of_groups_is_asked_for_only_where_it_may_exist(
     assert ("groups" in flow["authorization_url"]) is is_asked
 
 
-async def test_a_provider_without_a_signing_key_is_named(site: Site, monkeypatch) -> None:
+async def test_a_provider_without_a_signing_key_is_reported(site: Site, monkeypatch) -> None:
     answer = site.provider.answer
     monkeypatch.setattr(
         site.provider, "answer", lambda path, *more: (200, {}) if "jwks" in path else answer(path, *more)
@@ -297,7 +297,7 @@ async def test_a_key_gets_the_role_that_its_user_has_by_a_group(site: Site) -> N
     assert (await ann.send("GET", "/login-providers"))[1]["message"].endswith("has role operator")
 
 
-async def test_users_are_told_apart_by_their_subjects_alone(site: Site) -> None:
+async def test_users_are_identified_by_subject_only(site: Site) -> None:
     status, error = await site.admin.send(
         "POST", "/users", {"username": "bob@company", "password": "plough nectar violin"}
     )
@@ -318,7 +318,7 @@ async def test_users_are_told_apart_by_their_subjects_alone(site: Site) -> None:
         assert (await client.get("/auth/me"))["user_id"] == expected
 
 
-async def test_each_login_replaces_the_mapped_places_and_a_loss_ends_older_sessions(site: Site) -> None:
+async def test_each_login_replaces_mapped_memberships_and_losing_one_ends_older_sessions(site: Site) -> None:
     first = await site.log_in(groups=["shop"])
     await site.admin.send("POST", "/groups", {"name": "by-hand", "members": [ANN]})
     second = await site.log_in(groups=["ops", "shop-leads"])
@@ -330,7 +330,7 @@ async def test_each_login_replaces_the_mapped_places_and_a_loss_ends_older_sessi
     assert (site.list_places(), await get_status(third), await get_status(key, "/nodes")) == (["by-hand"], 401, 403)
 
 
-async def test_a_person_without_a_mapping_gets_no_user_or_is_suspended(site: Site) -> None:
+async def test_a_login_without_a_mapping_gets_no_user_or_is_suspended(site: Site) -> None:
     site.provider.claims["groups"] = ["guests"]
     await site.expect_refusal("your claim 'groups' has 'guests'", status=403)
     ann = await site.log_in(groups=["ops"])
@@ -344,7 +344,7 @@ async def test_a_person_without_a_mapping_gets_no_user_or_is_suspended(site: Sit
     assert await get_status(key, "/nodes") == 200
 
 
-async def test_sessions_and_keys_end_without_a_new_login(site: Site) -> None:
+async def test_sessions_and_keys_expire_without_a_new_login(site: Site) -> None:
     ann = await site.log_in()
     key = await site.create_key(ann)
     site.world.clock.now_s += 12 * 3600
@@ -357,7 +357,7 @@ async def test_sessions_and_keys_end_without_a_new_login(site: Site) -> None:
     assert await get_status(key) == 200
 
 
-async def test_a_stack_from_git_deploys_only_while_its_owner_is_vouched_for(site: Site) -> None:
+async def test_a_git_stack_deploys_only_while_its_owners_sso_login_is_valid(site: Site) -> None:
     body = {"name": "web", "namespace": "web", "repository_url": "https://git.test/web", "stack_config": {}}
     assert (await (await site.log_in()).send("POST", "/cicd/pipelines", body))[0] == 201
 
@@ -388,7 +388,7 @@ async def test_a_lagging_node_catches_up_before_it_refuses(site: Site) -> None:
         assert (await site.anybody.send("POST", path, body))[0] == 200
 
 
-async def test_changes_of_the_provider_hold_at_once(site: Site) -> None:
+async def test_provider_changes_take_effect_immediately(site: Site) -> None:
     ann = await site.log_in(groups=["ops", "shop"])
     key = await site.create_key(ann)
     await site.change(display_name="Acme")
@@ -438,7 +438,7 @@ async def test_invalid_providers_are_refused(site: Site, fields: dict[str, Any],
     assert expected in error["message"]
 
 
-async def test_only_admins_with_lasting_credentials_write_providers(site: Site) -> None:
+async def test_only_admins_with_permanent_credentials_can_change_providers(site: Site) -> None:
     clerk = await scoped(site.world, ("*", "login-providers", "*"), name="clerk")
     _, key = await site.admin.send("POST", "/auth/api-keys", {"name": "brief", "expires_in": "1h"})
     other = site.spec | {"name": "other", "issuer": "https://other.test"}
@@ -466,7 +466,7 @@ async def test_a_lagging_node_learns_of_new_groups_before_it_refuses(site: Site)
     assert await get_status(ann, "/apps") == 200
 
 
-async def test_a_suspension_ends_what_an_api_key_has_begun(site: Site) -> None:
+async def test_a_suspension_ends_the_operations_begun_with_an_api_key(site: Site) -> None:
     """Transfers ask `is_revoked` for each piece, and the state machine asks again for the final command."""
     world, key = site.world, await site.create_key(await site.log_in())
     authenticator = Authenticator(world.deps, world.app.journal, StateCatchUp(world.deps))
@@ -485,7 +485,7 @@ async def test_a_suspension_ends_what_an_api_key_has_begun(site: Site) -> None:
         ("groups", {"name": "operators", "roles": ["admin"]}, "shop/operator"),
     ],
 )
-async def test_a_mapping_does_not_fill_the_namesake_of_what_was_deleted(
+async def test_a_mapping_does_not_apply_to_a_recreated_group_or_tenant_of_the_same_name(
     site: Site, kind: str, body: dict[str, Any], kept: str
 ) -> None:
     await site.log_in(groups=["ops", "shop-leads"])

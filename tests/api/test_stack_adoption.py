@@ -62,7 +62,7 @@ def map_sources(response):
     return {each["volume"]: each["source"] for each in response["adoption"]["copies"]}
 
 
-async def test_volumes_get_what_the_containers_mount_or_else_what_compose_would_use(world):
+async def test_adopted_volumes_use_the_container_mounts_or_else_the_compose_defaults(world):
     containers = [make_container("web", "renamed:/data", "Shared:/shared", "/srv/old:/files")]
     containers.append(replace(make_container("old", "dropped:/logs"), is_running=False))
     services = {"web": make_service("data:/data", "outside:/shared", "files:/files")}

@@ -39,7 +39,7 @@ async def warn(admin: Client, document: dict[str, Any], **options: Any) -> str:
     return "\n".join(answer["warnings"])
 
 
-def test_the_line_sets_the_fields() -> None:
+def test_the_database_extension_sets_the_app_fields() -> None:
     wanted = translate(describe(**{"x-hivemind": {"database": "postgres", "without_copy": "wait"}}))
     assert (wanted.apps["db"].database, wanted.apps["db"].without_copy) == ("postgres", "wait")
     assert not wanted.notes
@@ -55,7 +55,7 @@ def test_the_line_sets_the_fields() -> None:
         ({"without_copy": "wait"}, "without_copy"),
     ],
 )
-def test_a_mistake_is_refused_by_the_name_of_the_field(own: dict[str, Any], field: str) -> None:
+def test_an_invalid_database_extension_is_refused_by_field_name(own: dict[str, Any], field: str) -> None:
     (refusal,) = translate(describe(**{"x-hivemind": own})).refusals
     assert field in str(refusal)
 
@@ -89,11 +89,11 @@ def test_a_database_that_shares_a_network_must_be_the_main_container() -> None:
         ({"deploy": {"replicas": 2}}, False),
     ],
 )
-def test_the_line_is_suggested_for_servers(keys: dict[str, Any], is_suggested: bool) -> None:
+def test_the_database_extension_is_suggested_for_database_servers(keys: dict[str, Any], is_suggested: bool) -> None:
     assert bool(translate(describe(**keys)).suggestions) == is_suggested
 
 
-async def test_only_a_diff_suggests_the_line() -> None:
+async def test_only_a_diff_suggests_the_database_extension() -> None:
     _, admin = await start()
     assert "x-hivemind: {database: postgres}" in await warn(admin, describe(), dry_run=True)
     assert "database" not in await warn(admin, describe(), dry_run=True, stage="first")
@@ -101,7 +101,7 @@ async def test_only_a_diff_suggests_the_line() -> None:
 
 
 @pytest.mark.parametrize("has_data", [False, True])
-async def test_the_copies_are_announced_once(has_data: bool) -> None:
+async def test_replication_is_announced_once(has_data: bool) -> None:
     world, admin = await start()
     if has_data:
         await world.fill("shop/data")
@@ -114,13 +114,13 @@ async def test_the_copies_are_announced_once(has_data: bool) -> None:
     assert "keeps its 2 copies" in await warn(admin, describe(), dry_run=True)
 
 
-async def test_a_volume_without_a_copy_or_a_pool_is_named() -> None:
+async def test_a_volume_without_a_replica_or_a_pool_is_reported() -> None:
     _, admin = await start(2)
     assert "once there are 3 nodes with a pool" in await warn(admin, describe(**LINE), dry_run=True)
     assert "without the storage pool" in await warn(admin, describe({"x-hivemind": {"max_loss": "30s"}}, **LINE))
 
 
-async def test_a_database_from_a_single_machine_is_named_once_it_could_have_a_copy() -> None:
+async def test_a_single_node_database_is_reported_once_it_could_be_replicated() -> None:
     world, admin = await start(1)
     await warn(admin, describe(**LINE))
     for node_id in ("node-2", "node-3"):

@@ -16,7 +16,7 @@ def translate(top, **services):
     return translate_project(msgspec.convert({"services": document, "x-hivemind": top}, ComposeProject), "shop")
 
 
-def test_the_setting_of_a_service_wins_over_the_top():
+def test_a_service_setting_overrides_the_top_level_one():
     own = {"image_updates": {"mode": "auto", "interval": "5m"}}
     wanted = translate({"image_updates": "notify@1h", "copies": 2}, db={}, web=own, cache={"image_updates": "off"})
     assert {name: app.image_updates for name, app in wanted.apps.items()} == {
@@ -28,12 +28,12 @@ def test_the_setting_of_a_service_wins_over_the_top():
 
 
 @pytest.mark.parametrize("value", ["always", "auto@", "auto@1s", "auto@soon", True, ["auto"], {"every": "1h"}])
-def test_a_mistake_is_refused_by_the_name_of_the_field(value):
+def test_an_invalid_setting_is_refused_by_field_name(value):
     for wanted in (translate({"image_updates": value}, web={}), translate({}, web={"image_updates": value})):
         assert ["image_updates" in str(refusal) for refusal in wanted.refusals] == [True]
 
 
-def test_an_annotation_sets_it_in_manifests():
+def test_an_annotation_sets_image_updates_in_manifests():
     def translate_deployment(value):
         metadata = {"name": "web", "annotations": {"hivemind.image-updates": value}}
         spec = {"template": {"spec": {"containers": [{"name": "web", "image": "web:1"}]}}}

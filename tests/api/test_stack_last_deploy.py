@@ -33,7 +33,7 @@ async def read_result(admin: Any) -> tuple[list[str], list[str]]:
     return stack["deployment_ids"], stack["failed_updates"]
 
 
-async def test_a_failure_stays_until_the_file_is_deployed_again_or_taken_back(admin: Any, world: Any) -> None:
+async def test_a_failure_stays_until_the_file_is_deployed_again_or_rolled_back(admin: Any, world: Any) -> None:
     await deploy(admin, world, "redis")
     assert await read_result(admin) == ([], [])
     times = [(await admin.get("/stacks/shop"))["deployed_at"]]
@@ -57,7 +57,7 @@ async def test_a_deployment_that_newer_files_leave_alone_still_counts(admin: Any
     assert await read_result(admin) == ([attempt], ["cache"])
 
 
-async def test_a_deployment_that_newer_files_cancel_is_no_failure(admin: Any, world: Any) -> None:
+async def test_a_deployment_cancelled_by_newer_files_is_not_a_failure(admin: Any, world: Any) -> None:
     await deploy(admin, world, "redis")
     await deploy(admin, world, "redsi")
     await deploy(admin, world, "redis")

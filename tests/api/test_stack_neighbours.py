@@ -28,7 +28,7 @@ def describe(image):
         ({"image": OLD, "namespace": "blog", "labels": {"hivemind.stack": "blog"}}, False),
     ],
 )
-async def test_a_deploy_names_the_jobs_that_it_leaves_behind(admin, job, is_named):
+async def test_a_deploy_reports_the_jobs_that_it_leaves_behind(admin, job, is_named):
     await put(admin, describe(OLD))
     status, answer = await admin.send(
         "POST", "/jobs", {"name": "bill", "namespace": "shop", "schedule": "@daily", **job}

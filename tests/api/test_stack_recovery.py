@@ -105,7 +105,7 @@ async def test_an_older_source_is_not_used_while_a_newer_one_may_only_be_unreada
     assert (await admin.send("POST", PATH, {"confirm": True}))[0] == 409
 
 
-async def test_the_plan_names_a_gap_in_the_wal_archive(world: CopyWorld, admin: Client) -> None:
+async def test_the_plan_reports_a_gap_in_the_wal_archive(world: CopyWorld, admin: Client) -> None:
     await add_database(world, "none")
     await schedule(world, "nightly")
     archive_until(world, "nightly", NOW_S - 600)
@@ -126,7 +126,7 @@ async def test_an_archive_in_a_directory_of_the_lost_node_blocks_nothing(world: 
     assert (found["source"], "/backups does not exist" in found["problems"][0]) == ("backup", True)
 
 
-async def test_the_released_commands_name_the_newer_source(world: CopyWorld, admin: Client) -> None:
+async def test_the_released_commands_point_to_the_newer_source(world: CopyWorld, admin: Client) -> None:
     await add_database(world, "lagging")
     await schedule(world, "nightly")
     await world.do(commands.BeginBackup("nightly", 1))
@@ -148,7 +148,7 @@ async def test_the_released_commands_name_the_newer_source(world: CopyWorld, adm
     assert ("newer data in a replica" in message, "stack recover" in message) == (True, False), message
 
 
-async def test_a_failed_recovery_is_not_simply_advised_again(world: CopyWorld, admin: Client) -> None:
+async def test_a_failed_recovery_is_not_suggested_again_unchanged(world: CopyWorld, admin: Client) -> None:
     await add_database(world, "lagging")
     await world.lose("node-1")
     await admin.send("POST", PATH, {"confirm": True})
@@ -181,7 +181,7 @@ async def test_a_promotion_that_fails_ends_the_recovery(world: CopyWorld, admin:
     assert (decide().status, "its disk is full" in decide().message) == (RestoreStatus.FAILED, True)
 
 
-async def test_a_kept_copy_is_used_only_if_it_is_newer_than_the_backup(world: CopyWorld, admin: Client) -> None:
+async def test_a_retained_copy_is_used_only_if_it_is_newer_than_the_backup(world: CopyWorld, admin: Client) -> None:
     await world.copy("data")
     await schedule(world, "nightly")
     (kept,) = await world.fail_over_and_return("data")
@@ -193,7 +193,7 @@ async def test_a_kept_copy_is_used_only_if_it_is_newer_than_the_backup(world: Co
         assert (await plan(admin))["data"][0]["source"] == source
 
 
-async def test_admin_recover_names_the_survivors_replica_and_no_snapshot(world: CopyWorld) -> None:
+async def test_admin_recover_suggests_the_surviving_replica_and_no_snapshot(world: CopyWorld) -> None:
     await world.copy("data")
     snapshot = Volume(name="before-update", node_id="node-1", created_at_s=NOW_S, snapshot=True, cloned_from="data")
     await world.do(commands.CreateVolume(snapshot))

@@ -14,7 +14,7 @@ ALL = "/stacks/shop?volumes=true&secrets=true"
 MOUNT = {"type": "volume", "source": "media", "target": "/media"}
 
 
-def list_left(world: Any) -> set[str]:
+def list_remaining_objects(world: Any) -> set[str]:
     return {
         strip_namespace(key)
         for table in ("secrets", "config_files", "volumes")
@@ -35,51 +35,51 @@ async def remove(admin: Any, path: str = ALL) -> str:
 async def test_secrets_and_config_files_are_deleted_only_on_request(admin: Any, world: Any) -> None:
     await put(admin, PROJECT)
     assert await remove(admin, "/stacks/shop?volumes=true") == ""
-    assert list_left(world) == {"password", "settings"}
+    assert list_remaining_objects(world) == {"password", "settings"}
     # They are still the stack's, although this deploy does not create them.
     await put(admin, PROJECT)
     await succeed(admin, "POST", "/security/secrets/create", {"name": "mine", "namespace": "shop", "value": "x"})
     assert await remove(admin) == ""
-    assert list_left(world) == {"mine"}
+    assert list_remaining_objects(world) == {"mine"}
 
 
 async def test_a_secret_that_only_an_earlier_deploy_used_is_deleted_too(admin: Any, world: Any) -> None:
     await put(admin, PROJECT)
     await put(admin, {"services": {"web": {"image": "nginx:1"}}})
     await remove(admin)
-    assert list_left(world) == set()
+    assert list_remaining_objects(world) == set()
 
 
 async def test_a_secret_that_a_deploy_only_updated_stays(admin: Any, world: Any) -> None:
     await succeed(admin, "POST", "/security/secrets/create", {"name": "password", "namespace": "shop", "value": "x"})
     await put(admin, PROJECT)
     assert "kept secret password: external" in await remove(admin)
-    assert list_left(world) == {"password"}
+    assert list_remaining_objects(world) == {"password"}
 
 
-async def test_what_the_file_now_declares_external_stays(admin: Any, world: Any) -> None:
+async def test_objects_that_are_now_declared_external_are_kept(admin: Any, world: Any) -> None:
     await put(admin, PROJECT)
     compose = PROJECT | {"secrets": {"password": {"external": True}}, "configs": {"settings": {"external": True}}}
     assert (await put(admin, compose, source={"file": "services: {}"}))[0] == 200
     warnings = await remove(admin)
     assert "kept secret password: external" in warnings
     assert "kept config file settings: external" in warnings
-    assert list_left(world) == {"password", "settings"}
+    assert list_remaining_objects(world) == {"password", "settings"}
 
 
-async def test_what_another_app_uses_stays(admin: Any, world: Any) -> None:
+async def test_objects_that_another_app_uses_are_kept(admin: Any, world: Any) -> None:
     await put(admin, PROJECT)
     await succeed(
         admin, "POST", "/deploy?namespace=shop", {"name": "x", "image": "x", "secrets": [{"name": "password"}]}
     )
     assert await remove(admin) == "kept secret password: used by x"
-    assert list_left(world) == {"password"}
+    assert list_remaining_objects(world) == {"password"}
 
 
 async def test_secrets_stay_with_the_volumes(admin: Any, world: Any) -> None:
     await put(admin, PROJECT)
     assert "kept secret password: volume data remains" in await remove(admin, "/stacks/shop?secrets=true")
-    assert list_left(world) == {"data", "password", "settings"}
+    assert list_remaining_objects(world) == {"data", "password", "settings"}
 
 
 async def test_secrets_stay_with_an_external_volume(admin: Any, world: Any) -> None:
@@ -89,7 +89,7 @@ async def test_secrets_stay_with_an_external_volume(admin: Any, world: Any) -> N
     warnings = await remove(admin)
     assert "kept volume media: external" in warnings
     assert "kept secret password: volume media remains" in warnings
-    assert list_left(world) == {"media", "password", "settings"}
+    assert list_remaining_objects(world) == {"media", "password", "settings"}
 
 
 @pytest.mark.parametrize("has_backup", [False, True])
@@ -103,12 +103,12 @@ async def test_secrets_stay_with_a_volume_backup(admin: Any, world: Any, has_bac
         await succeed(admin, "POST", "/backup-schedules/nightly/run?namespace=shop")
         await world.propose(c.EndBackup(name="shop/nightly", number=1, stored="one"))
     assert ("a backup of volume data remains" in await remove(admin)) is has_backup
-    assert list_left(world) == ({"password", "settings"} if has_backup else set())
+    assert list_remaining_objects(world) == ({"password", "settings"} if has_backup else set())
 
 
-async def test_the_deploys_tell_what_an_older_version_has_created(admin: Any, world: Any) -> None:
+async def test_objects_created_by_an_older_version_are_found_through_the_deploy_history(admin: Any, world: Any) -> None:
     await put(admin, PROJECT)
     await succeed(admin, "PUT", "/security/secrets/password?namespace=shop", {"labels": {"other": "label"}})
     assert world.fsm.state.secrets["shop/password"].labels == {"other": "label"}
     await remove(admin)
-    assert list_left(world) == set()
+    assert list_remaining_objects(world) == set()

@@ -55,7 +55,7 @@ def routes(labels: dict[str, str], **service: Any) -> tuple[list[HttpRoute], lis
         ("Host(`a.example`) && PathPrefix(`/x`) && Path(`/x/`)", [("a.example", "/x/", True)]),
     ],
 )
-def test_rules_of_traefik_are_domains_and_paths(rule: str, keys: list[tuple[Any, ...]]) -> None:
+def test_traefik_rules_become_domains_and_paths(rule: str, keys: list[tuple[Any, ...]]) -> None:
     found, notes = routes({RULE: rule, PORT: "8080"})
     assert [route.key for route in found] == [key if len(key) == 3 else (*key, False) for key in keys]
     assert {route.port for route in found} == {8080}
@@ -66,7 +66,7 @@ def test_rules_of_traefik_are_domains_and_paths(rule: str, keys: list[tuple[Any,
 @pytest.mark.parametrize(
     ("rest", "port", "is_noted"), [("one", "80", False), ("one", "81", True), ("two", "80", True), (None, "", True)]
 )
-def test_a_prefix_that_matches_less_than_in_traefik_is_stated(rest: str | None, port: str, is_noted: bool) -> None:
+def test_a_prefix_that_matches_less_than_in_traefik_is_reported(rest: str | None, port: str, is_noted: bool) -> None:
     """`rest` is the service with a router for the whole domain, which gets /apiv2 here."""
     labels = {"one": {RULE: "Host(`a.example`) && PathPrefix(`/api`)", PORT: "80"}, "two": {}}
     labels["one"]["traefik.http.routers.web.service"] = "web"
@@ -169,7 +169,7 @@ def test_routers_for_http_and_https_are_one_route() -> None:
         (r"^https?://b\.example/(.*)", "https://c.example/$1", None),
     ],
 )
-def test_patterns_redirect_domains(regex: str, replacement: str, redirect: Redirect | None) -> None:
+def test_regex_redirects_become_domain_redirects(regex: str, replacement: str, redirect: Redirect | None) -> None:
     labels = {
         RULE: "Host(`WWW.a.example`)",
         PORT: "80",
@@ -223,7 +223,7 @@ def test_a_router_that_only_redirects_needs_no_service() -> None:
     assert route.redirect == Redirect(to="https://a.example/x", status=307)
 
 
-def test_the_port_is_that_of_the_container() -> None:
+def test_a_route_uses_the_container_port() -> None:
     (route,), notes = routes({RULE: "Host(`a.example`)"}, expose=["9000", "8000"])
     assert (route.port, notes) == (8000, [])
     (route,), (note,) = routes({RULE: "Host(`a.example`)"})
@@ -231,7 +231,7 @@ def test_the_port_is_that_of_the_container() -> None:
     assert "port 80 of the container is assumed" in note
 
 
-def test_the_cluster_takes_the_place_of_traefik() -> None:
+def test_the_built_in_proxy_replaces_the_traefik_service() -> None:
     services = {
         "proxy": {
             "image": "traefik:v3.1",
@@ -250,7 +250,7 @@ def test_the_cluster_takes_the_place_of_traefik() -> None:
     assert list(deployed({"proxy": services["proxy"]})[0]) == ["proxy"]
 
 
-def test_own_routes_come_before_labels() -> None:
+def test_explicit_routes_take_precedence_over_labels() -> None:
     given = {"routes": ["a.example/api=8080", {"domain": "b.example", "port": 8080, "sticky": True}]}
     found, notes = routes({RULE: "Host(`c.example`)"}, **{"x-hivemind": given, "x-other": 1})
     assert found == [
@@ -289,7 +289,7 @@ _WRITTEN = {
 
 
 @pytest.mark.parametrize("name", HttpRoute.__struct_fields__)
-def test_own_routes_are_read_like_those_of_app_files(name: str, tmp_path: Path) -> None:
+def test_explicit_routes_are_parsed_like_those_of_app_files(name: str, tmp_path: Path) -> None:
     for value in _WRITTEN[name]:
         route = ", ".join(f"{key}: {text}" for key, text in {"domain": "a.example", name: value}.items())
         (tmp_path / "app.yaml").write_text(f"{{name: web, image: web, routes: [{{{route}}}]}}")
@@ -308,7 +308,7 @@ def test_own_routes_are_read_like_those_of_app_files(name: str, tmp_path: Path) 
         ({"routes": [{"domain": "a_b", "port": 1}]}, "services.web.routes[0].domain: expected a domain such as"),
     ],
 )
-def test_wrong_routes_are_refused(given: Any, refusal: str) -> None:
+def test_invalid_routes_are_refused(given: Any, refusal: str) -> None:
     services = {"web": {"image": "web", "x-hivemind": given}}
     (note,) = translate_project(ComposeProject(services=services), "shop").refusals
     assert str(note).startswith(refusal)

@@ -58,11 +58,11 @@ def test_an_empty_entrypoint_replaces_that_of_the_image(service: dict[str, Any],
         ({"networks": {"lan": {"priority": 1}}}, "networks.lan.priority: ignored: a container has one interface"),
     ],
 )
-def test_ignored_keys_of_services_are_named(service: dict[str, Any], expected: str) -> None:
+def test_ignored_keys_of_services_are_reported(service: dict[str, Any], expected: str) -> None:
     assert list(map(str, deployed(**service).notes)) == [f"services.web.{expected}"]
 
 
-def test_networks_with_a_driver_of_their_own_are_named() -> None:
+def test_networks_with_a_driver_of_their_own_are_reported() -> None:
     networks = {
         "lan": {
             "driver": "macvlan",
@@ -86,7 +86,7 @@ def test_networks_with_a_driver_of_their_own_are_named() -> None:
     ("declared", "name"),
     [({"DB": {"content": "pw"}}, "db"), ({"DB": {"external": True, "name": "prod_v2"}}, "prod_v2")],
 )
-def test_files_of_secrets_are_called_as_in_the_compose_file(declared: dict[str, Any], name: str) -> None:
+def test_secret_files_are_named_as_in_the_compose_file(declared: dict[str, Any], name: str) -> None:
     """Whatever their names in the cluster are: `/run/secrets/DB`, and `/DB` for a config."""
     app = deployed({"secrets": declared, "configs": declared}, secrets=[{"source": "DB"}], configs=[{"source": "DB"}])
     mounts = (*app.apps["web"].secrets, *app.apps["web"].configs)

@@ -125,7 +125,7 @@ async def test_a_deploy_keeps_the_image_that_an_added_database_runs(world: Any, 
     assert not world.fsm.state.deployments
 
 
-async def test_a_change_waits_for_a_deploy_that_has_yet_to_delete_services(world: Any, admin: Any) -> None:
+async def test_a_change_waits_for_a_deploy_that_still_has_to_delete_services(world: Any, admin: Any) -> None:
     for name in ("web", "front"):
         body = {"compose": {"services": {name: {"image": "web:1"}}}, "prune": True, "atomic": True}
         assert (await admin.send("PUT", "/stacks/shop", body))[0] == 200

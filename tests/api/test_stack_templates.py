@@ -22,7 +22,9 @@ async def deploy(admin: Any, folder: Path, services: dict[str, Any], *, embeds: 
 
 
 @pytest.mark.parametrize("contents", [("", "a {}"), ("a {}", "")])
-async def test_empty_values_and_repeated_mounts(admin: Any, tmp_path: Path, contents: tuple[str, str]) -> None:
+async def test_empty_files_and_duplicate_mounts_are_handled(
+    admin: Any, tmp_path: Path, contents: tuple[str, str]
+) -> None:
     web = {"hostname": "${NAME}", "volumes": ["other:/data", "data:/data", "./custom.css:/custom.css:ro"]}
     for content in contents:
         (tmp_path / "custom.css").write_text(content)
@@ -35,7 +37,7 @@ async def test_empty_values_and_repeated_mounts(admin: Any, tmp_path: Path, cont
 
 
 @pytest.mark.parametrize("embeds", [True, False])
-async def test_volumes_from(admin: Any, tmp_path: Path, embeds: bool) -> None:
+async def test_volumes_from_inherits_named_volumes(admin: Any, tmp_path: Path, embeds: bool) -> None:
     services = {
         "backup": {"volumes_from": ["worker:ro"]},
         "worker": {"volumes_from": ["web"], "volumes": ["other:/logs"]},

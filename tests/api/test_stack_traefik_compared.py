@@ -294,7 +294,7 @@ def check(services, backends, folder):
     assert not differences, "\n".join([*differences[:3], *describe(result), *flags, *shown])
 
 
-def test_the_comparison_notices_a_lost_guard(backends, tmp_path):
+def test_the_comparison_detects_a_lost_access_restriction(backends, tmp_path):
     guarded = compose(secure("r", middlewares="both"))
     count, differences = compare(guarded, translate(guarded), backends, tmp_path)
     assert (count > 0, differences) == (True, [])
@@ -305,12 +305,12 @@ def test_the_comparison_notices_a_lost_guard(backends, tmp_path):
 
 # Traefik panics at a login without users, and the constraints hide the service that shows its readiness.
 @pytest.mark.parametrize("name", [name for name in CASES if name not in ("a login without users", "constraints")])
-def test_known_files(name, backends, tmp_path):
+def test_known_compose_files_route_as_in_traefik(name, backends, tmp_path):
     check(CASES[name][0], backends, tmp_path)
 
 
 @pytest.mark.parametrize("name", EVERYDAY)
-def test_everyday_middlewares_do_the_same(name, backends, tmp_path):
+def test_common_middlewares_behave_as_in_traefik(name, backends, tmp_path):
     services, expected = EVERYDAY[name]
     with run_haproxy(translate(services), backends, tmp_path) as ours:
         assert {request: ours[1].follow(request) for request in expected} == expected
@@ -319,5 +319,5 @@ def test_everyday_middlewares_do_the_same(name, backends, tmp_path):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_random_files(seed, backends, tmp_path):
+def test_random_compose_files_route_as_in_traefik(seed, backends, tmp_path):
     check(make_random_services(random.Random(seed)), backends, tmp_path)

@@ -45,7 +45,7 @@ def deploy(labels, file=FILE, **proxy):
         {"configs": [{"source": "t", "target": "/etc/traefik/traefik.yml"}]},
     ],
 )
-def test_the_static_configuration_counts(source):
+def test_the_static_traefik_configuration_is_applied(source):
     result = deploy(
         {"traefik.tcp.routers.ssh.rule": "HostSNI(`*`)", "traefik.tcp.routers.ssh.entrypoints": "ssh"}, **source
     )
@@ -83,7 +83,7 @@ def test_a_client_must_pass_all_allow_lists():
         ("!ClientIP(`10.0.0.0/8`)", "basicauth.users", "0", True),
     ],
 )
-def test_guarded_requests_fall_to_no_open_route(condition, middleware, priority, is_refused):
+def test_restricted_requests_do_not_fall_through_to_an_open_route(condition, middleware, priority, is_refused):
     labels = {
         f"{ROUTERS}admin.rule": f"Host(`wiki.test`) && {condition}",
         f"{ROUTERS}admin.middlewares": "login",
@@ -100,7 +100,7 @@ def test_a_configuration_that_expands_without_bounds_is_refused():
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_known_files(name):
+def test_known_compose_files_get_the_expected_routes(name):
     """The soak in test_stack_traefik_compared.py gives the same files to the real Traefik."""
     services, routes = CASES[name]
     assert describe(translate(services)) == routes
@@ -114,7 +114,7 @@ def test_a_router_of_traefik_itself_to_another_container_gets_a_warning(service,
 
 
 @pytest.mark.parametrize("name", EVERYDAY)
-def test_everyday_middlewares_have_routes_and_no_warning(name):
+def test_common_middlewares_have_routes_and_no_warning(name):
     services, expected = EVERYDAY[name]
     result = translate(services)
     assert [note for note in result.notes if "middleware" in note.message or note.refused] == []

@@ -47,7 +47,7 @@ def read(middlewares, labels):
         ("", {"traefik.http.services.s.middlewares": "sso@file"}, "is not in this file"),
     ],
 )
-def test_what_may_protect_the_service_withholds_the_route(middlewares, labels, reason):
+def test_an_unsupported_middleware_that_may_restrict_access_withholds_the_route(middlewares, labels, reason):
     routes, (note,) = read(middlewares, labels)
     assert (routes, note.startswith("no route: ")) == ([], True)
     assert reason in note
@@ -79,7 +79,7 @@ def test_what_may_protect_the_service_withholds_the_route(middlewares, labels, r
         ("", {"traefik.http.services.s.loadbalancer.passhostheader": "false"}),
     ],
 )
-def test_anything_else_gets_a_warning(middlewares, labels):
+def test_other_unsupported_middlewares_get_a_warning(middlewares, labels):
     (route,), (note,) = read(middlewares, labels)
     assert (note.startswith("ignored: "), route.rewrites) == (True, ())
 

@@ -131,7 +131,7 @@ async def test_only_writes_and_refused_reads_at_a_follower_call_the_leader(
         assert world.cluster.catch_ups - before == (0 if (leader_id, method) == ("node-1", "GET") else calls), path
 
 
-async def test_a_write_does_not_rely_on_a_call_that_began_before_it(world: Any) -> None:
+async def test_a_write_does_not_reuse_a_leader_call_that_began_before_it(world: Any) -> None:
     release, begun, ended = trio.Event(), [], []
 
     async def ask(confirmed: bool) -> None:
@@ -151,7 +151,7 @@ async def test_a_write_does_not_rely_on_a_call_that_began_before_it(world: Any) 
     assert ended == [1, 2]
 
 
-async def test_reads_go_on_while_the_leader_is_silent(world: Any, autojump_clock: Any) -> None:
+async def test_reads_continue_while_the_leader_is_unresponsive(world: Any, autojump_clock: Any) -> None:
     world.cluster.leader_id, world.cluster.is_behind, world.cluster.catch_up = "node-2", True, trio.sleep_forever
     replica, began_s = StateCatchUp(world.deps), trio.current_time()
     for _ in range(100):

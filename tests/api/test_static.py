@@ -42,7 +42,7 @@ async def test_large_files_are_compressed(make_world: Any) -> None:
     assert again.status_code == 304
 
 
-async def test_an_app_is_the_page_of_all_paths_below_its_own(make_world: Any) -> None:
+async def test_a_single_page_app_is_served_for_all_paths_below_its_own(make_world: Any) -> None:
     """Its relative links work at any depth, and it may connect to the other nodes when this one ends."""
     world = make_world()
     await world.found()
@@ -76,7 +76,7 @@ async def test_pages_of_other_nodes_may_use_the_api(make_world: Any) -> None:
     assert answer.headers["Access-Control-Allow-Origin"] == origin
 
 
-async def test_a_page_from_a_floating_address_may_go_on_at_any_node(make_world: Any) -> None:
+async def test_a_page_from_a_floating_address_may_connect_to_any_node(make_world: Any) -> None:
     world = make_world()
     await world.found()
     await world.deps.proposer.propose(CreateAddress(FloatingAddress(address="2001:db8::50")))
@@ -88,7 +88,7 @@ async def test_a_page_from_a_floating_address_may_go_on_at_any_node(make_world: 
         assert ("Access-Control-Allow-Origin" in answer.headers) is is_allowed, place
 
 
-async def test_files_are_made_once_and_only_for_a_request_outside_of_the_api(make_world: Any) -> None:
+async def test_static_files_are_built_once_on_the_first_non_api_request(make_world: Any) -> None:
     made = []
 
     def make() -> dict[str, StaticFile]:

@@ -14,7 +14,7 @@ async def world(make_world, request):
     return made
 
 
-async def test_a_start_after_two_stops_brings_back_the_replicas(admin, world):
+async def test_a_start_after_two_stops_restores_the_replicas(admin, world):
     for namespace, replicas in ("shop", 3), ("blog", 5):
         await admin.send("POST", "/deploy", {"name": "web", "namespace": namespace, "image": "x"})
         await admin.send("POST", f"/scale?namespace={namespace}", {"name": "web", "replicas": replicas})

@@ -28,7 +28,7 @@ LISTS = [
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["release", "repository"])
 @pytest.mark.parametrize("value", [None, "", "x y", "²", "-1", "9" * 5000, "http://["], ids=lambda each: repr(each)[:9])
-async def test_lists_answer_whatever_the_labels_say(kind: str, value: str | None) -> None:
+async def test_lists_succeed_whatever_the_stored_labels_contain(kind: str, value: str | None) -> None:
     assert {"failed", "url", HELM_KIND} <= set(KEYS)
     world = World()
     await world.found()

@@ -146,7 +146,7 @@ def backends():
         yield dict.fromkeys(("one", "two", "proxy"), address)
 
 
-def test_chains_of_middlewares_do_the_same(backends, tmp_path):
+def test_middleware_chains_behave_as_in_traefik(backends, tmp_path):
     generator = random.Random(0)
     chains = [[name] for name in MIDDLEWARES]
     chains += [generator.sample(list(MIDDLEWARES), generator.randint(2, 4)) for _ in range(300)]

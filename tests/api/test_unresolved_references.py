@@ -28,7 +28,7 @@ from consensus.model.secret import SecretUnavailable
 from consensus.queries.apps.unresolved_secret_references import find_unresolved_in_fields
 from hivemind.orchestrator.alerts.secret_reference_alerts import SecretReferenceWatcher
 from tests.api.conftest import Client, World
-from tests.api.test_owners import must
+from tests.api.test_owners import send_expecting_success
 from tests.api.test_previews import Shop, github
 from tests.consensus.test_row_encoding import walk_structs
 
@@ -60,7 +60,9 @@ async def refuse(world: World, admin: Client, method: str, path: str, body: Any 
 
 
 async def store(admin: Client, name: str, value: str, namespace: str = "default") -> None:
-    await must(admin, "POST", "/security/secrets/create", {"name": name, "namespace": namespace, "value": value})
+    await send_expecting_success(
+        admin, "POST", "/security/secrets/create", {"name": name, "namespace": namespace, "value": value}
+    )
 
 
 async def complete_rollouts(world: World) -> None:
@@ -108,7 +110,7 @@ def test_a_reference_is_found_in_every_field_and_a_value_resolves_it_where_the_a
     assert expandable.count(False) > 100
 
 
-def test_every_command_with_a_spec_or_a_hook_is_known() -> None:
+def test_every_command_with_a_spec_or_a_hook_is_covered() -> None:
     """A new one needs a case in `api.admission.secret_references`, and a request in DIRECT."""
     found = {
         each.__name__ for each in get_args(commands.AnyCommand) if {AppSpec, JobSpec, Hook} & set(walk_structs(each))
@@ -155,13 +157,15 @@ DIRECT: dict[str, Request] = {
 
 
 @pytest.mark.parametrize("way", DIRECT)
-async def test_a_request_is_refused(world: World, admin: Client, way: str) -> None:
+async def test_a_request_with_an_unresolved_reference_is_refused(world: World, admin: Client, way: str) -> None:
     for name, text in (("key", "value"), ("unused", REFERENCE)):
         await store(admin, name, text)
-        await must(admin, "POST", "/config-files", {"name": name, "content": text})
-    await must(admin, "POST", "/deploy", WEB | {"secrets": [{"name": "key"}], "configs": [{"name": "key"}]})
-    await must(admin, "POST", "/jobs", JOB)
-    await must(admin, "POST", "/cicd/pipelines", PIPELINE)
+        await send_expecting_success(admin, "POST", "/config-files", {"name": name, "content": text})
+    await send_expecting_success(
+        admin, "POST", "/deploy", WEB | {"secrets": [{"name": "key"}], "configs": [{"name": "key"}]}
+    )
+    await send_expecting_success(admin, "POST", "/jobs", JOB)
+    await send_expecting_success(admin, "POST", "/cicd/pipelines", PIPELINE)
     await refuse(world, admin, *DIRECT[way])
 
 
@@ -170,10 +174,10 @@ async def test_a_secret_that_cannot_be_checked_is_not_mounted(world: World, admi
         raise SecretUnavailable("its key is missing")
 
     await store(admin, "key", "value")
-    await must(admin, "POST", "/deploy", WEB | MOUNT)
+    await send_expecting_success(admin, "POST", "/deploy", WEB | MOUNT)
     monkeypatch.setattr(world.deps.secret_values, "open", fail)
     assert (await admin.send("POST", "/deploy", NEW | MOUNT))[0] == 503
-    await must(admin, "PUT", "/apps/web", WEB | MOUNT | {"replicas": 2})
+    await send_expecting_success(admin, "PUT", "/apps/web", WEB | MOUNT | {"replicas": 2})
 
 
 def make_stack(service: dict[str, Any], **more: Any) -> Request:
@@ -215,8 +219,8 @@ async def test_files_are_refused_until_the_advice_is_followed(world: World, admi
     ((name, namespace),) = re.findall(r"KEY=VALUE .*`hivemind secret create (\S+) FILE -n (\S+)`", message)
     await store(admin, name, "KEY=abc", namespace)
     assert re.search(f"at least 4 characters.*secret update {name} ", await refuse(world, admin, method, path, body))
-    await must(admin, "PUT", f"/security/secrets/{name}?namespace={namespace}", {"value": "KEY=abcd"})
-    await must(admin, method, path, body)
+    await send_expecting_success(admin, "PUT", f"/security/secrets/{name}?namespace={namespace}", {"value": "KEY=abcd"})
+    await send_expecting_success(admin, method, path, body)
     state = world.fsm.state
     assert b"abcd" in [world.deps.secret_values.open(state, key, row.version) for key, row in state.secrets.items()]
 
@@ -248,8 +252,10 @@ async def test_a_chart_is_refused_before_its_first_step(
 
 async def test_a_preview_needs_its_own_value(world: World, admin: Client) -> None:
     shop = await Shop(world, admin).open()
-    await must(admin, "PUT", "/security/secrets/production?namespace=shop", {"value": "KEY=production"})
-    await must(admin, *FILES["variable"])
+    await send_expecting_success(
+        admin, "PUT", "/security/secrets/production?namespace=shop", {"value": "KEY=production"}
+    )
+    await send_expecting_success(admin, *FILES["variable"])
     await shop.send(github())
     await shop.settle()
     request = "PUT", "/stacks/shop-pr-7", FILES["variable"][2]
@@ -258,20 +264,20 @@ async def test_a_preview_needs_its_own_value(world: World, admin: Client) -> Non
     await shop.configure(variables_secret="previews")
     await shop.send(github(commit="b" * 40, after_s=1))
     await shop.settle()
-    await must(admin, *request)
+    await send_expecting_success(admin, *request)
 
 
-async def test_a_template_is_refused(world: World, admin: Client) -> None:
+async def test_a_template_with_an_unresolved_reference_is_refused(world: World, admin: Client) -> None:
     text = json.dumps({"services": {"web": {"image": "x", "environment": {"PASSWORD": f"${REFERENCE}"}}}})
     await refuse(world, admin, "POST", "/catalog/install", {"template_files": {"book.yaml": f"# slogan: a\n{text}"}})
 
 
 async def test_an_existing_app_keeps_its_reference_but_gets_no_other(world: World, admin: Client) -> None:
     await world.deploy("web", env=ENV)
-    await must(admin, "POST", "/scale", {"name": "web", "replicas": 3})
-    await must(admin, "POST", "/restart", {"name": "web"})
+    await send_expecting_success(admin, "POST", "/scale", {"name": "web", "replicas": 3})
+    await send_expecting_success(admin, "POST", "/restart", {"name": "web"})
     await refuse(world, admin, "PUT", "/apps/web", WEB | {"env": ENV | {"OTHER": REFERENCE}})
-    updated = await must(admin, "PUT", "/apps/web", WEB | {"env": ENV})
+    updated = await send_expecting_success(admin, "PUT", "/apps/web", WEB | {"env": ENV})
     assert f"web keeps the unresolved secret reference {REFERENCE}" in str(updated["warnings"])
 
 
@@ -285,12 +291,12 @@ async def test_only_the_rollback_of_a_failed_deploy_brings_a_reference_back(worl
     await world.deploy("web", namespace="shop", env=ENV, labels={"hivemind.stack": "shop"})
     await refuse(world, admin, *FILES["variable"])
     await store(admin, "hivemind.variables", "KEY=value", "shop")
-    await must(admin, *FILES["variable"])
+    await send_expecting_success(admin, *FILES["variable"])
     await complete_rollouts(world)
     (deployment,) = world.fsm.state.deployments
     for path in ("/apps/web/rollback", f"/deployments/{deployment}/rollback", "/stacks/shop/revert"):
         await refuse(world, admin, "POST", path)
-    await must(admin, "POST", "/stacks/shop/revert", {"failed": ["web"]})
+    await send_expecting_success(admin, "POST", "/stacks/shop/revert", {"failed": ["web"]})
     await complete_rollouts(world)
     assert any(find_unresolved_in_fields(world.fsm.state.apps["shop/web"].spec))
 

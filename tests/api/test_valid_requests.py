@@ -10,7 +10,7 @@ ROUTES = [route for route in all_routes() if route.media_type != "text/event-str
 
 @pytest.mark.slow
 @pytest.mark.parametrize("route", ROUTES, ids=lambda route: route.name)
-async def test_the_request_succeeds(route):
+async def test_the_sample_request_of_each_route_succeeds(route):
     async with prepare_request(route) as request:
         response = await request.send()
     assert response.status_code < 300, f"add a case to tests/api/valid_requests.py: {await response.get_data()}"

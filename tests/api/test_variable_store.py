@@ -16,7 +16,7 @@ from consensus.log.feature_levels import LEVEL
 from consensus.model.secret_and_config_versions import make_version_row_key
 from consensus.model.stack_settings import SETTINGS_SECRET
 from tests.api.conftest import Client, World
-from tests.api.test_owners import must
+from tests.api.test_owners import send_expecting_success
 
 PIPELINE, SETTINGS = "/cicd/pipelines/shop?namespace=shop", "/stacks/shop/settings"
 SPEC = {"name": "shop", "namespace": "shop", "repository_url": "https://example.com/shop"}
@@ -41,12 +41,16 @@ async def make_world(level=LEVEL):
     await world.found(feature_level=level)
     admin = Client(world, await world.login())
     for name, value in SECRETS.items():
-        await must(admin, "POST", "/security/secrets/create", {"name": name, "namespace": "shop", "value": value})
+        await send_expecting_success(
+            admin, "POST", "/security/secrets/create", {"name": name, "namespace": "shop", "value": value}
+        )
     return world, admin
 
 
 async def follow(client, fields):
-    await must(client, "PUT", "/stacks/shop/source", {"repository_url": SPEC["repository_url"], "stack_config": fields})
+    await send_expecting_success(
+        client, "PUT", "/stacks/shop/source", {"repository_url": SPEC["repository_url"], "stack_config": fields}
+    )
 
 
 async def start(kind, level=LEVEL):
@@ -54,7 +58,7 @@ async def start(kind, level=LEVEL):
     fields, change, _ = KINDS[kind]
     await follow(admin, fields)
     if change is not None:
-        await must(admin, "PATCH", SETTINGS, {"variables": {"KEY": change}})
+        await send_expecting_success(admin, "PATCH", SETTINGS, {"variables": {"KEY": change}})
     return world, admin
 
 
@@ -90,14 +94,14 @@ async def get_view(client):
 async def make_deployer(world, admin):
     """Return a client with the role of the manual, which has no permission on secrets."""
     permissions = [{"resource": "apps", "verb": "*", "scope": "namespace/shop"}]
-    await must(admin, "POST", "/roles", {"name": "deployer", "permissions": permissions})
-    key = await must(admin, "POST", "/auth/api-keys", {"name": "ci", "role": "deployer"})
+    await send_expecting_success(admin, "POST", "/roles", {"name": "deployer", "permissions": permissions})
+    key = await send_expecting_success(admin, "POST", "/auth/api-keys", {"name": "ci", "role": "deployer"})
     return Client(world, {"Authorization": f"Bearer {key['key']}"})
 
 
 @pytest.mark.parametrize("levels", [(LEVEL, LEVEL), (7, LEVEL), (7, 7)])
 @pytest.mark.parametrize("kind", KINDS)
-async def test_a_new_value_keeps_a_variable_secret_and_earlier_settings_stay_whole(kind, levels):
+async def test_a_new_value_keeps_a_variable_secret_and_earlier_settings_stay_intact(kind, levels):
     world, admin = await start(kind, levels[0])
     if levels[1] > levels[0]:
         await upgrade(world)
@@ -106,7 +110,7 @@ async def test_a_new_value_keeps_a_variable_secret_and_earlier_settings_stay_who
     assert (read_value(world), await get_view(admin)) == (value, fields)
     assert (await admin.get("/stacks/shop/variables"))["variables"].get("KEY") == (REFERENCE if is_secret else value)
 
-    await must(admin, "PATCH", SETTINGS, {"variables": {"KEY": "changed"}})
+    await send_expecting_success(admin, "PATCH", SETTINGS, {"variables": {"KEY": "changed"}})
     assert (read_value(world), read(world).variables["KEY"].is_secret) == ("changed", is_secret)
     shown = {"variables_secret": "list"} if kind == "shared" else {} if is_secret else {"variables": {"KEY": "changed"}}
     assert await get_view(admin) == shown
@@ -122,16 +126,16 @@ async def test_a_new_value_keeps_a_variable_secret_and_earlier_settings_stay_who
 
 @pytest.mark.parametrize("level", [7, LEVEL])
 @pytest.mark.parametrize(("old", "new"), list(itertools.product(KINDS, ["none", "plain", "named", "shared"])))
-async def test_the_fields_of_the_pipeline_write_the_store_and_outlive_it(old, new, level):
+async def test_pipeline_fields_write_to_the_variable_store_which_outlives_the_pipeline(old, new, level):
     world, admin = await start(old, level)
     if level < LEVEL:
         await upgrade(world)
     fields, _, value = KINDS[new]
     # The view does not show a secret value, so only a variable of the same name replaces it.
     expected = KINDS[old][2] if old == "secret" and new in ("none", "shared") else value
-    await must(admin, "PUT", PIPELINE, SPEC | {"stack_config": fields})
+    await send_expecting_success(admin, "PUT", PIPELINE, SPEC | {"stack_config": fields})
     assert (read_value(world), await get_view(admin)) == (expected, fields)
-    await must(admin, "DELETE", "/stacks/shop/source")
+    await send_expecting_success(admin, "DELETE", "/stacks/shop/source")
     assert read_value(world) == expected
     await follow(admin, {})
     assert (read_value(world), await get_view(admin)) == (expected, fields)
@@ -152,15 +156,19 @@ async def test_the_view_needs_no_permission_on_secrets_and_works_in_atomic_batch
     status, error = await deployer.send("POST", "/batch", {"operations": [put("lost"), missing], "atomic": True})
     assert (status, read_value(world)) == (404, "first")
     assert "operation 1" in str(error)
-    await must(deployer, "POST", "/batch", {"operations": [put("second"), put("third")], "atomic": True})
+    await send_expecting_success(
+        deployer, "POST", "/batch", {"operations": [put("second"), put("third")], "atomic": True}
+    )
     assert read_raw(world)["variables"] == {"KEY": {"value": "third"}}
 
 
-async def test_a_change_of_variables_is_no_edit_of_the_pipeline():
+async def test_a_change_of_variables_does_not_count_as_editing_the_pipeline():
     world, _ = await start("plain")
     (before,) = world.fsm.state.pipelines.values()
     world.clock.now_s += 10
-    await must(Client(world, await world.login("olga")), "PATCH", SETTINGS, {"variables": {"KEY": "new"}})
+    await send_expecting_success(
+        Client(world, await world.login("olga")), "PATCH", SETTINGS, {"variables": {"KEY": "new"}}
+    )
     (after,) = world.fsm.state.pipelines.values()
     assert (after.updated_at_s, after.owner) == (before.updated_at_s, before.owner)
     assert after.spec.stack_config.variables == {"KEY": "new"}
@@ -168,9 +176,13 @@ async def test_a_change_of_variables_is_no_edit_of_the_pipeline():
 
 async def test_every_name_of_a_shared_secret_gets_a_reference_that_has_its_value():
     world, admin = await start("shared")
-    await must(admin, "PATCH", SETTINGS, {"variables": {"OTHER_NAME": {"value": "similar", "secret": True}}})
+    await send_expecting_success(
+        admin, "PATCH", SETTINGS, {"variables": {"OTHER_NAME": {"value": "similar", "secret": True}}}
+    )
     given = (await admin.get("/stacks/shop/variables"))["variables"]
-    await must(admin, "PUT", "/stacks/shop", {"compose": {"services": {"web": {"image": "x", "environment": given}}}})
+    await send_expecting_success(
+        admin, "PUT", "/stacks/shop", {"compose": {"services": {"web": {"image": "x", "environment": given}}}}
+    )
     (spec,) = (app.spec for app in world.fsm.state.apps.values())
     state = world.fsm.state
     mounted = {f"$({each.env})": world.deps.secret_values.open(state, each.name, 1) for each in spec.secrets}
@@ -181,30 +193,32 @@ async def test_every_name_of_a_shared_secret_gets_a_reference_that_has_its_value
 @pytest.mark.parametrize("value", ["/w==", "QT0naHVzaA=="], ids=["binary", "open quote"])
 async def test_an_unreadable_shared_secret_refuses_deploys_without_showing_its_value(value):
     _, admin = await start("shared")
-    await must(admin, "PUT", "/security/secrets/list?namespace=shop", {"value": value, "encoding": "base64"})
+    await send_expecting_success(
+        admin, "PUT", "/security/secrets/list?namespace=shop", {"value": value, "encoding": "base64"}
+    )
     status, error = await admin.send("PUT", "/stacks/shop", {"compose": {"services": {"web": {"image": "x"}}}})
     assert (status, "variables_secret: expected" in str(error), "hush" in str(error)) == (409, True, False)
-    await must(admin, "PUT", PIPELINE, SPEC | {"stack_config": {}})
-    await must(admin, "PUT", "/stacks/shop", {"compose": {"services": {"web": {"image": "x"}}}})
+    await send_expecting_success(admin, "PUT", PIPELINE, SPEC | {"stack_config": {}})
+    await send_expecting_success(admin, "PUT", "/stacks/shop", {"compose": {"services": {"web": {"image": "x"}}}})
 
 
 async def test_a_deleted_secret_never_becomes_an_empty_variable():
     _, admin = await start("named")
-    await must(admin, "DELETE", "/stacks/shop/source")
-    await must(admin, "DELETE", "/security/secrets/one?namespace=shop")
+    await send_expecting_success(admin, "DELETE", "/stacks/shop/source")
+    await send_expecting_success(admin, "DELETE", "/security/secrets/one?namespace=shop")
     given = (await admin.get("/stacks/shop/variables"))["variables"]
     body = {"compose": {"services": {"web": {"image": "x", "environment": given}}}, "variables": given}
     status, error = await admin.send("PUT", "/stacks/shop", body)
     assert (status, "KEY" in str(error)) == (400, True)
-    await must(admin, "PATCH", SETTINGS, {"variables": {"KEY": None}})
+    await send_expecting_success(admin, "PATCH", SETTINGS, {"variables": {"KEY": None}})
     assert (await admin.get("/stacks/shop/variables"))["variables"] == {}
 
 
 @pytest.mark.parametrize("kind", ["named", "shared", "plain"])
 async def test_a_deleted_stack_keeps_its_values_but_not_the_names_of_secrets(kind):
     world, admin = await start(kind)
-    await must(admin, "PUT", "/stacks/shop", {"compose": {"services": {"web": {"image": "x"}}}})
-    await must(admin, "DELETE", "/stacks/shop")
+    await send_expecting_success(admin, "PUT", "/stacks/shop", {"compose": {"services": {"web": {"image": "x"}}}})
+    await send_expecting_success(admin, "DELETE", "/stacks/shop")
     assert read_value(world) == ("plain" if kind == "plain" else None)
 
 
@@ -223,13 +237,13 @@ async def test_a_deploy_without_permission_on_secrets_gets_only_the_values_of_th
             "variables": {"KEY": secret, "SOPS_AGE_KEY": secret},
             "services": {"web": {"variables": {"A": secret}}},
         }
-        await must(admin, "PATCH", SETTINGS, change)
+        await send_expecting_success(admin, "PATCH", SETTINGS, change)
         status, answer = await deploy()
         assert status == 200, answer
         state = world.fsm.state
         rows = [state.secrets[each.name] for each in state.apps["shop/web"].spec.secrets]
         assert [world.deps.secret_values.open(state, row.name, row.version) for row in rows] == [value.encode()] * 2
-        await must(admin, "DELETE", "/stacks/shop")
+        await send_expecting_success(admin, "DELETE", "/stacks/shop")
 
     own, other = derive_secret_name("variable", "HIVEMIND_SECRET_KEY"), "variable.other-123456"
     for status, error in (
@@ -243,9 +257,11 @@ async def test_a_deploy_without_permission_on_secrets_gets_only_the_values_of_th
 
 async def test_a_deploy_without_permission_on_secrets_keeps_an_added_database_connected():
     world, admin = await make_world()
-    await must(admin, "PATCH", SETTINGS, {"services": {"postgres": {"database": {"engine": "postgres"}}}})
+    await send_expecting_success(
+        admin, "PATCH", SETTINGS, {"services": {"postgres": {"database": {"engine": "postgres"}}}}
+    )
     body = {"compose": {"services": {"web": {"image": "x"}}}}
-    await must(await make_deployer(world, admin), "PUT", "/stacks/shop", body)
+    await send_expecting_success(await make_deployer(world, admin), "PUT", "/stacks/shop", body)
     assert "DATABASE_URL" in world.fsm.state.apps["shop/web"].spec.env
 
 
@@ -255,15 +271,15 @@ async def test_a_new_value_keeps_a_secret_variable_of_the_files_secret(origin):
     value, body = "files-secret", {}
     if origin == "template":
         stored = {"name": "hivemind.variables", "namespace": "shop", "value": f"KEY={value}"}
-        await must(admin, "POST", "/security/secrets/create", stored)
+        await send_expecting_success(admin, "POST", "/security/secrets/create", stored)
         text = REFERENCE
     else:
         body, text = {"decrypted": [{"name": "KEY", "value": value}]}, "$(HIVEMIND_SECRET_DECRYPTED_KEY)"
     file = "services: {web: {image: x, environment: {KEY: '${KEY}'}}}"
     compose = {"services": {"web": {"image": "x", "environment": {"KEY": value}}}}
     source = {"file": file, "variables": f"KEY='{text}'"}
-    await must(admin, "PUT", "/stacks/shop", {"compose": compose, "source": source} | body)
-    await must(
+    await send_expecting_success(admin, "PUT", "/stacks/shop", {"compose": compose, "source": source} | body)
+    await send_expecting_success(
         admin,
         "PATCH",
         SETTINGS,
@@ -274,21 +290,23 @@ async def test_a_new_value_keeps_a_secret_variable_of_the_files_secret(origin):
 
 
 @pytest.mark.parametrize("change", ["flags", "rotation"])
-async def test_a_change_of_settings_brings_all_variables_that_have_changed_without_a_deploy(change):
+async def test_a_settings_change_deploys_all_pending_variable_changes(change):
     world, admin = await make_world()
     await follow(admin, {"variables": {"PLAIN": "old"}, "secret_variables": {"KEY": "one"}})
     web = {"image": "x", "environment": {"KEY": "${KEY}"}, "configs": ["plain", "secret"]}
     configs = {"plain": {"content": "${PLAIN}"}, "secret": {"content": "key=${KEY}"}}
     source = {"file": json.dumps({"services": {"web": web}, "configs": configs})}
-    compose = (await must(admin, "POST", "/stacks/shop/compose", source))["compose"]
+    compose = (await send_expecting_success(admin, "POST", "/stacks/shop/compose", source))["compose"]
     given = (await admin.get("/stacks/shop/variables"))["variables"]
-    await must(admin, "PUT", "/stacks/shop", {"compose": compose, "source": source, "variables": given})
+    await send_expecting_success(
+        admin, "PUT", "/stacks/shop", {"compose": compose, "source": source, "variables": given}
+    )
     if change == "flags":
         fields = {"variables": {"PLAIN": "new"}, "secret_variables": {"KEY": "two"}}
-        await must(admin, "PUT", PIPELINE, SPEC | {"stack_config": fields})
+        await send_expecting_success(admin, "PUT", PIPELINE, SPEC | {"stack_config": fields})
     else:
-        await must(admin, "PUT", "/security/secrets/one?namespace=shop", {"value": "value-of-two"})
-    await must(admin, "PATCH", SETTINGS, {"services": {"web": {"variables": {"OTHER": "1"}}}})
+        await send_expecting_success(admin, "PUT", "/security/secrets/one?namespace=shop", {"value": "value-of-two"})
+    await send_expecting_success(admin, "PATCH", SETTINGS, {"services": {"web": {"variables": {"OTHER": "1"}}}})
     state = world.fsm.state
     spec = find_target_spec(state, state.apps["shop/web"])
     values = {world.deps.secret_values.open(state, each.name, each.used_version) for each in spec.secrets}
@@ -306,15 +324,17 @@ async def test_a_value_that_an_earlier_run_has_stored_with_the_files_stays_hidde
     environment = {"KEY": "${KEY}", "OTHER": "${OTHER:-none}"}
     source = {"file": json.dumps({"services": {"web": {"image": "x", "environment": environment}}})}
     given = (await admin.get("/stacks/shop/variables"))["variables"]
-    compose = (await must(admin, "POST", "/stacks/shop/compose", source))["compose"]
+    compose = (await send_expecting_success(admin, "POST", "/stacks/shop/compose", source))["compose"]
     body = {"compose": compose, "source": source | {"environment": {"KEY": value}}, "variables": given}
-    await must(admin, "PUT", "/stacks/shop", body)
+    await send_expecting_success(admin, "PUT", "/stacks/shop", body)
     if end.startswith("detached"):
-        await must(admin, "DELETE", "/stacks/shop/source")
+        await send_expecting_success(admin, "DELETE", "/stacks/shop/source")
     await upgrade(world)
     if end.startswith("replaced"):
-        await must(admin, "PUT", PIPELINE, SPEC | {"stack_config": {"secret_variables": {"KEY": "two"}}})
-    await must(admin, "PATCH", SETTINGS, {"variables": {"OTHER": "set"}})
+        await send_expecting_success(
+            admin, "PUT", PIPELINE, SPEC | {"stack_config": {"secret_variables": {"KEY": "two"}}}
+        )
+    await send_expecting_success(admin, "PATCH", SETTINGS, {"variables": {"OTHER": "set"}})
     state = world.fsm.state
     assert find_target_spec(state, state.apps["shop/web"]).env == {"KEY": REFERENCE, "OTHER": "set"}
     assert value not in str([await admin.get(SETTINGS), await admin.get("/stacks/shop/file")])
@@ -323,12 +343,14 @@ async def test_a_value_that_an_earlier_run_has_stored_with_the_files_stays_hidde
 @pytest.mark.parametrize("is_upgraded", [False, True])
 async def test_earlier_settings_keep_a_reference_that_was_replaced_during_the_upgrade(is_upgraded):
     world, admin = await start("named", 7)
-    await must(admin, "PATCH", SETTINGS, {"variables": {"OTHER": {"value": "x" * 9, "secret": True}}})
+    await send_expecting_success(admin, "PATCH", SETTINGS, {"variables": {"OTHER": {"value": "x" * 9, "secret": True}}})
     version = open_store(world).row.version
-    await must(admin, "PATCH", SETTINGS, {"variables": {"KEY": {"value": "replaced", "secret": True}}})
+    await send_expecting_success(
+        admin, "PATCH", SETTINGS, {"variables": {"KEY": {"value": "replaced", "secret": True}}}
+    )
     if is_upgraded:
         await upgrade(world)
-    await must(admin, "PATCH", SETTINGS, {"variables": {"KEY": None}})
+    await send_expecting_success(admin, "PATCH", SETTINGS, {"variables": {"KEY": None}})
     store = open_store(world)
     assert "KEY" not in store.read_newest().variables
     for earlier in (store.read(version), store.read(0), store.read_from_backup(None)):

@@ -58,7 +58,9 @@ def test_the_leaderless_routes_exist() -> None:
 
 
 @pytest.mark.parametrize("route", WRITES, ids=lambda route: route.name)
-async def test_a_write_at_a_deposed_leader(route: Route[Any], monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_write_at_a_deposed_leader_fails_and_succeeds_after_it_rejoins(
+    route: Route[Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with prepare_request(route) as request:
         world = request.world
         current, index = world.fsm.state, world.fsm.index
@@ -111,7 +113,7 @@ async def test_a_later_write_does_not_change_the_response(route: Route[Any], mon
         assert expected["success"]
 
 
-async def test_batches_and_retries_at_a_deposed_leader(
+async def test_batched_writes_at_a_deposed_leader_get_503(
     admin: Client, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     app, key = {"name": "web", "image": "web:1"}, {"Idempotency-Key": "first"}

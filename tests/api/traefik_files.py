@@ -65,7 +65,7 @@ def secure(name, rule=A, **options):
     return router(name, rule, **{"entrypoints": "websecure", "tls": "true", **options})
 
 
-def below(path):
+def path_prefix_rule(path):
     return f"{A} && PathPrefix(`{path}`)"
 
 
@@ -103,13 +103,13 @@ CASES = {
         ["one https://a.test/"],
     ),
     "a redirect to HTTPS on all entry points beside another router": (
-        compose(router("r", middlewares="https") | secure("s", below("/a")), image=None),
+        compose(router("r", middlewares="https") | secure("s", path_prefix_rule("/a")), image=None),
         ["one https://a.test/a"],
     ),
     "a redirect to HTTPS beside a private router": (compose(REDIRECT | secure("r", entrypoints="inside")), []),
     "a redirect to HTTPS by a pattern": (compose(router("r", entrypoints="web", middlewares="upgrade")), []),
     "a redirect to HTTPS of more paths than HTTPS has": (
-        compose(REDIRECT | secure("r", below("/a"))),
+        compose(REDIRECT | secure("r", path_prefix_rule("/a"))),
         ["one https://a.test/a"],
     ),
     "an entry point that only redirects": (compose(router("r", entrypoints="web"), flags=[TO_HTTPS]), []),
@@ -141,7 +141,10 @@ CASES = {
         ["one https://a.test/"],
     ),
     "plain HTTP of which another service has a path": (
-        compose(secure("r") | router("plain", entrypoints="web"), proxy=router("s", below("/a/"), entrypoints="web")),
+        compose(
+            secure("r") | router("plain", entrypoints="web"),
+            proxy=router("s", path_prefix_rule("/a/"), entrypoints="web"),
+        ),
         ["one https://a.test/"],
     ),
     "a TCP router that takes plain HTTP": (
@@ -149,16 +152,19 @@ CASES = {
         REFUSED,
     ),
     "a guard in the labels of Traefik itself": (
-        compose(secure("r"), proxy=secure("deny", below("/a/"), service="noop@internal")),
+        compose(secure("r"), proxy=secure("deny", path_prefix_rule("/a/"), service="noop@internal")),
         REFUSED,
     ),
-    "a priority that hides a service": (compose(secure("r", priority="99"), secure("s", below("/a"))), REFUSED),
+    "a priority that hides a service": (
+        compose(secure("r", priority="99"), secure("s", path_prefix_rule("/a"))),
+        REFUSED,
+    ),
     "a pattern that leads paths to another service": (
         compose(secure("r"), secure("s", f"{A} && PathRegexp(`^/a`)")),
         REFUSED,
     ),
     "a path that leads to the service of another container": (
-        compose(secure("r") | secure("s", below("/a/"), service="two-s")),
+        compose(secure("r") | secure("s", path_prefix_rule("/a/"), service="two-s")),
         REFUSED,
     ),
     "a pattern of domains for another service": (
@@ -166,7 +172,7 @@ CASES = {
         ["one https://a.test/"],
     ),
     "a negative priority": (
-        compose(secure("r", middlewares="login") | secure("s", below("/a"), priority="-1")),
+        compose(secure("r", middlewares="login") | secure("s", path_prefix_rule("/a"), priority="-1")),
         REFUSED,
     ),
     "a guarded wildcard before a domain": (
@@ -174,7 +180,7 @@ CASES = {
         REFUSED,
     ),
     "an open folder of a guarded domain": (
-        compose(secure("r", middlewares="login") | secure("s", below("/a/"))),
+        compose(secure("r", middlewares="login") | secure("s", path_prefix_rule("/a/"))),
         ["one https://a.test/ login.users", "one https://a.test/a", "one https://a.test/a to https://a.test/a/"],
     ),
     "a negation on another domain": (
@@ -203,7 +209,7 @@ CASES = {
         ["one https://a.test/"],
     ),
     "a header that only a hidden router sets": (
-        compose(secure("r", priority="99") | secure("s", below("/a/"), middlewares="admin")),
+        compose(secure("r", priority="99") | secure("s", path_prefix_rule("/a/"), middlewares="admin")),
         REFUSED,
     ),
     "a header that only HTTPS sets": (
@@ -211,11 +217,11 @@ CASES = {
         ["one https://a.test/"],
     ),
     "a rewrite that hides paths of the same service": (
-        compose(secure("r") | secure("s", below("/a"), middlewares="fixed")),
+        compose(secure("r") | secure("s", path_prefix_rule("/a"), middlewares="fixed")),
         REFUSED,
     ),
     "a rewrite for another service": (
-        compose(secure("r"), secure("s", below("/a"), middlewares="strip,confine")),
+        compose(secure("r"), secure("s", path_prefix_rule("/a"), middlewares="strip,confine")),
         ["one https://a.test/", "two https://a.test/a"],
     ),
     "a pattern that hides a path after a rewrite": (compose(secure("r", middlewares="confine,hide")), []),
@@ -244,7 +250,7 @@ CASES = {
         ["one https://a.test/"],
     ),
     "a stripped prefix that another service has": (
-        compose(secure("r", middlewares="strip"), secure("s", below("/a/"), middlewares="login")),
+        compose(secure("r", middlewares="strip"), secure("s", path_prefix_rule("/a/"), middlewares="login")),
         ["one https://a.test/", "two https://a.test/a login.users"],
     ),
     "a stripped prefix behind a login": (
@@ -269,7 +275,7 @@ CASES = {
     ),
     "client certificates": (compose(secure("r", tls="", tls_options="mtls@file"), image=None), []),
     "client certificates for a path": (
-        compose(secure("r") | secure("s", below("/a/"), tls="", tls_options="mtls@file"), image=None),
+        compose(secure("r") | secure("s", path_prefix_rule("/a/"), tls="", tls_options="mtls@file"), image=None),
         REFUSED,
     ),
     "client certificates at an entry point": (
@@ -322,7 +328,7 @@ EVERYDAY = {
         {"a.test/.well-known/caldav": "https://a.test/remote.php/dav/", "a.test/.well-known/x": "/.well-known/x"},
     ),
     "a part of the rule's path is stripped": (
-        with_middleware(below("/api/v1"), stripprefix_prefixes="/api"),
+        with_middleware(path_prefix_rule("/api/v1"), stripprefix_prefixes="/api"),
         {"a.test/api/v1/x?y=1": "/v1/x?y=1", "a.test/api/v1": "/v1"},
     ),
     "prefixes of a whole domain are stripped": (

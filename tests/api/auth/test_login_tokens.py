@@ -28,13 +28,13 @@ def read(text: str, now_s: float = 1001.0) -> login_tokens.TokenClaims:
     return login_tokens.read(text, keys=[KEY], state=STATE, now_s=now_s)
 
 
-def test_a_token_is_read_until_it_expires() -> None:
+def test_a_token_is_valid_until_it_expires() -> None:
     assert read(token()) == login_tokens.TokenClaims("t1", "u", 1060.0, 1, 1000.0, "password")
     with pytest.raises(AuthenticationFailed, match="expired"):
         read(token(), now_s=1060.0)
 
 
-def test_a_token_of_a_clock_that_was_far_ahead_is_refused() -> None:
+def test_a_token_issued_far_in_the_future_is_refused() -> None:
     early = login_tokens.issue(USER, key=KEY, token_id="t1", now_s=3e7, lifetime_s=60.0)[0]
     with pytest.raises(AuthenticationFailed, match="while a clock was wrong"):
         read(early)

@@ -27,18 +27,18 @@ GOOD = ("correct horse battery", "onlylowercaseletters", "48151623429731", "tr0u
 
 
 @pytest.mark.parametrize("password", WEAK)
-def test_weak_passwords(password: str) -> None:
+def test_weak_passwords_are_detected(password: str) -> None:
     assert find_weakness(password, "margarete") is not None
 
 
 @pytest.mark.parametrize("password", [*GOOD, "margarete rides a green tram"])
-def test_no_kind_of_character_is_required(password: str) -> None:
+def test_no_character_class_is_required(password: str) -> None:
     assert find_weakness(password, "margarete") is None
 
 
 @pytest.mark.slow
 @given(st.text(max_size=256), st.text(min_size=1, max_size=63))
-def test_any_text_gets_a_verdict(password: str, username: str) -> None:
+def test_the_strength_check_handles_arbitrary_text(password: str, username: str) -> None:
     weakness = find_weakness(password, username)
     assert weakness is None or weakness.startswith("expected ")
 
@@ -69,7 +69,7 @@ async def test_every_route_that_sets_a_password_refuses_a_weak_one() -> None:
     assert world.fsm.state.users is before
 
 
-def test_a_cluster_is_founded_with_no_weak_password_but_that_of_the_reference() -> None:
+def test_bootstrap_rejects_weak_passwords_except_the_documented_example() -> None:
     with pytest.raises(StartupError, match="admin_password: expected"):
         node_identity._check_admin_password("admin123")
     with capture_logs() as logs:

@@ -35,7 +35,7 @@ from api.compose_syntax.errors import ComposeError
         ("A=1\nA=2", "2"),
     ],
 )
-def test_values(line: str, value: str) -> None:
+def test_env_file_values_are_parsed(line: str, value: str) -> None:
     assert parse_env_file_for_import(line)["A"] == value
     assert parse_env_file_for_import(f"Z=first\r\n{line}\r\nB=next")["B"] == "next"
 
@@ -51,7 +51,7 @@ def test_values(line: str, value: str) -> None:
         ("1A=hunter2", "line 1: expected NAME=VALUE"),
     ],
 )
-def test_an_unclear_line_is_named_without_its_value(text: str, message: str) -> None:
+def test_a_malformed_line_is_reported_without_its_value(text: str, message: str) -> None:
     with pytest.raises(ComposeError) as caught:
         parse_env_file_for_import(text)
     assert str(caught.value).startswith(message)

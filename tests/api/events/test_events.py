@@ -148,7 +148,7 @@ async def test_sse_and_websocket_send_the_same_events(world: Any, admin: Any) ->
     assert "container.health_changed" in {e["type"] for e in streamed}
 
 
-async def test_filters(world: Any) -> None:
+async def test_events_are_filtered_by_type_and_resource(world: Any) -> None:
     (task_id,) = await world.deploy("web", replicas=1)
     await world.deploy("db", replicas=1)
 
@@ -193,7 +193,7 @@ async def test_a_client_too_far_behind_gets_a_gap_event_and_then_the_kept_events
     assert other_epoch[1:] == received[1:]
 
 
-async def test_an_id_of_another_epoch_gets_a_gap_although_nothing_was_discarded(world: Any) -> None:
+async def test_an_event_id_from_another_epoch_gets_a_gap_event(world: Any) -> None:
     await world.deploy(replicas=1)
     gap, *events = await collect(EventFeed(world.fsm, since="e0.999.0", wanted=ALL))
     interrupted = EventFeed(world.fsm, since="e0.999.0", wanted=ALL).last_id
@@ -249,7 +249,7 @@ async def test_sse_heartbeats_carry_the_position(world: Any) -> None:
     assert sse_events((start + beat).decode()) == []
 
 
-async def test_an_idle_feed_costs_nothing_and_shutdown_wakes_it(world: Any) -> None:
+async def test_an_idle_feed_does_no_work_and_wakes_on_shutdown(world: Any) -> None:
     sink, closing = Sink(), ShutdownSignal()
     feed = EventFeed(world.fsm, since=None, wanted=ALL)
     with trio.fail_after(5):

@@ -98,7 +98,7 @@ async def test_neither_filtered_events_nor_an_election_disturb_heartbeats(world,
             assert trio.current_time() == pytest.approx(due_s)
 
 
-async def test_reads_are_marked_and_new_streams_are_refused(world, admin, mock_clock) -> None:
+async def test_without_a_leader_reads_are_marked_stale_and_new_streams_are_refused(world, admin, mock_clock) -> None:
     client = world.app.test_client()
     ready = await client.get("/api/health/ready")
     assert (ready.status_code, "X-Hivemind-Stale" in ready.headers) == (200, False)
@@ -133,7 +133,7 @@ async def test_a_node_that_cannot_catch_up_is_not_ready(world, monkeypatch) -> N
     assert (await world.app.test_client().get("/api/health/ready")).status_code == 200
 
 
-async def test_the_header_of_a_reconnecting_browser_overrides_its_first_position(world, admin) -> None:
+async def test_last_event_id_overrides_the_initial_position_on_reconnect(world, admin) -> None:
     await world.deploy(replicas=1)
     world.app.closing.close()
     newest = EventFeed(world.fsm, since=None, wanted=EventFilter(EVERYWHERE)).last_id

@@ -24,7 +24,7 @@ def test_the_url_fills_only_references_without_a_value_and_a_default(form, own):
     assert interpolate(text, VARIABLES | own) == expected
 
 
-def test_a_variable_of_two_databases_is_undefined():
+def test_a_variable_provided_by_two_databases_is_undefined():
     variables = map_database_variables({"a": ("postgres", "DATABASE_URL"), "b": ("mariadb", "DATABASE_URL")})
     assert interpolate("$DATABASE_URL|$HIVEMIND_DB_B_PORT", variables) == "|3306"
 

@@ -100,7 +100,7 @@ NODE_PROJECTS = [
 
 
 @pytest.mark.parametrize("saved_as", SAVED_AS)
-def test_each_node_project_with_each_package_manager(make, saved_as):
+def test_each_node_project_is_detected_with_each_package_manager(make, saved_as):
     for (locks, install, tool), (scripts, libraries, more, start) in itertools.product(NODE_MANAGERS, NODE_PROJECTS):
         folder = make({"package.json": package(scripts, libraries), **locks, **more}, SAVED_AS[saved_as])
         text = check_layers(folder, install, next(iter(locks), ""))
@@ -135,7 +135,7 @@ PYTHON_PROJECTS = [
 
 
 @pytest.mark.parametrize("saved_as", SAVED_AS)
-def test_each_python_project_with_each_package_manager(make, saved_as):
+def test_each_python_project_is_detected_with_each_package_manager(make, saved_as):
     for (manifests, install), (sources, start) in itertools.product(PYTHON_MANAGERS, PYTHON_PROJECTS):
         text = check_layers(make({**manifests, **sources}, SAVED_AS[saved_as]), install, next(iter(manifests)))
         assert start in text, text
@@ -223,7 +223,7 @@ def test_base_images_can_be_configured(make):
         ("FROM a\n# EXPOSE 1\n", 8080),
     ],
 )
-def test_the_port_of_a_dockerfile(make, monkeypatch, text, port):
+def test_the_port_is_read_from_the_dockerfile(make, monkeypatch, text, port):
     for encode in SAVED_AS.values():
         project, _ = load(make({"Dockerfile": text, **SERVER}, encode), monkeypatch)
         (web,) = project.document["services"].values()
@@ -231,7 +231,7 @@ def test_the_port_of_a_dockerfile(make, monkeypatch, text, port):
 
 
 @pytest.mark.parametrize("base", [SERVER, {"main.py": ""}, {"Dockerfile": "FROM a\n"}])
-def test_a_procfile_names_services_and_a_migration(make, monkeypatch, base):
+def test_a_procfile_defines_services_and_a_migration(make, monkeypatch, base):
     procfile = "# ours\nweb: serve --port $PORT\n\nWorker_1:work\nrelease: migrate && seed\n"
     project, _ = load(
         make({**base, "Procfile": procfile, ".env": "A='1 2'\nPORT=81\n"}, SAVED_AS["bom-crlf"]), monkeypatch
@@ -259,7 +259,7 @@ def test_a_start_script_reaches_the_shell_unchanged(make, monkeypatch, text):
     )
 
 
-def test_yaml_changes_no_character_of_a_command(make, monkeypatch):
+def test_yaml_encoding_preserves_every_character_of_a_command(make, monkeypatch):
     command = (
         f"echo {''.join(chr(code) for code in (*range(1, 0xA1), 0x2028, 0x2029, 0xFEFF) if code not in (10, 13))}."
     )
@@ -293,7 +293,7 @@ def test_a_workspace_that_cannot_be_listed_is_copied_whole(make, pattern, count)
 
 
 @pytest.mark.parametrize("name", ["index.html", "Dockerfile"])
-def test_a_large_data_file_is_content(make, name):
+def test_a_large_data_file_is_not_parsed_as_a_manifest(make, name):
     folder = make({name: "", "data.json": '[{"kind": "cat"}'})
     os.truncate(folder / "data.json", 34_000_000)
     assert detect_format(BoundedProjectFolder(folder)) == "dockerfile"
@@ -349,6 +349,6 @@ def test_git_data_and_variables_stay_out_of_the_image(make):
         ({**SERVER, "Procfile": "\nnpm start"}, "Procfile: line 2: expected NAME: COMMAND"),
     ],
 )
-def test_other_folders_get_a_message_that_says_what_to_add(make, files, expected):
+def test_an_unrecognized_folder_gets_an_error_that_says_what_to_add(make, files, expected):
     with pytest.raises(DetectionError, match=expected):
         generate(make(files))

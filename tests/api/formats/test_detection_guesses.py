@@ -118,7 +118,7 @@ PAGES = {"a/index.html": "", "a/a.js": "", "b/index.html": "", "README.md": "", 
         ({"package.json": package({"start": "a", "prepare": "husky && echo 'a;b'"})}, "the build skips it"),
     ],
 )
-def test_a_doubtful_guess_gets_a_warning(make, files, warning):
+def test_an_uncertain_guess_gets_a_warning(make, files, warning):
     found = [each for each in generate(make(files)).warnings if not re.search("lock file|does not list", each)]
     assert (warning in " ".join(found), len(found)) == (True, bool(warning)), found
 
@@ -146,7 +146,7 @@ STREAMLIT = "import streamlit as st\n"
         ({**LOCKED, "uv.lock": 'name = "fastapi"'}, "--frozen", False),
     ],
 )
-def test_the_dockerfile_follows_the_project(make, files, text, is_there):
+def test_the_generated_dockerfile_matches_the_project(make, files, text, is_there):
     assert (text in generate(make(files)).recipe.dockerfile) == is_there
 
 
@@ -175,7 +175,7 @@ LISTENS_ON_4000 = [
 ]
 
 
-def test_the_port_of_a_client_is_not_taken_for_the_servers(make):
+def test_a_client_port_is_not_mistaken_for_the_server_port(make):
     def find(source):
         return generate(make({**SERVER, "server.js": source})).port
 
@@ -236,7 +236,7 @@ def test_a_compose_file_that_leaves_out_the_application_gets_a_warning(make, mon
     assert read_warnings(folder, monkeypatch, is_chosen=True)[0] == ["web"]
 
 
-def test_a_deploy_lists_the_names_that_it_takes_from_env(make, monkeypatch):
+def test_a_deploy_lists_the_variables_that_it_takes_from_the_env_file(make, monkeypatch):
     _, warnings = read_warnings(make({**SERVER, ".env": "ENVIRONMENT=development\nDEBUG=s3cret"}), monkeypatch)
     assert ("takes DEBUG, ENVIRONMENT from .env" in warnings, "s3cret" in warnings) == (True, False)
 
@@ -363,7 +363,7 @@ def test_a_setting_publishes_server_code(make):
         ({"main.py": "", "requirements.txt": "a"}, "pip install .", True),
     ],
 )
-def test_each_step_depends_only_on_what_it_gets(make, files, install, needs_sources):
+def test_each_dockerfile_step_declares_only_the_variables_that_it_receives(make, files, install, needs_sources):
     variables = {name: f"$(HIVEMIND_SECRET_{name})" for name in ("TOKEN", "OTHER")}
     variables |= {"VITE_URL": "a", "NODE_ENV": "test", "HIVEMIND_DB__DATABASE_URL": "b"}
     generated = generate(make(files), variables, install_command=install, build_command="make", secrets=("TOKEN",))
@@ -398,7 +398,7 @@ def test_a_failed_build_names_a_database_only_by_the_variable_of_its_clients(mak
         ({**PAGES, "index.html": ""}, "403", False),
     ],
 )
-def test_what_may_not_work_in_production_causes_a_warning(make, files, warning, is_expected):
+def test_settings_unsuitable_for_production_cause_a_warning(make, files, warning, is_expected):
     assert (warning in " ".join(generate(make(files)).warnings)) == is_expected
 
 
@@ -406,12 +406,12 @@ def test_what_may_not_work_in_production_causes_a_warning(make, files, warning, 
     ("name", "value", "is_risky"),
     [("ENVIRONMENT", "development", True), ("DJANGO_DEBUG", "True", True), ("DEBUG", "0", False), ("A", "dev", False)],
 )
-def test_a_development_mode_in_the_env_file_is_named(name, value, is_risky):
+def test_a_development_mode_in_the_env_file_is_reported(name, value, is_risky):
     (warning,) = warn_about_env_file({name: value}, [name])
     assert (f"by {name} it runs in development mode" in warning) == is_risky
 
 
-def test_the_variables_of_the_env_file_that_a_build_lacks_are_named(make):
+def test_env_file_variables_that_the_build_lacks_are_reported(make):
     of_file = {"TITLE": "a", "VITE_URL": "b", "SAVED": "c"}
     generated = generate_project(BoundedProjectFolder(make(VITE)), BaseImages(), {"SAVED": "d"}, of_file)
     assert "the build does not get TITLE from .env" in " ".join(generated.warnings)

@@ -71,7 +71,7 @@ def test_a_project_is_detected_and_its_compose_file_loads(make, monkeypatch, enc
         ({**LARAVEL, "Dockerfile": "FROM a\nEXPOSE 80"}, "dockerfile", ""),
     ],
 )
-def test_a_project_that_another_method_accepts_keeps_it(make, files, method, hint):
+def test_a_project_that_another_build_method_accepts_keeps_that_method(make, files, method, hint):
     generated = generate(folder := make(files))
     assert (generated.recipe.method, hint in " ".join(generated.warnings)) == (method, True)
     if hint:
@@ -85,7 +85,7 @@ def test_a_static_site_that_now_needs_a_choice_does_not_become_a_php_site(make):
 
 
 @pytest.mark.parametrize(("place", "config"), [("vendor", []), ("lib/vendor", {"vendor-dir": "lib/vendor"})])
-def test_libraries_that_a_project_includes_are_not_downloaded_first(make, place, config):
+def test_vendored_libraries_are_not_downloaded_first(make, place, config):
     folder = make(composer({"a/b": "*"}, config=config))
     assert "--no-autoloader" in generate(folder).recipe.dockerfile
     (folder / place / "composer").mkdir(parents=True)
@@ -141,12 +141,12 @@ def test_extensions_become_packages_and_other_text_never_reaches_the_dockerfile(
         ({"composer.json": "[", "index.php": ""}, "composer.json: "),
     ],
 )
-def test_bad_files_are_named(make, files, message):
+def test_bad_files_are_reported(make, files, message):
     with pytest.raises(DetectionError, match=message):
         generate(make(files))
 
 
-def test_laravel_names_only_what_the_stack_lacks(make):
+def test_laravel_advice_lists_only_what_the_stack_lacks(make):
     def list_advice(files, *arguments, **options):
         generated = generate_project(BoundedProjectFolder(make(files)), BaseImages(), *arguments, **options)
         return [each for each in generated.warnings if each.startswith("Laravel: ")]
@@ -206,7 +206,9 @@ PYTHON = {"main.py": ""}
         (HUGO, "static site, built by Hugo 0.140.2", "Hugo 0.140.2", False),
     ],
 )
-def test_a_stack_keeps_its_series_and_hears_of_its_end_of_life(make, files, deployed, expected, is_outdated):
+def test_a_stack_keeps_its_runtime_version_and_is_warned_of_its_end_of_life(
+    make, files, deployed, expected, is_outdated
+):
     facts = DeployedBuild(runtimes=runtime_versions.read_versions(deployed))
     generated = generate_project(BoundedProjectFolder(make(files)), BaseImages(), deployed=facts)
     assert runtime_versions.read_versions(generated.compose.partition("\n")[0]) == dict([expected.split()])
@@ -221,7 +223,7 @@ def test_a_compose_file_that_omits_an_application_is_noticed_in_every_language(m
 
 
 @pytest.mark.parametrize(("name", "build"), [*itertools.product([*SERVER_MANIFESTS, "Procfile"], [False, True])])
-def test_a_folder_that_declares_a_server_is_never_guessed_to_be_its_site(make, name, build):
+def test_a_folder_that_declares_a_server_is_not_detected_as_a_static_site(make, name, build):
     page = {"index.html": "", "package.json": package({"build": "tailwindcss"})} if build else {"index.html": ""}
     try:
         method = generate(make({**page, name: "web: ./run" if name == "Procfile" else "{}"})).recipe.method
@@ -230,7 +232,7 @@ def test_a_folder_that_declares_a_server_is_never_guessed_to_be_its_site(make, n
     assert method == ("php" if name == "shop.php" else "node" if name == "Procfile" and build else "refused")
 
 
-def test_a_static_site_by_choice_omits_the_declared_server(make):
+def test_an_explicit_static_site_omits_the_declared_server(make):
     files = {"index.html": "", "config.ru": "", "run.lua": "", "Procfile": "web: luajit ./run.lua index.html"}
     with pytest.raises(DetectionError, match=r"Procfile declares a server.*--build-method static"):
         generate(folder := make({**files, "api/build.sbt": ""}))
@@ -278,13 +280,13 @@ def test_the_version_of_pnpm_comes_from_any_field_that_names_it(make, fields, to
     assert tool in generate(make(files)).recipe.dockerfile
 
 
-def test_a_migration_in_the_build_script_is_sent_to_the_release_line(make):
+def test_a_migration_in_the_build_script_is_pointed_to_the_procfile_release_command(make):
     files = {"package.json": package({"build": "tsx lib/db/migrate && next build"}, ["next"])}
     assert "release: COMMAND" in " ".join(generate(make(files)).warnings)
     assert "release: COMMAND" not in " ".join(generate(make({**files, "Procfile": "release: a"})).warnings)
 
 
-def test_a_debugger_and_a_published_mail_catcher_show_a_development_setup():
+def test_a_debugger_or_a_published_mail_catcher_indicates_a_development_setup():
     mail = {"image": "mailhog/mailhog"}
     services = {"app": {"volumes": [{"source": "/a/xdebug.ini"}]}, "mail": mail | {"ports": [{}]}, "inner": mail}
     assert [each.split()[1] for each in warn_of_development_servers({"services": services})] == ["app", "mail"]

@@ -118,14 +118,14 @@ def check_linear(root: Path, reader: str, unit: str, start: str = "") -> None:
 
 
 @pytest.mark.slow
-def test_the_readers_that_were_quadratic_are_linear(tmp_path):
+def test_formerly_quadratic_parsers_run_in_linear_time(tmp_path):
     for reader, unit in ONCE_QUADRATIC:
         check_linear(tmp_path, reader, unit)
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("reader", READERS)
-def test_each_reader_is_linear_for_each_token(tmp_path, reader):
+def test_each_parser_runs_in_linear_time_for_each_token(tmp_path, reader):
     tokens = READERS[reader][1]
     for start, unit in (*product([""], (*tokens, *COMMON)), *product(tokens, " a")):
         check_linear(tmp_path, reader, unit, start)
@@ -141,7 +141,7 @@ def draw_input(draw) -> tuple[str, str, str]:
 @pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(draw_input())
-def test_no_text_makes_a_reader_crash(tmp_path_factory, drawn):
+def test_no_input_crashes_a_parser(tmp_path_factory, drawn):
     reader, unit, start = drawn
     measure(tmp_path_factory.mktemp("fuzz"), reader, start + unit * 3)
 
@@ -149,5 +149,5 @@ def test_no_text_makes_a_reader_crash(tmp_path_factory, drawn):
 @pytest.mark.soak
 @settings(max_examples=100, deadline=None)
 @given(draw_input())
-def test_each_reader_is_linear_for_drawn_text(tmp_path_factory, drawn):
+def test_each_parser_runs_in_linear_time_for_random_text(tmp_path_factory, drawn):
     check_linear(tmp_path_factory.mktemp("fuzz"), *drawn)

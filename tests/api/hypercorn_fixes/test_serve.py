@@ -195,7 +195,7 @@ async def test_an_idle_connection_makes_room_for_a_new_one(world: Any) -> None:
 
 
 @pytest.mark.slow
-async def test_a_silent_connection_is_closed_and_a_slow_head_is_answered_408(world: Any) -> None:
+async def test_a_silent_connection_is_closed_and_a_slow_head_gets_408(world: Any) -> None:
     """Slowloris: a client that sends one byte at a time cannot hold a connection."""
     async with serving(world.app) as server:
         with trio.fail_after(5):
@@ -219,7 +219,7 @@ async def test_a_silent_connection_is_closed_and_a_slow_head_is_answered_408(wor
                 assert sent < 20
 
 
-async def test_limits_of_head_and_body(make_world: Any) -> None:
+async def test_oversized_headers_and_bodies_are_refused(make_world: Any) -> None:
     world = make_world(body_limit_bytes=1000)
     await world.found()
     auth = await world.login()
@@ -329,7 +329,7 @@ async def test_a_client_that_stops_reading_is_disconnected_and_does_not_block_th
 
 
 @pytest.mark.slow
-async def test_the_kernel_holds_enough_of_a_download_to_send_while_the_loop_is_busy(world: Any) -> None:
+async def test_the_kernel_send_buffer_keeps_a_download_going_while_the_loop_is_busy(world: Any) -> None:
     """At 100 Mbit/s, 128 KiB last for 10 ms."""
     auth = await world.login()
     (task_id,) = await world.deploy(replicas=1)

@@ -31,7 +31,7 @@ async def exec_scope(world: Any) -> dict[str, Any]:
     }
 
 
-async def test_unread_messages_stay_at_the_client(world: Any) -> None:
+async def test_unread_websocket_messages_cause_backpressure(world: Any) -> None:
     """The client does not read the command's output, so the command takes no more input.
 
     The remaining messages must not fill the node's memory."""
@@ -64,7 +64,7 @@ async def test_unread_messages_stay_at_the_client(world: Any) -> None:
         nursery.cancel_scope.cancel()
 
 
-async def test_a_client_that_disconnects_is_no_error(world: Any) -> None:
+async def test_a_client_disconnect_is_not_an_error(world: Any) -> None:
     scope = await exec_scope(world)
     to_app, from_client = trio.open_memory_channel[Any](1)
     to_client, from_app = trio.open_memory_channel[Any](10)

@@ -16,7 +16,7 @@ from consensus.commands.base import CreateRow, DeleteRow, UpdateRow
 from consensus.model.setting import SECTIONS
 from consensus.queries.security.sensitive_destinations import FIELDS
 from consensus.store.tables import TABLES, find_command_table
-from tests.api.test_host_fields import inside
+from tests.api.test_host_fields import find_nested_structs
 
 ROOT = Path(__file__).parents[3]
 OPENS = re.compile(
@@ -47,7 +47,7 @@ def list_of_inputs(key: str) -> set[str]:
 
 
 def list_fields(pattern: re.Pattern[str]) -> set[str]:
-    kinds = inside(*(table.row for table in TABLES.values()), *SECTIONS.values())
+    kinds = find_nested_structs(*(table.row for table in TABLES.values()), *SECTIONS.values())
     return {f"{kind.__name__}.{field}" for kind in kinds for field in kind.__struct_fields__ if pattern.search(field)}
 
 
@@ -83,7 +83,7 @@ def test_every_field_that_names_a_secret_or_config_file_has_a_decision() -> None
     compare(list_fields(NAMES_DATA), list_of_inputs("fields"))
 
 
-def test_every_destination_has_somebody_who_is_responsible() -> None:
+def test_every_destination_has_a_responsible_user() -> None:
     tracked = {f"{kind.__name__}.{field}" for kind, fields in FIELDS.items() for field in fields}
     assert tracked <= list_fields(re.compile(""))
     compare(list_fields(NAMES_PLACE) - tracked, list_decided("other-destinations"))

@@ -40,7 +40,7 @@ async def world(level: int) -> World:
 
 
 @pytest.mark.parametrize(("name", "field", "change"), EDITS, ids=[f"{name} {field}" for name, field, _ in EDITS])
-async def test_it_is_listed_for_its_editor_and_stops_with_that_user(
+async def test_a_changed_destination_is_listed_for_its_editor_and_stops_with_that_user(
     team: Team, name: str, field: str, change: Any
 ) -> None:
     world, admin, noun = team.world, team.admin, NOUNS[name]
@@ -68,7 +68,7 @@ async def redirect(team: Team) -> None:
     )
 
 
-async def test_it_stops_when_the_editor_is_demoted_until_each_choice_is_replaced(team: Team) -> None:
+async def test_a_destination_stops_when_its_editor_is_demoted_until_each_field_is_replaced(team: Team) -> None:
     await redirect(team)
     await team.send(team.admin, ("POST", "/tenants/team/members", {"username": "member", "role": "viewer"}))
     assert not await BACKUPS.acts(team.world)
@@ -78,7 +78,7 @@ async def test_it_stops_when_the_editor_is_demoted_until_each_choice_is_replaced
     assert await BACKUPS.acts(team.world)
 
 
-async def test_a_choice_is_handed_only_to_somebody_with_the_permissions(team: Team) -> None:
+async def test_a_destination_is_transferred_only_to_a_user_with_the_permissions(team: Team) -> None:
     await redirect(team)
     await team.refuse(team.admin, ("DELETE", "/users/member?hand_to=vera", None), 409)
     await team.send(team.admin, ("DELETE", "/users/member?hand_to=olga", None))
@@ -86,7 +86,7 @@ async def test_a_choice_is_handed_only_to_somebody_with_the_permissions(team: Te
     assert await BACKUPS.acts(team.world)
 
 
-async def test_a_new_url_in_a_receivers_secret_is_a_choice(team: Team) -> None:
+async def test_changing_the_url_in_a_receivers_secret_records_the_editor(team: Team) -> None:
     receiver = {"name": "shop", "slack": {"secret": "shop/url"}}
     await team.send(team.admin, create_secret("url", "https://chat.test"), ("POST", "/alert-receivers", receiver))
     await team.send(await add_user(team.world, team.admin, "monika", "admin"), update_secret("url", value=ELSEWHERE))
@@ -94,7 +94,7 @@ async def test_a_new_url_in_a_receivers_secret_is_a_choice(team: Team) -> None:
 
 
 @pytest.mark.parametrize("level", [4, 5])
-async def test_choices_count_from_the_upgrade_on_also_for_objects_without_an_owner(team: Team) -> None:
+async def test_editors_are_recorded_after_the_upgrade_even_for_objects_without_an_owner(team: Team) -> None:
     await redirect(team)
     assert (await team.admin.get("/owners?owner=member"))["total"] == 0
     facts = replace(team.world.fsm.state.nodes["node-1"].facts, feature_level=LEVEL)

@@ -121,7 +121,9 @@ async def test_an_operator_updates_rolls_back_deletes_and_creates_again(
 
 
 @pytest.mark.parametrize(("bind", "status"), [(False, 200), (True, 403)])
-async def test_an_operator_upgrades_the_images_of_a_template_without_power(team: Team, bind: bool, status: int) -> None:
+async def test_an_operator_upgrades_the_images_of_a_template_without_node_access(
+    team: Team, bind: bool, status: int
+) -> None:
     team.world.registry.images["panel:1"] = "sha256:" + "a" * 64
     await team.send(team.admin, install(bind=bind))
     team.world.registry.images["panel:1"] = newer = "sha256:" + "b" * 64
@@ -143,7 +145,7 @@ DRY_RUNS = [
 ]
 
 
-async def lack(word: str, request: ValidRequest) -> dict[str, str]:
+async def log_in_without_permission(word: str, request: ValidRequest) -> dict[str, str]:
     """Log in with all permissions in the namespaces, but for one verb or resource."""
     await become_member(request)
     pairs = [(verb, "*") for verb in VERBS] if word in VERBS else [("*", each) for each in sorted(NAMESPACED)]
@@ -166,7 +168,7 @@ OBSTACLES: dict[str, Callable[[ValidRequest], Awaitable[dict[str, str]]]] = {
     "suspension": lambda request: become_member(request, ("POST", "/tenants/team/suspend", None)),
     "repetition": repeat,
     **{
-        f"no {word}": partial(lack, word)
+        f"no {word}": partial(log_in_without_permission, word)
         for word in ("read", "create", "update", "delete", "secrets", "volumes", "config-files", "deployments")
     },
 }

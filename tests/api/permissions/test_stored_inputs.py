@@ -183,7 +183,7 @@ async def approve(team: Team, refusal: str) -> None:
 
 
 @pytest.mark.parametrize(("setup", "writes", "later"), LIMITED.values(), ids=list(LIMITED))
-async def test_a_members_input_gets_power_only_by_an_approval(
+async def test_a_members_input_gets_node_access_only_after_approval(
     team: Team, setup: list[Request], writes: list[Request], later: Request, nursery: trio.Nursery
 ) -> None:
     nursery.start_soon(team.world.app.background.run)
@@ -193,7 +193,7 @@ async def test_a_members_input_gets_power_only_by_an_approval(
     await team.send(team.admin, later)
 
 
-async def test_a_chart_from_an_operators_repository_gets_power_only_by_an_approval(team: Team) -> None:
+async def test_a_chart_from_an_operators_repository_gets_node_access_only_after_approval(team: Team) -> None:
     for client, url in ((team.admin, "https://company.test"), (team.operator, "https://private.test")):
         await team.send(client, ("POST", "/helm/repositories", {"name": "charts", "url": url}))
     request = install_chart(PRIVILEGED, chart="charts/web")
@@ -202,7 +202,7 @@ async def test_a_chart_from_an_operators_repository_gets_power_only_by_an_approv
 
 
 @pytest.mark.parametrize(("bind", "new"), [(True, "sleep 666"), (False, "sleep 100\n    privileged: true")])
-async def test_a_source_must_be_one_that_its_sender_may_deploy(team: Team, bind: bool, new: str) -> None:
+async def test_a_source_must_be_deployable_by_the_user_who_sends_it(team: Team, bind: bool, new: str) -> None:
     await team.send(team.admin, install(bind=bind))
     method, path, body = await team.edit_files(team.member, "sleep 100", new, only_source=True)
     for dry_run in (True, False):
@@ -211,7 +211,7 @@ async def test_a_source_must_be_one_that_its_sender_may_deploy(team: Team, bind:
 
 @pytest.mark.parametrize("author", ["member", "admin"])
 @pytest.mark.parametrize("by_rollback", [False, True])
-async def test_an_admin_gives_no_power_to_a_members_undeployed_variable(
+async def test_an_admins_deploy_gives_no_node_access_to_a_members_undeployed_variable(
     team: Team, author: str, by_rollback: bool
 ) -> None:
     source = {"file": 'services: {web: {image: "web:1", privileged: "${POWER:-false}"}}'}
@@ -230,7 +230,7 @@ async def test_an_admin_gives_no_power_to_a_members_undeployed_variable(
     assert "hivemind.settings" in await team.refuse(team.admin, change)
 
 
-async def test_an_admins_rollback_gives_no_power_to_a_members_kept_secret(team: Team) -> None:
+async def test_an_admins_rollback_gives_no_node_access_to_a_members_retained_secret(team: Team) -> None:
     for file in (
         'services: {web: {image: "web:1", privileged: "${POWER:-false}"}}',
         "services: {web: {image: 'web:2'}}",
@@ -244,7 +244,7 @@ async def test_an_admins_rollback_gives_no_power_to_a_members_kept_secret(team: 
     assert "hivemind.settings" in await team.refuse(team.admin, rollback)
 
 
-async def test_a_member_still_edits_the_other_services_of_a_stack_with_power(team: Team) -> None:
+async def test_a_member_still_edits_the_other_services_of_a_stack_with_node_access(team: Team) -> None:
     await team.send(team.admin, install(bind=True))
     await team.send(team.member, await team.edit_files(team.member, "other:1", "other:2"))
     await approve(team, await team.refuse(team.admin, install(bind=True, TITLE="two")))
@@ -275,7 +275,7 @@ async def test_a_members_input_stays_unapproved_when_the_member_is_deleted(team:
     await team.refuse(team.admin, install(bind=True))
 
 
-async def test_data_is_guarded_from_the_start_of_the_rollout_that_gives_power_until_that_ends(team: Team) -> None:
+async def test_data_is_guarded_throughout_the_rollout_that_grants_node_access(team: Team) -> None:
     await team.send(team.admin, *DATA, deploy())
     assert (await team.admin.send(*deploy(**BIND, **MOUNTED)))[0] == 201
     await team.refuse(team.member, update_file("script"))
@@ -284,7 +284,7 @@ async def test_data_is_guarded_from_the_start_of_the_rollout_that_gives_power_un
     await team.send(team.member, update_file("script"))
 
 
-async def test_a_deployment_from_before_an_app_got_power_is_not_executed(team: Team) -> None:
+async def test_a_deployment_from_before_an_app_got_node_access_is_not_executed(team: Team) -> None:
     creation = ("POST", "/deployments", {"app_name": "shop/web", "image": "mine:1"})
     await team.send(team.admin, deploy())
     early = await team.send(team.member, creation)
@@ -297,20 +297,20 @@ async def test_a_deployment_from_before_an_app_got_power_is_not_executed(team: T
     await team.send(team.admin, ("POST", f"/deployments/{late['id']}/execute", None))
 
 
-async def test_a_member_does_not_remove_the_image_of_an_app_with_power(team: Team) -> None:
+async def test_a_member_cannot_remove_the_image_of_an_app_with_node_access(team: Team) -> None:
     version = ImageVersion(digest=DIGEST, size_bytes=1, blobs=[], holders=["node-1"])
     await team.world.propose(commands.PushImage(namespace="shop", image="web:1", version=version))
     await team.send(team.admin, deploy(**BIND))
     await team.refuse(team.member, ("POST", "/images/remove", {"image": "web:1", "namespace": "shop"}))
 
 
-async def test_a_member_does_not_change_the_login_of_a_catalogue_source(team: Team) -> None:
+async def test_a_member_cannot_change_the_credentials_of_a_catalog_source(team: Team) -> None:
     await team.send(team.admin, *DATA)
     await team.world.propose(commands.SetCatalogSource(CatalogSource(name="own", repository_secret="shop/word")))
     await team.refuse(team.member, update_secret("word"))
 
 
-async def test_a_role_that_cannot_read_a_login_does_not_send_it_to_another_registry(team: Team) -> None:
+async def test_a_role_that_cannot_read_credentials_cannot_send_them_to_another_registry(team: Team) -> None:
     method, path, body = create_secret("login")
     await team.send(team.admin, (method, path, body | {"type": "registry", "host": "company.test"}))
     writer = await scoped(team.world, ("update", "secrets", "namespace/shop"))
@@ -344,14 +344,14 @@ async def test_a_source_with_encrypted_files_is_checked_too(team: Team) -> None:
     assert (await team.refuse(team.member, deploy_decrypted("    privileged: true"))).startswith("source: ")
 
 
-async def test_a_members_decrypted_value_gets_power_only_by_an_approval(team: Team) -> None:
+async def test_a_members_decrypted_value_gets_node_access_only_after_approval(team: Team) -> None:
     await team.send(team.member, deploy_decrypted())
     request = await team.edit_files(team.admin, "web:1", "web:1\n    privileged: true")
     await approve(team, await team.refuse(team.admin, request))
     await team.send(team.admin, request)
 
 
-async def test_a_mount_below_the_clients_home_is_no_difference_of_the_source(team: Team) -> None:
+async def test_a_mount_below_the_clients_home_does_not_count_as_a_source_change(team: Team) -> None:
     for client, image in ((team.admin, "web:1"), (team.member, "web:2")):
         agent = {"image": "agent:1", "volumes": [{"type": "bind", "source": "/home/ann/data", "target": "/data"}]}
         file = f"services: {{web: {{image: '{image}'}}, agent: {{image: 'agent:1', volumes: ['~/data:/data']}}}}"

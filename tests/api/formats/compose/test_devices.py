@@ -38,7 +38,7 @@ def reserve(request):
         ("devices: [nvidia.com/gpu=all, 'nvidia.com/gpu=1:0']", None, None, ["all", "1:0"]),
     ],
 )
-def test_requests_become_fields(keys, gpus, vendor, devices):
+def test_gpu_and_device_requests_become_app_fields(keys, gpus, vendor, devices):
     result = translate(keys)
     assert not result.refusals
     app = result.apps["web"]
@@ -59,6 +59,6 @@ def test_requests_become_fields(keys, gpus, vendor, devices):
         ("gpus: [{device_ids: ['a b']}]", "expected a CDI name"),
     ],
 )
-def test_other_requests_are_refused(keys, refusal):
+def test_unsupported_device_requests_are_refused(keys, refusal):
     (note,) = translate(keys).refusals
     assert refusal in str(note)

@@ -19,7 +19,7 @@ PROJECTS = Path(__file__).parent / "projects"
 ENVIRONMENT = {"HOME": "/home/user"}
 
 
-def loaded(folder: Path, **options: Any) -> Any:
+def load_folder(folder: Path, **options: Any) -> Any:
     files = [folder / name for name in ("compose.yaml", "compose.override.yaml") if (folder / name).exists()]
     return load(files, environment=ENVIRONMENT, **options)
 
@@ -28,7 +28,7 @@ def loaded(folder: Path, **options: Any) -> Any:
 def test_a_project_is_loaded_as_by_docker_compose(name: str) -> None:
     folder = PROJECTS / name
     expected = json.loads((folder / "expected.json").read_text().replace("FOLDER", str(folder)))
-    project = loaded(folder)
+    project = load_folder(folder)
     assert project.name == expected["name"]
     services = {key: comparable(service) for key, service in project.document["services"].items()}
     assert services == {key: comparable(without_escapes(service)) for key, service in expected["services"].items()}
@@ -58,35 +58,35 @@ def comparable(service: dict[str, Any]) -> dict[str, Any]:
     return result
 
 
-def written(folder: Path, text: str, name: str = "compose.yaml") -> Path:
+def write_file(folder: Path, text: str, name: str = "compose.yaml") -> Path:
     file = folder / name
     file.write_text(text)
     return file
 
 
-def test_labels_from_files(tmp_path: Path) -> None:
-    written(tmp_path, "team=web\ncom.example.tier: front\n", "one.labels")
-    written(tmp_path, "owner='ann'\nteam=shop\n", "two.labels")
+def test_labels_are_read_from_label_files(tmp_path: Path) -> None:
+    write_file(tmp_path, "team=web\ncom.example.tier: front\n", "one.labels")
+    write_file(tmp_path, "owner='ann'\nteam=shop\n", "two.labels")
     text = "services: {a: {image: x, label_file: one.labels}, b: {image: x, label_file: [one.labels, two.labels], "
-    project = load([written(tmp_path, f"{text} labels: {{owner: bob}}}}}}")])
+    project = load([write_file(tmp_path, f"{text} labels: {{owner: bob}}}}}}")])
     assert [service["labels"] for service in project.document["services"].values()] == [
         {"team": "web", "com.example.tier": "front"},
         {"team": "shop", "com.example.tier": "front", "owner": "bob"},
     ]
     with pytest.raises(ComposeError, match=r"services\.a\.label_file: .*none: No such file"):
-        load([written(tmp_path, "services: {a: {image: x, label_file: none}}")])
+        load([write_file(tmp_path, "services: {a: {image: x, label_file: none}}")])
 
 
 def test_values_of_variables_keep_their_text(tmp_path: Path) -> None:
     """docker compose turns `0755` into 493 and `1.10` into 1.1."""
     text = "services: {web: {image: x, environment: {MODE: 0755, PAIR: 22:22, RELEASE: 1.10, FLAG: yes, EMPTY: ''}}}"
-    project = load([written(tmp_path, text)])
+    project = load([write_file(tmp_path, text)])
     environment = project.document["services"]["web"]["environment"]
     assert environment == {"MODE": "0755", "PAIR": "22:22", "RELEASE": "1.10", "FLAG": "yes", "EMPTY": ""}
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_files_of_windows_editors(tmp_path: Path, encoding: str) -> None:
+def test_files_saved_by_windows_editors_are_loaded(tmp_path: Path, encoding: str) -> None:
     text = "services:\r\n  web:\r\n    image: ${IMAGE}\r\n    environment: {GREETING: grüß}\r\n"
     (tmp_path / "compose.yaml").write_bytes(text.encode(encoding))
     (tmp_path / ".env").write_bytes("IMAGE=nginx\r\n".encode(encoding))
@@ -94,27 +94,27 @@ def test_files_of_windows_editors(tmp_path: Path, encoding: str) -> None:
     assert web == {"image": "nginx", "environment": {"GREETING": "grüß"}}
 
 
-def test_services_of_profiles(tmp_path: Path) -> None:
+def test_only_services_of_active_profiles_are_loaded(tmp_path: Path) -> None:
     text = "services: {web: {image: x}, debug: {image: x, profiles: [debug]}, test: {image: x, profiles: [test]}}"
-    file = written(tmp_path, text)
+    file = write_file(tmp_path, text)
     assert list(load([file]).document["services"]) == ["web"]
     assert list(load([file], profiles=["debug"]).document["services"]) == ["web", "debug"]
     assert list(load([file], environment={"COMPOSE_PROFILES": "*"}).document["services"]) == ["web", "debug", "test"]
 
 
-def test_services_depend_on_those_that_they_use(tmp_path: Path) -> None:
+def test_implicit_service_dependencies_are_added(tmp_path: Path) -> None:
     text = """services:
   web: {image: x, links: ["db:mysql", cache], depends_on: {cache: {condition: service_healthy}}}
   vpn: {image: x, network_mode: "service:web", volumes_from: ["db:ro", "container:old"]}
   db: {image: x}
   cache: {image: x}"""
-    services = load([written(tmp_path, text)]).document["services"]
+    services = load([write_file(tmp_path, text)]).document["services"]
     used = {"condition": "service_started", "restart": True, "required": True}
     assert services["web"]["depends_on"] == {"db": used, "cache": {"condition": "service_healthy", "required": True}}
     assert services["vpn"]["depends_on"] == {"web": used, "db": {"condition": "service_started", "required": True}}
 
 
-def test_a_build_without_a_context_has_the_folder_of_its_project(tmp_path: Path) -> None:
+def test_the_build_context_defaults_to_the_project_folder(tmp_path: Path) -> None:
     files = {
         "compose.yaml": "{include: [lib/compose.yaml], services: {a: {build: {dockerfile: A}}, b: {build: b}}}",
         "override.yaml": "services: {b: {build: {target: test}}}",
@@ -128,22 +128,22 @@ def test_a_build_without_a_context_has_the_folder_of_its_project(tmp_path: Path)
     assert found == {"a": tmp_path, "b": tmp_path / "b", "c": tmp_path / "lib"}
 
 
-def test_arguments_of_a_build_have_values_of_variables(tmp_path: Path) -> None:
-    project = load([written(tmp_path, "services: {web: {build: {args: [A, B=2]}}}")], environment={"A": "1"})
+def test_build_arguments_take_their_values_from_variables(tmp_path: Path) -> None:
+    project = load([write_file(tmp_path, "services: {web: {build: {args: [A, B=2]}}}")], environment={"A": "1"})
     assert project.document["services"]["web"]["build"]["args"] == {"A": "1", "B": "2"}
 
 
-def test_the_name_of_a_project(tmp_path: Path) -> None:
+def test_the_project_name_comes_from_the_argument_the_environment_or_the_folder(tmp_path: Path) -> None:
     folder = tmp_path / "My Shop_1"
     folder.mkdir()
-    file = written(folder, "services: {web: {image: x}}")
+    file = write_file(folder, "services: {web: {image: x}}")
     assert load([file]).name == "myshop_1"
     assert load([file], environment={"COMPOSE_PROJECT_NAME": "blog"}).name == "blog"
     assert load([file], environment={"COMPOSE_PROJECT_NAME": "blog"}, name="other").name == "other"
 
 
 def test_missing_variables_are_reported_once(tmp_path: Path) -> None:
-    project = load([written(tmp_path, "services: {web: {image: 'x:${TAG}', command: '$TAG ${OTHER:-default}'}}")])
+    project = load([write_file(tmp_path, "services: {web: {image: 'x:${TAG}', command: '$TAG ${OTHER:-default}'}}")])
     assert project.warnings == ("the variable TAG is not set: it is empty",)
 
 
@@ -177,14 +177,14 @@ def test_missing_variables_are_reported_once(tmp_path: Path) -> None:
         ("a: &a [*a]", "nested too deeply"),
     ],
 )
-def test_errors_name_the_place_and_what_was_expected(tmp_path: Path, text: str, message: str) -> None:
+def test_errors_report_the_location_and_the_expected_value(tmp_path: Path, text: str, message: str) -> None:
     with pytest.raises(ComposeError) as error:
-        load([written(tmp_path, text)])
+        load([write_file(tmp_path, text)])
     assert message in str(error.value)
 
 
-def test_aliases_of_aliases_cannot_fill_the_memory(tmp_path: Path) -> None:
+def test_nested_yaml_aliases_cannot_exhaust_memory(tmp_path: Path) -> None:
     lines = ["a0: &a0 [x, x, x, x, x, x, x, x, x, x]"]
     lines += [f"a{i}: &a{i} [{', '.join([f'*a{i - 1}'] * 10)}]" for i in range(1, 12)]
     with pytest.raises(ComposeError, match="more than 1,000,000 values"):
-        load([written(tmp_path, "\n".join(lines))])
+        load([write_file(tmp_path, "\n".join(lines))])

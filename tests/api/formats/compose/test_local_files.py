@@ -36,7 +36,7 @@ def test_two_files_with_one_name_are_refused(tmp_path: Path) -> None:
         embed_local_files(load([tmp_path / "compose.yaml"]), tmp_path)
 
 
-def test_a_folder_that_a_service_writes_is_a_volume_for_all(tmp_path: Path) -> None:
+def test_a_writable_folder_becomes_a_volume_shared_by_all_services(tmp_path: Path) -> None:
     for name in ("src/index.php", "conf/a", "data/x", "empty/"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         if not name.endswith("/"):
@@ -63,7 +63,7 @@ volumes: {data: }"""
     assert paths == {name: tmp_path / name for name in ("src", "empty", "new")} | {data: tmp_path / "data"}
 
 
-def test_files_beside_the_folder_and_variables_of_the_env_file(tmp_path: Path) -> None:
+def test_files_outside_the_project_folder_and_env_variables_become_configs_and_secrets(tmp_path: Path) -> None:
     folder = tmp_path / "docker"
     folder.mkdir()
     (tmp_path / "web.conf").write_text("conf")

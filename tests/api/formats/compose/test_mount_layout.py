@@ -53,7 +53,7 @@ def translate(project):
     return wanted
 
 
-def places(project):
+def map_volume_mounts(project):
     return {
         name: [(mount["source"], mount["volume"].get("subpath", "")) for mount in service["volumes"]]
         for name, service in project.document["services"].items()
@@ -61,14 +61,14 @@ def places(project):
 
 
 @pytest.mark.slow
-def test_nested_paths_have_the_same_files_wherever_one_is_written(tmp_path):
+def test_nested_mounts_share_their_files_whichever_is_writable(tmp_path):
     """All pairs of paths and modes. A second deploy, which finds the volumes of the first, decides alike."""
     write(tmp_path, {"data/x.conf": "x", "data/uploads/old": "x", "data/uploads/small/a": "x", "data/app.db": "x"})
     paths = ("data", "data/uploads", "data/uploads/small", "data/x.conf", "data/app.db", "data/missing")
     for (outer, inner), modes in product(combinations(paths, 2), product(("ro", "rw"), repeat=2)):
         services = {"a": [f"./{outer}:/m:{modes[0]}"], "b": [f"./{inner}:/m:{modes[1]}"]}
         first = embed(tmp_path, services)
-        found, case = places(first), (outer, inner, modes)
+        found, case = map_volume_mounts(first), (outer, inner, modes)
         keeps_data = modes[0] == "rw" or (modes[1] == "rw" and inner != "data/x.conf")
         if inner.startswith(f"{outer}/") and keeps_data:
             volume = outer.replace("/", ".")
@@ -83,23 +83,25 @@ def test_volumes_of_a_stored_stack_keep_their_use(tmp_path):
     write(tmp_path, {"data/uploads/old": "x"})
     stored = {"data": False, "data.uploads": False}
     project = embed(tmp_path, {"a": ["./data:/data"], "b": ["./data/uploads:/in"]}, stored)
-    assert places(project) == {"a": [("data", "")], "b": [("data.uploads", "")]}
+    assert map_volume_mounts(project) == {"a": [("data", "")], "b": [("data.uploads", "")]}
     assert not project.warnings
 
 
-def test_data_stays_in_its_volume_when_the_outer_mount_goes(tmp_path):
+def test_data_stays_in_its_volume_when_the_outer_mount_is_removed(tmp_path):
     write(tmp_path, {"data/uploads/old": "x"})
-    assert places(embed(tmp_path, {"b": ["./data/uploads:/in"]}, {"data": True})) == {"b": [("data", "uploads")]}
+    assert map_volume_mounts(embed(tmp_path, {"b": ["./data/uploads:/in"]}, {"data": True})) == {
+        "b": [("data", "uploads")]
+    }
 
 
-def test_a_link_in_a_written_folder_is_not_a_part_of_it(tmp_path):
+def test_a_symlink_in_a_writable_folder_is_not_treated_as_part_of_it(tmp_path):
     write(tmp_path, {"data/a": "x", "real.conf": "x"})
     (tmp_path / "data/x.conf").symlink_to("../real.conf")
     project = embed(tmp_path, {"a": ["./data:/data", "./data/x.conf:/x.conf:ro"]})
-    assert (places(project), list(project.document["configs"])) == ({"a": [("data", "")]}, ["data.x.conf"])
+    assert (map_volume_mounts(project), list(project.document["configs"])) == ({"a": [("data", "")]}, ["data.x.conf"])
 
 
-def test_a_read_only_folder_is_a_directory_with_nothing_but_its_files(tmp_path):
+def test_a_read_only_folder_contains_only_its_own_files(tmp_path):
     files = {"site/a": "x", "site/.gitkeep": "", "site/empty/": "", "site/cache/old": "x", "site/b": "x", "b": "y"}
     write(tmp_path, files)
     project = embed(tmp_path, {"a": {"volumes": ["./site:/www:ro", "./b:/www/b:ro"], "tmpfs": "/www/cache"}})
@@ -113,16 +115,19 @@ def test_a_read_only_folder_is_a_directory_with_nothing_but_its_files(tmp_path):
     [("state.db", "x", "rw"), ("acme.json", "", "rw"), ("blob", "\0", "rw"), ("photo", "x" * 900_000, "ro")],
     ids=lambda value: value[:9],
 )
-def test_a_file_with_data_has_a_volume(tmp_path, name, content, mode):
+def test_a_data_file_gets_a_volume(tmp_path, name, content, mode):
     write(tmp_path, {name: content})
     project = embed(tmp_path, {"a": [f"./{name}:/m:{mode}"]})
-    assert (places(project), project.warnings) == ({"a": [(f"{name}.file" + ".ro" * (mode == "ro"), name)]}, ())
+    assert (map_volume_mounts(project), project.warnings) == (
+        {"a": [(f"{name}.file" + ".ro" * (mode == "ro"), name)]},
+        (),
+    )
 
 
 def test_a_large_folder_is_on_all_nodes_only_while_no_service_writes_to_it(tmp_path):
     write(tmp_path, {"site/photo": "x" * 900_000, "site/uploads/old": "x"})
     project = embed(tmp_path, {"a": ["./site:/m:ro"]})
-    assert (places(project), project.folders["site.ro"].on_all_nodes) == ({"a": [("site.ro", "")]}, True)
+    assert (map_volume_mounts(project), project.folders["site.ro"].on_all_nodes) == ({"a": [("site.ro", "")]}, True)
     for writer in ("./site:/m", "./site/uploads:/m"):
         project = embed(tmp_path, {"a": ["./site:/m:ro"], "b": [writer]}, volumes={"site.ro": True})
         assert [(name, each.on_all_nodes) for name, each in project.folders.items()] == [("site", False)]
@@ -132,7 +137,7 @@ def test_a_large_folder_is_on_all_nodes_only_while_no_service_writes_to_it(tmp_p
 @pytest.mark.parametrize("copies", [True, False])
 def test_a_read_only_folder_keeps_its_volume_without_its_files(tmp_path, volume, copies):
     project = embed(tmp_path, {"a": ["./site:/m:ro"]}, volumes={volume: True}, copies=copies)
-    assert places(project) == {"a": [(volume, "")]}
+    assert map_volume_mounts(project) == {"a": [(volume, "")]}
 
 
 @pytest.mark.parametrize(
@@ -145,7 +150,7 @@ def test_a_read_only_folder_keeps_its_volume_without_its_files(tmp_path, volume,
         ("0644", "", None, 1000, "writes to ./id stay in each container's own copy"),
     ],
 )
-def test_a_file_keeps_its_mode_and_the_owner_that_matters(tmp_path, mode, suffix, user, owner, warning):
+def test_a_mounted_file_keeps_its_mode_and_gets_a_suitable_owner(tmp_path, mode, suffix, user, owner, warning):
     write(tmp_path, {"id": "x"})
     service = {"volumes": [f"./id:/id{suffix}"], **({"user": user} if user else {})}
     project = embed(tmp_path, {"a": service}, get_access=lambda path: FileAccess(mode=mode, uid=1000, gid=1000))
@@ -155,7 +160,7 @@ def test_a_file_keeps_its_mode_and_the_owner_that_matters(tmp_path, mode, suffix
 
 
 @pytest.mark.parametrize("mode", ["0440", "0o440", "440", "288"])
-def test_the_mode_and_owner_of_a_secret_hold(tmp_path, mode):
+def test_the_mode_and_owner_of_a_secret_are_preserved(tmp_path, mode):
     service = {"secrets": [{"source": "key", "mode": mode, "uid": "103", "gid": "104"}]}
     write(tmp_path, {"key": "x"})
     (mount,) = translate(embed(tmp_path, {"a": service}, top={"secrets": {"key": {"file": "key"}}})).apps["a"].secrets

@@ -216,7 +216,7 @@ def test_a_refusal_does_not_quote_the_value(fields: dict[str, Any]) -> None:
     assert "hunter" not in str(refusals).lower()
 
 
-def test_a_reference_without_a_value_is_named() -> None:
+def test_a_reference_without_a_value_is_reported() -> None:
     document = read(compose(ports=["${V}:80"]), {"V": REFERENCE}).document
     with pytest.raises(UnresolvedReference, match=r"\$\(HIVEMIND_SECRET_V\) in services.web.ports\[0\]"):
         translate_stack(State(cluster=CLUSTER), document, "shop")

@@ -27,12 +27,12 @@ SET = {"A": "1", "EMPTY": ""}
         ("${A:?needed}", "1"),
     ],
 )
-def test_forms_of_variables(text: str, value: str) -> None:
+def test_each_interpolation_syntax_is_expanded(text: str, value: str) -> None:
     assert interpolate(text, SET) == value
 
 
 @pytest.mark.parametrize("text", ["${}", "${A", "${A:-x", "${A/x}", "${1}"])
-def test_malformed_variables(text: str) -> None:
+def test_malformed_variables_are_refused(text: str) -> None:
     with pytest.raises(ComposeError):
         interpolate(text, SET)
 
@@ -49,7 +49,7 @@ def test_unset_variables_are_collected_unless_their_default_is_not_used() -> Non
     assert unset == {"B", "D", "F"}
 
 
-def test_the_lines_of_an_env_file() -> None:
+def test_env_file_lines_are_parsed() -> None:
     text = """\
 # comment
 
@@ -101,11 +101,11 @@ P.q=1
         ("9LIVES=9\nlist[0]=0\nÜBER=ü\nX=${A}", "1"),
     ],
 )
-def test_what_the_comparison_with_compose_has_found(line: str, value: str) -> None:
+def test_env_file_edge_cases_match_docker_compose(line: str, value: str) -> None:
     assert parse_env_variables(line, SET)["X"] == value
 
 
-def test_the_raw_format_has_no_quotes_and_variables() -> None:
+def test_the_raw_format_ignores_quotes_and_variables() -> None:
     assert parse_env_variables('A="x" $B # c\n', raw=True) == {"A": '"x" $B # c'}
 
 
@@ -120,7 +120,7 @@ def test_the_raw_format_has_no_quotes_and_variables() -> None:
         ("A=${B:?set B}", "line 1: the variable B is required: set B"),
     ],
 )
-def test_malformed_lines(text: str, message: str) -> None:
+def test_malformed_env_file_lines_are_refused(text: str, message: str) -> None:
     with pytest.raises(ComposeError) as error:
         parse_env_variables(text)
     assert message in str(error.value)

@@ -27,7 +27,7 @@ from api.formats.helm.charts.set_flags import AssignmentKind, apply_set_assignme
         ("file", ["a=one,b=two"], '{"a":"text of one","b":"text of two"}'),
     ],
 )  # fmt: skip
-def test_values_that_are_set(kind: AssignmentKind, texts: list[str], values: str) -> None:
+def test_set_assignments_build_the_expected_values(kind: AssignmentKind, texts: list[str], values: str) -> None:
     import json
 
     made: dict[str, Any] = {}

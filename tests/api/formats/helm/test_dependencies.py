@@ -21,7 +21,7 @@ dependencies:
 """
 
 
-def written(folder: Path, files: dict[str, str]) -> Path:
+def write_files(folder: Path, files: dict[str, str]) -> Path:
     for name, text in files.items():
         path = folder / name
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -34,15 +34,15 @@ def chart(name: str, version: str) -> str:
 
 
 async def test_missing_subcharts_come_from_their_repositories(tmp_path: Path) -> None:
-    written(tmp_path / "local", {"Chart.yaml": chart("local", "0.1.0")})
+    write_files(tmp_path / "local", {"Chart.yaml": chart("local", "0.1.0")})
     lock = "dependencies: [{name: cache, version: 1.0.5}, {name: db, version: 1.9.0}]"
-    folder = written(tmp_path / "shop", {"Chart.yaml": CHART, "Chart.lock": lock})
+    folder = write_files(tmp_path / "shop", {"Chart.yaml": CHART, "Chart.lock": lock})
     asked = []
 
     async def fetch(repository: ChartRepository, name: str, version: str) -> bytes:
         asked.append((repository.url, name, version))
         return pack_folder(
-            written(tmp_path / name, {"Chart.yaml": chart(name, "1.0.5" if name == "cache" else "2.3.0")})
+            write_files(tmp_path / name, {"Chart.yaml": chart(name, "1.0.5" if name == "cache" else "2.3.0")})
         )
 
     def repository_at(place: str) -> ChartRepository | None:
@@ -62,9 +62,11 @@ async def test_missing_subcharts_come_from_their_repositories(tmp_path: Path) ->
         ("file://../none", "there is no chart at file://../none"),
     ],
 )
-async def test_subcharts_without_a_repository(tmp_path: Path, place: str, message: str) -> None:
+async def test_a_missing_subchart_without_a_usable_repository_is_an_error(
+    tmp_path: Path, place: str, message: str
+) -> None:
     text = f"{{apiVersion: v2, name: a, version: 1.0.0, dependencies: [{{name: db, repository: '{place}'}}]}}"
-    packed = pack_folder(written(tmp_path / "a", {"Chart.yaml": text}))
+    packed = pack_folder(write_files(tmp_path / "a", {"Chart.yaml": text}))
     with pytest.raises(ChartError) as caught:
         await add_missing_subcharts(packed, lambda _: None, None)  # type: ignore[arg-type]
     assert message in str(caught.value)
@@ -82,7 +84,7 @@ def test_ignored_files_stay_out_of_the_archive(tmp_path: Path) -> None:
         "x/docs/b",
     )
     ignore = "\ufeff# comment\n.git/\n/docs\n*.bak\n!keep.bak\n\n"
-    folder = written(tmp_path / "a", dict.fromkeys(names, "x"))
+    folder = write_files(tmp_path / "a", dict.fromkeys(names, "x"))
     (folder / ".helmignore").write_bytes(ignore.replace("\n", "\r\n").encode())
     (folder / "loop").symlink_to(folder)
     assert sorted(read_files(folder)) == [".helmignore", "Chart.yaml", "keep.bak", "templates/a.yaml", "x/docs/b"]

@@ -52,11 +52,11 @@ generated: now
         ({"version": "<1.1"}, ["quoted 1.0.0", "web 1.0.0"]),
     ],
 )
-def test_search(wanted: dict[str, Any], found: list[str]) -> None:
+def test_search_returns_the_matching_charts(wanted: dict[str, Any], found: list[str]) -> None:
     assert [f"{each.name} {each.version}" for each in search(INDEX, ChartSearchCriteria(**wanted))] == found
 
 
-def test_an_index_in_json() -> None:
+def test_a_json_index_is_parsed() -> None:
     """As `helm repo index --json` writes it, in one line."""
     items: list[dict[str, Any]] = [{"name": "web", "version": "1.2.0", "urls": ["a"]}, {"version": "1.1.0"}]
     index = convert_json_index_to_lines(
@@ -69,7 +69,7 @@ def test_an_index_in_json() -> None:
         convert_json_index_to_lines(b'{"entries": []}')
 
 
-def test_the_entry_of_a_version() -> None:
+def test_the_newest_matching_version_is_chosen() -> None:
     version, item = choose_newest_matching_version(INDEX, "web", "") or ("", {})
     assert (version, item["dependencies"], item["appVersion"]) == ("1.2.0", [{"name": "db", "version": "9.0.0"}], 1.1)
     assert parse_entry(find_chart_entries(INDEX, "web-extra")["3.0.0"])["deprecated"] is True
@@ -104,7 +104,7 @@ def large_index(charts: int, versions: int) -> bytes:
 
 
 @pytest.mark.slow
-def test_the_time_for_a_large_index_grows_with_what_is_asked_for() -> None:
+def test_search_time_in_a_large_index_depends_on_the_query() -> None:
     """Parsing this index takes more than ten times as long."""
     small, large = large_index(10, 200), large_index(120, 200)
     assert len(large) > 13_000_000

@@ -34,7 +34,7 @@ def test_a_chart_is_rendered_as_by_helm() -> None:
     assert rendered.notes == "Visit web in blog."
 
 
-def archived(*names: str, prefix: str = "shop/") -> bytes:
+def make_archive(*names: str, prefix: str = "shop/") -> bytes:
     """The chart as .tgz; with `names`, only these files."""
     data = io.BytesIO()
     with tarfile.open(fileobj=data, mode="w:gz") as tar:
@@ -46,18 +46,18 @@ def archived(*names: str, prefix: str = "shop/") -> bytes:
 
 
 def test_an_archive_has_the_same_chart() -> None:
-    assert read_archive(archived()) == make_chart(read_files(FOLDER))
+    assert read_archive(make_archive()) == make_chart(read_files(FOLDER))
 
 
 @pytest.mark.parametrize(
     ("data", "message"),
     [
         (b"no archive", "expected a chart as .tgz"),
-        (archived("values.yaml"), "expected a chart with Chart.yaml"),
-        (archived("values.yaml", "Chart.yaml", prefix=""), "expected a .tgz with one folder"),
+        (make_archive("values.yaml"), "expected a chart with Chart.yaml"),
+        (make_archive("values.yaml", "Chart.yaml", prefix=""), "expected a .tgz with one folder"),
     ],
 )
-def test_malformed_archives(data: bytes, message: str) -> None:
+def test_malformed_archives_are_refused(data: bytes, message: str) -> None:
     with pytest.raises(ChartError, match=message):
         read_archive(data)
 
@@ -79,7 +79,7 @@ def test_errors_in_templates_have_the_message_of_helm(template: str, message: st
         render(chart, {}, RELEASE)
 
 
-def made_of(template: str = "", **more: Any) -> Chart:
+def chart_with_template(template: str = "", **more: Any) -> Chart:
     fields = {"metadata": {"name": "a", "version": "1.0.0"}, "values": {}, "files": {}, **more}
     return Chart(templates={"templates/a.yaml": "kind: A\nv: " + template}, **fields)
 
@@ -98,8 +98,8 @@ def made_of(template: str = "", **more: Any) -> Chart:
         ('{{ htpasswd "ann" "secret" | trunc 6 }}', "ann:$2"),
     ],
 )
-def test_templates_mean_what_they_mean_in_go(template: str, value: Any) -> None:
-    (made,) = render(made_of(template, values={"list": [1, 2], "port": 80}), {}, RELEASE).objects
+def test_templates_behave_as_in_go(template: str, value: Any) -> None:
+    (made,) = render(chart_with_template(template, values={"list": [1, 2], "port": 80}), {}, RELEASE).objects
     assert made["v"] == value
 
 
@@ -129,9 +129,9 @@ OF_SUBCHART = "{x: 1, d: {z: 2, w: {q: 1, r: null}}, m: {n: null}}"
         ),
     ],
 )
-def test_null_removes_defaults(given: str, values: str) -> None:
-    subchart = made_of(metadata={"name": "sub"}, values=yaml.safe_load(OF_SUBCHART))
-    chart = made_of("{{ toJson .Values }}", values=yaml.safe_load(NULLS), subcharts=(subchart,))
+def test_null_removes_default_values(given: str, values: str) -> None:
+    subchart = chart_with_template(metadata={"name": "sub"}, values=yaml.safe_load(OF_SUBCHART))
+    chart = chart_with_template("{{ toJson .Values }}", values=yaml.safe_load(NULLS), subcharts=(subchart,))
     made = render(chart, yaml.safe_load(given), RELEASE).objects
     assert [each["v"] for each in made if each["v"]] == [yaml.safe_load(values)]
 
@@ -140,8 +140,8 @@ SCHEMA = b"""{"properties": {"port": {"type": "integer"}, "more": {"$ref": "http
 
 
 def test_values_are_checked_against_the_schema() -> None:
-    subchart = made_of(metadata={"name": "sub"}, schema=SCHEMA)
-    chart = made_of(schema=SCHEMA, subcharts=(subchart,))
+    subchart = chart_with_template(metadata={"name": "sub"}, schema=SCHEMA)
+    chart = chart_with_template(schema=SCHEMA, subcharts=(subchart,))
     assert render(chart, {"port": 80, "more": 1}, RELEASE).objects
     with pytest.raises(ChartError) as caught:
         render(chart, {"port": "80", "sub": {"port": 1.5}}, RELEASE)
@@ -150,8 +150,8 @@ def test_values_are_checked_against_the_schema() -> None:
     )
 
 
-def test_missing_subcharts_are_named() -> None:
-    chart = made_of(metadata={"name": "a", "dependencies": [{"name": "db", "version": "1.x"}]})
+def test_missing_subcharts_are_reported() -> None:
+    chart = chart_with_template(metadata={"name": "a", "dependencies": [{"name": "db", "version": "1.x"}]})
     with pytest.raises(ChartError, match="missing in charts/: db"):
         render(chart, {}, RELEASE)
 
@@ -161,7 +161,7 @@ def test_a_chart_may_list_two_versions_of_a_subchart() -> None:
         {"name": "db", "version": version, "alias": alias} for version, alias in (("~1.0", "old"), ("2.x", "new"))
     ]
     subcharts = tuple(
-        made_of("{{ .Chart.Version }} {{ .Chart.Name }}", metadata={"name": "db", "version": version})
+        chart_with_template("{{ .Chart.Version }} {{ .Chart.Name }}", metadata={"name": "db", "version": version})
         for version in ("2.1.0", "1.0.3")
     )
     chart = Chart(

@@ -40,11 +40,11 @@ generated: now
     ("chart", "versions"),
     [("web", ["2.0.0", "1.0.0"]), ("web-extra", ["3.0.0"]), ("quoted", ["1.0.0"]), ("db", []), ("generated", [])],
 )
-def test_the_versions_in_an_index(chart: str, versions: list[str]) -> None:
+def test_chart_versions_are_read_from_the_index(chart: str, versions: list[str]) -> None:
     assert list(find_chart_entries(INDEX, chart)) == versions
 
 
-def test_indexes_without_charts() -> None:
+def test_an_empty_index_has_no_charts_and_a_non_index_is_refused() -> None:
     assert find_chart_entries(b"entries: {}\n", "web") == {}
     with pytest.raises(ChartError, match="expected `entries`"):
         find_chart_entries(b"<html>", "web")
@@ -58,7 +58,7 @@ def push(registry: DockerRegistry, version: str) -> str:
 
 
 @pytest.mark.needs("docker-registry")
-async def test_charts_from_a_registry_with_tokens(tmp_path: Path) -> None:
+async def test_charts_are_pulled_from_a_registry_with_token_authentication(tmp_path: Path) -> None:
     with DockerRegistry(tmp_path, tokens=True) as registry:
         registry.passwords["ann"] = "secret"
         digests = [push(registry, version) for version in ("1.0.0", "1.1.0+build.1", "2.0.0-rc.1")]
@@ -121,7 +121,7 @@ async def ask(handler, url, chart, version="", *, logins=None, **settings):
 ANN = {"username": LOGIN[0], "password": LOGIN[1]}
 
 
-async def test_a_login_is_never_sent_in_plain_text() -> None:
+async def test_credentials_are_never_sent_in_plain_text() -> None:
     """The registry names the server that gives tokens. No request is made to it."""
 
     def challenge(request: httpx2.Request) -> httpx2.Response:
@@ -133,7 +133,7 @@ async def test_a_login_is_never_sent_in_plain_text() -> None:
 
 
 @pytest.mark.parametrize("kind", ALL)
-async def test_references_as_helm_takes_them(kind) -> None:
+async def test_oci_references_are_resolved_as_in_helm(kind) -> None:
     registry = kind()
     old, new = registry.push("1.0.0", b"old", "application/tar+gzip"), registry.push("1.1.0_b", b"new")
     registry.push("v0.9.0", b"oldest")
@@ -164,7 +164,7 @@ async def test_references_as_helm_takes_them(kind) -> None:
             await ask(registry, url, chart, version, **ANN)
 
 
-async def test_an_exact_version_needs_no_right_to_list_tags() -> None:
+async def test_an_exact_version_needs_no_permission_to_list_tags() -> None:
     registry, url = Acr(), f"oci://{Acr.name}/team"
     registry.actions = {"pull"}
     registry.push("1.0.0", b"chart")
@@ -174,7 +174,7 @@ async def test_an_exact_version_needs_no_right_to_list_tags() -> None:
             await ask(registry, url, "web", version, **ANN)
 
 
-async def test_an_index_that_leads_to_a_registry() -> None:
+async def test_an_index_entry_may_point_to_an_oci_registry() -> None:
     """As Bitnami's does. The registry gets the namespace's login for it, not the repository's."""
     registry = DockerHub()
     registry.push("1.0.0", b"chart")
@@ -194,7 +194,7 @@ async def test_an_index_that_leads_to_a_registry() -> None:
     ("url", "authorization"),
     [("web.tgz", BASIC), ("https://other.test/web.tgz", ""), ("http://charts.test/web.tgz", "")],
 )
-async def test_the_login_of_a_repository_stays_with_its_server(url, authorization) -> None:
+async def test_repository_credentials_are_sent_only_to_its_server(url, authorization) -> None:
     def handle(request):
         if request.url.path == "/index.yaml":
             return httpx2.Response(200, json={"entries": {"web": [{"version": "1.0.0", "urls": [url]}]}})

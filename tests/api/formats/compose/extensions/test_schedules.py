@@ -47,7 +47,7 @@ def test_the_job_has_all_container_settings_of_the_service():
         ({"concurrency_policy": "allow"}, {"scale": 0}, {"concurrency_policy": "allow", "suspended": True}),
     ],
 )
-def test_settings(settings, keys, expected):
+def test_schedule_settings_become_job_fields(settings, keys, expected):
     job = translate(DAILY | settings, **keys).jobs["tick"]
     assert {field: getattr(job, field) for field in expected} == expected
 
@@ -79,7 +79,7 @@ def test_no_service_can_wait_for_a_scheduled_one(extension):
     assert str(refusal).startswith("services.web.depends_on.Tick: ")
 
 
-def test_what_it_inherits_from_a_server_is_ignored_with_a_warning():
+def test_inherited_server_settings_are_ignored_with_a_warning():
     server = {
         "ports": [{"target": 80, "published": "8080"}],
         "labels": {"traefik.http.routers.web.rule": "Host(`a.test`)"},
@@ -94,7 +94,7 @@ def test_what_it_inherits_from_a_server_is_ignored_with_a_warning():
     assert "keeps its image when `image_updates` gives web a new one" in notes
 
 
-def test_a_dependency_on_a_sidecar_leads_to_its_app():
+def test_a_dependency_on_a_sidecar_resolves_to_its_app():
     others = {"vpn": {"image": "vpn"}, "web": {"image": "app", "network_mode": "service:vpn"}}
     job = translate(others=others, depends_on={"vpn": {"restart": True}}).jobs["tick"]
     assert job.depends_on == [Dependency(app="web", condition="started")]

@@ -41,7 +41,7 @@ def substitute_by_re(regex, url, replacement):
     return url[: found.start()] + filled + url[found.end() :]
 
 
-def test_an_answer_for_all_paths_holds_for_each():
+def test_a_symbolic_substitution_matches_the_regex_on_every_path():
     rng, outcomes = random.Random(0), Counter()
     for _ in range(1500):
         regex, replacement = "".join(map(rng.choice, (SCHEMES, HOSTS, PATHS))), rng.choice(REPLACEMENTS)
@@ -62,6 +62,6 @@ def test_an_answer_for_all_paths_holds_for_each():
     "regex",
     ["", "(a", "a)", "(a+)+", "a{2}", "(?i)a", "a*?", "[a", "\\", r"\b", "?", "a?" * 9, ".*" * 20 + "!", "a" * 999],
 )
-def test_other_and_costly_patterns_are_unreadable(regex):
+def test_unsupported_and_expensive_patterns_are_rejected(regex):
     with pytest.raises(Unreadable):
         substitute(regex, "https://" + "a" * 60)
