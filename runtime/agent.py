@@ -25,10 +25,10 @@ from consensus.model.task import Task, TaskStatus
 from consensus.queries.apps.awaited_ports import find_awaited_ports
 from consensus.queries.apps.dependencies import is_completion_awaited
 from consensus.queries.apps.expected_ports import find_expected_ports
-from consensus.queries.apps.hostnames import find_stable_hostname
 from consensus.queries.apps.probe_hosts import list_probe_hosts
-from consensus.queries.apps.singleton_services import needs_listener_check
 from consensus.queries.namespace_ownership import get_ownership_id, name_resource
+from consensus.queries.network.hostnames import find_stable_hostname
+from consensus.queries.rollouts.singleton_services import needs_listener_check
 from consensus.queries.volumes.single_writer_rule import find_contested_volume, places_successor_early
 from consensus.queries.volumes.volume_groups import find_replication_policy, list_task_groups
 from consensus.replica.proposer import Proposer

@@ -1,4 +1,4 @@
-"""Writes the table of conflicts (`consensus.queries.stacks.operation_conflicts.RULES`) into the manual."""
+"""Writes the table of conflicts (`consensus.queries.operations.operation_conflicts.RULES`) into the manual."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Collection
 from pathlib import Path
 
 from consensus.model.operation import OperationStage, OperationStep
-from consensus.queries.stacks.operation_conflicts import RULES
+from consensus.queries.operations.operation_conflicts import RULES
 
 PAGE = Path(__file__).parents[1] / "hivemind/docs/reference/overlaps.md"
 STEPS = {

@@ -17,9 +17,9 @@ from consensus.model.misplaced_data_directory import (
 from consensus.model.mounts import DataMount
 from consensus.model.namespace import strip_namespace
 from consensus.model.secret import SecretUnavailable
-from consensus.queries.apps.secret_and_config_rollouts import follows_newest_version
 from consensus.queries.apps.secret_and_config_usage import list_users
 from consensus.queries.apps.unresolved_secret_references import OpenSecret
+from consensus.queries.rollouts.secret_and_config_rollouts import follows_newest_version
 from consensus.store.state import State
 
 

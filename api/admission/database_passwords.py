@@ -7,7 +7,7 @@ import re
 from api.http.errors import InvalidRequest
 from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.secret import Secret
-from consensus.queries.stacks.database_passwords import find_auto_rotating_server, find_database_server
+from consensus.queries.rollouts.database_passwords import find_auto_rotating_server, find_database_server
 from consensus.store.state import State
 
 _PASSWORD = re.compile(rb"(?!-)[A-Za-z0-9._~!$&()*+,;=-]{1,256}")

@@ -11,8 +11,8 @@ from consensus.model.mount_source import Separation, find_relative_path, join_su
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.stacks.stack_deploys import find_row_by_name
-from consensus.queries.volumes.folder_owners import FolderOwners
+from consensus.queries.deploys.stack_deploys import find_row_by_name
+from consensus.queries.mount_sources.folder_owners import FolderOwners
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 

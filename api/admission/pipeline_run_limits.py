@@ -13,8 +13,8 @@ from consensus import commands
 from consensus.apply.pipeline_run import runs_of
 from consensus.model.namespace import strip_namespace
 from consensus.model.ownership import Person
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
 from consensus.queries.security import owner_authorization
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.store.state import State
 
 _ALLOWED_REQUESTS = frozenset(

@@ -19,8 +19,8 @@ from msgspec import Struct
 
 from api.compose_syntax.errors import ComposeError, MalformedVariable
 from api.compose_syntax.interpolation import interpolate
+from consensus.encoding.expansion_limits import ExpansionBudget, TooLarge, get_expansion_budget
 from consensus.model.database_variables import FALLBACK_PREFIX
-from consensus.model.expansion_limits import ExpansionBudget, TooLarge, get_expansion_budget
 
 _NAME = re.compile(r"[^\S\n]*(?:export[^\S\n]+)?(?P<name>[\w.\[\]-]+)[^\S\n]*(?P<sign>[=:]|(?=#|\n|\Z))")
 _IMPORTED_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")

@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from msgspec import Struct
 
 from api.compose_syntax.errors import ComposeError, MalformedVariable
+from consensus.encoding.expansion_limits import ExpansionBudget, TooLarge, check_nesting_depth, get_expansion_budget
 from consensus.model.database_variables import FALLBACK_PREFIX
-from consensus.model.expansion_limits import ExpansionBudget, TooLarge, check_nesting_depth, get_expansion_budget
 
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _OPERATOR = re.compile(r":?[-?+]")

@@ -76,8 +76,8 @@ from consensus.model.anonymous_volume import downgrade_anonymous_volumes
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.secret import SecretUnavailable
 from consensus.outcomes import refuse_feature_level
+from consensus.queries.deploys.stack_deploys import find_newest_deploy, find_newest_settings_version
 from consensus.queries.namespace_authorization import make_namespace_lookup
-from consensus.queries.stacks.stack_deploys import find_newest_deploy, find_newest_settings_version
 from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
 

@@ -50,7 +50,7 @@ from consensus.model.stack_rendering import Rendering, StoredSource, Unapplied
 from consensus.model.stack_settings import StackSettings
 from consensus.queries.apps.secret_and_config_usage import list_secret_or_config_mounts
 from consensus.queries.apps.unresolved_secret_references import describe_unresolved
-from consensus.queries.stacks.stack_deploys import find_row_by_name
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.store.state import State
 
 W = TypeVar("W", AppSpec, JobSpec)

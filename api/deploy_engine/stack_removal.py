@@ -16,7 +16,7 @@ from consensus.model.app_spec import STACK_LABEL
 from consensus.model.namespace import strip_namespace
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps import secret_and_config_usage
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
 from consensus.queries.stacks.owned_objects import list_clone_created_keys, list_owned_objects
 from consensus.store.tables import list_keys
 

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 import trio
 
 from api.http.errors import Unavailable
-from consensus.model.expansion_limits import limit_request_expansion
+from consensus.encoding.expansion_limits import limit_request_expansion
 
 
 class BackgroundTasks:

@@ -41,8 +41,8 @@ from consensus.apply.draft import Draft
 from consensus.authorization.access import Access
 from consensus.authorization.namespace_scope import EVERYWHERE, NOWHERE
 from consensus.commands import AnyCommand, Batch
+from consensus.encoding.expansion_limits import MAX_RESPONSE_BYTES
 from consensus.log.entry import CommandId
-from consensus.model.expansion_limits import MAX_RESPONSE_BYTES
 from consensus.model.namespace import Reach
 from consensus.model.ownership import AuthorRights
 from consensus.model.request_origin import Origin

@@ -13,7 +13,7 @@ from api.dispatch.optimistic_write import OptimisticWrite
 from api.http.errors import Overtaken, Unavailable
 from api.http.responses import RawResponse, Response, StreamedResponse
 from api.resources.route_side_effects import commits_once
-from consensus.model.expansion_limits import limit_request_expansion
+from consensus.encoding.expansion_limits import limit_request_expansion
 
 FIRST_BACKOFF_S = 0.01
 MAX_BACKOFF_S = 0.25

@@ -40,8 +40,8 @@ from api.resources.route import Route
 from api.resources.subject import RouteTargetRow
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.authorization.namespace_scope import EVERYWHERE, NamespaceScope
+from consensus.encoding.expansion_limits import limit_request_expansion
 from consensus.log.errors import OutcomeUnknown, Unavailable
-from consensus.model.expansion_limits import limit_request_expansion
 from consensus.model.namespace import NAME_PATTERN
 from consensus.store.state import State
 from consensus.store.tables import TABLES, find_namespace

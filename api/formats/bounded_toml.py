@@ -1,4 +1,4 @@
-"""Parses untrusted TOML within the size and depth limits of `consensus.model.expansion_limits`."""
+"""Parses untrusted TOML within the size and depth limits of `consensus.encoding.expansion_limits`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 import tomllib
 from typing import Any
 
-from consensus.model.expansion_limits import check_nesting_depth, get_expansion_budget
+from consensus.encoding.expansion_limits import check_nesting_depth, get_expansion_budget
 
 _PART = r"""(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')"""
 _KEY = re.compile(

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import zstandard
 
-from consensus.model.expansion_limits import MAX_BYTES, ExpansionBudget
+from consensus.encoding.expansion_limits import MAX_BYTES, ExpansionBudget
 
 _CHUNK_BYTES = 64 * 1024
 

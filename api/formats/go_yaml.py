@@ -12,7 +12,7 @@ from typing import Any, ClassVar
 import yaml
 
 from consensus.encoding import bounded_yaml
-from consensus.model.expansion_limits import ExpansionBudget
+from consensus.encoding.expansion_limits import ExpansionBudget
 
 _BaseDumper: Any = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
 _TAG = "tag:yaml.org,2002:"

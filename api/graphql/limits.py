@@ -28,7 +28,7 @@ from graphql import (
 
 from api.resources.listing import DEFAULT_LIMIT, MAX_LIMIT
 from api.routes.resource_types import RESOURCE_TYPES
-from consensus.model.expansion_limits import MAX_RESPONSE_BYTES, MAX_VALUES, ExpansionBudget, TooLarge
+from consensus.encoding.expansion_limits import MAX_RESPONSE_BYTES, MAX_VALUES, ExpansionBudget, TooLarge
 
 MAX_DEPTH = 10
 MAX_COST = 50_000

@@ -45,9 +45,9 @@ from api.views.secrets_and_configs import VersionItem, list_version_items
 from api.views.stack_deploy import StackDeployItem, make_stack_deploy_item
 from api.views.stack_history import StackHistoryEntry, describe_history_entry
 from consensus.encoding.timestamp import format_utc
+from consensus.queries.deploys.stack_deploys import list_deploys
 from consensus.queries.namespace_authorization import NAMED_TABLES
 from consensus.queries.stacks.previews import list_previews
-from consensus.queries.stacks.stack_deploys import list_deploys
 from consensus.queries.stacks.stack_history import list_history_entries
 from consensus.store import secondary_indexes
 from consensus.store.state import State

@@ -11,7 +11,7 @@ from msgspec import Struct, inspect, structs
 
 from api.http.body_values import Problems, find_nonstandard_json_values, find_unusable_values
 from api.http.errors import InvalidRequest
-from consensus.model.expansion_limits import MAX_DEPTH, TooLarge, check_json_nesting_depth
+from consensus.encoding.expansion_limits import MAX_DEPTH, TooLarge, check_json_nesting_depth
 from consensus.model.regex_error_messages import reword_regex_error
 
 T = TypeVar("T")

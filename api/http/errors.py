@@ -44,8 +44,8 @@ from api.interfaces.cloud_types import CloudError, CloudMissing, CloudRefusal
 from api.interfaces.maintenance import LeadershipKept, LeaveRefused
 from api.interfaces.next_step import NextStep
 from api.interfaces.upgrade import UpgradeRefused
+from consensus.encoding.expansion_limits import TooLarge
 from consensus.log import errors as consensus_errors
-from consensus.model.expansion_limits import TooLarge
 from consensus.outcomes import Refusal, RefusalCode
 from runtime.container_access import (
     ContainerGone,

@@ -19,7 +19,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.restore import Restore
 from consensus.queries.backups.lost_data import has_recorded_source, list_lost_data, warn_of_unused_sources
 from consensus.queries.backups.restores import find_volume, has_data
-from consensus.queries.stacks.operation_claims import make_restore_scope
+from consensus.queries.operations.operation_claims import make_restore_scope
 from consensus.store.state import State
 from runtime.container_access import GatewayError
 from runtime.images.image_pulls import ImageRequest

@@ -28,7 +28,7 @@ from consensus.model.workload import WorkloadSpec
 from consensus.queries.backups import stack_backups
 from consensus.queries.backups.clones import is_namespace_in_use
 from consensus.queries.network.isolation_needs import UNGUARDED_LABEL, allows_unisolated_workloads
-from consensus.queries.stacks.operation_conflicts import find_conflicting_claim
+from consensus.queries.operations.operation_conflicts import find_conflicting_claim
 from consensus.queries.volumes.copy_records import list_tasks_using_volume
 from consensus.queries.volumes.volume_groups import is_in_pool
 from consensus.store.state import State

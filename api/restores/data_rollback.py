@@ -28,7 +28,7 @@ from consensus.queries.backups.deploy_recovery_points import (
     list_deploys_undone_by_rollback,
 )
 from consensus.queries.backups.stack_backups import get_stack_backup_state, list_data_not_backed_up
-from consensus.queries.stacks.stack_state import find_current_deploy
+from consensus.queries.deploys.stack_state import find_current_deploy
 from consensus.store.state import State
 
 

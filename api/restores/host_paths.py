@@ -31,7 +31,7 @@ from consensus.queries.backups.host_path_backups import (
 )
 from consensus.queries.backups.restores import find_volume, has_data
 from consensus.queries.backups.stack_backups import get_stack_backup_state, list_exclude_patterns
-from consensus.queries.volumes.folder_shares import list_mounting_specs
+from consensus.queries.mount_sources.folder_shares import list_mounting_specs
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 

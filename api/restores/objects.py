@@ -18,7 +18,7 @@ from consensus.model.stack_backup_contents import StackContents
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.queries.backups.restores import is_completed_standalone_app
 from consensus.queries.backups.stack_backups import get_stack_backup_state
-from consensus.queries.stacks.git_stacks import find_git_source_to_save
+from consensus.queries.deploys.git_stacks import find_git_source_to_save
 from consensus.queries.stacks.pauses import list_paused_services
 from consensus.store.state import State
 from consensus.store.tables import list_keys

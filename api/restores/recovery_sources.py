@@ -33,13 +33,10 @@ from consensus.queries.backups.lost_data import LostData, is_unused, list_usable
 from consensus.queries.backups.recovery_options import format_wal_restore_command, is_known_only_from_backup
 from consensus.queries.backups.restores import find_discarding_restore
 from consensus.queries.backups.stack_backups import find_last_backup_of_volume, get_stack_backup_state
+from consensus.queries.backups.wal_archives import list_readable_wal_archives
 from consensus.queries.namespace_ownership import belongs_to_current_owner
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
-from consensus.queries.volumes.databases import (
-    list_databases_synced_to_mirror,
-    list_readable_wal_archives,
-    list_volume_databases,
-)
+from consensus.queries.volumes.databases import list_databases_synced_to_mirror, list_volume_databases
 from consensus.queries.volumes.durable_responses import explain_missing_writes
 from consensus.queries.volumes.volume_groups import find_volume_group, has_damaged_data_on_node, has_lost_writer
 from runtime.backups.clusters.cluster_choice import read_cluster_choice

@@ -9,7 +9,7 @@ from api.dispatch.call import Call, SharedApiServices
 from api.stacks.deploy_steps import make_synthetic_stack_request
 from consensus.model.restore import Restore
 from consensus.model.stack_deploy import StackDeploy
-from consensus.queries.backups.restore_progress import SYSTEM
+from consensus.queries.stacks.restore_progress import SYSTEM
 
 
 def make_system_call(services: SharedApiServices, stack: str) -> Call:

@@ -14,9 +14,9 @@ from consensus.model.restore import Restore
 from consensus.model.stack_backup_contents import StackContents
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import MigrationStatus, SavedDeploy, StackDeployStatus
-from consensus.queries.stacks.migrations import list_running_migrations
-from consensus.queries.stacks.stack_deploys import find_deploy_in_progress, list_deploys, list_desired_replicas
-from consensus.queries.stacks.stack_rendering import list_unapplied_changes
+from consensus.queries.deploys.stack_deploys import find_deploy_in_progress, list_deploys, list_desired_replicas
+from consensus.queries.deploys.stack_rendering import list_unapplied_changes
+from consensus.queries.operations.migrations import list_running_migrations
 from consensus.store.state import State
 
 

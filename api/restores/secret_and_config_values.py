@@ -24,7 +24,7 @@ from consensus.model.secret_and_config_versions import SecretOrConfigMetadata
 from consensus.model.stack_backup_contents import SavedData, SavedVersion, StackContents
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps import secret_and_config_usage
-from consensus.queries.stacks.stack_deploys import find_row_by_name
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.store.state import State
 
 W = TypeVar("W", bound=WorkloadSpec)

@@ -22,7 +22,7 @@ from consensus.model.ownership import AuthorRights
 from consensus.model.stack_backup_contents import SavedData, SavedVersion, StackContents
 from consensus.model.stack_settings import SETTINGS_SECRET, StackSettings, encode_settings
 from consensus.queries.apps.unresolved_secret_references import OpenSecret
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
 from consensus.store.state import State
 
 

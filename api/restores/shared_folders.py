@@ -17,7 +17,7 @@ from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from consensus.model.restore import Restore, VolumeRestore
 from consensus.model.volume import Volume
 from consensus.queries.backups.restores import find_volume
-from consensus.queries.volumes.folder_shares import list_current_sources
+from consensus.queries.mount_sources.folder_shares import list_current_sources
 from consensus.store.state import State
 
 

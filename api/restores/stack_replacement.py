@@ -48,8 +48,8 @@ from consensus.model.stack_backup_contents import (
 )
 from consensus.outcomes import Refusal
 from consensus.queries.backups.restores import is_completed_standalone_app, list_workloads_to_delete
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
-from consensus.queries.stacks.stack_deploys import find_row_by_name
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.store.state import State
 
 _CHANGE_POLICIES = RequiredPermission(Access.OPERATE, "network-policies:update")

@@ -38,15 +38,15 @@ from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import DeployAuthor
 from consensus.outcomes import refuse_feature_level
 from consensus.queries.backups.backup_images import describe_missing_contents, list_external_images
-from consensus.queries.backups.restore_progress import SYSTEM
 from consensus.queries.backups.restores import (
     find_newest_restore,
     find_volume,
     has_data,
     make_volume_restores_from_point,
 )
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
 from consensus.queries.namespace_ownership import is_other_owners_point
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.stacks.restore_progress import SYSTEM
 from consensus.queries.stacks.stack_history import describe_deploys_lost_by_restore
 from consensus.queries.volumes.architecture_warnings import find_architecture, warn_of_cross_architecture_restore
 from consensus.store.state import State

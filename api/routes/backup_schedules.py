@@ -54,7 +54,7 @@ from consensus.model.namespace import qualify_name, split, strip_namespace
 from consensus.outcomes import BackupStarted
 from consensus.queries.backups.database_dumps import map_apps_mounting_volume
 from consensus.queries.namespace_authorization import make_namespace_lookup
-from consensus.queries.stacks.waiting_operations import find_backup_blocker
+from consensus.queries.operations.waiting_operations import find_backup_blocker
 from consensus.store.name_resolution import find_or_make_row_key
 from runtime.volumes.backups.naming_and_retention import (
     explain_ambiguous_restore,

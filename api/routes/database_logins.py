@@ -19,9 +19,9 @@ from consensus.model.app import App
 from consensus.model.database_connections import LOGINS, Engine
 from consensus.model.namespace import strip_namespace
 from consensus.model.secret import Secret
-from consensus.queries.apps.secret_and_config_rollouts import find_versions_to_roll_out
-from consensus.queries.stacks.database_passwords import find_auto_rotating_server, list_apps_with_outdated_password
-from consensus.queries.stacks.stack_deploys import find_row_by_name, list_desired_replicas
+from consensus.queries.deploys.stack_deploys import find_row_by_name, list_desired_replicas
+from consensus.queries.rollouts.database_passwords import find_auto_rotating_server, list_apps_with_outdated_password
+from consensus.queries.rollouts.secret_and_config_rollouts import find_versions_to_roll_out
 
 
 class DatabaseLoginAnswer(Struct, frozen=True, kw_only=True):

@@ -42,12 +42,13 @@ from consensus.model.operation import OperationStage, OperationStep
 from consensus.model.volume import Volume
 from consensus.queries.backups.lost_data import warn_of_unused_sources
 from consensus.queries.backups.undo_copies import describe_retention
+from consensus.queries.backups.wal_archives import list_readable_wal_archives
 from consensus.queries.namespace_authorization import WORKLOADS, make_namespace_lookup
 from consensus.queries.namespace_ownership import has_earlier_owners
 from consensus.queries.nodes.restart_during_drain import explain_restart_blocker
-from consensus.queries.stacks.operation_conflicts import explain_database_change_refusal
+from consensus.queries.operations.operation_conflicts import explain_database_change_refusal
 from consensus.queries.volumes.copy_records import describe_unreachable_data, find_live_copy
-from consensus.queries.volumes.databases import apply_server_image, list_readable_wal_archives
+from consensus.queries.volumes.databases import apply_server_image
 from consensus.store.name_resolution import find_or_make_row_key
 from runtime.databases.peer_calls import RANGES, RESTORE, Restored, RestoreRequest
 from runtime.volumes.backups.naming_and_retention import parse_backup_name

@@ -30,9 +30,9 @@ from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineRunStatus
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.outcomes import RunStarted, refuse_feature_level
+from consensus.queries.deploys.git_stacks import find_stack_pipeline, map_rotated_secrets
+from consensus.queries.deploys.stack_deploys import list_deploys
 from consensus.queries.namespace_authorization import make_namespace_lookup
-from consensus.queries.stacks.git_stacks import find_stack_pipeline, map_rotated_secrets
-from consensus.queries.stacks.stack_deploys import list_deploys
 from consensus.store.name_resolution import find_row_key
 from consensus.store.state import State
 

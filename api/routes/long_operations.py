@@ -13,8 +13,8 @@ from api.resources.listing import ListEndpointSpec
 from api.resources.route import Route
 from consensus.authorization.access import Access
 from consensus.model.operation import OperationStage
-from consensus.queries.stacks import waiting_operations
-from consensus.queries.stacks.operation_claims import CLUSTER, list_claims
+from consensus.queries.operations import waiting_operations
+from consensus.queries.operations.operation_claims import CLUSTER, list_claims
 from consensus.store.state import State
 
 _LISTED_ACTIVITIES = frozenset(OperationStage) - {

@@ -24,7 +24,7 @@ from consensus.model.node import Node, Taint
 from consensus.model.operation import OperationStep
 from consensus.queries.backups.stack_backups import REPLACE_REPOSITORY
 from consensus.queries.nodes.leave_checks import describe_left_behind
-from consensus.queries.stacks.operation_conflicts import describe_wait, list_node_conflicts
+from consensus.queries.operations.operation_conflicts import describe_wait, list_node_conflicts
 
 Problems = Iterator[tuple[str, str]]
 TAINT_EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")

@@ -13,8 +13,8 @@ from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import EndPreview, RecordPullRequest
 from consensus.model.preview import Preview, PullRequest, make_preview_id
 from consensus.outcomes import Refusal, RunStarted
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
 from consensus.queries.stacks import previews
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
 
 
 async def handle_pull_request_event(call: Call, stack: str, request: PullRequest) -> tuple[str | None, str]:

@@ -16,7 +16,7 @@ from consensus.log.feature_levels import get_introducing_level
 from consensus.model.node import NodeStatus
 from consensus.model.sizes_and_durations import duration_s
 from consensus.outcomes import refuse_feature_level
-from consensus.queries.nodes.reboots import find_running_reboot
+from consensus.queries.operations.reboots import find_running_reboot
 
 
 def _choose_nodes_to_reboot(call: Call, body: RebootBody) -> list[str]:

@@ -230,14 +230,14 @@ def _find_later_no_op_restore(state: State, row: Restore) -> Restore | None:
 
     The user may mean to undo that restore, so the undo must not silently revert the earlier `row` instead.
     """
-    later = (each for each in reversed(restores.list_restores(state, row.stack)) if each.number > row.number)
+    later = (each for each in reversed(state.list_restores(row.stack)) if each.number > row.number)
     return next((each for each in later if each.kind != "undo" and not each.is_swapped), None)
 
 
 async def list_stack_restores(call: Call) -> Response:
     """List the retained restores of a stack, newest first."""
     state = call.state
-    rows = restores.list_restores(state, require_visible_stack_name(call))
+    rows = state.list_restores(require_visible_stack_name(call))
     return await call.paginate(rows[::-1], lambda row: make_restore_detail(state, row))
 
 

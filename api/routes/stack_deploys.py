@@ -21,7 +21,7 @@ from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import AdvanceStackDeploy
 from consensus.log.feature_levels import STORED_DECISIONS
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus, Timeout, make_deploy_id
-from consensus.queries.stacks.stack_deploys import find_newest_deploy, find_rollback_checkpoint, list_deploys
+from consensus.queries.deploys.stack_deploys import find_newest_deploy, find_rollback_checkpoint, list_deploys
 
 
 class StackRedeployBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

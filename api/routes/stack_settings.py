@@ -23,8 +23,8 @@ from consensus.model.database_connection_errors import URL_ENGINES
 from consensus.model.namespace import strip_namespace
 from consensus.model.setting import read_settings_section
 from consensus.model.stack_build_settings import DeployedBuild, StackBuild
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
-from consensus.queries.stacks.stack_deploys import find_newest_settings_version, find_row_by_name
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
+from consensus.queries.deploys.stack_deploys import find_newest_settings_version, find_row_by_name
 from consensus.store.tables import list_rows_by_label
 
 

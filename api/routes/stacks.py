@@ -68,13 +68,13 @@ from consensus.model.stack_deploy import MigrationStatus
 from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.model.task import Task
 from consensus.queries.apps.dependencies import is_app_stopped, list_ended_replicas
-from consensus.queries.stacks.adoptions import find_adoption_in_progress
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
+from consensus.queries.deploys.stack_deploys import find_deploy_in_progress
+from consensus.queries.deploys.stack_state import list_migration_records, rolls_back_to_stopped
 from consensus.queries.stacks.migrated_data import warn_of_skipped_migrations
 from consensus.queries.stacks.owned_objects import list_clone_created_keys
 from consensus.queries.stacks.pauses import list_paused_services
-from consensus.queries.stacks.stack_deploys import find_deploy_in_progress
-from consensus.queries.stacks.stack_state import list_migration_records, rolls_back_to_stopped
+from consensus.queries.volumes.adoptions import find_adoption_in_progress
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label

@@ -43,6 +43,7 @@ from consensus.model.volume import BEFORE_UPDATE, Volume
 from consensus.outcomes import refuse_feature_level
 from consensus.queries.backups.lost_data import warn_of_unused_sources
 from consensus.queries.backups.undo_copies import describe_retention, supports_undo
+from consensus.queries.mount_sources.folder_shares import find_share_in_progress
 from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.volumes.architecture_warnings import warn_of_cross_architecture_move
 from consensus.queries.volumes.copy_records import (
@@ -52,7 +53,6 @@ from consensus.queries.volumes.copy_records import (
     list_tasks_blocking_data_replacement,
     tracks_volume_copies,
 )
-from consensus.queries.volumes.folder_shares import find_share_in_progress
 from consensus.queries.volumes.host_path_homes import list_volume_users
 from consensus.queries.volumes.host_path_moves import warn_of_paths_elsewhere
 from consensus.queries.volumes.volume_groups import can_have_pool

@@ -29,8 +29,7 @@ from consensus.model.volume import Volume
 from consensus.model.volume_copies import copy_id
 from consensus.outcomes import refuse_feature_level
 from consensus.queries.backups.stack_backups import is_excluded
-from consensus.queries.volumes.copy_records import find_live_copy
-from consensus.queries.volumes.folder_shares import (
+from consensus.queries.mount_sources.folder_shares import (
     NotShareable,
     SharedFolder,
     find_share_in_progress,
@@ -40,6 +39,7 @@ from consensus.queries.volumes.folder_shares import (
     locate_folder,
     plan_backup_settings,
 )
+from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.store.state import State
 from runtime.volumes.gateway import USAGE
 from runtime.volumes.results import VolumeError

@@ -12,7 +12,8 @@ from consensus.model.backup import BackupSpec
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import Volume
 from consensus.queries.backups.recovery_options import find_best_recovery_option, format_wal_restore_command
-from consensus.queries.volumes.databases import list_readable_wal_archives, list_volume_databases
+from consensus.queries.backups.wal_archives import list_readable_wal_archives
+from consensus.queries.volumes.databases import list_volume_databases
 from consensus.store.state import State
 from runtime.databases.peer_calls import RANGES
 from runtime.volumes.backups.naming_and_retention import parse_backup_name

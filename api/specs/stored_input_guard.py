@@ -19,9 +19,9 @@ from consensus.model.secret import Secret
 from consensus.model.secret_and_config_versions import SecretOrConfigMetadata
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.queries.apps import secret_and_config_usage
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.security.delegates import has_node_privileges
 from consensus.queries.security.version_authors import find_author_permission_level, get_secret_or_config_version
-from consensus.queries.stacks.stack_deploys import find_row_by_name
 
 
 def limit_to_author_permissions(

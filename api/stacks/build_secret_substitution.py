@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from api.formats.compose.loader.secret_references import FieldPath, format_field_path, map_strings_with_references
 from api.http.errors import InvalidRequest, UnresolvedReference
-from consensus.model.expansion_limits import limit_document_expansion
+from consensus.encoding.expansion_limits import limit_document_expansion
 from consensus.model.secret_references import (
     EXPANSION_LIMIT_NAME,
     describe_build_arg_leak,

@@ -12,7 +12,7 @@ from api.formats.compose.loader.built_images import GENERATED_MARKER, has_build_
 from api.http.errors import NotFound
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.stack_settings import StackSettings
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
 
 
 def validate_build_settings(body: StackSettingsChange, changed: StackSettings) -> None:

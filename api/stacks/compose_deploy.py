@@ -55,9 +55,9 @@ from consensus.model.stack_deploy import DeploySource, Timeout
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.stack_settings import StackSettings
 from consensus.queries.apps.secret_and_config_usage import list_secret_or_config_mounts
-from consensus.queries.stacks.adoptions import explain_block_by_adoption
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
 from consensus.queries.stacks.owned_objects import format_external_label_entry
+from consensus.queries.volumes.adoptions import explain_block_by_adoption
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
 

@@ -35,8 +35,9 @@ from consensus.commands import AdvanceStackDeploy, AnyCommand
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import ObjectChange, StackDeploy, StackDeployStatus
 from consensus.queries.apps import secret_and_config_usage
+from consensus.queries.apps.dependencies import is_migration
 from consensus.queries.backups.restores import was_restored_while_queued
-from consensus.queries.stacks.stack_deploys import find_rollback_checkpoint, find_row_by_name, is_migration
+from consensus.queries.deploys.stack_deploys import find_rollback_checkpoint, find_row_by_name
 from consensus.store.state import State
 
 

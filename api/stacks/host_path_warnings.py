@@ -21,7 +21,7 @@ from consensus.model.mounts import normalize_path
 from consensus.model.namespace import strip_namespace
 from consensus.model.node import MAX_HOST_PATHS
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.stacks.stack_deploys import find_row_by_name
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.volumes.host_path_homes import find_home_node, may_run_on
 from consensus.store.state import State
 from runtime.volumes.mounting.host_paths import FIND_PATHS

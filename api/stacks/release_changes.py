@@ -75,8 +75,8 @@ from consensus.model.stack_rendering import StoredSource
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps import secret_and_config_usage
 from consensus.queries.backups.restores import find_restore_in_progress
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
 from consensus.queries.namespace_authorization import make_namespace_lookup
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label

@@ -59,10 +59,10 @@ from consensus.model.app_spec import HOOK_LABEL
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_checkpoint import FailedDeploy, ReplacedObjects, StackCheckpoint
 from consensus.model.stack_deploy import DeploySource, StackDeploy, StackDeployStatus
-from consensus.queries.stacks.rollback_targets import would_leave_only_databases
-from consensus.queries.stacks.stack_deploys import list_deploys
+from consensus.queries.deploys.rollback_targets import would_leave_only_databases
+from consensus.queries.deploys.stack_deploys import list_deploys
+from consensus.queries.deploys.stack_state import find_current_deploy
 from consensus.queries.stacks.stack_drift import list_stack_objects
-from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
 
 

@@ -50,8 +50,8 @@ from consensus.model.stack_deploy import DeploySource
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.stack_settings import SETTINGS_SECRET, ServiceSettings, StackSettings
 from consensus.outcomes import refuse_feature_level
-from consensus.queries.stacks.operation_conflicts import explain_step_refusal
-from consensus.queries.stacks.stack_deploys import find_newest_deploy
+from consensus.queries.deploys.stack_deploys import find_newest_deploy
+from consensus.queries.operations.operation_conflicts import explain_step_refusal
 
 _MAX_NAMED_CHANGES = 20
 

@@ -30,11 +30,11 @@ from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.stack_settings import StackSettings
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.stacks.git_stacks import find_stack_pipeline, list_runs_newest_first
-from consensus.queries.stacks.rollback_targets import has_only_databases
-from consensus.queries.stacks.stack_deploys import list_deploys
+from consensus.queries.deploys.git_stacks import find_stack_pipeline, list_runs_newest_first
+from consensus.queries.deploys.rollback_targets import has_only_databases
+from consensus.queries.deploys.stack_deploys import list_deploys
+from consensus.queries.deploys.stack_state import find_current_deploy
 from consensus.queries.stacks.stack_history import HistoryEntry, list_history_entries
-from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
 
 _SETTLED_STATUSES = (StackDeployStatus.SUCCEEDED, StackDeployStatus.ROLLING_BACK, StackDeployStatus.ROLLED_BACK)

@@ -54,11 +54,11 @@ from consensus.model.update_strategy import Amount, Strategy
 from consensus.model.workload import Toleration
 from consensus.queries.apps.dependencies import find_failed_dependency
 from consensus.queries.apps.dependency_restarts import has_pending_dependency_restart
-from consensus.queries.apps.first_start import choose_monitor_period_s
-from consensus.queries.apps.secret_and_config_rollouts import find_versions_to_roll_out
 from consensus.queries.backups.restores import is_held
 from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.nodes.stranded_tasks import is_stranded
+from consensus.queries.rollouts.first_start import choose_monitor_period_s
+from consensus.queries.rollouts.secret_and_config_rollouts import find_versions_to_roll_out
 from consensus.store.anonymous_volumes import describe_node_loss_data_risk
 from consensus.store.name_resolution import make_shortest_reference
 from consensus.store.state import State

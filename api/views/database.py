@@ -12,14 +12,10 @@ from consensus.model.database import ARCHIVE_PERIOD_S, Database, MajorUpgrade
 from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.task import TaskState
 from consensus.queries.apps.dependencies import is_app_stopped
-from consensus.queries.stacks.waiting_operations import describe_upgrade_blocker
+from consensus.queries.backups.wal_archives import list_wal_archive_destinations
+from consensus.queries.operations.waiting_operations import describe_upgrade_blocker
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
-from consensus.queries.volumes.databases import (
-    find_current_data_facts,
-    find_synchronous_standby_node,
-    find_wal_stream,
-    list_wal_archive_destinations,
-)
+from consensus.queries.volumes.databases import find_current_data_facts, find_synchronous_standby_node, find_wal_stream
 from consensus.queries.volumes.volume_groups import get_desired_copy_count
 from consensus.store.state import State
 from runtime.databases.peer_calls import ArchiveStatus, ServerStatus

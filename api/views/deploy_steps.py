@@ -14,9 +14,9 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.pipeline_run import CLONE, DEPLOY, PipelineRun, PipelineRunStatus, StartedStep
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.task import Task, TaskState
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.root_causes import RootCause, find_root_cause
 from consensus.queries.stacks.deploy_steps import list_changed_apps, list_started_replicas
-from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.queries.stacks.stack_history import HistoryEntry
 from consensus.store.state import State
 

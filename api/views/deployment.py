@@ -21,20 +21,20 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.task_wait_reasons import AwaitsApps, format_wait_reason
 from consensus.model.update_strategy import ABTesting, BlueGreen
 from consensus.queries.apps.dependencies import list_unmet_dependencies
-from consensus.queries.apps.rollout_progress import (
+from consensus.queries.apps.secret_and_config_usage import list_secret_or_config_mounts
+from consensus.queries.apps.stop_order import may_be_running
+from consensus.queries.network.domain_health import describe_domain_problem, list_deployment_problems
+from consensus.queries.operations.operation_conflicts import (
+    describe_wait_in_status,
+    find_rollback_conflict,
+    find_rollout_conflict,
+)
+from consensus.queries.rollouts.rollout_progress import (
     RolloutStepProgress,
     describe_failing_replicas,
     describe_scheduling_blocker,
     list_new_revision_replicas,
     measure_progress,
-)
-from consensus.queries.apps.secret_and_config_usage import list_secret_or_config_mounts
-from consensus.queries.apps.stop_order import may_be_running
-from consensus.queries.network.domain_health import describe_domain_problem, list_deployment_problems
-from consensus.queries.stacks.operation_conflicts import (
-    describe_wait_in_status,
-    find_rollback_conflict,
-    find_rollout_conflict,
 )
 from consensus.store.state import State
 

@@ -32,12 +32,12 @@ from consensus.model.stack_rendering import StoredSource
 from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.model.variable_errors import find_missing_variable, find_rejected_variable, reports_newer_schema
 from consensus.queries.backups.deploy_recovery_points import advise_data_rollback
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
+from consensus.queries.deploys.stack_deploys import find_row_by_name, list_deploys
+from consensus.queries.deploys.stack_state import find_current_deploy, has_deployed_code
 from consensus.queries.network.unserved_domains import make_deploy_command
 from consensus.queries.root_causes import RootCause
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
-from consensus.queries.stacks.stack_deploys import find_row_by_name, list_deploys
 from consensus.queries.stacks.stack_history import HistoryEntry
-from consensus.queries.stacks.stack_state import find_current_deploy, has_deployed_code
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 

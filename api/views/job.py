@@ -15,7 +15,7 @@ from consensus.model.job import Job, JobSpec
 from consensus.model.job_run import Run
 from consensus.model.namespace import strip_namespace
 from consensus.model.task import Task
-from consensus.queries.apps.job_dependencies import explain_run_blocker
+from consensus.queries.rollouts.job_dependencies import explain_run_blocker
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 

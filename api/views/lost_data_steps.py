@@ -27,7 +27,7 @@ from consensus.queries.backups.restores import (
     find_volume,
     list_data_users,
 )
-from consensus.queries.stacks.stack_deploys import list_deploys
+from consensus.queries.deploys.stack_deploys import list_deploys
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed, list_tasks_using_volume
 from consensus.store.state import State
 from consensus.store.tables import list_keys

@@ -18,10 +18,10 @@ from consensus.model.side_container import SideContainer
 from consensus.model.task import TaskState
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.volumes.folder_owners import FolderOwners
-from consensus.queries.volumes.folder_shares import list_current_sources, list_mounting_specs
+from consensus.queries.mount_sources.folder_owners import FolderOwners
+from consensus.queries.mount_sources.folder_shares import list_current_sources, list_mounting_specs
+from consensus.queries.mount_sources.source_homes import find_machine_node
 from consensus.queries.volumes.host_path_homes import find_home_node
-from consensus.queries.volumes.source_homes import find_machine_node
 from consensus.store.state import State
 
 MountKind = Literal["volume", "host_path", "config", "project_files"]

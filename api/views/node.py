@@ -18,8 +18,8 @@ from consensus.model.operation import OperationStep
 from consensus.model.overlay_network import OverlayMode, OverlayStatus
 from consensus.queries.apps.devices import map_devices_to_tasks
 from consensus.queries.nodes.drain import measure_drain_progress
-from consensus.queries.stacks.operation_conflicts import RULES, describe_wait, list_node_conflicts
-from consensus.queries.volumes.volume_drain_blockers import list_mirror_blockers
+from consensus.queries.nodes.volume_drain_blockers import list_mirror_blockers
+from consensus.queries.operations.operation_conflicts import RULES, describe_wait, list_node_conflicts
 from consensus.store.state import State
 from consensus.store.tables import find_namespace
 

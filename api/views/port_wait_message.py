@@ -7,8 +7,8 @@ from consensus.model.container_findings import FindingKind
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.namespace import strip_namespace
 from consensus.model.task import Task, TaskState
-from consensus.queries.apps.rollout_deadline import find_progress_deadline_s
-from consensus.queries.apps.rollout_progress import FAILURE_OUTCOMES
+from consensus.queries.rollouts.rollout_deadline import find_progress_deadline_s
+from consensus.queries.rollouts.rollout_progress import FAILURE_OUTCOMES
 from consensus.store.state import State
 from runtime.health.aggregation import READY_WITHIN_S
 

@@ -9,7 +9,7 @@ from consensus.apply.pipeline_run import runs_of
 from consensus.encoding.timestamp import format_utc
 from consensus.model.pipeline_run import PipelineRunStatus
 from consensus.model.preview import Preview
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
 from consensus.queries.stacks.previews import find_expiry_s
 from consensus.store.state import State
 from consensus.store.tables import list_keys

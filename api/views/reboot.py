@@ -11,7 +11,7 @@ from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.encoding.timestamp import format_utc
 from consensus.model.rolling_reboot import RebootStatus, Stage
 from consensus.model.sizes_and_durations import Duration, duration_s
-from consensus.queries.nodes.reboots import find_latest_reboot
+from consensus.queries.operations.reboots import find_latest_reboot
 from consensus.store.state import State
 
 _MAX_TIMEOUT_S = 7 * 86400.0

@@ -13,9 +13,9 @@ from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.volume_copies import live_copy_id
 from consensus.model.volume_group import VolumeGroup
+from consensus.queries.nodes.volume_drain_blockers import explain_wait_for_initializing_task
 from consensus.queries.volumes.copy_records import find_live_copy, is_node_lost_or_removed
 from consensus.queries.volumes.databases import map_synchronous_standby_nodes
-from consensus.queries.volumes.volume_drain_blockers import explain_wait_for_initializing_task
 from consensus.queries.volumes.volume_groups import (
     awaits_pool_move,
     find_initializing_replica,

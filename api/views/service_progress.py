@@ -8,9 +8,9 @@ from consensus.model.deployment import DeploymentStatus
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_deploy import StackDeploy
 from consensus.queries.apps.dependencies import get_next_revision, list_unmet_dependencies
-from consensus.queries.apps.rollout_progress import measure_progress
+from consensus.queries.deploys.stack_deploys import find_row_by_name, list_desired_replicas
+from consensus.queries.rollouts.rollout_progress import measure_progress
 from consensus.queries.stacks.deploy_progress import ServiceProgress
-from consensus.queries.stacks.stack_deploys import find_row_by_name, list_desired_replicas
 from consensus.store.state import State
 
 

@@ -37,13 +37,13 @@ from consensus.model.secret import Secret
 from consensus.model.secret_and_config_versions import make_version_row_key
 from consensus.model.stack_deploy import StackDeploy
 from consensus.model.stack_settings import SETTINGS_SECRET
-from consensus.queries.apps.first_start import find_monitoring_end_s
 from consensus.queries.backups.data_protection import Protection, compute_protection_level
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
+from consensus.queries.deploys.stack_deploys import find_newest_settings_version, find_row_by_name
 from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.network.domain_health import describe_domain_problem, list_persistent_problems
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.rollouts.first_start import find_monitoring_end_s
 from consensus.queries.stacks.pauses import list_paused_services
-from consensus.queries.stacks.stack_deploys import find_newest_settings_version, find_row_by_name
 from consensus.store import secondary_indexes
 from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State

@@ -19,6 +19,7 @@ from consensus.queries.backups import backup_checks, stack_backups
 from consensus.queries.backups.backup_checks import CheckStatus
 from consensus.queries.backups.restore_test_budget import plan_downloads
 from consensus.queries.namespace_ownership import find_data_ownership
+from consensus.queries.operations.operation_conflicts import explain_backup_delay
 from consensus.store.state import State
 
 _Status = Literal["unprotected", "waiting", "queued", "running", "succeeded", "failed", "off"]
@@ -259,7 +260,7 @@ def _describe_backup_status(state: State, row: StackBackup, *, is_due: bool) -> 
     if row.lost is not None and not row.is_requested:
         return "failed", stack_backups.describe_lost_backup(row)
     if row.is_requested or is_due:
-        return "queued", stack_backups.explain_delay(state, row.stack)
+        return "queued", explain_backup_delay(state, row.stack)
     if row.last is not None and row.last.report.error:
         return "failed", row.last.report.error
     if stack_backups.is_removed(state, row.stack):

@@ -28,11 +28,11 @@ from consensus.model.stack_deploy import (
     StackDeploy,
     StackDeployStatus,
 )
-from consensus.queries.stacks.adoptions import describe_awaited_step
+from consensus.queries.deploys.legacy_state_inference import infer_current_deploy
+from consensus.queries.deploys.stack_deploys import find_newest_deploy
+from consensus.queries.deploys.stack_state import find_current_deploy
 from consensus.queries.stacks.deploy_progress import ServiceProgress, ServiceState, measure_service_progress
-from consensus.queries.stacks.legacy_state_inference import infer_current_deploy
-from consensus.queries.stacks.stack_deploys import find_newest_deploy
-from consensus.queries.stacks.stack_state import find_current_deploy
+from consensus.queries.volumes.adoptions import describe_awaited_step
 from consensus.store.state import State
 
 _MAX_LISTED_NAMES = 3

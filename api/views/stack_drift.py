@@ -17,21 +17,20 @@ from consensus.model.moment import Moment, find_latest
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import PipelineRunStatus
 from consensus.model.stack_rendering import Unapplied
-from consensus.queries.backups.restores import list_restores
-from consensus.queries.network.unserved_domains import (
-    explain_unserved_domain,
-    list_unserved_domains,
-    suggest_deploy_command,
-)
-from consensus.queries.stacks.git_stacks import (
+from consensus.queries.deploys.git_stacks import (
     find_run_of_desired_commit,
     find_stack_pipeline,
     list_runs_newest_first,
     map_rotated_secrets,
 )
-from consensus.queries.stacks.stack_deploys import find_deploy_that_read_secrets, find_row_by_name, list_deploys
-from consensus.queries.stacks.stack_rendering import find_rendering
-from consensus.queries.stacks.stack_state import find_current_deploy
+from consensus.queries.deploys.stack_deploys import find_deploy_that_read_secrets, find_row_by_name, list_deploys
+from consensus.queries.deploys.stack_rendering import find_rendering
+from consensus.queries.deploys.stack_state import find_current_deploy
+from consensus.queries.network.unserved_domains import (
+    explain_unserved_domain,
+    list_unserved_domains,
+    suggest_deploy_command,
+)
 from consensus.queries.volumes.data_holds import explain_data_hold, is_held
 from consensus.store.state import State
 
@@ -155,7 +154,7 @@ def _find_last_secret_read(state: State, pipeline: Pipeline) -> Moment:
     if reader is not None and (target != current.number or reader.source.settings or reader.source.keeps_secrets):
         read = reader.creation
     # A restore writes the secrets together with the services that use them.
-    return find_latest([read, *(row.swap for row in list_restores(state, stack))])
+    return find_latest([read, *(row.swap for row in state.list_restores(stack))])
 
 
 def _describe_unapplied_setting(setting: Unapplied, name: str) -> str:

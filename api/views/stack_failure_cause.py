@@ -21,6 +21,8 @@ from consensus.model.database_connections import make_password_reference_name
 from consensus.model.failure_advice import CANNOT_RUN_IMAGE, HOST_ADVICE, suggest_fix_after_rollback, suggest_remedy
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_deploy import DeployFailure, StackDeploy, StackDeployStatus
+from consensus.queries.deploys.git_stacks import find_last_finished_run
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.network.domain_health import list_persistent_problems
 from consensus.queries.network.unserved_domains import suggest_deploy_command
 from consensus.queries.root_causes import (
@@ -31,8 +33,6 @@ from consensus.queries.root_causes import (
     find_unresolved_failure,
     list_alerts_caused_by_failure,
 )
-from consensus.queries.stacks.git_stacks import find_last_finished_run
-from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.queries.stacks.stack_history import HistoryEntry, list_history_entries
 from consensus.store import secondary_indexes
 from consensus.store.state import State

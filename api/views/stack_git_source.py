@@ -19,10 +19,10 @@ from consensus.model.pipeline_run import PipelineRun, PipelineRunStatus
 from consensus.model.pipeline_stack import DeployedCommit, IgnoredFile, PipelineStack, StackFormat
 from consensus.model.sizes_and_durations import Duration
 from consensus.model.stack_state import CurrentDeploy
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
+from consensus.queries.deploys.stack_rendering import find_rendering
+from consensus.queries.deploys.stack_state import find_creation, find_current_deploy
 from consensus.queries.stacks.stack_drift import Drift, list_drift
-from consensus.queries.stacks.stack_rendering import find_rendering
-from consensus.queries.stacks.stack_state import find_creation, find_current_deploy
 from consensus.store.state import State
 
 

@@ -17,10 +17,10 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.pipeline_run import PipelineRun, PipelineRunStatus
 from consensus.model.restore import Restore, RestoreKind, RestoreStatus
 from consensus.model.stack_deploy import DeploySource, ObjectChange, StackDeploy, StackDeployStatus
-from consensus.queries.stacks.git_stacks import find_commit, find_stack_pipeline
-from consensus.queries.stacks.rollback_targets import has_only_databases
+from consensus.queries.deploys.git_stacks import find_commit, find_stack_pipeline
+from consensus.queries.deploys.rollback_targets import has_only_databases
+from consensus.queries.deploys.stack_state import find_current_deploy
 from consensus.queries.stacks.stack_history import HistoryEntry, list_history_entries
-from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
 
 EntryKind = Literal["deploy", "build", "rollback", "restore", "undo", "recovery", "clone"]

@@ -22,13 +22,13 @@ from consensus.model.restore import Restore, RestoreSource
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.stack_rendering import Unapplied
 from consensus.queries.backups.restores import explain_stop_by_restore, find_newest_restore
+from consensus.queries.deploys.git_stacks import find_disconnected_source
+from consensus.queries.deploys.stack_deploys import find_row_by_name, list_desired_replicas
+from consensus.queries.deploys.stack_rendering import find_rendering
 from consensus.queries.network.unserved_domains import list_domain_commands
 from consensus.queries.root_causes import find_root_cause
-from consensus.queries.stacks.git_stacks import find_disconnected_source
 from consensus.queries.stacks.migrated_data import list_migrations_behind_data
-from consensus.queries.stacks.stack_deploys import find_row_by_name, list_desired_replicas
 from consensus.queries.stacks.stack_history import HistoryEntry, list_history_entries
-from consensus.queries.stacks.stack_rendering import find_rendering
 from consensus.queries.volumes.data_holds import list_apps_under_data_hold
 from consensus.store import secondary_indexes
 from consensus.store.state import State

@@ -9,11 +9,12 @@ from api.views.container import format_optional_time
 from consensus.encoding.timestamp import format_utc
 from consensus.log.feature_levels import STACK_STATES
 from consensus.model.restore import Restore, RestoreKind, RestoreStatus, VolumeRestore, VolumeSource
+from consensus.queries.apps.dependencies import is_migration
 from consensus.queries.backups import restore_undo, restores
-from consensus.queries.backups.restore_progress import list_pending_promotions, measure_restore_progress
 from consensus.queries.backups.undo_copies import get_undo_retention_s
-from consensus.queries.stacks.operation_conflicts import describe_wait, find_restore_conflict
-from consensus.queries.stacks.stack_deploys import find_row_by_name, is_migration
+from consensus.queries.deploys.stack_deploys import find_row_by_name
+from consensus.queries.operations.operation_conflicts import describe_wait, find_restore_conflict
+from consensus.queries.stacks.restore_progress import list_pending_promotions, measure_restore_progress
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
 from consensus.store.state import State
 
@@ -178,7 +179,7 @@ def _explain_unsuccessful_restore(state: State, row: Restore, *, can_undo: bool)
         return f"{row.message}; the services were stopped and start again, with their data and specs unchanged"
     if not row.is_swapped:
         return f"{row.message}; nothing was changed"
-    for later in restores.list_restores(state, row.stack):
+    for later in state.list_restores(row.stack):
         if later.is_automatic and later.source.undoes == row.number:
             return f"{row.message}; restore {later.number} automatically returns the stack to its previous state"
     advice = f"; `hivemind backup undo {row.stack}` returns to the state before the restore" * can_undo

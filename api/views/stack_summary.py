@@ -14,11 +14,11 @@ from api.views.stack_failure_cause import is_failure_superseded
 from api.views.stack_git_source import StackSource
 from api.views.stack_history import StackHistoryEntry, describe_history_entry
 from consensus.model.restore import Restore
+from consensus.queries.deploys.stack_state import find_current_deploy
 from consensus.queries.network.unserved_domains import suggest_deploy_command
 from consensus.queries.root_causes import find_root_cause
 from consensus.queries.stacks.pauses import format_resume_command
 from consensus.queries.stacks.stack_history import HistoryEntry, list_history_entries
-from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.queries.volumes.data_holds import explain_data_hold, list_apps_under_data_hold
 from consensus.store.state import State
 

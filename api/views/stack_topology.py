@@ -11,7 +11,7 @@ from consensus.model.database import POSTGRES_IMAGES
 from consensus.model.image import repository
 from consensus.model.job import Job
 from consensus.model.namespace import strip_namespace
-from consensus.queries.stacks.stack_deploys import is_migration
+from consensus.queries.apps.dependencies import is_migration
 from consensus.store.state import State
 
 _OTHER_DATABASES = frozenset({"mariadb", "mongo", "mysql", "redis", "valkey"})

@@ -10,7 +10,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import Volume
 from consensus.model.volume_group import Setback, VolumeGroup, VolumePolicy
-from consensus.queries.stacks.operation_conflicts import describe_wait, find_move_conflict
+from consensus.queries.operations.operation_conflicts import describe_wait, find_move_conflict
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
 from consensus.queries.volumes.durable_responses import explain_missing_writes
 from consensus.queries.volumes.volume_groups import (

@@ -16,7 +16,7 @@ from msgspec import Struct
 from consensus.model.app import App
 from consensus.model.database_data_paths import is_within
 from consensus.model.namespace import strip_namespace
-from consensus.queries.stacks.stack_deploys import find_row_by_name
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.volumes.data_transfers import has_several_replicas, list_mounted_paths
 from consensus.store.state import State
 from runtime.container_access import LayerData

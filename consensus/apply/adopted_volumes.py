@@ -15,7 +15,7 @@ from consensus.model.compose_adoption import AdoptedVolume, Adoption
 from consensus.model.stack_deploy import StackDeploy
 from consensus.model.volume_copies import Undo, make_unique_engine_name
 from consensus.queries.backups.restores import find_volume_key
-from consensus.queries.stacks.stack_deploys import find_row_by_name
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.volumes.copy_records import list_tasks_using_volume
 from consensus.queries.volumes.volume_groups import (
     belongs_in_pool,

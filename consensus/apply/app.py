@@ -47,9 +47,9 @@ from consensus.outcomes import (
 from consensus.queries.apps.dependencies import count_replicas_before_stop, is_app_stopped, list_ended_replicas
 from consensus.queries.apps.dependency_restarts import record_dependency_versions
 from consensus.queries.apps.stop_order import has_dependents
+from consensus.queries.deploys.stack_state import rolls_back_to_stopped
+from consensus.queries.operations.operation_conflicts import explain_database_change_refusal
 from consensus.queries.security.process_engine_confinement import should_confine_workload
-from consensus.queries.stacks.operation_conflicts import explain_database_change_refusal
-from consensus.queries.stacks.stack_state import rolls_back_to_stopped
 from consensus.store.anonymous_volumes import list_slots_with_data
 
 MAX_TASKS_PER_COMMAND = 500

@@ -18,8 +18,8 @@ from consensus.model.job import JobSpec
 from consensus.model.ownership import Person
 from consensus.outcomes import AnyOutcome, Done, Refusal, RefusalCode, not_found
 from consensus.queries.backups.restores import list_retained_digests
+from consensus.queries.deploys.stack_deploys import list_rollback_target_specs
 from consensus.queries.security import owner_authorization
-from consensus.queries.stacks.stack_deploys import list_rollback_target_specs
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 from consensus.store.tables import list_keys

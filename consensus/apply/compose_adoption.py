@@ -22,8 +22,8 @@ from consensus.commands import (
 from consensus.model.compose_adoption import Adoption, AdoptionStage
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.outcomes import AnyOutcome, Done, conflict
-from consensus.queries.stacks.adoptions import explain_block_by_adoption, is_deploy_over_or_rolling_back
-from consensus.queries.stacks.stack_deploys import find_newest_deploy, list_deploys
+from consensus.queries.deploys.stack_deploys import find_newest_deploy, list_deploys
+from consensus.queries.volumes.adoptions import explain_block_by_adoption, is_deploy_over_or_rolling_back
 
 _CHANGED = "the adoption has ended or changed meanwhile"
 

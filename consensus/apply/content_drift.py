@@ -13,10 +13,10 @@ from consensus.apply.stack_change_blockers import find_target_spec
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_backup_contents import StackContents
 from consensus.model.stack_rendering import Rendering
-from consensus.queries.apps.secret_and_config_rollouts import has_pending_version
 from consensus.queries.apps.secret_and_config_usage import FIELDS, list_secret_or_config_mounts
-from consensus.queries.stacks.stack_deploys import find_row_by_name
-from consensus.queries.stacks.stack_rendering import find_rendering
+from consensus.queries.deploys.stack_deploys import find_row_by_name
+from consensus.queries.deploys.stack_rendering import find_rendering
+from consensus.queries.rollouts.secret_and_config_rollouts import has_pending_version
 from consensus.queries.volumes.volume_groups import find_replication_policy
 from consensus.store.state import State
 

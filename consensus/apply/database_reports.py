@@ -25,7 +25,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.database import Database, WalStream
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
 from consensus.queries.backups.restores import is_swapping_in_restored_data
-from consensus.queries.stacks.stack_deploys import is_app_down
+from consensus.queries.deploys.stack_deploys import is_app_down
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.databases import (
     find_current_data_facts,

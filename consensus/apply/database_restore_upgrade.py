@@ -35,8 +35,8 @@ from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
 from consensus.queries.apps.dependency_restarts import has_restart_dependents
 from consensus.queries.backups.undo_copies import describe_retention
 from consensus.queries.nodes.restart_during_drain import explain_restart_blocker
-from consensus.queries.stacks.operation_conflicts import explain_database_change_refusal, find_upgrade_conflict
-from consensus.queries.stacks.waiting_operations import describe_upgrade_blocker
+from consensus.queries.operations.operation_conflicts import explain_database_change_refusal, find_upgrade_conflict
+from consensus.queries.operations.waiting_operations import describe_upgrade_blocker
 from consensus.queries.volumes.copy_records import find_live_copy, is_node_lost_or_removed, list_kept_copies
 from consensus.queries.volumes.databases import (
     apply_server_image,

@@ -10,8 +10,8 @@ from consensus.apply.draft import Draft
 from consensus.log.feature_levels import DEPLOY_STEPS
 from consensus.model.pipeline_run import StartedStep
 from consensus.model.stack_deploy import DeployStepName, StackDeployStatus
+from consensus.queries.deploys.stack_deploys import find_deploy_in_progress
 from consensus.queries.stacks.deploy_steps import find_reached_step
-from consensus.queries.stacks.stack_deploys import find_deploy_in_progress
 from consensus.store import secondary_indexes
 from consensus.store.tables import find_namespace
 

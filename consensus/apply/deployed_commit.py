@@ -25,16 +25,16 @@ from consensus.model.pipeline_stack import DeployedCommit, Fingerprints
 from consensus.model.stack_deploy import StackDeployStatus, make_deploy_id
 from consensus.model.stack_rendering import Rendering
 from consensus.model.stack_state import CurrentDeploy
-from consensus.queries.stacks.git_stacks import (
+from consensus.queries.deploys.git_stacks import (
     find_commit,
     find_last_finished_run,
     find_run_of_desired_commit,
     find_stack_pipeline,
 )
-from consensus.queries.stacks.stack_deploys import list_deploys
+from consensus.queries.deploys.stack_deploys import list_deploys
+from consensus.queries.deploys.stack_rendering import find_rendering
+from consensus.queries.deploys.stack_state import find_creation, find_current_deploy
 from consensus.queries.stacks.stack_drift import fingerprint_spec, fingerprint_stack_objects
-from consensus.queries.stacks.stack_rendering import find_rendering
-from consensus.queries.stacks.stack_state import find_creation, find_current_deploy
 from consensus.store.state import State
 
 

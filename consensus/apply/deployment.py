@@ -47,14 +47,15 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.update_strategy import ABTesting, Canary, RollingUpdate
 from consensus.outcomes import AnyOutcome, Done, Recorded, Refusal, blocked, conflict, invalid, not_found
 from consensus.queries.backups.restores import is_swapping_in_restored_data
-from consensus.queries.security.process_engine_confinement import should_confine_workload
-from consensus.queries.stacks.migrations import find_lost_migration_node
-from consensus.queries.stacks.operation_conflicts import (
+from consensus.queries.backups.wal_archives import explain_replication_slot_conflict
+from consensus.queries.operations.migrations import find_lost_migration_node
+from consensus.queries.operations.operation_conflicts import (
     describe_wait,
     explain_database_change_refusal,
     find_rollout_conflict,
 )
-from consensus.queries.volumes.databases import explain_major_version_mismatch, explain_replication_slot_conflict
+from consensus.queries.security.process_engine_confinement import should_confine_workload
+from consensus.queries.volumes.databases import explain_major_version_mismatch
 from consensus.queries.volumes.single_writer_rule import list_single_writer_volumes
 
 MAX_PENDING_DEPLOYMENTS = 20

@@ -35,7 +35,7 @@ from consensus.model.task import Task
 from consensus.model.tenant import NO_USAGE, Tenant
 from consensus.model.user import RevokedToken
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries.stacks.stack_state import rolls_back_to_stopped
+from consensus.queries.deploys.stack_state import rolls_back_to_stopped
 from consensus.queries.volumes.databases import invalidates_wal_stream, may_commit_unreplicated
 from consensus.store import secondary_indexes
 from consensus.store.index_rebuild import list_apps_to_complete_first

@@ -12,14 +12,14 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.volume_copies import Undo
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 from consensus.queries.backups.stack_backups import get_stack_backup_state
-from consensus.queries.volumes.copy_records import find_live_copy, list_kept_copies
-from consensus.queries.volumes.folder_shares import (
+from consensus.queries.mount_sources.folder_shares import (
     SharedFolder,
     find_share_in_progress,
     list_placed_users,
     list_share_obstacles,
     plan_backup_settings,
 )
+from consensus.queries.volumes.copy_records import find_live_copy, list_kept_copies
 
 
 def share(draft: Draft, command: ShareVolume) -> AnyOutcome:

@@ -32,7 +32,7 @@ from consensus.model.job import Job
 from consensus.model.job_run import JobRunStatus, Run
 from consensus.model.namespace import format_for_url
 from consensus.outcomes import AnyOutcome, Done, RunStarted, conflict, not_found
-from consensus.queries.apps.job_dependencies import (
+from consensus.queries.rollouts.job_dependencies import (
     explain_run_blocker,
     has_pending_dependencies,
     hash_job_container_spec,

@@ -14,8 +14,8 @@ from consensus.model.deployment import DeploymentStatus
 from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.volume import Volume
 from consensus.queries.backups import restores
-from consensus.queries.nodes.reboots import find_running_reboot
-from consensus.queries.stacks.migrations import list_running_migrations
+from consensus.queries.operations.migrations import list_running_migrations
+from consensus.queries.operations.reboots import find_running_reboot
 from consensus.queries.volumes.copy_records import find_live_copy, is_node_lost_or_removed
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label

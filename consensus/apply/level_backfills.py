@@ -27,7 +27,7 @@ from consensus.log.feature_levels import (
     STACK_STATES,
 )
 from consensus.model.feature_level_upgrade import Upgrade
-from consensus.queries.apps.hostnames import map_engine_hostnames
+from consensus.queries.network.hostnames import map_engine_hostnames
 from consensus.queries.network.isolation_needs import find_unguarded
 from consensus.store import secondary_indexes
 

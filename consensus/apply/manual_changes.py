@@ -16,8 +16,8 @@ from consensus.model.spec_merge import format_field_name, list_differing_paths
 from consensus.model.stack_rendering import Rendering
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps import secret_and_config_usage
-from consensus.queries.stacks.stack_deploys import find_row_by_name
-from consensus.queries.stacks.stack_rendering import find_rendering
+from consensus.queries.deploys.stack_deploys import find_row_by_name
+from consensus.queries.deploys.stack_rendering import find_rendering
 from consensus.store.state import State
 
 W = TypeVar("W", bound=WorkloadSpec)

@@ -24,6 +24,7 @@ from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.task import Task
 from consensus.model.workload import WorkloadSpec
+from consensus.queries.deploys.stack_deploys import find_deploy_in_progress, find_row_by_name, list_deploys
 from consensus.queries.stacks.migrated_data import (
     compute_version,
     describe_skip,
@@ -33,7 +34,6 @@ from consensus.queries.stacks.migrated_data import (
     list_targets,
     rebuilds_earlier_commit,
 )
-from consensus.queries.stacks.stack_deploys import find_deploy_in_progress, find_row_by_name, list_deploys
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.databases import list_volume_databases
 from consensus.store.state import State

@@ -10,9 +10,8 @@ from consensus.apply.stack_objects import list_stack_members
 from consensus.model.migration_record import MigrationRun, MigrationTarget
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_deploy import MigrationStatus, StackDeploy
-from consensus.queries.backups.restores import list_restores
+from consensus.queries.deploys.stack_deploys import list_deploys, list_desired_replicas
 from consensus.queries.stacks.migrated_data import compute_version, is_recorded_migration, list_targets
-from consensus.queries.stacks.stack_deploys import list_deploys, list_desired_replicas
 from consensus.store.state import State
 
 
@@ -54,7 +53,7 @@ def _map_present_targets(state: State, stack: str) -> dict[str, tuple[MigrationT
 def _was_undone_by_restore(state: State, row: StackDeploy, volume: str) -> bool:
     """Return whether the volume's current data descends from a state before this deploy."""
     data_at_s = math.inf
-    for restore in reversed(list_restores(state, row.stack)):
+    for restore in reversed(state.list_restores(row.stack)):
         restored, swapped_at_s = restore.find_volume(strip_namespace(volume)), restore.swapped_at_s
         if restored is None or swapped_at_s is None or not row.created_at_s < swapped_at_s < data_at_s:
             continue

@@ -14,7 +14,7 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.stack_backup_contents import StackContents
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
-from consensus.queries.volumes.source_homes import map_homes
+from consensus.queries.mount_sources.source_homes import map_homes
 from consensus.store.state import State
 
 _KEPT_ORIGINS = 4

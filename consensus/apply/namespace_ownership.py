@@ -32,9 +32,9 @@ from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.model.tenant import HistoryStart, Tenant
 from consensus.queries.backups.restores import find_restore_in_progress
 from consensus.queries.backups.stack_backups import compute_next_backup_s, get_stack_backup_state
+from consensus.queries.deploys.stack_deploys import find_deploy_in_progress
 from consensus.queries.namespace_contents import has_contents, has_contents_to_hand_over
 from consensus.queries.namespace_ownership import find_ownerships, list_legacy_records, list_records
-from consensus.queries.stacks.stack_deploys import find_deploy_in_progress
 from consensus.store import secondary_indexes
 from consensus.store.tables import list_keys
 

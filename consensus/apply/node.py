@@ -31,11 +31,11 @@ from consensus.model.node import ConditionKind, Node, NodeCondition, NodeFacts, 
 from consensus.model.operation import OperationStep
 from consensus.model.task import Health, Task, TaskState
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
+from consensus.queries.apps.dependencies import is_migration
 from consensus.queries.nodes.leave_checks import explain_last_node
 from consensus.queries.nodes.restart_during_drain import map_apps_changing_at_maintenance
-from consensus.queries.stacks.operation_conflicts import list_node_conflicts
-from consensus.queries.stacks.stack_deploys import is_migration
-from consensus.queries.volumes.volume_drain_blockers import list_last_copy_blockers, list_writer_blockers
+from consensus.queries.nodes.volume_drain_blockers import list_last_copy_blockers, list_writer_blockers
+from consensus.queries.operations.operation_conflicts import list_node_conflicts
 from consensus.store.state import State
 
 _GONE = (NodeStatus.LOST, NodeStatus.LEFT, NodeStatus.JOINING)

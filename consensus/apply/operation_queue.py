@@ -13,8 +13,8 @@ from consensus.apply.draft import Draft
 from consensus.commands import BeginOperation, EndOperation, ResumeOperations
 from consensus.model.operation import Operation
 from consensus.outcomes import AnyOutcome, Done, blocked
-from consensus.queries.stacks.operation_claims import is_alive, list_operations
-from consensus.queries.stacks.operation_conflicts import (
+from consensus.queries.operations.operation_claims import is_alive, list_operations
+from consensus.queries.operations.operation_conflicts import (
     explain_step_refusal,
     find_operation_conflict,
     make_operation_scope,

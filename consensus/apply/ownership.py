@@ -16,12 +16,12 @@ from consensus.log.feature_levels import INPUT_AUTHORS, OWNERS
 from consensus.model.ownership import OWNED_TABLES, DelegateKind, NodePower, Ownership, Person, make_ownership_id
 from consensus.model.pipeline import Pipeline
 from consensus.model.request_origin import Origin
-from consensus.queries.backups.database_dumps import list_node_privileges
 from consensus.queries.security import owner_authorization
 from consensus.queries.security.delegates import (
     Delegate,
     find_delegate,
     list_delegates,
+    list_node_privileges,
     list_specs_changed_by_pipeline,
     make_image_update_delegate,
 )

@@ -33,11 +33,11 @@ from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineNotice, PipelineRun, PipelineRunStatus
 from consensus.model.preview import PreviewLink
 from consensus.outcomes import AnyOutcome, Done, Refusal, RunStarted, conflict, invalid, not_found
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
 from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.security import owner_authorization
 from consensus.queries.security.delegates import find_delegate
 from consensus.queries.stacks import previews
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.store import secondary_indexes
 from consensus.store.name_resolution import find_row_key
 from consensus.store.state import State

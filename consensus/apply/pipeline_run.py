@@ -51,15 +51,14 @@ from consensus.model.restore import Restore
 from consensus.model.secret import SecretAccess
 from consensus.model.stack_deploy import StackDeployStatus
 from consensus.outcomes import AnyOutcome, Done, Recorded, Refusal, RunStarted, conflict, not_found
-from consensus.queries.backups.database_dumps import list_node_privileges
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
+from consensus.queries.deploys.stack_deploys import list_deploys
+from consensus.queries.deploys.stack_state import find_current_deploy
 from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.security import owner_authorization
-from consensus.queries.security.delegates import has_node_privileges
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
-from consensus.queries.stacks.stack_deploys import list_deploys
+from consensus.queries.security.delegates import has_node_privileges, list_node_privileges
 from consensus.queries.stacks.stack_drift import fingerprint_stack_objects
 from consensus.queries.stacks.stack_history import find_next_history_position, is_failed_build
-from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store import secondary_indexes
 from consensus.store.name_resolution import find_or_make_row_key, find_row_key
 from consensus.store.state import State

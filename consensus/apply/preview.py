@@ -36,10 +36,10 @@ from consensus.model.pipeline_run import Commit
 from consensus.model.preview import ENDED_PREVIEW_TTL_S, PREVIEW_LABEL, Preview, PullRequest, make_preview_id
 from consensus.model.tenant import Tenant
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
 from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.namespace_ownership import name_resource
 from consensus.queries.stacks import previews
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.queries.stacks.previews import PreviewStep
 from consensus.store.name_resolution import make_row_key
 from consensus.store.tables import list_keys, select_tables

@@ -44,10 +44,10 @@ from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.model.volume import ServerAccess, Volume
 from consensus.model.volume_copies import Undo, copy_id
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
-from consensus.queries.apps.dependencies import is_app_stopped, list_transitive_dependencies
+from consensus.queries.apps.dependencies import is_app_stopped, is_migration, list_transitive_dependencies
 from consensus.queries.backups import restores
 from consensus.queries.backups.host_path_backups import list_stranded_host_volumes
-from consensus.queries.stacks.stack_deploys import find_row_by_name, is_migration
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.volumes.copy_records import find_live_copy, is_node_lost_or_removed
 from consensus.queries.volumes.databases import find_line_migrations
 from consensus.store.state import State
@@ -119,7 +119,7 @@ def finish(draft: Draft, command: FinishSwap) -> AnyOutcome:
         _restore_permission_limits(draft, row.contents.objects)
     for key in list_keys(draft.state, "apps", row.stack):
         _rekey_global_app_slots(draft, key)
-    for old in restores.list_restores(draft.state, row.stack):
+    for old in draft.state.list_restores(row.stack):
         if old.previous is not None:
             draft.put(replace(old, previous=None))
     before = {spec.name for spec in restores.list_workloads(draft.before, row.stack)}

@@ -25,9 +25,9 @@ from consensus.model.operation import OperationStep
 from consensus.model.rolling_reboot import NodeRebootProgress, RebootRun, RebootStatus
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
 from consensus.queries.nodes.drain import count_serving_replicas
-from consensus.queries.nodes.reboots import count_complete_mirrors, find_latest_reboot, find_running_reboot
-from consensus.queries.stacks.operation_claims import CLUSTER
-from consensus.queries.stacks.operation_conflicts import describe_wait, explain_step_refusal, list_node_conflicts
+from consensus.queries.operations.operation_claims import CLUSTER
+from consensus.queries.operations.operation_conflicts import describe_wait, explain_step_refusal, list_node_conflicts
+from consensus.queries.operations.reboots import count_complete_mirrors, find_latest_reboot, find_running_reboot
 
 _ALERT_ID = AlertKind.REBOOT_FAILED.get_lifecycle_id()
 _BY_USER = "a user has cancelled it"

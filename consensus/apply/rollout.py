@@ -38,10 +38,10 @@ from consensus.model.update_strategy import ABTesting, BaseStrategy, BlueGreen, 
 from consensus.queries.apps.awaited_ports import routes_to_new_port
 from consensus.queries.apps.dependencies import is_one_shot
 from consensus.queries.apps.dependency_restarts import record_dependency_versions
-from consensus.queries.apps.singleton_services import must_stop_before_replacement
-from consensus.queries.stacks.migrations import must_not_rerun_after_abort, reruns_only_on_request
-from consensus.queries.stacks.operation_conflicts import find_rollout_conflict
-from consensus.queries.stacks.stack_state import has_one_shot_succeeded
+from consensus.queries.deploys.stack_state import has_one_shot_succeeded
+from consensus.queries.operations.migrations import must_not_rerun_after_abort, reruns_only_on_request
+from consensus.queries.operations.operation_conflicts import find_rollout_conflict
+from consensus.queries.rollouts.singleton_services import must_stop_before_replacement
 from consensus.store.anonymous_volumes import list_inherited_mounts
 from consensus.store.state import State
 

@@ -17,7 +17,7 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import Refusal, invalid
 from consensus.queries.apps import secret_and_config_usage
-from consensus.queries.apps.secret_and_config_rollouts import follows_newest_version
+from consensus.queries.rollouts.secret_and_config_rollouts import follows_newest_version
 from consensus.store.state import State
 
 W = TypeVar("W", bound=WorkloadSpec)

@@ -16,14 +16,14 @@ from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.operation import OperationStage, OperationStep
 from consensus.model.stack_deploy import ObjectChange, StackDeploy, StackDeployStatus
 from consensus.model.update_strategy import ABTesting
-from consensus.queries.stacks.migrations import find_lost_migration_node, list_running_migrations
-from consensus.queries.stacks.operation_conflicts import list_conflicting_claims
-from consensus.queries.stacks.stack_deploys import (
+from consensus.queries.deploys.stack_deploys import (
     find_rollback_checkpoint,
     find_row_by_name,
     list_deploys,
     list_desired_replicas,
 )
+from consensus.queries.operations.migrations import find_lost_migration_node, list_running_migrations
+from consensus.queries.operations.operation_conflicts import list_conflicting_claims
 from consensus.store.state import State
 
 

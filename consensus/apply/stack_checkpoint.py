@@ -6,7 +6,7 @@ from consensus.apply.draft import Draft
 from consensus.commands import SetStackCheckpoint
 from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.outcomes import AnyOutcome, Done
-from consensus.queries.stacks.stack_deploys import find_deploy_in_progress
+from consensus.queries.deploys.stack_deploys import find_deploy_in_progress
 from consensus.queries.stacks.stack_drift import list_stack_objects
 
 

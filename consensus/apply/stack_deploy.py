@@ -71,10 +71,7 @@ from consensus.queries.backups.deploy_recovery_points import (
     list_deploys_undone_by_rollback,
 )
 from consensus.queries.backups.restores import find_restore_in_progress, was_restored_while_queued
-from consensus.queries.stacks.adoptions import explain_block_by_adoption, is_deploy_over_or_rolling_back
-from consensus.queries.stacks.migrations import list_running_migrations
-from consensus.queries.stacks.operation_conflicts import describe_wait, explain_step_refusal, find_conflicting_claim
-from consensus.queries.stacks.stack_deploys import (
+from consensus.queries.deploys.stack_deploys import (
     find_deploy_in_progress,
     find_newest_deploy,
     find_newest_settings_version,
@@ -82,7 +79,10 @@ from consensus.queries.stacks.stack_deploys import (
     is_app_down,
     list_deploys,
 )
-from consensus.queries.stacks.stack_state import find_current_deploy, rolls_back_to_stopped
+from consensus.queries.deploys.stack_state import find_current_deploy, rolls_back_to_stopped
+from consensus.queries.operations.migrations import list_running_migrations
+from consensus.queries.operations.operation_conflicts import describe_wait, explain_step_refusal, find_conflicting_claim
+from consensus.queries.volumes.adoptions import explain_block_by_adoption, is_deploy_over_or_rolling_back
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 from consensus.store.tables import find_namespace

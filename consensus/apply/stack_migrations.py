@@ -26,7 +26,7 @@ from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import Migration, MigrationStatus, StackDeploy, StackDeployStatus
 from consensus.queries.apps.dependencies import get_next_revision, will_never_serve
 from consensus.queries.apps.lost_replicas import is_on_lost_node
-from consensus.queries.stacks.stack_deploys import find_row_by_name, list_deploys, list_desired_replicas
+from consensus.queries.deploys.stack_deploys import find_row_by_name, list_deploys, list_desired_replicas
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 

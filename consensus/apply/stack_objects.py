@@ -22,14 +22,14 @@ from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps import secret_and_config_usage
 from consensus.queries.apps.dependencies import get_next_revision, is_app_stopped, list_unmet_dependencies
-from consensus.queries.stacks.stack_deploys import (
+from consensus.queries.deploys.stack_deploys import (
     find_deploy_in_progress,
     find_newest_settings_version,
     find_row_by_name,
     list_deploys,
 )
-from consensus.queries.stacks.stack_rendering import find_rendering
-from consensus.queries.stacks.stack_state import has_one_shot_succeeded
+from consensus.queries.deploys.stack_rendering import find_rendering
+from consensus.queries.deploys.stack_state import has_one_shot_succeeded
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
 

@@ -19,8 +19,8 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.stack_rendering import RenderedUpdate, Rendering, Unapplied
 from consensus.outcomes import AnyOutcome, Done
+from consensus.queries.deploys.stack_deploys import find_newest_settings_version, find_row_by_name
 from consensus.queries.stacks.pauses import get_pause_records
-from consensus.queries.stacks.stack_deploys import find_newest_settings_version, find_row_by_name
 from consensus.store.state import State
 
 

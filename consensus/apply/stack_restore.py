@@ -34,12 +34,12 @@ from consensus.model.restore import KEPT_RESTORES, Restore, RestoreStatus, Volum
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
 from consensus.queries.apps.dependencies import list_transitive_dependencies
 from consensus.queries.backups import restore_undo, restores
-from consensus.queries.backups.restore_progress import list_pending_promotions
-from consensus.queries.stacks.adoptions import explain_block_by_adoption
-from consensus.queries.stacks.operation_claims import ClaimedObjects, list_claims, make_restore_scope
-from consensus.queries.stacks.operation_conflicts import describe_wait, explain_step_refusal, find_restore_conflict
-from consensus.queries.stacks.stack_deploys import find_row_by_name
+from consensus.queries.deploys.stack_deploys import find_row_by_name
+from consensus.queries.operations.operation_claims import ClaimedObjects, list_claims, make_restore_scope
+from consensus.queries.operations.operation_conflicts import describe_wait, explain_step_refusal, find_restore_conflict
+from consensus.queries.stacks.restore_progress import list_pending_promotions
 from consensus.queries.stacks.stack_history import find_next_history_position
+from consensus.queries.volumes.adoptions import explain_block_by_adoption
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 from consensus.store.tables import find_namespace, list_keys
@@ -87,7 +87,7 @@ def begin(draft: Draft, command: BeginRestore) -> AnyOutcome:
         row = replace(row, position=find_next_history_position(state, row.stack))
     draft.put(row)
     _mark_stack_workloads_changed(draft, row.stack)
-    for old in restores.list_restores(draft.state, row.stack)[:-KEPT_RESTORES]:
+    for old in draft.state.list_restores(row.stack)[:-KEPT_RESTORES]:
         if old.previous is None:
             draft.delete(Restore, old.id)
     return Done()
@@ -372,15 +372,13 @@ def delete_restores_of_empty_stacks(draft: Draft) -> None:
         is_used = any(
             draft.state.get_indexed_keys(secondary_indexes.IN_NAMESPACE[each], stack) for each in ("apps", "jobs")
         )
-        if not is_used and not any(
-            ("restores", row.id) in written for row in restores.list_restores(draft.state, stack)
-        ):
+        if not is_used and not any(("restores", row.id) in written for row in draft.state.list_restores(stack)):
             delete_stack_restores(draft, stack)
 
 
 def delete_stack_restores(draft: Draft, stack: str) -> None:
     """Cancel and delete the restores of a namespace."""
-    for row in restores.list_restores(draft.state, stack):
+    for row in draft.state.list_restores(stack):
         for each in row.staged_volumes:
             _discard(draft, row, each)
         draft.delete(Restore, row.id)

@@ -30,14 +30,15 @@ from consensus.model.stack_state import CurrentDeploy, StackState
 from consensus.queries.apps.dependencies import (
     get_next_revision,
     is_completion_awaited,
+    is_migration,
     list_unmet_dependencies,
     will_never_serve,
 )
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
-from consensus.queries.stacks.legacy_state_inference import infer_current_deploy
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
+from consensus.queries.deploys.legacy_state_inference import infer_current_deploy
+from consensus.queries.deploys.stack_deploys import find_row_by_name, list_deploys, list_desired_replicas
+from consensus.queries.deploys.stack_state import find_current_deploy, has_one_shot_succeeded
 from consensus.queries.stacks.pauses import list_paused_services
-from consensus.queries.stacks.stack_deploys import find_row_by_name, is_migration, list_deploys, list_desired_replicas
-from consensus.queries.stacks.stack_state import find_current_deploy, has_one_shot_succeeded
 from consensus.store.state import State
 
 

@@ -19,13 +19,11 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import Migration, MigrationStatus, StackDeploy, StackDeployStatus
 from consensus.model.stack_state import CurrentDeploy
-from consensus.queries.apps.dependencies import will_never_serve
-from consensus.queries.backups.restores import list_restores
-from consensus.queries.stacks.legacy_state_inference import infer_current_deploy
-from consensus.queries.stacks.stack_deploys import (
+from consensus.queries.apps.dependencies import is_migration, will_never_serve
+from consensus.queries.deploys.legacy_state_inference import infer_current_deploy
+from consensus.queries.deploys.stack_deploys import (
     find_rollback_checkpoint,
     find_row_by_name,
-    is_migration,
     list_deploys,
     list_desired_replicas,
 )
@@ -52,7 +50,7 @@ def derive_stack_states(draft: Draft) -> None:
 
 def _derive_stack_state(draft: Draft, stack: str) -> None:
     newest = list_deploys(draft.state, stack)[-1]
-    restores = [each for each in list_restores(draft.state, stack) if each.swapped_at_s is not None]
+    restores = [each for each in draft.state.list_restores(stack) if each.swapped_at_s is not None]
     is_restored = bool(restores) and (restores[-1].swapped_at_s or 0.0) > newest.created_at_s
     repaired = {} if is_restored else _roll_back_failed_migrations(draft, stack)
     started, completed = (

@@ -21,7 +21,7 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.stack_deploy import StackDeploy
 from consensus.outcomes import Refusal
 from consensus.queries.apps.dependencies import will_never_serve
-from consensus.queries.stacks.stack_deploys import find_rollback_checkpoint, find_row_by_name, list_desired_replicas
+from consensus.queries.deploys.stack_deploys import find_rollback_checkpoint, find_row_by_name, list_desired_replicas
 
 
 def cancel_dropped_migrations(draft: Draft, previous: StackDeploy, row: StackDeploy) -> list[str]:

@@ -28,12 +28,12 @@ from consensus.queries.apps.devices import map_devices_to_tasks
 from consensus.queries.apps.expected_ports import collect_declared_ports
 from consensus.queries.apps.lost_replicas import is_on_lost_node, is_stuck_on_unusable_node
 from consensus.queries.backups.restores import is_task_blocked_by_restore
+from consensus.queries.deploys.stack_state import is_migration_blocked_by_rollback
+from consensus.queries.nodes.volume_drain_blockers import find_draining_node_to_resume_on
+from consensus.queries.operations.operation_conflicts import find_migration_conflict
 from consensus.queries.stacks import migrated_data
-from consensus.queries.stacks.operation_conflicts import find_migration_conflict
-from consensus.queries.stacks.stack_state import is_migration_blocked_by_rollback
 from consensus.queries.volumes.host_path_homes import map_data_paths, map_pinned_paths
 from consensus.queries.volumes.single_writer_rule import belongs_to_app, must_wait_for_lost_node
-from consensus.queries.volumes.volume_drain_blockers import find_draining_node_to_resume_on
 from consensus.queries.volumes.volume_groups import may_mount_volumes_on_node
 
 

@@ -7,8 +7,8 @@ from consensus.apply.draft import Draft
 from consensus.log.feature_levels import STACK_INTENT
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.stack_settings import SETTINGS_SECRET
+from consensus.queries.deploys.stack_deploys import find_deploy_in_progress, find_row_by_name
 from consensus.queries.network.unserved_domains import explain_unserved_domain, list_unserved_domains
-from consensus.queries.stacks.stack_deploys import find_deploy_in_progress, find_row_by_name
 from consensus.store.tables import find_namespace
 
 

@@ -21,8 +21,8 @@ from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Done, Refusal, blocked, conflict, invalid, not_found
-from consensus.queries.stacks.operation_claims import ClaimedObjects
-from consensus.queries.stacks.operation_conflicts import explain_step_refusal
+from consensus.queries.operations.operation_claims import ClaimedObjects
+from consensus.queries.operations.operation_conflicts import explain_step_refusal
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.per_replica_volumes import OWNER, explain_volume_not_owned_by_app
 from consensus.queries.volumes.volume_groups import make_default_policy

@@ -31,8 +31,8 @@ from consensus.model.namespace import format_for_command, format_for_url
 from consensus.model.node import NodeStatus
 from consensus.model.operation import OperationStep
 from consensus.outcomes import AnyOutcome, BackupStarted, Done, Refusal, conflict, invalid, not_found
+from consensus.queries.operations.operation_conflicts import describe_wait, find_volume_conflict
 from consensus.queries.security.owner_authorization import explain_stopped_delegate
-from consensus.queries.stacks.operation_conflicts import describe_wait, find_volume_conflict
 from consensus.store.state import State
 
 

@@ -55,7 +55,7 @@ from consensus.model.volume_copies import (
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 from consensus.queries.backups.lost_data import describe_missing_data
 from consensus.queries.backups.undo_copies import may_delete_undo_copy
-from consensus.queries.stacks.operation_conflicts import find_data_replace_conflict
+from consensus.queries.operations.operation_conflicts import find_data_replace_conflict
 from consensus.queries.volumes.copy_records import (
     describe_kept_copy,
     find_live_copy,

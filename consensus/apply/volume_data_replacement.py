@@ -27,7 +27,7 @@ from consensus.queries.apps.lost_replicas import list_superseded_replicas
 from consensus.queries.backups.undo_copies import explain_unusable_partial_copy, supports_undo
 from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.nodes.restart_during_drain import explain_restart_blocker
-from consensus.queries.stacks.operation_conflicts import find_data_replace_conflict
+from consensus.queries.operations.operation_conflicts import find_data_replace_conflict
 from consensus.queries.volumes.copy_records import (
     explain_immovable_host_path,
     find_live_copy,

@@ -32,7 +32,7 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.volume_copies import DumpLoad, FailoverBaseline, copy_id, is_pooled
 from consensus.model.volume_group import Failover, Handover, Mirror, Setback, VolumeGroup
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries.stacks.operation_conflicts import describe_wait, find_move_conflict
+from consensus.queries.operations.operation_conflicts import describe_wait, find_move_conflict
 from consensus.queries.volumes.copy_records import find_live_copy, is_member, is_node_lost_or_removed, list_live_copies
 from consensus.queries.volumes.databases import list_databases_synced_to_mirror
 from consensus.queries.volumes.durable_responses import explain_missing_writes, list_in_sync_mirrors

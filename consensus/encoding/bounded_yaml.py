@@ -4,7 +4,7 @@ A document is measured before any objects are built from it. The parser's events
 and merge key, in time proportional to the text. They also reveal the depth, which matters because libyaml's composer
 recurses in C and a deep document would crash the process.
 
-All functions may raise yaml.YAMLError and `consensus.model.expansion_limits.TooLarge`.
+All functions may raise yaml.YAMLError and `consensus.encoding.expansion_limits.TooLarge`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Any
 
 import yaml
 
-from consensus.model.expansion_limits import (
+from consensus.encoding.expansion_limits import (
     MAX_DEPTH,
     ExpansionBudget,
     TooLarge,

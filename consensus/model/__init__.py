@@ -38,7 +38,6 @@ image_update.py                automatic image update settings, and the last che
 cluster_image.py               images stored in the cluster
 image_and_env_validation.py    validates the strings in a container's spec
 regex_error_messages.py        readable descriptions of field patterns, in place of regular expressions
-expansion_limits.py            limits on how large a user's document may grow while it is parsed
 sizes_and_durations.py         sizes and durations as users write them; address_validation.py: checks of URLs and
                                servers
 service.py                     services; published_port.py: ports that nodes open for clients

@@ -1,6 +1,6 @@
 """Types for detecting conflicts between long-running operations, such as backups, deploys and restores.
 
-`OperationStage` and `OperationStep` index the conflict table in `consensus.queries.stacks.operation_conflicts`.
+`OperationStage` and `OperationStep` index the conflict table in `consensus.queries.operations.operation_conflicts`.
 `Operation` records a running operation that has no stored record of its own.
 """
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping
 
-from consensus.model.expansion_limits import get_expansion_budget
+from consensus.encoding.expansion_limits import get_expansion_budget
 
 PREFIX = "HIVEMIND_SECRET_"
 DECRYPTED_PREFIX = "DECRYPTED_"

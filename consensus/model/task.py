@@ -96,7 +96,7 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
         excused_restarts: the value of `restart_count` just after the last clean exit. A clean exit is exit code 0 after
             a steady run. Restarts up to this count are not failures. 0 below feature level 6.
         listens: whether the replica has listened on a port that other containers can reach. None if this was not
-            checked (consensus/queries/apps/singleton_services.py).
+            checked (consensus/queries/rollouts/singleton_services.py).
         ports: the first few TCP ports on which other containers can reach the replica. None if they were not checked
             (consensus/queries/apps/expected_ports.py).
     """

@@ -1,13 +1,18 @@
 """Pure queries over the cluster state, shared by the API, the leader and the nodes so that all agree.
 
-apps/                       queries about apps and their replicas: rollout progress, dependencies and placement
-                            constraints
-backups/                    queries about backups, restores, clones and undo copies
-network/                    queries about networking: addresses, service endpoints, domains and certificates
-nodes/                      queries about nodes: drains, reboots, removal and cloud machines
-security/                   queries about users, object owners, tenant confinement and encrypted values
-stacks/                     queries about stacks: deploys, history, git sources, and conflicts between long operations
-volumes/                    queries about volumes: writers, mirrors, moves and managed databases
+A folder may import only the folders listed below it.
+
+stacks/                     whole stacks: the progress of deploys and restores, history, drift and previews
+mount_sources/              the project folders that stacks mount, and the volumes that hold their files
+nodes/                      drains, node removal and cloud machines
+rollouts/                   when a new version of an app or job may start, its progress and its deadline
+operations/                 long-running operations and their mutual exclusion
+network/                    addresses, service endpoints, domains and certificates
+backups/                    backups, restores, clones and undo copies
+volumes/                    writers, mirrors, moves and managed databases
+security/                   users, object owners, tenant confinement and encrypted values
+apps/                       apps and their replicas: dependencies, images, ports, secrets and configs
+deploys/                    the records of stack deploys: specs, sources, checkpoints and migration results
 alert_reconciliation.py     computes the commands that raise and resolve alerts, to match the observed problems
 deleted_namesakes.py        finds the recently deleted row that an unqualified name may have been meant for
 future_timestamps.py        finds and corrects stored timestamps that lie in the future because a clock was wrong

@@ -19,8 +19,8 @@ from consensus.model.legacy_messages import is_cancellation, parse_run_failure
 from consensus.model.namespace import strip_namespace
 from consensus.model.pipeline_run import CLONE, DEPLOY, IMAGE, PipelineRun, PipelineRunStatus
 from consensus.model.stack_deploy import DeployFailure, ObjectChange, StackDeploy, StackDeployStatus
-from consensus.queries.stacks.git_stacks import find_last_finished_run, find_stack_pipeline, list_runs_newest_first
-from consensus.queries.stacks.stack_deploys import find_row_by_name
+from consensus.queries.deploys.git_stacks import find_last_finished_run, find_stack_pipeline, list_runs_newest_first
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.stacks.stack_history import HistoryEntry, list_history_entries
 from consensus.store.state import State
 

@@ -719,6 +719,11 @@ class State(Struct, frozen=True, kw_only=True):
         """Return the backup schedules of `volume`, by name."""
         return [self.backup_schedules[key] for key in self.find(secondary_indexes.SCHEDULES_BY_VOLUME, volume)]
 
+    def list_restores(self, stack: str) -> list[Restore]:
+        """Return the retained restores of `stack`, the oldest first."""
+        rows = (self.restores[key] for key in self.get_indexed_keys(secondary_indexes.RESTORES_BY_STACK, stack))
+        return sorted(rows, key=lambda row: row.number)
+
     def list_alerts(self, kind: AlertKind) -> list[Alert]:
         """Return the alerts whose topic is of `kind`, by id."""
         return [self.alerts[key] for key in self.find(secondary_indexes.ALERTS_BY_KIND, kind)]

@@ -24,8 +24,9 @@ from consensus.queries.backups import stack_backups
 from consensus.queries.backups.host_path_backups import locate_included_host_paths
 from consensus.queries.backups.restore_test_budget import compute_download_limit_bytes
 from consensus.queries.backups.restores import format_digest_reference, may_prune_recovery_points
+from consensus.queries.deploys.stack_deploys import find_newest_deploy
 from consensus.queries.namespace_ownership import get_ownership_id
-from consensus.queries.stacks.stack_deploys import find_newest_deploy
+from consensus.queries.operations.operation_conflicts import explain_backup_delay
 from consensus.queries.volumes.architecture_warnings import find_architecture
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.volume_groups import is_in_pool
@@ -179,7 +180,7 @@ class StackBackupRun:
             await repository.mark_missing_point_as_orphan(stack, previous.point)
         await capture.open(too_busy, excludes, is_full=await self._should_verify_reused_data(repository))
         with trio.move_on_after(_DEPLOY_WAIT_S):
-            await fsm.watch.wait_until(lambda: not stack_backups.explain_delay(fsm.state, stack))
+            await fsm.watch.wait_until(lambda: not explain_backup_delay(fsm.state, stack))
         # A deploy may have come after the run's start. Below feature level 9, runs have no log index.
         index = fsm.api_index if self._run.started_index else 0
         state, moment = fsm.state, Moment(max(self._run.started_at_s, clock.now_s()), index)
@@ -247,7 +248,7 @@ class StackBackupRun:
     def _plan_capture(self, state: State, paths: Mapping[str, str]) -> tuple[StackCapture, list[str]]:
         """Return the `StackCapture` for this backup, and the volumes to dump without first trying a freeze."""
         stack = self._stack
-        if delay := stack_backups.explain_delay(state, stack):
+        if delay := explain_backup_delay(state, stack):
             raise VolumeError(f"it cannot start, because it is still {delay}")
         homes, dumps, row = dict(paths), dict[str, Dump](), stack_backups.get_stack_backup_state(state, stack)
         for volume in stack_backups.list_volumes_to_back_up(state, stack):
@@ -267,7 +268,7 @@ class StackBackupRun:
         The specs and secrets in `before` are stored with the backup, so they must match the captured data.
         """
         state, stack = self._deps.fsm.state, self._stack
-        if delay := stack_backups.explain_delay(state, stack):
+        if delay := explain_backup_delay(state, stack):
             raise VolumeBusy(f"it was interrupted, and is {delay}")
         is_deployed = find_newest_deploy(state, stack) != find_newest_deploy(before, stack)
         is_deployed |= not _list_deployments_with_hooks(state, stack) <= _list_deployments_with_hooks(before, stack)

@@ -18,6 +18,7 @@ from consensus.model.backup_policy import CheckReport, PointReport, PointRun
 from consensus.queries.backups import stack_backups
 from consensus.queries.backups.host_path_backups import locate_included_host_paths
 from consensus.queries.backups.stack_backups import get_stack_backup_state
+from consensus.queries.operations.operation_conflicts import explain_backup_delay
 from consensus.replica.background_proposals import retry_until_committed, try_propose
 from consensus.replica.proposer import Proposer
 from hivemind.backups.backup_run import BackupRunDeps, StackBackupRun
@@ -128,7 +129,7 @@ class _BackupScheduler:
             busy |= nodes
 
     def _should_postpone_backup(self, stack: str) -> bool:
-        if stack_backups.explain_delay(self._fsm.state, stack):
+        if explain_backup_delay(self._fsm.state, stack):
             return trio.current_time() - self._delayed_s.setdefault(stack, trio.current_time()) < _MAX_DELAY_S
         self._delayed_s.pop(stack, None)
         return False

@@ -24,7 +24,6 @@ from consensus.model.backup_policy import CheckReport, StackBackup
 from consensus.model.recovery_point import RepositoryAccess
 from consensus.model.restore import RestoreStatus
 from consensus.queries.alert_reconciliation import ObservedProblem, reconcile_alert
-from consensus.queries.backups.restores import list_restores
 from consensus.queries.backups.stack_backups import apply_existence_check, find_expected_backup, get_stack_backup_state
 from consensus.replica.background_proposals import retry_until_committed, try_propose_all
 from consensus.replica.proposer import Proposer
@@ -216,7 +215,7 @@ class BackupChecker:
     def _map_failed_restores(self, stack: str) -> dict[str, float]:
         """Return when a restore of the stack last failed to fetch each recovery point, if checks can be recorded."""
         state, found = self._fsm.state, dict[str, float]()
-        for each in list_restores(state, stack) if state.feature_level >= RECORDED_CHECKS else ():
+        for each in state.list_restores(stack) if state.feature_level >= RECORDED_CHECKS else ():
             for point in each.points if each.status is RestoreStatus.FAILED and not each.is_fetched else ():
                 found[point] = max(each.finished_at_s or 0.0, found.get(point, 0.0))
         return found

@@ -27,8 +27,8 @@ from consensus.model.sizes_and_durations import format_size
 from consensus.model.task import Task, TaskState
 from consensus.queries.backups.restores import find_newest_restore, find_volume_key
 from consensus.queries.backups.stack_backups import get_stack_backup_state
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.namespace_ownership import belongs_to_current_owner
-from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer

@@ -34,8 +34,8 @@ from consensus.model.node import Node
 from consensus.model.operation import OperationStep
 from consensus.queries.nodes import machine_install_progress
 from consensus.queries.nodes.drain import measure_drain_progress
-from consensus.queries.stacks.operation_conflicts import describe_wait, list_node_conflicts
-from consensus.queries.volumes.volume_drain_blockers import list_mirror_blockers
+from consensus.queries.nodes.volume_drain_blockers import list_mirror_blockers
+from consensus.queries.operations.operation_conflicts import describe_wait, list_node_conflicts
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine

@@ -18,7 +18,7 @@ from consensus.log.entry import CommandId
 from consensus.log.feature_levels import PARTIAL_PARTITIONS
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.node import ConditionKind, NodeCondition, NodeStatus
-from consensus.queries.nodes.reboots import find_running_reboot
+from consensus.queries.operations.reboots import find_running_reboot
 from consensus.raft import RaftNode
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State

@@ -72,7 +72,7 @@ def load_values(file: str, keyring: SopsKeyring | None = None) -> dict[str, Any]
     import yaml
 
     from api.formats import go_yaml
-    from consensus.model.expansion_limits import TooLarge
+    from consensus.encoding.expansion_limits import TooLarge
 
     try:
         data = download(file, "--values") if file.startswith(URL_PREFIXES) else read(Path(file))

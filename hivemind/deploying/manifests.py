@@ -15,7 +15,7 @@ from hivemind.deploying.input_files import URL_PREFIXES, download, read
 @contextmanager
 def limit_total_document_size() -> Iterator[None]:
     """Apply one shared size limit to all files that are read inside the block. Raises InvalidInput."""
-    from consensus.model.expansion_limits import TooLarge, limit_document_expansion
+    from consensus.encoding.expansion_limits import TooLarge, limit_document_expansion
 
     try:
         with limit_document_expansion("aliases and variables"):
@@ -41,7 +41,7 @@ def read_documents(given: str) -> Iterator[Any]:
 
     from api.formats import go_yaml
     from consensus.encoding import bounded_yaml
-    from consensus.model.expansion_limits import TooLarge
+    from consensus.encoding.expansion_limits import TooLarge
 
     try:
         data = download(given, "--file") if given.startswith(URL_PREFIXES) else read(file)

@@ -17,7 +17,7 @@ from typing import Any
 import yaml
 
 from consensus.encoding import bounded_yaml
-from consensus.model.expansion_limits import TooLarge
+from consensus.encoding.expansion_limits import TooLarge
 
 OpenValue = Callable[[str, str], tuple[str, bytes] | None]
 """A callback that decrypts one scalar, given its text and path.

@@ -20,7 +20,7 @@ from api.formats.detection.compose_generation import warn_about_env_file
 from api.formats.detection.development_setup_warnings import summarize_application, warn_of_undeployed_application
 from api.formats.detection.formats import detect_format, list_manifests
 from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
-from consensus.model.expansion_limits import get_expansion_budget
+from consensus.encoding.expansion_limits import get_expansion_budget
 from consensus.model.stack_build_settings import StackBuild
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.deploying.deploy_status import make_deploys_api_path

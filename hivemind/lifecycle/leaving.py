@@ -18,13 +18,13 @@ from consensus.model.operation import OperationStep
 from consensus.queries.apps.stop_order import compute_max_stop_s
 from consensus.queries.network.floating_addresses import list_transferable_addresses
 from consensus.queries.nodes.leave_checks import explain_last_node
-from consensus.queries.stacks.operation_conflicts import RULES, describe_wait, list_node_conflicts
-from consensus.queries.volumes.volume_drain_blockers import (
+from consensus.queries.nodes.volume_drain_blockers import (
     DrainBlocker,
     list_drain_blockers,
     list_mirror_blockers,
     list_writer_blockers,
 )
+from consensus.queries.operations.operation_conflicts import RULES, describe_wait, list_node_conflicts
 from consensus.raft import RaftError, RaftNode
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer

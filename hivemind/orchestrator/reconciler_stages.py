@@ -20,7 +20,7 @@ from consensus.clock_steps import ClockJumps
 from consensus.commands import AnyCommand
 from consensus.model.node import ConditionKind, HostPort, Node, NodeStatus, Taint
 from consensus.model.task_wait_reasons import AwaitsApps
-from consensus.queries.apps.job_dependencies import has_pending_dependencies, list_dependent_jobs
+from consensus.queries.rollouts.job_dependencies import has_pending_dependencies, list_dependent_jobs
 from consensus.store import secondary_indexes
 from consensus.store.persistent_map import Map
 from consensus.store.state import State

@@ -13,7 +13,7 @@ from consensus.commands import DelayReboot, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.node import NodeStatus
 from consensus.model.rolling_reboot import RebootRun
-from consensus.queries.nodes.reboots import find_latest_reboot, find_running_reboot
+from consensus.queries.operations.reboots import find_latest_reboot, find_running_reboot
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine

@@ -17,9 +17,9 @@ from consensus.model.node import Node, NodeStatus, format_node_ids
 from consensus.model.task import Task, TaskState
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.nodes.drain import count_serving_replicas, is_held
-from consensus.queries.nodes.reboots import count_complete_mirrors
 from consensus.queries.nodes.stranded_tasks import list_stranded_volumes
-from consensus.queries.volumes.volume_drain_blockers import find_group_moving_task, list_drain_blockers
+from consensus.queries.nodes.volume_drain_blockers import find_group_moving_task, list_drain_blockers
+from consensus.queries.operations.reboots import count_complete_mirrors
 from consensus.store.state import State
 from hivemind.orchestrator.scheduler.capacity import ReservedResourcesCache
 from hivemind.orchestrator.scheduler.cluster_snapshot import attach_scheduling_requirements, build_scheduler_snapshot

@@ -13,7 +13,7 @@ import structlog
 import trio
 from msgspec import Struct
 
-from consensus.queries.nodes.reboots import find_running_reboot
+from consensus.queries.operations.reboots import find_running_reboot
 from consensus.replica.state_machine import StateMachine
 from hivemind.observability import systemd_notify
 from runtime.container_access import GatewayError

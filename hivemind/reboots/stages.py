@@ -13,8 +13,8 @@ from consensus.model.node import Node, NodeStatus
 from consensus.model.operation import OperationStep
 from consensus.model.rolling_reboot import NodeRebootProgress, RebootRun
 from consensus.queries.nodes.drain import count_serving_replicas, measure_drain_progress
-from consensus.queries.nodes.reboots import count_complete_mirrors
-from consensus.queries.stacks.operation_conflicts import describe_wait, is_migration_task, list_node_conflicts
+from consensus.queries.operations.operation_conflicts import describe_wait, is_migration_task, list_node_conflicts
+from consensus.queries.operations.reboots import count_complete_mirrors
 from consensus.queries.volumes.volume_groups import find_volume_group, merge_policies
 from consensus.store.state import State
 from hivemind.orchestrator.apps import global_apps

@@ -15,7 +15,7 @@ from api.http.errors import ApiError, InternalError, Timeout, Unavailable, to_ap
 from api.stacks import deploy_steps
 from consensus.commands import AdvanceStackDeploy
 from consensus.model.stack_deploy import StackDeploy
-from consensus.queries.stacks.stack_deploys import find_deploy_in_progress
+from consensus.queries.deploys.stack_deploys import find_deploy_in_progress
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.store import secondary_indexes

@@ -22,7 +22,7 @@ from consensus.model.restore import Restore, RestoreStatus
 from consensus.outcomes import Refusal
 from consensus.queries.backups.backup_images import list_external_images
 from consensus.queries.backups.restores import map_missing_images
-from consensus.queries.stacks.operation_claims import CLAIM_TABLES
+from consensus.queries.operations.operation_claims import CLAIM_TABLES
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.store import secondary_indexes

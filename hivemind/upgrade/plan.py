@@ -11,7 +11,7 @@ from msgspec import Struct
 from api.interfaces.upgrade import NodeUpgrade, NodeUpgradeStatus, UpgradeRefused
 from consensus.model.component_alerts import list_failing_components
 from consensus.model.node import Node, NodeStatus, format_node_ids
-from consensus.queries.nodes.reboots import find_running_reboot
+from consensus.queries.operations.reboots import find_running_reboot
 from consensus.store.state import State
 from hivemind.installation.services import Installation, Method, SwapState
 from hivemind.upgrade.manual_upgrade_commands import explain_manual_upgrade

@@ -18,7 +18,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.node import format_node_ids
 from consensus.model.operation import OperationStep
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries.stacks.operation_conflicts import list_node_conflicts
+from consensus.queries.operations.operation_conflicts import list_node_conflicts
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.installation.services import BEGIN_SWAP, INSTALLATION, MAX_SWAP_DURATION_S, Swap, SwapRequest, SwapState

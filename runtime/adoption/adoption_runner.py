@@ -30,7 +30,7 @@ from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.volume_copies import is_pooled
 from consensus.outcomes import Refusal
 from consensus.queries.backups.restores import find_volume_key
-from consensus.queries.stacks.adoptions import (
+from consensus.queries.volumes.adoptions import (
     is_deploy_over_or_rolling_back,
     list_adopting_deploys,
     may_restart_compose_project,

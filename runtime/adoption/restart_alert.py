@@ -19,7 +19,7 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.volume import COMPOSE_NAME_LABEL
 from consensus.queries.alert_reconciliation import ObservedProblem, reconcile_alert
 from consensus.queries.backups.host_path_backups import map_host_paths_to_nodes
-from consensus.queries.stacks.adoptions import map_adopted_projects
+from consensus.queries.volumes.adoptions import map_adopted_projects
 from consensus.replica.background_proposals import try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine

@@ -26,9 +26,9 @@ from consensus.model.database import DataFacts
 from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.queries.alert_reconciliation import ObservedProblem, reconcile_alert
 from consensus.queries.backups.stack_backups import archives_wal, get_stack_backup_state
+from consensus.queries.backups.wal_archives import list_base_backup_schedules
 from consensus.queries.security.owner_authorization import explain_stopped_delegate
 from consensus.queries.volumes.copy_records import find_live_copy
-from consensus.queries.volumes.databases import list_base_backup_schedules
 from consensus.queries.volumes.volume_groups import is_in_pool
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer

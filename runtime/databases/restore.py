@@ -27,14 +27,10 @@ from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.sizes_and_durations import format_size
 from consensus.queries.backups.backup_checks import list_damaged_points
 from consensus.queries.backups.stack_backups import get_stack_backup_state
+from consensus.queries.backups.wal_archives import list_readable_wal_archives
 from consensus.queries.namespace_ownership import belongs_to_current_owner, has_earlier_owners
 from consensus.queries.volumes.copy_records import find_live_copy, is_node_lost_or_removed
-from consensus.queries.volumes.databases import (
-    apply_server_image,
-    find_line_migrations,
-    list_readable_wal_archives,
-    read_server_image,
-)
+from consensus.queries.volumes.databases import apply_server_image, find_line_migrations, read_server_image
 from consensus.store.state import State
 from runtime.databases.archive_inventory import (
     ArchiveInspector,

@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from consensus.model.expansion_limits import TooLarge, limit_document_expansion
+from consensus.encoding.expansion_limits import TooLarge, limit_document_expansion
 from consensus.model.secret_references import EXPANSION_LIMIT_NAME, expand_references
 from runtime.engine.base import ContainerSpec
 from runtime.engine.errors import InvalidSpec

@@ -10,7 +10,7 @@ import httpx2
 import trio
 from msgspec import Struct
 
-from consensus.model.expansion_limits import TooLarge, limit_document_expansion
+from consensus.encoding.expansion_limits import TooLarge, limit_document_expansion
 from consensus.model.secret_references import EXPANSION_LIMIT_NAME, expand_references
 from runtime.engine.base import Engine
 from runtime.engine.env_file import read_env_file

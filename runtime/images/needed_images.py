@@ -13,7 +13,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.image import get_digest_from_reference, make_local_tag_for_digest, pinned, repository
 from consensus.model.image_pin import iter_pinned_images
 from consensus.model.job import JobSpec
-from consensus.queries.stacks.stack_deploys import list_rollback_target_specs
+from consensus.queries.deploys.stack_deploys import list_rollback_target_specs
 from consensus.queries.volumes.volume_groups import list_group_tasks
 from consensus.store import secondary_indexes
 from consensus.store.state import State

@@ -15,7 +15,7 @@ from consensus.model.namespace import DEFAULT, split
 from consensus.model.volume import Volume
 from consensus.model.volume_copies import CopyName, DiscardedCopy, FoundCopy, KeptCopy, KeptReason, copy_id
 from consensus.queries.backups.restores import list_restores_in_progress
-from consensus.queries.stacks.adoptions import is_deploy_over_or_rolling_back, list_adopting_deploys
+from consensus.queries.volumes.adoptions import is_deploy_over_or_rolling_back, list_adopting_deploys
 from consensus.queries.volumes.copy_records import find_live_copy, is_member
 from consensus.store import secondary_indexes
 from consensus.store.state import State

@@ -22,7 +22,7 @@ from consensus.commands import CancelHandover, FinishHandover, StopForHandover
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume_copies import copy_id, is_pooled, make_unique_engine_name
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries.stacks.operation_conflicts import find_move_conflict
+from consensus.queries.operations.operation_conflicts import find_move_conflict
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.volume_groups import find_initializing_replica, list_placed_group_tasks
 from consensus.replica.background_proposals import try_propose

@@ -7,7 +7,7 @@ from typing import Any
 from consensus import commands as c
 from consensus.apply.pipeline_run import runs_of
 from consensus.model.pipeline_run import DEPLOY, Commit
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
 from tests.api.conftest import Client
 
 URL = "https://git.test/team/shop"

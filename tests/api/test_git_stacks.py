@@ -19,7 +19,7 @@ from consensus.model.pipeline_run import Commit
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.side_container import SideContainer
 from consensus.outcomes import Refusal
-from consensus.queries.stacks.operation_claims import OperationClaim
+from consensus.queries.operations.operation_claims import OperationClaim
 from consensus.queries.stacks.stack_drift import Drift, compare_fingerprints, fingerprint_stack_objects, list_drift
 from tests.api.conftest import Client
 from tests.api.git_stacks import SERVICES, URL, execute, get_pipeline, list_runs, push

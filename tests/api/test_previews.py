@@ -16,7 +16,7 @@ from consensus.model.pipeline_run import PipelineRunStatus
 from consensus.model.preview import ENDED_PREVIEW_TTL_S, make_preview_id
 from consensus.outcomes import Refusal
 from consensus.queries.apps.probe_hosts import list_probe_hosts
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
 from consensus.store.tables import NAMESPACED_TABLES, find_namespace
 from hivemind.credentials.registry_logins import RegistryCredentialResolver
 from hivemind.orchestrator.scheduled import pipelines, previews

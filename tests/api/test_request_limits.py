@@ -15,7 +15,7 @@ from api.catalog import all_routes
 from api.dispatch import batch
 from api.http.body import decode
 from api.http.errors import InvalidRequest
-from consensus.model import expansion_limits
+from consensus.encoding import expansion_limits
 from tests.api.conftest import Client, World
 
 DEEP = json.loads("[" * 300 + "]" * 300)

@@ -7,7 +7,7 @@ import pytest
 from consensus.commands import CreateVolume, RecordSources
 from consensus.model.mount_source import MountSource, Place, SourceOrigin
 from consensus.model.volume import Volume
-from consensus.queries.volumes.folder_shares import SharedFolder, list_share_losses
+from consensus.queries.mount_sources.folder_shares import SharedFolder, list_share_losses
 from tests.api.permissions.team import Team
 
 FACTS = {

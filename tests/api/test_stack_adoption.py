@@ -9,7 +9,7 @@ from api.stacks import deploy_steps
 from consensus import commands
 from consensus.log.feature_levels import ADOPTIONS
 from consensus.model.volume_copies import is_pooled
-from consensus.queries.apps.hostnames import find_stable_hostname
+from consensus.queries.network.hostnames import find_stable_hostname
 from consensus.queries.volumes.volume_groups import awaits_pool_move, belongs_in_pool, is_in_pool
 from hivemind.orchestrator.stacks.stack_deploys import DeployStep, decide_deploy_step
 from runtime.adoption.inventory import FIND_PROJECT, SURVEY_PROJECT, ProjectContainer, ProjectSurvey

@@ -50,7 +50,7 @@ from consensus.model.user import ApiKey, Role, User
 from consensus.model.volume import Volume
 from consensus.model.volume_copies import CopyName, DumpLoad, FoundCopy, copy_id
 from consensus.queries.backups.restores import find_newest_restore
-from consensus.queries.stacks.stack_deploys import find_newest_deploy
+from consensus.queries.deploys.stack_deploys import find_newest_deploy
 from consensus.store.state import State
 from tests.consensus.making import ADMIN, CLUSTER, facts, spec
 

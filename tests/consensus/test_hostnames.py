@@ -8,7 +8,7 @@ from consensus import commands as c
 from consensus.log.feature_levels import LEVEL
 from consensus.model.mounts import BindMount, VolumeMount
 from consensus.model.task import NETWORK_HOLDER, Health, TaskState, TaskStatus
-from consensus.queries.apps.hostnames import find_stable_hostname
+from consensus.queries.network.hostnames import find_stable_hostname
 from tests.consensus.making import Feed, spec
 
 DATA = {"volumes": [VolumeMount("data", "/data")]}

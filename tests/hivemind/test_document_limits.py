@@ -29,8 +29,8 @@ from api.formats.kubernetes.manifests import translate_manifests
 from api.http.errors import InvalidRequest
 from api.stacks.catalog import template_files
 from consensus.encoding import bounded_yaml
+from consensus.encoding.expansion_limits import ExpansionBudget, TooLarge
 from consensus.model import path_patterns
-from consensus.model.expansion_limits import ExpansionBudget, TooLarge
 from consensus.model.path_patterns import PathPatterns
 from hivemind.cli.inputs import spec_file
 from hivemind.deploying.errors import InvalidInput

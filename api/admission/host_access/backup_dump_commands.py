@@ -10,11 +10,8 @@ from api.admission.host_access.privileged_containers import (
 from api.auth.identity import Identity
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.model.backup import BackupSpec, DumpApproval
-from consensus.queries.backups.database_dumps import (
-    list_node_privileges,
-    list_replicas_mounting_volume,
-    map_apps_mounting_volume,
-)
+from consensus.queries.backups.database_dumps import list_replicas_mounting_volume, map_apps_mounting_volume
+from consensus.queries.security.delegates import list_node_privileges
 from consensus.store.state import State
 
 _EXEC = RequiredPermission(Access.OPERATE, "containers:exec")

@@ -24,9 +24,9 @@ from consensus.model.secret_references import VARIABLES_SECRET
 from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps import secret_and_config_usage
+from consensus.queries.deploys.stack_deploys import find_deploy_in_progress
 from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.security.delegates import has_node_privileges
-from consensus.queries.stacks.stack_deploys import find_deploy_in_progress
 from consensus.queries.stacks.stack_drift import list_stack_objects
 from consensus.store import secondary_indexes
 from consensus.store.name_resolution import find_or_make_row_key

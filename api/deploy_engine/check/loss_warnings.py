@@ -9,7 +9,7 @@ from consensus.model.mounts import normalize_path
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_rendering import Rendering
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.stacks.stack_deploys import find_row_by_name
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.store.state import State
 
 

@@ -11,9 +11,9 @@ from consensus.log.feature_levels import STARTABLE_SUCCESSORS
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import strip_namespace
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.namespace_authorization import WORKLOADS, make_namespace_lookup
 from consensus.queries.nodes.restart_during_drain import explain_start_blocker
-from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
 

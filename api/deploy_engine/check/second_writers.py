@@ -25,7 +25,7 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import strip_namespace
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.backups.restores import is_completed_standalone_app
-from consensus.queries.stacks.stack_deploys import find_row_by_name
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.volumes.volume_sharing import (
     allows_concurrent_writer,
     find_sharing_in_history,

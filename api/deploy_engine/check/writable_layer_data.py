@@ -32,7 +32,7 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.task import Task
 from consensus.queries.apps.secret_and_config_usage import transform_secret_and_config_mounts
-from consensus.queries.stacks.stack_deploys import find_row_by_name
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
 from consensus.queries.volumes.data_transfers import (
     explain_unfillable_volume,

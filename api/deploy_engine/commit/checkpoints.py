@@ -19,16 +19,16 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.job import JobSpec
 from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
 from consensus.model.stack_deploy import StackDeployStatus
-from consensus.queries.stacks.stack_deploys import (
+from consensus.queries.deploys.stack_deploys import (
     find_newest_settings_version,
     find_rollback_checkpoint,
     find_row_by_name,
     is_broken,
     list_deploys,
 )
+from consensus.queries.deploys.stack_rendering import find_rendering
+from consensus.queries.deploys.stack_state import find_current_deploy
 from consensus.queries.stacks.stack_drift import list_stack_objects
-from consensus.queries.stacks.stack_rendering import find_rendering
-from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
 
 Names = Mapping[str, Sequence[str]]

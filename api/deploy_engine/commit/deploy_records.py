@@ -20,7 +20,7 @@ from consensus.model.ownership import Person
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import DeployAuthor, DeploySource, ObjectChange, StackDeploy
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.stacks.stack_deploys import find_newest_deploy
+from consensus.queries.deploys.stack_deploys import find_newest_deploy
 from consensus.store.state import State
 
 MEMBER_KINDS = {"app": "apps", "job": "jobs", "network-policy": "policies"}

@@ -57,16 +57,16 @@ from consensus.model.operation import OperationStage, OperationStep
 from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.model.stack_deploy import DeployMode, DeploySource, StackDeploy, StackDeployStatus
 from consensus.outcomes import refuse_feature_level
-from consensus.queries.stacks.operation_conflicts import list_conflicting_claims
-from consensus.queries.stacks.stack_deploys import (
+from consensus.queries.deploys.stack_deploys import (
     find_deploy_in_progress,
     find_newest_deploy,
     find_rollback_checkpoint,
     find_row_by_name,
     list_deploys,
 )
-from consensus.queries.stacks.stack_rendering import find_rendering
-from consensus.queries.stacks.stack_state import has_deployed_code
+from consensus.queries.deploys.stack_rendering import find_rendering
+from consensus.queries.deploys.stack_state import has_deployed_code
+from consensus.queries.operations.operation_conflicts import list_conflicting_claims
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 

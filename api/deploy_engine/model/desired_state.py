@@ -10,9 +10,9 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from api.http.body import list_allowed_values_at
+from consensus.encoding.expansion_limits import spend
 from consensus.model.app_spec import HOOK_LABEL, RELEASE_LABEL, STACK_LABEL, AppSpec, Port
 from consensus.model.certificate import PemBundle
-from consensus.model.expansion_limits import spend
 from consensus.model.job import JobSpec
 from consensus.model.network_policy import NetworkPolicy
 from consensus.model.regex_error_messages import reword_regex_error

@@ -20,9 +20,9 @@ from msgspec.structs import replace
 
 from api.deploy_engine.model.decrypted import NAME_PREFIX
 from api.deploy_engine.model.desired_state import ComposeContent, DeployNote, DesiredObjects
+from consensus.encoding.expansion_limits import limit_document_expansion, spend
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
-from consensus.model.expansion_limits import limit_document_expansion, spend
 from consensus.model.mounts import DataMount
 from consensus.model.secret_references import (
     EXPANDED_FIELDS,

@@ -33,10 +33,10 @@ from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps import secret_and_config_usage
 from consensus.queries.apps.dependencies import count_replicas_before_stop, is_app_stopped, list_ended_replicas
-from consensus.queries.apps.secret_and_config_rollouts import follows_newest_version, has_pending_version
 from consensus.queries.namespace_authorization import make_namespace_lookup
-from consensus.queries.stacks.database_passwords import find_auto_rotating_server
-from consensus.queries.stacks.migrations import must_not_rerun_after_abort
+from consensus.queries.operations.migrations import must_not_rerun_after_abort
+from consensus.queries.rollouts.database_passwords import find_auto_rotating_server
+from consensus.queries.rollouts.secret_and_config_rollouts import follows_newest_version, has_pending_version
 from consensus.queries.volumes.data_holds import explain_data_hold, is_held
 from consensus.queries.volumes.volume_groups import find_replication_policy
 from consensus.store.name_resolution import find_or_make_row_key, find_row_key

@@ -22,7 +22,7 @@ from consensus.queries.apps.secret_and_config_usage import (
     list_users,
     transform_secret_and_config_mounts,
 )
-from consensus.queries.stacks.stack_deploys import find_row_by_name
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.store.state import State
 
 Versions = dict[tuple[str, str], int]

@@ -10,6 +10,7 @@ from consensus.apply.pipeline_run import USER_RUN_REASONS
 from consensus.model.app_spec import AppSpec
 from consensus.model.job import Job, JobSpec
 from consensus.model.stack_rendering import Rendering
+from consensus.queries.deploys.stack_rendering import find_rendering
 from consensus.queries.stacks.pauses import (
     find_service,
     format_resume_command,
@@ -17,7 +18,6 @@ from consensus.queries.stacks.pauses import (
     is_service_stopped,
     list_paused_services,
 )
-from consensus.queries.stacks.stack_rendering import find_rendering
 from consensus.store.state import State
 
 

@@ -29,8 +29,8 @@ from consensus.model.secret_references import EXPANDED_FIELDS, expand_references
 from consensus.model.spec_merge import list_differing_paths, merge_three_way
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps import secret_and_config_usage
-from consensus.queries.apps.secret_and_config_rollouts import find_versions_to_roll_out
-from consensus.queries.stacks.stack_deploys import find_row_by_name
+from consensus.queries.deploys.stack_deploys import find_row_by_name
+from consensus.queries.rollouts.secret_and_config_rollouts import find_versions_to_roll_out
 from consensus.store.state import State
 
 ReadSecret = Callable[[str, int], bytes | None]

@@ -25,7 +25,7 @@ from consensus.queries.apps.secret_and_config_usage import (
     list_secret_or_config_mounts,
     transform_secret_and_config_mounts,
 )
-from consensus.queries.stacks.stack_rendering import find_rendering
+from consensus.queries.deploys.stack_rendering import find_rendering
 from consensus.store.state import State
 
 _Versions = dict[tuple[str, str], int]

@@ -8,7 +8,7 @@ from consensus.model.mount_source import find_relative_path, join_sub_paths
 from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_checkpoint import ReplacedObjects
-from consensus.queries.volumes.source_homes import map_homes, map_moved_homes
+from consensus.queries.mount_sources.source_homes import map_homes, map_moved_homes
 from consensus.store.state import State
 
 

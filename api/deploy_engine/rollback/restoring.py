@@ -34,16 +34,16 @@ from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.stack_rendering import Rendering, Unapplied
 from consensus.model.stack_state import CurrentDeploy
 from consensus.queries.apps import secret_and_config_usage
-from consensus.queries.apps.dependencies import is_app_stopped, was_one_shot
-from consensus.queries.stacks.migrated_data import has_version_succeeded
-from consensus.queries.stacks.pauses import is_service_stopped
-from consensus.queries.stacks.stack_deploys import find_row_by_name, is_migration, list_deploys
-from consensus.queries.stacks.stack_rendering import find_rendering
-from consensus.queries.stacks.stack_state import (
+from consensus.queries.apps.dependencies import is_app_stopped, is_migration, was_one_shot
+from consensus.queries.deploys.stack_deploys import find_row_by_name, list_deploys
+from consensus.queries.deploys.stack_rendering import find_rendering
+from consensus.queries.deploys.stack_state import (
     find_current_deploy,
     has_one_shot_succeeded,
     have_all_replicas_completed,
 )
+from consensus.queries.stacks.migrated_data import has_version_succeeded
+from consensus.queries.stacks.pauses import is_service_stopped
 from consensus.store.state import State
 
 T = TypeVar("T")

@@ -33,8 +33,8 @@ from consensus.model.setting import read_settings_section
 from consensus.model.stack_settings import StackSettings
 from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import WorkloadSpec
+from consensus.queries.deploys.stack_deploys import find_row_by_name, is_app_down
 from consensus.queries.namespace_authorization import make_namespace_lookup
-from consensus.queries.stacks.stack_deploys import find_row_by_name, is_app_down
 from consensus.queries.volumes.volume_groups import count_pool_capable_nodes, make_database_policy
 from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State

@@ -32,9 +32,9 @@ from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.secret import Secret
 from consensus.model.stack_settings import SETTINGS_SECRET, PipelineVariableFields, StackSettings
 from consensus.queries.backups.restores import find_restore_in_progress
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
+from consensus.queries.deploys.stack_deploys import find_deploy_in_progress
 from consensus.queries.security.version_authors import find_author_permission_level
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
-from consensus.queries.stacks.stack_deploys import find_deploy_in_progress
 from consensus.store.state import State
 
 

@@ -42,7 +42,7 @@ from consensus.model.stack_settings import (
     encode_settings,
 )
 from consensus.queries.apps.unresolved_secret_references import OpenSecret
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
 from consensus.store.state import State
 
 DESCRIPTION = "The stack's settings"

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from api.compose_syntax.env_file import parse_env_variables
 from api.compose_syntax.errors import ComposeError
 from api.deploy_engine.settings.secret_rows import find_secret
-from consensus.model.expansion_limits import TooLarge
+from consensus.encoding.expansion_limits import TooLarge
 from consensus.model.secret import Secret
 from consensus.model.secret_and_config_versions import make_version_row_key
 from consensus.model.stack_deploy import StackDeploy

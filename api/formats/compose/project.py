@@ -28,8 +28,8 @@ from api.formats.compose.shared_network import merge_network_sharing_services
 from api.formats.compose.traefik.static_config import is_traefik
 from api.formats.compose.unsupported_keys import check_unsupported_keys
 from api.views.stack import LABEL
+from consensus.encoding.expansion_limits import ExpansionBudget, get_expansion_budget, limit_document_expansion
 from consensus.model.app_spec import AppSpec, Port
-from consensus.model.expansion_limits import ExpansionBudget, get_expansion_budget, limit_document_expansion
 from consensus.model.volume import Volume
 
 _SUPPORTED_KEYS = frozenset(ComposeService.__struct_encode_fields__)

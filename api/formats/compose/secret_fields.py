@@ -16,8 +16,8 @@ from api.compose_syntax.errors import ComposeError
 from api.deploy_engine.model.desired_state import DeployNote, DesiredObjects
 from api.formats.compose.loader.secret_references import FieldPath, format_field_path, map_strings_with_references
 from api.formats.compose.unsupported_keys import IGNORED_KEYS
+from consensus.encoding.expansion_limits import limit_document_expansion
 from consensus.model.app_spec import AppSpec
-from consensus.model.expansion_limits import limit_document_expansion
 from consensus.model.job import JobSpec
 from consensus.model.secret_references import (
     EXPANSION_LIMIT_NAME,

@@ -23,8 +23,8 @@ from api.formats.compose.mounts.layout import resolve_homes
 from api.formats.compose.translation import ExistingObjects
 from api.formats.compose.web_ports import list_web_ports
 from api.http.errors import InvalidRequest
+from consensus.encoding.expansion_limits import ExpansionBudget, TooLarge
 from consensus.model.cluster_image import tagged
-from consensus.model.expansion_limits import ExpansionBudget, TooLarge
 
 _MISSING_FILES_HINT = "`hivemind stack deploy` sends the files of its folder, too"
 

@@ -11,11 +11,11 @@ from msgspec.structs import replace
 from api.deploy_engine.model.desired_state import DeployNote
 from api.formats.compose.devices import translate_devices
 from api.formats.compose.model import ComposeDeploy, ComposeFileMount, ComposeHook, ComposeRestartPolicy, ComposeService
+from consensus.encoding.expansion_limits import ExpansionBudget
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.container_resources import Resources
 from consensus.model.container_settings import LogRotation, Ulimit
 from consensus.model.dependency import Dependency
-from consensus.model.expansion_limits import ExpansionBudget
 from consensus.model.health_check import HealthCheck, LifecycleAction
 from consensus.model.mounts import BindMount, DataMount, ScratchMount, VolumeMount
 from consensus.model.published_port import ALL_IPV4

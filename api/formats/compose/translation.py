@@ -29,7 +29,7 @@ from consensus.model.published_port import PublishedPort
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps.unresolved_secret_references import describe_unresolved, suggest_fix_for_stack_files
-from consensus.queries.volumes.source_homes import map_stack_volumes
+from consensus.queries.mount_sources.source_homes import map_stack_volumes
 from consensus.store.state import State
 from consensus.store.tables import list_keys, list_rows_by_label
 

@@ -18,8 +18,8 @@ from api.views.stack import LABEL
 from consensus.model.mount_source import is_path_source
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import COMPOSE_NAME_LABEL, Volume
+from consensus.queries.mount_sources.source_homes import map_homes
 from consensus.queries.namespace_authorization import make_namespace_lookup
-from consensus.queries.volumes.source_homes import map_homes
 from consensus.store.name_resolution import find_row_key
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label

@@ -16,7 +16,7 @@ import msgspec
 
 from api.formats import bounded_toml
 from api.formats.text_files import decode_file
-from consensus.model.expansion_limits import MAX_DEPTH, MAX_VALUES
+from consensus.encoding.expansion_limits import MAX_DEPTH, MAX_VALUES
 from consensus.model.path_patterns import PatternError
 from runtime.builds.dockerignore import IGNORE_FILE, IgnoreRules
 

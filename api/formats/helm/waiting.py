@@ -12,8 +12,8 @@ from api.http.errors import Conflict
 from consensus.model.job_run import JobRunStatus, Run
 from consensus.model.namespace import strip_namespace
 from consensus.model.task import TaskState
-from consensus.queries.apps.first_start import explain_failed_first_start, find_monitoring_end_s
 from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.queries.rollouts.first_start import explain_failed_first_start, find_monitoring_end_s
 from consensus.store.name_resolution import find_or_make_row_key
 from runtime.container_access import LINES, GatewayError, truncate_log_tail
 

@@ -45,10 +45,10 @@ from api.formats.kubernetes.previous_manifests import (
 from api.formats.kubernetes.storage import make_claimed_volumes, make_nfs_volume
 from api.formats.kubernetes.storage_classes import StorageClasses
 from api.formats.kubernetes.unsupported_fields import check_unsupported_fields
+from consensus.encoding.expansion_limits import ExpansionBudget, get_expansion_budget, limit_document_expansion, spend
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.certificate import PemBundle
 from consensus.model.cron_schedule import convert_kubernetes_to_debian_cron
-from consensus.model.expansion_limits import ExpansionBudget, get_expansion_budget, limit_document_expansion, spend
 from consensus.model.image_update import expand_image_updates_shorthand
 from consensus.model.job import JobSpec
 from consensus.model.namespace import make_valid_name
@@ -91,7 +91,7 @@ def translate_manifests(
         earlier: apps from previously applied manifests, which Services and other objects in `documents` may refer to.
 
     Raises:
-        TooLarge: the objects exceed the limits of `consensus.model.expansion_limits`.
+        TooLarge: the objects exceed the limits of `consensus.encoding.expansion_limits`.
     """
     return _ManifestTranslator(
         list(expand_list_objects(documents)), namespace, existing, earlier

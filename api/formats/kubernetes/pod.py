@@ -32,7 +32,7 @@ from api.formats.kubernetes.objects import (
 )
 from api.formats.kubernetes.quantities import parse_quantity
 from api.formats.kubernetes.storage import make_nfs_volume
-from consensus.model.expansion_limits import ExpansionBudget
+from consensus.encoding.expansion_limits import ExpansionBudget
 from consensus.model.sizes_and_durations import is_unsigned_integer
 
 _DOWNWARD_API_FIELDS = {

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from api.deploy_engine.model.desired_state import DeployNote, DesiredObjects
 from api.formats.compose.loader.secret_references import FieldPath, format_field_path, map_strings_with_references
 from api.formats.kubernetes.manifests import expand_list_objects, read_metadata
-from consensus.model.expansion_limits import limit_document_expansion
+from consensus.encoding.expansion_limits import limit_document_expansion
 from consensus.model.secret_references import (
     EXPANSION_LIMIT_NAME,
     fill_in_secret_values,

@@ -44,7 +44,7 @@ from consensus.model.namespace import NAME_PATTERN, strip_namespace
 from consensus.model.volume import Volume
 from consensus.outcomes import refuse_feature_level
 from consensus.queries.backups.host_path_backups import map_host_paths_to_nodes
-from consensus.queries.stacks.adoptions import map_adopted_projects
+from consensus.queries.volumes.adoptions import map_adopted_projects
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 from consensus.store.tables import list_keys

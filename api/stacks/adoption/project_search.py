@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from api.containers.fan_out import NodeProblem, call_service_on_nodes
 from api.dispatch.call import Call
 from api.http.errors import Conflict
-from consensus.queries.stacks.adoptions import has_services, map_adopted_projects
+from consensus.queries.volumes.adoptions import has_services, map_adopted_projects
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 from runtime.adoption.inventory import FIND_PROJECT, FIND_VOLUMES, SURVEY_PROJECT, ProjectContainer, ProjectSurvey

@@ -30,7 +30,7 @@ from api.stacks.catalog.values import (
     make_random_username,
     sign_jwt,
 )
-from consensus.model.expansion_limits import spend
+from consensus.encoding.expansion_limits import spend
 
 _DOMAIN = re.compile(r"SERVICE_(?P<kind>URL|FQDN)_(?P<name>[\w-]+?)(?:_(?P<port>[0-9]+))?")
 _USE = re.compile(r"\$\$|\$\{([A-Za-z_]\w*)(?::?([-?+])([^}$]*\}?))?|\$([A-Za-z_]\w*)", re.ASCII)

@@ -42,7 +42,7 @@ from api.stacks.catalog.values import (
     sign_jwt,
 )
 from api.stacks.source.stored_variables import format_env_file
-from consensus.model.expansion_limits import check_nesting_depth, get_expansion_budget
+from consensus.encoding.expansion_limits import check_nesting_depth, get_expansion_budget
 
 _USE = re.compile(r"\$\{([^{}]+)\}")
 _SIZED_HELPERS: Mapping[str, tuple[Callable[[int], str], int]] = {

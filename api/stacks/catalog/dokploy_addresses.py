@@ -12,7 +12,7 @@ from api.compose_syntax.errors import ComposeError
 from api.compose_syntax.interpolation import interpolate
 from api.stacks.catalog.project_draft import ProjectDraft
 from api.stacks.catalog.values import TemplateValues, is_within_domain
-from consensus.model.expansion_limits import ExpansionBudget, get_expansion_budget
+from consensus.encoding.expansion_limits import ExpansionBudget, get_expansion_budget
 
 _EXAMPLE_HOST = re.compile(r"(?:([\w.-]+)\.)?(?:your-?domain|example)\.(?:com|org|net)")
 _VARIABLE = r"\$\{\w++[^${}]*+\}|\$\w++"

@@ -63,13 +63,13 @@ from api.stacks.source.stored_files import load_files
 from api.stacks.source.stored_variables import load_secret_variables, plan_secret_variables_write
 from api.views.stack import list_stack_names, stack_has_workloads_or_source
 from consensus.authorization.access import VIEW_ENV
+from consensus.encoding.expansion_limits import TooLarge
 from consensus.log.feature_levels import CATALOG
-from consensus.model.expansion_limits import TooLarge
 from consensus.model.http_route import WILDCARD, normalize_domain_to_ascii, validate_domain
 from consensus.model.namespace import make_valid_name
 from consensus.model.secret_references import REFERENCE
 from consensus.outcomes import refuse_feature_level
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 

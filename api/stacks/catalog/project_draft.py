@@ -19,7 +19,7 @@ from api.formats.compose.files import ComposeFiles, LocalFile
 from api.formats.compose.loader.yaml_parsing import parse_documents
 from api.formats.traefik_route_defaults import ASSUMED_PORT, TRAEFIK_DEFAULTS
 from api.stacks.source.stored_variables import format_env_file
-from consensus.model.expansion_limits import (
+from consensus.encoding.expansion_limits import (
     ExpansionBudget,
     TooLarge,
     get_expansion_budget,

@@ -14,7 +14,7 @@ from api.stacks.catalog.model import TemplateItem
 from api.stacks.catalog.project_draft import BrokenTemplate, ProjectDraft, TemplateMetadata
 from api.stacks.catalog.template_files import INSTRUCTIONS, LICENCE, META, SETTINGS, UNREADABLE
 from api.stacks.catalog.values import TemplateValues
-from consensus.model.expansion_limits import TooLarge, limit_document_expansion
+from consensus.encoding.expansion_limits import TooLarge, limit_document_expansion
 
 _LICENCES = {
     r"\bMIT License": "MIT",

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from api.formats.compose.files import ComposeFiles, LocalFile
 from consensus.encoding import bounded_yaml
-from consensus.model.expansion_limits import ExpansionBudget, TooLarge
+from consensus.encoding.expansion_limits import ExpansionBudget, TooLarge
 
 _COMPOSE, _VARIABLES = "compose.yaml", ".env"
 _EXCLUDES = {"redirect": "timeout"}

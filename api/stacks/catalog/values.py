@@ -13,7 +13,7 @@ import msgspec
 
 from api.seeded_random import RANDOM, use_derived_sequence
 from api.stacks.catalog.model import TemplateVariable
-from consensus.model.expansion_limits import spend
+from consensus.encoding.expansion_limits import spend
 from consensus.model.secret_references import MIN_SECRET_LENGTH, PREFIX, expand_references
 
 LETTERS = string.ascii_letters + string.digits

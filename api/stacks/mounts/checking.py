@@ -26,7 +26,7 @@ from consensus.log.feature_levels import SOURCE_HOMES
 from consensus.model.mount_source import MountSource, SourceOrigin
 from consensus.model.ownership import Person
 from consensus.queries.backups.stack_backups import get_stack_backup_state
-from consensus.queries.volumes.source_homes import map_homes
+from consensus.queries.mount_sources.source_homes import map_homes
 
 _DEEP_FOLDER = "/_" * 64
 """Stands for an unknown project folder, so that sources with ``..`` stay apart."""

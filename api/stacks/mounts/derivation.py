@@ -20,10 +20,10 @@ from api.formats.compose.translation import list_stack_specs
 from api.stacks.mounts.container_paths import ContainerPath, make_container_path, map_spec_mounts
 from api.views.stack import FOLDER_LABEL
 from consensus.commands import RecordSources
-from consensus.model.expansion_limits import ExpansionBudget
+from consensus.encoding.expansion_limits import ExpansionBudget
 from consensus.model.mount_source import MountSource, spell_path_source
-from consensus.queries.stacks.stack_rendering import find_rendering
-from consensus.queries.volumes.source_homes import map_stack_volumes
+from consensus.queries.deploys.stack_rendering import find_rendering
+from consensus.queries.mount_sources.source_homes import map_stack_volumes
 from consensus.store.state import State
 
 _FOLDER = Path("/_" * 64)

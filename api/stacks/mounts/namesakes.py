@@ -20,7 +20,7 @@ from api.stacks.mounts.review import MountReview, bind_source
 from api.views import mount_steps as steps
 from consensus.model.mount_source import MountSource, find_relative_path
 from consensus.model.namespace import make_valid_name
-from consensus.queries.volumes.folder_owners import is_same_place
+from consensus.queries.mount_sources.folder_owners import is_same_place
 from consensus.store.tables import list_keys
 
 

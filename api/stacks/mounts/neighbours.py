@@ -19,9 +19,9 @@ from consensus.model.mount_source import (
     spell_path_source,
 )
 from consensus.model.volume import Volume
-from consensus.queries.volumes.folder_owners import FolderOwners
+from consensus.queries.mount_sources.folder_owners import FolderOwners
+from consensus.queries.mount_sources.source_homes import find_machine_node
 from consensus.queries.volumes.host_path_homes import find_home_node
-from consensus.queries.volumes.source_homes import find_machine_node
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 

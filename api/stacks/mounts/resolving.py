@@ -14,7 +14,7 @@ from api.stacks.mounts.neighbours import map_neighbours, map_shared_sources
 from api.stacks.mounts.review import MountReview
 from api.stacks.mounts.verdict import raise_first_refusal
 from consensus.log.feature_levels import SOURCE_HOMES
-from consensus.queries.volumes.source_homes import find_machine_node, map_stack_volumes
+from consensus.queries.mount_sources.source_homes import find_machine_node, map_stack_volumes
 
 
 async def resolve_project_mounts(call: Call, stack: str, facts: ProjectFacts) -> ResolvedMounts:

@@ -24,7 +24,7 @@ from consensus.model.mount_source import (
 )
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import Volume
-from consensus.queries.volumes.source_homes import find_machine_node, map_homes
+from consensus.queries.mount_sources.source_homes import find_machine_node, map_homes
 from consensus.store.state import State
 
 

@@ -7,8 +7,8 @@ from collections.abc import Collection, Mapping, Sequence
 from api.deploy_engine.model.desired_state import DesiredObjects
 from consensus.model.node import Node
 from consensus.model.workload import WorkloadSpec
+from consensus.queries.mount_sources.source_homes import map_homes
 from consensus.queries.volumes.host_path_homes import find_home_node, may_run_on
-from consensus.queries.volumes.source_homes import map_homes
 from consensus.store.state import State
 
 

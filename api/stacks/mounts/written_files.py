@@ -29,9 +29,9 @@ from consensus.model.mount_source import find_relative_path, join_sub_paths, lis
 from consensus.model.mounts import DataMount, normalize_path
 from consensus.model.namespace import strip_namespace
 from consensus.model.secret_and_config_versions import make_version_row_key
-from consensus.queries.stacks.stack_deploys import find_row_by_name
+from consensus.queries.deploys.stack_deploys import find_row_by_name
+from consensus.queries.mount_sources.source_homes import map_homes
 from consensus.queries.volumes.copy_records import is_member
-from consensus.queries.volumes.source_homes import map_homes
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
 from runtime.data_mounts.written_files import FIND_WRITTEN_COPIES, CopyQuery

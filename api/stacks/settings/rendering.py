@@ -43,9 +43,9 @@ from consensus.model.stack_deploy import StackDeployStatus
 from consensus.model.stack_rendering import Rendering, StoredSource
 from consensus.model.stack_settings import StackSettings
 from consensus.queries.apps.secret_and_config_usage import FIELDS, list_secret_or_config_mounts
+from consensus.queries.deploys.stack_deploys import find_newest_deploy, find_newest_settings_version
+from consensus.queries.deploys.stack_state import find_current_deploy
 from consensus.queries.stacks.pauses import list_paused_services
-from consensus.queries.stacks.stack_deploys import find_newest_deploy, find_newest_settings_version
-from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
 

@@ -56,13 +56,13 @@ from consensus.model.stack_deploy import StackDeploy
 from consensus.model.stack_rendering import Rendering, Unapplied
 from consensus.model.stack_settings import SETTINGS_SECRET, StackSettings, Variable
 from consensus.outcomes import refuse_feature_level
-from consensus.queries.security.version_authors import find_author_permission_level
-from consensus.queries.stacks.stack_deploys import (
+from consensus.queries.deploys.stack_deploys import (
     find_deploy_that_read_secrets,
     find_newest_deploy,
     find_newest_settings_version,
     list_deploys,
 )
+from consensus.queries.security.version_authors import find_author_permission_level
 from consensus.store.state import State
 
 _NOT_STORED_WARNING = "the earlier settings are no longer stored, so today's are kept"

@@ -41,7 +41,7 @@ from consensus.queries.apps.secret_and_config_usage import (
     list_secret_or_config_mounts,
     transform_secret_and_config_mounts,
 )
-from consensus.queries.stacks.stack_deploys import find_row_by_name
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.store.state import State
 
 

@@ -29,7 +29,7 @@ from consensus.model.spec_patch import format_dotted_path
 from consensus.model.stack_build_settings import StackBuild
 from consensus.model.stack_settings import Amount, Engine, OverriddenFileValues, StackSettings, Variable
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.stacks.stack_deploys import find_row_by_name
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 
 Source = Literal["setting", "files", "template", "secret", "manual", "database", "extends"]
 

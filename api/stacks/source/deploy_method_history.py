@@ -13,10 +13,10 @@ from consensus.model.stack_deploy import DeploySource, StackDeployStatus
 from consensus.model.stack_rendering import BuildMethod
 from consensus.model.stack_settings import StackSettings
 from consensus.queries.apps.unresolved_secret_references import OpenSecret
-from consensus.queries.stacks.stack_deploys import find_row_by_name, list_deploys
+from consensus.queries.deploys.stack_deploys import find_row_by_name, list_deploys
+from consensus.queries.deploys.stack_rendering import find_rendering
+from consensus.queries.deploys.stack_state import find_current_deploy
 from consensus.queries.stacks.stack_drift import list_stack_objects
-from consensus.queries.stacks.stack_rendering import find_rendering
-from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
 
 

@@ -45,9 +45,8 @@ from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import DeploySource, StackDeploy, StackDeployStatus
 from consensus.model.stack_rendering import Rendering, StoredSource, Unapplied
 from consensus.model.stack_settings import OverriddenFileValues, StackSettings
-from consensus.queries.backups.restores import list_restores
-from consensus.queries.stacks.stack_deploys import list_deploys
-from consensus.queries.stacks.stack_state import find_current_deploy
+from consensus.queries.deploys.stack_deploys import list_deploys
+from consensus.queries.deploys.stack_state import find_current_deploy
 from consensus.store.state import State
 
 W = TypeVar("W", AppSpec, JobSpec)
@@ -122,7 +121,7 @@ def _map_specs_by_name(objects: ReplacedObjects) -> dict[str, Any]:
 def _list_deploys_not_undone(state: State, stack: str) -> list[StackDeploy]:
     """Return the deploys that have started and were not undone by a rollback or restore, oldest first."""
     current, rows, is_undone = find_current_deploy(state, stack), list[StackDeploy](), False
-    swaps = [(each.swapped_at_s, each.number) for each in list_restores(state, stack) if each.swapped_at_s is not None]
+    swaps = [(each.swapped_at_s, each.number) for each in state.list_restores(stack) if each.swapped_at_s is not None]
     restored_at_s, restore = max(swaps, default=(0.0, -1))
     if current is not None and current.restore and not swaps:
         # The restore has been pruned from the history, and no deploy has succeeded since.

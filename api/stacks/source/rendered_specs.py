@@ -20,7 +20,7 @@ from consensus.apply.stack_objects import list_stack_members
 from consensus.log.feature_levels import STACK_SETTINGS
 from consensus.model.stack_rendering import Rendering
 from consensus.model.stack_settings import StackSettings
-from consensus.queries.stacks.stack_rendering import find_rendering
+from consensus.queries.deploys.stack_rendering import find_rendering
 from consensus.store.state import State
 
 

@@ -15,8 +15,8 @@ from api.deploy_engine.settings.patch import StackSettingsChange, VariableChange
 from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
 from api.stacks.source.stored_files import load_files
+from consensus.encoding.expansion_limits import TooLarge
 from consensus.model.database_variables import DATABASE_PREFIX, FALLBACK_PREFIX
-from consensus.model.expansion_limits import TooLarge
 from consensus.model.secret_references import REFERENCE
 from consensus.model.stack_settings import StackSettings
 

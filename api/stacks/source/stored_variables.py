@@ -23,7 +23,7 @@ from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.http.errors import Conflict, Unavailable
 from api.specs.secret_comparison import secret_has_value
-from consensus.model.expansion_limits import TooLarge
+from consensus.encoding.expansion_limits import TooLarge
 from consensus.model.secret import SecretUnavailable
 from consensus.model.secret_references import VARIABLES_SECRET
 

@@ -19,8 +19,8 @@ from consensus.model.stack_deploy import MigrationStatus, StackDeployStatus
 from consensus.model.task import Task, TaskState
 from consensus.model.task_wait_reasons import AwaitedApp
 from consensus.model.update_strategy import RollingUpdate, Simple
-from consensus.queries.stacks.legacy_state_inference import infer_migrations_done
-from consensus.queries.stacks.stack_state import has_passed_migrations, is_removed_by_deploy, list_migration_records
+from consensus.queries.deploys.legacy_state_inference import infer_migrations_done
+from consensus.queries.deploys.stack_state import has_passed_migrations, is_removed_by_deploy, list_migration_records
 from consensus.store import secondary_indexes
 from consensus.store.index_rebuild import list_apps_to_complete_first
 from consensus.store.state import State
@@ -79,6 +79,11 @@ def is_one_shot(state: State, app: App, spec: AppSpec) -> bool:
         task.node_id is not None and not will_never_serve(task) for task in _list_desired_active_replicas(state, app)
     )
     return not runs or is_completion_awaited(state, app)
+
+
+def is_migration(state: State, app: App) -> bool:
+    """Return whether the app is a data migration: a one-shot whose completion other apps wait for."""
+    return app.spec.restart.policy != "always" and is_completion_awaited(state, app)
 
 
 def is_completion_awaited(state: State, app: App) -> bool:

@@ -14,7 +14,7 @@ from consensus.log.feature_levels import INFERRED_PORTS
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.container_findings import MAX_RESTARTS, FindingKind
 from consensus.model.task import Task, TaskState
-from consensus.queries.stacks.stack_deploys import find_deploy_in_progress
+from consensus.queries.deploys.stack_deploys import find_deploy_in_progress
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 

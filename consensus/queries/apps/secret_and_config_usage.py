@@ -16,8 +16,8 @@ from consensus.model.observability_settings import LoggingSettings, TracingSetti
 from consensus.model.setting import read_settings_section
 from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.model.workload import WorkloadSpec
+from consensus.queries.deploys.stack_deploys import list_rollback_target_objects, list_rollback_target_specs
 from consensus.queries.namespace_authorization import make_namespace_lookup
-from consensus.queries.stacks.stack_deploys import list_rollback_target_objects, list_rollback_target_specs
 from consensus.store import secondary_indexes
 from consensus.store.name_resolution import find_row_key
 from consensus.store.state import State

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-
 from msgspec.structs import replace
 
 from consensus.model.app import App
@@ -11,16 +9,12 @@ from consensus.model.backup import BackupSpec, Dump, DumpApproval
 from consensus.model.host_access import (
     TRUST_LABEL,
     accepts_namespace_users,
-    host_access,
     is_delegated_to_ordinary_users,
 )
-from consensus.model.mounts import BindMount
 from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.task import Task
-from consensus.model.workload import WorkloadSpec
+from consensus.queries.security.delegates import list_node_privileges
 from consensus.store.state import State
-
-_INDEX = re.compile(r"\[[0-9]+\]")
 
 
 def map_apps_mounting_volume(state: State, volume: str) -> dict[str, App]:
@@ -57,19 +51,6 @@ def list_replicas_mounting_volume(state: State, volume: str, app: str | None) ->
         for task in state.list_tasks_mounting_volume(volume)
         if task.app == owner.name and task.wanted and not task.run
     ]
-
-
-def list_node_privileges(state: State, spec: WorkloadSpec) -> set[str]:
-    """Return the spec's node-level privileges as strings, such as ``privileged`` or ``binds /etc``."""
-    powers = set()
-    for path, value in host_access(spec).items():
-        for item in value if isinstance(value, list) else [value]:
-            detail = f"{item.host_path}{'' if item.read_only else ' rw'}" if isinstance(item, BindMount) else item
-            powers.add(_INDEX.sub("", path) + ("" if item is True else f" {detail}"))
-    for mount in spec.all_volume_mounts:
-        if (volume := state.volumes.get(mount.name)) is not None and volume.is_disguised_bind_mount:
-            powers.add(f"volumes {mount.name}")
-    return powers
 
 
 def explain_unapproved_dump(state: State, schedule: BackupSpec, task: Task) -> str:

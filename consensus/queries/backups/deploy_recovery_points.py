@@ -20,7 +20,7 @@ from consensus.model.stack_deploy import POINT_FREEZE_S, SavedDeploy, StackDeplo
 from consensus.model.task import Task
 from consensus.queries.backups.restores import has_data
 from consensus.queries.backups.undo_copies import get_undo_retention_s
-from consensus.queries.stacks.stack_deploys import find_newest_deploy, list_deploys
+from consensus.queries.deploys.stack_deploys import find_newest_deploy, list_deploys
 from consensus.queries.volumes.update_snapshots import list_update_snapshots
 from consensus.store.state import State
 

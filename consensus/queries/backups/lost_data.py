@@ -23,7 +23,7 @@ from consensus.queries.backups.recovery_options import (
     is_known_only_from_backup,
     suggest_restore_commands,
 )
-from consensus.queries.backups.restores import find_newest_restore, list_incomplete_data, list_restores, list_workloads
+from consensus.queries.backups.restores import find_newest_restore, list_incomplete_data, list_workloads
 from consensus.queries.backups.stack_backups import get_stack_backup_state
 from consensus.queries.volumes.copy_records import (
     find_live_copy,
@@ -103,7 +103,7 @@ def map_host_path_homes(state: State, stack: str) -> dict[str, str]:
     good, homes = get_stack_backup_state(state, stack).last_good, dict[str, str]()
     if good is not None and good.report.host_paths:
         homes |= good.report.host_paths
-        for row in list_restores(state, stack):
+        for row in state.list_restores(stack):
             if row.swap.is_after(good.start):
                 homes |= {each.path: each.node_id for each in row.paths}
         mounted = map_host_paths_to_nodes(state, stack)

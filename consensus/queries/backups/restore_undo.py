@@ -11,7 +11,7 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.restore import PathRestore, Restore, RestoreSource, VolumeRestore
 from consensus.model.stack_deploy import DeployAuthor
 from consensus.model.volume_copies import KeptCopy
-from consensus.queries.backups.restores import find_volume, list_restores
+from consensus.queries.backups.restores import find_volume
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
 from consensus.queries.volumes.volume_groups import find_comounted_volumes
 from consensus.store.state import State
@@ -19,7 +19,7 @@ from consensus.store.state import State
 
 def find_undoable_restore(state: State, stack: str) -> Restore | None:
     """Return the last restore that changed the stack, if it still holds the previous objects, otherwise None."""
-    return next((row for row in reversed(list_restores(state, stack)) if row.previous is not None), None)
+    return next((row for row in reversed(state.list_restores(stack)) if row.previous is not None), None)
 
 
 def explain_why_not_undoable(state: State, row: Restore) -> str:

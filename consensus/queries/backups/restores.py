@@ -32,14 +32,8 @@ from consensus.store.tables import list_keys
 _TRIAL_S = 86400.0
 
 
-def list_restores(state: State, stack: str) -> list[Restore]:
-    """Return the retained restores of a stack, the oldest first."""
-    rows = (state.restores[key] for key in state.get_indexed_keys(secondary_indexes.RESTORES_BY_STACK, stack))
-    return sorted(rows, key=lambda row: row.number)
-
-
 def find_newest_restore(state: State, stack: str) -> Restore | None:
-    rows = list_restores(state, stack) if state.restores else []
+    rows = state.list_restores(stack) if state.restores else []
     return rows[-1] if rows else None
 
 
@@ -92,7 +86,7 @@ def find_discarding_restore(
     `point_indexes` has the known log indexes of recovery points, by id.
     """
     until = Moment(math.inf)
-    for row in reversed(list_restores(state, stack)):
+    for row in reversed(state.list_restores(stack)):
         volume = row.find_volume(name)
         restored = volume or next((each for each in row.paths if each.path == name and each.is_applied), None)
         # A later restore of older data, such as an undo, cancels this one.
@@ -289,7 +283,7 @@ def map_missing_images(state: State, row: Restore) -> dict[str, ImageVersion]:
 
 def list_retained_digests(state: State, stack: str) -> Iterator[str]:
     """Yield the digests of the images that a restore or its undo will need."""
-    for row in list_restores(state, stack):
+    for row in state.list_restores(stack):
         for contents in filter(None, (row.contents, row.previous)):
             yield from (version.digest for image in contents.objects.images for version in image.versions)
 
@@ -316,4 +310,4 @@ def may_prune_recovery_points(state: State, stack: str, now_s: float) -> bool:
     """
     if any(row.source.stack == stack and row.points for row in list_restores_in_progress(state)):
         return False
-    return not any(row.points and abs(now_s - row.created_at_s) < _TRIAL_S for row in list_restores(state, stack))
+    return not any(row.points and abs(now_s - row.created_at_s) < _TRIAL_S for row in state.list_restores(stack))

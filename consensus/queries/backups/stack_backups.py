@@ -15,7 +15,6 @@ from consensus.model.image_pin import iter_pinned_images
 from consensus.model.job import Job
 from consensus.model.mounts import normalize_path
 from consensus.model.namespace import strip_namespace
-from consensus.model.operation import OperationStep
 from consensus.model.volume import Volume
 from consensus.queries.backups.host_path_backups import (
     describe_unavailable_node,
@@ -23,8 +22,7 @@ from consensus.queries.backups.host_path_backups import (
     map_host_paths_to_nodes,
 )
 from consensus.queries.backups.restores import find_newest_restore, list_restores_in_progress
-from consensus.queries.stacks.operation_conflicts import describe_wait_in_status, find_conflicting_claim
-from consensus.queries.stacks.stack_deploys import find_newest_deploy
+from consensus.queries.deploys.stack_deploys import find_newest_deploy
 from consensus.queries.volumes.copy_records import find_live_copy, is_node_lost_or_removed, list_live_copies
 from consensus.queries.volumes.volume_groups import is_in_pool
 from consensus.store import secondary_indexes
@@ -224,14 +222,6 @@ def explain_exposed_repository(state: State) -> str:
         f"the cluster state is not backed up, because the locked-out node {policy.exposed_to} can decrypt the backup"
         f" repository: {REPLACE_REPOSITORY}"
     )
-
-
-def explain_delay(state: State, stack: str) -> str:
-    """Describe the operation that a backup must wait for, or return "" if there is none.
-
-    During such an operation, the stack's code and data may not match.
-    """
-    return describe_wait_in_status(state, find_conflicting_claim(state, OperationStep.STACK_BACKUP, stack))
 
 
 def list_points_being_restored(state: State) -> set[str]:

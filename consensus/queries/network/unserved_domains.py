@@ -11,9 +11,13 @@ from consensus.model.http_route import HttpRoute
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_rendering import Rendering, Unapplied
 from consensus.queries.apps.dependencies import is_completion_awaited
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
-from consensus.queries.stacks.stack_deploys import find_deploy_in_progress, find_row_by_name, list_rollback_target_specs
-from consensus.queries.stacks.stack_rendering import find_rendering
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
+from consensus.queries.deploys.stack_deploys import (
+    find_deploy_in_progress,
+    find_row_by_name,
+    list_rollback_target_specs,
+)
+from consensus.queries.deploys.stack_rendering import find_rendering
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 

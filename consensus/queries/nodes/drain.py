@@ -15,22 +15,22 @@ from consensus.model.task import Task, TaskState
 from consensus.queries.apps.lost_replicas import omit_superseded_replicas
 from consensus.queries.network.floating_addresses import list_transferable_addresses
 from consensus.queries.nodes.stranded_tasks import explain_stranded_task
-from consensus.queries.stacks import migrations
-from consensus.queries.stacks.operation_claims import list_claims
-from consensus.queries.stacks.operation_conflicts import (
-    describe_wait,
-    find_move_conflict,
-    is_migration_task,
-    list_node_conflicts,
-)
-from consensus.queries.volumes.single_writer_rule import list_single_writer_volumes
-from consensus.queries.volumes.volume_drain_blockers import (
+from consensus.queries.nodes.volume_drain_blockers import (
     describe_move_off_draining_node,
     explain_wait_for_initializing_task,
     find_group_moving_task,
     list_drain_blockers,
     moves_on_drain,
 )
+from consensus.queries.operations import migrations
+from consensus.queries.operations.operation_claims import list_claims
+from consensus.queries.operations.operation_conflicts import (
+    describe_wait,
+    find_move_conflict,
+    is_migration_task,
+    list_node_conflicts,
+)
+from consensus.queries.volumes.single_writer_rule import list_single_writer_volumes
 from consensus.queries.volumes.volume_groups import list_task_groups
 from consensus.store.state import State
 

@@ -15,8 +15,8 @@ from consensus.model.node import NodeStatus
 from consensus.model.restore import RestoreStatus
 from consensus.model.task import Task
 from consensus.queries.backups.restores import list_restores_in_progress
+from consensus.queries.deploys.stack_deploys import find_deploy_in_progress, find_rollback_checkpoint, find_row_by_name
 from consensus.queries.namespace_authorization import WORKLOADS, make_namespace_lookup
-from consensus.queries.stacks.stack_deploys import find_deploy_in_progress, find_rollback_checkpoint, find_row_by_name
 from consensus.queries.volumes.copy_records import list_tasks_using_volume
 from consensus.queries.volumes.volume_groups import list_group_tasks, list_task_groups
 from consensus.store import secondary_indexes

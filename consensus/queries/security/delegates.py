@@ -5,6 +5,7 @@ Examples are pipelines, scheduled jobs, backup schedules, image updates, alert r
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from msgspec import Struct
@@ -12,15 +13,15 @@ from msgspec import Struct
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupSpec, DirectoryTarget
-from consensus.model.host_access import is_delegated_to_ordinary_users
+from consensus.model.host_access import host_access, is_delegated_to_ordinary_users
 from consensus.model.job import JobSpec
+from consensus.model.mounts import BindMount
 from consensus.model.namespace import strip_namespace
 from consensus.model.ownership import DelegateKind, make_ownership_id
 from consensus.model.pipeline import Pipeline
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.backups.database_dumps import list_node_privileges
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
 from consensus.queries.namespace_authorization import make_namespace_lookup
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
 from consensus.store.tables import list_keys
@@ -29,6 +30,7 @@ EXPORTS = ("logging", "tracing")
 """The settings sections that send data to an `endpoint`."""
 Needs = tuple[tuple[RequiredPermission, ...], ...]
 """Permission requirements. Every inner tuple must be satisfied, by at least one of its elements."""
+_INDEX = re.compile(r"\[[0-9]+\]")
 
 
 class Delegate(Struct, frozen=True, kw_only=True):
@@ -204,3 +206,16 @@ def list_delegates(state: State) -> Iterator[Delegate]:
         for key in sorted(list_candidates(state)):
             if (delegate := describe(state, key)) is not None and delegate.key == key:
                 yield delegate
+
+
+def list_node_privileges(state: State, spec: WorkloadSpec) -> set[str]:
+    """Return the spec's node-level privileges as strings, such as ``privileged`` or ``binds /etc``."""
+    powers = set()
+    for path, value in host_access(spec).items():
+        for item in value if isinstance(value, list) else [value]:
+            detail = f"{item.host_path}{'' if item.read_only else ' rw'}" if isinstance(item, BindMount) else item
+            powers.add(_INDEX.sub("", path) + ("" if item is True else f" {detail}"))
+    for mount in spec.all_volume_mounts:
+        if (volume := state.volumes.get(mount.name)) is not None and volume.is_disguised_bind_mount:
+            powers.add(f"volumes {mount.name}")
+    return powers

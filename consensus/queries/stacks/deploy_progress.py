@@ -27,22 +27,22 @@ from consensus.model.update_strategy import RollingUpdate
 from consensus.queries.apps.dependencies import (
     describe_failed_dependency,
     find_failed_dependency,
+    is_migration,
     was_one_shot,
     will_never_serve,
 )
 from consensus.queries.apps.dependency_restarts import has_pending_dependency_restart
-from consensus.queries.apps.first_start import choose_monitor_period_s
-from consensus.queries.apps.rollout_deadline import find_progress_deadline_s, find_progress_timeout_s
-from consensus.queries.apps.rollout_progress import find_serving_since_s
-from consensus.queries.nodes.drain import map_unmovable_replicas
-from consensus.queries.stacks.migrations import find_lost_migration_node
-from consensus.queries.stacks.stack_deploys import (
+from consensus.queries.deploys.stack_deploys import (
     find_rollback_checkpoint,
     find_row_by_name,
     is_app_down,
-    is_migration,
     list_desired_replicas,
 )
+from consensus.queries.nodes.drain import map_unmovable_replicas
+from consensus.queries.operations.migrations import find_lost_migration_node
+from consensus.queries.rollouts.first_start import choose_monitor_period_s
+from consensus.queries.rollouts.rollout_deadline import find_progress_deadline_s, find_progress_timeout_s
+from consensus.queries.rollouts.rollout_progress import find_serving_since_s
 from consensus.queries.unrunnable_images import explain_unrunnable_image
 from consensus.store import secondary_indexes
 from consensus.store.state import State

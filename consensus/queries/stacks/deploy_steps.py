@@ -11,7 +11,7 @@ from consensus.model.app import App
 from consensus.model.stack_deploy import DeployStepName, MigrationStatus, StackDeploy, StackDeployStatus
 from consensus.model.task import Task, TaskState
 from consensus.queries.apps.dependencies import get_next_revision
-from consensus.queries.stacks.stack_deploys import find_row_by_name, list_desired_replicas
+from consensus.queries.deploys.stack_deploys import find_row_by_name, list_desired_replicas
 from consensus.store.state import State
 
 

@@ -29,9 +29,9 @@ from consensus.model.secret_references import REFERENCE
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.task import Task
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.apps.dependencies import list_transitive_dependencies
+from consensus.queries.apps.dependencies import is_migration, list_transitive_dependencies
 from consensus.queries.apps.unresolved_secret_references import OpenSecret
-from consensus.queries.stacks.stack_deploys import find_deploy_in_progress, find_row_by_name, is_migration
+from consensus.queries.deploys.stack_deploys import find_deploy_in_progress, find_row_by_name
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 from consensus.store.tables import list_keys

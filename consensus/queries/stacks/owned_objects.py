@@ -8,8 +8,7 @@ from consensus.model.app_spec import STACK_LABEL
 from consensus.model.catalog_source import TEMPLATE_SECRET
 from consensus.model.namespace import strip_namespace
 from consensus.model.secret_references import VARIABLES_SECRET
-from consensus.queries.backups.restores import list_restores
-from consensus.queries.stacks.stack_deploys import find_row_by_name, list_deploys
+from consensus.queries.deploys.stack_deploys import find_row_by_name, list_deploys
 from consensus.store.state import State
 from consensus.store.tables import list_keys, list_rows_by_label
 
@@ -69,5 +68,5 @@ def list_clone_created_keys(state: State, table: str, namespace: str) -> list[st
     if clone.copied:
         return [key for key in clone.copied.get(table, ()) if key in rows]
     # Before 0.7.0, they can be identified only by their creation time.
-    times = {row.swapped_at_s for row in list_restores(state, namespace) if row.kind == "clone" and row.is_swapped}
+    times = {row.swapped_at_s for row in state.list_restores(namespace) if row.kind == "clone" and row.is_swapped}
     return [key for key in list_keys(state, table, namespace) if getattr(rows[key], "created_at_s", None) in times]

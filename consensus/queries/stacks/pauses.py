@@ -9,9 +9,9 @@ from __future__ import annotations
 from consensus.model.app import App
 from consensus.model.job import Job
 from consensus.model.namespace import format_for_command
-from consensus.queries.apps.dependencies import is_app_stopped
-from consensus.queries.stacks.stack_deploys import find_row_by_name, is_migration
-from consensus.queries.stacks.stack_rendering import find_rendering
+from consensus.queries.apps.dependencies import is_app_stopped, is_migration
+from consensus.queries.deploys.stack_deploys import find_row_by_name
+from consensus.queries.deploys.stack_rendering import find_rendering
 from consensus.store.state import State
 
 

@@ -16,9 +16,9 @@ from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.preview import ENDED_PREVIEW_TTL_S, Preview, PreviewLink, PreviewSettings, PullRequest
 from consensus.model.sizes_and_durations import duration_s
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
 from consensus.queries.namespace_contents import has_contents, is_namespace_in_use
 from consensus.queries.network.domains import get_domain_ports
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 

@@ -12,10 +12,9 @@ from msgspec import Struct
 from consensus.model.pipeline_run import PipelineRun, PipelineRunStatus
 from consensus.model.restore import Restore
 from consensus.model.stack_deploy import HistoryPosition, StackDeploy, StackDeployStatus
-from consensus.queries.backups.restores import list_restores
-from consensus.queries.stacks.git_stacks import find_stack_pipeline
-from consensus.queries.stacks.stack_deploys import list_deploys
-from consensus.queries.stacks.stack_state import find_current_deploy
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
+from consensus.queries.deploys.stack_deploys import list_deploys
+from consensus.queries.deploys.stack_state import find_current_deploy
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 
@@ -55,7 +54,7 @@ def list_history_entries(state: State, stack: str) -> list[HistoryEntry]:
     submitted = {row.source.run_id for row in deploys}
     builds = sorted((run for run in runs.values() if run.id not in submitted), key=lambda run: run.number)
     failed = [run for run in builds if is_failed_build(run)]
-    others: list[Restore | PipelineRun] = [*list_restores(state, stack), *failed]
+    others: list[Restore | PipelineRun] = [*state.list_restores(stack), *failed]
     counts = Counter[int]()
     for row in sorted(others, key=lambda row: row.created_at_s):
         position = row.position

@@ -1,4 +1,4 @@
-"""Queries about managed PostgreSQL databases: WAL streaming, WAL archives and major versions.
+"""Queries about managed PostgreSQL databases: WAL streaming and major versions.
 
 A database streams its WAL to a node with a mirror of its volume. The stream is "confirmed" while that node is known to
 have every acknowledged commit. See `consensus.model.database`.
@@ -10,19 +10,15 @@ from msgspec.structs import replace
 
 from consensus.log.feature_levels import ANNOUNCED_SERVERS
 from consensus.model.app_spec import AppSpec
-from consensus.model.backup import BackupSchedule
-from consensus.model.backup_policy import POLICY_ARCHIVE
 from consensus.model.database import Database, DataFacts, ServerImage, WalStream, guess_postgres_major
 from consensus.model.image import image_fields
 from consensus.model.migration_record import MigrationRecords
 from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import format_for_command, strip_namespace
-from consensus.model.postgres_options import forbids_replication_slots, parse_postgres_options
 from consensus.model.task import Task, TaskState, TaskStatus
 from consensus.model.volume_group import Mirror, VolumeGroup
-from consensus.queries.backups.stack_backups import archives_wal
 from consensus.queries.volumes.copy_records import find_live_copy
-from consensus.queries.volumes.volume_groups import find_volume_group, get_desired_copy_count, list_group_tasks
+from consensus.queries.volumes.volume_groups import find_volume_group, list_group_tasks
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 
@@ -156,27 +152,6 @@ def list_databases_synced_to_mirror(state: State, group: VolumeGroup, node_id: s
     return [name for name, confirmer in confirmers.items() if confirmer == node_id]
 
 
-def list_base_backup_schedules(state: State, data: DataFacts) -> list[BackupSchedule]:
-    """Return the backup schedules that make base backups rather than dumps. WAL cannot be replayed onto a dump."""
-    return [each for each in state.list_backup_schedules(data.volume) if each.spec.dump is None]
-
-
-def list_wal_archive_destinations(state: State, data: DataFacts) -> list[str]:
-    """Return the WAL archive destinations: backup schedule keys, and POLICY_ARCHIVE for the backup repository."""
-    names = [each.name for each in list_base_backup_schedules(state, data)]
-    return [*names, POLICY_ARCHIVE] if archives_wal(state, data.volume) else names
-
-
-def list_readable_wal_archives(state: State, data: DataFacts) -> list[str]:
-    """Return the WAL archives that a restore can read.
-
-    These are the keys of backup schedules, and POLICY_ARCHIVE for the backup repository. The repository is included
-    even while no WAL is being sent to it.
-    """
-    names = [each.name for each in list_base_backup_schedules(state, data)]
-    return names if state.backup_policy is None else [*names, POLICY_ARCHIVE]
-
-
 def find_current_data_facts(state: State, database: Database) -> DataFacts | None:
     """Return the recorded facts about the database's data, or None if the volume's data was replaced since."""
     data = database.data
@@ -212,33 +187,6 @@ def explain_major_version_mismatch(state: State, spec: AppSpec) -> str:
     is_mounted = any(mount.may_refer_to(data.volume) for mount in spec.volumes)
     was_named = any(mount.may_refer_to(data.volume) for mount in state.apps[spec.name].spec.volumes)
     return format_major_version_mismatch(spec, major or 0, data.major) if is_mounted or not was_named else ""
-
-
-def explain_replication_slot_conflict(state: State, spec: AppSpec) -> str:
-    """Return an error if the spec's options would stop PostgreSQL from starting with its replication slots.
-
-    Returns "" if there is no conflict.
-    """
-    database = state.databases.get(spec.name)
-    data = None if database is None else find_current_data_facts(state, database)
-    if data is None or not (
-        get_desired_copy_count(state, data.volume) > 1 or list_wal_archive_destinations(state, data)
-    ):
-        return ""
-    # A server that already runs with such an option has no slots.
-    if _find_option_forbidding_slots(state.apps[spec.name].spec) or not (option := _find_option_forbidding_slots(spec)):
-        return ""
-    return (
-        f"with {option}, PostgreSQL does not start while it has the replication slots of database"
-        f" {strip_namespace(spec.name)}:"
-        f" leave the option out, or first run `hivemind app update {format_for_command(spec.name, spec.namespace)}"
-        " --database off`"
-    )
-
-
-def _find_option_forbidding_slots(spec: AppSpec) -> str:
-    options = parse_postgres_options(word for part in (spec.entrypoint, spec.command, spec.args) for word in part or ())
-    return next((f"{name}={value}" for name, value in options.items() if forbids_replication_slots(name, value)), "")
 
 
 def format_major_version_mismatch(spec: AppSpec, of_image: int, of_data: int) -> str:

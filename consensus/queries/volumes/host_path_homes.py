@@ -24,7 +24,7 @@ from consensus.model.node import MAX_HOST_PATHS, Node, NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.stacks.adoptions import find_adoption_in_progress
+from consensus.queries.volumes.adoptions import find_adoption_in_progress
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 

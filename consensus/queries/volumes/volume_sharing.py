@@ -15,8 +15,7 @@ from consensus.model.mounts import BindMount, VolumeMount
 from consensus.model.namespace import strip_namespace
 from consensus.model.task import Task
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.backups.restores import list_restores
-from consensus.queries.stacks.stack_deploys import list_deploys
+from consensus.queries.deploys.stack_deploys import list_deploys
 from consensus.store.state import State
 
 
@@ -49,7 +48,7 @@ def find_sharing_in_history(
     has been a writer but never together with the other.
     """
     # A restore may have brought back a version that no retained deploy has.
-    restored = find_latest(row.swap for row in list_restores(state, stack))
+    restored = find_latest(row.swap for row in state.list_restores(stack))
     alone = set[str]()
     for row in list_deploys(state, stack):
         specs = {name: row.objects.apps.get(name) or row.objects.jobs.get(name) for name in (one, other)}

@@ -135,7 +135,7 @@ def _parse_yaml(text: str, file: Path) -> Any:
     import yaml
 
     from consensus.encoding import bounded_yaml
-    from consensus.model.expansion_limits import TooLarge
+    from consensus.encoding.expansion_limits import TooLarge
 
     try:
         bounded_yaml.refuse_no_break_spaces(text)

@@ -16,9 +16,9 @@ from consensus.log.entry import CommandId
 from consensus.model.node import Node, NodeStatus
 from consensus.model.volume_group import Mirror, VolumeGroup
 from consensus.queries.nodes.drain import count_serving_replicas, is_held
+from consensus.queries.nodes.volume_drain_blockers import list_last_copy_blockers, moves_on_drain
 from consensus.queries.volumes.host_path_homes import list_paths_used_on
 from consensus.queries.volumes.update_snapshots import is_volume_in_use
-from consensus.queries.volumes.volume_drain_blockers import list_last_copy_blockers, moves_on_drain
 from consensus.queries.volumes.volume_groups import merge_policies
 from consensus.store.state import State
 from hivemind.orchestrator.scheduler.capacity import ReservedResourcesCache

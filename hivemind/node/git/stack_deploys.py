@@ -42,8 +42,8 @@ from consensus.model.secret import SecretUnavailable
 from consensus.model.stack_deploy import StackDeployStatus
 from consensus.model.stack_settings import StackSettings
 from consensus.queries.apps.unresolved_secret_references import OpenSecret
+from consensus.queries.deploys.stack_deploys import find_deploy_in_progress, list_deploys
 from consensus.queries.security import owner_authorization
-from consensus.queries.stacks.stack_deploys import find_deploy_in_progress, list_deploys
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.deploying.sops import KEY_VARIABLE

@@ -15,7 +15,7 @@ from consensus.model.job_run import JobRunStatus, Run
 from consensus.model.namespace import strip_namespace
 from consensus.model.task import Task, TaskState
 from consensus.queries.alert_reconciliation import ObservedProblem, make_resolve_alert_commands, reconcile_alert
-from consensus.queries.apps.job_dependencies import explain_run_blocker
+from consensus.queries.rollouts.job_dependencies import explain_run_blocker
 from consensus.store.state import State
 
 _KIND = AlertKind.JOB_FAILED

@@ -9,7 +9,7 @@ from consensus.log.feature_levels import SOURCE_HOMES
 from consensus.model.alert import AlertKind
 from consensus.model.volume import Volume
 from consensus.queries.alert_reconciliation import reconcile_alerts
-from consensus.queries.volumes.split_sources import Split, list_splits, map_split_problems
+from consensus.queries.mount_sources.split_sources import Split, list_splits, map_split_problems
 from consensus.store.state import State
 
 _KIND = AlertKind.SOURCE_SPLIT

@@ -15,8 +15,17 @@ from consensus.model.app import App
 from consensus.model.deployment import Deployment, DeploymentAction, DeploymentStatus
 from consensus.model.update_strategy import ABTesting, BlueGreen
 from consensus.queries.apps.dependencies import describe_failed_dependency, find_failed_dependency
-from consensus.queries.apps.rollout_deadline import CLOCK_SKEW_S, find_progress_deadline_s, find_progress_timeout_s
-from consensus.queries.apps.rollout_progress import (
+from consensus.queries.backups.restores import is_held
+from consensus.queries.network.domain_health import (
+    describe_domain_problem,
+    find_project,
+    group_running_deployments_by_site,
+    list_deployment_problems,
+)
+from consensus.queries.nodes.drain import map_unmovable_replicas
+from consensus.queries.operations.operation_conflicts import find_rollout_conflict
+from consensus.queries.rollouts.rollout_deadline import CLOCK_SKEW_S, find_progress_deadline_s, find_progress_timeout_s
+from consensus.queries.rollouts.rollout_progress import (
     RolloutStepProgress,
     describe_closed_route_port,
     describe_failing_replicas,
@@ -26,15 +35,6 @@ from consensus.queries.apps.rollout_progress import (
     measure_progress,
     tolerates_failures,
 )
-from consensus.queries.backups.restores import is_held
-from consensus.queries.network.domain_health import (
-    describe_domain_problem,
-    find_project,
-    group_running_deployments_by_site,
-    list_deployment_problems,
-)
-from consensus.queries.nodes.drain import map_unmovable_replicas
-from consensus.queries.stacks.operation_conflicts import find_rollout_conflict
 from consensus.store.state import State
 from hivemind.orchestrator.apps.hooks import Advance, decide_transition_from_hook, plan_hook_run_pruning
 from hivemind.orchestrator.apps.replacement_feasibility import explain_irreplaceable_replicas, explain_stop_all_blocker

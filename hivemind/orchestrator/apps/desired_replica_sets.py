@@ -16,7 +16,7 @@ from consensus.model.app import App
 from consensus.model.deployment import RevisionReplicaCount, compute_replicas_per_revision
 from consensus.model.task import Task, TaskState
 from consensus.queries.backups.restores import is_held
-from consensus.queries.stacks.stack_state import is_migration_blocked_by_rollback
+from consensus.queries.deploys.stack_state import is_migration_blocked_by_rollback
 from consensus.store.anonymous_volumes import list_slots_with_data
 from consensus.store.state import State
 

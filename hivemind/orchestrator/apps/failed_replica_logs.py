@@ -16,7 +16,7 @@ from consensus.model.alert import LOG_LINES_PREFIX
 from consensus.model.deployment import FailedReplica
 from consensus.model.task import Task, TaskState
 from consensus.queries.apps.dependencies import find_failed_dependency
-from consensus.queries.apps.rollout_progress import list_new_revision_replicas
+from consensus.queries.rollouts.rollout_progress import list_new_revision_replicas
 from consensus.store.state import State
 from hivemind.orchestrator.alerts.job_alerts import find_attempt_explaining_alert
 from hivemind.orchestrator.deps import LastLines

@@ -26,7 +26,7 @@ from consensus.model.task_wait_reasons import AwaitsApps, AwaitsWriter
 from consensus.queries.apps.dependencies import list_unmet_dependencies, replaces_lost_with_old_revision
 from consensus.queries.apps.lost_replicas import is_stuck_on_unusable_node
 from consensus.queries.nodes.drain import awaits_migration, is_held, waits_for_volume_handover
-from consensus.queries.stacks.operation_conflicts import find_restart_conflict, find_rollback_conflict
+from consensus.queries.operations.operation_conflicts import find_restart_conflict, find_rollback_conflict
 from consensus.queries.volumes.pool_moves import rollout_awaits_move
 from consensus.queries.volumes.single_writer_rule import blocks_other_app, waits_only_for_task_to_stop
 from consensus.store.state import State

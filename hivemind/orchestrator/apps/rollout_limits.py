@@ -7,8 +7,8 @@ from msgspec import Struct
 from consensus.model.app import App
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.update_strategy import RollingUpdate, Simple, Strategy, resolve_replica_count
-from consensus.queries.apps.rollout_progress import is_within_failure_ratio
-from consensus.queries.apps.singleton_services import must_stop_before_replacement
+from consensus.queries.rollouts.rollout_progress import is_within_failure_ratio
+from consensus.queries.rollouts.singleton_services import must_stop_before_replacement
 from consensus.store.state import State
 
 

@@ -14,13 +14,13 @@ from consensus.commands import CreateDeployment
 from consensus.log.feature_levels import STORED_DECISIONS
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.deployment import Change
-from consensus.queries.apps.secret_and_config_rollouts import (
+from consensus.queries.apps.secret_and_config_usage import FIELDS
+from consensus.queries.operations.migrations import list_running_migrations
+from consensus.queries.rollouts.secret_and_config_rollouts import (
     PendingSecretAndConfigVersions,
     awaits_database_server,
     find_versions_to_roll_out,
 )
-from consensus.queries.apps.secret_and_config_usage import FIELDS
-from consensus.queries.stacks.migrations import list_running_migrations
 from consensus.store import secondary_indexes
 from consensus.store.persistent_map import EMPTY, Map
 from consensus.store.state import State

@@ -18,7 +18,7 @@ from consensus.model.app import App
 from consensus.model.node import Node, NodeStatus
 from consensus.model.task import Task, TaskState
 from consensus.queries.apps.lost_replicas import is_on_lost_node
-from consensus.queries.stacks import migrations
+from consensus.queries.operations import migrations
 from consensus.queries.volumes.host_path_homes import is_lost, map_pinned_paths
 from consensus.queries.volumes.single_writer_rule import must_wait_for_lost_node, waits_only_for_task_to_stop
 from consensus.queries.volumes.volume_groups import list_task_groups

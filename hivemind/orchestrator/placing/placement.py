@@ -33,9 +33,9 @@ from consensus.model.task_wait_reasons import (
     format_wait_reason,
 )
 from consensus.queries.backups.restores import is_task_blocked_by_restore
+from consensus.queries.mount_sources.folder_shares import find_share_holding_task
 from consensus.queries.nodes.stranded_tasks import explain_stranded_task
-from consensus.queries.stacks.operation_conflicts import find_migration_conflict
-from consensus.queries.volumes.folder_shares import find_share_holding_task
+from consensus.queries.operations.operation_conflicts import find_migration_conflict
 from consensus.queries.volumes.pool_moves import map_tasks_awaiting_volume_moves
 from consensus.queries.volumes.single_writer_rule import (
     find_contested_volume,

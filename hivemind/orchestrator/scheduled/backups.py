@@ -13,9 +13,9 @@ from consensus.model.backup import BackupRun, BackupSchedule
 from consensus.model.cron_schedule import last_due_s, next_due_s
 from consensus.model.node import NodeStatus
 from consensus.model.operation import OperationStep
+from consensus.queries.deploys.stack_deploys import find_deploy_in_progress
+from consensus.queries.operations.operation_conflicts import find_volume_conflict
 from consensus.queries.security.owner_authorization import explain_stopped_delegate
-from consensus.queries.stacks.operation_conflicts import find_volume_conflict
-from consensus.queries.stacks.stack_deploys import find_deploy_in_progress
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.volume_groups import awaits_pool_move
 from consensus.store.state import State

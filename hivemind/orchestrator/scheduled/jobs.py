@@ -13,7 +13,7 @@ from consensus.commands import ForgetRuns, RaiseAlert, ReleaseJob, ResolveAlert,
 from consensus.model.cron_schedule import last_due_s, next_due_s
 from consensus.model.job import Job
 from consensus.model.job_run import JobRunStatus, Run
-from consensus.queries.apps.job_dependencies import explain_run_blocker, has_pending_dependencies
+from consensus.queries.rollouts.job_dependencies import explain_run_blocker, has_pending_dependencies
 from consensus.store.state import State
 from hivemind.orchestrator.alerts import job_alerts
 

@@ -17,11 +17,11 @@ from consensus.model.node import NodeStatus
 from consensus.model.pipeline import PipelineDeployment
 from consensus.model.pipeline_run import PipelineRun
 from consensus.model.sizes_and_durations import duration_s
-from consensus.queries.apps.first_start import explain_failed_first_start, find_monitoring_end_s
-from consensus.queries.apps.rollout_deadline import find_first_start_deadline_s
+from consensus.queries.deploys.stack_deploys import find_deploy_in_progress
 from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.queries.rollouts.first_start import explain_failed_first_start, find_monitoring_end_s
+from consensus.queries.rollouts.rollout_deadline import find_first_start_deadline_s
 from consensus.queries.stacks.pipeline_queue import TenantRunSlots
-from consensus.queries.stacks.stack_deploys import find_deploy_in_progress
 from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
 from runtime.builds.placement import choose_builders

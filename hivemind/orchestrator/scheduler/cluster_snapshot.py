@@ -19,11 +19,11 @@ from consensus.model.task import Task
 from consensus.queries.apps.devices import map_devices_to_tasks
 from consensus.queries.network.endpoints import is_reached_at_own_nodes
 from consensus.queries.network.isolation_needs import needs_isolation
+from consensus.queries.nodes.volume_drain_blockers import find_draining_node_to_resume_on
 from consensus.queries.security.process_engine_confinement import is_kept_off_process_engine
-from consensus.queries.stacks.adoptions import find_adoption_in_progress
+from consensus.queries.volumes.adoptions import find_adoption_in_progress
 from consensus.queries.volumes.host_path_homes import NodePreferences, list_unchecked_paths, map_pinned_paths
 from consensus.queries.volumes.per_replica_volumes import find_volume_not_owned_by_app, list_pending_pooled_volumes
-from consensus.queries.volumes.volume_drain_blockers import find_draining_node_to_resume_on
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 from hivemind.orchestrator.scheduler.capacity import ReservedResources, ReservedResourcesCache

@@ -9,9 +9,9 @@ from consensus.commands import RaiseAlert, ResolveAlert, ResumeOperations
 from consensus.log.feature_levels import OPERATIONS
 from consensus.model.alert import AlertKind, Severity
 from consensus.queries.alert_reconciliation import ObservedProblem, reconcile_alerts
-from consensus.queries.stacks import waiting_operations
-from consensus.queries.stacks.operation_claims import OperationClaim, is_alive, list_operations
-from consensus.queries.stacks.operation_conflicts import find_operation_conflict
+from consensus.queries.operations import waiting_operations
+from consensus.queries.operations.operation_claims import OperationClaim, is_alive, list_operations
+from consensus.queries.operations.operation_conflicts import find_operation_conflict
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 from consensus.store.tables import list_keys

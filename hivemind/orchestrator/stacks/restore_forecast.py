@@ -12,8 +12,8 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.restore import Restore, VolumeRestore
 from consensus.queries.apps.dependencies import list_transitive_dependencies
 from consensus.queries.backups.restores import would_interrupt_serving
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.nodes.restart_during_drain import explain_unschedulable_node
-from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.store.state import State
 from hivemind.orchestrator.stacks.restore_placement import (
     NoPlace,

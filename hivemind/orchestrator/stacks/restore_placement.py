@@ -23,12 +23,11 @@ from consensus.queries.backups.restores import (
     find_volume,
     find_volume_key,
     has_data,
-    list_restores,
     list_tasks_to_stop,
     list_untouched_workloads,
 )
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.nodes.restart_during_drain import explain_unschedulable_node
-from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed, list_live_copies
 from consensus.queries.volumes.volume_groups import (
     can_have_pool,
@@ -210,7 +209,7 @@ def _make_post_restore_draft(
     draft, stack = Draft(state, index=0, time_s=0.0, command_id=CommandId("dry-run", 1)), wanted.namespace
     for task in list_tasks_to_stop(state, replace(row, spared=list_untouched_workloads(state, row))):
         draft.delete_task(task)
-    for each in list_restores(state, stack):
+    for each in state.list_restores(stack):
         draft.delete(Restore, each.id)
     for name, policy in wanted.volume_policies.items():
         draft.put(replace(policy, volume=find_volume_key(state, stack, name)))

@@ -8,15 +8,15 @@ import math
 from consensus.clock_steps import NO_STEPS, ClockJumps
 from consensus.commands import AdvanceRestore, PlaceRestore, ReleaseRestore
 from consensus.model.restore import Restore, RestoreStatus
-from consensus.queries.backups.restore_progress import list_pending_promotions, measure_restore_progress
 from consensus.queries.backups.restores import (
     find_volume_key,
     list_running_tasks,
     map_missing_images,
 )
 from consensus.queries.backups.undo_copies import get_undo_retention_s
-from consensus.queries.stacks.operation_conflicts import find_restore_conflict
-from consensus.queries.stacks.stack_deploys import find_row_by_name
+from consensus.queries.deploys.stack_deploys import find_row_by_name
+from consensus.queries.operations.operation_conflicts import find_restore_conflict
+from consensus.queries.stacks.restore_progress import list_pending_promotions, measure_restore_progress
 from consensus.queries.volumes.copy_records import is_member, is_node_lost_or_removed
 from consensus.queries.volumes.volume_groups import find_volume_group
 from consensus.store.state import State

@@ -22,18 +22,17 @@ from consensus.model.node import NodeStatus
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import DeployFailure, StackDeploy, StackDeployStatus
 from consensus.model.stack_rendering import Rendering
-from consensus.queries.apps.dependencies import is_app_stopped, list_awaited_apps
+from consensus.queries.apps.dependencies import is_app_stopped, is_migration, list_awaited_apps
 from consensus.queries.backups.deploy_recovery_points import advise_data_rollback
 from consensus.queries.backups.restores import explain_stop_by_restore
-from consensus.queries.stacks.deploy_progress import ServiceProgress, measure_service_progress
-from consensus.queries.stacks.stack_deploys import (
+from consensus.queries.deploys.stack_deploys import (
     find_rollback_checkpoint,
     find_row_by_name,
-    is_migration,
     list_deploys,
     list_desired_replicas,
 )
-from consensus.queries.stacks.stack_state import find_current_deploy, has_deployed_code
+from consensus.queries.deploys.stack_state import find_current_deploy, has_deployed_code
+from consensus.queries.stacks.deploy_progress import ServiceProgress, measure_service_progress
 from consensus.queries.volumes.copy_records import is_member
 from consensus.queries.volumes.volume_groups import find_volume_group
 from consensus.store.state import State

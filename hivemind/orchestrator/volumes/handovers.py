@@ -17,8 +17,8 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.node import Node, NodeStatus
 from consensus.model.volume_group import Mirror, VolumeGroup
 from consensus.queries.nodes.drain import count_serving_replicas
+from consensus.queries.nodes.volume_drain_blockers import moves_on_drain
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
-from consensus.queries.volumes.volume_drain_blockers import moves_on_drain
 from consensus.queries.volumes.volume_groups import (
     belongs_in_pool,
     can_have_pool,

@@ -15,7 +15,7 @@ from consensus.model.restore import BackupReference, VolumeRestore
 from consensus.queries.backups.database_dumps import add_dump_loader
 from consensus.queries.backups.recovery_options import format_wal_restore_command
 from consensus.queries.backups.restores import find_volume_key
-from consensus.queries.stacks.stack_deploys import find_row_by_name
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.volumes.copy_records import find_live_copy
 from runtime.databases.peer_calls import Restored, RestoreRequest
 from runtime.engine.base import VolumeState

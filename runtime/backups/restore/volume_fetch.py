@@ -28,7 +28,7 @@ from consensus.queries.backups.backup_checks import list_damaged_points
 from consensus.queries.backups.database_dumps import list_replicas_mounting_volume
 from consensus.queries.backups.restores import find_volume, find_volume_key, has_data
 from consensus.queries.backups.stack_backups import get_stack_backup_state
-from consensus.queries.stacks.stack_deploys import find_row_by_name
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.volumes.copy_records import find_live_copy
 from runtime.backups.repository.errors import (
     SALVAGED,

@@ -20,8 +20,8 @@ from consensus.model.namespace import domain, qualify_name
 from consensus.model.node import ConditionKind, NodeStatus
 from consensus.model.service import Service
 from consensus.model.task import Task, TaskState
-from consensus.queries.apps.hostnames import find_stable_hostname, get_slot_hostname
 from consensus.queries.network.endpoints import list_traffic_targets, resolves_before_ready, resolves_to_virtual_ip
+from consensus.queries.network.hostnames import find_stable_hostname, get_slot_hostname
 from consensus.store.name_resolution import find_row_key
 from consensus.store.state import State
 from consensus.store.tables import find_namespace

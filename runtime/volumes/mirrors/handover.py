@@ -17,7 +17,7 @@ from consensus.commands import CancelHandover, FinishHandover, StopForHandover
 from consensus.log.feature_levels import VERIFIED_POOLS
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume_group import Handover, VolumeGroup
-from consensus.queries.stacks.operation_conflicts import find_move_conflict
+from consensus.queries.operations.operation_conflicts import find_move_conflict
 from consensus.queries.volumes.volume_groups import (
     find_initializing_replica,
     has_damaged_data_on_node,

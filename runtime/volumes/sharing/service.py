@@ -20,7 +20,7 @@ import trio
 from msgspec import Struct
 
 from consensus.model.mount_source import Place, SourceOrigin, find_relative_path
-from consensus.queries.volumes.folder_shares import SharedFolder, list_paths_written_in_place
+from consensus.queries.mount_sources.folder_shares import SharedFolder, list_paths_written_in_place
 from consensus.store.state import State
 from runtime.file_identity import read_file_identity
 from runtime.peers.rpc import NodeRpc, Service

@@ -14,7 +14,7 @@ from api.interfaces.reboots import CHECK_REBOOT, RebootBlockers
 from api.resources.route import Route
 from consensus.authorization.access import NAMESPACED, VERBS, Access
 from consensus.log.feature_levels import LEVEL
-from consensus.queries.nodes.reboots import find_running_reboot
+from consensus.queries.operations.reboots import find_running_reboot
 from tests.api import git_stacks
 from tests.api.permissions.team import (
     Request,

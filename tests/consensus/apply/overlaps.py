@@ -30,12 +30,11 @@ from consensus.model.update_strategy import RollingUpdate
 from consensus.model.volume_copies import CopyName, DumpLoad, copy_id
 from consensus.outcomes import Refusal
 from consensus.queries.alert_reconciliation import ObservedProblem, reconcile_alert
-from consensus.queries.backups.restore_progress import SYSTEM
 from consensus.queries.backups.restores import find_newest_restore
-from consensus.queries.backups.stack_backups import explain_delay
+from consensus.queries.deploys.stack_deploys import find_newest_deploy
 from consensus.queries.nodes.drain import measure_drain_progress
-from consensus.queries.stacks.operation_conflicts import list_node_conflicts
-from consensus.queries.stacks.stack_deploys import find_newest_deploy
+from consensus.queries.operations.operation_conflicts import explain_backup_delay, list_node_conflicts
+from consensus.queries.stacks.restore_progress import SYSTEM
 from consensus.replica.operation_lock import make_operation_row
 from tests.consensus.apply.test_database_reports import SPEC, make_site
 from tests.consensus.making import running, spec
@@ -403,7 +402,7 @@ class Attempt:
 
 
 ATTEMPTS = {
-    OperationStep.STACK_BACKUP: Attempt(lambda site: WAITS if explain_delay(site.state, STACK) else RUNS),
+    OperationStep.STACK_BACKUP: Attempt(lambda site: WAITS if explain_backup_delay(site.state, STACK) else RUNS),
     OperationStep.VOLUME_BACKUP: Attempt(back_up),
     OperationStep.DEPLOY: Attempt(deploy),
     OperationStep.SETTINGS_CHANGE: Attempt(lambda site: deploy(site, settings=("variable A",))),

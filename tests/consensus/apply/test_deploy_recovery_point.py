@@ -18,8 +18,8 @@ from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.volume_copies import make_unique_engine_name
 from consensus.outcomes import Refusal
 from consensus.queries.backups import deploy_recovery_points
-from consensus.queries.backups.restore_progress import SYSTEM
-from consensus.queries.stacks.stack_deploys import find_newest_deploy
+from consensus.queries.deploys.stack_deploys import find_newest_deploy
+from consensus.queries.stacks.restore_progress import SYSTEM
 from hivemind.orchestrator.stacks.stack_deploys import make_rollback_or_fail_command
 from tests.consensus.apply.test_pre_update_snapshot import Site
 from tests.consensus.making import spec

@@ -16,9 +16,9 @@ from consensus.model.restore import RestoreStatus
 from consensus.model.task import TaskState, TaskStatus
 from consensus.outcomes import Refusal
 from consensus.queries.nodes.drain import measure_drain_progress
-from consensus.queries.stacks.operation_claims import CLUSTER, list_claims
-from consensus.queries.stacks.operation_conflicts import RULES
-from consensus.queries.stacks.waiting_operations import list_waiting_operations
+from consensus.queries.operations.operation_claims import CLUSTER, list_claims
+from consensus.queries.operations.operation_conflicts import RULES
+from consensus.queries.operations.waiting_operations import list_waiting_operations
 from hivemind.orchestrator.apps import rolling_replacement
 from hivemind.orchestrator.scheduled import runs
 from hivemind.orchestrator.scheduled.backups import BackupPlanner

@@ -10,7 +10,7 @@ import pytest
 
 from api.formats.compose.model import ComposeService
 from api.formats.compose.service import ServiceTranslator
-from consensus.model.expansion_limits import ExpansionBudget
+from consensus.encoding.expansion_limits import ExpansionBudget
 from consensus.model.mounts import ScratchMount
 from hivemind.cli.specs.mount_syntax import parse_mounts
 

@@ -18,8 +18,8 @@ from consensus.model.volume import Volume
 from consensus.model.volume_copies import CopyName, is_pooled
 from consensus.model.volume_group import StoragePoolReport, VolumePolicy
 from consensus.outcomes import Refusal
-from consensus.queries.apps.rollout_deadline import is_deadline_suspended
 from consensus.queries.nodes.drain import measure_drain_progress
+from consensus.queries.rollouts.rollout_deadline import is_deadline_suspended
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.volume_groups import list_placed_group_tasks
 from hivemind.orchestrator.config import OrchestratorConfig

@@ -10,7 +10,7 @@ from consensus.model.deployment import Change
 from consensus.model.tenant import Quotas, Tenant
 from consensus.model.update_strategy import RollingUpdate
 from consensus.model.volume_group import StoragePoolReport, VolumePolicy
-from consensus.queries.apps.rollout_deadline import find_progress_deadline_s
+from consensus.queries.rollouts.rollout_deadline import find_progress_deadline_s
 from hivemind.orchestrator.apps import rolling_replacement
 from hivemind.orchestrator.volumes.automatic_mirrors import RETRY_S, AutomaticMirrorController
 from hivemind.orchestrator.volumes.group_planning import plan_volume_groups

@@ -9,8 +9,8 @@ from consensus.model.volume import Volume
 from consensus.model.volume_group import VolumePolicy
 from consensus.outcomes import Refusal
 from consensus.queries.nodes.drain import measure_drain_progress
+from consensus.queries.nodes.volume_drain_blockers import list_mirror_blockers
 from consensus.queries.volumes.per_replica_volumes import OWNER
-from consensus.queries.volumes.volume_drain_blockers import list_mirror_blockers
 from consensus.queries.volumes.volume_groups import find_volume_group
 from hivemind.cloud.pools.scale_down import ScaleDownSimulation, describe_data_at_risk, explain_why_node_is_kept
 from hivemind.orchestrator.apps import rolling_replacement

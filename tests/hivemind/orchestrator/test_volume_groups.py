@@ -28,8 +28,8 @@ from consensus.model.volume_group import (
 )
 from consensus.outcomes import Refusal
 from consensus.queries.alert_reconciliation import raise_alert
+from consensus.queries.nodes.volume_drain_blockers import describe_move_off_draining_node
 from consensus.queries.volumes.copy_records import find_live_copy
-from consensus.queries.volumes.volume_drain_blockers import describe_move_off_draining_node
 from consensus.queries.volumes.volume_groups import find_volume_group, has_lost_writer, is_in_pool
 from consensus.store.index_rebuild import rebuild_indexes
 from hivemind.orchestrator.apps import replicas

@@ -5,7 +5,7 @@ import os
 import pytest
 
 from consensus import commands as c
-from consensus.queries.nodes.reboots import find_latest_reboot
+from consensus.queries.operations.reboots import find_latest_reboot
 from hivemind.reboots import machine_rebooter
 from runtime.container_access import GatewayError
 from tests.hivemind.orchestrator.test_volume_groups import Cluster

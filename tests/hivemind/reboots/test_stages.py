@@ -9,7 +9,7 @@ from consensus import commands as c
 from consensus.commands.reboot import RebootPosition
 from consensus.model.floating_address import FloatingAddress
 from consensus.outcomes import Refusal
-from consensus.queries.nodes.reboots import find_latest_reboot
+from consensus.queries.operations.reboots import find_latest_reboot
 from hivemind.reboots import downtime
 from hivemind.reboots.machine_rebooter import MachineStatus
 from hivemind.reboots.node_inspection import fetch_address_holders

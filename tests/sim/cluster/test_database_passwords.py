@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from consensus.queries.apps.secret_and_config_rollouts import PASSWORD_ATTEMPTS
+from consensus.queries.rollouts.secret_and_config_rollouts import PASSWORD_ATTEMPTS
 from tests.sim.cluster.test_added_databases import cluster as cluster
 from tests.sim.cluster.test_added_databases import git as git
 from tests.sim.cluster.test_added_databases import read_server_password

@@ -14,8 +14,8 @@ from api.routes import stack_deploys
 from consensus.apply import stack_deploy
 from consensus.commands import AdvanceStackDeploy
 from consensus.log import feature_levels
-from consensus.queries.apps import rollout_progress, secret_and_config_rollouts
 from consensus.queries.backups import stack_backups
+from consensus.queries.rollouts import rollout_progress, secret_and_config_rollouts
 from hivemind.deploying import builds, errors
 from tests.hivemind.certificates.making import made
 from tests.sim.cluster import test_added_databases as databases

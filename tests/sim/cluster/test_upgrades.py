@@ -13,7 +13,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.model.operation import OperationStage, OperationStep
-from consensus.queries.stacks.operation_claims import OperationClaim
+from consensus.queries.operations.operation_claims import OperationClaim
 from hivemind.cli.commands.cluster import upgrade_by_ssh
 from hivemind.installation.services import Method, SwapState
 from hivemind.recovery import backup_file

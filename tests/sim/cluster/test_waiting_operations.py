@@ -15,7 +15,7 @@ from api.restores import stack_replacement
 from consensus.model.restore import RestoreStatus
 from consensus.model.stack_deploy import StackDeployStatus
 from consensus.queries.backups.restores import find_newest_restore
-from consensus.queries.stacks.stack_deploys import find_newest_deploy
+from consensus.queries.deploys.stack_deploys import find_newest_deploy
 from hivemind.orchestrator.stacks import queued_operations
 from hivemind.stack_drivers import restores
 from tests.sim.cluster.test_restores import SERVICE, open_shop, slow_down_fetches  # noqa: F401

@@ -10,7 +10,7 @@ from api.restores.request_identity import make_author_call
 from api.restores.saved_deploy_state import skip_migrations
 from api.restores.submission import admit_and_commit_restore, make_restore
 from consensus.model.restore import Restore
-from consensus.queries.stacks.stack_state import find_current_deploy
+from consensus.queries.deploys.stack_state import find_current_deploy
 from tests.sim.deploys.test_restore_steps import SOURCE, Restores
 from tests.sim.deploys.world import AFTER_MIGRATION, STACK, open_world, service
 

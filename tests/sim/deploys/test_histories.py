@@ -14,8 +14,8 @@ import pytest
 import trio
 
 from consensus.model.stack_deploy import StackDeployStatus
-from consensus.queries.stacks.stack_deploys import list_deploys
-from consensus.queries.stacks.stack_state import find_current_deploy
+from consensus.queries.deploys.stack_deploys import list_deploys
+from consensus.queries.deploys.stack_state import find_current_deploy
 from tests.sim.deploys.world import AFTER_MIGRATION, STACK, open_world, route, service
 
 SITES, OTHERS = ("web", "front"), ("api", "worker", "mail")

@@ -19,7 +19,7 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.stack_deploy import StackDeploy
 from consensus.model.task import Health, Task, TaskState, TaskStatus
 from consensus.model.user import Role
-from consensus.queries.stacks.stack_deploys import find_deploy_in_progress, find_row_by_name, list_deploys
+from consensus.queries.deploys.stack_deploys import find_deploy_in_progress, find_row_by_name, list_deploys
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.stack_drivers.deploys import DeployDriver
 from tests.api import conftest as api

@@ -23,8 +23,8 @@ from api.formats.compose.loader.yaml_parsing import OverrideTag, parse_documents
 from api.formats.compose.mounts.facts import MOUNTS_KEY, ProjectFacts
 from api.formats.compose.partial_deploys import list_writable_mount_paths
 from api.formats.text_files import decode_file
+from consensus.encoding.expansion_limits import ExpansionBudget, TooLarge
 from consensus.model.database_variables import omit_database_variables
-from consensus.model.expansion_limits import ExpansionBudget, TooLarge
 from consensus.model.secret_references import fill_in_secret_values, format_secret_exposure_warning, list_variables
 
 FILE_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
@@ -166,7 +166,7 @@ def load(
 
     Raises:
         ComposeError: a file cannot be read or is invalid, or the project exceeds the limits of
-            `consensus.model.expansion_limits`. The message names the file and the location in it.
+            `consensus.encoding.expansion_limits`. The message names the file and the location in it.
     """
     try:
         loader = _Loader(read, files[0].absolute().parent / ".env", stack_variables, secret_values)

@@ -24,7 +24,7 @@ from api.formats.compose.loader.mounted_paths import VALUES_PER_FILE, MountedPat
 from api.formats.compose.loader.volumes_from import expand_volumes_from
 from api.formats.compose.mounts.facts import ProjectFacts, SourceHome
 from api.formats.compose.mounts.layout import derive_names, resolve_homes
-from consensus.model.expansion_limits import ExpansionBudget, TooLarge
+from consensus.encoding.expansion_limits import ExpansionBudget, TooLarge
 from consensus.model.mount_source import spell_path_source
 from consensus.model.mounts import normalize_path
 from consensus.model.secret_and_config_versions import MAX_BYTES, encode_as_text

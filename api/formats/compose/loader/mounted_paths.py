@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from api.formats.compose.loader.file_samples import sample_files
 from api.formats.compose.loader.loading import Project
 from api.formats.compose.mounts.facts import ProjectFacts, ProjectMount, ProjectOrigins, SourceFacts
-from consensus.model.expansion_limits import ExpansionBudget
+from consensus.encoding.expansion_limits import ExpansionBudget
 from consensus.model.mount_source import spell_path_source
 from consensus.model.secret_and_config_versions import MAX_BYTES
 from runtime.directory_listing import read_entries, walk_folder

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from graphlib import CycleError, TopologicalSorter
 from typing import Any
 
-from consensus.model.expansion_limits import ExpansionBudget
+from consensus.encoding.expansion_limits import ExpansionBudget
 
 _VALUES_PER_MOUNT = 5
 

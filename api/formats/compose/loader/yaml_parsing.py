@@ -15,7 +15,7 @@ import yaml
 from api.compose_syntax.errors import ComposeError
 from api.formats.text_files import decode_file
 from consensus.encoding import bounded_yaml
-from consensus.model.expansion_limits import ExpansionBudget, TooLarge, get_expansion_budget
+from consensus.encoding.expansion_limits import ExpansionBudget, TooLarge, get_expansion_budget
 
 _NULL = "tag:yaml.org,2002:null"
 _MERGE = "tag:yaml.org,2002:merge"

@@ -17,7 +17,7 @@ from consensus.model.mount_source import (
     paths_overlap,
 )
 from consensus.model.volume import Volume
-from consensus.queries.volumes.source_homes import map_moved_homes
+from consensus.queries.mount_sources.source_homes import map_moved_homes
 
 
 class HomeRecord(Struct, frozen=True):

@@ -32,7 +32,7 @@ from api.formats.compose.traefik.path_rewrites import (
 from api.formats.compose.traefik.redirect_regex import WELL_KNOWN, translate_redirect
 from api.formats.compose.traefik.rules import NotCarried
 from api.formats.compose.traefik.static_config import FALSE
-from consensus.model.expansion_limits import TooLarge, spend
+from consensus.encoding.expansion_limits import TooLarge, spend
 from consensus.model.http_route import MAX_PATTERNS, Redirect
 from consensus.model.namespace import make_valid_name
 from consensus.model.rate_limit import RateLimit

@@ -12,7 +12,7 @@ from typing import TypeVar
 from urllib.parse import quote
 
 from api.formats.compose.traefik.labels import Options, is_true, unescape_dollars
-from consensus.model.expansion_limits import spend
+from consensus.encoding.expansion_limits import spend
 from consensus.model.route_patterns import PathRewrite, PatternRedirect, validate_and_count_regex_groups
 
 _GROUP = re.compile(r"\\.|\[(?:[^]\[\\]|\\.)*\]|(?P<opening>\((?:\?P?<(?P<name>\w+)>|(?!\?)))")

@@ -38,7 +38,7 @@ from api.formats.compose.traefik.middlewares import (
 from api.formats.compose.traefik.rules import NotCarried, overestimate_rule_matches, parse_router_rule
 from api.formats.compose.traefik.static_config import FALSE, EntryPoint, StaticConfig
 from api.formats.traefik_route_defaults import ASSUMED_PORT, TRAEFIK_DEFAULTS
-from consensus.model.expansion_limits import get_expansion_budget, spend
+from consensus.encoding.expansion_limits import get_expansion_budget, spend
 from consensus.model.http_route import AUTO, OFF, HttpRoute, Redirect, normalize_domain_to_ascii
 from consensus.model.sizes_and_durations import is_unsigned_integer
 

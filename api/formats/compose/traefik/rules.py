@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from consensus.model.expansion_limits import check_nesting_depth, spend
+from consensus.encoding.expansion_limits import check_nesting_depth, spend
 
 _TOKEN = re.compile(r"""\s*(?:(&&|\|\||[()!])|(\w+)\(((?:\s*(?:`[^`]*`|"[^"]*")\s*,?)+)\))\s*""")
 _TEXT = re.compile(r"""`([^`]*)`|"([^"]*)\"""")

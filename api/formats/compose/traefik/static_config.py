@@ -20,7 +20,7 @@ from api.formats import bounded_toml
 from api.formats.compose.model import ComposeService
 from api.formats.compose.traefik.service_detection import runs_traefik
 from consensus.encoding import bounded_yaml
-from consensus.model.expansion_limits import limit_document_expansion, spend
+from consensus.encoding.expansion_limits import limit_document_expansion, spend
 from consensus.model.sizes_and_durations import is_unsigned_integer
 
 TRUE = ("true", "t", "1", "")

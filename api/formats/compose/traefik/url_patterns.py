@@ -13,7 +13,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from consensus.model.expansion_limits import check_nesting_depth, spend
+from consensus.encoding.expansion_limits import check_nesting_depth, spend
 
 ANY_SUFFIX = "\0"
 """A wildcard character that stands for any suffix when it ends a URL."""

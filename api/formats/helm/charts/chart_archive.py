@@ -18,7 +18,7 @@ from msgspec import Struct
 from api.formats import go_yaml
 from api.formats.helm.charts.model import ChartError
 from api.formats.helm.charts.versions import is_version
-from consensus.model.expansion_limits import ExpansionBudget, TooLarge
+from consensus.encoding.expansion_limits import ExpansionBudget, TooLarge
 from runtime.tar_header_limits import SizeLimitedTarInfo
 
 MAX_BYTES = 64 * 1024 * 1024

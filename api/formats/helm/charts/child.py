@@ -16,7 +16,7 @@ import trio
 from msgspec import Struct
 
 from api.formats.helm.charts.model import ChartError, ChartRenderRequest, RenderedChart
-from consensus.model.expansion_limits import ExpansionBudget, TooLarge
+from consensus.encoding.expansion_limits import ExpansionBudget, TooLarge
 from runtime import oom_scores
 
 CPU_S = 60

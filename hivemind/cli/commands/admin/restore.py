@@ -233,7 +233,7 @@ def _show_stacks(plan: ClusterRestorePlan) -> None:
 
 
 def _show_reverted_deploys(plan: ClusterRestorePlan, stack: str, at_s: float) -> None:
-    from consensus.queries.stacks.git_stacks import find_stack_pipeline
+    from consensus.queries.deploys.git_stacks import find_stack_pipeline
     from consensus.queries.stacks.stack_history import describe_deploys_lost_by_restore
 
     if reverted := describe_deploys_lost_by_restore(plan.image.state, stack, at_s):

@@ -212,8 +212,8 @@ def import_variables(session: Session, file: Path, secret: bool | None, **option
     from api.compose_syntax.env_file import parse_standalone_env_file
     from api.compose_syntax.errors import ComposeError
     from api.formats.text_files import decode_file
+    from consensus.encoding.expansion_limits import TooLarge
     from consensus.model.database_variables import DATABASE_PREFIX, FALLBACK_PREFIX, expand_variable_references
-    from consensus.model.expansion_limits import TooLarge
     from consensus.model.secret_references import MIN_SECRET_LENGTH
     from hivemind.cli.inputs.secret_and_config_input import read_file
     from hivemind.deploying.stack_inputs import fetch_stack_variables

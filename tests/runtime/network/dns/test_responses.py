@@ -15,7 +15,7 @@ from consensus.model.app_spec import Port
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.task import Health
-from consensus.queries.apps.hostnames import find_stable_hostname
+from consensus.queries.network.hostnames import find_stable_hostname
 from runtime.network.dns.responses import EncodedResponse, ForwardUpstream, answer_query
 from tests.runtime.network.dns.cluster import Cluster
 

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from consensus.queries.volumes.split_sources import list_splits, map_split_problems
+from consensus.queries.mount_sources.split_sources import list_splits, map_split_problems
 from hivemind.node.components import host
 from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.support.simulated.cluster import SimulatedCluster

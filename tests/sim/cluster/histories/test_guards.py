@@ -27,12 +27,12 @@ GUARDS = {
         "pause-holds",
         "1 plain git; set worker; settle; pause worker; settle; deploy webhook",
     ),
-    "consensus.queries.stacks.operation_claims:_list_migrations": (
+    "consensus.queries.operations.operation_claims:_list_migrations": (
         empty,
         "migration-keeps-database",
         "3 copies+; deploy; until migrating; move spare",
     ),
-    "consensus.queries.stacks.operation_conflicts:find_move_conflict": (
+    "consensus.queries.operations.operation_conflicts:find_move_conflict": (
         nothing,
         "migration-keeps-database",
         "3 copies+; deploy; until migrating; drain data",
@@ -55,7 +55,7 @@ GUARDS = {
         "deploy-is-atomic",
         "1 plain; deploy broken db",
     ),
-    "consensus.queries.backups.stack_backups:explain_delay": (
+    "consensus.queries.operations.operation_conflicts:explain_backup_delay": (
         nothing,
         "backup-awaits-migration",
         "1 plain+; deploy; until migrating; backup",

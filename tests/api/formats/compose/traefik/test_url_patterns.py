@@ -9,7 +9,7 @@ from collections import Counter
 import pytest
 
 from api.formats.compose.traefik.url_patterns import ANY_SUFFIX, Unreadable, UrlPattern
-from consensus.model.expansion_limits import limit_document_expansion
+from consensus.encoding.expansion_limits import limit_document_expansion
 
 SCHEMES = ("^https?://", "^(https?)://", "^(http|https)://", "https://", "^http://", "^https?:\\/\\/")
 HOSTS = (

@@ -5,7 +5,7 @@ from __future__ import annotations
 from consensus.model.added_database import find_added_database_volume
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy
-from consensus.queries.stacks.stack_state import find_current_deploy
+from consensus.queries.deploys.stack_state import find_current_deploy
 from consensus.store.state import State
 
 

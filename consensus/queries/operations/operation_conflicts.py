@@ -24,10 +24,11 @@ from consensus.model.operation import Operation, OperationStage, OperationStep
 from consensus.model.restore import Restore
 from consensus.model.task import Task, TaskState
 from consensus.model.volume_group import VolumeGroup
+from consensus.queries.apps.dependencies import is_migration
 from consensus.queries.apps.stop_order import may_be_running
 from consensus.queries.backups import restores
-from consensus.queries.nodes.reboots import find_running_reboot
-from consensus.queries.stacks.operation_claims import (
+from consensus.queries.deploys.stack_deploys import list_desired_replicas
+from consensus.queries.operations.operation_claims import (
     ClaimedObjects,
     OperationClaim,
     list_app_volumes,
@@ -36,7 +37,7 @@ from consensus.queries.stacks.operation_claims import (
     list_namespaces_claiming_node,
     make_restore_scope,
 )
-from consensus.queries.stacks.stack_deploys import is_migration, list_desired_replicas
+from consensus.queries.operations.reboots import find_running_reboot
 from consensus.queries.volumes.copy_records import find_live_copy, is_node_lost_or_removed
 from consensus.queries.volumes.data_holds import is_held
 from consensus.queries.volumes.single_writer_rule import waits_only_for_task_to_stop
@@ -359,3 +360,11 @@ def _has_migration_still_stopping(state: State, app: str) -> bool:
     A stopped container keeps running during its grace period, and until the apps that depend on it have stopped.
     """
     return any(not task.wanted and may_be_running(state, task) for task in state.list_app_tasks(app))
+
+
+def explain_backup_delay(state: State, stack: str) -> str:
+    """Describe the operation that a backup must wait for, or return "" if there is none.
+
+    During such an operation, the stack's code and data may not match.
+    """
+    return describe_wait_in_status(state, find_conflicting_claim(state, OperationStep.STACK_BACKUP, stack))

@@ -25,9 +25,9 @@ from consensus.model.update_strategy import RollingUpdate, Simple
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps.dependencies import list_transitive_dependencies
 from consensus.queries.backups import restore_undo, restores
-from consensus.queries.nodes.reboots import find_running_reboot
-from consensus.queries.stacks.migrations import list_running_migrations
-from consensus.queries.stacks.stack_deploys import find_deploy_in_progress
+from consensus.queries.deploys.stack_deploys import find_deploy_in_progress
+from consensus.queries.operations.migrations import list_running_migrations
+from consensus.queries.operations.reboots import find_running_reboot
 from consensus.queries.volumes import data_holds
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
 from consensus.store import secondary_indexes

@@ -20,7 +20,8 @@ from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.backups.stack_backups import get_stack_backup_state, is_excluded, is_managed
-from consensus.queries.stacks.operation_claims import is_alive, list_operations
+from consensus.queries.mount_sources.source_homes import find_machine_node
+from consensus.queries.operations.operation_claims import is_alive, list_operations
 from consensus.queries.volumes.copy_records import (
     find_live_copy,
     is_node_lost_or_removed,
@@ -34,7 +35,6 @@ from consensus.queries.volumes.host_path_homes import (
     map_data_paths,
     may_run_on,
 )
-from consensus.queries.volumes.source_homes import find_machine_node
 from consensus.queries.volumes.volume_groups import find_replication_policy, find_volume_group
 from consensus.store import secondary_indexes
 from consensus.store.state import State

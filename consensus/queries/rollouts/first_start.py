@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from consensus.model.app import App
 from consensus.model.container_findings import LOOPS_FOR_S, LOOPS_FROM
-from consensus.queries.apps.rollout_progress import find_serving_since_s
+from consensus.queries.rollouts.rollout_progress import find_serving_since_s
 from consensus.store.state import State
 
 

@@ -11,7 +11,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.nodes.restart_during_drain import find_node_to_resume_on
-from consensus.queries.stacks.operation_conflicts import describe_wait, find_move_conflict
+from consensus.queries.operations.operation_conflicts import describe_wait, find_move_conflict
 from consensus.queries.volumes.architecture_warnings import warn_of_cross_architecture_move
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
 from consensus.queries.volumes.volume_groups import (

@@ -21,10 +21,10 @@ from consensus.model.update_strategy import BaseStrategy, RollingUpdate
 from consensus.queries.apps.dependencies import is_completion_awaited, list_awaited_apps, list_dependency_replicas
 from consensus.queries.apps.expected_ports import awaits_inferred_port
 from consensus.queries.apps.stop_order import compute_max_stop_s, may_be_running
+from consensus.queries.deploys.stack_deploys import find_deploy_in_progress
 from consensus.queries.future_timestamps import AHEAD_S
-from consensus.queries.stacks.migrations import find_lost_migration_node
-from consensus.queries.stacks.operation_conflicts import find_rollback_conflict
-from consensus.queries.stacks.stack_deploys import find_deploy_in_progress
+from consensus.queries.operations.migrations import find_lost_migration_node
+from consensus.queries.operations.operation_conflicts import find_rollback_conflict
 from consensus.queries.volumes.data_transfers import is_transferring_task_files
 from consensus.queries.volumes.pool_moves import app_awaits_pool_move, find_move_failed_at_s
 from consensus.store.state import State

@@ -18,9 +18,9 @@ from consensus.model.stack_deploy import StackDeployStatus
 from consensus.model.task_wait_reasons import AwaitsOperation
 from consensus.queries.backups import stack_backups
 from consensus.queries.backups.restores import find_restore_in_progress
-from consensus.queries.stacks import operation_conflicts
-from consensus.queries.stacks.operation_claims import OperationClaim, is_alive, list_operations
-from consensus.queries.stacks.stack_deploys import find_deploy_in_progress
+from consensus.queries.deploys.stack_deploys import find_deploy_in_progress
+from consensus.queries.operations import operation_conflicts
+from consensus.queries.operations.operation_claims import OperationClaim, is_alive, list_operations
 from consensus.queries.volumes.databases import find_current_data_facts
 from consensus.store import secondary_indexes
 from consensus.store.state import State

@@ -17,8 +17,8 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.secret import Secret
 from consensus.model.secret_and_config_versions import SecretOrConfigMetadata, make_version_row_key
 from consensus.queries.apps import secret_and_config_usage
-from consensus.queries.stacks.database_passwords import find_auto_rotating_server, is_outdated
-from consensus.queries.stacks.stack_deploys import is_app_down
+from consensus.queries.deploys.stack_deploys import is_app_down
+from consensus.queries.rollouts.database_passwords import find_auto_rotating_server, is_outdated
 from consensus.queries.volumes.data_holds import is_held
 from consensus.store.state import State
 

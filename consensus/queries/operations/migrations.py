@@ -12,9 +12,9 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.node import Node, NodeStatus
 from consensus.model.stack_deploy import MigrationStatus, StackDeployStatus
 from consensus.model.task import Task, TaskState
-from consensus.queries.apps.dependencies import will_never_serve
-from consensus.queries.stacks.stack_deploys import is_migration, list_deploys, list_desired_replicas
-from consensus.queries.stacks.stack_state import has_one_shot_succeeded, have_all_replicas_completed
+from consensus.queries.apps.dependencies import is_migration, will_never_serve
+from consensus.queries.deploys.stack_deploys import list_deploys, list_desired_replicas
+from consensus.queries.deploys.stack_state import has_one_shot_succeeded, have_all_replicas_completed
 from consensus.queries.volumes.volume_groups import list_task_groups
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label

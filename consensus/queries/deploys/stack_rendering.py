@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.model.stack_rendering import Rendering, Unapplied
-from consensus.queries.stacks.stack_deploys import find_deploy_in_progress, find_newest_settings_version
+from consensus.queries.deploys.stack_deploys import find_deploy_in_progress, find_newest_settings_version
 from consensus.store.state import State
 
 

@@ -16,9 +16,8 @@ from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.stack_rendering import Rendering
 from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.model.task import Task
-from consensus.queries.apps.dependencies import is_completion_awaited
+from consensus.queries.deploys.stack_state import find_current_deploy
 from consensus.queries.namespace_authorization import make_namespace_lookup
-from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store import secondary_indexes
 from consensus.store.name_resolution import find_row_key
 from consensus.store.state import State
@@ -98,11 +97,6 @@ def is_broken(state: State, app: App) -> bool:
     if proven is None or proven.pinned_image != app.spec.pinned_image:
         return True
     return any(task.failing or task.is_unschedulable for task in list_desired_replicas(state, app))
-
-
-def is_migration(state: State, app: App) -> bool:
-    """Return whether the app is a data migration: a one-shot whose completion other apps wait for."""
-    return app.spec.restart.policy != "always" and is_completion_awaited(state, app)
 
 
 def find_deploy_that_read_secrets(

@@ -11,13 +11,13 @@ from consensus.model.moment import Moment
 from consensus.model.task import Task, TaskState
 from consensus.model.update_strategy import ABTesting, BlueGreen, RollingUpdate
 from consensus.queries.apps.dependencies import is_completion_awaited, list_awaited_apps, will_never_serve
-from consensus.queries.apps.rollout_deadline import (
+from consensus.queries.operations.operation_conflicts import find_restart_conflict
+from consensus.queries.rollouts.rollout_deadline import (
     CLOCK_SKEW_S,
     find_progress_deadline_s,
     is_deadline_suspended,
     sanitize_reported_time_s,
 )
-from consensus.queries.stacks.operation_conflicts import find_restart_conflict
 from consensus.store.state import State
 
 _ROUNDING = 1e-6

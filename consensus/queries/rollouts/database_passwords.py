@@ -11,7 +11,7 @@ from consensus.model.app import App
 from consensus.model.namespace import strip_namespace
 from consensus.model.secret import Secret
 from consensus.queries.apps import secret_and_config_usage
-from consensus.queries.stacks.stack_deploys import find_row_by_name
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.store.state import State
 
 

@@ -27,9 +27,9 @@ from consensus.model.mounts import VolumeMount, mount_paths, normalize_path
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import Volume
 from consensus.queries.alert_reconciliation import ObservedProblem
-from consensus.queries.volumes.folder_owners import FolderOwners, is_same_place
-from consensus.queries.volumes.folder_shares import list_current_sources, list_mounting_specs
-from consensus.queries.volumes.source_homes import find_machine_node
+from consensus.queries.mount_sources.folder_owners import FolderOwners, is_same_place
+from consensus.queries.mount_sources.folder_shares import list_current_sources, list_mounting_specs
+from consensus.queries.mount_sources.source_homes import find_machine_node
 from consensus.store.state import State
 
 
