@@ -34,6 +34,8 @@ _BUILT_IN = frozenset(
 )
 _EXTENSION = re.compile(r"ext-([a-z0-9][a-z0-9_-]{0,40})")
 _MAX_EXTENSIONS = 100
+_MAX_PLACEHOLDER_CHARS = 2000
+_NO_CODE = re.compile(r"<\?php|\?>|/\*.*?\*/|(?://|#)[^\n]*|\b(?:exit|die)(?:\(\))?;", re.DOTALL)
 
 
 class Package(Struct, frozen=True):
@@ -78,10 +80,15 @@ def read_php_project(folder: BoundedProjectFolder) -> PhpProject:
 
 def find_document_root(folder: BoundedProjectFolder) -> str:
     """Return the folder that visitors see, or "" if the project is no PHP site."""
-    if root := next((each for each in _DOCUMENT_ROOTS if folder.has(f"{each}/index.php")), ""):
-        return root
+    if roots := [each for each in _DOCUMENT_ROOTS if folder.has(f"{each}/index.php")]:
+        return next((each for each in roots if _has_code(folder.read_for_search(f"{each}/index.php"))), roots[0])
     has_scripts = any(name.endswith(".php") for name in folder.list_names())
     return "." if has_scripts and folder.find_first_existing("index.html", "index.htm") else ""
+
+
+def _has_code(script: str) -> bool:
+    """Return False for an index.php that only keeps visitors from listing its folder."""
+    return len(script) > _MAX_PLACEHOLDER_CHARS or bool(_NO_CODE.sub("", script).strip())
 
 
 def find_folder_with_start_page(folder: BoundedProjectFolder) -> str:

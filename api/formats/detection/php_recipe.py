@@ -50,6 +50,11 @@ _PORT = 8080
 _INSTALL = "composer install --no-dev --no-interaction --no-progress"
 _HEROKU_SERVER = re.compile(r"\S*heroku-php-(?:apache2|nginx)\b(?: +-\w +\S+)*(?: +(\S+))?")
 _PASSWORD_RULE = re.compile(r"^\s*AuthType\s", re.MULTILINE | re.IGNORECASE)
+_ACCESS_RULE = re.compile(
+    r"^[ \t]*(Require|Deny|AuthType|Redirect(Match)?\s+40|RewriteRule.*[\[,](F|R=40)|(php_value\s+)?auto_prepend_file)",
+    re.MULTILINE | re.IGNORECASE,
+)
+_ACCESS_RULE_DEPTH = 8
 _CODE_ENDINGS = (".php", ".css", ".js")
 _WRITTEN_FOLDERS = ("data", "uploads", "wp-content/uploads", "storage", "writable")
 _COPY_APPLICATION = f"COPY --from=application --chown={OWNER} /app /app"
@@ -63,6 +68,7 @@ def make_php_recipe(folder: BoundedProjectFolder, inputs: DetectionInputs) -> Bu
     root = _choose_document_root(folder, inputs, heroku and heroku[1], is_needed=not start)
     if root != "." and _PASSWORD_RULE.search(folder.read_for_search(".htaccess")):
         raise DetectionError(f".htaccess: its password would not protect the site; move that rule to {root}/.htaccess")
+    _refuse_ignored_access_rules(folder)
     version = choose_php_version(project, inputs.deployed.runtimes)
     install, application = _make_application_stage(folder, project, inputs)
     assets = _make_asset_stage(folder, inputs)
@@ -100,6 +106,20 @@ def make_php_recipe(folder: BoundedProjectFolder, inputs: DetectionInputs) -> Bu
         output_folder=root,
         framework=project.framework,
     )
+
+
+def _refuse_ignored_access_rules(folder: BoundedProjectFolder) -> None:
+    """Raise DetectionError if ``.dockerignore`` would publish a folder without the file that protects it."""
+    ignored = folder.read_dockerignore_rules()
+    for path in folder.walk(_ACCESS_RULE_DEPTH) if folder.has(".dockerignore") else ():
+        parent, name = posixpath.split(path)
+        if name not in (".htaccess", ".user.ini") or not ignored.ignores(path) or (parent and ignored.ignores(parent)):
+            continue
+        if _ACCESS_RULE.search(folder.read_for_search(path)):
+            raise DetectionError(
+                f".dockerignore: it excludes {path}, whose rules protect files of the site; end it with the line"
+                f" `!**/{name}`, or delete that file"
+            )
 
 
 def _choose_document_root(
@@ -234,7 +254,7 @@ def _list_warnings(
         if written:
             command = inputs.format_suggested_command(shlex.join(["-v", f"data:/app/{written}"]))
             advice += f". To keep a folder such as {written}, run {command} after this deploy"
-        yield f"each deploy deletes the files that the site has written, including an installer's settings; {advice}"
+        yield f"files that the site writes, including an installer's settings, need a volume to last; {advice}"
     yield from _warn_of_hidden_code(folder, inputs)
     if any("/" in name for name in project.root.requirements) and not folder.has("composer.lock"):
         yield "there is no composer.lock, so builds may get other library versions"

@@ -105,7 +105,9 @@ class BuildRecipe(Struct, frozen=True, kw_only=True):
 def choose_dockerignore(dockerfile: str) -> str:
     """Return the patterns to exclude from a generated Dockerfile's build context."""
     keeps_env_file = dockerfile.partition("\n")[2].startswith(KEEPS_ENV_FILE)
-    return DEFAULT_DOCKERIGNORE.replace("**/.env\n", "*/**/.env\n") if keeps_env_file else DEFAULT_DOCKERIGNORE
+    patterns = DEFAULT_DOCKERIGNORE.replace("**/.env\n", "*/**/.env\n") if keeps_env_file else DEFAULT_DOCKERIGNORE
+    # A project's .dockerignore may be for an image that needs no installation.
+    return patterns + "!/composer.json\n!/composer.lock\n" * ("libapache2-mod-php" in dockerfile)
 
 
 def choose_base_image(template: str, version: str, *, needs_tools: bool = False) -> str:

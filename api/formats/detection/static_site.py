@@ -173,7 +173,7 @@ def make_built_site_recipe(
         summary=summary,
         dockerfile=assemble_dockerfile(summary, lines, PORT, COMMAND),
         port=PORT,
-        warnings=(*builder.warnings, *_warn_about_server_code(code, root, inputs)),
+        warnings=(*builder.warnings, *_warn_about_server_code(code, root, inputs, is_built=True)),
         output_folder=" or ".join(dict.fromkeys(outputs.split())),
     )
 
@@ -200,10 +200,13 @@ def _make_source_removal_command(code: ServerSideFiles, site: str) -> str:
     return f"find {site} -type f \\( {names} \\) -exec echo warning: omitted server code: {{}} + -exec rm -f {{}} +"
 
 
-def _warn_about_server_code(code: ServerSideFiles, root: str, inputs: DetectionInputs) -> tuple[str, ...]:
+def _warn_about_server_code(
+    code: ServerSideFiles, root: str, inputs: DetectionInputs, *, is_built: bool = False
+) -> tuple[str, ...]:
     names = [posixpath.normpath(f"{root}/{name}") for name in (*code.paths, *code.sources)]
     advice = f"to publish it, run {inputs.format_suggested_command('--publish-server-code')}"
-    if any(name.endswith(".php") for name in code.sources):
+    # The PHP method would not build the pages.
+    if not is_built and any(name.endswith(".php") for name in code.sources):
         advice = f"to run it, choose {inputs.format_suggested_command('--build-method php')}; {advice}"
     warning = f"a static site runs no server code, so it omits {join_names_truncated(names)}; {advice}"
     return (warning,) if names else ()

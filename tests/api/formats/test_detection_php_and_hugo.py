@@ -42,6 +42,7 @@ SERVER_MANIFESTS = [
         ({"index.php": ""}, "PHP 8.4", "."),
         ({"index.html": "", "contact.php": ""}, "PHP 8.4", "."),
         ({"index.php": "", "public/index.php": ""}, "PHP 8.4", "public"),
+        ({"index.php": "<?php echo 1;", "public/index.php": "<?php\n// Silence is golden.\n"}, "PHP 8.4", "."),
         ({"htdocs/index.php": ""}, "PHP 8.4", "htdocs"),
         ({**composer(), "a/index.php": "", "Procfile": "web: heroku-php-nginx -C n.conf a/"}, "PHP 8.4", "a"),
         ({**LARAVEL, **VITE}, "Laravel on PHP 8.4, with assets built by Node 24 with npm", "public"),
@@ -320,3 +321,31 @@ def test_the_dockerfile_follows_the_layout_of_a_site(make, files, method, step):
 def test_a_password_above_the_document_root_is_refused(make):
     with pytest.raises(DetectionError, match=r"move that rule to public/\.htaccess"):
         generate(make({"public/index.php": "", ".htaccess": "AuthType Basic\nRequire valid-user"}))
+
+
+@pytest.mark.parametrize(
+    ("name", "rule"),
+    [(".htaccess", "Require all denied"), (".htaccess", "RewriteRule ^ - [L,F]"), (".user.ini", "auto_prepend_file=a")],
+)
+def test_a_dockerignore_cannot_publish_a_folder_without_its_access_rules(make, name, rule):
+    files = {"index.php": "", f"private/{name}": rule}
+    with pytest.raises(DetectionError, match=f"excludes private/{name}") as refusal:
+        generate(make({**files, ".dockerignore": "**/.*"}))
+    advised = str(refusal.value).split("`")[1]
+    for patterns in (f"**/.*\n{advised}", "private"):
+        assert generate(make({**files, ".dockerignore": patterns})).recipe.method == "php"
+
+
+def test_composer_gets_its_files_despite_a_dockerignore(make):
+    recipe = generate(folder := make({**composer(), ".dockerignore": "composer.*"})).recipe
+    assert not read_build_context(folder, inline=recipe.dockerfile).ignored.ignores("composer.json")
+
+
+def test_a_hugo_site_is_not_advised_to_build_as_php(make):
+    [warning] = (each for each in generate(make({**HUGO, "static/a.php": ""})).warnings if "a.php" in each)
+    assert "--build-method" not in warning
+
+
+@pytest.mark.parametrize("path", ["", "uploads", "/app/../etc", "/app/.", "/a\nb"])
+def test_a_path_to_discard_is_absolute(path):
+    assert [field for field, _ in StackBuild(discard_paths=("/app", path)).problems()] == ["discard_paths"]
