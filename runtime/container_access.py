@@ -36,6 +36,10 @@ class WritableLayerScanRequest(Struct, frozen=True, kw_only=True):
     is_fresh: bool = False
 
 
+OTHER_SITE_FILES = "/app"
+"""The path of the `LayerData` that stands for a PHP site's written files beyond the number that is listed."""
+
+
 class LayerData(Struct, frozen=True, kw_only=True):
     """A database or upload folder that was found in a container's writable layer.
 

@@ -93,7 +93,9 @@ async def _attempt_settings_change(call: Call, stack: str, body: StackSettingsCh
         raise translate_refusal(refuse_feature_level(state.feature_level, DATABASE_VARIABLES))
     if body.build.list_changed_fields() and state.feature_level < BUILD_SETTINGS:
         raise translate_refusal(refuse_feature_level(state.feature_level, BUILD_SETTINGS))
-    if body.build.build_method in ("php", "hugo") and state.feature_level < PHP_AND_HUGO_BUILDS:
+    if (
+        body.build.build_method in ("php", "hugo") or body.build.discard_paths
+    ) and state.feature_level < PHP_AND_HUGO_BUILDS:
         raise translate_refusal(refuse_feature_level(state.feature_level, PHP_AND_HUGO_BUILDS))
     if body.changes_nothing:
         return DeployResult([], ["the edit changes no field"])

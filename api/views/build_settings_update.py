@@ -28,6 +28,7 @@ class BuildChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True,
     system_packages: tuple[str, ...] | UnsetType | None = UNSET
     publish_server_code: bool | UnsetType | None = UNSET
     ignore_env_file: bool | UnsetType | None = UNSET
+    discard_paths: tuple[str, ...] | UnsetType | None = UNSET
     secrets: dict[str, bool] = {}
 
     def list_changed_fields(self) -> list[str]:

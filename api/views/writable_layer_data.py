@@ -10,6 +10,7 @@ import posixpath
 import re
 import shlex
 from collections.abc import Iterator, Sequence
+from typing import Literal
 
 from msgspec import Struct
 
@@ -19,10 +20,12 @@ from consensus.model.namespace import strip_namespace
 from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.volumes.data_transfers import has_several_replicas, list_mounted_paths
 from consensus.store.state import State
-from runtime.container_access import LayerData
+from runtime.container_access import OTHER_SITE_FILES, LayerData
 
 _DATABASE_FOLDER = "db-data"
 _MAX_NAME_LENGTH = 40
+_MAX_SETTINGS_FILES = 3
+"""If more files were written among a PHP site's code, the site has probably updated itself."""
 
 
 class StackLayerData(Struct, frozen=True, kw_only=True):
@@ -50,6 +53,8 @@ def describe_data_paths(found: Sequence[LayerData]) -> str:
 
 
 def _name_data(data: LayerData) -> str:
+    if data.path == OTHER_SITE_FILES and data.is_site_file:
+        return "further files in"
     if data.is_site_file:
         return "files in" if data.folder else "the file"
     return "the database" if data.kind == "database" else "uploads in"
@@ -74,13 +79,16 @@ def advise_persisting_data(state: State, app: App, found: Sequence[LayerData]) -
     folders = sorted({*filter(None, (each.folder for each in found)), *moves.values()})
     folders = [each for each in folders if not any(is_within(each, other) for other in folders if other != each)]
     steps, has_several = [], has_several_replicas(app)
-    if loose := [each.path for each in found if each.is_site_file and not each.folder]:
-        service, stack = strip_namespace(app.name), app.spec.namespace
-        copies = (
-            f"`hivemind cp {shlex.join([f'{service}:{path}', posixpath.relpath(path, '/app')])} -n {stack}`"
-            for path in loose
+    stack, loose = app.spec.namespace, [each.path for each in found if each.is_site_file and not each.folder]
+    if is_code := len(loose) > _MAX_SETTINGS_FILES or OTHER_SITE_FILES in loose:
+        steps.append("copy the changed code into the project with `hivemind cp`")
+    # Unlike a copy in the project, a secret is in the very next container, so the site is never without its settings.
+    secrets = [] if is_code else list(_suggest_names(state, "secrets", stack, loose))
+    for name, path in secrets:
+        source = shlex.quote(f"{strip_namespace(app.name)}:{path}")
+        steps.append(
+            f"run `hivemind cp {source} {name} -n {stack}` and `hivemind secret create {name} {name} -n {stack}`"
         )
-        steps.append(f"in the project's folder, run {', '.join(copies)}")
     if has_several:
         steps.append("save each replica's files with `hivemind cp`, because only those of a single replica are copied")
     elif moves:
@@ -88,30 +96,29 @@ def advise_persisting_data(state: State, app: App, found: Sequence[LayerData]) -
             f"mkdir -p {shlex.quote(to)} && cp -Rp {shlex.quote(path)}* {shlex.quote(to)}" for path, to in moves.items()
         )
         steps.append(f"while nobody writes, run `hivemind exec {target} -- sh -c {shlex.quote(' && '.join(commands))}`")
-    if folders:
-        flags = " ".join(
-            f"-v {shlex.quote(each)}" for each in _suggest_volume_mounts(state, app.spec.namespace, folders)
-        )
-        steps.append(f"run `hivemind set {target} {flags}`{'' if has_several else ', which copies the files'}")
+    flags = [f"-v {shlex.quote(':'.join(each))}" for each in _suggest_names(state, "volumes", stack, folders)]
+    if flags := flags + [f"--secret {shlex.quote(':'.join(each))}" for each in secrets]:
+        copies = ", which copies the files" if folders and not has_several else ""
+        steps.append(f"run `hivemind set {target} {' '.join(flags)}`{copies}")
     if among_code:
         paths, code = ", ".join(map(suggest_database_path, among_code)), posixpath.dirname(among_code[0].path)
         steps.append(f"change the app to open {paths} (a volume on {code} would hide new versions of the code)")
-    if loose:
-        steps.append("deploy the project at once, because the site lacks the copied files until then")
+    if secrets:
+        steps.append(f"delete your local {', '.join(name for name, _ in secrets)}")
     return f"To keep it, {'; then '.join(steps)}"
 
 
-def _suggest_volume_mounts(state: State, stack: str, folders: Sequence[str]) -> Iterator[str]:
-    """Yield ``NAME:PATH`` for each folder, with an unused volume name.
+def _suggest_names(
+    state: State, table: Literal["volumes", "secrets"], stack: str, paths: Sequence[str]
+) -> Iterator[tuple[str, str]]:
+    """Yield a name that is unused in `table` for each path, with that path.
 
     The name must be unused because existing files are copied only into a new volume.
     """
     taken: set[str] = set()
-    for folder in folders:
-        stem = re.sub(r"[^a-z0-9]+", "-", posixpath.basename(folder).lower())[:_MAX_NAME_LENGTH].strip("-") or "data"
+    for path in paths:
+        stem = re.sub(r"[^a-z0-9]+", "-", posixpath.basename(path).lower())[:_MAX_NAME_LENGTH].strip("-") or "data"
         names = itertools.chain([stem], (f"{stem}-{number}" for number in itertools.count(2)))
-        name = next(
-            each for each in names if each not in taken and find_row_by_name(state, "volumes", stack, each) is None
-        )
+        name = next(each for each in names if each not in taken and find_row_by_name(state, table, stack, each) is None)
         taken.add(name)
-        yield f"{name}:{folder}"
+        yield name, path

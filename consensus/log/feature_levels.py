@@ -275,6 +275,7 @@ from consensus.model.side_container import SideContainer
 from consensus.model.stack_backup_contents import StackContents
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import DeployPoint, DeploySource, StackDeploy
+from consensus.model.stack_rendering import StoredSource
 from consensus.model.task import TaskStatus
 from consensus.model.task_wait_reasons import AwaitsDevice, AwaitsMove, AwaitsOperation
 from consensus.model.tenant import Tenant
@@ -299,7 +300,10 @@ STORED_DECISIONS = 9
 SUPERSEDED_RUN_ALERTS = 9
 """From this level on, the successful deploy of a cancelled run resolves the alert about an earlier failed run."""
 PHP_AND_HUGO_BUILDS = 9
-"""From this level on, a stack's build method can be `php` or `hugo`. Older nodes could not read its settings."""
+"""From this level on, a stack's build method can be `php` or `hugo`, and its build settings can have `discard_paths`.
+
+Older nodes could not read those settings.
+"""
 SOURCE_HOMES = 9
 """From this level on, a volume records the mounted sources whose data it holds."""
 HOST_PATH_HOMES = 9
@@ -854,6 +858,7 @@ _REPLICA = (
 )
 FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Placement, "migrates"): MIGRATION_RECORDS,
+    (StoredSource, "is_php_site"): PHP_AND_HUGO_BUILDS,
     (AdvanceStackDeploy, "cancels"): STORED_DECISIONS,
     (StackDeploy, "is_cancelled"): STORED_DECISIONS,
     (StackDeploy, "steps"): DEPLOY_STEPS,

@@ -23,6 +23,8 @@ _MAX_COMMAND_CHARS = 4000
 """A line of a Dockerfile has at most 64 KiB, and escaping may lengthen a character twelvefold."""
 _MAX_PACKAGES = 100
 _MAX_SECRETS = 40
+_MAX_DISCARD_PATHS = 200
+_PATH = re.compile(r"(?!.*/\.\.?(/|$))/.{0,299}")
 _PACKAGE = re.compile(r"[a-z0-9][a-z0-9+.-]{0,98}[a-z0-9+]")
 _FOLDER = re.compile(r"[\w@.][\w@.+/-]{0,199}", re.ASCII)
 
@@ -51,6 +53,8 @@ class StackBuild(Struct, frozen=True, kw_only=True, omit_defaults=True):
         system_packages: Debian packages to install in the image that runs these commands.
         publish_server_code: whether a static site includes files that look like server code.
         ignore_env_file: whether deploys ignore the project's ``.env``, even if the project has a compose file.
+        discard_paths: the paths in a PHP site's containers whose written files a deploy may delete. They do not affect
+            the build.
         secrets: the variables to pass to the install and build steps as build secrets.
     """
 
@@ -62,6 +66,7 @@ class StackBuild(Struct, frozen=True, kw_only=True, omit_defaults=True):
     system_packages: tuple[str, ...] = ()
     publish_server_code: bool = False
     ignore_env_file: bool = False
+    discard_paths: tuple[str, ...] = ()
     secrets: tuple[str, ...] = ()
 
     @property
@@ -73,12 +78,14 @@ class StackBuild(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def digest(self) -> str:
-        """A digest of the settings, which generated files record. It is "" for the default settings."""
-        return "" if self == StackBuild() else hashlib.sha256(msgspec.json.encode(self)).hexdigest()[:16]
+        """A digest of the settings that affect the build, which generated files record. It is "" for the defaults."""
+        built = msgspec.structs.replace(self, discard_paths=())
+        return "" if built == StackBuild() else hashlib.sha256(msgspec.json.encode(built)).hexdigest()[:16]
 
     def list_differing_fields(self, other: StackBuild) -> list[str]:
-        """Return the names of the fields that differ."""
-        return [name for name in self.__struct_fields__ if getattr(self, name) != getattr(other, name)]
+        """Return the names of the fields that differ and affect the build."""
+        names = (name for name in self.__struct_fields__ if name != "discard_paths")
+        return [name for name in names if getattr(self, name) != getattr(other, name)]
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield (field, message) for each validation error that the type annotations cannot catch."""
@@ -100,6 +107,10 @@ class StackBuild(Struct, frozen=True, kw_only=True, omit_defaults=True):
             yield "system_packages", f"expected at most {_MAX_PACKAGES}"
         for name in [name for name in self.system_packages if not _PACKAGE.fullmatch(name)][:1]:
             yield "system_packages", f"expected the name of a Debian package, such as ffmpeg, got {name[:80]!r}"
+        if len(self.discard_paths) > _MAX_DISCARD_PATHS:
+            yield "discard_paths", f"expected at most {_MAX_DISCARD_PATHS}"
+        for path in [path for path in self.discard_paths if not (_PATH.fullmatch(path) and path.isprintable())][:1]:
+            yield "discard_paths", f"expected a path in the container, such as /app/thumbnails, got {path[:80]!r}"
         if len(self.secrets) > _MAX_SECRETS:
             yield "secrets", f"expected at most {_MAX_SECRETS}"
         for name in self.secrets[:_MAX_SECRETS]:

@@ -36,6 +36,7 @@ class StoredSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
             updated when a variable changes.
         deferred: other variables that have since changed, and take effect only when the files are deployed again.
         has_files: whether the stack's stored files match this source, so that they can be read again.
+        is_php_site: whether the image is a generated one for PHP, whose written files a deploy must not delete unasked.
     """
 
     method: BuildMethod = ""
@@ -52,6 +53,7 @@ class StoredSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
     frozen: tuple[str, ...] = ()
     deferred: tuple[str, ...] = ()
     has_files: bool = False
+    is_php_site: bool = False
 
 
 class Unapplied(Struct, frozen=True, kw_only=True, omit_defaults=True, order=True):

@@ -101,6 +101,8 @@ def test_the_commands_of_the_warning_keep_what_a_php_installer_has_written(site,
     stack.execute("echo closed > config.php; mkdir pages; echo text > pages/home.txt")
     for command in re.findall("`hivemind (.*?)`", stack.run("stack", "info", "wiki")):
         stack.run(*shlex.split(command))
+    assert stack.execute("cat config.php pages/home.txt").split() == ["closed", "text"]
+    (tmp_path / "wiki/config-php").rename(tmp_path / "wiki/other")
     stack.run("stack", "deploy")
     assert stack.execute("cat config.php pages/home.txt").split() == ["closed", "text"]
     stack.wait_for_report()

@@ -1,12 +1,14 @@
 """Finds data that a stack's containers have written to their writable layer, which a deploy would delete.
 
 The nodes are queried for the stack's status and before its deploys. Only stacks without a compose file are checked,
-because their files cannot declare volumes. A check has a timeout, and never raises.
+because their files cannot declare volumes. A check has a timeout. It stops the deploy of a generated PHP site,
+which expects its files to stay, and warns about any other.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import shlex
+from collections.abc import Iterable, Iterator, Sequence
 
 import trio
 from msgspec import Struct, field
@@ -14,7 +16,9 @@ from msgspec.structs import replace
 
 from api.deploy_engine.plan.changes import PlannedChange
 from api.deploy_engine.plan.stages import DeployPlan
+from api.deploy_engine.settings.store import load_settings_for_next_deploy
 from api.dispatch.call import Call
+from api.http.errors import Conflict
 from api.specs.parallel_image_lookup import run_concurrently_for_each
 from api.views.writable_layer_data import (
     StackLayerData,
@@ -28,6 +32,7 @@ from consensus.apply.rollout import can_update_in_place
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.database_data_paths import is_within
+from consensus.model.mounts import normalize_path
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.task import Task
@@ -85,7 +90,10 @@ def _describe_unchecked(name: str, result: _LayerCheckResult) -> str:
 
 
 async def warn_of_layer_data(call: Call, plan: DeployPlan) -> list[str]:
-    """Return warnings about data in the containers that the plan replaces. Call this before applying the plan."""
+    """Return warnings about data in the containers that the plan replaces. Call this before applying the plan.
+
+    Raises Conflict if a PHP site would lose data that the user has not given up.
+    """
     state, stored = plan.state, find_stored_source(plan.state, plan.stack)
     source = stored if plan.wanted.rendering is None else plan.wanted.rendering.source
     is_checked = _is_dockerfile_stack(stored) or _is_dockerfile_stack(source)
@@ -97,12 +105,31 @@ async def warn_of_layer_data(call: Call, plan: DeployPlan) -> list[str]:
     ]
     replaced = list(_list_replaced_apps(plan, changes))
     checked = [app for app, _ in replaced] if is_checked else []
-    results = await _query_layer_data(call, state, checked, _DEPLOY_WAIT_S, is_fresh=True)
+    discarded = _list_discarded_paths(call, plan) if checked and stored and stored.is_php_site else None
+    wait_s = _DEPLOY_WAIT_S if discarded is None else _FULL_SCAN_WAIT_S
+    results = await _query_layer_data(call, state, checked, wait_s, is_fresh=True)
     return [
         warning
         for app, spec in replaced
-        for warning in _warn_of_app_data_loss(state, source, app, spec, results.get(app.name, _LayerCheckResult()))
+        for warning in _warn_of_app_data_loss(
+            state, source, app, spec, results.get(app.name, _LayerCheckResult()), discarded
+        )
     ]
+
+
+def _list_discarded_paths(call: Call, plan: DeployPlan) -> Sequence[str] | None:
+    """Return the paths whose files the plan may delete, or None for a preview, whose data is disposable."""
+    if plan.stack in plan.state.previews:
+        return None
+    settings = filter(None, (load_settings_for_next_deploy(call, plan.stack), plan.wanted.settings))
+    return sorted({normalize_path(path) for each in settings for path in each.build.discard_paths})
+
+
+def _refuse_loss(app: App, problem: str, paths: Iterable[str]) -> Conflict:
+    flags = shlex.join(word for path in dict.fromkeys(paths) for word in ("--discard-path", path))
+    return Conflict(
+        f"{problem}. To let deploys delete it instead, run `hivemind set web -n {app.spec.namespace} {flags}`"
+    )
 
 
 def _is_dockerfile_stack(source: StoredSource | None) -> bool:
@@ -139,8 +166,14 @@ def _needs_new_replicas(plan: DeployPlan, app: App, spec: AppSpec) -> bool:
 
 
 def _warn_of_app_data_loss(
-    state: State, source: StoredSource | None, app: App, spec: AppSpec | None, result: _LayerCheckResult
+    state: State,
+    source: StoredSource | None,
+    app: App,
+    spec: AppSpec | None,
+    result: _LayerCheckResult,
+    discarded: Sequence[str] | None,
 ) -> Iterator[str]:
+    """Yield the warnings about one app. Raises Conflict for data outside `discarded`, unless that is None."""
     name, covered, copied = strip_namespace(app.name), list[str](), list[str]()
     for mount in () if spec is None else list_mounts_hiding_files(source, app.spec, spec):
         assert spec is not None
@@ -155,8 +188,10 @@ def _warn_of_app_data_loss(
             yield f"{start} {reason}. {saved}"
         else:
             copied.append(mount.mount_path)
+    covered += (each.path("secret") for each in (spec.secrets if spec else ()) if each.env is None)
+    found = [each for each in result.found.values() if not any(is_within(each.path, path) for path in discarded or ())]
     lost = []
-    for each in result.found.values():
+    for each in found:
         if any(is_within(each.path, path) for path in covered):
             continue
         new_path = "" if each.folder else suggest_database_path(each)
@@ -164,11 +199,15 @@ def _warn_of_app_data_loss(
             yield f"{name}: this deploy keeps {new_path}, and deletes {each.path}; change the app to open the former"
         else:
             lost.append(each)
+    advice = f". {advise_persisting_data(state, app, found)}" if lost and spec is not None else ""
+    outside = f"{name} has {describe_data_paths(lost)} outside a volume"
+    if lost and discarded is not None:
+        problem = f"{outside}, and this change would delete that data with the container{advice}"
+        raise _refuse_loss(app, problem, [*discarded, *(each.path for each in lost)])
+    if result.problem and discarded is not None and "/" not in discarded:
+        raise _refuse_loss(app, f"{_describe_unchecked(name, result)}. Try again, to keep any such data", ["/"])
     if lost:
-        loss = (
-            f"{name} has {describe_data_paths(lost)} outside a volume; this deploy deletes this data with the container"
-        )
-        yield loss if spec is None else f"{loss}. {advise_persisting_data(state, app, [*result.found.values()])}"
+        yield f"{outside}; this deploy deletes this data with the container{advice}"
     elif result.problem:
         yield _describe_unchecked(name, result)
 

@@ -303,7 +303,7 @@ def limit_permissions_to_settings_author(call: Call, stack: str, settings: Stack
 def has_non_pipeline_settings(settings: StackSettings) -> bool:
     """Return whether the settings contain anything besides the variables that a Git pipeline also lists."""
     has_secret = any(each.is_secret and not each.secret for each in settings.variables.values())
-    return bool(settings.services or settings.build.digest) or has_secret
+    return bool(settings.services or settings.build.digest or settings.build.discard_paths) or has_secret
 
 
 def plan_settings_update(

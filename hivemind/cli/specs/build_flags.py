@@ -45,6 +45,13 @@ _OPTIONS = {
     "ignore_env_file": click.option(
         "--ignore-env-file/--no-ignore-env-file", default=None, help="Take no variables from the project's .env."
     ),
+    "discard_paths": click.option(
+        "--discard-path",
+        "discard_paths",
+        multiple=True,
+        metavar="PATH",
+        help="Let deploys delete what a PHP site has written at this path (repeatable; replaces the saved list).",
+    ),
 }
 BUILD_FIELDS = tuple(_OPTIONS)
 add_build_options = combine_options(tuple(_OPTIONS.values()))

@@ -21,6 +21,8 @@ class StackBuild(Struct, frozen=True, kw_only=True):
         system_packages: Debian packages to install in the image that runs these commands.
         publish_server_code: whether a static site includes files that look like server code.
         ignore_env_file: whether deploys ignore the project's ``.env``, even if the project has a compose file.
+        discard_paths: the paths in a PHP site's containers whose written files a deploy may delete. They do not affect
+            the build.
         secrets: the variables to pass to the install and build steps as build secrets.
     """
 
@@ -32,6 +34,7 @@ class StackBuild(Struct, frozen=True, kw_only=True):
     system_packages: list[str] = field(default_factory=list)
     publish_server_code: bool = False
     ignore_env_file: bool = False
+    discard_paths: list[str] = field(default_factory=list)
     secrets: list[str] = field(default_factory=list)
 
 

@@ -10,10 +10,11 @@ from collections.abc import Iterator, Mapping
 from posixpath import basename, dirname
 
 from consensus.model.database_data_paths import is_within
-from runtime.container_access import LayerData
+from runtime.container_access import OTHER_SITE_FILES, LayerData
 from runtime.volumes.sync.database_detection import DatabaseFinder
 
 MAX_FINDINGS = 10
+_MAX_SITE_FINDINGS = 20
 _MAX_PATHS = 20_000
 _MAX_PATH_LENGTH = 300
 _SYSTEM = re.compile(
@@ -39,17 +40,16 @@ _BUILD_OUTPUT = frozenset({"static", "assets", "packs", "dist", "build", "out", 
 _ASSET = re.compile(r".+\.(css|m?js)")
 _DATA_FOLDER = re.compile(r"(.*[._-])?data|storage|instance|sqlite3?", re.IGNORECASE)
 """Excludes `db`, `database` and `prisma`, where frameworks keep their migrations."""
+_SETTINGS_FOLDER = re.compile(r"conf|cfg|settings")
+"""Excludes `config`, where frameworks keep code that changes with each version."""
 
 
 def find_layer_data(changes: Mapping[str, bool]) -> list[LayerData]:
     """Return the databases, followed by the upload directories. `changes` comes from `Engine.list_changes`."""
-    shown = (path for path in changes if len(path) <= _MAX_PATH_LENGTH and path.isprintable())
-    paths = sorted((path for path in shown if not _is_disposable_file(path)), key=lambda path: (path.count("/"), path))
+    paths, files = _list_written_paths(changes)
     names: dict[str, set[str]] = {}
-    for path in paths[:_MAX_PATHS]:
+    for path in paths:
         names.setdefault(dirname(path), set()).add(basename(path))
-    parents = set(map(dirname, changes))
-    files = [path for path in paths[:_MAX_PATHS] if path not in parents]
     databases = {each.path: each for each in _find_databases(files, names, changes)}
     others = [path for path in files if changes[path] and not any(path.startswith(each) for each in databases)]
     generated = {_find_outermost_added_directory(path, changes) for path in others if _ASSET.fullmatch(path)}
@@ -67,27 +67,39 @@ def find_application_data(changes: Mapping[str, bool]) -> list[LayerData]:
     Installers and flat-file systems keep their settings, users and pages in scripts, under any name. So once a script
     was written below /app, every file that was written there counts.
     """
-    found, parents = find_layer_data(changes), set(map(dirname, changes))
-    shown = (path for path in changes if len(path) <= _MAX_PATH_LENGTH and path.isprintable())
-    written = [
-        path for path in shown if path.startswith("/app/") and path not in parents and not _is_disposable_file(path)
-    ]
+    found = find_layer_data(changes)
+    written = [path for path in _list_written_paths(changes)[1] if path.startswith("/app/")]
     if not any(path.endswith(".php") for path in written):
         return found
-    others = (path for path in written if not any(path.startswith(each.folder or each.path) for each in found))
+    others = (path for path in written if not any(_is_part_of(path, each) for each in found))
     folders = {path: _find_site_folder(path, changes) for path in others}
     places = sorted({(not folder, folder or path, folder) for path, folder in folders.items()})
     added = [
         LayerData(kind="uploads" if folder else "database", path=path, folder=folder, is_site_file=True)
         for _, path, folder in places
     ]
-    return [*found, *added][: 3 * MAX_FINDINGS]
+    if len(added) > _MAX_SITE_FINDINGS:
+        added[_MAX_SITE_FINDINGS:] = [LayerData(kind="database", path=OTHER_SITE_FILES, folder="", is_site_file=True)]
+    return [*found, *added]
+
+
+def _list_written_paths(changes: Mapping[str, bool]) -> tuple[list[str], list[str]]:
+    """Return the changed paths that may be data, the shallowest first, and those of them that contain no other."""
+    shown = (path for path in changes if len(path) <= _MAX_PATH_LENGTH and path.isprintable())
+    paths = sorted((path for path in shown if not _is_disposable_file(path)), key=lambda path: (path.count("/"), path))
+    parents = set(map(dirname, changes))
+    return paths[:_MAX_PATHS], [path for path in paths[:_MAX_PATHS] if path not in parents]
+
+
+def _is_part_of(path: str, data: LayerData) -> bool:
+    # A database file has companions such as NAME-wal.
+    return is_within(path, data.folder) if data.folder else path.startswith(data.path)
 
 
 def _find_site_folder(path: str, changes: Mapping[str, bool]) -> str:
-    """Return the folder on which a volume would keep `path` without hiding code, or "" if there is none."""
+    """Return the folder on which a volume would keep `path` without hiding the site's code, or "" if there is none."""
     parts, root = path.split("/"), _find_outermost_added_directory(path, changes)
-    if len(parts) > 3 and _DATA_FOLDER.fullmatch(parts[2]):
+    if len(parts) > 3 and (_DATA_FOLDER.fullmatch(parts[2]) or _SETTINGS_FOLDER.fullmatch(parts[2])):
         return "/".join(parts[:3])
     return root if changes.get(root) else ""
 

@@ -4,7 +4,7 @@ import { html } from "../core/html.js";
 import { useFields } from "./form.js";
 
 const METHODS = [["", "Detect"], ["dockerfile", "The project's Dockerfile"], ["node", "Node"], ["python", "Python"], ["php", "PHP"], ["hugo", "Hugo"], ["static", "Static site"]];
-const EMPTY = { build_method: "", install_command: "", build_command: "", start_command: "", output_folder: "", system_packages: "", publish_server_code: false, ignore_env_file: false };
+const EMPTY = { build_method: "", install_command: "", build_command: "", start_command: "", output_folder: "", system_packages: "", publish_server_code: false, ignore_env_file: false, discard_paths: "" };
 /** @type {Record<string, string>} */
 export const BUILD_LABELS = {
   build_method: "Build as",
@@ -15,6 +15,7 @@ export const BUILD_LABELS = {
   system_packages: "System packages",
   publish_server_code: "Publish server code",
   ignore_env_file: "Ignore the project's .env",
+  discard_paths: "Paths to discard",
 };
 
 /** Whether a stack is built by its build settings, or has no files yet. @param {any} stack @param {any} settings */
@@ -29,7 +30,7 @@ export const describeBuild = (build) =>
 export function buildCommand(stack, change) {
   const flags = Object.entries(change).flatMap(([name, value]) => {
     const flag = `--${name.replaceAll("_", "-")}`;
-    if (Array.isArray(value)) return value.flatMap((one) => ["--system-package", one]);
+    if (Array.isArray(value)) return value.flatMap((one) => [flag.slice(0, -1), one]);
     return value === true ? [flag] : value ? [flag, value] : [];
   });
   return ["set", "web", "-n", stack, ...flags];
@@ -44,13 +45,14 @@ export function useBuild(defaults = {}) {
   const { saved, ...given } = values;
   const convert = (/** @type {string} */ name, /** @type {string | boolean} */ value) => {
     const text = typeof value === "string" ? value.trim() : value;
+    if (text && name === "discard_paths") return String(text).split(/\s*\n\s*/);
     return !text ? null : name === "system_packages" ? String(text).split(/[\s,]+/).filter(Boolean) : text;
   };
   const entries = Object.entries(given);
   const toChange = (/** @type {typeof entries} */ all) => Object.fromEntries(all.map(([name, value]) => [name, convert(name, value)]));
   /** @param {any} build a `StackBuild` */
   const open = ({ secrets, ...build }) => {
-    const loaded = { ...EMPTY, ...build, system_packages: (build.system_packages ?? []).join(" ") };
+    const loaded = { ...EMPTY, ...build, system_packages: (build.system_packages ?? []).join(" "), discard_paths: (build.discard_paths ?? []).join("\n") };
     reset({ ...loaded, saved: JSON.stringify(loaded) });
   };
   /** @param {keyof typeof EMPTY} name @param {Record<string, any>} props */
@@ -69,6 +71,7 @@ export function useBuild(defaults = {}) {
         ${text("output_folder", "For a static site: the folder with its index.html.")}
         ${input("ignore_env_file", { hint: "A committed .env often has settings for development." })}
         ${input("publish_server_code", { hint: "A static site then serves files such as .php as text, with any passwords in them." })}
+        ${given.discard_paths || given.build_method === "php" || guesses.build_method === "php" ? input("discard_paths", { type: "area", hint: "Deploys may delete what the site has written there. One path per line." }) : null}
       </div>`;
   };
   return { fields, open, change: toChange(entries), edited: toChange(entries.filter(([name, value]) => value !== JSON.parse(saved)[name])) };

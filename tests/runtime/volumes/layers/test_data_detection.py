@@ -32,6 +32,12 @@ def test_all_that_a_php_site_has_written_is_data_once_it_has_written_a_script():
     ]
 
 
+def test_every_file_of_a_php_site_belongs_to_a_finding():
+    files = ["/app/uploads/a.png", "/app/uploads2/a.php", *(f"/app/page{number}.php" for number in range(50))]
+    found = [path for _, path, _ in find(*files, scan=find_application_data)]
+    assert (found[:2], found[-1], len(found)) == (["/app/uploads", "/app/uploads2"], "/app", 22)
+
+
 @pytest.mark.parametrize(
     ("files", "path", "folder"),
     [

@@ -103,6 +103,9 @@ type StackBuild struct {
 	PublishServerCode bool `json:"publish_server_code"`
 	// IgnoreEnvFile: whether deploys ignore the project's .env, even if the project has a compose file.
 	IgnoreEnvFile bool `json:"ignore_env_file"`
+	// DiscardPaths: the paths in a PHP site's containers whose written files a deploy may delete. They do not affect
+	// the build.
+	DiscardPaths []string `json:"discard_paths"`
 	// Secrets: the variables to pass to the install and build steps as build secrets.
 	Secrets []string `json:"secrets"`
 }
@@ -199,6 +202,7 @@ type BuildChange struct {
 	SystemPackages    []string `json:"system_packages,omitempty"`
 	PublishServerCode *bool    `json:"publish_server_code,omitempty"`
 	IgnoreEnvFile     *bool    `json:"ignore_env_file,omitempty"`
+	DiscardPaths      []string `json:"discard_paths,omitempty"`
 	// Secrets: maps the name of a stack variable or database URL to whether builds receive it as a build secret. Names
 	// that are not listed are unchanged.
 	Secrets map[string]bool `json:"secrets,omitempty"`
