@@ -143,6 +143,24 @@ def test_only_an_admitted_neighbour_reaches_unpublished_ports(cluster: LabCluste
     site.host.exec("iptables", "-F")
     wait_until(lambda: list_forwarding_rules() >= rules, _TIMEOUT_S, "the rules of the emptied chain")
     site.wait_closed()
+    if site.host.release.firewall_backend != "nftables":
+        _check_own_chain_returns_after_flush(site)
+
+
+def _check_own_chain_returns_after_flush(site: Site) -> None:
+    jump = ("DOCKER-USER", "-m", "conntrack", "--ctorigdstport", str(reached.PUBLISHED), "--ctdir", "ORIGINAL")
+    jump += ("-j", "office")
+    for rule in (("-N", "office"), ("-A", "office", "-s", site.neighbour.addresses[0], "-j", "DROP"), ("-I", *jump)):
+        site.host.exec("iptables", *rule)
+    argv = site.cluster.node(1).argv
+    folder = argv[argv.index("--data-dir") + 1]
+    search = ("sh", "-c", 'find "$0" -name engine-rules.msgpack -exec grep -l office {} +', folder)
+    wait_until(lambda: site.host.exec(*search, check=False).strip(), _TIMEOUT_S, "the stored rule")
+    site.host.reload_firewall()
+    wait_until(lambda: "-j office" in site.host.exec("iptables-save"), _TIMEOUT_S, "the restored rule")
+    assert not site.neighbour.reaches(site.host.address, reached.PUBLISHED)
+    site.host.exec("iptables", "-D", *jump)
+    site.wait_closed()
 
 
 def test_an_upgraded_node_keeps_routing_until_the_advice_is_followed(tmp_path: Path) -> None:

@@ -5,16 +5,18 @@ them. Docker fills them only when it starts, and cannot publish ports or create 
 are: chains whose names begin with DOCKER; rules that jump to them; and rules for its bridges in the kernel's own
 chains. DOCKER-USER is restored too, because published ports must not reopen without the administrator's rules that
 restrict them. Its rules that admit a machine are not, because the administrator may have meant to remove them.
+Other chains to which these rules jump are restored with them, since iptables rejects a jump to a missing chain.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from runtime.network.overlay.iptables_rules import USER_CHAIN, is_overlay_rule, split_by_table
+from runtime.network.overlay.iptables_rules import USER_CHAIN, is_overlay_rule, list_rules, split_by_table
 
 GRACE_S = 2.0
 """How long to wait before restoring the rules: Docker does it itself when firewalld announces a reload."""
@@ -24,6 +26,8 @@ RULES_LOST_MESSAGE = (
 
 _OWN = "DOCKER"
 _LINK = re.compile(r" -[io] (\S+)")
+_TARGET = re.compile(r" -[jg] (\S+)$")
+_KERNEL_CHAINS = tuple(f"-A {name} " for name in ("PREROUTING", "INPUT", "FORWARD", "OUTPUT", "POSTROUTING"))
 _HAIRPIN = re.compile(r"-A POSTROUTING -s (\S+) -d \1 .*-j MASQUERADE")
 """The rule for a container that reaches itself through a published port."""
 
@@ -35,11 +39,13 @@ class EngineTableRules(Struct, frozen=True):
         chains: the engine's chains, and FORWARD if its policy is DROP, which the engine sets.
         own: the rules in the engine's chains.
         entries: the engine's rules in the kernel's chains.
+        called: the rules of the administrator's chains to which those rules lead, by chain.
     """
 
     chains: tuple[str, ...]
     own: tuple[str, ...]
     entries: tuple[str, ...]
+    called: dict[str, tuple[str, ...]] = {}
 
     @property
     def is_reached(self) -> bool:
@@ -110,7 +116,7 @@ def _select_missing(known: EngineTableRules, present: EngineTableRules | None) -
         return known
     kept = {"FORWARD", *(rule.split()[1] for rule in present.own)}
     chains = tuple(chain for chain in known.chains if chain.split()[0][1:] not in kept)
-    return EngineTableRules(chains, tuple(rule for rule in known.own if rule.split()[1] not in kept), known.entries)
+    return replace(known, chains=chains, own=tuple(rule for rule in known.own if rule.split()[1] not in kept))
 
 
 def _select_engine_chain_rules(lines: Sequence[str]) -> Iterator[str]:
@@ -120,9 +126,26 @@ def _select_engine_chain_rules(lines: Sequence[str]) -> Iterator[str]:
 
 def _extract_table_rules(lines: Sequence[str], bridges: set[str]) -> EngineTableRules:
     chains = tuple(_zero_chain_counters(line) for line in lines if line.startswith((f":{_OWN}", ":FORWARD DROP ")))
-    in_other_chains = [line for line in lines if line.startswith("-A ") and not line.startswith(f"-A {_OWN}")]
-    entries = tuple(line for line in in_other_chains if not is_overlay_rule(line) and _is_engine_rule(line, bridges))
-    return EngineTableRules(chains, tuple(_select_engine_chain_rules(lines)), entries)
+    rules = [line for line in lines if line.startswith("-A ") and not is_overlay_rule(line)]
+    entries = tuple(rule for rule in rules if rule.startswith(_KERNEL_CHAINS) and _is_engine_rule(rule, bridges))
+    own = tuple(_select_engine_chain_rules(lines))
+    others = {line.split()[0][1:] for line in lines if line.startswith(":") and not line.startswith(f":{_OWN}")}
+    called = _follow_jumps((*own, *entries), lambda name: tuple(list_rules(rules, name)) if name in others else None)
+    return EngineTableRules(chains, own, entries, called)
+
+
+def _follow_jumps(
+    rules: Sequence[str], find_rules: Callable[[str], tuple[str, ...] | None]
+) -> dict[str, tuple[str, ...]]:
+    """Return the rules of each chain that `rules` reach, directly or not. `find_rules` returns None to skip one."""
+    reached: dict[str, tuple[str, ...]] = {}
+    waiting = list(rules)
+    while waiting:
+        target = _TARGET.search(waiting.pop())
+        if target and target[1] not in reached and (found := find_rules(target[1])) is not None:
+            reached[target[1]] = found
+            waiting += found
+    return reached
 
 
 def _is_engine_rule(rule: str, bridges: set[str]) -> bool:
@@ -136,7 +159,16 @@ def _zero_chain_counters(chain: str) -> str:
 def _render_table_restore(table: str, rules: EngineTableRules, have: Sequence[str]) -> list[str]:
     # As the engine does, insert at the top: the last rule first, so that they keep their order.
     insertions = [entry.replace("-A", "-I", 1) for entry in reversed(rules.entries) if entry not in have]
-    return [f"*{table}", *rules.chains, *_omit_admissions(rules.own), *insertions, "COMMIT"]
+    own = _omit_admissions(rules.own)
+    # A chain that has rules again is the administrator's newer version.
+    called = _follow_jumps((*own, *insertions), lambda name: None if list_rules(have, name) else rules.called.get(name))
+    # Without a later restriction, returning has the same effect as accepting, except that it admits nobody.
+    targets = [rule.split()[-1] for rule in list_rules(own, USER_CHAIN) if not rule.endswith(" -j RETURN")]
+    copies = [rule for each in called.values() for rule in each]
+    if targets and called.keys().isdisjoint(targets[:-1]) and targets[-1] in called:
+        copies = [re.sub(" -j ACCEPT$", " -j RETURN", rule) for rule in copies]
+    declared = (f":{name} - [0:0]" for name in called)
+    return [f"*{table}", *rules.chains, *declared, *copies, *own, *insertions, "COMMIT"]
 
 
 def _omit_admissions(rules: Sequence[str]) -> list[str]:

@@ -250,14 +250,14 @@ def _render_closing_changes(have: Sequence[str], plan: OverlayPlan, *, is_displa
     if plan.service_range:
         first["INPUT"] = f"-A INPUT -d {plan.gateway}/32 {_NEW} -j {CLOSED}"
     # Older versions of Docker end the chain with this rule, and add it again if it is missing.
-    user_rules, end = _list_rules(have, USER_CHAIN), f"-A {USER_CHAIN} -j RETURN"
+    user_rules, end = list_rules(have, USER_CHAIN), f"-A {USER_CHAIN} -j RETURN"
     ending = [end] if user_rules[-1:] == [end] and user_rules.count(end) == 1 else []
     last = [f"-A {USER_CHAIN} {_NEW} -j {CLOSED}", *ending] if has_user_chain else []
     jumps = [line for line in have if _jumps_to(line, ROUTED) or _jumps_to(line, CLOSED)]
     if (
         not is_displaced
-        and all(_list_rules(have, chain) == wanted for chain, wanted in rules.items())
-        and all(_list_rules(have, chain)[:1] == [jump] for chain, jump in first.items())
+        and all(list_rules(have, chain) == wanted for chain, wanted in rules.items())
+        and all(list_rules(have, chain)[:1] == [jump] for chain, jump in first.items())
         and user_rules[len(user_rules) - len(last) :] == last
         and len(jumps) == len(first) + has_user_chain
     ):
@@ -270,7 +270,8 @@ def _render_closing_changes(have: Sequence[str], plan: OverlayPlan, *, is_displa
     ]
 
 
-def _list_rules(lines: Sequence[str], chain: str) -> list[str]:
+def list_rules(lines: Sequence[str], chain: str) -> list[str]:
+    """Return the rules of one chain."""
     return [line for line in lines if line.startswith(f"-A {chain} ")]
 
 
@@ -365,7 +366,7 @@ def _render_chain_changes(have: Sequence[str], chain: _DesiredChain) -> Iterator
     jumps = [line for line in have if _jumps_to(line, chain.name)]
     wanted = [] if chain.jump is None else [chain.jump]
     is_jump_correct = jumps == wanted and not _is_jump_misplaced(have, chain)
-    if is_jump_correct and _list_rules(have, chain.name) == list(chain.rules):
+    if is_jump_correct and list_rules(have, chain.name) == list(chain.rules):
         return
     yield f":{chain.name} - [0:0]"
     yield from chain.rules

@@ -129,3 +129,34 @@ def test_a_restored_user_chain_restricts_as_before_and_admits_nobody() -> None:
     known.render_restore_input(_FLUSHED, 1.0)
     tables.restore(known.render_restore_input(_FLUSHED, 1.0 + GRACE_S) or "")
     assert _rules(tables, "DOCKER-USER") == [accept.format(1, "RETURN"), drop, "-A DOCKER-USER -j RETURN"]
+
+
+def _restore_with_own_chains(user_rules: list[str], left: str = _FLUSHED) -> FakeTables:
+    added = [
+        *(f":{name} - [0:0]" for name in ("office", "refuse", "unrelated")),
+        "-A office -s 198.51.100.1/32 -j ACCEPT",
+        "-A office -g refuse",
+        "-A refuse -j REJECT --reject-with icmp-port-unreachable",
+        "-A unrelated -o docker0 -j DOCKER-USER",
+        *user_rules,
+    ]
+    known, tables = EngineRules(), FakeTables(left)
+    known.render_restore_input(
+        DOCKER_20.replace("-A DOCKER-USER ! -s 192.0.2.0/24 -i eth0 -j DROP", "\n".join(added)), 0.0
+    )
+    known.render_restore_input(left, 1.0)
+    tables.restore(known.render_restore_input(left, 1.0 + GRACE_S) or "")
+    return tables
+
+
+@pytest.mark.parametrize(("later", "verdict"), [([], "RETURN"), (["-A DOCKER-USER -i eth0 -j DROP"], "ACCEPT")])
+def test_the_chains_that_the_user_chain_calls_are_restored_with_it(later: list[str], verdict: str) -> None:
+    tables = _restore_with_own_chains(["-A DOCKER-USER -i eth0 -j office", *later])
+    assert _rules(tables, "office") == [f"-A office -s 198.51.100.1/32 -j {verdict}", "-A office -g refuse"]
+    assert (len(_rules(tables, "refuse")), ":refuse -" in tables.saved, "unrelated" in tables.saved) == (1, True, False)
+
+
+def test_a_called_chain_that_the_administrator_has_filled_again_stays() -> None:
+    left = "*filter\n:office - [0:0]\n-A office -j DROP\nCOMMIT\n"
+    tables = _restore_with_own_chains(["-A DOCKER-USER -i eth0 -j office"], left)
+    assert (_rules(tables, "office"), "refuse" in tables.saved) == (["-A office -j DROP"], False)
