@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from runtime.network.overlay.iptables_rules import USER_CHAIN, is_overlay_rule, list_rules, split_by_table
+from runtime.network.overlay.iptables_rules import ROUTED, USER_CHAIN, is_overlay_rule, list_rules, split_by_table
 
 GRACE_S = 2.0
 """How long to wait before restoring the rules: Docker does it itself when firewalld announces a reload."""
@@ -157,8 +157,8 @@ def _zero_chain_counters(chain: str) -> str:
 
 
 def _render_table_restore(table: str, rules: EngineTableRules, have: Sequence[str]) -> list[str]:
-    # As the engine does, insert at the top: the last rule first, so that they keep their order.
-    insertions = [entry.replace("-A", "-I", 1) for entry in reversed(rules.entries) if entry not in have]
+    # The last rule comes first, so that they keep their order.
+    insertions = [_render_insertion(entry, have) for entry in reversed(rules.entries) if entry not in have]
     own = _omit_admissions(rules.own)
     # A chain that has rules again is the administrator's newer version.
     called = _follow_jumps((*own, *insertions), lambda name: None if list_rules(have, name) else rules.called.get(name))
@@ -169,6 +169,13 @@ def _render_table_restore(table: str, rules: EngineTableRules, have: Sequence[st
         copies = [re.sub(" -j ACCEPT$", " -j RETURN", rule) for rule in copies]
     declared = (f":{name} - [0:0]" for name in called)
     return [f"*{table}", *rules.chains, *declared, *copies, *own, *insertions, "COMMIT"]
+
+
+def _render_insertion(entry: str, have: Sequence[str]) -> str:
+    """Insert at the top, as the engine does, but below the rule that closes unpublished ports."""
+    _, chain, rest = entry.split(maxsplit=2)
+    is_closed = any(rule.endswith(f" -j {ROUTED}") for rule in list_rules(have, chain)[:1])
+    return f"-I {chain} {1 + is_closed} {rest}"
 
 
 def _omit_admissions(rules: Sequence[str]) -> list[str]:

@@ -160,3 +160,12 @@ def test_a_called_chain_that_the_administrator_has_filled_again_stays() -> None:
     left = "*filter\n:office - [0:0]\n-A office -j DROP\nCOMMIT\n"
     tables = _restore_with_own_chains(["-A DOCKER-USER -i eth0 -j office"], left)
     assert (_rules(tables, "office"), "refuse" in tables.saved) == (["-A office -j DROP"], False)
+
+
+def test_restored_rules_do_not_reopen_unpublished_ports() -> None:
+    known, tables = EngineRules(), FakeTables(_OTHER_FIREWALL)
+    known.render_restore_input(DOCKER_20, 0.0)
+    tables.restore(iptables_rules.render_restore_input(tables.saved, plan_of(2), "eth0") or "")
+    known.render_restore_input(tables.saved, 1.0)
+    tables.restore(known.render_restore_input(tables.saved, 1.0 + GRACE_S) or "")
+    assert [rule.split()[-1] for rule in _rules(tables, "FORWARD")[:2]] == [iptables_rules.ROUTED, "DOCKER-USER"]
