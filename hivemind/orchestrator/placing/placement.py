@@ -88,33 +88,11 @@ def plan(
     cache = ReservedResourcesCache() if cache is None else cache
     pending, commands = list_pending_tasks(state), list[PlaceTasks | RemoveTasks]()
     pending = [(task, wish) for task, wish in pending if not is_task_blocked_by_restore(state, task)]
-    awaited_apps = startup_order.map_awaited_dependencies(state)
-    if awaited_apps:
-        held = [
-            _make_waiting_placement(task, wait)
-            for task, _ in pending
-            if (wait := awaited_apps.get((task.app, task.revision)))
-        ]
-        commands += _make_place_commands(
-            state, [decision for decision in held if _changes_pending_message(state, decision)]
-        )
-        pending = [(task, wish) for task, wish in pending if (task.app, task.revision) not in awaited_apps]
-    if moving := map_tasks_awaiting_volume_moves(state, [task for task, _ in pending]):
-        held = [
-            _make_waiting_placement(task, AwaitsMove(strip_namespace(moving[task.id])))
-            for task, _ in pending
-            if task.id in moving
-        ]
-        commands += _make_place_commands(
-            state, [decision for decision in held if _changes_pending_message(state, decision)]
-        )
-        pending = [(task, wish) for task, wish in pending if task.id not in moving]
-    if claims := {task.id: title for task, _ in pending if (title := _name_awaited_operation(state, task))}:
-        held = [_make_waiting_placement(state.tasks[key], AwaitsOperation(title)) for key, title in claims.items()]
-        commands += _make_place_commands(
-            state, [decision for decision in held if _changes_pending_message(state, decision)]
-        )
-        pending = [(task, wish) for task, wish in pending if task.id not in claims]
+    for map_waits in (_map_dependency_waits, _map_volume_move_waits, _map_operation_waits):
+        waits = map_waits(state, [task for task, _ in pending])
+        held = [_make_waiting_placement(task, waits[task.id]) for task, _ in pending if task.id in waits]
+        commands += _make_place_commands(state, [each for each in held if _changes_pending_message(state, each)])
+        pending = [(task, wish) for task, wish in pending if task.id not in waits]
     if not pending:
         return commands
     snapshot = build_scheduler_snapshot(state, [wish for _, wish in pending], node_metrics, cache)
@@ -131,6 +109,20 @@ def plan(
         victims = [victim for room in rooms for victim in room.victims]
         commands += (RemoveTasks(batch, preempted_by=app if names_cause else "") for batch in batched(victims))
     return commands
+
+
+def _map_dependency_waits(state: State, tasks: list[Task]) -> dict[str, Wait]:
+    awaited = startup_order.map_awaited_dependencies(state)
+    return {task.id: awaited[task.app, task.revision] for task in tasks if (task.app, task.revision) in awaited}
+
+
+def _map_volume_move_waits(state: State, tasks: list[Task]) -> dict[str, Wait]:
+    moving = map_tasks_awaiting_volume_moves(state, tasks)
+    return {task_id: AwaitsMove(strip_namespace(volume)) for task_id, volume in moving.items()}
+
+
+def _map_operation_waits(state: State, tasks: list[Task]) -> dict[str, Wait]:
+    return {task.id: AwaitsOperation(title) for task in tasks if (title := _name_awaited_operation(state, task))}
 
 
 def _place_or_preempt(
