@@ -153,7 +153,7 @@ class Clock:
         """
         with self._lock:
             time_s, steps = self.now_s(), self._steps
-            certain_s = self.limit_s(time_s)
+            certain_s = self.cap_at_trusted_time(time_s)
             if self.has_unconfirmed_jump:
                 # The next daemon may count the downtime before this one's start as if it came after this record.
                 own = PeriodBetweenJumps(steps.since_s, time_s + SETTLED_S, LEAP_S)
@@ -217,7 +217,7 @@ class Clock:
         """Whether the time is reliable enough to correct stored timestamps."""
         return self.is_confirmed or (not self.error_s and (self._is_continuous or self.can_sign_certificates))
 
-    def limit_s(self, time_s: float) -> float:
+    def cap_at_trusted_time(self, time_s: float) -> float:
         """Cap `time_s` at the current time or, while the clock is distrusted, at the time certainly reached."""
         if self._seen_s is None:
             return time_s
@@ -339,7 +339,7 @@ def now_s() -> float:
 
 def expiry_s(time_s: float) -> float:
     """Return the time to use for deleting old data: `time_s`, or an earlier time while the clock is distrusted."""
-    return CLOCK.limit_s(time_s)
+    return CLOCK.cap_at_trusted_time(time_s)
 
 
 def get_steps() -> ClockJumps:

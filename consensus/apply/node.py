@@ -33,7 +33,7 @@ from consensus.model.task import Health, Task, TaskState
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 from consensus.queries.apps.dependencies import is_migration
 from consensus.queries.nodes.leave_checks import explain_last_node
-from consensus.queries.nodes.restart_during_drain import map_apps_changing_at_maintenance
+from consensus.queries.nodes.restart_during_drain import map_apps_interrupted_by_maintenance
 from consensus.queries.nodes.volume_drain_blockers import list_last_copy_blockers, list_writer_blockers
 from consensus.queries.operations.operation_conflicts import list_node_conflicts
 from consensus.store.state import State
@@ -161,7 +161,9 @@ def set_maintenance(draft: Draft, command: SetMaintenance) -> AnyOutcome:
     if drains and node.draining:
         # A repeated command continues the drain, so the tasks that have already left still count.
         count = max(count, node.drained_tasks)
-    interrupted = (map_apps_changing_at_maintenance(draft.state, node.id) | node.interrupted) if command.enable else {}
+    interrupted = (
+        (map_apps_interrupted_by_maintenance(draft.state, node.id) | node.interrupted) if command.enable else {}
+    )
     node = replace(node, maintenance=command.enable, draining=drains, drained_tasks=count, interrupted=interrupted)
     draft.put_node(node)
     return Done()

@@ -142,8 +142,8 @@ class Tenant(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.isolation_level != "soft"
 
 
-class Use(Struct, frozen=True):
-    """The resource usage that the specs of a namespace or tenant request.
+class RequestedResources(Struct, frozen=True):
+    """The resources that the specs of a namespace or tenant request.
 
     All values are integers, so that sums are identical on all nodes.
 
@@ -162,27 +162,27 @@ class Use(Struct, frozen=True):
     without_memory: int = 0
     without_size: int = 0
 
-    def __add__(self, other: Use) -> Use:
+    def __add__(self, other: RequestedResources) -> RequestedResources:
         return self._combine_fields(other, operator.add)
 
-    def __sub__(self, other: Use) -> Use:
+    def __sub__(self, other: RequestedResources) -> RequestedResources:
         return self._combine_fields(other, operator.sub)
 
-    def multiply(self, count: int) -> Use:
-        return Use(**{name: count * number for name, number in structs.asdict(self).items()})
+    def multiply(self, count: int) -> RequestedResources:
+        return RequestedResources(**{name: count * number for name, number in structs.asdict(self).items()})
 
-    def max_with(self, other: Use) -> Use:
+    def max_with(self, other: RequestedResources) -> RequestedResources:
         """Return the field-wise maximum of the two usages."""
         return self._combine_fields(other, max)
 
-    def exceeds(self, other: Use) -> bool:
+    def exceeds(self, other: RequestedResources) -> bool:
         """Return whether any field is greater than in `other`."""
         return self.max_with(other) != other
 
-    def _combine_fields(self, other: Use, combine: Callable[[int, int], int]) -> Use:
-        return Use(*map(combine, structs.astuple(self), structs.astuple(other)))
+    def _combine_fields(self, other: RequestedResources, combine: Callable[[int, int], int]) -> RequestedResources:
+        return RequestedResources(*map(combine, structs.astuple(self), structs.astuple(other)))
 
-    def with_defaults(self, defaults: Defaults) -> Use:
+    def with_defaults(self, defaults: Defaults) -> RequestedResources:
         """Return the usage with `defaults` charged for the containers and volumes that set no resources."""
         container = _container_usage(defaults.resources)
         return structs.replace(
@@ -196,7 +196,7 @@ class Use(Struct, frozen=True):
         )
 
 
-def replica_usage(spec: WorkloadSpec) -> Use:
+def replica_usage(spec: WorkloadSpec) -> RequestedResources:
     """Return a replica's usage: the sum of its concurrent containers, or an init container's if that is more."""
     together = sum((_container_usage(each.resources) for each in spec.sidecars), _container_usage(spec.resources))
     for each in spec.init_containers:
@@ -204,9 +204,9 @@ def replica_usage(spec: WorkloadSpec) -> Use:
     return structs.replace(together, containers=1)
 
 
-def _container_usage(resources: Resources) -> Use:
+def _container_usage(resources: Resources) -> RequestedResources:
     """Return one container's usage: the greater of its request and its limit."""
-    return Use(
+    return RequestedResources(
         cpu_millis=round(max(resources.cpu, resources.cpu_limit or 0) * 1000),
         memory_bytes=max(resources.memory_bytes, resources.memory_limit_bytes or 0),
         without_cpu=int(not specifies_cpu(resources)),
@@ -214,14 +214,14 @@ def _container_usage(resources: Resources) -> Use:
     )
 
 
-NO_USAGE = Use()
+NO_USAGE = RequestedResources()
 
 
 _MAX_CORES = 1e300
 """Quotas have no upper bound, so they are capped at this value to avoid overflow."""
 
 
-def describe_exceeded_quotas(before: Use, after: Use, quotas: Quotas) -> str:
+def describe_exceeded_quotas(before: RequestedResources, after: RequestedResources, quotas: Quotas) -> str:
     """Describe the quotas that growing from `before` to `after` would exceed. Return "" if there are none."""
 
     def size(value: Memory | None) -> int | None:

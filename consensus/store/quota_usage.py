@@ -12,7 +12,7 @@ from consensus.cooperative_steps import Steps, run_steps_to_completion
 from consensus.model.app import App
 from consensus.model.cluster_image import ClusterImage
 from consensus.model.job import Job
-from consensus.model.tenant import NO_USAGE, Tenant, Use, describe_exceeded_quotas, replica_usage
+from consensus.model.tenant import NO_USAGE, RequestedResources, Tenant, describe_exceeded_quotas, replica_usage
 from consensus.model.update_strategy import BlueGreen
 from consensus.model.volume import Volume
 from consensus.store import secondary_indexes
@@ -23,7 +23,7 @@ TABLES = frozenset({"apps", "cluster_images", "jobs", "services", "volumes"})
 """The tables whose rows count against quotas."""
 
 
-def compute_tenant_usage(state: State, tenant: Tenant) -> Use:
+def compute_tenant_usage(state: State, tenant: Tenant) -> RequestedResources:
     """Return the total usage of a tenant's namespaces and of its pull request previews.
 
     Each volume counts once. Its mirrors (copies on other nodes) are not included: see `mirror_quota`.
@@ -46,7 +46,7 @@ def find_tenant_with_compute_quota(state: State, namespace: str) -> Tenant | Non
     return tenant
 
 
-def describe_quota_excess(state: State, namespace: str, more: Use) -> str:
+def describe_quota_excess(state: State, namespace: str, more: RequestedResources) -> str:
     """Describe the tenant quotas that `namespace` would exceed by using `more`, or return "" if it fits."""
     tenant = state.find_tenant(namespace)
     if tenant is None:
@@ -58,19 +58,21 @@ def describe_quota_excess(state: State, namespace: str, more: Use) -> str:
     return ""
 
 
-def use_by_namespace(state: State) -> Map[str, Use]:
+def use_by_namespace(state: State) -> Map[str, RequestedResources]:
     """Compute the usage of every namespace from scratch."""
     rows = ((table, key) for table in sorted(TABLES) for key in getattr(state, table))
     uses = run_steps_to_completion(compute_changed_usage(State(), state, rows))
     return Map({namespace: use for namespace, use in uses.items() if use != NO_USAGE})
 
 
-def compute_changed_usage(before: State, after: State, rows: Iterable[tuple[str, str]]) -> Steps[dict[str, Use]]:
+def compute_changed_usage(
+    before: State, after: State, rows: Iterable[tuple[str, str]]
+) -> Steps[dict[str, RequestedResources]]:
     """Return the new usage of each namespace affected by a change from `before` to `after`.
 
     `rows` must list every changed row, as (table, key). Yields after each row, because a batch may write hundreds.
     """
-    changed: dict[str, Use] = {}
+    changed: dict[str, RequestedResources] = {}
     for table, key in rows:
         namespace, old = compute_row_usage(before, table, key)
         if old is not NO_USAGE:
@@ -82,7 +84,7 @@ def compute_changed_usage(before: State, after: State, rows: Iterable[tuple[str,
     return changed
 
 
-def compute_row_usage(state: State, table: str, key: str) -> tuple[str, Use]:
+def compute_row_usage(state: State, table: str, key: str) -> tuple[str, RequestedResources]:
     """Return a row's namespace and usage. The usage is zero if the row does not exist."""
     match getattr(state, table).get(key):
         case App() as app:
@@ -92,19 +94,21 @@ def compute_row_usage(state: State, table: str, key: str) -> tuple[str, Use]:
         case Volume(type="local") as volume if not volume.is_automatic_snapshot:
             return volume.namespace, compute_volume_usage(volume)
         case ClusterImage() as image:
-            return image.namespace, Use(storage_bytes=image.versions[0].size_bytes if image.versions else 0)
+            return image.namespace, RequestedResources(
+                storage_bytes=image.versions[0].size_bytes if image.versions else 0
+            )
         case None | Volume():
             return "", NO_USAGE
         case service:
-            return service.namespace, Use(services=1)
+            return service.namespace, RequestedResources(services=1)
 
 
-def compute_volume_usage(volume: Volume) -> Use:
+def compute_volume_usage(volume: Volume) -> RequestedResources:
     """Return the usage of one copy of a local volume."""
-    return Use(storage_bytes=volume.size_bytes or 0, without_size=int(volume.size is None))
+    return RequestedResources(storage_bytes=volume.size_bytes or 0, without_size=int(volume.size is None))
 
 
-def _compute_app_usage(state: State, app: App) -> Use:
+def _compute_app_usage(state: State, app: App) -> RequestedResources:
     """Return an app's quota usage.
 
     A blue-green deployment counts both sets of replicas; a rolling update's extra replicas do not count.
@@ -132,12 +136,12 @@ def _compute_app_usage(state: State, app: App) -> Use:
     return old.max_with(new)
 
 
-def _compute_revision_usage(state: State, app: App, revision: int) -> Use:
+def _compute_revision_usage(state: State, app: App, revision: int) -> RequestedResources:
     spec = state.specs.get((app.name, revision))
     return NO_USAGE if spec is None else replica_usage(spec)
 
 
-def _compute_job_usage(state: State, job: Job) -> Use:
+def _compute_job_usage(state: State, job: Job) -> RequestedResources:
     """Return a job's usage. A scheduled job always counts; any other job counts only while it runs."""
     scheduled = job.spec.schedule is not None and not job.spec.suspended
     return compute_run_usage(job).multiply(max(count_active_runs(state, job), scheduled))
@@ -147,7 +151,7 @@ def count_active_runs(state: State, job: Job) -> int:
     return sum(not state.runs[run_id].status.finished for run_id in state.run_ids_by_owner.get(job.name, ()))
 
 
-def compute_run_usage(job: Job) -> Use:
+def compute_run_usage(job: Job) -> RequestedResources:
     """Return the usage of one run of the job."""
     policy = job.spec.policy
     return replica_usage(job.spec).multiply(min(policy.parallelism, policy.completions))

@@ -73,7 +73,7 @@ from consensus.model.stack_deploy import MigrationStatus, StackDeploy
 from consensus.model.stack_state import StackState
 from consensus.model.task import Task, TaskState
 from consensus.model.task_wait_reasons import AwaitsWriter
-from consensus.model.tenant import Tenant, Use
+from consensus.model.tenant import RequestedResources, Tenant
 from consensus.model.user import ApiKey, RevokedToken, User
 from consensus.model.volume import Volume
 from consensus.model.volume_copies import DiscardedCopy, KeptCopy, LiveCopy
@@ -309,7 +309,7 @@ class State(Struct, frozen=True, kw_only=True):
     run_ids_by_owner: Map[str, Keys] = Map()
     tenant_by_namespace: Map[str, str] = Map()
     group_by_volume: Map[str, str] = Map()
-    use_by_namespace: Map[str, Use] = Map()
+    use_by_namespace: Map[str, RequestedResources] = Map()
     found_by: secondary_indexes.Lookups = Map()
 
     @property

@@ -168,7 +168,7 @@ def test_a_wrong_clock_at_a_boot_neither_goes_back_nor_expires_anything(error_s)
     machines, clock = boot(error_s, off_s=60)
     machines.compare(100)
     assert (clock.has_unconfirmed_jump, clock.is_trusted) == (True, False)
-    assert clock.limit_s(clock.now_s()) == machines.true_s - 60 <= clock.now_s()
+    assert clock.cap_at_trusted_time(clock.now_s()) == machines.true_s - 60 <= clock.now_s()
     machines.errors_s[0] = 0
     assert machines.list_errors() == [0]
 
@@ -178,7 +178,7 @@ def test_a_long_outage_is_believed_once_the_clock_has_settled():
     machines, clock = boot(0, off_s=3e7)
     assert (machines.list_errors(), clock.has_unconfirmed_jump) == ([0], True)
     machines.compare(SETTLED_S)
-    assert clock.limit_s(machines.true_s) == machines.true_s
+    assert clock.cap_at_trusted_time(machines.true_s) == machines.true_s
 
 
 @pytest.mark.parametrize("count", [2, 3, 4])
@@ -216,7 +216,7 @@ def test_the_downtime_of_one_node_delays_no_deletion():
 
 
 def compute_age_s(clock, stamp_s):
-    return clock.limit_s(clock.now_s()) - stamp_s - clock.steps.delay_s(stamp_s)
+    return clock.cap_at_trusted_time(clock.now_s()) - stamp_s - clock.steps.delay_s(stamp_s)
 
 
 def check_history(seed):

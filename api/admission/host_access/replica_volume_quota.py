@@ -8,7 +8,7 @@ from __future__ import annotations
 from api.http.errors import Conflict
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import strip_namespace
-from consensus.model.tenant import Use, describe_exceeded_quotas
+from consensus.model.tenant import RequestedResources, describe_exceeded_quotas
 from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.volumes.mirror_quota import compute_tenant_quota_usage
 from consensus.queries.volumes.volume_groups import get_desired_copy_count, make_default_policy
@@ -28,7 +28,10 @@ def check_replica_volume_quota(state: State, spec: AppSpec) -> None:
     before, wanted = coming.pop(key, 0), _count_missing_volume_copies(state, spec)
     if wanted <= before:
         return
-    used, more = compute_tenant_quota_usage(state, tenant), Use(without_size=wanted + sum(coming.values()))
+    used, more = (
+        compute_tenant_quota_usage(state, tenant),
+        RequestedResources(without_size=wanted + sum(coming.values())),
+    )
     if exceeded := describe_exceeded_quotas(used, used + more.with_defaults(tenant.defaults), tenant.resource_quotas):
         raise Conflict(f"volumes: those with per_replica exceed a quota of tenant {tenant.id!r}: {exceeded}")
 

@@ -57,7 +57,7 @@ def explain_restart_blocker(state: State, volume: str, node_id: str) -> str:
     return f"{', '.join(serving)} would stop and could not start again: {reason}" if serving else ""
 
 
-def map_apps_changing_at_maintenance(state: State, node_id: str) -> dict[str, str]:
+def map_apps_interrupted_by_maintenance(state: State, node_id: str) -> dict[str, str]:
     """Return the apps that operations are changing when a node enters maintenance, for `Node.interrupted`."""
     if state.feature_level < STARTABLE_SUCCESSORS:
         return {}

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
-from consensus.model.tenant import NO_USAGE, Tenant, Use
+from consensus.model.tenant import NO_USAGE, RequestedResources, Tenant
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.volumes.volume_groups import (
     SpecWithVolumes,
@@ -24,7 +24,7 @@ from consensus.store.quota_usage import compute_row_usage, compute_tenant_usage,
 from consensus.store.state import State
 
 
-def compute_tenant_quota_usage(state: State, tenant: Tenant) -> Use:
+def compute_tenant_quota_usage(state: State, tenant: Tenant) -> RequestedResources:
     """Return the tenant's total usage for quota checks, counting every copy of each volume."""
     further = NO_USAGE
     for name, copies in map_desired_copy_counts(state, frozenset(tenant.namespaces)).items():
