@@ -21,7 +21,7 @@ from consensus.replica.state_machine import StateMachine
 from consensus.store.tables import find_namespace
 from tests.consensus.making import running, spec
 from tests.consensus.random_commands import random_command
-from tests.consensus.test_lookups import deploy_something, found
+from tests.consensus.test_lookups import deploy_something, make_feed
 from tests.support.row_visits import grow
 
 REACHES = (EVERYWHERE, NOWHERE, NamespaceScope(frozenset({"shop"})), NamespaceScope(frozenset({"shop", "default"})))
@@ -29,7 +29,7 @@ REACHES = (EVERYWHERE, NOWHERE, NamespaceScope(frozenset({"shop"})), NamespaceSc
 
 def list_states(seed):
     """Yield states after one or several commands, earlier ones, and one from a snapshot."""
-    rng, feed, seen = random.Random(seed), found(), []
+    rng, feed, seen = random.Random(seed), make_feed(), []
     for _ in range(120):
         feed(deploy_something(rng) if rng.random() < 0.1 else random_command(rng, feed.state))
         placed = sorted(task.id for task in feed.state.tasks.values() if task.node_id)
@@ -91,7 +91,7 @@ def test_incremental_views_equal_full_scans_after_any_changes(seed):
 
 
 def test_a_successor_that_waits_for_a_drain_does_not_count():
-    feed, health = found(), HealthCounts()
+    feed, health = make_feed(), HealthCounts()
     (task_id,) = feed.accepted(c.DeployApp(spec("web"))).task_ids
     feed.accepted(c.PlaceTasks([c.Placement(task_id, "n1")]))
     feed.report(running(), task_id)
@@ -103,7 +103,7 @@ def test_a_successor_that_waits_for_a_drain_does_not_count():
 
 def test_bulk_changes_leave_no_trace_of_deleted_rows(monkeypatch):
     monkeypatch.setattr(ordered_keys, "_MAX_INCREMENTAL_CHANGES", 5)
-    feed, health, order = found(), HealthCounts(), OrderedKeys("apps", lambda app: ())
+    feed, health, order = make_feed(), HealthCounts(), OrderedKeys("apps", lambda app: ())
     empty = feed.state
     for numbers in (range(4), range(4, 5), range(5, 12)):
         grow(feed.fsm, numbers, nodes=["n1"])

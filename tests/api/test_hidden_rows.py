@@ -31,7 +31,7 @@ class DefaultNamespaceNames(Seeded):
 
 
 class MissingNames(DefaultNamespaceNames):
-    """Names that no object has, as long as those of InDefault."""
+    """Names that no object has, as long as those of DefaultNamespaceNames."""
 
     def __init__(self, world: Any, word: str) -> None:
         super().__init__(world, word)

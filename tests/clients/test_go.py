@@ -73,7 +73,7 @@ def _run_at(node: Node, program: Path, folder: Path, **more: str) -> subprocess.
 
 
 @pytest.mark.go
-def test_the_example_programs_of_the_api_reference(three_nodes: Cluster, admin_token: str, tmp_path: Path) -> None:
+def test_the_example_programs_of_the_api_reference_work(three_nodes: Cluster, admin_token: str, tmp_path: Path) -> None:
     """`deploy` reads its token from the environment, `scale` from the file that `hivemind login` writes."""
     deployed = _run_at(three_nodes.node(2), build_program(tmp_path, "deploy"), tmp_path, HIVEMIND_TOKEN=admin_token)
     assert deployed.returncode == 0, deployed.stderr

@@ -88,12 +88,12 @@ def make_arguments(operation, request):
     return [*request.variables, *map(request.body.get, fields)]
 
 
-def test_every_method_has_a_call(ask):
+def test_every_method_has_a_test_call(ask):
     assert set(ask()["result"]) == {*GENERATED, *HANDWRITTEN, *SETTERS}, "add the method to HANDWRITTEN"
 
 
 @pytest.mark.parametrize("name", GENERATED)
-async def test_a_generated_method(ask, name):
+async def test_each_generated_method_sends_and_decodes_a_valid_exchange(ask, name):
     operation = GENERATED[name]
     async with serve_request(operation.route.name) as server:
         result = await call(ask, server, name, make_arguments(operation, server.request))
@@ -101,7 +101,7 @@ async def test_a_generated_method(ask, name):
 
 
 @pytest.mark.parametrize("name", HANDWRITTEN)
-async def test_a_handwritten_method(ask, name):
+async def test_each_handwritten_method_sends_and_decodes_a_valid_exchange(ask, name):
     operation, arguments, expected = HANDWRITTEN[name]
     async with serve_request(operation) as server:
         assert expected in repr(await call(ask, server, name, [*server.request.variables, *arguments]))

@@ -72,20 +72,20 @@ def run_script(script, folder, environment):
     return output.read_text()
 
 
-def test_deploying_with_curl(follow):
+def test_the_curl_example_deploys_an_app(follow):
     follow(read_page("api"))
 
 
-def test_following_and_resuming_events(follow):
+def test_the_events_example_follows_and_resumes(follow):
     follow(read_page("api", "Log in") + read_page("events"))
 
 
-def test_the_python_client(follow):
+def test_the_python_client_example_works(follow):
     follow(read_page("api-clients", "Python"))
 
 
 @pytest.mark.go
-def test_the_go_client_from_another_module(follow):
+def test_the_go_client_works_from_another_module(follow):
     follow(read_page("api-clients", "Go"))
 
 

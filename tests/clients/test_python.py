@@ -25,7 +25,7 @@ def _urls(cluster: Cluster) -> list[str]:
     return [node.url for node in cluster.nodes]
 
 
-def test_the_examples_of_the_api_reference(three_nodes: Cluster) -> None:
+def test_the_examples_of_the_api_reference_work(three_nodes: Cluster) -> None:
     """Deploy, scale, restart and delete an app like the Go programs of the API reference."""
     app = AppSpec(
         image="nginx:latest",
@@ -50,7 +50,7 @@ def test_the_examples_of_the_api_reference(three_nodes: Cluster) -> None:
 
 
 @pytest.mark.parametrize("backend", BACKENDS)
-def test_every_read_method(three_nodes: Cluster, backend: str) -> None:
+def test_every_read_method_works_against_a_cluster(three_nodes: Cluster, backend: str) -> None:
     name = f"read-{backend}"
     spec = {"name": name, "image": "busybox", "command": ["sh", "-c", "echo hello; exec sleep 600"]}
     node_id = three_nodes.node(2).name

@@ -106,19 +106,19 @@ def make_arguments(operation, request):
 
 
 @BOTH
-def test_every_method_has_a_call(kind):
+def test_every_method_has_a_test_call(kind):
     methods = {name for name, _ in inspect.getmembers(kind, inspect.isfunction) if not name.startswith("_")}
     assert methods == {*GENERATED, *HANDWRITTEN}, "add the method to HANDWRITTEN"
 
 
-def test_no_method_hides_another():
+def test_no_method_shadows_another():
     assert len({*GENERATED, *HANDWRITTEN}) == len(list(python_operations(ROUTES.values()))) + len(HANDWRITTEN)
 
 
 # These methods of SyncClient are translated from those of Client. CI calls its transport by the handwritten ones.
 @pytest.mark.parametrize("kind", [Client, pytest.param(SyncClient, marks=pytest.mark.soak)])
 @pytest.mark.parametrize("name", GENERATED)
-async def test_a_generated_method(kind, name):
+async def test_each_generated_method_sends_and_decodes_a_valid_exchange(kind, name):
     operation = GENERATED[name]
     async with serve_request(operation.route.name) as server:
         result = await call(kind, server, name, *make_arguments(operation, server.request))
@@ -127,7 +127,7 @@ async def test_a_generated_method(kind, name):
 
 @BOTH
 @pytest.mark.parametrize("name", HANDWRITTEN)
-async def test_a_handwritten_method(kind, name):
+async def test_each_handwritten_method_sends_and_decodes_a_valid_exchange(kind, name):
     operation, given, expected = HANDWRITTEN[name]
     async with serve_request(operation) as server:
         request = server.request

@@ -22,7 +22,7 @@ def _assert_none(problems: Iterator[str]) -> None:
     assert not found, "\n".join(found)
 
 
-def test_the_base_url(world: World) -> None:
+def test_the_api_is_served_at_the_documented_base_url(world: World) -> None:
     assert API_PORT == 4483
     assert world.ask("GET", "/health").json()["success"] is True
     with httpx2.Client(base_url=world.cluster.node(1).url, trust_env=False, verify=False) as client:
@@ -85,7 +85,7 @@ def test_an_unknown_path_is_404_and_a_wrong_method_405(world: World) -> None:
 # -- lists
 
 
-def test_pagination(world: World) -> None:
+def test_lists_are_paginated(world: World) -> None:
     """Lists have both `total` and `pagination`, whose offsets are null if there is no such page."""
     data = world.data("GET", "/containers", params={"app": APP, "limit": "1", "offset": "1"})
     assert len(data["containers"]) == 1
@@ -96,19 +96,19 @@ def test_pagination(world: World) -> None:
     assert data["pagination"] == {"total": 3, "limit": 10, "offset": 20, "next_offset": None, "prev_offset": 10}
 
 
-def test_filtering(world: World) -> None:
+def test_lists_are_filtered(world: World) -> None:
     params = {"status": "running", "node": world.node_id, "app": APP}
     containers = world.data("GET", "/containers", params=params)["containers"]
     assert {(each["status"], each["node_id"], each["app"]) for each in containers} == {("running", world.node_id, APP)}
 
 
-def test_sorting(world: World) -> None:
+def test_lists_are_sorted(world: World) -> None:
     params = {"sort": "created_at", "order": "desc"}
     times = [each["created_at"] for each in world.data("GET", "/containers", params=params)["containers"]]
     assert times == sorted(times, reverse=True)
 
 
-def test_field_selection(world: World) -> None:
+def test_fields_can_be_selected(world: World) -> None:
     containers = world.data("GET", "/containers", params={"fields": "id,name,status"})["containers"]
     assert {tuple(each) for each in containers} == {("id", "name", "status")}
     containers = world.data("GET", "/containers", params={"fields": "id,ports.host_port", "app": APP})["containers"]
@@ -118,7 +118,7 @@ def test_field_selection(world: World) -> None:
 # -- logs
 
 
-def test_log_parameters(world: World) -> None:
+def test_log_parameters_work_as_documented(world: World) -> None:
     path = f"/containers/{world.container_id}/logs"
     lines = [f"line {number}" for number in range(1, LINES + 1)]
     assert world.data("GET", path)["logs"].splitlines() == lines
@@ -159,7 +159,7 @@ def test_an_unknown_version_is_refused(world: World) -> None:
 # -- rate limits
 
 
-def test_rate_limiting(tmp_path: Path) -> None:
+def test_rate_limiting_works_as_documented(tmp_path: Path) -> None:
     """The default limits are the documented ones. The headers count down, and excess requests get 429."""
     defaults = Settings(version="")
     assert (defaults.requests_per_ip_per_minute, defaults.requests_per_user_per_hour) == (100, 1000)

@@ -54,7 +54,7 @@ def _socket_url(world: World, node: int, token: str, query: str = "") -> str:
     return f"{world.cluster.node(node).url.replace('http', 'ws', 1)}/api/ws?token={token}{query}"
 
 
-async def test_websocket_events(world: World) -> None:
+async def test_websocket_events_match_the_reference(world: World) -> None:
     """Every event of an app's life has a type, an id to resume from, and data with a timestamp."""
     seen: list[dict[str, Any]] = []
     async with open_websocket_url(_socket_url(world, 2, world.token, "&resources=app/temporary")) as socket:
@@ -120,7 +120,7 @@ def _next_frame(answer: httpx2.Response) -> dict[str, str]:
     raise AssertionError("the stream ended")
 
 
-def test_the_event_stream(world: World, results: dict[str, str]) -> None:
+def test_the_event_stream_matches_the_reference(world: World, results: dict[str, str]) -> None:
     """Events have the documented fields, and a client can resume at another node."""
     name = "GET /stream/events"
     results[name] = "wrong"
@@ -144,7 +144,7 @@ def test_the_event_stream(world: World, results: dict[str, str]) -> None:
     results[name] = "conforms"
 
 
-def test_the_event_stream_filters(world: World) -> None:
+def test_the_event_stream_can_be_filtered(world: World) -> None:
     """The stream contains only events that match `types` and `resources`."""
     headers = {"Authorization": f"Bearer {world.token}"}
     with (

@@ -26,12 +26,14 @@ def test_the_example_succeeds_with_every_field(world: World, operation: Operatio
 
 
 @_each(IMPLEMENTED)
-def test_query_parameters(world: World, operation: Operation, results: dict[str, str]) -> None:
+def test_documented_query_parameters_work(world: World, operation: Operation, results: dict[str, str]) -> None:
     _assert_none(checks.parameters(world, operation), operation, results)
 
 
 @_each(IMPLEMENTED)
-def test_refusals(world: World, operation: Operation, results: dict[str, str]) -> None:
+def test_invalid_requests_are_refused_as_documented(
+    world: World, operation: Operation, results: dict[str, str]
+) -> None:
     _assert_none(checks.refusals(world, operation), operation, results)
 
 

@@ -337,7 +337,7 @@ _DATA_KEY = DataKey(id="k", key_sealed=b"key", created_at_s=1.0)
 _SEALED = SealedValue(sealed=b"value", data_key=_DATA_KEY)
 
 
-def _by_someone() -> dict[str, Any]:
+def _authorship_fields() -> dict[str, Any]:
     return {"created_at_s": 1.0, "created_by": "u1", "updated_at_s": 1.0, "updated_by": "u1"}
 
 
@@ -462,7 +462,7 @@ def _certificate(rng: random.Random) -> IssuedCertificate:
     )
 
 
-def _order(rng: random.Random) -> c.ReportOrder:
+def _certificate_order(rng: random.Random) -> c.ReportOrder:
     order = CertificateOrder(url="u", directory="d", key=b"value", data_key=_DATA_KEY.id, answers={"token": "answer"})
     return c.ReportOrder(
         rng.choice(_CERTIFICATES), rng.choice([None, order]), rng.choice(["", "no"]), 9.0, rng.choice([None, _DATA_KEY])
@@ -478,7 +478,7 @@ _SELDOM: list[_Maker] = [
     lambda rng, _: c.DeleteCertificate(rng.choice(_CERTIFICATES)),
     lambda rng, _: c.RenewCertificate(rng.choice(_CERTIFICATES)),
     lambda rng, _: c.RequestCertificate("a.example", "default", rng.choice(["acme", "cluster"])),
-    lambda rng, _: _order(rng),
+    lambda rng, _: _certificate_order(rng),
     lambda rng, _: c.IssueCertificate(rng.choice(_CERTIFICATES), "acme", _certificate(rng), _DATA_KEY),
     lambda rng, _: c.RecordAcmeAccount(
         AcmeAccount(directory="d", url=rng.choice("uv"), key=b"value", data_key=_DATA_KEY.id), _DATA_KEY
@@ -563,10 +563,10 @@ _SELDOM: list[_Maker] = [
     ),
     lambda rng, _: c.SetMember(rng.choice(_TENANTS), rng.choice(_USERS), rng.choice([None, "viewer", "operator"])),
     lambda rng, _: c.DeleteTenant(rng.choice(_TENANTS), kept=rng.random() < 0.5),
-    lambda rng, _: c.CreateSecret(Secret(name=rng.choice(_DATA), **_by_someone()), _SEALED),
+    lambda rng, _: c.CreateSecret(Secret(name=rng.choice(_DATA), **_authorship_fields()), _SEALED),
     _new_value,
     lambda rng, _: c.DeleteSecret(rng.choice(_DATA)),
-    lambda rng, _: c.CreateConfigFile(ConfigFile(name=rng.choice(_DATA), **_by_someone()), b"1"),
+    lambda rng, _: c.CreateConfigFile(ConfigFile(name=rng.choice(_DATA), **_authorship_fields()), b"1"),
     lambda rng, _: c.UpdateConfigFile(rng.choice(_DATA), "u2", content=rng.choice([None, b"1", b"2"])),
     lambda rng, _: c.DeleteConfigFile(rng.choice(_DATA)),
     lambda rng, _: c.RotateMemberKey({b"key": b"new", b"new": b"key"}, replace(_DATA_KEY, id=rng.choice("kl"))),

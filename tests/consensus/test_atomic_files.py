@@ -13,7 +13,7 @@ import pytest
 from consensus import atomic_files
 
 
-def test_a_writer_never_publishes_the_half_of_another(tmp_path: Path) -> None:
+def test_a_writer_never_publishes_the_partial_file_of_another(tmp_path: Path) -> None:
     """Two backups overlap, and the second one fails. Both used to write under one temporary name."""
     path, begun, ended = tmp_path / "backup", threading.Event(), threading.Event()
 
@@ -39,14 +39,14 @@ def test_a_writer_never_publishes_the_half_of_another(tmp_path: Path) -> None:
     assert os.listdir(tmp_path) == ["backup"]
 
 
-def test_the_remains_of_a_killed_writer_are_removed(tmp_path: Path) -> None:
+def test_temporary_files_of_a_killed_writer_are_removed(tmp_path: Path) -> None:
     (tmp_path / ".key.unfinished").write_bytes(b"a longer text")
     atomic_files.write(tmp_path / "key", b"new")
     assert [(path.name, path.read_bytes()) for path in tmp_path.iterdir()] == [("key", b"new")]
     assert stat.S_IMODE((tmp_path / "key").stat().st_mode) == 0o600
 
 
-def test_only_files_are_replaced(tmp_path: Path) -> None:
+def test_only_regular_files_are_replaced(tmp_path: Path) -> None:
     """As root, `volume backup data /dev/null` would replace the device."""
     os.mkfifo(tmp_path / "pipe")
     with pytest.raises(OSError, match="expected a regular file"):

@@ -50,7 +50,7 @@ class Machines:
 
 @pytest.mark.slow
 @given(st.sampled_from([1, 2, 3, 5]), st.lists(st.sampled_from([*ERRORS_S, 0]), min_size=1, max_size=6), st.data())
-def test_no_daemon_follows_the_jumps_of_one_clock(count, errors_s, data):
+def test_no_daemon_follows_a_jump_of_a_single_clock(count, errors_s, data):
     machines, wrong = Machines(*[0] * count), data.draw(st.integers(0, count - 1))
     machines.compare()
     for error_s in [*errors_s, 0]:
@@ -63,7 +63,7 @@ def test_no_daemon_follows_the_jumps_of_one_clock(count, errors_s, data):
 
 @pytest.mark.parametrize("count", [2, 3])
 @pytest.mark.parametrize("error_s", ERRORS_S)
-def test_a_node_that_starts_with_a_wrong_clock_takes_the_time_of_the_others(count, error_s):
+def test_a_node_that_starts_with_a_wrong_clock_adopts_the_cluster_time(count, error_s):
     machines = Machines(*[0] * count)
     machines.compare(60)
     machines.errors_s[0] = error_s
@@ -82,7 +82,7 @@ def test_a_node_that_starts_before_its_certificate_follows_only_the_correction()
         assert machines.list_errors() == [followed_s]
 
 
-def test_a_majority_that_is_set_right_is_followed_once_it_has_settled():
+def test_a_corrected_majority_is_followed_once_it_has_settled():
     machines = Machines(3600, 3600, 3600)
     machines.compare()
     machines.errors_s[:2] = 0, 0
@@ -101,7 +101,7 @@ def test_a_single_node_follows_its_clock_once_that_has_settled():
     assert (machines.list_errors(), machines.clocks[0].error_s) == ([0], 0)
 
 
-def test_a_clock_that_drifts_is_left_behind():
+def test_cluster_time_does_not_follow_a_drifting_clock():
     machines = Machines(0, 0, 0)
     for _ in range(60):
         machines.errors_s[0] += 1
@@ -147,7 +147,7 @@ OWN_CLOCK = {
 
 
 @pytest.mark.slow
-def test_only_the_listed_modules_read_the_clock_of_the_machine():
+def test_only_the_listed_modules_read_the_system_clock():
     paths = (path for package in ("api", "consensus", "hivemind", "runtime") for path in (ROOT / package).rglob("*.py"))
     found = [
         str(path.relative_to(ROOT)) for path in paths if re.search(r"time\.time\b|datetime\.now\(", path.read_text())
@@ -164,7 +164,7 @@ def boot(error_s, off_s):
 
 
 @pytest.mark.parametrize("error_s", ERRORS_S)
-def test_a_wrong_clock_at_a_boot_neither_goes_back_nor_expires_anything(error_s):
+def test_a_wrong_clock_at_boot_neither_rewinds_time_nor_expires_anything(error_s):
     machines, clock = boot(error_s, off_s=60)
     machines.compare(100)
     assert (clock.has_unconfirmed_jump, clock.is_trusted) == (True, False)
@@ -173,7 +173,7 @@ def test_a_wrong_clock_at_a_boot_neither_goes_back_nor_expires_anything(error_s)
     assert machines.list_errors() == [0]
 
 
-def test_a_long_outage_is_believed_once_the_clock_has_settled():
+def test_a_long_outage_is_accepted_once_the_clock_has_settled():
     assert not boot(0, off_s=60)[1].has_unconfirmed_jump
     machines, clock = boot(0, off_s=3e7)
     assert (machines.list_errors(), clock.has_unconfirmed_jump) == ([0], True)
@@ -184,7 +184,7 @@ def test_a_long_outage_is_believed_once_the_clock_has_settled():
 @pytest.mark.parametrize("count", [2, 3, 4])
 @pytest.mark.parametrize("error_s", [-600, 600, *ERRORS_S])
 @pytest.mark.parametrize("off_s", [20, 2 * LEAP_S])
-def test_a_restart_changes_no_verdict(count, error_s, off_s):
+def test_a_restart_does_not_change_the_estimated_clock_errors(count, error_s, off_s):
     machines = Machines(*[0] * count)
     machines.compare(60)
     machines.errors_s[: count // 2] = [error_s] * (count // 2)
@@ -260,12 +260,12 @@ def check_history(seed):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seeds", [range(150), pytest.param(range(150, 3000), marks=pytest.mark.soak)])
-def test_no_history_of_clocks_makes_data_seem_older_than_it_is(seeds):
+def test_no_sequence_of_clock_changes_makes_data_seem_older_than_it_is(seeds):
     for seed in seeds:
         check_history(seed)
 
 
 @pytest.mark.slow
-def test_every_module_that_deletes_by_age_allows_for_steps():
+def test_every_module_that_deletes_by_age_allows_for_clock_jumps():
     texts = {path: path.read_text() for each in ("hivemind", "runtime") for path in (ROOT / each).rglob("*.py")}
     assert [path for path, text in texts.items() if "clock.expiry_s(" in text and "clock.get_steps()" not in text] == []

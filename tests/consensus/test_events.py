@@ -123,7 +123,7 @@ async def test_a_client_can_resume_on_another_node() -> None:
         assert other.events.read_after(position) == everything[i + 1 :]
 
 
-def test_a_follower_that_is_too_slow_gets_a_gap() -> None:
+def test_a_subscriber_that_is_too_slow_gets_a_gap() -> None:
     log = EventLog(remembered=5)
     for i in range(1, 30):
         log.append([event(i)])

@@ -74,7 +74,7 @@ def test_fields_with_default_values_need_no_level() -> None:
     assert feature_levels.compute_required_feature_level(c.DeployApp(spec("web", image_architectures=["amd64"]))) == 2
 
 
-def test_a_value_needs_the_level_since_which_the_field_may_have_its_type() -> None:
+def test_a_value_needs_the_level_that_introduced_its_type_for_the_field() -> None:
     for command, level in (("true", 1), (["true"], 3)):
         assert (
             feature_levels.compute_required_feature_level(
@@ -195,7 +195,7 @@ def test_the_first_command_may_use_the_level_that_it_sets() -> None:
     assert feed.state.services["web"].virtual_ip.startswith("10.9.")
 
 
-def test_older_nodes_get_no_new_field_of_a_route_that_spells_out_its_defaults() -> None:
+def test_older_nodes_get_no_new_route_field_that_only_has_its_default() -> None:
     plain = HttpRoute(domain="shop.example.com")
     new = [name for (kind, name), level in feature_levels.FIELDS_SINCE.items() if kind is HttpRoute and level >= 6]
     text = msgspec.json.encode({name: getattr(plain, name) for name in ("domain", *new)})

@@ -15,7 +15,7 @@ from consensus.replica.snapshot import KEYED_TABLES, StateDamaged
 from consensus.replica.state_machine import CHECKPOINT_ENTRIES, CHECKPOINTS_KEPT, StateMachine
 from tests.consensus.making import Feed, spec
 from tests.consensus.random_commands import random_command
-from tests.consensus.test_machine import fed, seeds
+from tests.consensus.test_machine import make_random_feed, seeds
 
 
 @pytest.mark.slow
@@ -32,7 +32,7 @@ def test_the_incremental_fingerprint_equals_one_computed_from_all_rows(seed: int
 @given(seeds, st.integers(0, 60), st.integers(1, 60))
 @settings(max_examples=30, deadline=None)
 def test_a_restored_machine_continues_with_the_same_fingerprints(seed: int, steps: int, more: int) -> None:
-    feed, restored, rng = fed(seed, steps), StateMachine(), random.Random(seed + 1)
+    feed, restored, rng = make_random_feed(seed, steps), StateMachine(), random.Random(seed + 1)
     restored.restore(feed.fsm.freeze()())
     for _ in range(more):
         first = len(feed.entries)
@@ -48,7 +48,7 @@ def follow(fsm: StateMachine, feed: Feed) -> None:
 
 
 def test_a_divergence_remains_visible_after_the_row_is_overwritten() -> None:
-    feed, other = fed(1, 30), StateMachine()
+    feed, other = make_random_feed(1, 30), StateMachine()
     follow(other, feed)
     assert other.fingerprint == feed.fsm.fingerprint
     feed.accepted(c.DeployApp(spec("odd", 1)))
@@ -69,7 +69,7 @@ def test_a_different_entry_at_the_same_index_changes_the_fingerprint() -> None:
 
 
 def test_a_state_changed_outside_the_log_is_not_written_as_a_snapshot() -> None:
-    feed = fed(2, 40)
+    feed = make_random_feed(2, 40)
     feed.accepted(c.DeployApp(spec("odd", 1)))
     state = feed.fsm.state
     feed.fsm.state = replace(state, apps=state.apps.set("odd", replace(state.apps["odd"], generation=7)))
@@ -103,7 +103,7 @@ def test_checkpoints_have_the_same_indexes_on_all_nodes() -> None:
 
 
 def test_only_the_newest_checkpoints_are_kept() -> None:
-    fsm, feed = StateMachine(), fed(4, 10)
+    fsm, feed = StateMachine(), make_random_feed(4, 10)
     for number in range(CHECKPOINTS_KEPT + 5):
         fsm.apply(1 + number * CHECKPOINT_ENTRIES, feed.entries[0])
     assert len(fsm.checkpoints) == CHECKPOINTS_KEPT

@@ -16,7 +16,7 @@ from consensus.model.security_policy import SecurityPolicy, VulnerabilityExcepti
 from consensus.model.update_strategy import ABTesting, Simple, Variant
 from consensus.outcomes import Refusal
 from consensus.queries.apps.image_policy import list_image_policy_violations
-from tests.consensus.apply.test_deployment import begin, move
+from tests.consensus.apply.test_deployment import advance, begin
 from tests.consensus.making import Feed, spec
 
 CLEAN, MEDIUM, HIGH = ("sha256:" + digit * 64 for digit in "123")
@@ -56,7 +56,7 @@ def refused(outcome: Any) -> str:
     return outcome.message
 
 
-def test_a_severe_image_is_refused_in_deploys_jobs_hooks_and_variants(feed: Feed) -> None:
+def test_an_image_with_severe_findings_is_refused_in_deploys_jobs_hooks_and_variants(feed: Feed) -> None:
     text = "security policy 'strict' refuses image busybox: it has the vulnerability CVE-2024-3 (High)"
     assert refused(feed(c.DeployApp(spec(image_digest=HIGH)))) == text
     assert refused(feed(c.CreateJob(JobSpec(name="j", image="busybox", image_digest=HIGH)))) == text
@@ -68,18 +68,18 @@ def test_a_severe_image_is_refused_in_deploys_jobs_hooks_and_variants(feed: Feed
     assert refused(feed(c.CreateDeployment("web", Change(), ABTesting(variants=variants), execute=True))) == text
 
 
-def test_what_ran_may_run_again(feed: Feed) -> None:
+def test_an_image_that_has_already_run_may_run_again(feed: Feed) -> None:
     """After a deploy, the policy becomes stricter: nothing that keeps the app alive is refused."""
     feed.accepted(c.DeployApp(spec(replicas=2, image_digest=MEDIUM)))
     rollout = begin(feed, Simple(), image="busybox", image_digest=CLEAN)
-    move(feed, rollout, DeploymentAction.STEP, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
+    advance(feed, rollout, DeploymentAction.STEP, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
     feed.accepted(c.UpdateSecurityPolicy(SecurityPolicy(id="strict", max_severity="Low", block_on_severity="medium")))
     refused(feed(c.DeployApp(spec("other", image_digest=MEDIUM))))
     feed.accepted(c.ScaleApp("web", 5))
     feed.accepted(c.RestartApp("web"))
     feed.accepted(c.RollbackDeployment(rollout))
     again = Change(spec=spec(image_digest=MEDIUM))
-    move(feed, rollout, DeploymentAction.ROLLED_BACK)
+    advance(feed, rollout, DeploymentAction.ROLLED_BACK)
     feed.accepted(c.CreateDeployment("web", again, Simple(), execute=True))
     feed.accepted(c.DeleteApp("web"))
 
@@ -91,7 +91,7 @@ def test_an_image_without_a_result_is_refused_unless_the_policy_allows_it(feed: 
     feed.accepted(c.DeployApp(unknown))
 
 
-def test_a_policy_holds_in_its_namespaces_and_default_where_no_other_does(feed: Feed) -> None:
+def test_a_policy_applies_to_its_namespaces_and_the_default_to_all_others(feed: Feed) -> None:
     feed.accepted(c.UpdateSecurityPolicy(SecurityPolicy(id="strict", namespaces=["shop"])))
     high = f"busybox@{HIGH}"
 
@@ -121,7 +121,7 @@ def test_a_policy_holds_in_its_namespaces_and_default_where_no_other_does(feed: 
         ({"ignore_unfixed": True, "allowed_registries": ["Docker.io"]}, True),
     ],
 )
-def test_what_makes_an_image_compliant(feed: Feed, fields: dict[str, Any], compliant: bool) -> None:
+def test_compliance_depends_on_each_field_of_the_policy(feed: Feed, fields: dict[str, Any], compliant: bool) -> None:
     """`now` is the second day of 1970."""
     feed.accepted(c.UpdateSecurityPolicy(SecurityPolicy(id="strict", **fields)))
     assert (
@@ -137,7 +137,7 @@ def test_the_registry_is_that_of_the_resolved_image() -> None:
     assert scan_key("web:1", CLEAN) == CLEAN
 
 
-def test_an_image_that_the_cluster_holds_is_local(feed: Feed) -> None:
+def test_an_image_stored_in_the_cluster_counts_as_local(feed: Feed) -> None:
     feed.accepted(c.UpdateSecurityPolicy(SecurityPolicy(id="strict", allowed_registries=["docker.io"])))
     feed.accepted(c.DeployApp(spec(image_digest=CLEAN)))
     version = ImageVersion(digest=CLEAN, size_bytes=1, blobs=[CLEAN], holders=["node-1"])
@@ -147,7 +147,7 @@ def test_an_image_that_the_cluster_holds_is_local(feed: Feed) -> None:
     )
 
 
-def test_findings_of_newer_databases_are_remembered_as_later_ones(feed: Feed) -> None:
+def test_findings_from_newer_vulnerability_databases_are_recorded_as_later_findings(feed: Feed) -> None:
     new = ImageVulnerability("CVE-2025-1", Severity.CRITICAL, True)
     feed.accepted(c.RecordImageScan(scan(CLEAN, [new], data_s=200.0)))
     assert feed.state.image_scans[CLEAN].later == ["CVE-2025-1"]

@@ -26,7 +26,7 @@ from tests.consensus.random_commands import random_command
 from tests.support.row_visits import grow
 
 
-def found():
+def make_feed():
     feed = Feed()
     feed.add_nodes(2)
     return feed
@@ -43,8 +43,8 @@ def deploy_something(rng):
 @pytest.mark.slow
 @given(st.integers(0, 2**32))
 @settings(max_examples=25, deadline=None)
-def test_queries_equal_scans_after_any_commands(seed):
-    rng, feed = random.Random(seed), found()
+def test_indexed_queries_equal_full_scans_after_any_commands(seed):
+    rng, feed = random.Random(seed), make_feed()
     for _ in range(80):
         feed(deploy_something(rng) if rng.random() < 0.2 else random_command(rng, feed.state))
         assert feed.state.found_by == rebuild_indexes(feed.state).found_by
@@ -70,8 +70,8 @@ def test_queries_equal_scans_after_any_commands(seed):
         assert has_dependents(state, app.spec) == any(d.app == app.name for each in others for d in each.depends_on)
 
 
-def test_many_rows_of_one_term_come_and_go():
-    feed = found()
+def test_an_index_stays_correct_as_many_rows_of_one_term_are_added_and_deleted():
+    feed = make_feed()
     grow(feed.fsm, range(24), nodes=["n1"])
     for number in range(0, 24, 2):
         feed.accepted(c.DeleteJob(f"job-{number}"))
@@ -80,8 +80,8 @@ def test_many_rows_of_one_term_come_and_go():
     assert "default" not in feed.state.list_terms(secondary_indexes.IN_NAMESPACE["jobs"])
 
 
-def test_nothing_stays_of_deleted_rows():
-    feed = found()
+def test_deleted_rows_leave_no_index_entries():
+    feed = make_feed()
     before = feed.state.found_by
     feed.accepted(c.DeployApp(spec("web", 0, namespace="shop", labels={"hivemind.stack": "shop"})))
     assert feed.state.find(secondary_indexes.BY_LABEL["apps"], ("shop", "hivemind.stack", "shop")) == ["shop/web"]

@@ -39,7 +39,7 @@ def draft(state: State, number: int = 1) -> Draft:
     return Draft(state, index=number, time_s=2000.0 + number, command_id=CommandId("s", number))
 
 
-def fed(seed: int, steps: int) -> Feed:
+def make_random_feed(seed: int, steps: int) -> Feed:
     rng, feed = random.Random(seed), Feed()
     for _ in range(steps):
         feed(random_command(rng, feed.state))
@@ -76,10 +76,10 @@ def check_random_commands(feed: Feed, seed: int, steps: int) -> None:
         assert tables(feed.state) == tables(rebuild_indexes(feed.state)), command
         if isinstance(outcome, Refusal):
             assert feed.state is before
-        assert_sound(feed.state)
+        assert_invariants(feed.state)
 
 
-def assert_sound(state: State) -> None:
+def assert_invariants(state: State) -> None:
     """Check the invariants that hold after any sequence of commands."""
     for task in state.tasks.values():
         assert (task.app, task.revision) in state.specs
@@ -103,7 +103,7 @@ def assert_sound(state: State) -> None:
 @given(seeds, st.integers(1, 100))
 @settings(max_examples=60, deadline=None)
 def test_the_same_entries_give_the_same_state_events_and_snapshot(seed: int, steps: int) -> None:
-    feed, other = fed(seed, steps), StateMachine()
+    feed, other = make_random_feed(seed, steps), StateMachine()
     for index, entry in enumerate(feed.entries, 1):
         other.apply(index, entry)
     assert other.freeze()() == feed.fsm.freeze()()
@@ -113,7 +113,7 @@ def test_the_same_entries_give_the_same_state_events_and_snapshot(seed: int, ste
 @given(seeds, st.integers(0, 100), st.integers(0, 40))
 @settings(max_examples=60, deadline=None)
 def test_a_machine_restored_from_a_snapshot_behaves_like_the_original(seed: int, steps: int, more: int) -> None:
-    feed = fed(seed, steps)
+    feed = make_random_feed(seed, steps)
     data = feed.fsm.freeze()()
     restored = StateMachine()
     restored.restore(data)
@@ -133,7 +133,7 @@ def test_a_machine_restored_from_a_snapshot_behaves_like_the_original(seed: int,
 @settings(max_examples=150, deadline=None)
 def test_repeated_commands_of_a_leader_have_no_effect(seed: int, steps: int) -> None:
     """Two successive leaders may propose the same commands, so these must be idempotent."""
-    feed = fed(seed, steps)
+    feed = make_random_feed(seed, steps)
     rng = random.Random(seed)
     leaders = (c.PlaceTasks, c.CreateTasks, c.RemoveTasks, c.RescheduleTasks, c.ReportTasks, c.RaiseAlert, c.StartNode)
     command = random_command(rng, feed.state)
@@ -189,7 +189,7 @@ def test_acknowledged_outcomes_are_dropped_and_late_duplicates_are_refused() -> 
 
 
 @pytest.mark.parametrize("below", [2, 3, 5, 6, 2**62])
-def test_a_session_keeps_only_the_answers_that_its_proposer_may_still_need(below: int) -> None:
+def test_a_session_keeps_only_the_outcomes_that_its_proposer_may_still_need(below: int) -> None:
     fsm, last = StateMachine(), 2**62
     for number in (4, 1, 2, 5):
         fsm.apply(fsm.index + 1, *encode(entry("s", number, c.DeleteApp("web"))))
@@ -302,7 +302,7 @@ def test_an_invalid_snapshot_is_refused_without_changes(data: bytes) -> None:
     assert feed.state is state
 
 
-def test_large_rows_are_in_small_pieces_of_a_snapshot() -> None:
+def test_large_rows_are_written_in_small_snapshot_chunks() -> None:
     """Encoding a piece holds the interpreter lock."""
     feed = Feed()
     for name in ("a", "b", "c", "d", "e", "f"):
@@ -333,7 +333,7 @@ def test_listeners_get_the_names_of_changed_apps() -> None:
     assert len(notified) == 1
 
 
-def test_a_snapshot_changes_the_apps_that_it_no_longer_has() -> None:
+def test_apps_missing_from_a_restored_snapshot_are_reported_as_changed() -> None:
     """Otherwise a node that was away would keep the packet rules of a deleted app."""
     feed, behind, notified = Feed(), StateMachine(), list[set[str]]()
     feed.accepted(c.AddNode("n1", facts()), c.DeployApp(spec("web")), c.DeployApp(spec("api")))

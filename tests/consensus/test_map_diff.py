@@ -40,7 +40,7 @@ def list_versions(steps):
 
 @pytest.mark.slow
 @given(STEPS)
-def test_a_diff_has_each_key_that_differs_once(steps):
+def test_a_diff_lists_each_changed_key_once(steps):
     *earlier, after = list_versions(steps)
     for before in (*earlier, after):
         differing = [key for key in {*before, *after} if before.get(key, ...) is not after.get(key, ...)]

@@ -118,7 +118,7 @@ def test_references_without_a_slash_are_unambiguous(one: str, name: str, other: 
     assert not any("/" in flatten_reference(reference) for reference in references)
 
 
-def test_forms_of_a_reference() -> None:
+def test_references_are_formatted_for_urls_domains_and_flat_names() -> None:
     assert (format_for_url("web"), format_for_url("shop/web")) == ("web", "web?namespace=shop")
     assert (domain("web"), domain("shop/web")) == ("web", "web.shop")
     assert (flatten_reference("web"), flatten_reference("shop/web")) == ("web", "web-IN-shop")

@@ -42,7 +42,7 @@ def test_earlier_versions_stay_as_they_were_while_a_map_grows_and_shrinks(larges
 
 
 @pytest.mark.parametrize("size", [1, 1000])
-def test_missing_keys_and_unchanged_values(size):
+def test_missing_keys_and_unchanged_values_are_handled_as_expected(size):
     found = Map((number, str(number)) for number in range(size))
     assert (found.get(-1), found.get(-1, "none"), -1 in found) == (None, "none", False)
     for read in (found.__getitem__, found.delete):
@@ -53,14 +53,14 @@ def test_missing_keys_and_unchanged_values(size):
     assert pickle.loads(pickle.dumps(found)) == found
 
 
-def test_a_map_does_not_follow_the_dict_that_it_was_made_from():
+def test_a_map_is_independent_of_the_dict_that_it_was_made_from():
     source = {"a": 1}
     found = Map(source)
     source["b"] = 2
     assert found == Map(a=1)
 
 
-def test_a_change_copies_a_small_part_of_a_map_that_has_grown():
+def test_changing_a_large_map_copies_only_a_small_part():
     found = Map()
     for number in range(20_000):
         found = found.set(f"k{number}", None)

@@ -243,7 +243,7 @@ async def test_watchers_wake_when_their_index_is_applied() -> None:
 
 
 @pytest.mark.parametrize("commits", ["first", "late"])
-async def test_a_command_for_the_own_log_is_never_forwarded(commits: str) -> None:
+async def test_a_command_for_the_local_log_is_never_forwarded(commits: str) -> None:
     """The leader is deposed after it has appended the entry, which the log has before or after the void one."""
     fsm, appended = Feed().fsm, []
 

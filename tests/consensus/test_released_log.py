@@ -61,7 +61,9 @@ def test_the_newest_stored_data_has_rows_in_every_released_table(tmp_path: Path)
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.soak)])
-def test_a_release_gets_the_same_from_random_commands(released_consensus: Path, released_level: int, seed: int) -> None:
+def test_a_released_version_reaches_the_same_state_from_random_commands(
+    released_consensus: Path, released_level: int, seed: int
+) -> None:
     """While a cluster is upgraded, nodes of both versions apply the same entries."""
     rng, feed = random.Random(seed), Feed(level=released_level)
     for _ in range(3000):

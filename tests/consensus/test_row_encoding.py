@@ -120,38 +120,44 @@ def walk_structs(*kinds: type[Struct]) -> Iterator[type[Struct]]:
         waiting += new
 
 
-def make_twins(kind: Any, rng: random.Random) -> tuple[Any, Any]:
+def make_released_and_current_value(kind: Any, rng: random.Random) -> tuple[Any, Any]:
     """Return a random value of a type of the release, and the same value made of today's structs."""
     origin, arguments = typing.get_origin(kind), typing.get_args(kind)
     if origin is typing.Annotated:
-        return make_twins(arguments[0], rng)
+        return make_released_and_current_value(arguments[0], rng)
     if origin in (typing.Union, types.UnionType):
-        return make_twins(rng.choice(arguments), rng)
+        return make_released_and_current_value(rng.choice(arguments), rng)
     if origin in (dict, Mapping):
-        items = [(make_twins(arguments[0], rng)[0], make_twins(arguments[1], rng)) for _ in range(rng.randrange(3))]
+        items = [
+            (make_released_and_current_value(arguments[0], rng)[0], make_released_and_current_value(arguments[1], rng))
+            for _ in range(rng.randrange(3))
+        ]
         return {key: old for key, (old, _) in items}, {key: new for key, (_, new) in items}
     if origin is not None and origin is not typing.Literal:
         is_fixed = origin is tuple and ... not in arguments
-        pairs = [make_twins(each, rng) for each in (arguments if is_fixed else arguments[:1] * rng.randrange(3))]
+        pairs = [
+            make_released_and_current_value(each, rng)
+            for each in (arguments if is_fixed else arguments[:1] * rng.randrange(3))
+        ]
         collect = origin if origin in (tuple, frozenset) else list
         return collect(old for old, _ in pairs), collect(new for _, new in pairs)
     if isinstance(kind, type) and issubclass(kind, Struct):
         share = rng.choice((0.0, 0.3, 0.3, 1.0))
         chosen = [each for each in list_fields(kind) if each.required or rng.random() < share]
-        values = {each.name: make_twins(each.type, rng) for each in chosen}
+        values = {each.name: make_released_and_current_value(each.type, rng) for each in chosen}
         for each in chosen:
             while (kind.__name__, each.name) in NEVER_EMPTY and not values[each.name][0]:
-                values[each.name] = make_twins(each.type, rng)
+                values[each.name] = make_released_and_current_value(each.type, rng)
         olds, news = ({name: pair[side] for name, pair in values.items()} for side in (0, 1))
-        return kind(**olds), find_todays(kind)(**news)
+        return kind(**olds), find_current_type(kind)(**news)
     if isinstance(kind, enum.EnumType):
         member = rng.choice(list(kind))
-        return member, find_todays(kind)(member.value)
+        return member, find_current_type(kind)(member.value)
     value = rng.choice(arguments or _LEAVES[kind])
     return value, value
 
 
-def find_todays(kind: type) -> Any:
+def find_current_type(kind: type) -> Any:
     module, name = (RENAMED.get(each, each) for each in (kind.__module__, kind.__name__))
     name = RENAMED.get(f"{kind.__module__}.{kind.__name__}", name)
     return getattr(import_module(MOVED.get(name, module)), name)
@@ -160,13 +166,13 @@ def find_todays(kind: type) -> Any:
 @pytest.mark.slow
 @given(seed=st.integers(0, 2**32))
 @settings(max_examples=60)
-def test_rows_and_outcomes_have_the_bytes_of_a_release(release: Release, seed: int):
+def test_rows_and_outcomes_are_encoded_as_in_the_released_version(release: Release, seed: int):
     rng = random.Random(seed)
     for table, kind in release.rows.items():
-        old, new = make_twins(kind, rng)
+        old, new = make_released_and_current_value(kind, rng)
         assert encode_row(table, ("web", 1), new) == release.encode_row(table, ("web", 1), old), new
     for kind in release.outcomes:
-        old, new = make_twins(kind, rng)
+        old, new = make_released_and_current_value(kind, rng)
         assert encode_with_stable_headers((b"", new)) == msgspec.msgpack.encode((b"", old)), new
 
 
@@ -190,7 +196,9 @@ def define_holder(width: int, *, tag: bool) -> tuple[type[Struct], type[Struct]]
     width=st.integers(15, 20),
 )
 @settings(max_examples=40)
-def test_a_struct_that_grows_keeps_its_bytes(tag: bool, numbers: dict[str, int], ways: set[str], width: int):
+def test_adding_a_field_to_a_struct_does_not_change_its_encoding(
+    tag: bool, numbers: dict[str, int], ways: set[str], width: int
+):
     def make(width: int) -> Struct:
         inner, holder = define_holder(width, tag=tag)
         value = inner(**numbers)
@@ -201,7 +209,7 @@ def test_a_struct_that_grows_keeps_its_bytes(tag: bool, numbers: dict[str, int],
 
 
 @pytest.mark.parametrize("count", [15, 16, 17])
-def test_a_row_with_many_fields_comes_back_whole(count: int):
+def test_a_row_with_many_fields_round_trips(count: int):
     inner, holder = define_holder(17, tag=False)
     row = holder(one=inner(*range(1, count + 1)))
     assert msgspec.msgpack.decode(encode_with_stable_headers(row), type=holder) == row

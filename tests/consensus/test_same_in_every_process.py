@@ -19,7 +19,7 @@ STEPS = 4000
 
 
 @pytest.mark.slow
-def test_the_order_of_hashes_does_not_affect_the_state() -> None:
+def test_hash_randomization_does_not_affect_the_state() -> None:
     rng, feed = random.Random(1), Feed()
     for _ in range(STEPS):
         feed(random_command(rng, feed.state))

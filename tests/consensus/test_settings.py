@@ -85,12 +85,12 @@ def test_values_stored_by_other_versions_are_valid_or_replaced_by_the_default(ke
 
 
 @pytest.mark.parametrize(("field", "value"), [("trusted_proxies", "10.0.0.0/99"), ("email", "a b"), ("http_port", 0)])
-def test_settings_of_domains_name_what_is_expected(field: str, value: str | int) -> None:
+def test_invalid_domain_settings_report_the_expected_value(field: str, value: str | int) -> None:
     with pytest.raises(ValueError, match=rf"^domains\.{field}: expected .*, got {value!r}"):
         get_setting_definitions()[f"domains.{field}"].parse_value(value)
 
 
-def test_domains_have_two_ports() -> None:
+def test_the_http_and_https_ports_must_differ() -> None:
     feed = Feed()
     feed.accepted(c.AddNode("n1", facts()))
     feed.accepted(c.SetSetting("domains.https_port", 8443))

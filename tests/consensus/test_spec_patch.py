@@ -47,7 +47,7 @@ def compare(old, new):
 
 @settings(max_examples=60, deadline=None)
 @given(SPECS, SPECS, SPECS)
-def test_the_patches_between_specs_lead_to_them_alone_and_combined(first, second, third):
+def test_patches_between_specs_reproduce_them_alone_and_combined(first, second, third):
     patched, unused = apply_patch(first, compare(first, second))
     assert (list(list_differing_paths(patched, second)), unused) == ([], [])
     combined = combine_patches(compare(first, second), compare(second, third))

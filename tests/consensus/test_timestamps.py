@@ -152,7 +152,7 @@ def make_key(name, created_s):
     return c.CreateApiKey(replace(key, expires_at_s=created_s + 2 * YEAR_S))
 
 
-def test_a_key_keeps_its_lifetime_and_a_grace_period_what_was_left_of_it():
+def test_a_key_keeps_its_lifetime_and_a_grace_period_its_remaining_time():
     feed = Feed()
     feed.accepted(make_key("right", 1000.0), make_key("ahead", YEAR_S))
     rotate = c.RotateTokenKey(b"new", previous_until_s=YEAR_S + 500, in_place_of=feed.state.cluster.token_key_sealed)
@@ -163,7 +163,7 @@ def test_a_key_keeps_its_lifetime_and_a_grace_period_what_was_left_of_it():
     assert (feed.state.cluster.token_key_since_s, feed.state.cluster.previous_token_key_until_s) == (2000.0, 2500.0)
 
 
-def test_a_rewind_of_only_waits_rewrites_no_history():
+def test_rewinding_only_waits_does_not_rewrite_history():
     feed = Feed(created_at_s=YEAR_S)
     feed.accepted(make_key("key", YEAR_S))
     before = feed.state.api_keys
@@ -171,7 +171,7 @@ def test_a_rewind_of_only_waits_rewrites_no_history():
     assert feed.state.api_keys == before
 
 
-def test_a_doubted_clock_forgets_no_revocation():
+def test_an_untrusted_clock_expires_no_revocation():
     feed = Feed()
     feed.accepted(c.RevokeToken("first", 5000.0))
     feed(c.RevokeToken("second", YEAR_S + 5000, keeps_expired=True), time_s=YEAR_S)

@@ -41,7 +41,7 @@ async def test_a_condition_that_has_ended_before_the_task_runs_is_awaited_again(
         watch.advance(3)
 
 
-async def test_the_error_of_a_condition_is_raised_in_its_task_and_others_go_on():
+async def test_the_error_of_a_condition_is_raised_in_its_task_and_other_tasks_continue():
     watch = AppliedIndexWatch()
 
     async def fail():

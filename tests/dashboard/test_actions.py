@@ -26,7 +26,7 @@ def stop_and_start(page: Page) -> None:
     expect(page.locator("header.page .status")).to_have_text("running")
 
 
-def test_the_login_is_that_of_all_tabs(open_page: Any, cluster: Any) -> None:
+def test_a_login_is_shared_by_all_tabs(open_page: Any, cluster: Any) -> None:
     page = open_page("apps", alone=True)
     other = page.context.new_page()
     load(other, page.url)
@@ -44,7 +44,7 @@ def test_the_login_is_that_of_all_tabs(open_page: Any, cluster: Any) -> None:
         expect(tab.get_by_role("heading", name="Services")).to_be_visible()
 
 
-def test_the_life_of_an_app(open_page: Any, cluster: Any) -> None:
+def test_an_app_is_deployed_changed_and_deleted(open_page: Any, cluster: Any) -> None:
     page = open_page("apps")
     page.get_by_role("link", name="Deploy").last.click()
     for label, text in {"Name": "shop", "Image": "hivemind/whoami", "Environment": "COLOUR=red", "Ports": "80"}.items():
@@ -108,7 +108,7 @@ def test_the_life_of_an_app(open_page: Any, cluster: Any) -> None:
     expect(page.get_by_role("link", name="shop")).to_have_count(0)
 
 
-def test_a_compose_file_with_its_plan(open_page: Any, cluster: Any) -> None:
+def test_a_compose_file_is_planned_deployed_and_deleted(open_page: Any, cluster: Any) -> None:
     page = open_page("deploy/compose")
     page.get_by_role("textbox", name="Stack").fill("blog")
     file = page.get_by_label("File", exact=True)
@@ -149,7 +149,7 @@ def test_a_compose_file_with_its_plan(open_page: Any, cluster: Any) -> None:
     expect(page.get_by_text("No stacks yet.")).to_be_visible()
 
 
-def test_a_failed_deploy_of_a_stack_is_shown_until_it_is_taken_back(open_page: Any, cluster: Any) -> None:
+def test_a_failed_deploy_of_a_stack_is_shown_until_it_is_rolled_back(open_page: Any, cluster: Any) -> None:
     good = "services:\n  db: {image: busybox, command: [sleep, '600'], volumes: ['rows:/rows']}\n"
     good += "  api: {image: busybox, command: [sleep, '601']}\nvolumes: {rows: {}}\n"
     bad = good.replace("[sleep, '601']", f"[sh, -c, \"echo '{MARKUP}'; exit 3\"]")
@@ -249,7 +249,7 @@ def test_a_node_is_drained_and_another_one_can_join(open_page: Any, cluster: Any
     expect(page.locator("header .status")).to_have_text("ready")
 
 
-def test_the_page_goes_on_when_its_node_dies(open_page: Any, cluster: Any) -> None:
+def test_the_page_keeps_working_when_its_node_dies(open_page: Any, cluster: Any) -> None:
     with cluster.client(1) as client:
         replicas = client.get("/api/apps/web").json()["data"]["containers"]
     other = next(one["id"] for one in replicas if one["node_id"] != cluster.node(3).name)
@@ -274,7 +274,7 @@ def test_the_page_goes_on_when_its_node_dies(open_page: Any, cluster: Any) -> No
         cluster.wait_ready([1, 2, 3])
 
 
-def test_the_page_leaves_a_node_without_a_leader_once_another_has_one(open_page: Any, cluster: Any) -> None:
+def test_the_page_switches_from_a_leaderless_node_to_one_with_a_leader(open_page: Any, cluster: Any) -> None:
     def cut_off(socket: Any) -> None:
         socket.connect_to_server().on_message(lambda text: socket.send(text.replace('"stale":false', '"stale":true')))
 

@@ -23,7 +23,7 @@ pytestmark = pytest.mark.browser
 ADDRESS = "2001:db8::50"
 
 
-async def record_answers() -> dict[str, Any]:
+async def record_responses() -> dict[str, Any]:
     """Return the data of the answers by request, in a cluster whose second node cannot hold the address."""
     world = World()
     await world.found()
@@ -48,7 +48,7 @@ def test_a_refusal_stays_in_the_form(open_page: Any) -> None:
 
 
 def test_an_address_is_created_shown_and_deleted(open_page: Any) -> None:
-    answers = trio.run(record_answers)
+    answers = trio.run(record_responses)
     orders: list[tuple[str, Any]] = []
 
     def serve(socket: WebSocketRoute) -> None:

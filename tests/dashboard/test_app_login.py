@@ -29,7 +29,7 @@ def wait_status(page: Page, status: int) -> None:
     wait_until(lambda: page.evaluate(script) == status, 60, f"status {status}")
 
 
-def test_members_get_in_at_any_node_until_they_lose_the_group_or_log_out(tmp_path_factory) -> None:
+def test_members_can_log_in_at_any_node_until_they_lose_the_group_or_log_out(tmp_path_factory) -> None:
     with Cluster(nodes=2, data_dir=tmp_path_factory.mktemp("cluster")) as cluster, cluster.client(1) as admin:
 
         def set_members(*members: str) -> None:

@@ -32,7 +32,7 @@ def confirm(page, name, shown=""):
     expect(dialog).to_have_count(0)
 
 
-def test_backup_restore_and_undo(open_page, cluster, tmp_path):
+def test_a_stack_is_backed_up_restored_and_the_restore_undone(open_page, cluster, tmp_path):
     editor = open_page("deploy/compose")
     editor.get_by_role("textbox", name="Stack").fill("store")
     deploy(editor, web=service(1))

@@ -16,7 +16,7 @@ from tests.support.templates import LOGO, save
 pytestmark = pytest.mark.browser
 
 
-def test_a_template_is_found_and_planned_and_its_texts_stay_text(open_page: Any, cluster: Any) -> None:
+def test_a_template_is_found_and_planned_and_its_texts_are_escaped(open_page: Any, cluster: Any) -> None:
     hosts: set[str] = set()
     page = open_page("catalog", prepare=lambda page: page.on("request", lambda each: hosts.add(each.url.split("/")[2])))
     expect(page.get_by_role("link", name="broken")).to_be_visible()

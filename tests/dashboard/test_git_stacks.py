@@ -34,7 +34,7 @@ def confirm(page: Page, button: str, fields: dict[str, str] | None = None, by: s
     dialog.get_by_role("button", name=by or button, exact=True).click()
 
 
-def test_a_stack_fails_follows_drifts_and_goes_back(
+def test_a_git_stack_fails_syncs_drifts_and_rolls_back(
     browser: Browser, docker_host: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     options = ("--allowed-targets", "127.0.0.0/8")

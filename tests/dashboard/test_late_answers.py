@@ -14,8 +14,8 @@ from tests.support.browser import open_from_menu
 pytestmark = pytest.mark.browser
 
 
-class Held:
-    """Keeps the answers to those requests of a page that match a pattern, such as "POST /scale", until `let_go`."""
+class HeldResponses:
+    """Holds the responses to requests that match a pattern, such as "POST /scale", until `release_responses`."""
 
     def __init__(self, request: str) -> None:
         self.request = request
@@ -47,7 +47,7 @@ class Held:
         """Closes the page's connection."""
         self._socket.close(code=code)
 
-    def let_go(self, page: Page, then: str = "") -> None:
+    def release_responses(self, page: Page, then: str = "") -> None:
         """Sends the answers to the page once they are there. `then`: the requests whose answers are kept next."""
         while not self._answers:
             page.wait_for_timeout(20)
@@ -58,15 +58,15 @@ class Held:
         self._answers.clear()
 
 
-def test_a_late_plan_is_not_that_of_the_changed_form(open_page: Any) -> None:
-    held = Held(r"POST /deploy\?dry_run")
+def test_a_late_plan_is_not_shown_for_a_changed_form(open_page: Any) -> None:
+    held = HeldResponses(r"POST /deploy\?dry_run")
     page = open_page("deploy", prepare=held.route)
     page.get_by_label("Name", exact=True).fill("late")
     page.get_by_label("Image", exact=True).fill("hivemind/whoami")
     show = page.get_by_role("button", name="Show the plan")
     show.click()
     page.get_by_label("Environment").fill("SAFE=1")
-    held.let_go(page, then="PUT /stacks/staging")
+    held.release_responses(page, then="PUT /stacks/staging")
     expect(show).to_be_enabled()
 
     page.get_by_role("link", name="Compose file").click()
@@ -75,19 +75,19 @@ def test_a_late_plan_is_not_that_of_the_changed_form(open_page: Any) -> None:
     page.get_by_label("File", exact=True).fill("services:\n  web: {image: hivemind/whoami}\n")
     show.click()
     name.fill("production")
-    held.let_go(page)
+    held.release_responses(page)
     expect(show).to_be_enabled()
 
 
-def test_late_answers_leave_the_user_alone(open_page: Any) -> None:
-    held = Held("POST /deploy$")
+def test_late_responses_do_not_disturb_the_user(open_page: Any) -> None:
+    held = HeldResponses("POST /deploy$")
     page = open_page("deploy", prepare=held.route)
     page.get_by_label("Name", exact=True).fill("slow")
     page.get_by_label("Image", exact=True).fill("hivemind/whoami")
     page.get_by_role("button", name="Show the plan").click()
     page.get_by_role("button", name="Deploy", exact=True).click()
     open_from_menu(page, "Services")
-    held.let_go(page, then="POST /scale")
+    held.release_responses(page, then="POST /scale")
     expect(page.get_by_text("Deploying slow")).to_be_visible()
     expect(page.get_by_role("heading", name="Services")).to_be_visible()
 
@@ -98,7 +98,7 @@ def test_late_answers_leave_the_user_alone(open_page: Any) -> None:
     # The answer comes between the key and the event that tells the page of it.
     page.evaluate("document.addEventListener('close', (event) => event.stopPropagation(), true)")
     page.keyboard.press("Escape")
-    held.let_go(page)
+    held.release_responses(page)
     expect(page.locator(".notes")).to_contain_text("<= 100000")
 
 
@@ -108,14 +108,14 @@ def test_a_dialog_closes_with_its_page(open_page: Any, cluster: Any) -> None:
         for namespace in ("staging", "production"):
             secret = {"name": "pay", "namespace": namespace, "value": "x"}
             client.post("/api/security/secrets/create", json=secret).raise_for_status()
-    held = Held(r"GET /security/secrets\?")
+    held = HeldResponses(r"GET /security/secrets\?")
     page = open_page("secrets/pay?namespace=production", prepare=held.route)
     delete = page.get_by_role("button", name="Delete")
     expect(delete).to_be_visible()
     page.keyboard.press("Control+k")
     page.keyboard.type("pay")
     expect(page.get_by_role("dialog").get_by_text("Loading…")).to_be_visible()
-    held.let_go(page)
+    held.release_responses(page)
     page.get_by_role("option", name="in staging").click()
     page.wait_for_url("**/secrets/pay?namespace=staging")
     delete.click()
@@ -181,15 +181,15 @@ def test_a_form_does_not_undo_newer_changes(open_page: Any, cluster: Any) -> Non
         expect(dialog.get_by_role("alert")).to_contain_text("Someone changed members")
 
 
-def test_contents_are_edited_once_they_are_there(open_page: Any, cluster: Any) -> None:
+def test_contents_are_editable_only_after_they_have_loaded(open_page: Any, cluster: Any) -> None:
     file = {"name": "banner", "content": "hello"}
     with cluster.client(1) as client:
         client.post("/api/config-files", json=file).raise_for_status()
-        held = Held("GET /config-files/banner/content")
+        held = HeldResponses("GET /config-files/banner/content")
         page = open_page("configs/banner", prepare=held.route)
         edit = page.get_by_role("button", name="Edit")
         expect(edit).to_be_disabled()
-        held.let_go(page)
+        held.release_responses(page)
         edit.click()
         dialog = page.get_by_role("dialog")
         expect(dialog.get_by_label("Contents")).to_have_value("hello")
@@ -199,7 +199,7 @@ def test_contents_are_edited_once_they_are_there(open_page: Any, cluster: Any) -
 
 
 def test_a_form_stays_until_the_user_closes_it(open_page: Any, cluster: Any) -> None:
-    connection = Held("")
+    connection = HeldResponses("")
     page = open_page("apps/web", prepare=connection.route)
     page.get_by_role("button", name="Scale").click()
     page.get_by_role("spinbutton", name="Replicas").fill("999999")
@@ -219,7 +219,7 @@ def test_a_form_stays_until_the_user_closes_it(open_page: Any, cluster: Any) -> 
     expect(dialog.get_by_role("alert")).to_contain_text("<= 100000")
 
 
-def test_logs_go_on_where_the_connection_was_lost(open_page: Any) -> None:
+def test_logs_resume_where_the_connection_was_lost(open_page: Any) -> None:
     """The first node to which the page connects again neither accepts it nor answers the check of the login."""
     connections: list[WebSocketRoute] = []
 
@@ -263,7 +263,7 @@ def test_logs_go_on_where_the_connection_was_lost(open_page: Any) -> None:
     expect(page.get_by_role("status").get_by_text("Ended")).to_be_visible()
 
 
-def test_an_open_page_keeps_up(open_page: Any, cluster: Any) -> None:
+def test_an_open_page_stays_up_to_date(open_page: Any, cluster: Any) -> None:
     """The clock of the page is put forward. The figures come from here, so that they can change."""
     use = {"web": 1.0, "crash": 2.0}
 

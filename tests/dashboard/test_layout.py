@@ -191,7 +191,7 @@ def test_each_tab_of_a_stack_is_readable_in_each_state(open_wide, cluster, state
         ({"position": "absolute", "inset": "0", "zIndex": "9"}, "covered"),
     ],
 )
-def test_the_measure_finds_each_fault(open_wide, style, fault):
+def test_the_readability_check_detects_each_fault(open_wide, style, fault):
     page = open_wide(f"domains/{DOMAIN}")
     page.get_by_role("heading", name=DOMAIN).evaluate("(one, style) => Object.assign(one.style, style)", style)
     assert any(each.startswith(fault) for each in page.evaluate(MEASURE))
@@ -226,7 +226,7 @@ def test_files_are_uploaded_edited_and_downloaded(open_wide, cluster):
         assert client.get(path).text == "of a colleague"
 
 
-def test_a_project_leads_to_its_gaps_its_schedule_and_its_maintenance(open_wide, cluster):
+def test_a_project_links_to_its_unprotected_data_its_schedule_and_its_maintenance(open_wide, cluster):
     page = open_wide()
     site = page.locator(".sites li").filter(has_text=STACK)
     expect(site).to_contain_text(DOMAIN)

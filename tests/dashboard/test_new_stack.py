@@ -83,7 +83,7 @@ def test_a_repository_is_read_before_it_is_deployed(site, page):
     expect(page.get_by_text("is detected as: Dockerfile")).to_be_visible(timeout=RUN_MS)
 
 
-def test_two_candidates_are_a_question_and_a_failed_build_is_corrected(site, page):
+def test_two_build_candidates_prompt_a_choice_and_a_failed_build_is_corrected(site, page):
     site.ask("PUT", "/config/builds.node_image", {"value": BUSYBOX_IMAGE})
     compose = f"services: {{db: {{image: {BUSYBOX_IMAGE}}}}}"
     manifest = '{"scripts": {"start": "node server.js"}}'

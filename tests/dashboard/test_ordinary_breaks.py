@@ -93,7 +93,7 @@ def fill_volume(shop: Shop) -> None:
     shop.run("exec", "db", "--", "touch", "/data/import")
 
 
-class Break(NamedTuple):
+class FailureCase(NamedTuple):
     """What goes wrong, and parts of what the stack's page must say about it."""
 
     cause: Callable[[Shop], object]
@@ -119,18 +119,24 @@ DEPLOY_STEPS = {
 CRASH_LATE = service("httpd -p 80; sleep 3; echo cannot find module; exit 1")
 OUTGROW = {"command": ["tail", "/dev/zero"], "mem_limit": "16m"}
 BREAKS = {
-    "image": Break(lambda shop: shop.deploy(image=f"{shop.registry.host}/wbe:1"), "cannot pull", "image's name"),
-    "port": Break(lambda shop: shop.deploy(ports=[f"{shop.port}:8080"]), "nothing listens on 8080", "Use the port"),
-    "command": Break(lambda shop: shop.deploy(command=["sevre"]), "executable file not found", "Correct the command"),
-    "variable": Break(lambda shop: shop.deploy(environment={"MDOE": "on"}), "MODE is not set", "wrong variable"),
-    "memory": Break(lambda shop: shop.deploy(**OUTGROW), "out of memory", "Raise the memory limit"),
-    "config-file": Break(lambda shop: shop.deploy(site="lisen"), "unknown directive", "config file"),
-    "late-crash": Break(lambda shop: shop.deploy(**CRASH_LATE), "cannot find module", "Check the logs for a wrong"),
-    "migration": Break(fail_migration, "relation exists", "logs of migrate"),
-    "job": Break(fail_job, "password authentication failed", "Check the run's logs", app=""),
-    "backup": Break(fail_backup, "there is no directory", "Check the target", app=""),
-    "full-volume": Break(fill_volume, "No space left on device", "is full", app="db"),
-    "machine-off": Break(lambda shop: shop.cluster.node(3).kill9(), "which is down", "Start the node", app="db"),
+    "image": FailureCase(lambda shop: shop.deploy(image=f"{shop.registry.host}/wbe:1"), "cannot pull", "image's name"),
+    "port": FailureCase(
+        lambda shop: shop.deploy(ports=[f"{shop.port}:8080"]), "nothing listens on 8080", "Use the port"
+    ),
+    "command": FailureCase(
+        lambda shop: shop.deploy(command=["sevre"]), "executable file not found", "Correct the command"
+    ),
+    "variable": FailureCase(lambda shop: shop.deploy(environment={"MDOE": "on"}), "MODE is not set", "wrong variable"),
+    "memory": FailureCase(lambda shop: shop.deploy(**OUTGROW), "out of memory", "Raise the memory limit"),
+    "config-file": FailureCase(lambda shop: shop.deploy(site="lisen"), "unknown directive", "config file"),
+    "late-crash": FailureCase(
+        lambda shop: shop.deploy(**CRASH_LATE), "cannot find module", "Check the logs for a wrong"
+    ),
+    "migration": FailureCase(fail_migration, "relation exists", "logs of migrate"),
+    "job": FailureCase(fail_job, "password authentication failed", "Check the run's logs", app=""),
+    "backup": FailureCase(fail_backup, "there is no directory", "Check the target", app=""),
+    "full-volume": FailureCase(fill_volume, "No space left on device", "is full", app="db"),
+    "machine-off": FailureCase(lambda shop: shop.cluster.node(3).kill9(), "which is down", "Start the node", app="db"),
 }
 LONGEST_MS = 90_000
 """For a busy machine. The simulated tests of the same breaks judge how soon they are noticed."""
@@ -158,7 +164,7 @@ def shop(machines: Cluster, name: str, tmp_path: Path) -> Iterator[Shop]:
 
 
 @pytest.mark.parametrize("name", BREAKS)
-def test_a_break_is_shown_with_its_reason_and_the_next_step(browser: Browser, shop: Shop, name: str) -> None:
+def test_a_failure_is_shown_with_its_reason_and_the_next_step(browser: Browser, shop: Shop, name: str) -> None:
     cause, reason, step, app = BREAKS[name]
     with logged_in(browser, shop.cluster) as context:
         errors, page = watched(context), context.new_page()

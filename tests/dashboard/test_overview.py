@@ -45,7 +45,7 @@ def assert_readable(page):
     assert not [*faults(page), *page.evaluate(MEASURE), *page.evaluate(TOO_WIDE), *page.evaluate(CROSSED_BOXES)]
 
 
-def test_one_screen_says_how_the_site_is_doing(open_page, cluster):
+def test_one_screen_shows_the_health_of_the_site(open_page, cluster):
     assert request_page(cluster, DOMAIN, FAILING_PATH) == 500
     page = open_page("stacks/shop", viewport={"width": 1366, "height": 768})
     requests = page.get_by_role("img", name=re.compile(r"^Requests: +[1-9][\d.]*.min; #1 at "))
@@ -83,7 +83,7 @@ def test_a_panel_is_left_out_without_its_permission(open_page, cluster):
     expect(page.locator(".traffic, .resources, .recent, .safety, main .problem")).to_have_count(0)
 
 
-def test_no_requests_are_zero_but_no_samples_are_missing(open_page):
+def test_no_requests_are_shown_as_zero_and_no_samples_as_missing(open_page):
     load_modules(page := open_page())
     web = {"cpu": [None, 1, 1, 1], "requests": [None, None, 1, 3], "errors": [None, None, 0, 1]}
     api = {"cpu": [None] * 4, "requests": [None, None, None, 1], "errors": [None] * 4}

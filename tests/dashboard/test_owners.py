@@ -8,7 +8,7 @@ from playwright.sync_api import expect
 pytestmark = pytest.mark.browser
 
 
-def test_a_deletion_names_what_stops_and_an_admin_adopts_it(cluster, open_page):
+def test_deleting_a_user_lists_what_stops_and_an_admin_adopts_it(cluster, open_page):
     with cluster.client(1) as client:
         user = {"username": "leaver", "password": "plough nectar violin", "role": "operator"}
         pipeline = {"name": "left", "repository_url": "https://git.invalid/ann/site"}

@@ -62,7 +62,9 @@ def settled(page: Page) -> None:
 
 # CI has narrow pages in test_layout.py.
 @pytest.mark.parametrize(("width", "theme"), [(1440, "light"), pytest.param(390, "dark", marks=pytest.mark.soak)])
-def test_every_page_fits_and_has_no_serious_fault(open_page: Any, cluster: Any, width: int, theme: str) -> None:
+def test_every_page_fits_the_window_and_has_no_serious_accessibility_fault(
+    open_page: Any, cluster: Any, width: int, theme: str
+) -> None:
     page = open_page(viewport={"width": width, "height": 844}, color_scheme=theme)
     settled(page)
     problems = []
@@ -74,7 +76,7 @@ def test_every_page_fits_and_has_no_serious_fault(open_page: Any, cluster: Any, 
     assert not problems, "\n".join(problems)
 
 
-def test_the_menu_has_five_pages_and_folds_the_others(open_page: Any) -> None:
+def test_the_menu_has_five_pages_and_collapses_the_others(open_page: Any) -> None:
     page = open_page()
     links = page.get_by_role("navigation", name="Pages").get_by_role("link")
     expect(links).to_have_text(
@@ -84,7 +86,7 @@ def test_the_menu_has_five_pages_and_folds_the_others(open_page: Any) -> None:
     expect(page.get_by_role("heading", name="Volumes")).to_be_visible()
 
 
-def test_users_text_stays_text(open_page: Any) -> None:
+def test_user_supplied_text_is_escaped(open_page: Any) -> None:
     page = open_page("apps/web/settings")
     page.get_by_role("button", name="Show values").click()
     expect(page.get_by_text(MARKUP)).to_be_visible()
@@ -145,7 +147,7 @@ def test_the_keyboard_finds_rows_and_closes_dialogs(open_page: Any) -> None:
     ],
     ids=["finder", "action"],
 )
-def test_a_dialog_takes_the_next_key(open_page: Any, opens: str, dialog: str) -> None:
+def test_an_open_dialog_receives_the_next_keypress(open_page: Any, opens: str, dialog: str) -> None:
     """Also if the browser is too busy to draw the dialog before somebody types."""
     page = open_page("apps/web")
     expect(page.get_by_role("button", name="Scale")).to_be_visible()

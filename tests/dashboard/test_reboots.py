@@ -21,7 +21,7 @@ def test_a_refused_reboot_shows_its_reasons(open_page: Any, cluster: Any) -> Non
     expect(page.get_by_role("dialog")).to_contain_text(f"{cluster.node(2).name}: the node cannot reboot its machine")
 
 
-def test_a_reboot_under_way_shows_what_it_waits_for(open_page: Any) -> None:
+def test_a_reboot_in_progress_shows_what_it_waits_for(open_page: Any) -> None:
     run = {"status": "running", "nodes": ["a", "b"], "rebooted": ["a"], "node_id": "b", "stage": "draining"}
     reply = {"status": 200, "tag": None, "index": 1, "body": {"data": {"reboot": {**run, "message": MARKUP}}}}
 

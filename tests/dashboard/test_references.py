@@ -20,7 +20,7 @@ SCRIPTS = {
 }
 
 
-def test_operations_exist() -> None:
+def test_every_operation_used_by_the_dashboard_exists() -> None:
     known = {f"{route.method} {route.path}" for route in all_routes()}
     named = {
         operation
@@ -80,7 +80,7 @@ def problem(expression: str) -> str | None:
     return None
 
 
-def test_commands_exist() -> None:
+def test_every_command_shown_in_the_dashboard_exists() -> None:
     found = [(path, expression) for path, text in SCRIPTS.items() for expression in expressions(text)]
     assert len(found) > 80
     assert [f"{path}: {wrong}" for path, expression in found if (wrong := problem(expression))] == []

@@ -145,7 +145,7 @@ def test_secrets_are_replaced_without_being_shown(open_page: Any) -> None:
     expect(page.locator("pre")).to_have_text("<b>hello</b>")
 
 
-def test_a_new_deploy_key_shows_its_public_half(open_page: Any) -> None:
+def test_a_new_deploy_key_shows_its_public_key(open_page: Any) -> None:
     page = open_page("secrets")
     page.get_by_role("button", name="New deploy key").click()
     page.get_by_role("dialog").get_by_label("Name", exact=True).fill("site-key")
@@ -154,7 +154,7 @@ def test_a_new_deploy_key_shows_its_public_half(open_page: Any) -> None:
     assert "PRIVATE KEY" not in page.content()
 
 
-def test_users_keys_and_tenants(open_page: Any) -> None:
+def test_users_api_keys_and_tenants_are_managed(open_page: Any) -> None:
     page = open_page("users")
     act(page, "New user", {"User name": "otto", "Password": "otto-password"})
     row = page.get_by_role("row", name="otto")
@@ -210,7 +210,7 @@ def test_a_domain_and_a_role_are_chosen_from_lists(open_page: Any, cluster: Any)
 
 
 @pytest.mark.parametrize("keeps_keys", [True, False])
-def test_a_new_password_ends_the_keys_unless_they_are_kept(open_page: Any, cluster: Any, keeps_keys: bool) -> None:
+def test_a_new_password_revokes_the_keys_unless_they_are_kept(open_page: Any, cluster: Any, keeps_keys: bool) -> None:
     name = f"paula-{keeps_keys}".lower()
     login = (name, "green-tulip-harbor")
     with cluster.client(1) as client:
@@ -227,7 +227,7 @@ def test_a_new_password_ends_the_keys_unless_they_are_kept(open_page: Any, clust
     assert answer.status_code == (200 if keeps_keys else 401)
 
 
-def test_the_first_refused_request_after_the_end_of_a_login_asks_for_a_new_one(open_page: Any, cluster: Any) -> None:
+def test_the_first_refused_request_after_a_session_ends_prompts_for_login(open_page: Any, cluster: Any) -> None:
     """The node closes the connection only at its next heartbeat, which this test keeps from the page."""
 
     def hide_the_close(browser_side: WebSocketRoute) -> None:
@@ -275,7 +275,7 @@ def test_an_alert_is_silenced(open_page: Any) -> None:
     expect(page.get_by_text("No silences.")).to_be_visible()
 
 
-def test_who_gets_alerts_is_edited_by_a_form(open_page: Any, cluster: Any) -> None:
+def test_alert_receivers_are_edited_in_a_form(open_page: Any, cluster: Any) -> None:
     url = f"{cluster.node(1).url}/hook"
     page = open_page("alerts/receivers")
     page.get_by_role("button", name="New receiver").click()

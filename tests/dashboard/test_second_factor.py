@@ -14,7 +14,7 @@ from tests.support.cluster import Cluster
 pytestmark = [pytest.mark.browser, pytest.mark.soak]
 
 
-def test_a_required_factor_is_set_up_used_and_turned_off(browser: Browser, tmp_path: Path) -> None:
+def test_required_2fa_is_set_up_used_and_turned_off(browser: Browser, tmp_path: Path) -> None:
     with Cluster(nodes=1, data_dir=tmp_path) as cluster, browser.new_context(ignore_https_errors=True) as context:
         with cluster.client(1) as client:
             client.put("/api/config/auth.require_totp", json={"value": True}).raise_for_status()

@@ -67,7 +67,9 @@ def begin_in_terminal(cluster: Cluster, home: Path, *flags: str) -> Iterator[tup
             process.kill()
 
 
-def test_login_changed_group_and_logout_with_gitea(cluster: Cluster, gitea: Gitea, page: Page, tmp_path: Path) -> None:
+def test_sso_with_gitea_handles_login_group_changes_and_logout(
+    cluster: Cluster, gitea: Gitea, page: Page, tmp_path: Path
+) -> None:
     first, second = cluster.node(1).url, cluster.node(2).url
     gitea.create_user("bob")
     ops, guests = gitea.create_team("acme", "ops", ["bob"]), gitea.create_team("acme", "guests", ["bob"])
@@ -121,7 +123,9 @@ def test_login_changed_group_and_logout_with_gitea(cluster: Cluster, gitea: Gite
     assert "suspended" in call(cluster, "GET", "/users/bob@git")["lapse"]
 
 
-def test_a_provider_from_the_form_and_its_faults(cluster: Cluster, browser: Browser, page: Page) -> None:
+def test_a_provider_is_added_in_the_form_and_its_errors_are_shown(
+    cluster: Cluster, browser: Browser, page: Page
+) -> None:
     root = cluster.node(1).url
     call(cluster, "POST", "/security/secrets/create", {"name": "small", "value": CLIENT_SECRET})
     with run_provider() as provider:
@@ -163,6 +167,6 @@ def test_a_provider_from_the_form_and_its_faults(cluster: Cluster, browser: Brow
             log_out(page)
 
 
-def test_the_page_of_the_manual(cluster: Cluster, tmp_path: Path) -> None:
+def test_the_single_sign_on_guide_works(cluster: Cluster, tmp_path: Path) -> None:
     Reader(cluster, tmp_path, {}).follow(*pages(["single-sign-on"]))
     assert call(cluster, "GET", "/login-providers/company")["display_name"] == "Acme"

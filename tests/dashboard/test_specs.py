@@ -125,7 +125,7 @@ def test_events_lead_to_pages_that_exist(open_page: Any) -> None:
     assert page.evaluate(described, {"type": "app_created", "data": {"name": "shop/web"}}) == "apps/web?namespace=shop"
 
 
-def test_the_git_form_reads_branch_pages_and_names_its_own_fields(open_page: Any) -> None:
+def test_the_git_form_parses_branch_urls_and_reports_errors_by_its_own_fields(open_page: Any) -> None:
     page = open_page()
     load_modules(page)
     module = "(await import('/pages/new-stack/repository.js'))"

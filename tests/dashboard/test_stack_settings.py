@@ -135,7 +135,7 @@ def test_the_forms_write_settings_that_survive_a_deploy(open_page: Any, cluster:
 
 
 @pytest.fixture
-def office(cluster: Any) -> Iterator[Callable[..., Any]]:
+def deployed_stack(cluster: Any) -> Iterator[Callable[..., Any]]:
     """A stack. Returns the function that waits for a deploy of it, and then gets a path."""
     with cluster.client(1) as client:
 
@@ -158,7 +158,7 @@ def office(cluster: Any) -> Iterator[Callable[..., Any]]:
         client.delete("/api/stacks/office?volumes=true&secrets=true").raise_for_status()
 
 
-def test_a_cron_job_is_added_edited_rolled_back_and_deleted(open_page: Any, office: Any) -> None:
+def test_a_cron_job_is_added_edited_rolled_back_and_deleted(open_page: Any, deployed_stack: Any) -> None:
     page = open_page("deploy/cron?namespace=office")
     dialog = page.get_by_role("dialog")
 
@@ -169,7 +169,7 @@ def test_a_cron_job_is_added_edited_rolled_back_and_deleted(open_page: Any, offi
     page.get_by_label("Command", exact=True).fill(f"echo '{MARKUP}'")
     assert not faults(page)
     click("Add")
-    spec = office("/jobs/cron", after=2)["spec"]
+    spec = deployed_stack("/jobs/cron", after=2)["spec"]
     assert (spec["args"], spec["env"]) == (["echo", MARKUP], {"GREETING": "hello"})
 
     visit(page, "jobs/cron?namespace=office")
@@ -177,34 +177,36 @@ def test_a_cron_job_is_added_edited_rolled_back_and_deleted(open_page: Any, offi
     dialog.get_by_label("Time limit").fill("5m")
     expect(dialog).to_contain_text("hivemind set cron -n office --field timeout=5m")
     click("Save")
-    assert office("/jobs/cron", after=3)["spec"]["timeout"] == "5m"
+    assert deployed_stack("/jobs/cron", after=3)["spec"]["timeout"] == "5m"
 
     visit(page, "stacks/office/settings")
     saved = page.get_by_role("list", name="settings of cron").get_by_role("listitem")
     expect(saved).to_contain_text([MARKUP, "schedule @yearly", "timeout 5m"])
     saved.last.get_by_role("button", name="Reset").click()
     dialog.get_by_role("button", name="Reset").click()
-    assert "timeout" not in office("/jobs/cron", after=4)["spec"]
+    assert "timeout" not in deployed_stack("/jobs/cron", after=4)["spec"]
 
     click("Roll back")
     expect(dialog.locator(".facts")).to_contain_text("cron")
     assert not faults(page)
     dialog.get_by_role("button", name="Roll back").click()
-    assert office("/jobs/cron", after=5)["spec"]["timeout"] == "5m"
+    assert deployed_stack("/jobs/cron", after=5)["spec"]["timeout"] == "5m"
 
     visit(page, "jobs/cron?namespace=office")
     click("Delete")
     expect(dialog).to_contain_text("also removed from the settings")
     click("Delete")
-    assert office("/stacks/office/settings", after=6)["services"] == []
+    assert deployed_stack("/stacks/office/settings", after=6)["services"] == []
 
 
-def test_a_volume_is_added_and_logs_include_the_replaced_container(open_page: Any, office: Any, cluster: Any) -> None:
+def test_a_volume_is_added_and_logs_include_the_replaced_container(
+    open_page: Any, deployed_stack: Any, cluster: Any
+) -> None:
     with cluster.client(1) as client:
         for number in (2, 3):
             change = {"services": {"web": {"patch": {"args": ["sh", "-c", f"echo deploy {number}; exec sleep 600"]}}}}
             client.patch("/api/stacks/office/settings", json=change).raise_for_status()
-            office("/stacks/office", after=number)
+            deployed_stack("/stacks/office", after=number)
     page = open_page("stacks/office/logs")
     lines = page.get_by_role("log").locator("span")
     expect(lines).to_have_text(["deploy 2", "deploy 3"])
@@ -220,14 +222,14 @@ def test_a_volume_is_added_and_logs_include_the_replaced_container(open_page: An
     page.get_by_label("Directory").fill("/app/uploads")
     assert not faults(page)
     page.get_by_role("button", name="Add", exact=True).click()
-    (mount,) = office("/apps/web", after=4)["volumes"]
+    (mount,) = deployed_stack("/apps/web", after=4)["volumes"]
     assert (mount["name"], mount["mount_path"]) == ("uploads", "/app/uploads")
-    (web,) = office("/stacks/office")["topology"]
+    (web,) = deployed_stack("/stacks/office")["topology"]
     assert (web["volumes"], len(web["nodes"])) == (["uploads"], 1)
 
 
 @pytest.mark.soak
-def test_an_edit_is_a_manual_change_until_all_nodes_are_upgraded(open_page: Any, office: Any) -> None:
+def test_an_edit_is_a_manual_change_until_all_nodes_are_upgraded(open_page: Any, deployed_stack: Any) -> None:
     def serve(socket: Any) -> None:
         node = socket.connect_to_server()
 
@@ -249,7 +251,7 @@ def test_an_edit_is_a_manual_change_until_all_nodes_are_upgraded(open_page: Any,
     expect(page.get_by_role("note")).to_contain_text("Until all nodes are upgraded, this is a manual change")
     page.get_by_role("button", name="Update").click()
     expect(page.locator(".notes")).to_contain_text("this is a manual change")
-    wait_until(lambda: office("/apps/web")["args"] == ["sleep", "601"], 60, "the manual change")
+    wait_until(lambda: deployed_stack("/apps/web")["args"] == ["sleep", "601"], 60, "the manual change")
 
 
 @pytest.fixture

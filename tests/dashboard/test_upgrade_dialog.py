@@ -25,7 +25,7 @@ def make_upgrade(status: str, node_status: str, **fields) -> dict:
     return msgspec.to_builtins(Upgrade(status=status, nodes=nodes, **known, **begun))
 
 
-def test_a_cluster_with_one_program_has_nothing_to_upgrade(open_page) -> None:
+def test_a_cluster_with_one_version_has_nothing_to_upgrade(open_page) -> None:
     page = open_page("nodes")
     page.get_by_role("button", name="Upgrade").click()
     expect(page.get_by_role("dialog")).to_contain_text("All nodes run the same version.")

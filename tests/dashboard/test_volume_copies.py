@@ -18,7 +18,7 @@ from tests.dashboard.test_resources import act
 pytestmark = pytest.mark.browser
 
 
-def test_a_volume_is_created_with_copies_and_changed(open_page: Any, cluster: Any) -> None:
+def test_a_volume_is_created_with_replicas_and_changed(open_page: Any, cluster: Any) -> None:
     def read_policy() -> list[Any]:
         with cluster.client(1) as client:
             volume = client.get("/api/volumes/ledger").json()["data"]
@@ -58,7 +58,7 @@ async def record_failover() -> tuple[Any, Any, Any]:
     return before, plan, await admin.get("/volumes/data")
 
 
-def test_a_copy_is_promoted_after_its_loss_is_shown(open_page: Any) -> None:
+def test_a_replica_is_promoted_after_its_data_loss_is_shown(open_page: Any) -> None:
     before, plan, after = trio.run(record_failover)
     orders: list[Any] = []
 

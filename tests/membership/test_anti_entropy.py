@@ -60,7 +60,7 @@ def answer_join(kit: Any, me: Any, body: Any) -> str | None:
 
 
 @pytest.mark.parametrize(("live", "factor"), [(1, 1), (32, 1), (33, 2), (64, 2), (65, 3), (1000, 6)])
-def test_interval_scales_with_the_size(live: int, factor: int) -> None:
+def test_the_sync_interval_scales_with_the_cluster_size(live: int, factor: int) -> None:
     assert scaled_interval_s(30.0, live) == 30.0 * factor
 
 
@@ -95,7 +95,7 @@ def test_a_rejected_join_is_an_error_and_changes_nothing(kit: Any, me: Any, body
     assert set(me.swim.table.members) == {"me"}
 
 
-def test_joining_by_an_unreachable_peer_or_by_oneself_is_reported(kit: Any, me: Any) -> None:
+def test_joining_through_an_unreachable_peer_or_oneself_is_reported(kit: Any, me: Any) -> None:
     effects = me.swim.handle(ExchangeFailed(JoinExchange("seed"), "refused"), 0.0)
     assert effects == [JoinOutcome("seed", "refused")]
     effects = me.swim.handle(Join((Peer("me", ("10.0.0.1", 7946)),)), 0.0)
@@ -115,7 +115,7 @@ def test_a_second_owner_of_a_live_members_name_cannot_join(kit: Any, me: Any) ->
     assert "friend" not in me.swim.table.members
 
 
-def test_a_member_that_returns_below_its_floor_learns_of_the_floor(kit: Any, me: Any) -> None:
+def test_a_member_that_returns_below_its_incarnation_floor_learns_the_floor(kit: Any, me: Any) -> None:
     """Otherwise a member that has lost its stored incarnation would be ignored for ever."""
     me.hear(kit.alive("you", 7), Left("you", 7))
     me.now_s = lan().reap_after_s + 1
@@ -152,7 +152,7 @@ def test_a_peers_dead_member_that_is_alive_here_becomes_suspect(kit: Any, me: An
     assert "d" not in me.swim.table.members, "but its floor is known"
 
 
-def test_dead_members_are_tried_and_left_ones_are_not(kit: Any, me: Any) -> None:
+def test_dead_members_are_retried_but_departed_ones_are_not(kit: Any, me: Any) -> None:
     """Heals partitions that outlast the gossip to the dead (Serf's reconnect)."""
     me.hear(kit.alive("a"), Dead("a", 1, "b"), kit.alive("l"), Left("l", 1))
     asked = [
@@ -163,7 +163,7 @@ def test_dead_members_are_tried_and_left_ones_are_not(kit: Any, me: Any) -> None
     assert asked == ["a"] * 20
 
 
-def test_a_dead_member_is_tried_at_once_after_a_contact(kit: Any, me: Any) -> None:
+def test_a_dead_member_is_retried_immediately_after_contact(kit: Any, me: Any) -> None:
     """Otherwise the members would notice the end of a long partition only after up to `reconnect_interval_s`."""
     me.hear(kit.alive("a"), Dead("a", 1, "b"), kit.alive("l"), Left("l", 1), kit.alive("b"))
 
@@ -213,7 +213,7 @@ def test_the_timer_exchanges_state_with_one_live_member(kit: Any, me: Any) -> No
     assert exchange.name == "a"
 
 
-def test_a_stream_ping_is_only_answered_for_this_name_and_address(kit: Any, me: Any) -> None:
+def test_a_stream_ping_is_acknowledged_only_for_this_name_and_address(kit: Any, me: Any) -> None:
     """Streams are addressed by name: a new owner of a dead member's name must not answer for it."""
     assert ask(kit, me, "you", StreamPing("me", "10.0.0.1", 7946)) == StreamAck("me")
     assert isinstance(ask(kit, me, "you", StreamPing("other", "10.0.0.1", 7946)), Refusal)

@@ -12,7 +12,7 @@ def test_score_stays_within_its_bounds() -> None:
     assert awareness.stretch(0.5) == 4.0
 
 
-def test_a_multiplier_of_one_turns_it_off() -> None:
+def test_a_multiplier_of_one_disables_awareness() -> None:
     awareness = Awareness(1)
     awareness.adjust(+3)
     assert awareness.stretch(1.0) == 1.0

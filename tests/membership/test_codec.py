@@ -51,12 +51,12 @@ EVERY_MESSAGE = (
 )
 
 
-def test_every_message_survives_encoding() -> None:
+def test_every_message_round_trips() -> None:
     plain = encode_packet("me", [encode_message(message) for message in EVERY_MESSAGE])
     assert decode_packet(plain).messages == EVERY_MESSAGE
 
 
-def test_every_exchange_survives_encoding() -> None:
+def test_every_exchange_round_trips() -> None:
     record = MemberRecord("a", "10.0.0.1", 1, 3, MemberState.DEAD, b"", 2)
     for body in (PushPull(1, 1, "a", (record,), ()), StreamPing("a", "::1", 1), StreamAck("a"), Refusal("no")):
         assert decode_exchange(encode_exchange(body)) == body
@@ -104,7 +104,7 @@ def test_invalid_bytes_raise_a_codec_error(junk: bytes) -> None:
 
 
 @given(st.data())
-def test_a_flipped_bit_breaks_the_seal(data: st.DataObject) -> None:
+def test_a_flipped_bit_fails_authentication(data: st.DataObject) -> None:
     datagram = bytearray(seal_packet(Keyring([KEY]), encode_packet("me", [])))
     place = data.draw(st.integers(0, len(datagram) * 8 - 1))
     datagram[place // 8] ^= 1 << place % 8

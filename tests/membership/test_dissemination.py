@@ -10,18 +10,18 @@ def take(queue: BroadcastQueue, room_bytes: int = 1000, limit: int = 3) -> list[
 
 
 @pytest.mark.parametrize(("live_members", "limit"), [(1, 4), (9, 4), (10, 8), (99, 8), (100, 12), (1000, 16)])
-def test_limit_is_mult_times_ceil_log10(live_members: int, limit: int) -> None:
+def test_the_retransmit_limit_is_the_multiplier_times_ceil_log10(live_members: int, limit: int) -> None:
     assert transmit_limit(4, live_members) == limit
 
 
-def test_each_is_sent_as_often_as_the_limit_says() -> None:
+def test_each_message_is_sent_up_to_the_retransmit_limit() -> None:
     queue = BroadcastQueue()
     queue.put("a", b"aaaaa")
     assert [take(queue) for _ in range(4)] == [[b"aaaaa"]] * 3 + [[]]
     assert len(queue) == 0
 
 
-def test_least_sent_goes_first_and_among_equals_the_newest() -> None:
+def test_the_least_sent_message_goes_first_and_the_newest_breaks_ties() -> None:
     queue = BroadcastQueue()
     queue.put("old", b"old..")
     take(queue)
@@ -32,7 +32,7 @@ def test_least_sent_goes_first_and_among_equals_the_newest() -> None:
     assert take(queue, room_bytes=5) == [b"third"]
 
 
-def test_newer_replaces_older_about_the_same_subject() -> None:
+def test_a_newer_message_replaces_an_older_one_about_the_same_subject() -> None:
     queue = BroadcastQueue()
     queue.put("a", b"older")
     take(queue)

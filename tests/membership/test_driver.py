@@ -124,7 +124,7 @@ async def test_changes_are_merged_for_slow_subscribers(kit: Any, autojump_clock:
         assert vitals.vitals.data == first.vitals["n1"] == b"49"
 
 
-async def test_a_subscriber_may_do_without_vitals(kit: Any, autojump_clock: Any) -> None:
+async def test_a_subscriber_can_opt_out_of_vitals(kit: Any, autojump_clock: Any) -> None:
     async with kit.open_town() as town:
         first, second = await town.start_joined(2)
         async with first.changes(vitals=False) as changes:
@@ -226,7 +226,7 @@ async def test_a_member_keeps_running_with_a_full_disk(kit: Any, autojump_clock:
         assert states(members[0]) == {"n0": "alive", "n1": "alive"}
 
 
-async def test_health_counts(kit: Any, autojump_clock: Any) -> None:
+async def test_health_counters_reflect_members_probes_and_packets(kit: Any, autojump_clock: Any) -> None:
     async with kit.open_town(lan()) as town:
         members = await town.start_joined(3)
         await trio.sleep(30)

@@ -23,7 +23,7 @@ def me(kit: Any) -> Any:
     return lone
 
 
-def heard(kit: Any, effects: list[Any]) -> list[tuple[str, bytes]]:
+def list_received_events(kit: Any, effects: list[Any]) -> list[tuple[str, bytes]]:
     return [(change.event.name, change.event.payload) for change in kit.only(UserEventHeard, effects)]
 
 
@@ -32,7 +32,7 @@ def test_an_event_reaches_this_members_subscribers_and_is_sent_at_once(kit: Any,
         me.swim.handle(TimerFired(GossipTick()), 0.0)
     me.swim.handle(TimerFired(GossipTick()), 0.0)
     effects = me.swim.handle(SendEvent("deploy", b"1"), 0.0)
-    assert heard(kit, effects) == [("deploy", b"1")]
+    assert list_received_events(kit, effects) == [("deploy", b"1")]
     assert [start.delay_s for start in kit.only(StartTimer, effects)] == [0.0]
     sent = kit.said(me.swim.handle(TimerFired(GossipTick()), 0.0), UserEvent)
     assert {message.payload for _, message in sent} == {b"1"}
@@ -40,19 +40,21 @@ def test_an_event_reaches_this_members_subscribers_and_is_sent_at_once(kit: Any,
 
 def test_an_event_is_published_once_and_forwarded(kit: Any, me: Any) -> None:
     event = UserEvent("a", 1, 1, "deploy", b"x")
-    assert heard(kit, me.hear(event, event)) == [("deploy", b"x")]
-    assert heard(kit, me.hear(event)) == []
+    assert list_received_events(kit, me.hear(event, event)) == [("deploy", b"x")]
+    assert list_received_events(kit, me.hear(event)) == []
     assert kit.said(me.swim.handle(TimerFired(GossipTick()), 0.0), UserEvent)
 
 
 def test_event_numbers_restart_with_a_new_epoch_and_old_epochs_are_ignored(kit: Any, me: Any) -> None:
-    assert heard(kit, me.hear(UserEvent("a", 1, 7, "e", b"old")))
-    assert heard(kit, me.hear(UserEvent("a", 5, 1, "e", b"new"))) == [("e", b"new")]
-    assert not heard(kit, me.hear(UserEvent("a", 1, 8, "e", b"late")))
+    assert list_received_events(kit, me.hear(UserEvent("a", 1, 7, "e", b"old")))
+    assert list_received_events(kit, me.hear(UserEvent("a", 5, 1, "e", b"new"))) == [("e", b"new")]
+    assert not list_received_events(kit, me.hear(UserEvent("a", 1, 8, "e", b"late")))
 
 
 def test_events_of_unknown_authors_and_in_this_members_name_are_ignored(kit: Any, me: Any) -> None:
-    assert not heard(kit, me.hear(UserEvent("stranger", 1, 1, "e", b""), UserEvent("me", 9, 9, "e", b"")))
+    assert not list_received_events(
+        kit, me.hear(UserEvent("stranger", 1, 1, "e", b""), UserEvent("me", 9, 9, "e", b""))
+    )
 
 
 @given(numbers=st.lists(st.integers(1, 2 * WINDOW), max_size=60))
@@ -73,7 +75,7 @@ def test_too_large_and_badly_named_events_are_refused(me: Any) -> None:
     assert not me.swim.event_news
 
 
-def test_news_go_before_events(kit: Any, me: Any) -> None:
+def test_membership_updates_are_sent_before_events(kit: Any, me: Any) -> None:
     while me.swim.news:
         me.swim.handle(TimerFired(GossipTick()), 0.0)
     me.swim.handle(SendEvent("e", b"x" * MAX_EVENT_BYTES), 0.0)
@@ -83,7 +85,7 @@ def test_news_go_before_events(kit: Any, me: Any) -> None:
     assert not kit.said(first, UserEvent)
 
 
-def test_push_pull_carries_the_events_of_two_minutes(kit: Any, me: Any) -> None:
+def test_push_pull_carries_the_events_of_the_last_two_minutes(kit: Any, me: Any) -> None:
     me.hear(UserEvent("a", 1, 1, "e", b"x"))
     for now_s, carried in ((10.0, 1), (200.0, 0)):
         [question] = kit.only(Exchange, me.swim.handle(TimerFired(PushPullTick()), now_s))
@@ -97,5 +99,5 @@ def test_a_joining_member_does_not_publish_earlier_events(kit: Any, me: Any, joi
     peer = question.name
     records = tuple(MemberRecord.of(me.swim.table.members[name]) for name in ("me", peer))
     answer = PushPull(1, 1, peer, records, (), (UserEvent("b", 1, 1, "e", b"x"),))
-    assert heard(kit, me.swim.handle(ExchangeAnswered(question.token, answer), 0.0)) == told
-    assert not heard(kit, me.hear(UserEvent("b", 1, 1, "e", b"x"))), "but either way it is known now"
+    assert list_received_events(kit, me.swim.handle(ExchangeAnswered(question.token, answer), 0.0)) == told
+    assert not list_received_events(kit, me.hear(UserEvent("b", 1, 1, "e", b"x"))), "but either way it is known now"

@@ -28,14 +28,14 @@ def drain(me: Any) -> None:
         tick(me)
 
 
-def test_a_round_sends_news_to_some_members_and_nothing_without_news(kit: Any, me: Any) -> None:
+def test_a_round_sends_updates_to_some_members_and_nothing_without_updates(kit: Any, me: Any) -> None:
     me.meet(*"abcdefgh")
     assert len({send.target for send in kit.only(Send, tick(me))}) == 3
     drain(me)
     assert not kit.only(Send, tick(me))
 
 
-def test_the_first_news_are_sent_at_once_and_later_ones_at_intervals(kit: Any, me: Any) -> None:
+def test_the_first_update_is_sent_at_once_and_later_ones_at_intervals(kit: Any, me: Any) -> None:
     def ticks(effects: list[Any]) -> list[float]:
         return [start.delay_s for start in kit.only(StartTimer, effects) if isinstance(start.timer, GossipTick)]
 
@@ -51,7 +51,7 @@ def test_the_first_news_are_sent_at_once_and_later_ones_at_intervals(kit: Any, m
     assert ticks(tick(me)) == [pytest.approx(lan().gossip_interval_s / 8)], "a quiet time allows a new one"
 
 
-def test_vitals_without_news_are_sent_together(kit: Any, me: Any) -> None:
+def test_vitals_without_updates_are_sent_together(kit: Any, me: Any) -> None:
     me.meet("a")
     drain(me)
     tick(me)
@@ -76,7 +76,7 @@ def test_transmissions_to_dead_members_do_not_count(kit: Any, me: Any) -> None:
     assert "a" in me.swim.news
 
 
-def test_packets_stay_within_their_limit_with_many_news(kit: Any, me: Any) -> None:
+def test_packets_stay_within_their_limit_with_many_updates(kit: Any, me: Any) -> None:
     names = [f"member-{number}" for number in range(200)]
     me.hear(*(kit.alive(name, meta=b"m" * (number * 37 % 513)) for number, name in enumerate(names)))
     me.hear(*(Vitals(name, 1, 1, b"v" * 200) for name in names))
@@ -94,7 +94,7 @@ def test_only_recently_dead_members_get_gossip(kit: Any, me: Any) -> None:
     assert not kit.only(Send, tick(me))
 
 
-def test_vitals_only_get_the_room_that_news_leave(kit: Any, me: Any) -> None:
+def test_vitals_use_only_the_space_left_by_membership_updates(kit: Any, me: Any) -> None:
     me.meet("a")
     drain(me)
     me.swim.handle(SetVitals(b"v" * MAX_VITALS_BYTES), 0.0)
@@ -135,7 +135,7 @@ def test_too_large_meta_and_vitals_are_refused_and_change_nothing(me: Any) -> No
     assert (me.swim.own.incarnation, me.swim.own.meta) == (1, b"")
 
 
-def test_leaving_ends_once_the_news_of_it_was_sent_often_enough(kit: Any, me: Any) -> None:
+def test_leaving_ends_once_it_was_announced_often_enough(kit: Any, me: Any) -> None:
     me.meet("a", "b")
     assert not kit.only(LeaveSpread, me.swim.handle(Leave(), 0.0))
     sent, over = 0, False
@@ -150,7 +150,7 @@ def test_leaving_without_other_members_ends_at_once(kit: Any, me: Any) -> None:
     assert kit.only(LeaveSpread, me.swim.handle(Leave(), 0.0))
 
 
-def test_confirmations_are_gossiped_on(kit: Any, me: Any) -> None:
+def test_confirmations_are_forwarded_by_gossip(kit: Any, me: Any) -> None:
     """Lifeguard §IV-B: otherwise no member could count independent accusers."""
     me.meet(*"abcdefgh")
     me.hear(Suspect("a", 1, "b"))

@@ -8,7 +8,7 @@ from membership import Keyring, KeyringError, NotSealedForUs
 OLD, NEW = b"o" * 32, b"n" * 32
 
 
-def test_rotation_loses_no_packet() -> None:
+def test_key_rotation_loses_no_packet() -> None:
     """In every state between the steps, each of two members can decrypt the other's packets."""
     one, two = Keyring([OLD]), Keyring([OLD])
 
@@ -27,7 +27,7 @@ def test_rotation_loses_no_packet() -> None:
         one.open(Keyring([OLD]).seal(b"x"))
 
 
-def test_refusals() -> None:
+def test_invalid_keyring_operations_are_refused() -> None:
     ring = Keyring([OLD])
     with pytest.raises(KeyringError, match="32 bytes"):
         ring.install(b"short")
@@ -41,7 +41,7 @@ def test_refusals() -> None:
         Keyring([])
 
 
-def test_serialised_and_back_with_the_used_key_first() -> None:
+def test_a_keyring_round_trips_with_the_primary_key_first() -> None:
     ring = Keyring([OLD, NEW])
     ring.use(NEW)
     ring.use(NEW, 3)

@@ -75,7 +75,7 @@ def test_the_rotation_returns_none_if_no_member_is_wanted() -> None:
     assert order.next(lambda name: True) is None
 
 
-def test_an_ack_in_time_keeps_the_target_alive_and_gives_its_round_trip(kit: Any, me: Any) -> None:
+def test_a_timely_ack_keeps_the_target_alive_and_records_its_round_trip_time(kit: Any, me: Any) -> None:
     ping, _ = probe(kit, me)
     me.now_s += 0.004
     me.hear(Ack(ping.sequence), sender=ping.target)
@@ -97,14 +97,14 @@ def test_a_late_ack_leads_to_k_ping_reqs_and_the_fallback(kit: Any, me: Any) -> 
     assert exchange.timeout_s == pytest.approx(0.5)
 
 
-def test_no_answer_at_all_leads_to_suspicion_at_the_end_of_the_period(kit: Any, me: Any) -> None:
+def test_no_response_leads_to_suspicion_at_the_end_of_the_period(kit: Any, me: Any) -> None:
     ping, _ = fail_directly(kit, me)
     assert state(me, ping.target) == "alive"
     probe(kit, me)
     assert state(me, ping.target) == "suspect"
 
 
-def test_an_indirect_ack_or_a_stream_ack_prevents_it(kit: Any, me: Any) -> None:
+def test_an_indirect_ack_or_a_stream_ack_prevents_suspicion(kit: Any, me: Any) -> None:
     ping, _ = fail_directly(kit, me)
     me.hear(Ack(ping.sequence), sender="helper")
     assert me.swim.round_trips.get(ping.target) is None, "an indirect ack says nothing about our round trip"
@@ -120,7 +120,7 @@ def test_a_failed_fallback_changes_nothing(kit: Any, me: Any) -> None:
     assert me.swim.handle(ExchangeFailed(ProbeExchange(ping.sequence), "refused"), me.now_s) == []
 
 
-def seasoned(kit: Any, me: Any) -> None:
+def learn_round_trip_times(kit: Any, me: Any) -> None:
     """Let the member learn that acks take about 4 ms."""
     for _ in range(10):
         ping, _ = probe(kit, me)
@@ -132,7 +132,7 @@ def test_helpers_are_asked_early_once_usual_round_trips_are_known(kit: Any, me: 
     """Helpers are asked before the whole probe timeout is over, but not before a fifth of it."""
     _, effects = probe(kit, me)
     assert [s.delay_s for s in kit.only(StartTimer, effects) if isinstance(s.timer, DirectProbeTimeout)] == [0.5]
-    seasoned(kit, me)
+    learn_round_trip_times(kit, me)
     _, effects = probe(kit, me)
     assert [s.delay_s for s in kit.only(StartTimer, effects) if isinstance(s.timer, DirectProbeTimeout)] == [0.1]
 
@@ -141,7 +141,7 @@ def test_helpers_are_asked_early_once_usual_round_trips_are_known(kit: Any, me: 
 def test_unanimous_nacks_end_a_probe_after_its_timeout(
     kit: Any, me: Any, helpers: int, after_s: float, verdict: str
 ) -> None:
-    seasoned(kit, me)
+    learn_round_trip_times(kit, me)
     ping, _ = probe(kit, me)
     me.now_s += 0.1
     effects = me.swim.handle(TimerFired(DirectProbeTimeout(ping.sequence)), me.now_s)
@@ -155,10 +155,10 @@ def test_unanimous_nacks_end_a_probe_after_its_timeout(
     assert state(me, ping.target) == verdict
 
 
-def test_the_paper_s_period_has_no_early_verdict(kit: Any) -> None:
+def test_a_probe_never_fails_early_with_the_period_of_the_swim_paper(kit: Any) -> None:
     me = kit.Lone(kit.replace(lan(), early_probe_share=1.0))
     me.meet(*"abcde")
-    seasoned(kit, me)
+    learn_round_trip_times(kit, me)
     ping, effects = probe(kit, me)
     assert [s.delay_s for s in kit.only(StartTimer, effects) if isinstance(s.timer, DirectProbeTimeout)] == [0.5]
     me.now_s += 0.5
@@ -192,7 +192,7 @@ def test_a_successful_probe_lowers_the_awareness_score(kit: Any, me: Any) -> Non
     assert me.swim.awareness.score == 1, "a doubled ack counts once"
 
 
-def test_only_a_ping_for_this_member_is_answered(kit: Any, me: Any) -> None:
+def test_only_a_ping_for_this_member_is_acknowledged(kit: Any, me: Any) -> None:
     effects = me.hear(Ping(7, "me"), source=("10.9.9.9", 1))
     assert kit.said(effects, Ack) == [(("10.9.9.9", 1), Ack(7, Coordinate().packed()))]
     assert not kit.only(Send, me.hear(Ping(7, "another")))

@@ -38,7 +38,7 @@ def test_the_core_is_pure() -> None:
     assert not {name.split(".")[0] for name in names} & IMPURE
 
 
-def test_nothing_above_is_imported() -> None:
+def test_membership_imports_no_higher_layer() -> None:
     for path in ROOT.glob("*.py"):
         tops = {name.split(".")[0] for name in imports(path.stem)}
         assert not tops & {"hivemind", "api", "runtime", "consensus"}, path

@@ -20,7 +20,7 @@ def test_the_timeout_shrinks_to_its_minimum_with_independent_confirmations() -> 
     assert deadlines == pytest.approx([124.0, 111.3814, 104.0], abs=1e-3)
 
 
-def test_the_same_accuser_counts_once_and_those_after_k_not_at_all() -> None:
+def test_an_accuser_counts_once_and_accusers_beyond_k_are_ignored() -> None:
     running = suspicion()
     assert not running.confirm("a")
     assert running.confirm("b")
@@ -35,5 +35,5 @@ def test_a_cluster_too_small_for_confirmations_uses_the_shortest_timeout() -> No
 
 
 @pytest.mark.parametrize(("live_members", "expected_s"), [(1, 4.0), (10, 4.0), (100, 8.0), (1000, 12.0)])
-def test_the_shortest_grows_with_log_n(live_members: int, expected_s: float) -> None:
+def test_the_minimum_timeout_grows_with_log_n(live_members: int, expected_s: float) -> None:
     assert shortest_suspicion_s(lan(), live_members) == pytest.approx(expected_s)

@@ -28,7 +28,7 @@ class Loopback:
 
 
 @pytest.mark.slow
-async def test_four_members_over_udp(kit: Any, tmp_path: Path) -> None:
+async def test_four_members_form_a_cluster_over_udp(kit: Any, tmp_path: Path) -> None:
     members: dict[str, Membership] = {}
     scopes: dict[str, trio.CancelScope] = {}
 
@@ -97,7 +97,7 @@ async def test_received_packets_can_be_read_without_waiting() -> None:
         assert one.receive_nowait() is None
 
 
-async def test_the_wildcard_address_covers_both_families() -> None:
+async def test_the_wildcard_address_covers_ipv4_and_ipv6() -> None:
     """Members see plain IPv4 addresses, although an IPv6 socket reports them with a prefix."""
     async with (
         await UdpTransport.bind(("::", 0)) as everywhere,

@@ -23,7 +23,7 @@ def me(kit: Any) -> Any:
     return kit.Lone(lan())
 
 
-def standing(me: Any, name: str) -> tuple[int, str]:
+def get_incarnation_and_state(me: Any, name: str) -> tuple[int, str]:
     member = me.swim.table.members[name]
     return member.incarnation, member.state.word
 
@@ -95,14 +95,14 @@ def test_a_dead_member_returns_with_a_higher_incarnation(kit: Any, claims: list[
     """After any claims, an Alive with a higher incarnation brings the member back."""
     me = kit.Lone(lan())
     me.hear(Alive("a", A, 1, 0, b""), *claims, Alive("a", A, 1, 5, b""))
-    assert standing(me, "a") == (5, "alive")
+    assert get_incarnation_and_state(me, "a") == (5, "alive")
 
 
 @pytest.mark.parametrize("accusation", [Suspect, Dead])
 def test_claims_against_this_member_are_refuted_with_a_higher_incarnation(kit: Any, me: Any, accusation: Any) -> None:
     me.meet("a")
     me.hear(accusation("me", 7, "a"))
-    assert standing(me, "me") == (8, "alive")
+    assert get_incarnation_and_state(me, "me") == (8, "alive")
     assert me.swim.counters.refutations == 1
     assert me.swim.awareness.score == 1, "Lifeguard §IV-A: being suspected is a sign of own illness"
     effects = me.swim.handle(TimerFired(kit.gossip), me.now_s)
@@ -111,7 +111,7 @@ def test_claims_against_this_member_are_refuted_with_a_higher_incarnation(kit: A
 
 def test_an_outdated_claim_against_this_member_is_ignored(me: Any) -> None:
     me.hear(Suspect("me", 0, "a"))
-    assert standing(me, "me") == (1, "alive")
+    assert get_incarnation_and_state(me, "me") == (1, "alive")
 
 
 def test_a_suspect_with_a_higher_incarnation_restarts_the_timer(kit: Any, me: Any) -> None:
@@ -123,10 +123,10 @@ def test_a_suspect_with_a_higher_incarnation_restarts_the_timer(kit: Any, me: An
     assert new.delay_s == old.delay_s
     me.now_s = 24.0
     me.swim.handle(TimerFired(old.timer), me.now_s)
-    assert standing(me, "a") == (2, "suspect")
+    assert get_incarnation_and_state(me, "a") == (2, "suspect")
     me.now_s = 29.0
     me.swim.handle(TimerFired(new.timer), me.now_s)
-    assert standing(me, "a") == (2, "dead")
+    assert get_incarnation_and_state(me, "a") == (2, "dead")
 
 
 def test_confirmations_shorten_a_suspicion_and_replace_its_timer(kit: Any, me: Any) -> None:
@@ -137,9 +137,9 @@ def test_confirmations_shorten_a_suspicion_and_replace_its_timer(kit: Any, me: A
     [third] = kit.only(StartTimer, me.hear(Suspect("a", 1, "d")))
     assert first.delay_s > second.delay_s > third.delay_s
     me.swim.handle(TimerFired(first.timer), me.now_s)
-    assert standing(me, "a") == (1, "suspect")
+    assert get_incarnation_and_state(me, "a") == (1, "suspect")
     me.swim.handle(TimerFired(third.timer), me.now_s)
-    assert standing(me, "a") == (1, "dead")
+    assert get_incarnation_and_state(me, "a") == (1, "dead")
 
 
 def test_the_timer_of_a_refuted_suspicion_is_ignored(kit: Any, me: Any) -> None:
@@ -147,13 +147,13 @@ def test_the_timer_of_a_refuted_suspicion_is_ignored(kit: Any, me: Any) -> None:
     [timer] = kit.only(StartTimer, me.hear(Suspect("a", 1, "b")))
     me.hear(kit.alive("a", 2))
     me.swim.handle(TimerFired(timer.timer), 100.0)
-    assert standing(me, "a") == (2, "alive")
+    assert get_incarnation_and_state(me, "a") == (2, "alive")
     assert isinstance(timer.timer, SuspicionTimeout)
 
 
 def test_meta_that_arrives_after_a_suspicion_of_its_incarnation_counts(kit: Any, me: Any) -> None:
     me.hear(kit.alive("a", 1, meta=b"old"), Suspect("a", 2, "b"), kit.alive("a", 2, meta=b"new"))
-    assert standing(me, "a") == (2, "suspect")
+    assert get_incarnation_and_state(me, "a") == (2, "suspect")
     assert me.swim.table.members["a"].meta == b"new"
 
 
@@ -166,7 +166,7 @@ def test_a_tombstone_keeps_its_incarnation_floor_when_it_is_reaped(kit: Any, me:
     me.hear(kit.alive("a", 5))
     assert "a" not in me.swim.table.members
     me.hear(kit.alive("a", 6))
-    assert standing(me, "a") == (6, "alive")
+    assert get_incarnation_and_state(me, "a") == (6, "alive")
 
 
 def test_a_death_that_arrives_before_its_member_is_remembered(kit: Any, me: Any) -> None:
@@ -185,32 +185,32 @@ def test_another_address_under_a_live_name_is_a_conflict_not_an_overwrite(kit: A
 @pytest.mark.parametrize("end", [Dead("a", 1, "b"), Left("a", 1)])
 def test_the_new_address_wins_once_the_old_one_is_gone(kit: Any, me: Any, end: News) -> None:
     me.hear(kit.alive("a", 1, host=A), end, kit.alive("a", 2, host=B))
-    assert standing(me, "a") == (2, "alive")
+    assert get_incarnation_and_state(me, "a") == (2, "alive")
     assert me.swim.table.members["a"].address == B
 
 
 def test_another_owner_of_this_members_name_is_reported_but_not_refuted(kit: Any, me: Any) -> None:
     effects = me.hear(kit.alive("me", 9, host=B))
     assert len(kit.only(MemberConflict, effects)) == 1
-    assert standing(me, "me") == (1, "alive")
+    assert get_incarnation_and_state(me, "me") == (1, "alive")
 
 
 def test_this_members_claims_from_before_a_lost_store_are_overridden(kit: Any, me: Any) -> None:
     me.hear(Alive("me", "10.0.0.1", 7946, 40, b"old meta"))
-    assert standing(me, "me") == (41, "alive")
+    assert get_incarnation_and_state(me, "me") == (41, "alive")
     assert me.swim.own.meta == b""
 
 
 def test_new_meta_spreads_with_a_new_incarnation_and_the_same_meta_does_not(me: Any) -> None:
     me.swim.handle(SetMeta(b"restarting"), 0.0)
     me.swim.handle(SetMeta(b"restarting"), 0.0)
-    assert standing(me, "me") == (2, "alive")
+    assert get_incarnation_and_state(me, "me") == (2, "alive")
 
 
 def test_a_leaving_member_refutes_nothing(me: Any) -> None:
     me.swim.handle(Leave(), 0.0)
     me.hear(Suspect("me", 1, "a"), Dead("me", 1, "a"))
-    assert standing(me, "me") == (1, "left")
+    assert get_incarnation_and_state(me, "me") == (1, "left")
 
 
 def test_incarnations_are_reserved_before_they_are_used(kit: Any, me: Any) -> None:
@@ -222,7 +222,7 @@ def test_incarnations_are_reserved_before_they_are_used(kit: Any, me: Any) -> No
         assert reserved >= me.swim.own.incarnation == 2 + turn
 
 
-def test_state_since_survives_a_new_incarnation(kit: Any, me: Any) -> None:
+def test_the_state_change_time_survives_a_new_incarnation(kit: Any, me: Any) -> None:
     me.meet("a")
     me.now_s = 50.0
     me.hear(kit.alive("a", 2))

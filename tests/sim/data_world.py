@@ -23,7 +23,7 @@ from runtime.engine.base import ContainerSpec, ImageRef, Mount, VolumeState
 from runtime.engine.errors import ImageNotFound
 from tests.consensus.making import CLUSTER
 from tests.runtime.fake_engine import FakeEngine
-from tests.sim.orchestrator_world import Machinery, World
+from tests.sim.orchestrator_world import SimulatedMachine, World
 
 DATA = "/data"
 
@@ -108,7 +108,7 @@ class DataEngine(FakeEngine):
         shutil.rmtree(self._world.folder / self._node_id / name)
 
 
-class DataNode(Machinery):
+class DataNode(SimulatedMachine):
     def __init__(self, world: DataWorld, number: int) -> None:
         super().__init__(world, number)
         self.engine = DataEngine(world, self.id)

@@ -102,7 +102,7 @@ class Leadership:
         self.changes.append(f"-{node_id}")
 
 
-class Machinery:
+class SimulatedMachine:
     """One node: its daemon, and its containers, which survive the daemon but not a loss of power."""
 
     def __init__(self, world: World, number: int) -> None:
@@ -318,7 +318,7 @@ class World:
         self.load = CpuLoad()
         self._changed = trio.Event()
         self._proposer = RaftlessTestProposer(self.fsm, now_s=self.wall_s)
-        self.nodes = {f"n{i}": Machinery(self, i) for i in range(nodes)}
+        self.nodes = {f"n{i}": SimulatedMachine(self, i) for i in range(nodes)}
         self.fsm.add_outcome_listener(lambda *_: self._answered())
 
     def begun(self, task: Task) -> None:

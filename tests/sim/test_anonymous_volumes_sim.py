@@ -90,7 +90,7 @@ async def update(world: DataWorld, strategy: Strategy | None = None, **change: A
     return recorded.deployment_id
 
 
-def home(world: DataWorld) -> Any:
+def get_first_replica_node(world: DataWorld) -> Any:
     """The node of the first replica."""
     return world.nodes[world.fsm.state.list_app_tasks("db")[0].node_id or ""]
 
@@ -101,7 +101,7 @@ Way = Callable[[DataWorld], Awaitable[None]]
 WAYS: dict[str, Way] = {}
 
 
-def way(function: Way) -> Way:
+def scenario(function: Way) -> Way:
     WAYS[function.__name__] = function
     return function
 
@@ -127,24 +127,24 @@ for _name, _strategy in STRATEGIES.items():
     WAYS[f"failed update {_name}"] = _updating(_strategy, "db-crashes")
 
 
-@way
+@scenario
 async def restart(world: DataWorld) -> None:
     await accept(world, c.RestartApp("db"))
 
 
-@way
+@scenario
 async def roll_back(world: DataWorld) -> None:
     deployment = await update(world)
     await trio.sleep(world.rng.choice([0, 1, 3, 60]))
     await accept(world, c.RollbackDeployment(deployment))
 
 
-@way
+@scenario
 async def update_to_a_missing_image(world: DataWorld) -> None:
     await update(world, Simple(progress_deadline="20s"), image="missing")
 
 
-@way
+@scenario
 async def update_to_an_image_without_volume_and_back(world: DataWorld) -> None:
     image = world.fsm.state.apps["db"].spec.image
     await update(world, image="stateless")
@@ -153,7 +153,7 @@ async def update_to_an_image_without_volume_and_back(world: DataWorld) -> None:
     await update(world, image=image)
 
 
-@way
+@scenario
 async def stop_and_start(world: DataWorld) -> None:
     app = world.fsm.state.apps["db"]
     if app.spec.is_global:
@@ -164,28 +164,28 @@ async def stop_and_start(world: DataWorld) -> None:
     return None
 
 
-@way
+@scenario
 async def preempt(world: DataWorld) -> None:
     await accept(world, c.RemoveTasks([task.id for task in world.fsm.state.list_app_tasks("db")], "other"))
 
 
-@way
+@scenario
 async def crash(world: DataWorld) -> None:
-    engine = home(world).engine
+    engine = get_first_replica_node(world).engine
     for engine_id in list(engine.containers):
         engine.die(engine_id)
 
 
-@way
+@scenario
 async def remove_containers_by_hand(world: DataWorld) -> None:
-    engine = home(world).engine
+    engine = get_first_replica_node(world).engine
     for engine_id in list(engine.containers):
         await engine.remove(engine_id, force=True)
 
 
-@way
+@scenario
 async def restart_the_daemon_in_an_update(world: DataWorld) -> None:
-    node = home(world)
+    node = get_first_replica_node(world)
     await update(world)
     await trio.sleep(world.rng.uniform(0, 3))
     node.restart()
@@ -193,16 +193,16 @@ async def restart_the_daemon_in_an_update(world: DataWorld) -> None:
     await node.start()
 
 
-@way
+@scenario
 async def reboot(world: DataWorld) -> None:
-    node = home(world)
+    node = get_first_replica_node(world)
     node.restart()
     node.stop(power=True)
     await trio.sleep(0.4)
     await node.start()
 
 
-@way
+@scenario
 async def rebalance(world: DataWorld) -> None:
     await _move_first(world)
     await restart(world)
@@ -214,25 +214,25 @@ async def _move_first(world: DataWorld) -> None:
     await world.settle()
 
 
-@way
+@scenario
 async def drain_and_return(world: DataWorld) -> None:
-    node_id = home(world).id
+    node_id = get_first_replica_node(world).id
     await accept(world, c.SetMaintenance(node_id, enable=True, drain=True))
     await trio.sleep(20)
     await accept(world, c.SetMaintenance(node_id, enable=False))
     await restart(world)
 
 
-@way
+@scenario
 async def taint_and_return(world: DataWorld) -> None:
-    node_id = home(world).id
+    node_id = get_first_replica_node(world).id
     await accept(world, c.LabelNode(node_id, labels={}, taints=[Taint(key="away", effect="NoExecute")]))
     await trio.sleep(20)
     await accept(world, c.LabelNode(node_id, labels={}, taints=[]))
     await restart(world)
 
 
-async def _go(world: DataWorld, name: str) -> None:
+async def _run_scenario(world: DataWorld, name: str) -> None:
     print(name)
     before = len(world.starts)
     await WAYS[name](world)
@@ -255,7 +255,7 @@ def test_all_strategies_are_tried() -> None:
 async def test_no_row_is_lost(shape: str, seed: int, tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
     async with running(tmp_path, SHAPES[shape], seed=seed) as world:
         for name in world.rng.sample(sorted(WAYS), len(WAYS)):
-            await _go(world, name)
+            await _run_scenario(world, name)
 
 
 async def _upgrade(world: DataWorld) -> None:
@@ -291,8 +291,8 @@ async def test_containers_of_released_versions_keep_their_data(
         assert not world.fsm.state.volumes
         await _upgrade(world)
         await trio.sleep(1)
-        await _go(world, name)
-        await _go(world, "restart")
+        await _run_scenario(world, name)
+        await _run_scenario(world, "restart")
         state = world.fsm.state
         assert not state.volume_adoptions
         assert sum(len(node.engine.volumes) for node in world.nodes.values()) == len(state.volumes)
@@ -321,34 +321,34 @@ async def test_a_copy_that_fails_starts_nothing_and_deletes_nothing(
                 (copy,) = world.fsm.state.live_copies.values()
                 await accept(world, c.RenewCopy(copy.volume, copy.node_id, copy.engine_name))
                 # Not in a thread: the clock would jump meanwhile, and the replica could start before the write.
-                Path(home(world).engine.volumes[copy.engine_name].path, "rows").write_text("restored")  # noqa: ASYNC240
+                Path(get_first_replica_node(world).engine.volumes[copy.engine_name].path, "rows").write_text("restored")  # noqa: ASYNC240
         await world.settle()
         assert world.starts[-1].found == ["restored" if restored else "row-0"]
         assert "row-0" in world.stored_rows()
 
 
 @pytest.mark.parametrize("seed", range(4))
-async def test_an_update_in_the_moment_of_the_upgrade(
+async def test_an_update_during_the_upgrade_loses_no_data(
     seed: int, tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
     """The successors may get their nodes before the cluster knows of the data."""
     async with running(tmp_path, RELEASED["image"], seed=seed, level=ANONYMOUS_VOLUMES - 1) as world:
         await _upgrade(world)
-        await _go(world, "update start-first")
+        await _run_scenario(world, "update start-first")
 
 
 @pytest.mark.parametrize("seed", range(4))
-async def test_an_update_before_the_first_start(
+async def test_an_update_before_the_first_start_loses_no_data(
     seed: int, tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
     """Both replicas of the slot get a node while none has pulled the image."""
     async with running(tmp_path, seed=seed) as world:
         await accept(world, c.DeployApp(SHAPES["one replica"]))
         await trio.sleep(0.05)
-        await accept(world, c.SetMaintenance(home(world).id, enable=True))
+        await accept(world, c.SetMaintenance(get_first_replica_node(world).id, enable=True))
         await update(world)
         await trio.sleep(0.05)
-        await accept(world, c.SetMaintenance(home(world).id, enable=False))
+        await accept(world, c.SetMaintenance(get_first_replica_node(world).id, enable=False))
         await world.settle()
         assert not world.lost_rows()
         assert len(world.fsm.state.volumes) == 1
@@ -381,13 +381,13 @@ async def test_a_lost_node_moves_the_replica_and_keeps_its_data(
     tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
     async with running(tmp_path, SHAPES["one replica"]) as world:
-        lost, (volume,) = home(world), world.fsm.state.volumes
+        lost, (volume,) = get_first_replica_node(world), world.fsm.state.volumes
         lost.stop(power=True)
         await trio.sleep(GRACE_S - 10)
-        assert home(world) is lost
+        assert get_first_replica_node(world) is lost
         await trio.sleep(40)
         await world.settle()
-        assert home(world) is not lost
+        assert get_first_replica_node(world) is not lost
         assert world.starts[-1].found == []
         await lost.start()
         await restart(world)
@@ -398,7 +398,7 @@ async def test_a_lost_node_moves_the_replica_and_keeps_its_data(
         # The manual's way back to the earlier data.
         await update(world, spec=replace(SHAPES["one replica"], volumes=[VolumeMount(volume, DATA)]))
         await world.settle()
-        assert (home(world), world.starts[-1].found) == (lost, ["row-0"])
+        assert (get_first_replica_node(world), world.starts[-1].found) == (lost, ["row-0"])
         assert not world.fsm.state.alerts
 
 
@@ -407,7 +407,7 @@ async def test_a_replica_that_waits_for_its_node_finds_its_data(
     fields: dict[str, Any], tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
     async with running(tmp_path, replace(SHAPES["one replica"], **fields)) as world:
-        lost = home(world)
+        lost = get_first_replica_node(world)
         lost.stop(power=True)
         await trio.sleep(30)
         assert world.fsm.state.nodes[lost.id].status is NodeStatus.LOST
@@ -421,10 +421,10 @@ async def test_a_replica_that_waits_for_its_node_finds_its_data(
 
 async def test_a_drain_leaves_the_replica_with_its_data(tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
     async with running(tmp_path, SHAPES["one replica"]) as world:
-        await accept(world, c.SetMaintenance(home(world).id, enable=True, drain=True))
+        await accept(world, c.SetMaintenance(get_first_replica_node(world).id, enable=True, drain=True))
         await trio.sleep(60)
         state = world.fsm.state
-        progress = measure_drain_progress(state, state.nodes[home(world).id])
+        progress = measure_drain_progress(state, state.nodes[get_first_replica_node(world).id])
         assert progress is not None
         (remaining,) = progress.remaining
         assert remaining.blocked
@@ -459,7 +459,7 @@ async def test_a_manual_blue_green_deployment_waits_for_its_promotion(
 
 
 @pytest.mark.parametrize("fields", [{"image": "web"}, {"image": "db-1", "image_volumes": "discard"}])
-async def test_apps_without_data_are_updated_without_a_gap(
+async def test_apps_without_data_are_updated_without_downtime(
     fields: dict[str, Any], tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
     async with running(tmp_path, AppSpec(name="db", replicas=1, **fields)) as world:

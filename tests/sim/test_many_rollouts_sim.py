@@ -24,7 +24,7 @@ from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.update_strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Strategy, Variant
 from tests.consensus.making import spec
 from tests.sim.orchestrator_world import World
-from tests.sim.trouble import KINDS, Trouble
+from tests.sim.trouble import KINDS, RandomFaults
 
 ONCE = "once"
 """The app whose replicas must not run twice."""
@@ -47,7 +47,7 @@ BAD = {
     "sick": TaskStatus(state=TaskState.RUNNING, health=Health.UNHEALTHY),
     "hangs": TaskStatus(state=TaskState.RUNNING, health=Health.STARTING),
 }
-TROUBLE = Trouble(
+TROUBLE = RandomFaults(
     times=50,
     per_s=0.25,
     changes=0.75,
@@ -67,7 +67,7 @@ def autojump_clock() -> trio.testing.MockClock:
     return trio.testing.MockClock(autojump_threshold=0)
 
 
-def _common(rng: random.Random) -> dict[str, Any]:
+def _draw_common_options(rng: random.Random) -> dict[str, Any]:
     hook = Hook(command="work", retries=rng.choice([0, 3]), timeout="60s")
     names = [name for name in ("pre", "post", "rollback") if rng.random() < 0.15]
     return {
@@ -90,7 +90,7 @@ def _rolling(rng: random.Random, **more: Any) -> RollingUpdate:
 
 
 def _strategy(rng: random.Random, app: str) -> Strategy:
-    common = _common(rng)
+    common = _draw_common_options(rng)
     stops_first: list[Strategy] = [
         Simple(**common),
         RollingUpdate(**common),

@@ -25,7 +25,7 @@ from hivemind.cloud.driver import InstanceRequest
 from hivemind.cloud.machine_controller import CloudMachineController
 from hivemind.cloud.pools.controller import NodePoolController
 from tests.consensus.making import spec
-from tests.sim.orchestrator_world import Machinery, World
+from tests.sim.orchestrator_world import SimulatedMachine, World
 
 TYPE = InstanceType(name="small", cpu_cores=4, memory_bytes=8 << 30, hourly_price=0.1, currency="EUR")
 POOL = NodePool(name="workers", min=1, max=6, provider="cloud", instance_type="small")
@@ -98,7 +98,7 @@ class Cloud:
         row = next((each for each in machines if each.operation == instance.operation), None)
         if row is None or row.joining is None or instance.id not in self.instances_by_id:
             return
-        node = Machinery(self.world, number)
+        node = SimulatedMachine(self.world, number)
         if not isinstance(await self.world.propose(c.UseJoinToken(row.joining.token_id, node.id)), Refusal):
             self.world.nodes[node.id] = node
             await self.world.propose(c.AddNode(node.id, node.facts))
@@ -191,7 +191,7 @@ async def scale(world: World, replicas: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 12))])
-async def test_a_pool_follows_the_load_whatever_fails(seed: int, autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_pool_scales_with_the_load_despite_faults(seed: int, autojump_clock: trio.testing.MockClock) -> None:
     print(f"seed {seed}")
     async with trio.open_nursery() as nursery:
         world = World(random.Random(seed), nursery, nodes=1)
@@ -211,7 +211,7 @@ async def test_a_pool_follows_the_load_whatever_fails(seed: int, autojump_clock:
 
 
 @pytest.mark.slow
-async def test_a_broken_image_does_not_create_machines_for_ever(autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_broken_image_does_not_create_machines_forever(autojump_clock: trio.testing.MockClock) -> None:
     pool = replace(POOL, min=3)
     async with trio.open_nursery() as nursery:
         world = World(random.Random(1), nursery, nodes=1)

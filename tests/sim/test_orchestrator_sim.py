@@ -32,7 +32,7 @@ from consensus.model.job import JobSpec
 from consensus.model.node import NodeStatus
 from tests.consensus.making import spec
 from tests.sim.orchestrator_world import World
-from tests.sim.trouble import Trouble
+from tests.sim.trouble import RandomFaults
 
 NODES = 7
 
@@ -95,7 +95,7 @@ async def _change(world: World, number: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 40))])
-async def test_the_actual_state_converges_to_the_wanted_one_after_random_faults(
+async def test_the_actual_state_converges_to_the_desired_one_after_random_faults(
     seed: int, autojump_clock: trio.testing.MockClock
 ) -> None:
     await _converge_after_faults(seed, LEVEL)
@@ -118,7 +118,7 @@ async def _converge_after_faults(seed: int, level: int) -> None:
         overfull: list[str] = []
         world.fsm.add_outcome_listener(lambda *_: overfull.extend(world.overfull()))
         await world.open()
-        trouble = Trouble(times=60, per_s=0.3, changes=0.6, at_once=4, longest_s=40, longest_restart_s=80)
+        trouble = RandomFaults(times=60, per_s=0.3, changes=0.6, at_once=4, longest_s=40, longest_restart_s=80)
         await trouble.run(world, lambda number: _change(world, number))
         await _suspend_jobs(world)
         await world.settle()

@@ -204,7 +204,9 @@ async def test_blue_green_switches_and_restores_all_traffic_in_one_log_entry(
         nursery.cancel_scope.cancel()
 
 
-async def test_blue_green_removes_the_old_replicas_after_keep_old(autojump_clock: trio.testing.MockClock) -> None:
+async def test_blue_green_removes_the_old_replicas_after_the_keep_old_period(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     async with trio.open_nursery() as nursery:
         world = await _world(nursery)
         await _ended(world, await _deploy(world, BlueGreen(keep_old="30s")))
@@ -216,7 +218,9 @@ async def test_blue_green_removes_the_old_replicas_after_keep_old(autojump_clock
         nursery.cancel_scope.cancel()
 
 
-async def test_simple_never_runs_old_and_new_replicas_together(autojump_clock: trio.testing.MockClock) -> None:
+async def test_the_simple_strategy_never_runs_old_and_new_replicas_together(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     async with trio.open_nursery() as nursery:
         world = await _world(nursery)
         both: list[set[str]] = []

@@ -79,7 +79,7 @@ async def roll_back_after(entries, strategy, replicas):
 
 @pytest.mark.parametrize("replicas", [2, *(pytest.param(count, marks=pytest.mark.soak) for count in (1, 3, 5, 9))])
 @pytest.mark.parametrize("name", STRATEGIES)
-async def test_a_rollback_never_raises_a_rejected_share(name, replicas, autojump_clock):
+async def test_a_rollback_never_increases_the_traffic_share_of_a_rejected_revision(name, replicas, autojump_clock):
     strategy = STRATEGIES[name]
     for entries in itertools.count(1):
         (before, *later), had_completed = await roll_back_after(

@@ -67,7 +67,7 @@ async def _let_end(world: World) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [*range(10), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(10, 80))])
-async def test_an_app_always_serves(seed: int, autojump_clock: Any) -> None:
+async def test_an_app_keeps_serving_through_standby_transitions(seed: int, autojump_clock: Any) -> None:
     print(f"seed {seed}")
     rng = random.Random(seed)
     async with trio.open_nursery() as nursery:

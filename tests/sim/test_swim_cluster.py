@@ -51,7 +51,7 @@ def test_no_false_death_at_one_percent_loss(seed: int) -> None:
 
 
 @pytest.mark.slow
-def test_no_false_death_on_an_awful_network_without_streams() -> None:
+def test_no_false_death_on_a_very_lossy_network_without_streams() -> None:
     """There are suspicions, but they are refuted (SWIM §4.2)."""
     config = lan().__class__(fallback_probe=False)
     sim = Simulation(config, seed=5, quality=AWFUL)
@@ -96,7 +96,7 @@ def test_a_long_partition_ends_at_the_first_contact(seed: int, size: int, apart:
 
 
 @SEEDS
-def test_a_paused_member_refutes(seed: int) -> None:
+def test_a_paused_member_refutes_its_suspicion(seed: int) -> None:
     """The pause is long enough for a suspicion, but not for a death."""
     sim = Simulation(lan(), seed=seed, quality=ROUGH)
     sim.start_cluster(16)
@@ -191,7 +191,7 @@ def test_a_name_at_a_new_address_is_refused_until_the_old_member_is_dead() -> No
 
 
 @SEEDS
-def test_meta_and_vitals_reach_all_members(seed: int) -> None:
+def test_metadata_and_vitals_reach_all_members(seed: int) -> None:
     sim = Simulation(lan(), seed=seed, quality=ROUGH)
     sim.start_cluster(24)
     sim.input("n1", SetMeta(b"restarting"))

@@ -312,11 +312,13 @@ async def run_histories(seeds: range, folder: Path, monkeypatch: pytest.MonkeyPa
     return done
 
 
-async def test_data_vanishes_only_by_an_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_data_is_deleted_only_on_request(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     done = await run_histories(range(12), tmp_path, monkeypatch)
     assert done.keys() == {*ACTIONS, "refused"}
 
 
 @pytest.mark.soak
-async def test_many_histories(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_data_is_deleted_only_on_request_in_many_histories(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     print(await run_histories(range(12, 500), tmp_path, monkeypatch))

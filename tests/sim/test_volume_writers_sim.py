@@ -23,9 +23,9 @@ from consensus.model.volume import Volume
 from tests.consensus.making import spec
 from tests.sim.orchestrator_world import World
 from tests.sim.test_many_rollouts_sim import BAD
-from tests.sim.trouble import KINDS, Trouble
+from tests.sim.trouble import KINDS, RandomFaults
 
-TROUBLE = Trouble(
+TROUBLE = RandomFaults(
     times=60, per_s=0.2, changes=0.7, kinds=(*KINDS, "drain", "taint"), at_once=2, longest_s=30, longest_restart_s=70
 )
 VOLUMES = {

@@ -9,13 +9,13 @@ from msgspec import Struct
 
 from consensus.commands import ChangeNodeLabels, SetMaintenance
 from consensus.model.node import Taint
-from tests.sim.orchestrator_world import Machinery, World
+from tests.sim.orchestrator_world import SimulatedMachine, World
 
 KINDS = ("power", "daemon", "restart", "pause", "drain")
 TAINTS = [Taint("out", effect=effect) for effect in ("NoSchedule", "NoExecute")]
 
 
-class Trouble(Struct, frozen=True, kw_only=True):
+class RandomFaults(Struct, frozen=True, kw_only=True):
     """A random sequence of faults and changes.
 
     Attributes:
@@ -42,7 +42,7 @@ class Trouble(Struct, frozen=True, kw_only=True):
         async with trio.open_nursery() as troubles:
             busy: set[str] = set()
 
-            async def disturb(node: Machinery) -> None:
+            async def disturb(node: SimulatedMachine) -> None:
                 await self._disturb(world, node)
                 busy.discard(node.id)
 
@@ -57,7 +57,7 @@ class Trouble(Struct, frozen=True, kw_only=True):
                     busy.add(node.id)
                     troubles.start_soon(disturb, node)
 
-    async def _disturb(self, world: World, node: Machinery) -> None:
+    async def _disturb(self, world: World, node: SimulatedMachine) -> None:
         """Cause one fault, and end it some time later."""
         rng = world.rng
         match rng.choice(self.kinds):

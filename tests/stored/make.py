@@ -28,7 +28,7 @@ from tests.stored import (
     stack_history,
     volume_backups,
 )
-from tests.stored.nouns import Nouns, data_of
+from tests.stored.nouns import SampleResources, data_of
 from tests.support import trivy
 from tests.support.cluster import Cluster, Node
 from tests.support.released import released_program
@@ -74,7 +74,7 @@ def main(commit: str, folder: Path) -> None:
         stack.enter_context(cluster)
         node = cluster.node(1)
         with cluster.client(1, timeout_s=120) as client:
-            Nouns(cluster, client, stack, scratch).create()
+            SampleResources(cluster, client, stack, scratch).create()
             done = cluster.cli(1, "admin", "backup", str(folder / "backup"))
             assert done.returncode == 0, done.stderr
             answers = {path: data_of(client.get(f"/api{path}")) for path in READ}

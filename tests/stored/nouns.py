@@ -213,7 +213,7 @@ def data_of(answer: httpx2.Response) -> Any:
     return answer.json()["data"]
 
 
-class Nouns:
+class SampleResources:
     """Fills a cluster of two nodes, of which the first remains.
 
     The second node has Docker, for scans and pipelines. `servers` ends the servers that this class starts.

@@ -77,7 +77,7 @@ def read_expected(target: Path) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("kind", ["archive", "incremental"])
-def test_files(stored: Path, kind: str, variant: str) -> None:
+def test_file_backups_are_exported(stored: Path, kind: str, variant: str) -> None:
     target = stored / f"{kind}-{variant}"
     expected = read_expected(target)
     rows = json.loads(export(target, "--verify", "-o", "json"))
@@ -94,7 +94,7 @@ def test_files(stored: Path, kind: str, variant: str) -> None:
     assert Path("one").read_bytes() == Path(name, "table").read_bytes()
 
 
-def test_a_dump(stored: Path, variant: str) -> None:
+def test_a_dump_is_exported(stored: Path, variant: str) -> None:
     target = stored / f"dump-{variant}"
     ((name, rows),) = read_expected(target).items()
     export(target, "s", "--to", "dump.sql")
@@ -102,7 +102,7 @@ def test_a_dump(stored: Path, variant: str) -> None:
     assert export((target / "s" / name).rename("renamed"), "--to", "-").decode() == rows
 
 
-def test_wal_across_a_failover(stored: Path, variant: str) -> None:
+def test_wal_is_exported_across_a_failover(stored: Path, variant: str) -> None:
     target = stored / f"wal-{variant}"
     expected = read_expected(target)
     files, wal = json.loads(export(target, "--verify", "-o", "json"))
@@ -120,7 +120,7 @@ def test_wal_across_a_failover(stored: Path, variant: str) -> None:
         assert export(target, "--point", "wal", "--file", inner, "--to", "-") == path.read_bytes()
 
 
-def test_wal_ends_before_an_object_that_a_verification_has_marked(stored: Path) -> None:
+def test_wal_export_stops_before_an_object_marked_as_damaged(stored: Path) -> None:
     last = max((stored / "wal-zstd-plain/s/wal").glob("*.wal.*"))
     last.write_bytes(b"")
     Path(f"{last}.damaged").touch()
@@ -128,7 +128,7 @@ def test_wal_ends_before_an_object_that_a_verification_has_marked(stored: Path) 
     assert (wal["status"], wal["time"][:19]) == ("ok", "2027-01-15T08:00:11")
 
 
-def test_a_bucket(stored: Path) -> None:
+def test_backups_are_exported_from_an_s3_bucket(stored: Path) -> None:
     import boto3
 
     Path("key").write_text("secret\n")
@@ -174,7 +174,7 @@ def test_damage_to_any_object_fails_and_leaves_nothing(stored: Path, kind: str, 
         file.write_bytes(whole)
 
 
-def test_missing_data_is_named(stored: Path) -> None:
+def test_missing_data_is_reported(stored: Path) -> None:
     first = min((stored / "incremental-gzip-plain/s/data").iterdir())
     first.unlink()
     assert f"data/{first.name} is missing" in refuse(stored / "incremental-gzip-plain", "--to", "out")
@@ -197,18 +197,18 @@ def test_missing_data_is_named(stored: Path) -> None:
         ("--s3-region eu", "expected s3://"),
     ],
 )
-def test_bad_input(stored: Path, arguments: str, error: str) -> None:
+def test_invalid_arguments_are_refused(stored: Path, arguments: str, error: str) -> None:
     assert error in refuse(stored / "incremental-zstd-plain", *arguments.split())
 
 
-def test_bad_locations(stored: Path) -> None:
+def test_invalid_locations_are_refused(stored: Path) -> None:
     assert "expected a directory, a file or s3://" in refuse("missing")
     assert "expected the name of a bucket" in refuse("s3://")
     assert "--s3-endpoint: expected an http" in refuse("s3://backups", "--s3-endpoint", "store")
     assert "expected both" in refuse("s3://backups", "--s3-access-key-id", "id")
 
 
-def test_passphrases(stored: Path) -> None:
+def test_encrypted_backups_need_the_right_passphrase(stored: Path) -> None:
     target = stored / "dump-zstd-encrypted"
     assert CliRunner().invoke(cli, ["backup", "export", str(target)]).exit_code == 0
     assert (

@@ -66,13 +66,13 @@ def list_changed_texts(release, sources):
 
 
 @each_release
-def test_the_peer_messages_of_a_release_are_kept(release, messages):
+def test_the_peer_messages_of_a_release_are_unchanged(release, messages):
     """Keep the encoding with `tag=` or `field(name=…)`. A new field needs a default, and comes last in an array."""
     assert peer_messages.list_changes(read_sets(release, peer_messages), messages) == []
 
 
 @each_release
-def test_the_fingerprint_texts_of_a_release_are_kept(release, sources):
+def test_the_fingerprint_texts_of_a_release_are_unchanged(release, sources):
     """New wording needs a feature level: see consensus/apply/message_wording.py."""
     assert list_changed_texts(release, sources) == []
 

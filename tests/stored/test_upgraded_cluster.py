@@ -120,7 +120,7 @@ def test_released_points_restore_exactly_after_new_backups_and_prunes(release, c
 
 
 @pytest.mark.parametrize("release", stored.SITES, ids=stored.name_folder)
-def test_settings_histories_and_volumes_are_read_as_by_the_release(release, cluster):
+def test_settings_histories_and_volumes_are_read_as_in_the_released_version(release, cluster):
     for path, before in json.loads((release / "answers.json").read_text()).items():
         now = cluster.ask("GET", path)
         if path.endswith("/settings") and release not in stored.SITES_SINCE_0_8:

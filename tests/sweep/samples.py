@@ -7,7 +7,7 @@ from typing import Any
 
 from tests.sweep.daemon import BACKUPS
 from tests.sweep.sealed_host import IMAGE
-from tests.sweep.stand_ins import StandIns
+from tests.sweep.stand_ins import FakeServers
 
 SERVER = ["sh", "-c", "trap exit TERM; httpd -p 80 -h /etc; echo started; sleep 9999 & wait"]
 """A command that serves /hostname, writes a line to its log, and ends at once when it is told to."""
@@ -30,7 +30,7 @@ _SIZES = (
 class Samples:
     """The objects that samples name are those of the scene."""
 
-    def __init__(self, stand_ins: StandIns) -> None:
+    def __init__(self, stand_ins: FakeServers) -> None:
         self._fields: dict[str, Any] = {
             **dict.fromkeys(_DURATIONS, "10s"),
             **dict.fromkeys(_SIZES, "64M"),
@@ -150,7 +150,7 @@ class Samples:
         return {key: value for key, value in valid.items() if not any(key in each for each in samples)} | other
 
 
-def _receivers(stand_ins: StandIns) -> tuple[dict[str, Any], ...]:
+def _receivers(stand_ins: FakeServers) -> tuple[dict[str, Any], ...]:
     email = {"to": ["ops@mail.test"], "from": "cluster@mail.test", "server": stand_ins.smtp, "secret": "login"}
     web = {"url": stand_ins.http, "secret": "login"}
     by_secret = ({kind: {"secret": "url"}} for kind in ("slack", "discord", "heartbeat"))

@@ -18,7 +18,7 @@ from tests.support.waiting import wait_until
 from tests.sweep.daemon import PATIENCE_S, Daemon
 from tests.sweep.samples import SERVER, Samples
 from tests.sweep.sealed_host import IMAGE
-from tests.sweep.stand_ins import LOGIN, StandIns, archive
+from tests.sweep.stand_ins import LOGIN, FakeServers, archive
 
 _PORT = 10080
 _DOMAIN = "bystander.test"
@@ -57,7 +57,7 @@ class Scene:
         nouns: the paths of the lists whose items can be deleted.
     """
 
-    def __init__(self, daemon: Daemon, stand_ins: StandIns) -> None:
+    def __init__(self, daemon: Daemon, stand_ins: FakeServers) -> None:
         self.daemon = daemon
         self.stand_ins = stand_ins
         self._count = 0
@@ -72,7 +72,7 @@ class Scene:
         self.daemon.found()
         make, http = self.daemon.data, self.stand_ins.http
         self.document = self.daemon.send("GET", "/openapi.json").json()
-        self.nouns = _nouns(self.document["paths"])
+        self.nouns = _list_collection_paths(self.document["paths"])
         make("PUT", "/config/domains.acme_directory", {"value": "cluster"})
         make("POST", "/deploy", served_app("bystander/web", _PORT, _DOMAIN))
         for name, value in {"login": LOGIN, "token": "t0ken", "url": http, "htpasswd": _HTPASSWD}.items():
@@ -141,7 +141,9 @@ class Scene:
 
     def _takes_namespace(self, noun: str) -> bool:
         paths = self.document["paths"]
-        deletion = next(each["delete"] for path, each in paths.items() if _noun_of(path) == noun and "delete" in each)
+        deletion = next(
+            each["delete"] for path, each in paths.items() if _get_collection_path(path) == noun and "delete" in each
+        )
         return any(parameter["name"] == "namespace" for parameter in deletion["parameters"])
 
     def delete(self, path: str) -> httpx2.Response:
@@ -203,13 +205,13 @@ class Scene:
             thread.join()
 
 
-def _noun_of(path: str) -> str:
+def _get_collection_path(path: str) -> str:
     """``/apps`` for ``/apps/{app_name}``; "" for paths of another form."""
     match = re.fullmatch(r"([^{]+)/\{\w+\}", path)
     return match[1] if match else ""
 
 
-def _nouns(paths: Mapping[str, Mapping[str, Any]]) -> list[str]:
-    found = [_noun_of(path) for path, methods in paths.items() if "delete" in methods]
+def _list_collection_paths(paths: Mapping[str, Mapping[str, Any]]) -> list[str]:
+    found = [_get_collection_path(path) for path, methods in paths.items() if "delete" in methods]
     listed = [noun for noun in found if "get" in paths.get(noun, {}) and noun not in _NOT_DELETED]
     return list(dict.fromkeys([*_DELETION_ORDER, *listed]))

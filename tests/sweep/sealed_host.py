@@ -38,7 +38,7 @@ def sealed_host() -> Iterator[Host]:
         yield host
 
 
-def ways_out(shared: Path) -> list[str]:
+def list_escape_routes(shared: Path) -> list[str]:
     """What leads out of the host of this process; empty if it is sealed. `shared` is its folder for logs."""
     found = []
     for link in json.loads(run(["ip", "-json", "-details", "link"])):

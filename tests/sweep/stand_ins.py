@@ -55,7 +55,7 @@ def chart() -> bytes:
 
 
 @dataclass(frozen=True)
-class StandIns:
+class FakeServers:
     """
     Attributes:
         http: the URL of a server that takes everything: alerts, logs, traces and backups. It also has `chart`.
@@ -78,7 +78,7 @@ class StandIns:
 
 
 @contextmanager
-def stand_ins(folder: Path) -> Iterator[StandIns]:
+def stand_ins(folder: Path) -> Iterator[FakeServers]:
     asked: Counter[str] = Counter()
     with GitServer(folder) as git, ThreadingHTTPServer(("127.0.0.1", 0), _handler(asked)) as http:
         commit = git.push("Begin", {"Dockerfile": DOCKERFILE, "book.yaml": TEMPLATE})
@@ -92,7 +92,7 @@ def stand_ins(folder: Path) -> Iterator[StandIns]:
             socket.socket(type=socket.SOCK_DGRAM) as syslog,
         ):
             syslog.bind(("127.0.0.1", 0))
-            yield StandIns(
+            yield FakeServers(
                 http=f"http://127.0.0.1:{http.server_port}",
                 smtp=f"127.0.0.1:{smtp.port}",
                 git=git.url,

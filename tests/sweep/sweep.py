@@ -38,7 +38,7 @@ from tests.sweep.fields import Field, Fields
 from tests.sweep.odd_values import cannot_work, json_type, odd_value
 from tests.sweep.samples import Samples
 from tests.sweep.scene import Scene, served_app
-from tests.sweep.sealed_host import ways_out
+from tests.sweep.sealed_host import list_escape_routes
 from tests.sweep.stand_ins import stand_ins
 from tests.sweep.writes import Recipe, Write, recipes
 
@@ -161,7 +161,7 @@ class Sweep:
         for _ in range(min(CASES_PER_VISIT, 4 * len(fields))):
             (field,) = rng.choices(fields, weights)
             value = odd_value(rng, field.schema, field.valid)
-            if value == field.valid or _is_an_order_for_many(field, value):
+            if value == field.valid or _requests_too_many_replicas(field, value):
                 continue
             body, parts = write.body, self._parts(operation, write)
             if field.path[0] in parts:
@@ -251,7 +251,7 @@ class Sweep:
             self._judge(self._daemon.send(follow_method, follow_path, *body), [case.title])
         if case.write.closes_domains:
             self._scene.reset()
-            self._witness()
+            self._wait_for_canary_app()
             self._visits[watched:] = [each for each in self._visits[watched:] if not each.startswith("domain")]
         return answer
 
@@ -269,7 +269,7 @@ class Sweep:
         self._logged |= bool(found)
         return bool(found)
 
-    def _witness(self) -> None:
+    def _wait_for_canary_app(self) -> None:
         """Waits until a new app answers. So the scheduler, the agent, the probes, the packet rules and the proxy have
         all seen what was written before, and still work."""
         name, port = self._scene.name(), self._scene.port()
@@ -278,7 +278,7 @@ class Sweep:
         wait_until(lambda: not visit(), PATIENCE_S, lambda: f"a new app beside the odd ones ({visit()})", poll_s=0.3)
 
     def _settle(self) -> None:
-        self._witness()
+        self._wait_for_canary_app()
         with suppress(WaitTimeout):
             wait_until(lambda: not any(self._busy()), SETTLING_S, poll_s=0.5)
 
@@ -368,7 +368,7 @@ def _escaped(value: Any) -> str:
     return quote(value if isinstance(value, str) else json.dumps(value), safe="", errors="surrogatepass")
 
 
-def _is_an_order_for_many(field: Field, value: Any) -> bool:
+def _requests_too_many_replicas(field: Field, value: Any) -> bool:
     """Thousands of replicas are no mistake of Hivemind, but more than one host can run."""
     return field.path[-1] in _COUNTS and isinstance(value, int) and MOST_REPLICAS < value <= 100_000
 
@@ -402,7 +402,7 @@ def main() -> int:
     parser.add_argument("--only", default="", help="a regular expression for the operations, such as 'POST /jobs'")
     parser.add_argument("--check-recipes", action="store_true")
     options = parser.parse_args()
-    if found := ways_out(options.logs):
+    if found := list_escape_routes(options.logs):
         print(f"refusing to run on a host that is not sealed: it has {', '.join(found)}")
         return 2
     deadline_s = time.monotonic() + options.seconds

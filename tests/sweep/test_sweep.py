@@ -50,13 +50,13 @@ def sweep(tmp_path: Path, *options: str) -> str:
 
 
 @pytest.mark.timeout(2400)
-def test_a_round_of_odd_values(tmp_path: Path, figure: Callable[[str], None]) -> None:
+def test_one_round_of_odd_values_causes_no_fault(tmp_path: Path, figure: Callable[[str], None]) -> None:
     figure(sweep(tmp_path, *ONE_ROUND))
 
 
 @pytest.mark.soak
 @pytest.mark.timeout(2400)
-def test_a_valid_request_for_every_write_and_some_rounds_of_odd_values(
+def test_a_valid_request_for_every_write_and_some_rounds_of_odd_values_cause_no_fault(
     tmp_path: Path, figure: Callable[[str], None]
 ) -> None:
     """In CI, tests/api/test_valid_requests.py sends a valid request to every route."""
@@ -65,7 +65,7 @@ def test_a_valid_request_for_every_write_and_some_rounds_of_odd_values(
 
 @pytest.mark.soak
 @pytest.mark.timeout(SECONDS + 1800)
-def test_odd_values_for_a_long_time(tmp_path: Path, figure: Callable[[str], None]) -> None:
+def test_a_long_run_of_odd_values_causes_no_fault(tmp_path: Path, figure: Callable[[str], None]) -> None:
     figure(sweep(tmp_path, "--seed", SEED, "--seconds", str(SECONDS), "--only", ONLY))
 
 

@@ -87,7 +87,7 @@ def recipes(scene: Scene) -> dict[str, list[Recipe]]:
     return {operation: each if isinstance(each, list) else [each] for operation, each in found.items()}
 
 
-def _noun(
+def _make_crud_recipes(
     scene: Scene,
     path: str,
     variable: str,
@@ -293,7 +293,7 @@ def _documents(scene: Scene) -> dict[str, Any]:
         ),
         "POST /manifests": manifests,
         "POST /manifests/delete": lambda name: Write({"objects": documents.manifests(name, 20000)[:3]}),
-        **_noun(
+        **_make_crud_recipes(
             scene, "/helm/repositories", "repository_name", lambda name: {"name": name, "url": scene.stand_ins.http}
         ),
         "POST /helm/charts/fetch": lambda name: Write(
@@ -352,7 +352,7 @@ def _jobs(scene: Scene) -> dict[str, Any]:
         return [("POST", f"/jobs/{name}/trigger")]
 
     return {
-        **_noun(scene, "/jobs", "name", job, then=trigger, actions=("suspend", "resume", "trigger")),
+        **_make_crud_recipes(scene, "/jobs", "name", job, then=trigger, actions=("suspend", "resume", "trigger")),
         "POST /jobs/{name}/runs/{run_id}/stop": run,
         "DELETE /jobs/{name}/runs/{run_id}": partial(run, stopped=True),
     }
@@ -412,7 +412,7 @@ def _pipelines(scene: Scene) -> dict[str, Any]:
         return [("POST", f"{path}/{name}/trigger")]
 
     return {
-        **_noun(scene, path, "id", pipeline, then=trigger, actions=["webhook"]),
+        **_make_crud_recipes(scene, path, "id", pipeline, then=trigger, actions=["webhook"]),
         f"POST {path}/{{id}}/trigger": of_pipeline(lambda name: Write({}, [name])),
         f"POST {path}/{{id}}/runs/{{run_id}}/cancel": of_pipeline(run),
         f"POST {path}/{{id}}/runs/{{run_id}}/rerun": of_pipeline(partial(run, ended=True)),
@@ -497,7 +497,7 @@ def _volumes(scene: Scene) -> dict[str, Any]:
         f"POST {one}/separations": of_volume(lambda name: Write({"source": "./data", "stack": "shop"}, [name])),
         f"POST {one}/move": of_volume(lambda name: Write({"node": "node-1"}, [name], status=409)),
         f"DELETE {one}/move": of_volume(lambda name: Write(None, [name], status=409)),
-        **_noun(scene, "/backup-schedules", "name", schedule, then=run, actions=["run"]),
+        **_make_crud_recipes(scene, "/backup-schedules", "name", schedule, then=run, actions=["run"]),
         "POST /backup-schedules/{name}/verify": of_volume(lambda name: replace(from_backup(name), body=None)),
     }
 
@@ -596,18 +596,20 @@ def _contents(scene: Scene) -> dict[str, Any]:
     ]
     secrets, creation = "/security/secrets", "/security/secrets/create"
     return {
-        **_noun(scene, secrets, "secret_name", secret, creation=creation, change=lambda name: {"value": "new"}),
+        **_make_crud_recipes(
+            scene, secrets, "secret_name", secret, creation=creation, change=lambda name: {"value": "new"}
+        ),
         f"POST {creation}": [
             *(lambda name, value=value, use=use: Write(secret(name, value), then=use(name)) for value, use in uses),
             registry_login,
         ],
         f"POST {secrets}/keygen": [lambda name: Write({"name": name})],
-        **_noun(
+        **_make_crud_recipes(
             *(scene, "/config-files", "config_file_name", lambda name: {"name": name, "content": "text"}),
             change=lambda name: {"content": "new"},
             then=partial(mount, "configs"),
         ),
-        **_noun(
+        **_make_crud_recipes(
             *(scene, "/certificates", "certificate_name", lambda name: {"name": name, **certificate(name)}),
             change=certificate,
             then=domain,
@@ -642,14 +644,14 @@ def _network(scene: Scene) -> dict[str, Any]:
         subnet = scene.daemon.address.rpartition(".")[0]
         return {"address": f"{subnet}.{100 + scene.port() % 150}", "interface": "eth0"}
 
-    services = _noun(
+    services = _make_crud_recipes(
         scene, "/services", "service_name", lambda name: {"name": name, **ports()}, change=lambda _: ports()
     )
     return {
         **services,
         "PUT /services/{service_name}": [services["PUT /services/{service_name}"], of_app],
-        **_noun(scene, "/security/network-policies", "policy_name", policy, then=selected),
-        **_noun(scene, "/security/policies", "policy_id", image_policy, then=judged),
+        **_make_crud_recipes(scene, "/security/network-policies", "policy_name", policy, then=selected),
+        **_make_crud_recipes(scene, "/security/policies", "policy_id", image_policy, then=judged),
         "POST /security/scan": lambda name: Write({"image": IMAGE}, status=503),
         "POST /addresses": lambda name: Write(address()),
         "DELETE /addresses/{address}": _after(
@@ -697,8 +699,8 @@ def _outside(scene: Scene) -> dict[str, Any]:
     logs = (http, f"{http}/loki/api/v1/push", f"{http}/v1/logs", scene.stand_ins.syslog)
     login = {"host": http.removeprefix("http://"), "username": "ann", "password": "secret"}
     return {
-        **_noun(scene, "/alert-receivers", "receiver_name", receiver, then=test, actions=["test"]),
-        **_noun(
+        **_make_crud_recipes(scene, "/alert-receivers", "receiver_name", receiver, then=test, actions=["test"]),
+        **_make_crud_recipes(
             scene, "/silences", "silence_name", lambda name: {"name": name, "subject": name, "until": "2099-01-01"}
         ),
         "POST /alerts/{id}/acknowledge": alert,
@@ -712,8 +714,8 @@ def _outside(scene: Scene) -> dict[str, Any]:
             lambda name: ("POST", "/deploy", _idle_app(name, resolve_image=True, image_updates={"mode": "notify"})),
             lambda name, _: Write(_OWNER, [name]),
         ),
-        **_noun(scene, "/cloud/providers", "provider_name", scene.provider),
-        **_noun(scene, "/cloud/pools", "pool_name", pool),
+        **_make_crud_recipes(scene, "/cloud/providers", "provider_name", scene.provider),
+        **_make_crud_recipes(scene, "/cloud/pools", "pool_name", pool),
         "POST /cloud/instances": lambda name: Write(machine(name)),
         "DELETE /cloud/instances/{machine_name}": of_machine,
         "POST /cloud/instances/{machine_name}/start": of_machine,
@@ -769,7 +771,7 @@ def _cluster(scene: Scene) -> dict[str, Any]:
         f"POST {node}/maintenance": lambda name: Write({"enable": True, "drain": False}, ["node-1"], undo=back),
         f"PUT {node}/labels": lambda name: Write({"labels": {"zone": "a"}}, ["node-1"]),
         f"PATCH {node}/labels": lambda name: Write({"labels": {"zone": "a"}}, ["node-1"]),
-        **_noun(scene, "/priority-classes", "name", lambda name: {"name": name, "value": 0}),
+        **_make_crud_recipes(scene, "/priority-classes", "name", lambda name: {"name": name, "value": 0}),
         "PUT /config/{key}": [partial(setting, each["key"], each["value"]) for each in settings],
         "DELETE /config/{key}": lambda name: Write(None, ["images.prune"]),
         "POST /cluster/join-tokens": lambda name: Write({}),
@@ -866,7 +868,7 @@ def _access(scene: Scene) -> dict[str, Any]:
     members = {"roles": ["viewer"], "members": ["admin"]}
     permissions = {"permissions": [{"verb": "read", "resource": "apps"}]}
     return {
-        **_noun(
+        **_make_crud_recipes(
             *(scene, "/tenants", "tenant_id", new_tenant),
             change=lambda name: {"name": name},
             then=inside,
@@ -883,13 +885,17 @@ def _access(scene: Scene) -> dict[str, Any]:
         ),
         f"POST {tenant}/members": of_tenant(lambda name: Write(user(name), [name])),
         f"DELETE {tenant}/members/{{user_id}}": of_tenant(lambda name: second(name, "members", user(f"{name}-2"))),
-        **_noun(scene, "/users", "user_id", user),
+        **_make_crud_recipes(scene, "/users", "user_id", user),
         "PUT /users/{user_id}/password": of_user({"password": f"{PASSWORD}!"}),
         "PUT /users/{user_id}/role": of_user({"role": "viewer"}),
-        **_noun(scene, "/groups", "group_name", lambda name: {"name": name, **members}, change=lambda _: members),
-        **_noun(scene, "/roles", "role_name", lambda name: {"name": name, **permissions}, change=lambda _: permissions),
+        **_make_crud_recipes(
+            scene, "/groups", "group_name", lambda name: {"name": name, **members}, change=lambda _: members
+        ),
+        **_make_crud_recipes(
+            scene, "/roles", "role_name", lambda name: {"name": name, **permissions}, change=lambda _: permissions
+        ),
         "POST /auth/login": login,
-        **_noun(scene, "/login-providers", "provider_name", login_provider),
+        **_make_crud_recipes(scene, "/login-providers", "provider_name", login_provider),
         "POST /auth/sso/start": lambda name: Write({"provider": "company"}),
         "POST /auth/sso/finish": sign_on,
         "POST /auth/logout": logout,

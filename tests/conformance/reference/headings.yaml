@@ -1,11 +1,11 @@
 # Every heading of the API reference from the second level on, in order, with its operation or tests.
 - {heading: API Overview, group: true}
-- {heading: Base URL, tests: [test_the_base_url]}
-- {heading: Authentication, tests: [test_refusals]}
+- {heading: Base URL, tests: [test_the_api_is_served_at_the_documented_base_url]}
+- {heading: Authentication, tests: [test_invalid_requests_are_refused_as_documented]}
 - {heading: API Key Authentication, tests: [test_an_api_key_authenticates]}
 - {heading: Basic Authentication, tests: [test_basic_credentials_authenticate]}
 - {heading: JWT Authentication, tests: [test_a_token_is_valid_on_every_node_until_logout]}
-- {heading: Response Format, tests: [test_the_example_succeeds_with_every_field, test_refusals]}
+- {heading: Response Format, tests: [test_the_example_succeeds_with_every_field, test_invalid_requests_are_refused_as_documented]}
 - {heading: HTTP Status Codes, tests: [test_each_error_code_has_its_status]}
 - {heading: API Endpoints, group: true}
 - {heading: Containers, group: true}
@@ -83,18 +83,18 @@
 - {heading: Login, operation: POST /auth/login}
 - {heading: Logout, operation: POST /auth/logout}
 - {heading: Websocket API, group: true}
-- {heading: Connect to WebSocket, tests: [test_a_websocket_is_refused_without_a_valid_token, test_websocket_events]}
-- {heading: Event Types, tests: [test_websocket_events, test_every_event_type_is_known]}
-- {heading: Example Event, tests: [test_websocket_events]}
+- {heading: Connect to WebSocket, tests: [test_a_websocket_is_refused_without_a_valid_token, test_websocket_events_match_the_reference]}
+- {heading: Event Types, tests: [test_websocket_events_match_the_reference, test_every_event_type_is_known]}
+- {heading: Example Event, tests: [test_websocket_events_match_the_reference]}
 - {heading: Error Codes, tests: [test_each_error_code_has_its_status]}
-- {heading: Rate Limiting, tests: [test_rate_limiting]}
-- {heading: Pagination, tests: [test_pagination, test_query_parameters]}
-- {heading: Filtering, tests: [test_filtering]}
-- {heading: Sorting, tests: [test_sorting]}
-- {heading: Field Selection, tests: [test_field_selection]}
+- {heading: Rate Limiting, tests: [test_rate_limiting_works_as_documented]}
+- {heading: Pagination, tests: [test_lists_are_paginated, test_documented_query_parameters_work]}
+- {heading: Filtering, tests: [test_lists_are_filtered]}
+- {heading: Sorting, tests: [test_lists_are_sorted]}
+- {heading: Field Selection, tests: [test_fields_can_be_selected]}
 - {heading: Versioning, tests: [test_the_current_version_is_accepted, test_an_unknown_version_is_refused]}
 - {heading: Advanced API Features, group: true}
 - {heading: Batch Operations, operation: POST /batch}
-- {heading: Streaming API, operation: GET /stream/events, tests: [test_the_event_stream, test_the_event_stream_filters]}
+- {heading: Streaming API, operation: GET /stream/events, tests: [test_the_event_stream_matches_the_reference, test_the_event_stream_can_be_filtered]}
 - {heading: GraphQL API, operation: POST /graphql}
 - {heading: Conclusion, group: true}

@@ -38,7 +38,7 @@ from consensus.queries.stacks.restore_progress import SYSTEM
 from consensus.replica.operation_lock import make_operation_row
 from tests.consensus.apply.test_database_reports import SPEC, make_site
 from tests.consensus.making import running, spec
-from tests.consensus.random_commands import _SEALED, _by_someone
+from tests.consensus.random_commands import _SEALED, _authorship_fields
 
 STACK = "default"
 MEMBER = {STACK_LABEL: STACK}
@@ -129,7 +129,7 @@ def update_app(site):
 
 def change_release(site):
     labels = {"change": "upgrade", "node": "n1/n1-1"}
-    send(site, c.CreateSecret(Secret(name=f"{RELEASE_PREFIX}shop", labels=labels, **_by_someone()), _SEALED))
+    send(site, c.CreateSecret(Secret(name=f"{RELEASE_PREFIX}shop", labels=labels, **_authorship_fields()), _SEALED))
     send(site, c.DeployApp(spec("chart", labels={RELEASE_LABEL: "shop"})))
 
 
@@ -310,7 +310,7 @@ STAGES = {
 # Steps
 
 
-def judge(outcome):
+def classify_outcome(outcome):
     """The leader repeats a step that is refused with "waiting for". Users get other refusals."""
     if not isinstance(outcome, Refusal):
         return RUNS
@@ -329,7 +329,7 @@ def deploy(site, **source):
         return REFUSED
     row = find_newest_deploy(site.state, STACK)
     start = c.AdvanceStackDeploy(stack=STACK, number=row.number, version=row.version, status=StackDeployStatus.APPLYING)
-    return judge(site(start))
+    return classify_outcome(site(start))
 
 
 def roll_out(site):
@@ -346,12 +346,12 @@ def migrate(site):
 
 def restore(site):
     require(get_restore(site) is None or get_restore(site).status.is_final)
-    return judge(site(make_restore()))
+    return classify_outcome(site(make_restore()))
 
 
 def stop_stack(site):
     require(get_restore(site).status is RestoreStatus.FETCHING)
-    return judge(site(advance_restore(site, RestoreStatus.STOPPING)))
+    return classify_outcome(site(advance_restore(site, RestoreStatus.STOPPING)))
 
 
 def upgrade(site):
@@ -365,14 +365,14 @@ def pass_check(site):
 
 def move(site):
     require(site.group is not None and not site.group.is_stopping)
-    return judge(site(make_stop(site)))
+    return classify_outcome(site(make_stop(site)))
 
 
 def delete_volume(site):
     """Without its containers, only the other operation protects the volume."""
     send(site, c.StopApp("db"))
     stop_tasks(site)
-    return judge(site(c.DeleteVolume("data")))
+    return classify_outcome(site(c.DeleteVolume("data")))
 
 
 def drain(site):
@@ -383,7 +383,7 @@ def drain(site):
     if not isinstance(site(c.BeginReboot(("n1",), False, 60.0)), Refusal):
         [run] = site.state.reboots.values()
         site.accepted(c.AdvanceReboot(RebootPosition(run.id, "n1", "checking")))
-        assert judge(site(c.AdvanceReboot(RebootPosition(run.id, "n1", "draining"), "boot"))) == shown
+        assert classify_outcome(site(c.AdvanceReboot(RebootPosition(run.id, "n1", "draining"), "boot"))) == shown
     return shown
 
 
@@ -419,5 +419,7 @@ ATTEMPTS = {
     OperationStep.DRAIN: Attempt(drain),
     OperationStep.LEAVE: Attempt(ask_node(OperationStep.LEAVE)),
     OperationStep.DAEMON_RESTART: Attempt(ask_node(OperationStep.DAEMON_RESTART)),
-    OperationStep.CLUSTER_MAINTENANCE: Attempt(lambda site: judge(site(c.BeginReboot(("n2",), False, 60.0)))),
+    OperationStep.CLUSTER_MAINTENANCE: Attempt(
+        lambda site: classify_outcome(site(c.BeginReboot(("n2",), False, 60.0)))
+    ),
 }

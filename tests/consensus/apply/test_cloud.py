@@ -39,7 +39,7 @@ def test_a_machine_is_linked_to_the_node_that_joins_with_its_token() -> None:
     assert cluster.state.nodes["n9"].labels == {"hivemind.machine": "m1", "topology.zone": "a", "disk": "ssd"}
 
 
-def test_a_deleted_machine_stays_so_and_its_token_is_revoked() -> None:
+def test_a_deleted_machine_stays_deleted_and_its_token_is_revoked() -> None:
     cluster = feed()
     cluster.accepted(
         c.CreateCloudMachine(machine=MACHINE, token=TOKEN), c.DeleteCloudMachine(name="m1", reason="too many")
@@ -68,7 +68,7 @@ def test_a_failed_machine_can_be_replaced() -> None:
     )
 
 
-def test_providers_name_an_existing_secret() -> None:
+def test_providers_must_reference_an_existing_secret() -> None:
     outcome = feed()(c.CreateCloudProvider(replace(PROVIDER, name="b", secret="nope")))
     assert isinstance(outcome, Refusal)
     assert "secret: there is no secret 'nope'" in outcome.message

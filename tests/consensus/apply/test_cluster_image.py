@@ -35,7 +35,7 @@ def _version(digest: str) -> ImageVersion:
     return ImageVersion(digest=digest, size_bytes=10, blobs=[digest], holders=["n1", "n2"])
 
 
-def test_a_name_means_the_newest_image_and_revisions_keep_theirs() -> None:
+def test_a_name_resolves_to_the_newest_image_and_revisions_keep_their_own() -> None:
     feed = Feed()
     feed.accepted(PushImage(namespace="shop", image="docker.io/library/web:1", version=_version(ONE)))
     feed.accepted(DeployApp(spec=AppSpec(name="web", namespace="shop", image="web:1", image_digest=ONE)))
@@ -61,12 +61,12 @@ def _digest(number: int) -> str:
     return f"sha256:{number:064}"
 
 
-def _used(feed: Feed) -> list[int]:
+def _list_digests_in_use(feed: Feed) -> list[int]:
     """The numbers of the digests that nobody may forget."""
     return sorted(int(digest.removeprefix("sha256:")) for _, digest in list_used_digests(feed.state, {"default"}))
 
 
-def test_deployments_keep_their_images_until_they_are_over() -> None:
+def test_deployments_keep_their_images_until_they_end() -> None:
     """They pin digests when they are recorded, and the names may get other images before they are executed."""
     feed = Feed()
     feed.accepted(DeployApp(spec=AppSpec(name="web", image="web:1", image_digest=_digest(0))))
@@ -78,7 +78,7 @@ def test_deployments_keep_their_images_until_they_are_over() -> None:
     )
     for change in changes:
         feed.accepted(CreateDeployment(app="web", change=change, strategy=Simple(hooks=hooks)))
-    assert _used(feed) == [0, 1, 2, 3, 4]
+    assert _list_digests_in_use(feed) == [0, 1, 2, 3, 4]
     assert not list_used_digests(feed.state, {"shop"})
     feed.accepted(PushImage(namespace="default", image="migrate", version=_version(_digest(1))))
     feed.accepted(RemoveImageName(namespace="default", image="migrate"))
@@ -86,7 +86,7 @@ def test_deployments_keep_their_images_until_they_are_over() -> None:
     feed.accepted(forget)
     assert feed.state.find_registry_image(f"migrate@{_digest(1)}", "default") is not None
     feed.accepted(*(RollbackDeployment(deployment_id) for deployment_id in feed.state.deployments), forget)
-    assert _used(feed) == [0]
+    assert _list_digests_in_use(feed) == [0]
     assert not feed.state.cluster_images
 
 
@@ -102,10 +102,10 @@ def test_pipelines_keep_the_images_of_their_steps() -> None:
         build_config=PipelineBuild(docker_image=f"go@{_digest(2)}"),
     )
     feed.accepted(CreatePipeline(Pipeline(name="web", spec=spec)))
-    assert _used(feed) == [1, 2]
+    assert _list_digests_in_use(feed) == [1, 2]
 
 
-def test_the_hook_of_a_rollback_keeps_its_image_while_there_may_be_one() -> None:
+def test_a_rollback_hook_keeps_its_image_while_a_rollback_is_possible() -> None:
     feed = Feed()
     feed.accepted(DeployApp(spec=AppSpec(name="web", image="web:1", replicas=0)))
     hooks = Hooks(rollback=Hook(image="migrate", image_digest=_digest(1), command="down"))
@@ -116,10 +116,10 @@ def test_the_hook_of_a_rollback_keeps_its_image_while_there_may_be_one() -> None
         for move in (DeploymentAction.PROMOTE, DeploymentAction.COMPLETE):
             version = feed.state.deployments[deployment_id].version
             feed.accepted(AdvanceDeployment(deployment_id, version, move))
-        assert _used(feed) == used
+        assert _list_digests_in_use(feed) == used
 
 
-def test_an_image_that_is_pushed_by_its_digest_gets_no_name() -> None:
+def test_an_image_pushed_by_digest_gets_no_tag() -> None:
     feed = Feed()
     feed.accepted(PushImage(namespace="shop", image="team/web", version=_version(ONE)))
     for digest in (TWO, ONE, TWO):
@@ -132,7 +132,7 @@ def test_an_image_that_is_pushed_by_its_digest_gets_no_name() -> None:
     assert list(feed.state.cluster_images) == [latest.id]
 
 
-def test_new_holders_replace_the_old_ones() -> None:
+def test_reported_image_holders_replace_the_previous_ones() -> None:
     feed = Feed()
     feed.accepted(PushImage(namespace="shop", image="web", version=_version(ONE)))
     feed.accepted(ReportImageHolders(holders=[Holders("shop/web:latest", ONE, ["n2", "n3"]), Holders("gone", ONE, [])]))
@@ -141,7 +141,7 @@ def test_new_holders_replace_the_old_ones() -> None:
     assert current.holders == ["n2", "n3"]
 
 
-def test_permissions_are_those_of_the_namespace() -> None:
+def test_image_permissions_are_those_of_the_namespace() -> None:
     reach = Reach("apps:create", ("shop",))
     pushes = {name: PushImage(namespace=name, image="web", version=_version(ONE)) for name in ("shop", "default")}
     assert check_permission_scope(Feed().state, pushes["shop"], reach) is None

@@ -196,7 +196,7 @@ def site():
         ("shop/db:17", None),
     ],
 )
-def test_the_major_version_is_guessed_only_from_tags_that_name_it(image, major):
+def test_the_major_version_is_inferred_only_from_tags_that_contain_it(image, major):
     assert guess_postgres_major(image) == major
 
 
@@ -204,7 +204,7 @@ def test_the_major_version_is_guessed_only_from_tags_that_name_it(image, major):
 
 
 @pytest.mark.parametrize(("nodes", "copies"), [(1, 1), (2, 1), (3, 2)])
-def test_the_volume_gets_the_pool_and_a_copy_that_could_take_over(nodes, copies):
+def test_a_database_volume_is_pooled_and_gets_a_failover_replica(nodes, copies):
     site = Site(nodes)
     site.accepted(c.DeployApp(replace(SPEC, volumes=[*SPEC.volumes, VolumeMount("seed", "/seed", read_only=True)])))
     policy = site.state.volume_policies["data"]
@@ -213,7 +213,7 @@ def test_the_volume_gets_the_pool_and_a_copy_that_could_take_over(nodes, copies)
     assert site.row == Database(app="db", namespace="default")
 
 
-def test_a_policy_of_the_user_stays():
+def test_a_user_defined_policy_is_kept():
     site = Site()
     policy = VolumePolicy(volume="", copies=1, pooled=True)
     site.accepted(c.CreateVolume(Volume(name="data", created_at_s=1.0), policy=policy), c.DeployApp(SPEC))
@@ -227,13 +227,13 @@ def test_a_database_has_one_replica(site):
 # -- streams and failovers
 
 
-def test_only_the_volumes_node_reports_and_only_about_the_present_data(site):
+def test_only_the_volumes_node_may_report_and_only_about_the_current_data(site):
     assert "other data" in site.refused(c.ReportDatabase("db", "n2", site.describe_data(16)))
     assert "other data" in site.refused(c.ReportDatabase("db", "n1", replace(site.describe_data(), line="0123456789")))
 
 
 @pytest.mark.parametrize(("change", "confirmer"), [({"preloaded": "x"}, "n2"), ({"directory": "other"}, "")])
-def test_a_stream_belongs_to_one_data_directory(site, change, confirmer):
+def test_a_wal_stream_belongs_to_one_data_directory(site, change, confirmer):
     site.confirm()
     site.accepted(c.ReportDatabase("db", "n1", replace(site.describe_data(), **change)))
     assert site.confirmer == confirmer
@@ -247,24 +247,24 @@ def test_a_late_confirmation_does_not_count_for_a_later_stream(site):
         assert "ended" in site.refused(late)
 
 
-def test_only_the_writer_opens_a_stream_and_only_to_a_mirror(site):
+def test_only_the_writer_opens_a_wal_stream_and_only_to_a_replica(site):
     assert "no longer writes" in site.refused(c.OpenWalStream("db", "n2", "n3"))
     assert "no longer assigned a replica" in site.refused(c.OpenWalStream("db", "n1", "n1"))
 
 
-def test_a_writer_that_counts_as_lost_cannot_go_on_alone(site):
+def test_a_writer_that_is_marked_lost_cannot_continue_without_its_standby(site):
     site.confirm()
     site.lose_writer()
     assert "is marked as lost" in site.refused(c.OpenWalStream("db", "n1"))
 
 
-def test_a_stream_ends_with_its_mirror(site):
+def test_a_wal_stream_ends_when_its_replica_is_removed(site):
     site.confirm()
     site.arrange("n3")
     assert find_wal_stream(site.state, site.row) is None
 
 
-def test_only_the_confirming_mirror_takes_over_by_itself(site):
+def test_only_the_synchronous_standby_is_promoted_automatically(site):
     site.confirm("n3")
     site.lose_writer()
     assert "only node n3" in site.refused(site.make_failover("n2"))
@@ -274,7 +274,7 @@ def test_only_the_confirming_mirror_takes_over_by_itself(site):
 
 
 @pytest.mark.parametrize("node_id", ["", "n2"])
-def test_without_a_confirmed_stream_only_a_person_promotes(site, node_id):
+def test_without_a_synchronous_standby_promotion_is_manual(site, node_id):
     site.confirm()
     site.accepted(c.OpenWalStream("db", "n1", node_id))
     site.lose_writer()
@@ -288,7 +288,7 @@ def test_without_a_confirmed_stream_only_a_person_promotes(site, node_id):
     ("is_ordered", "to", "claimed", "lossless"),
     [(False, "n2", (), ("db",)), (True, "n2", ("db",), ("db",)), (True, "n2", (), ()), (True, "n3", ("db",), ())],
 )
-def test_a_failover_is_lossless_only_if_the_confirming_mirror_has_the_wal(site, is_ordered, to, claimed, lossless):
+def test_a_failover_is_lossless_only_if_the_synchronous_standby_has_the_wal(site, is_ordered, to, claimed, lossless):
     site.confirm()
     site.lose_writer()
     if is_ordered:
@@ -320,7 +320,7 @@ def test_a_confirmation_ends_before_another_replica_starts(site):
 
 
 @pytest.mark.parametrize("reached", [TaskState.ASSIGNED, TaskState.PREPARING])
-def test_a_successor_that_has_not_begun_to_start_prevents_no_failover(site, reached):
+def test_a_successor_that_is_not_yet_starting_does_not_prevent_a_failover(site, reached):
     site.confirm()
     site.report(TaskStatus(state=reached), site.place_successor())
     site.lose_writer()
@@ -356,12 +356,12 @@ def test_a_stream_can_outlast_its_confirmation_until_the_writer_is_lost(site):
     ],
 )
 @pytest.mark.parametrize("database", ["postgres", None])
-def test_options_with_which_our_slots_prevent_the_start_are_refused(site, args, database):
+def test_options_that_conflict_with_the_replication_slots_are_refused(site, args, database):
     change = Change(spec=replace(SPEC, args=args, database=database))
     assert "--database off" in site.refused(c.CreateDeployment("db", change, execute=True))
 
 
-def test_other_options_are_deployed(site):
+def test_other_server_options_are_accepted(site):
     site.deploy(Change(spec=replace(SPEC, args=["-c", "wal_level=minimal", "-c", "wal_level=logical"])))
     assert site.state.apps["db"].spec.args[-1] == "wal_level=logical"
 
@@ -404,12 +404,12 @@ def test_a_deployment_of_another_major_version_is_refused(site, image, advice):
 
 
 @pytest.mark.parametrize("image", ["postgres:15.8", "shop/db:18"])
-def test_other_images_are_deployed(site, image):
+def test_images_without_a_conflicting_major_version_are_accepted(site, image):
     site.deploy(Change(image=image))
     assert site.runs[0] == image
 
 
-def test_a_waiting_deployment_does_not_bring_the_old_version_back(site):
+def test_a_queued_deployment_does_not_restore_the_old_version(site):
     waiting = site.accepted(c.CreateDeployment("db", Change(image="postgres:15.8"))).deployment_id
     site.upgrade()
     assert "is of version 18" in site.refused(c.ExecuteDeployment(waiting))
@@ -420,20 +420,20 @@ def test_an_upgrade_waits_for_a_deployment(site):
     assert "goes on" in site.refused(c.BeginMajorUpgrade("db", ServerImage(image="postgres:18")))
 
 
-def test_no_rollback_brings_the_old_version_back(site):
+def test_no_rollback_restores_the_old_major_version(site):
     watched = site.deploy(Change(image="postgres:15.8"))
     site.upgrade()
     site.refused(c.RollbackDeployment(watched))
     assert site.runs[0] == "postgres:18"
 
 
-def test_a_trial_never_stops_the_app(site):
+def test_a_trial_upgrade_never_stops_the_app(site):
     site.accepted(c.PassUpgradeCheck("db", site.begin_upgrade(is_trial=True), "fit"))
     assert (site.row.upgrade.stage, site.runs) == ("checked", ("postgres:15", OLD_PATH, 1))
     assert "has ended" in site.refused(site.make_finish())
 
 
-def test_an_upgrade_switches_data_image_and_mount_at_once(site):
+def test_an_upgrade_switches_data_image_and_mount_atomically(site):
     site.confirm()
     upgrade = site.begin_upgrade()
     assert "not been stopped" in site.refused(site.make_finish())
@@ -465,7 +465,7 @@ def test_nothing_starts_or_changes_the_app_during_the_conversion(site):
         assert "is being upgraded" in site.refused(command)
 
 
-def test_an_aborted_upgrade_starts_the_app_as_it_was(site):
+def test_an_aborted_upgrade_starts_the_app_unchanged(site):
     upgrade, before = site.begin_upgrade(), site.live
     site.accepted(c.PassUpgradeCheck("db", upgrade, "fit"))
     assert "no such upgrade" in site.refused(c.AbortMajorUpgrade("db", "other", "no room"))
@@ -496,7 +496,7 @@ def test_the_old_data_stays_until_the_new_version_has_started(site):
     site.accepted(c.ExpireKeptCopy(kept))
 
 
-def test_a_failed_start_brings_the_old_data_and_image_back(site):
+def test_a_failed_start_restores_the_old_data_and_image(site):
     upgrade, before = start_new_version(site)
     converted, abort = site.live.engine_name, c.AbortMajorUpgrade("db", upgrade, "It did not start")
     site.accepted(abort)
@@ -528,7 +528,7 @@ def test_the_upgrade_of_a_stopped_app_awaits_no_start(site):
 @pytest.mark.parametrize(
     ("major", "is_changed", "expected"), [(18, False, True), (17, False, False), (18, True, False)]
 )
-def test_only_a_trial_of_the_same_upgrade_spares_the_load_of_rows(site, major, is_changed, expected):
+def test_only_a_trial_of_the_same_upgrade_counts_as_a_rehearsal(site, major, is_changed, expected):
     site.accepted(c.PassUpgradeCheck("db", site.begin_upgrade(is_trial=True), "fit"))
     if is_changed:
         site.deploy(Change(image="postgres:15.8"))
@@ -546,7 +546,7 @@ def test_apps_that_follow_the_database_restart_after_a_restore_and_its_undo(site
     assert site.state.apps["db"].generation == 1 + 2 * follows
 
 
-def test_each_undo_brings_the_image_of_its_data(site):
+def test_each_undo_restores_the_image_of_its_data(site):
     of_15 = site.upgrade(17, "")
     of_17 = site.upgrade(18)
     of_18 = site.undo(of_15)
@@ -573,12 +573,12 @@ def test_data_from_before_a_restore_keeps_its_image_through_an_upgrade(site):
 # -- deletions
 
 
-def test_the_row_goes_with_the_app(site):
+def test_the_database_row_is_deleted_with_the_app(site):
     site.accepted(c.DeleteApp("db"))
     assert not site.state.databases
 
 
-def test_the_facts_go_with_the_volume(site):
+def test_the_data_facts_are_cleared_when_the_volume_is_deleted(site):
     site.confirm()
     site.accepted(c.DeleteVolume("data", force=True))
     assert site.row == Database(app="db", namespace="default")
@@ -610,7 +610,7 @@ def test_rows_and_apps_agree_after_any_commands(site, seed):
     assert rebuild_indexes(site.state) == site.state
 
 
-def test_a_replica_without_the_line_ends_the_stream_although_the_app_still_has_it(site):
+def test_a_replica_without_the_database_setting_ends_the_stream_although_the_app_still_has_it(site):
     """Its rollout may be taken back, and what it has committed must not be lost by a failover."""
     site.confirm()
     deployment = site.accepted(c.CreateDeployment("db", Change(spec=replace(SPEC, database=None)), execute=True))
@@ -636,7 +636,7 @@ def migrated(site):
     return site
 
 
-def test_a_restore_and_its_undo_bring_the_migration_records_of_their_data(migrated):
+def test_migration_records_follow_the_data_through_a_restore_and_its_undo(migrated):
     before = migrated.live
     migrated.accepted(migrated.make_restore(migrations=make_records(1)))
     assert migrated.state.volumes["data"].migrations == make_records(1)
@@ -645,7 +645,7 @@ def test_a_restore_and_its_undo_bring_the_migration_records_of_their_data(migrat
     assert migrated.state.volumes["data"].migrations == make_records(1, 2)
 
 
-def test_the_migration_records_of_missing_data_outlast_a_reset(migrated):
+def test_the_migration_records_of_missing_data_survive_a_reset(migrated):
     before = migrated.live
     migrated.accepted(c.ReportCopies("n1", absent=(CopyName("data", before.engine_name),)), c.ResetVolume("data"))
     assert migrated.state.volumes["data"].migrations == ()

@@ -35,7 +35,7 @@ def list_wanted(site):
 
 
 @pytest.mark.parametrize(("reason", "how"), CLOSURES.items())
-def test_a_closed_node_refuses_an_upgrade_and_a_restore(site, reason, how):
+def test_a_node_closed_to_new_tasks_refuses_an_upgrade_and_a_restore(site, reason, how):
     close(site, how)
     serving = list_wanted(site)
     for command in (UPGRADE, site.make_restore()):
@@ -50,20 +50,20 @@ def test_a_restore_needs_the_node_of_the_restored_data(site, how):
     site.accepted(site.make_restore())
 
 
-def test_activation_ends_the_refusal(site):
+def test_activating_the_node_allows_the_upgrade_again(site):
     close(site, "cordon")
     site.accepted(c.SetMaintenance("n1", enable=False))
     site.upgrade()
     assert site.runs == ("postgres:18", NEW_PATH, 1)
 
 
-def test_a_check_stops_nothing_and_is_accepted(site):
+def test_an_upgrade_check_stops_nothing_and_is_accepted(site):
     close(site, "cordon")
     site.accepted(c.PassUpgradeCheck("db", site.begin_upgrade(is_trial=True), "fit"))
     assert (site.row.upgrade.stage, site.runs) == ("checked", ("postgres:15", OLD_PATH, 1))
 
 
-def test_a_stopped_database_has_nothing_to_lose(site):
+def test_a_stopped_database_is_not_refused_on_a_closed_node(site):
     site.accepted(c.StopApp("db"))
     close(site, "cordon")
     site.accepted(site.make_restore())

@@ -122,7 +122,7 @@ def test_new_containers_wait_for_one_snapshot_of_each_volume_of_the_stack():
     )
 
 
-def test_scaling_takes_no_point():
+def test_scaling_takes_no_recovery_point():
     stack = Stack()
     assert not stack.waits(begin_deploy(stack, "new", fields=("replicas",)))
 
@@ -149,14 +149,14 @@ def test_a_node_that_is_down_does_not_block_the_deploy():
     assert deploy_recovery_points.advise_data_rollback(stack.state, STACK) == ""
 
 
-def test_a_volume_outside_the_pool_makes_the_point_partial():
+def test_a_volume_outside_the_pool_makes_the_recovery_point_partial():
     stack = Stack(pooled=False)
     stack.release("new", Status.FAILED)
     assert (stack.find_point().is_complete, list(stack.find_point().missing)) == (False, ["rows"])
     assert "--partial" in deploy_recovery_points.advise_data_rollback(stack.state, STACK)
 
 
-def test_an_earlier_deploy_comes_back_with_the_last_data_that_it_ran_on():
+def test_an_earlier_deploy_is_restored_with_the_last_data_that_it_ran_on():
     stack = Stack()
     stack.release("one", Status.SUCCEEDED)
     stack.release("two", Status.ROLLED_BACK)
@@ -167,7 +167,7 @@ def test_an_earlier_deploy_comes_back_with_the_last_data_that_it_ran_on():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
-def test_no_series_of_attempts_displaces_the_point_from_before_the_trouble(seed):
+def test_repeated_attempts_do_not_evict_the_recovery_point_from_before_the_failure(seed):
     """It outlasts both the limit of snapshots and that of deploys."""
     stack, rng, is_settled = Stack(), random.Random(seed), True
     endings = [Status.SUCCEEDED, Status.ROLLED_BACK, Status.SUPERSEDED, *[Status.FAILED] * 3 * seed]

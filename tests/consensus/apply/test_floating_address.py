@@ -33,7 +33,7 @@ def create(address, **fields):
 
 @pytest.mark.slow
 @given(st.ip_addresses().map(str) | st.text(max_size=20))
-def test_a_parsed_address_is_valid_and_parses_to_itself(text):
+def test_a_parsed_address_is_valid_and_round_trips(text):
     try:
         address = canonicalize_ip_address(text)
     except ValueError as error:
@@ -60,12 +60,12 @@ def test_a_parsed_address_is_valid_and_parses_to_itself(text):
         ("192.0.2.1", {"provider": "gcp"}, "expected one of the types"),
     ],
 )
-def test_an_unfit_address_is_refused(feed, address, fields, message):
+def test_an_unsuitable_address_is_refused(feed, address, fields, message):
     assert message in feed(create(address, **fields)).message
     assert not feed.state.addresses
 
 
-def test_router_ids_differ_until_there_are_none_left(feed):
+def test_router_ids_are_unique_until_exhausted(feed):
     feed.accepted(*(create(f"192.168.{number}.50") for number in range(255)))
     assert feed.state.addresses["192.168.0.50"].router_id == 50
     assert {row.router_id for row in feed.state.addresses.values()} == set(range(1, 256))

@@ -82,7 +82,7 @@ def test_a_domain_belongs_to_the_tenant_that_has_it_first() -> None:
     feed.accepted(app("shop", namespace="red"), app("api", domain="api.red.example", namespace="blue"))
 
 
-def test_a_secret_with_logins_exists_and_stays() -> None:
+def test_a_basic_auth_secret_must_exist_and_cannot_be_deleted() -> None:
     feed = cluster()
     refusal = "routes[0].basic_auth: secret 'staff' does not exist in namespace 'red'"
     assert message(feed(app("web", namespace="red", basic_auth="staff"))) == refusal

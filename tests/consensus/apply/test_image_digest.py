@@ -12,7 +12,7 @@ from consensus.model.deployment_hook import Hook, Hooks
 from consensus.model.job import JobSpec
 from consensus.model.update_strategy import ABTesting, RollingUpdate, Simple, Variant
 from consensus.store.state import State
-from tests.consensus.apply.test_deployment import begin, move, of, recorded
+from tests.consensus.apply.test_deployment import advance, begin, get_deployment, get_deployment_id
 from tests.consensus.making import Feed, spec
 
 OLD, NEW = "sha256:" + "1" * 64, "sha256:" + "2" * 64
@@ -32,15 +32,18 @@ def _images(state: State, app: str = "web") -> set[str]:
 
 def _finish(feed: Feed, deployment_id: str) -> None:
     """Advance a deployment of the `simple` strategy to its end."""
-    move(feed, deployment_id, DeploymentAction.STEP, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
+    advance(feed, deployment_id, DeploymentAction.STEP, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
 
 
 def test_a_new_digest_of_the_same_tag_is_a_new_revision_that_can_be_rolled_back(feed: Feed) -> None:
     assert _images(feed.state) == {f"busybox@{OLD}"}
     before = feed.state.apps["web"].revision
     deployment_id = begin(feed, Simple(), image="busybox", image_digest=NEW)
-    assert not of(feed, deployment_id).in_place
-    assert (of(feed, deployment_id).image, of(feed, deployment_id).image_digest) == ("busybox", NEW)
+    assert not get_deployment(feed, deployment_id).in_place
+    assert (get_deployment(feed, deployment_id).image, get_deployment(feed, deployment_id).image_digest) == (
+        "busybox",
+        NEW,
+    )
     _finish(feed, deployment_id)
     app = feed.state.apps["web"]
     assert (app.spec.image, app.spec.image_digest) == ("busybox", NEW)
@@ -52,9 +55,9 @@ def test_a_new_digest_of_the_same_tag_is_a_new_revision_that_can_be_rolled_back(
 
 @pytest.mark.parametrize("change", [{"replicas": 6}, {"environment": {"A": "1"}}, {"labels": {"a": "b"}}])
 def test_other_changes_keep_the_digest(feed: Feed, change: dict[str, Any]) -> None:
-    deployment_id = recorded(feed(c.CreateDeployment("web", Change(**change), Simple(), execute=True)))
-    assert of(feed, deployment_id).image_digest == OLD
-    (revision,) = of(feed, deployment_id).new_revisions
+    deployment_id = get_deployment_id(feed(c.CreateDeployment("web", Change(**change), Simple(), execute=True)))
+    assert get_deployment(feed, deployment_id).image_digest == OLD
+    (revision,) = get_deployment(feed, deployment_id).new_revisions
     assert feed.state.specs["web", revision].image_digest == OLD
     feed.accepted(c.ScaleApp("web", 5))
     feed.accepted(c.RestartApp("web"))
@@ -68,8 +71,8 @@ def test_a_new_image_without_a_digest_does_not_inherit_one(feed: Feed) -> None:
 
 def test_changing_only_resolve_image_replaces_no_replica(feed: Feed) -> None:
     changed = spec("web", 4, image_digest=OLD, resolve_image=False)
-    deployment_id = recorded(feed(c.CreateDeployment("web", Change(spec=changed), execute=True)))
-    assert of(feed, deployment_id).in_place
+    deployment_id = get_deployment_id(feed(c.CreateDeployment("web", Change(spec=changed), execute=True)))
+    assert get_deployment(feed, deployment_id).in_place
     assert not feed.state.apps["web"].spec.resolve_image
 
 
@@ -79,11 +82,14 @@ def test_each_variant_has_its_own_digest(feed: Feed) -> None:
         Variant(image="web:b", image_digest=NEW, percentage=50),
     ]
     deployment_id = begin(feed, ABTesting(variants=variants, winner="manual"), image="busybox", image_digest=OLD)
-    revisions = of(feed, deployment_id).new_revisions
+    revisions = get_deployment(feed, deployment_id).new_revisions
     images = [feed.state.specs["web", revision].pinned_image for revision in revisions]
     assert images == [f"web:a@{OLD}", f"web:b@{NEW}"]
     feed.accepted(c.PromoteDeployment(deployment_id, "b"))
-    assert (of(feed, deployment_id).image, of(feed, deployment_id).image_digest) == ("web:b", NEW)
+    assert (get_deployment(feed, deployment_id).image, get_deployment(feed, deployment_id).image_digest) == (
+        "web:b",
+        NEW,
+    )
 
 
 @pytest.mark.parametrize(

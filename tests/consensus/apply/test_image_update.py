@@ -57,14 +57,14 @@ def test_a_migration_runs_with_the_new_image():
         (replace(WEB, pull_policy="never"), [find()]),
     ],
 )
-def test_no_rollout_begins_unless_the_result_is_of_the_present_app(app, commands):
+def test_no_rollout_begins_for_a_result_about_an_outdated_app(app, commands):
     feed = deploy(app)
     feed.accepted(*commands)
     assert isinstance(feed(c.DeployNewImages("web")), Refusal)
     assert not feed.state.deployments
 
 
-def test_the_row_goes_with_its_app():
+def test_the_image_update_row_is_deleted_with_its_app():
     feed = deploy(WEB)
     assert list(feed.state.image_checks) == ["web"]
     feed.accepted(c.DeleteApp("web"))
@@ -80,7 +80,7 @@ def test_the_row_goes_with_its_app():
         ({"labels": {STACK_LABEL: "shop"}}, False),
     ],
 )
-def test_who_may_push_to_the_cluster_gains_no_access_to_nodes(fields, is_watched, monkeypatch):
+def test_permission_to_push_images_grants_no_node_access(fields, is_watched, monkeypatch):
     assert list_polled_images(State(cluster=CLUSTER), replace(WEB, **fields)) == [("busybox", OLD)]
     monkeypatch.setattr(State, "find_registry_image", lambda *_: ImageFound(NEW, []))
     assert bool(list_polled_images(State(cluster=CLUSTER), replace(WEB, **fields))) == is_watched

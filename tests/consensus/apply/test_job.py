@@ -102,7 +102,7 @@ def test_each_scheduled_time_starts_at_most_one_run() -> None:
     assert kinds(feed) == ["run_started", "run_skipped"]
 
 
-def test_forbid_skips_a_run_and_records_the_reason() -> None:
+def test_the_forbid_policy_skips_a_run_and_records_the_reason() -> None:
     feed = feed_with(schedule="* * * * *", concurrency_policy="forbid")
     feed.accepted(c.ScheduleRun("backup", 1080.0), c.ScheduleRun("backup", 1140.0))
     assert len(feed.state.runs) == 1
@@ -112,7 +112,7 @@ def test_forbid_skips_a_run_and_records_the_reason() -> None:
     assert refused.code is RefusalCode.CONFLICT
 
 
-def test_replace_stops_the_active_run_and_keeps_its_container() -> None:
+def test_the_replace_policy_stops_the_active_run_and_keeps_its_container() -> None:
     feed = feed_with(schedule="* * * * *", concurrency_policy="replace")
     feed.accepted(c.ScheduleRun("backup", 1080.0))
     (task_id,) = start(feed)
@@ -181,7 +181,7 @@ def test_a_lost_attempt_counts_as_a_failure_only_if_it_had_started() -> None:
     assert "was lost with node n2" in run.message
 
 
-def test_ending_a_run_stops_its_containers_and_forgetting_it_removes_them() -> None:
+def test_ending_a_run_stops_its_containers_and_deleting_it_removes_them() -> None:
     feed = feed_with()
     (task_id,) = start(feed)
     run = run_of(feed)

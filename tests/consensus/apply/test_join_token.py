@@ -19,7 +19,7 @@ def problem(feed: Feed, name: str, node: str, at_s: float) -> str:
     return outcome.message if isinstance(outcome, Refusal) else ""
 
 
-def test_a_token_for_one_node_may_be_tried_again_by_that_node_only_and_for_a_while() -> None:
+def test_a_single_use_token_can_be_retried_only_by_its_node_for_a_limited_time() -> None:
     feed = Feed()
     feed.accepted(c.CreateJoinToken(token("once", uses=1)))
     assert problem(feed, "once", "n1", 1000.0) == ""
@@ -29,7 +29,7 @@ def test_a_token_for_one_node_may_be_tried_again_by_that_node_only_and_for_a_whi
     assert feed.state.join_tokens["once"].used_by == {"n1": 1000.0}
 
 
-def test_expired_tokens_are_refused_and_forgotten() -> None:
+def test_expired_tokens_are_refused_and_deleted() -> None:
     feed = Feed()
     feed.accepted(c.CreateJoinToken(token("old", expires_at_s=2000.0)))
     assert problem(feed, "old", "n1", 1999.0) == ""

@@ -34,7 +34,7 @@ def wanted(feed: Feed) -> list[int]:
 
 
 @pytest.mark.slow
-def test_many_replicas_are_created_scaled_and_deleted_in_slices() -> None:
+def test_many_replicas_are_created_scaled_and_deleted_in_batches() -> None:
     feed = Feed()
     feed.add_nodes(1)
     outcome = feed(c.DeployApp(spec("web", MANY)))

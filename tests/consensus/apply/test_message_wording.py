@@ -21,7 +21,7 @@ from tests.tidy.sources import read_texts
         (REWORDED_SINCE, "app 'web' already exists; PUT /apps/web changes it"),
     ],
 )
-def test_nodes_of_the_release_see_its_words(level: int, message: str) -> None:
+def test_refusals_keep_the_released_wording_at_released_feature_levels(level: int, message: str) -> None:
     """All nodes include the text of a refusal in their fingerprint."""
     feed = Feed(level=level)
     feed.accepted(c.DeployApp(spec()))
@@ -46,7 +46,7 @@ def test_every_replaced_phrase_is_in_use() -> None:
     ("level", "message"),
     [(STANDARD_TERMS - 1, "no reboot is under way"), (STANDARD_TERMS, "no reboot is in progress")],
 )
-def test_standard_terms_wait_for_all_nodes(level: int, message: str) -> None:
+def test_new_wording_is_used_only_after_all_nodes_are_upgraded(level: int, message: str) -> None:
     feed = Feed(level=level)
     refusal = feed(c.CancelReboot())
     assert isinstance(refusal, Refusal)

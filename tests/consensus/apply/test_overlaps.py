@@ -98,7 +98,7 @@ def test_every_operation_is_classified():
 
 
 @pytest.mark.parametrize("stage", STAGES)
-def test_a_stage_has_its_claims(stage):
+def test_each_stage_holds_the_expected_claims(stage):
     site = make_cluster()
     STAGES[stage][0](site)
     assert list_activities(site) == STAGES[stage][1]
@@ -106,7 +106,7 @@ def test_a_stage_has_its_claims(stage):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("step", OperationStep)
-def test_each_step_in_each_stage(step):
+def test_each_step_conflicts_with_each_stage_as_the_table_says(step):
     found = {stage: try_overlap(step, stage) for stage in STAGES}
     expected = {stage: look_up(step, activities) for stage, (_, activities) in STAGES.items()}
     for stage in STAGES:
@@ -132,7 +132,7 @@ def test_waits_form_no_cycle():
 
 
 @pytest.mark.parametrize("stage", ["restore, fetching", "upgrade, checking", "migration", "move, stopping"])
-def test_no_command_switches_a_volume_out_of_turn(stage):
+def test_no_command_switches_a_volume_during_another_operation(stage):
     site = make_cluster()
     kept = site.upgrade(16, "")
     site.accepted(c.StartApp("db"))
@@ -188,7 +188,7 @@ def test_an_upgrade_during_a_restore_checks_the_restored_data():
     assert (site.row.upgrade.stage, site.row.upgrade.waits) == ("checking", "")
 
 
-def test_requests_take_turns_and_end_with_their_daemon():
+def test_requests_are_serialized_and_end_with_their_daemon():
     site = make_cluster()
     results = [overlaps.record(site, OperationStep.UNDO, OperationStage.POINT_RESTORE) for _ in range(3)]
     assert results == [RUNS, WAITS, WAITS]
@@ -229,7 +229,7 @@ def test_a_failover_never_waits(stage):
     assert site.state.volumes["data"].node_id == "n3"
 
 
-def test_a_shutdown_and_a_reboot_that_accepts_downtime_move_under_a_migration():
+def test_a_shutdown_or_a_reboot_that_accepts_downtime_moves_a_volume_during_a_migration():
     for commands in (
         [c.BeginHandover("data", "n2", "shutdown")],
         [c.BeginReboot(("n1",), True, 60.0), c.BeginHandover("data", "n2", "drain")],
@@ -279,7 +279,7 @@ def test_a_node_with_undo_data_is_removed_only_by_force():
     site.accepted(c.DeleteKeptCopy(kept), c.RemoveNode("n1"))
 
 
-def test_the_manual_has_the_table():
+def test_the_manual_has_the_current_conflict_table():
     assert conflict_table.render() in conflict_table.PAGE.read_text(), "run `python -m scripts.conflict_table`"
 
 

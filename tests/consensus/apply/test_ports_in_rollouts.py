@@ -12,7 +12,7 @@ from consensus.model.deployment import Change, DeploymentAction
 from consensus.model.service import ServicePort
 from consensus.model.update_strategy import RollingUpdate
 from consensus.outcomes import Refusal, RefusalCode
-from tests.consensus.apply.test_deployment import begin, move
+from tests.consensus.apply.test_deployment import advance, begin
 from tests.consensus.making import Feed, spec
 
 
@@ -39,11 +39,11 @@ def test_no_other_app_can_publish_the_old_or_the_new_port_during_a_deployment(le
     """Otherwise the deployment would fail at its end, or its rollback would publish one port for two apps."""
     feed, deployment_id = _from_8080_to_8081(level, image)
     _refused(feed, 8081)
-    move(feed, deployment_id, DeploymentAction.PROMOTE)
+    advance(feed, deployment_id, DeploymentAction.PROMOTE)
     _refused(feed, 8080)
-    move(feed, deployment_id, DeploymentAction.FAIL)
+    advance(feed, deployment_id, DeploymentAction.FAIL)
     _refused(feed, 8080)
-    move(feed, deployment_id, DeploymentAction.ROLLED_BACK)
+    advance(feed, deployment_id, DeploymentAction.ROLLED_BACK)
     _refused(feed, 8080)
     feed.accepted(c.DeployApp(spec("other", 1, ports=[Port(80, 8081)])))
 

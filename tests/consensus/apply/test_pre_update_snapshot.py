@@ -93,7 +93,7 @@ def test_only_pooled_volumes_that_the_app_writes_get_a_snapshot():
     assert site.take() is None, "a crash loop takes no further one"
 
 
-def test_changes_that_are_no_updates_take_none():
+def test_changes_other_than_updates_take_no_snapshot():
     site = Site()
     site.accepted(c.RestartApp("db"), c.StopApp("db"), c.StartApp("db"))
     site.update(change=Change(replicas=1))
@@ -139,7 +139,7 @@ def test_a_hook_does_not_wait_for_a_node_that_is_down():
     assert not list_awaited_snapshots(site.state, hook)
 
 
-def test_each_replica_s_volume_gets_a_snapshot_whose_name_is_valid():
+def test_each_per_replica_volume_gets_a_snapshot_with_a_valid_name():
     site, stem = Site(), "v" * 61
     site.accepted(c.DeployApp(spec("many", 2, volumes=[VolumeMount(stem, "/d", per_replica=True)])))
     for name in (f"{stem}-1", f"{stem}-2"):
@@ -149,7 +149,7 @@ def test_each_replica_s_volume_gets_a_snapshot_whose_name_is_valid():
     assert [len(name) for name in names] == [63, 63]
 
 
-def test_the_limit_orders_the_removal_of_the_oldest():
+def test_exceeding_the_limit_removes_the_oldest_snapshot():
     site = Site()
     first, *rest = (site.update() for _ in range(3))
     assert site.snapshots == rest
@@ -157,7 +157,7 @@ def test_the_limit_orders_the_removal_of_the_oldest():
 
 
 @pytest.mark.parametrize("trouble", ["failures", "return"])
-def test_the_snapshot_from_before_the_trouble_stays_until_an_ordinary_update(trouble):
+def test_the_snapshot_from_before_a_failure_is_kept_until_an_ordinary_update(trouble):
     site = Site(keep=1)
     earlier = site.state.apps["db"].spec
     good = site.update(fails=trouble == "failures")
@@ -175,13 +175,13 @@ def test_an_update_that_never_started_does_not_make_the_next_one_a_repair():
     assert [good, site.update(fails=True)] == site.snapshots
 
 
-def test_apps_that_share_a_volume_do_not_push_out_each_other_s_snapshots():
+def test_apps_that_share_a_volume_do_not_evict_each_others_snapshots():
     site = Site(keep=1)
     site.accepted(c.DeployApp(spec("worker", volumes=[VolumeMount("data", "/d")])))
     assert [site.update(), site.update("worker")] == site.snapshots
 
 
-def test_automatic_snapshots_count_in_no_quota_and_keep_no_machine():
+def test_automatic_snapshots_use_no_quota_and_do_not_count_as_data_at_risk():
     site = Site()
     before, holds = site.state.use_by_namespace["default"], describe_volumes_at_risk(site.state, "n1")
     site.update()
@@ -226,7 +226,7 @@ def test_an_automatic_snapshot_counts_in_the_quota_while_it_is_in_use(way):
 
 
 @pytest.mark.parametrize("is_away", [False, True])
-def test_they_go_with_their_volume_unless_its_data_is_out_of_reach(is_away):
+def test_automatic_snapshots_are_deleted_with_their_volume_unless_its_data_is_unreachable(is_away):
     site = Site()
     site.take_by_hand("mine")
     mounted, other = site.update(), site.update()
@@ -238,14 +238,14 @@ def test_they_go_with_their_volume_unless_its_data_is_out_of_reach(is_away):
     assert not site.state.update_snapshots
 
 
-def test_a_removed_node_gets_no_order_to_delete():
+def test_a_removed_node_gets_no_deletion_request():
     site = Site()
     site.update()
     site.accepted(c.RemoveNode("n1", force=True))
     assert (site.snapshots, len(site.state.discarded_copies), len(site.state.update_snapshots)) == ([], 0, 0)
 
 
-def test_only_the_volume_s_node_records_a_snapshot_and_only_once():
+def test_only_the_volumes_node_records_a_snapshot_and_only_once():
     site = Site()
     site.update(starts=False)
     name = list_update_snapshots(site.state, "data")[0].name
@@ -262,7 +262,7 @@ STEPS = st.tuples(
 @pytest.mark.slow
 @settings(max_examples=25, deadline=None)
 @given(st.lists(STEPS, max_size=14))
-def test_no_history_deletes_a_snapshot_that_a_person_took_or_mounts(steps):
+def test_pruning_never_deletes_a_manual_or_mounted_snapshot(steps):
     site, protected = Site(), set()
     for verb, number in steps:
         some = (site.snapshots or [None])[number % max(1, len(site.snapshots))]

@@ -11,7 +11,7 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.update_strategy import RollingUpdate
 from consensus.outcomes import Refusal
 from hivemind.orchestrator.apps import replicas, rolling_replacement
-from tests.consensus.apply.test_deployment import begin, move
+from tests.consensus.apply.test_deployment import advance, begin
 from tests.consensus.making import Feed, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, serve_all
 
@@ -42,14 +42,14 @@ def test_a_volume_added_by_an_update_is_on_one_node() -> None:
     deployment_id = _update(feed, volumes=DATA)
     _follow(feed)
     assert {task.node_id for task in feed.tasks()} == {feed.state.volumes["data"].node_id}
-    move(feed, deployment_id, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
+    advance(feed, deployment_id, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
 
 
 def test_a_rollback_creates_a_volume_that_was_deleted_after_the_update() -> None:
     feed = _deployed(volumes=DATA)
     deployment_id = _update(feed)
     _follow(feed)
-    move(feed, deployment_id, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
+    advance(feed, deployment_id, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
     feed.accepted(c.DeleteVolume("data", force=False), c.RollbackDeployment(deployment_id))
     _follow(feed)
     assert {task.node_id for task in feed.tasks()} == {feed.state.volumes["data"].node_id}
@@ -59,16 +59,16 @@ def test_an_update_replaces_the_service_and_a_rollback_restores_it() -> None:
     feed = _deployed(service="one")
     deployment_id = _update(feed, service="two")
     assert set(feed.state.services) == {"one"}
-    move(feed, deployment_id, DeploymentAction.PROMOTE)
+    advance(feed, deployment_id, DeploymentAction.PROMOTE)
     assert set(feed.state.services) == {"two"}
-    move(feed, deployment_id, DeploymentAction.FAIL)
+    advance(feed, deployment_id, DeploymentAction.FAIL)
     assert set(feed.state.services) == {"one"}
 
 
 def test_a_rollback_that_would_create_a_dependency_cycle_is_refused() -> None:
     feed = _deployed(depends_on=[Dependency(app="db")])
     deployment_id = _update(feed, env={"A": "1"})
-    move(feed, deployment_id, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
+    advance(feed, deployment_id, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
     feed.accepted(c.DeployApp(spec("db", 1, depends_on=[Dependency(app="web")])))
     outcome = feed(c.RollbackDeployment(deployment_id))
     assert isinstance(outcome, Refusal)

@@ -31,21 +31,21 @@ class Node:
         return outcome
 
 
-def once(key: str, fingerprint: str = "f") -> Origin:
+def make_idempotent_origin(key: str, fingerprint: str = "f") -> Origin:
     return replace(ORIGIN, once=Once(key, fingerprint))
 
 
-def test_an_idempotency_key_acts_once_across_nodes_and_snapshots() -> None:
+def test_an_idempotency_key_is_applied_once_across_nodes_and_snapshots() -> None:
     node = Node()
-    first = node(c.DeployApp(spec("web", 2)), once("k"))
+    first = node(c.DeployApp(spec("web", 2)), make_idempotent_origin("k"))
     assert isinstance(first, Deployed)
     node.fsm.restore(node.fsm.freeze()())
-    assert node(c.DeployApp(spec("web", 2)), once("k")) == first
+    assert node(c.DeployApp(spec("web", 2)), make_idempotent_origin("k")) == first
     assert len(node.fsm.state.tasks) == 2
-    other = node(c.DeployApp(spec("api", 2)), once("k", "another request"))
+    other = node(c.DeployApp(spec("api", 2)), make_idempotent_origin("k", "another request"))
     assert isinstance(other, Refusal)
     node.now_s += ONCE_TTL_S + 1
-    assert isinstance(node(c.DeployApp(spec("web", 2)), once("k")), Refusal)
+    assert isinstance(node(c.DeployApp(spec("web", 2)), make_idempotent_origin("k")), Refusal)
 
 
 def test_a_guarded_command_is_refused_if_the_row_has_changed() -> None:
@@ -78,7 +78,7 @@ def test_every_command_has_an_audit_record_and_a_refused_one_changes_nothing_els
     assert len(node.fsm.state.audit) == 2
 
 
-def test_a_batch_is_all_or_nothing_and_does_not_nest() -> None:
+def test_a_batch_is_atomic_and_does_not_nest() -> None:
     node = Node()
     outcome = node(c.Batch([c.DeployApp(spec("web", 2)), c.ScaleApp("web", 3), c.DeployApp(spec("api", 1))]))
     assert isinstance(outcome, Batched)

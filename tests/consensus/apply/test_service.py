@@ -101,5 +101,5 @@ def test_a_host_port_belongs_to_only_one_app_or_service() -> None:
         (ServiceChange(endpoints=[GivenEndpoint("10.245.0.9")]), "endpoints[0].ip_address"),
     ],
 )
-def test_an_invalid_setting_is_named(change: ServiceChange, field: str) -> None:
+def test_an_invalid_setting_is_reported(change: ServiceChange, field: str) -> None:
     assert [path for path, _ in change.problems()] == [field]

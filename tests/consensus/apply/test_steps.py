@@ -10,7 +10,7 @@ from consensus import commands as c
 from consensus.model.deployment import DeploymentAction, compute_replicas_per_revision
 from consensus.model.update_strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Strategy, Variant
 from consensus.outcomes import Refusal
-from tests.consensus.apply.test_deployment import begin, feed_with, move, of
+from tests.consensus.apply.test_deployment import advance, begin, feed_with, get_deployment
 from tests.consensus.making import Feed
 
 
@@ -19,7 +19,10 @@ def _variants(*percentages: int) -> ABTesting:
 
 
 def _shares(feed: Feed, deployment_id: str) -> list[int]:
-    return [share.replicas for share in compute_replicas_per_revision(feed.state.apps["web"], of(feed, deployment_id))]
+    return [
+        share.replicas
+        for share in compute_replicas_per_revision(feed.state.apps["web"], get_deployment(feed, deployment_id))
+    ]
 
 
 @pytest.mark.parametrize(
@@ -42,13 +45,13 @@ def _shares(feed: Feed, deployment_id: str) -> list[int]:
         (3, _variants(50, 49), 1, [1, 1, 1]),
     ],
 )
-def test_the_replicas_of_each_revision_at_each_step(
+def test_each_step_has_the_expected_replicas_of_each_revision(
     replicas: int, strategy: Strategy, step: int, expected: list[int]
 ) -> None:
     """The canary of an app with a single replica runs beside it, and every variant has at least one replica."""
     feed = feed_with(replicas)
     deployment_id = begin(feed, strategy)
-    move(feed, deployment_id, *[DeploymentAction.STEP] * (step - 1))
+    advance(feed, deployment_id, *[DeploymentAction.STEP] * (step - 1))
     assert _shares(feed, deployment_id) == expected
 
 
@@ -78,32 +81,32 @@ def test_scaling_the_app_does_not_change_the_number_of_steps(replicas: int) -> N
     """Otherwise, scaling from ten to two replicas at step 8 would leave the deployment at step 8 of 2."""
     feed = feed_with(10)
     deployment_id = begin(feed, RollingUpdate(max_surge=1))
-    move(feed, deployment_id, *[DeploymentAction.STEP] * 7)
+    advance(feed, deployment_id, *[DeploymentAction.STEP] * 7)
     feed.accepted(c.ScaleApp("web", replicas))
-    assert (of(feed, deployment_id).step, of(feed, deployment_id).total_steps) == (8, 10)
+    assert (get_deployment(feed, deployment_id).step, get_deployment(feed, deployment_id).total_steps) == (8, 10)
     assert sum(_shares(feed, deployment_id)) == replicas
-    move(feed, deployment_id, DeploymentAction.STEP, DeploymentAction.STEP)
+    advance(feed, deployment_id, DeploymentAction.STEP, DeploymentAction.STEP)
     assert _shares(feed, deployment_id) == [replicas] * bool(replicas)
-    move(feed, deployment_id, DeploymentAction.PROMOTE)
-    assert (of(feed, deployment_id).step, of(feed, deployment_id).total_steps) == (10, 10)
+    advance(feed, deployment_id, DeploymentAction.PROMOTE)
+    assert (get_deployment(feed, deployment_id).step, get_deployment(feed, deployment_id).total_steps) == (10, 10)
 
 
 def test_scaling_during_a_deployment_applies_to_its_end_and_its_rollback() -> None:
     feed = feed_with()
     deployment_id = begin(feed, RollingUpdate())
     feed.accepted(c.ScaleApp("web", 7))
-    move(feed, deployment_id, DeploymentAction.PROMOTE)
+    advance(feed, deployment_id, DeploymentAction.PROMOTE)
     assert feed.state.apps["web"].spec.replicas == 7
-    move(feed, deployment_id, DeploymentAction.FAIL)
+    advance(feed, deployment_id, DeploymentAction.FAIL)
     assert feed.state.apps["web"].spec.replicas == 7
-    assert of(feed, deployment_id).previous_replicas == 7
+    assert get_deployment(feed, deployment_id).previous_replicas == 7
 
 
 def test_scaling_after_a_deployment_applies_to_its_rollback() -> None:
     """The rollback keeps the twenty replicas instead of returning to four."""
     feed = feed_with()
     deployment_id = begin(feed, BlueGreen(keep_old="1h"))
-    move(feed, deployment_id, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
+    advance(feed, deployment_id, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
     feed.accepted(c.ScaleApp("web", 20))
     standby = feed.state.apps["web"].standby
     assert standby is not None

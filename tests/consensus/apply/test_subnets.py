@@ -18,11 +18,11 @@ from tests.consensus.making import ADMIN, CLUSTER, Feed, facts
 _TINY = replace(CLUSTER, network=Network(ranges=("10.244.0.0/23",)))
 
 
-def _part(number: int) -> c.AddNode:
+def _add_overlay_node(number: int) -> c.AddNode:
     return c.AddNode(f"n{number}", replace(facts(number), overlay=OverlayMode.VXLAN))
 
 
-def _founded(cluster: object = CLUSTER) -> Feed:
+def _make_feed(cluster: object = CLUSTER) -> Feed:
     feed = Feed(StateMachine())
     feed.accepted(c.FoundCluster(cluster, ADMIN))  # type: ignore[arg-type]
     return feed
@@ -33,11 +33,11 @@ def _subnets(feed: Feed) -> dict[str, str | None]:
 
 
 def test_a_node_of_the_overlay_keeps_its_subnet_across_restarts() -> None:
-    feed = _founded()
-    feed.accepted(_part(1), c.AddNode("n2", facts(2)), _part(3))
+    feed = _make_feed()
+    feed.accepted(_add_overlay_node(1), c.AddNode("n2", facts(2)), _add_overlay_node(3))
     assert _subnets(feed) == {"n1": "10.244.0.0/24", "n2": None, "n3": "10.244.1.0/24"}
     on, off = replace(facts(1), overlay=OverlayMode.HOST_GW), facts(1)
-    feed.accepted(c.StartNode("n1", "b1", off), c.StartNode("n1", "b2", on), _part(3))
+    feed.accepted(c.StartNode("n1", "b1", off), c.StartNode("n1", "b2", on), _add_overlay_node(3))
     assert _subnets(feed) == {"n1": "10.244.0.0/24", "n2": None, "n3": "10.244.1.0/24"}
     feed.accepted(c.StartNode("n2", "b1", replace(facts(2), overlay=OverlayMode.VXLAN)))
     assert _subnets(feed)["n2"] == "10.244.2.0/24"
@@ -45,10 +45,10 @@ def test_a_node_of_the_overlay_keeps_its_subnet_across_restarts() -> None:
 
 @pytest.mark.parametrize("level", [2, 3, LEVEL])
 def test_removing_a_node_frees_its_subnet_for_a_node_without_one(level: int) -> None:
-    feed = _founded(replace(_TINY, feature_level=level))
-    feed.accepted(_part(1), _part(2))
+    feed = _make_feed(replace(_TINY, feature_level=level))
+    feed.accepted(_add_overlay_node(1), _add_overlay_node(2))
     assert not feed.state.alerts
-    feed.accepted(_part(3))
+    feed.accepted(_add_overlay_node(3))
     assert _subnets(feed)["n3"] is None
     alert = feed.state.alerts[EXHAUSTED]
     assert "n3 got no subnet" in alert.message
@@ -59,8 +59,8 @@ def test_removing_a_node_frees_its_subnet_for_a_node_without_one(level: int) -> 
 
 
 def test_adding_a_range_gives_waiting_nodes_a_subnet() -> None:
-    feed = _founded(_TINY)
-    feed.accepted(_part(1), _part(2), _part(3), c.ExtendOverlay("10.246.0.0/16"))
+    feed = _make_feed(_TINY)
+    feed.accepted(_add_overlay_node(1), _add_overlay_node(2), _add_overlay_node(3), c.ExtendOverlay("10.246.0.0/16"))
     assert feed.state.cluster is not None
     assert feed.state.cluster.network.ranges == ("10.244.0.0/23", "10.246.0.0/16")
     assert _subnets(feed)["n3"] == "10.246.0.0/24"
@@ -83,7 +83,7 @@ def test_adding_a_range_gives_waiting_nodes_a_subnet() -> None:
     ],
 )
 def test_an_invalid_range_is_refused_with_the_reason(text: str, expected: str) -> None:
-    feed = _founded()
+    feed = _make_feed()
     before = feed.state
     outcome = feed(c.ExtendOverlay(text, ipv6=":" in text))
     assert isinstance(outcome, Refusal)
@@ -93,9 +93,9 @@ def test_an_invalid_range_is_refused_with_the_reason(text: str, expected: str) -
 
 
 def test_an_overlay_report_is_valid_only_until_the_daemon_restarts() -> None:
-    feed = _founded()
+    feed = _make_feed()
     on = replace(facts(1), overlay=OverlayMode.VXLAN)
-    feed.accepted(_part(1), c.StartNode("n1", "b1", on))
+    feed.accepted(_add_overlay_node(1), c.StartNode("n1", "b1", on))
     report = OverlayReport(OverlayStatus.DEGRADED, "no iptables")
     feed.accepted(c.ReportOverlay("n1", "b1", report))
     assert feed.state.nodes["n1"].overlay == report
@@ -109,13 +109,13 @@ def test_an_overlay_report_is_valid_only_until_the_daemon_restarts() -> None:
 def test_no_two_nodes_ever_share_a_subnet(seed: int) -> None:
     print(f"seed {seed}")
     rng = random.Random(seed)
-    feed = _founded(_TINY)
+    feed = _make_feed(_TINY)
     extensions = iter(("10.246.0.0/24", "10.247.0.0/23"))
     for _ in range(60):
         number = rng.randint(1, 8)
         match rng.randrange(4):
             case 0 | 1:
-                feed(_part(number))
+                feed(_add_overlay_node(number))
             case 2:
                 feed(c.RemoveNode(f"n{number}"))
             case _ if rng.random() < 0.1:
@@ -126,14 +126,19 @@ def test_no_two_nodes_ever_share_a_subnet(seed: int) -> None:
 
 
 def test_an_ipv6_range_gives_each_node_a_second_subnet() -> None:
-    feed = _founded()
-    feed.accepted(_part(1), _part(2), c.ExtendOverlay("fd12:3456:789a:0::/63", ipv6=True), c.AddNode("n0", facts(9)))
+    feed = _make_feed()
+    feed.accepted(
+        _add_overlay_node(1),
+        _add_overlay_node(2),
+        c.ExtendOverlay("fd12:3456:789a:0::/63", ipv6=True),
+        c.AddNode("n0", facts(9)),
+    )
     assert [feed.state.nodes[f"n{number}"].subnet6 for number in (0, 1, 2)] == [
         None,
         "fd12:3456:789a::/64",
         "fd12:3456:789a:1::/64",
     ]
-    feed.accepted(_part(3))
+    feed.accepted(_add_overlay_node(3))
     assert feed.state.nodes["n3"].subnet6 is None
     assert "n3 got no IPv6 subnet" in feed.state.alerts[EXHAUSTED6].message
     assert "overlaps with fd12:3456:789a::/63" in _refused(feed, "fd12:3456:789a:1::/64")

@@ -55,7 +55,7 @@ def refused(feed: Feed, command: c.AnyCommand) -> str:
     return outcome.message
 
 
-def test_each_way_to_use_more_is_refused_at_the_quota_and_others_are_not_concerned() -> None:
+def test_every_kind_of_growth_is_refused_at_the_quota_and_other_tenants_are_unaffected() -> None:
     feed = cluster(resource_quotas=Quotas(cpu_limit=2, memory_limit="1G", storage_limit="10G", max_services=2))
     assert not isinstance(feed(shop("web", 2, cpu=0.5, memory="256M")), Refusal)
     assert "cpu: 1 of 2 in use, 1.5 more needed" in refused(feed, shop("api", 3, cpu=0.5))
@@ -112,7 +112,7 @@ def test_a_lowered_quota_stops_nothing_and_refuses_growth() -> None:
     assert not isinstance(feed(c.ScaleApp("shop/web", 5)), Refusal)
 
 
-def test_containers_and_volumes_without_numbers_get_the_defaults() -> None:
+def test_containers_and_volumes_without_explicit_sizes_get_the_defaults() -> None:
     feed = cluster(defaults=Defaults(cpu=0.25, memory="1G", memory_limit="2G", volume_size="5G"))
     feed(shop("web", 2, memory="3G"))
     feed(c.CreateVolume(Volume(name="data", namespace="shop", created_at_s=1.0)))
@@ -123,7 +123,7 @@ def test_containers_and_volumes_without_numbers_get_the_defaults() -> None:
     assert feed.state.apps["shop/web"].spec.resources.cpu == 0
 
 
-def test_a_suspended_tenant_gets_nothing_new() -> None:
+def test_a_suspended_tenant_cannot_create_anything() -> None:
     feed = cluster()
     feed(shop("web", 2))
     every_minute = JobSpec(name="tick", namespace="shop", image="busybox", schedule="* * * * *")
@@ -158,7 +158,7 @@ def test_a_namespace_that_is_named_twice_counts_once() -> None:
 
 
 @pytest.mark.parametrize("level", [BOUND_CREDENTIALS - 1, LEVEL])
-def test_accounts_for_a_tenant_end_with_it_unless_they_have_other_uses(level: int) -> None:
+def test_tenant_accounts_are_deleted_with_the_tenant_unless_used_elsewhere(level: int) -> None:
     feed = cluster(level)
     for name in ("joe", "sue"):
         user = replace(ADMIN, id=name, username=name, role="", tenant="red")
@@ -195,7 +195,7 @@ def test_no_accepted_growth_exceeds_a_quota(seed: int, steps: int) -> None:
                 assert not describe_exceeded_quotas(used, uses, known.resource_quotas)
 
 
-def test_the_state_after_a_snapshot_has_the_same_use() -> None:
+def test_usage_is_the_same_after_a_snapshot_is_restored() -> None:
     feed = cluster()
     feed(shop("web", 3, cpu=0.1))
     restored = StateMachine()
@@ -207,7 +207,7 @@ def test_the_state_after_a_snapshot_has_the_same_use() -> None:
 @pytest.mark.parametrize(
     ("quotas", "field"), [(Quotas(memory_limit="much"), "memory_limit"), (Quotas(storage_limit="-1"), "storage_limit")]
 )
-def test_unreadable_sizes_are_named(quotas: Quotas, field: str) -> None:
+def test_invalid_sizes_are_reported(quotas: Quotas, field: str) -> None:
     assert [name for name, _ in quotas.problems()] == [field]
 
 

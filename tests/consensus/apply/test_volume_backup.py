@@ -153,6 +153,6 @@ def test_unknown_names_are_refused() -> None:
         ({"target": S3Target(bucket="abc", access_key_id="A")}, "target.secret_access_key"),
     ],
 )
-def test_each_problem_names_its_field(wrong: dict[str, Any], path: str) -> None:
+def test_each_validation_error_names_its_field(wrong: dict[str, Any], path: str) -> None:
     assert [field for field, _ in spec(**wrong).problems()] == [path]
     assert list(spec(target=S3Target(bucket="abc", endpoint="http://127.0.0.1:9000")).problems()) == []

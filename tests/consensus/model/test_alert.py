@@ -33,7 +33,7 @@ def test_ids_of_alerts_in_namespaces_fit_in_a_url() -> None:
     assert AlertKind.APP_FAILING.get_lifecycle_id("shop/web") == "app-failing.web-IN-shop"
 
 
-def test_alerts_without_a_known_kind() -> None:
+def test_an_alert_of_unknown_kind_has_no_topic() -> None:
     assert _alert("another-problem").topic == (None, "")
 
 

@@ -56,7 +56,7 @@ def problems(**fields: Any) -> dict[str, str]:
         ({"sidecars": [SideContainer(name="s", image="i", cap_drop=["x"])]}, "sidecars[0].cap_drop[0]", "got 'x'"),
     ],
 )
-def test_a_wrong_value_is_named(fields: dict[str, Any], path: str, text: str) -> None:
+def test_an_invalid_value_is_reported(fields: dict[str, Any], path: str, text: str) -> None:
     found = problems(**fields)
     assert list(found) == [path]
     assert text in found[path]

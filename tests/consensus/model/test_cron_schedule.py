@@ -101,7 +101,7 @@ def test_settings_for_schedules_are_refused_without_a_schedule() -> None:
         ("TZ=Asia/Tokyo @daily", "01-01T15:00", "01-02T15:00"),
     ],
 )
-def test_the_forms_of_kubernetes(schedule: str, first: str, second: str) -> None:
+def test_kubernetes_schedule_syntax_is_supported(schedule: str, first: str, second: str) -> None:
     start_s, first_s, second_s = at("2026-01-01T10:00"), at(f"2026-{first}"), at(f"2026-{second}")
     assert list(schedule_problems(schedule, "UTC")) == []
     assert (next_due_s(schedule, "UTC", start_s), next_due_s(schedule, "UTC", first_s)) == (first_s, second_s)
@@ -121,11 +121,13 @@ def test_the_forms_of_kubernetes(schedule: str, first: str, second: str) -> None
         ("CRON_TZ=Asia/Tokyo 0 9 * * *", "Europe/Berlin", "time_zone", "the schedule has the time zone Asia/Tokyo"),
     ],
 )
-def test_a_wrong_form_is_refused_with_its_cause(schedule: str, time_zone: str, field: str, words: str) -> None:
+def test_invalid_schedule_syntax_is_refused_with_the_reason(
+    schedule: str, time_zone: str, field: str, words: str
+) -> None:
     assert [(name, words in text) for name, text in schedule_problems(schedule, time_zone)] == [(field, True)]
 
 
-def test_a_step_of_days_in_a_cron_job_is_an_alternative_to_its_weekdays() -> None:
+def test_a_day_step_and_weekdays_in_a_cron_job_are_combined_with_or() -> None:
     assert convert_kubernetes_to_debian_cron("0 0 */10 * *") == "0 0 */10 * *"
     schedule = convert_kubernetes_to_debian_cron("0 0 */10 * MON")
     assert next_due_s(schedule, "UTC", at("2026-01-01T10:00")) == at("2026-01-05T00:00")

@@ -27,7 +27,7 @@ DOMAIN = "expected a domain such as shop.example.com or *.example.com, without s
         ("10.0.0.5", "10.0.0.5"),
     ],
 )
-def test_domains_have_one_spelling(given: str, domain: str) -> None:
+def test_domains_are_normalized(given: str, domain: str) -> None:
     route = msgspec.json.decode(msgspec.json.encode({"domain": given, "path": "/api/"}), type=HttpRoute)
     assert route.key == (domain, "/api", False)
     assert not list(route.problems())
@@ -108,7 +108,7 @@ def test_domains_have_one_spelling(given: str, domain: str) -> None:
         ({"port": None}, ("port", "required, since there are several tcp ports: http, 9090")),
     ],
 )
-def test_routes_of_one_app(route: dict[str, Any], problem: tuple[str, str] | None) -> None:
+def test_the_routes_of_an_app_are_validated(route: dict[str, Any], problem: tuple[str, str] | None) -> None:
     given = spec(ports=[WEB, METRICS], routes=[HttpRoute(**{"domain": "a.example", "port": 8080, **_fit(route)})])
     expected = [] if problem is None else [(f"routes[0].{problem[0]}", problem[1])]
     assert list(given.problems()) == expected
@@ -143,5 +143,5 @@ def test_a_redirect_may_lead_to_another_route_of_its_domain() -> None:
     assert [place for place, _ in spec(ports=[WEB], routes=[closed]).problems()] == ["routes[0].redirect"]
 
 
-def test_a_wildcard_covers_one_level() -> None:
+def test_a_wildcard_covers_one_subdomain_level() -> None:
     assert wildcard_of("shop.example.com") == "*.example.com"

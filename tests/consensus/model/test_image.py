@@ -35,7 +35,7 @@ ONE, TWO = "sha256:" + "1" * 64, "sha256:" + "2" * 64
         ("nginx@" + ONE, "docker.io/library/nginx"),
     ],
 )
-def test_the_repository_of_an_image(image: str, expected: str) -> None:
+def test_the_repository_is_parsed_from_an_image_name(image: str, expected: str) -> None:
     assert repository(image) == expected
 
 

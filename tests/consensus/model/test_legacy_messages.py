@@ -33,7 +33,7 @@ def released(tmp_path_factory: pytest.TempPathFactory) -> ModuleType:
 @pytest.mark.slow
 @given(st.sampled_from(BEGINNINGS), st.lists(st.sampled_from(PIECES), max_size=7), st.sampled_from([2, 80, 9005]))
 @settings(max_examples=400)
-def test_a_status_without_findings_is_judged_as_in_the_release(released, beginning, pieces, port):
+def test_a_status_without_findings_is_interpreted_as_in_the_released_version(released, beginning, pieces, port):
     message = beginning + "".join(pieces)
     status = TaskStatus(state=TaskState.RUNNING, message=message)
     assert status.listens_on_wrong_port is released.is_about_wrong_port(message)
@@ -51,7 +51,7 @@ def test_the_output_of_a_check_cannot_pose_as_a_finding():
     assert not TaskStatus(state=TaskState.RUNNING, message="keeps crashing: the cache", findings=()).keeps_crashing
 
 
-def test_the_other_sentences_of_older_nodes():
+def test_other_status_messages_of_older_nodes_are_parsed():
     assert read_machine_stage("its installation failed: no pip") == "install_failed"
     assert read_machine_stage("it has joined") == ""
     assert read_machine_failure("it broke. Not deleted yet: it is protected") == "it broke."

@@ -46,7 +46,7 @@ def list_words(path):
         (make_server("/srv/redis", args=["--dir", "/srv/redis"]), "/srv/redis"),
     ],
 )
-def test_each_word_of_the_mount_path_is_found_once_its_value_changes(spec, mount):
+def test_each_concealed_part_of_the_mount_path_is_detected_when_its_value_changes(spec, mount):
     for value in list_words(mount):
         damaged = conceal(spec, value)
         if re.search(f"{value}(_directory|dir)=", " ".join(spec.args or ())):

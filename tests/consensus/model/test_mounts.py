@@ -45,13 +45,13 @@ DATA = {"name": "data", "mount_path": "/data"}
         ),
     ],
 )
-def test_the_field_is_named(fields: dict[str, Any], field: str, message: str) -> None:
+def test_an_invalid_mount_is_reported_with_its_field(fields: dict[str, Any], field: str, message: str) -> None:
     found = problems(**fields)
     assert list(found) == [field]
     assert message in found[field]
 
 
-def test_a_node_may_be_mounted_whole() -> None:
+def test_the_root_of_a_node_may_be_mounted() -> None:
     """As monitoring agents do."""
     assert not problems(
         binds=[{"host_path": "/", "mount_path": "/host", "read_only": True}], scratch=[{"mount_path": "/t"}]

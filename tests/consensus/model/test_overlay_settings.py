@@ -20,6 +20,6 @@ def test_networks_are_normalized(text: str, expected: tuple[str, ...] | None) ->
     "value",
     ["all", " ", ",", "10.0.0.1/8", "10.0.0.300", "none,10.0.0.1", "10.0.0.1\n", "fe80::1%eth0", "::ffff:1.2.3.4", 7],
 )
-def test_other_values_are_refused(value: str | int) -> None:
+def test_invalid_networks_are_refused(value: str | int) -> None:
     with pytest.raises(ValueError, match=r"overlay\.routed_from: expected none, or addresses"):
         get_setting_definitions()["overlay.routed_from"].checked(value)

@@ -35,14 +35,14 @@ from consensus.model.path_patterns import PathPatterns, PatternError
         ("[[]id]\n[&&]", "[id] &", "i"),
     ],
 )
-def test_patterns(lines: str, ignored: str, kept: str) -> None:
+def test_patterns_match_the_expected_paths(lines: str, ignored: str, kept: str) -> None:
     patterns = PathPatterns(lines.splitlines())
     assert [path for path in ignored.split() if not patterns.match(path)] == []
     assert [path for path in kept.split() if patterns.match(path)] == []
 
 
 @pytest.mark.parametrize("line", ["!", "! ", "a[b-a]"])
-def test_wrong_patterns_are_named(line: str) -> None:
+def test_invalid_patterns_are_reported(line: str) -> None:
     with pytest.raises(PatternError, match="pattern"):
         PathPatterns([line])
 

@@ -46,12 +46,12 @@ ALREADY = "80/tcp of service 'web' leads to port 8080"
         ([{"service_port": 80}, {"container_port": 80}], ("ports[1].container_port", ALREADY)),
     ],
 )
-def test_ports_of_one_app(ports: list[dict[str, Any]], problem: tuple[str, str] | None) -> None:
+def test_the_ports_of_an_app_are_validated(ports: list[dict[str, Any]], problem: tuple[str, str] | None) -> None:
     given = [Port(**{"container_port": 8080, **port}) for port in ports]
     assert list(spec(ports=given).problems()) == ([] if problem is None else [problem])
 
 
-def test_checks_name_their_ports() -> None:
+def test_health_checks_can_refer_to_ports_by_name() -> None:
     ports = [Port(53, protocol="udp", name="dns"), Port(8080, name="http")]
     by_name, by_number = HealthCheck(http=HttpProbe(port="http")), HealthCheck(http=HttpProbe(port=8080))
     proxy = SideContainer(name="proxy", image="i", readiness_check=by_name)

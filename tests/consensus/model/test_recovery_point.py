@@ -38,12 +38,12 @@ def retain(oldest_first, **keep):
     return kept
 
 
-def test_nightly_backups_thin_out_to_days_sundays_and_ends_of_months():
+def test_nightly_backups_are_thinned_to_daily_weekly_and_monthly_points():
     kept = retain(map(make_point, range(105)), daily=3, weekly=3, monthly=3)
     assert [each.id[4:8] for each in kept] == ["0415", "0414", "0413", "0412", "0405", "0331", "0228"]
 
 
-def test_incomplete_points_displace_no_complete_one():
+def test_incomplete_points_do_not_evict_complete_ones():
     rng = random.Random(1)
     points = [make_point(day / 2, complete=day < 40 and rng.random() < 0.5) for day in range(80)]
     kept = retain(points)
@@ -52,7 +52,7 @@ def test_incomplete_points_displace_no_complete_one():
     assert len(kept) < 25
 
 
-def test_selection():
+def test_a_point_is_selected_by_id_time_or_default():
     points = broken, second, first = [make_point(2, complete=False), make_point(1), make_point(0)]
     for wanted, point in {
         None: second,
@@ -73,7 +73,7 @@ def test_selection():
 
 
 @pytest.mark.parametrize("days", [-400, -40, 40, 400])
-def test_a_point_with_a_wrong_date_displaces_no_other(days):
+def test_a_point_with_a_wrong_date_evicts_no_other(days):
     feed = Feed()
     feed.accepted(SetBackupPolicy(RepositoryAccess(target=DirectoryTarget(path="/b"), key_sealed=b""), "id"))
     kept, wrong = retain(map(make_point, range(500))), make_point(499.01 + days)

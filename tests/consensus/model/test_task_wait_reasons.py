@@ -30,7 +30,7 @@ def test_messages_equal_those_of_released_versions(wait: Wait, message: str) -> 
 
 
 @pytest.mark.parametrize(("wait", "message"), RELEASED_MESSAGES)
-def test_a_waiting_task_does_not_lack_a_place(wait: Wait, message: str) -> None:
+def test_a_waiting_task_is_not_reported_as_unschedulable(wait: Wait, message: str) -> None:
     stored = replace(PENDING, placement_message=message)
     assert not stored.is_unschedulable
     assert type(stored.wait) is type(wait)
@@ -38,7 +38,7 @@ def test_a_waiting_task_does_not_lack_a_place(wait: Wait, message: str) -> None:
     assert (typed.wait, typed.is_unschedulable) == (wait, False)
 
 
-def test_other_messages_mean_that_no_node_has_a_place_for_the_task() -> None:
+def test_other_messages_mean_that_the_task_is_unschedulable() -> None:
     assert parse_wait_reason(NO_ROOM) is None
     assert replace(PENDING, placement_message=NO_ROOM).is_unschedulable
     assert not PENDING.is_unschedulable

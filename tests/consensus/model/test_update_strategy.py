@@ -49,7 +49,7 @@ def test_an_invalid_strategy_is_reported_with_its_field(strategy: Strategy, fiel
     assert [name for name, _ in strategy.problems()] == [field]
 
 
-def test_amounts() -> None:
+def test_percentages_resolve_to_replica_counts_and_canary_steps() -> None:
     assert [
         resolve_replica_count("25%", 10, up=True),
         resolve_replica_count("25%", 10, up=False),

@@ -43,7 +43,7 @@ async def stop_all(cluster) -> None:
 
 
 @pytest.mark.slow
-async def test_a_lone_node_applies_committed_entries_and_not_its_own_tail(cluster):
+async def test_a_lone_node_applies_committed_entries_but_not_its_uncommitted_tail(cluster):
     leader = await write(cluster)
     name = leader.node_id
     cluster.network.cut({name}, set(cluster.members) - {name})
@@ -58,7 +58,7 @@ async def test_a_lone_node_applies_committed_entries_and_not_its_own_tail(cluste
 
 
 @pytest.mark.slow
-async def test_the_mark_follows_while_the_node_runs(cluster):
+async def test_the_stored_commit_index_is_updated_while_the_node_runs(cluster):
     """A power cut leaves no time to write it."""
     leader = await write(cluster)
     for name in cluster.members:
@@ -66,7 +66,7 @@ async def test_the_mark_follows_while_the_node_runs(cluster):
 
 
 @pytest.mark.slow
-async def test_a_mark_that_does_not_fit_the_log_is_ignored(cluster):
+async def test_a_stored_commit_index_that_does_not_match_the_log_is_ignored(cluster):
     await write(cluster)
     await stop_all(cluster)
     folder: Path = cluster.path / "a"
@@ -86,7 +86,7 @@ async def test_a_mark_that_does_not_fit_the_log_is_ignored(cluster):
         await cluster["a"].kill()
 
 
-async def test_a_node_goes_on_if_the_mark_cannot_be_written_and_writes_it_later(cluster, monkeypatch):
+async def test_a_node_continues_if_the_commit_index_cannot_be_stored_and_retries_later(cluster, monkeypatch):
     refused, has_room = threading.Event(), threading.Event()
 
     def write_if_room(*arguments):
@@ -108,7 +108,7 @@ async def test_a_node_goes_on_if_the_mark_cannot_be_written_and_writes_it_later(
     await cluster["a"].kill()
 
 
-async def test_a_stop_does_not_wait_for_the_pause_between_marks_and_leaves_the_newest(cluster):
+async def test_stopping_stores_the_newest_commit_index_without_delay(cluster):
     cluster.config = RaftConfig(commit_mark_s=3600)
     await cluster.found("a")
     leader = await cluster.leader()

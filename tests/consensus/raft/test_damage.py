@@ -51,7 +51,7 @@ async def _snapshot_made(folder: Path, segments: int | None = None) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", DAMAGES)
-async def test_alone(cluster, kind):
+async def test_a_single_node_with_damaged_files_recovers_or_refuses_to_start(cluster, kind):
     node = await cluster.found("a")
     await cluster.leader()
     folder = cluster.path / "a"
@@ -79,7 +79,7 @@ async def test_alone(cluster, kind):
 @pytest.mark.parametrize(
     "kind", ["last page zeroed", "torn write at the end", "middle segment missing", "snapshot missing", "votes missing"]
 )
-async def test_one_of_three(cluster, kind):
+async def test_a_damaged_node_of_three_recovers_or_rejoins_as_a_new_node(cluster, kind):
     """A node that refuses to start recovers by the way out in the message: it joins again as a new node."""
     await cluster.grow("a", "b", "c")
     leader = await cluster.leader()

@@ -22,7 +22,7 @@ def test_an_append_is_acknowledged_when_it_is_durable(bench):
     assert bench.take("next_node_idx")
 
 
-def test_a_heartbeat_is_answered_while_a_sync_is_under_way(bench):
+def test_a_heartbeat_is_acknowledged_during_a_sync(bench):
     bench.append("b", 1, (1, 0), [[b"\0x", 2, 1]])
     bench.flush()
     bench.append("b", 1, (2, 1), [[b"\0x", 3, 1]])
@@ -31,7 +31,7 @@ def test_a_heartbeat_is_answered_while_a_sync_is_under_way(bench):
     assert [body["next_node_idx"] for _, body in bench.take("next_node_idx")] == [3]
 
 
-def test_a_promise_of_an_earlier_term_is_dropped(bench):
+def test_a_pending_acknowledgement_of_an_earlier_term_is_dropped(bench):
     bench.append("b", 1, (1, 0), [[b"\0x", 2, 1]])
     bench.append("c", 2, (1, 0), [])
     bench.flush()
@@ -144,7 +144,7 @@ async def test_the_loop_does_not_block_soon_after_a_slow_flush(cluster, monkeypa
 
 
 @pytest.mark.slow
-async def test_a_full_disk_stops_leading_and_recovers(cluster, monkeypatch):
+async def test_a_leader_with_a_full_disk_steps_down_and_recovers(cluster, monkeypatch):
     import consensus.raft.journal_segments as module
     from consensus.raft import OutcomeUnknown, StorageFull
 

@@ -36,7 +36,7 @@ OPERATIONS = st.lists(
 PER_CASE = [HealthCheck.function_scoped_fixture]
 
 
-def fresh(tmp_path, count=0):
+def make_journal(tmp_path, count=0):
     """A log of `FIRST` and `count` entries of 51 bytes, each synced. A segment has about four."""
     folder = tmp_path / "log"
     create_segmented_log(folder, [FIRST])
@@ -61,9 +61,9 @@ def edit(path, change):
 
 
 @pytest.fixture(scope="module")
-def whole(tmp_path_factory):
+def multi_segment_journal(tmp_path_factory):
     """A log of several segments."""
-    folder = fresh(tmp_path_factory.mktemp("whole"), 30)
+    folder = make_journal(tmp_path_factory.mktemp("whole"), 30)
     assert len(list_segment_numbers(folder)) > 5
     return folder
 
@@ -130,10 +130,12 @@ def test_a_crash_leaves_a_prefix_with_everything_synced(no_syncs, tmp_path_facto
 @pytest.mark.slow
 @settings(max_examples=120, deadline=None, suppress_health_check=PER_CASE)
 @given(number=st.integers(0, 50), kind=st.sampled_from(["flip", "truncate", "zero", "missing"]), data=st.data())
-def test_any_damage_to_any_segment_is_refused_or_costs_nothing(no_syncs, whole, tmp_path_factory, number, kind, data):
+def test_damage_to_any_segment_is_refused_or_loses_no_entry(
+    no_syncs, multi_segment_journal, tmp_path_factory, number, kind, data
+):
     """The log is complete, or refused with the name of the file and the remedy; the next start gives the same."""
     folder = tmp_path_factory.mktemp("journal") / "log"
-    shutil.copytree(whole, folder)
+    shutil.copytree(multi_segment_journal, folder)
     entries = read(folder)
     numbers = list_segment_numbers(folder)
     path = segment_path(folder, numbers[number % len(numbers)])
@@ -167,7 +169,7 @@ def test_any_damage_to_any_segment_is_refused_or_costs_nothing(no_syncs, whole, 
 def test_remaining_entries_are_durable_before_segments_are_removed(tmp_path):
     """Otherwise a crash after the removal could leave a segment without a synced record, which would count as
     damage."""
-    folder = fresh(tmp_path)
+    folder = make_journal(tmp_path)
     log, entries = open_segmented_log(folder, SEGMENT_BYTES)
     batch = [Entry(b"\0" + bytes(89), 2 + number, 1) for number in range(9)]
     log.append(batch)
@@ -180,7 +182,7 @@ def test_remaining_entries_are_durable_before_segments_are_removed(tmp_path):
 
 def test_a_torn_tail_with_a_valid_record_after_it_is_cut(tmp_path):
     """Pages of an unsynced batch may reach the disk in any order, and none of its entries was acknowledged."""
-    folder = fresh(tmp_path, 1)
+    folder = make_journal(tmp_path, 1)
     log, entries = open_segmented_log(folder, 4096)
     start = log.length_bytes
     log.append([Entry(b"\0first", 3, 1), Entry(b"\0second", 4, 1)])
@@ -191,8 +193,8 @@ def test_a_torn_tail_with_a_valid_record_after_it_is_cut(tmp_path):
 
 @pytest.mark.parametrize("where", ["magic", "length", "checksum", "index", "term", "payload"])
 @pytest.mark.parametrize("with_mark", [True, False])
-def test_a_flipped_bit_in_the_middle_is_refused_without_the_mark_too(tmp_path, where, with_mark):
-    folder = fresh(tmp_path, 10)
+def test_a_flipped_bit_in_the_middle_is_refused_even_without_a_stored_commit_index(tmp_path, where, with_mark):
+    folder = make_journal(tmp_path, 10)
     offset = {"magic": 0, "length": 4, "checksum": 8, "index": 12, "term": 20, "payload": 40}[where]
     last = segment_path(folder, list_segment_numbers(folder)[-1])
     edit(last, lambda data: data.__setitem__(HEADER_BYTES + offset, data[HEADER_BYTES + offset] ^ 4))
@@ -203,8 +205,8 @@ def test_a_flipped_bit_in_the_middle_is_refused_without_the_mark_too(tmp_path, w
     assert str(last) in str(refused.value)
 
 
-def test_a_missing_segment_is_named(tmp_path):
-    folder = fresh(tmp_path, 30)
+def test_a_missing_segment_is_reported(tmp_path):
+    folder = make_journal(tmp_path, 30)
     segment_path(folder, 3).unlink()
     with pytest.raises(StorageDamaged, match=r"00000003\.segment: a segment in the middle of the log is missing"):
         read(folder)
@@ -213,14 +215,14 @@ def test_a_missing_segment_is_named(tmp_path):
 def test_a_missing_log_is_refused(tmp_path):
     with pytest.raises(StorageDamaged, match="missing"):
         read(tmp_path / "log")
-    folder = fresh(tmp_path)
+    folder = make_journal(tmp_path)
     segment_path(folder, 1).unlink()
     with pytest.raises(StorageDamaged, match="all segments"):
         read(folder)
 
 
 def test_segments_are_removed_once_no_entry_in_them_is_needed(tmp_path):
-    folder = fresh(tmp_path, 30)
+    folder = make_journal(tmp_path, 30)
     log, _ = open_segmented_log(folder, SEGMENT_BYTES)
     before = log.count
     log.drop(18)
@@ -234,7 +236,7 @@ def test_segments_are_removed_once_no_entry_in_them_is_needed(tmp_path):
 
 def test_a_restarted_log_ignores_older_segments(tmp_path):
     """The process stopped before it had removed them."""
-    folder = fresh(tmp_path, 30)
+    folder = make_journal(tmp_path, 30)
     old = {number: segment_path(folder, number).read_bytes() for number in list_segment_numbers(folder)[:3]}
     log, _ = open_segmented_log(folder, SEGMENT_BYTES)
     log.restart(Entry(b"\1", 100, 3))
@@ -247,7 +249,7 @@ def test_a_restarted_log_ignores_older_segments(tmp_path):
 
 @pytest.mark.parametrize("failing", ["pwrite", "fsync", "fdatasync", "rename"])
 @pytest.mark.parametrize("what", ["append", "truncate", "restart", "drop"])
-def test_a_failed_write_can_be_repeated(tmp_path, whole, monkeypatch, failing, what):
+def test_a_failed_write_can_be_repeated(tmp_path, multi_segment_journal, monkeypatch, failing, what):
     """The disk is full during a write. Once there is room, repeating the call completes the log, and so does a
     restart."""
     import consensus.raft.journal_segments as module
@@ -264,7 +266,7 @@ def test_a_failed_write_can_be_repeated(tmp_path, whole, monkeypatch, failing, w
                 log.drop(20)
 
     for after in range(6):
-        folder = shutil.copytree(whole, tmp_path / f"log{after}")
+        folder = shutil.copytree(multi_segment_journal, tmp_path / f"log{after}")
         log, before = open_segmented_log(folder, SEGMENT_BYTES)
         real, left = getattr(module.os, failing), [after]
 

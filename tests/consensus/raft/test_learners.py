@@ -81,7 +81,7 @@ async def test_leader_can_remove_itself(cluster):
 
 
 @pytest.mark.slow
-async def test_a_node_that_does_not_answer_is_not_caught_up(cluster, config):
+async def test_a_node_that_does_not_respond_is_not_caught_up(cluster, config):
     """If it became a voter, the cluster would have no quorum until it returned."""
     founder = await cluster.found("a")
     await cluster.leader()
@@ -97,7 +97,7 @@ async def test_a_node_that_does_not_answer_is_not_caught_up(cluster, config):
 
 
 @pytest.mark.slow
-async def test_one_change_at_a_time(cluster):
+async def test_only_one_membership_change_runs_at_a_time(cluster):
     """In stock PySyncObj the check is dead code, and two simultaneous changes can lead to two leaders."""
     await cluster.grow("a", "b", "c")
     leader = await cluster.leader()
@@ -143,7 +143,7 @@ async def test_a_learner_finds_the_voters_that_replaced_all_known_ones(cluster):
 
 
 @pytest.mark.slow
-async def test_transfer_needs_no_timeout_and_loses_nothing(cluster, patient_config):
+async def test_a_leadership_transfer_needs_no_timeout_and_loses_no_entry(cluster, patient_config):
     cluster.config = patient_config
     await cluster.grow("a", "b", "c")
     old = await cluster.leader()

@@ -11,7 +11,7 @@ from consensus.raft.messages import FIELDS, is_well_formed
 
 @pytest.mark.parametrize("kind", FIELDS)
 @pytest.mark.parametrize("leads", [False, True])
-def test_every_type_is_handled(bench: Any, kind: str, leads: bool) -> None:
+def test_every_message_type_is_handled(bench: Any, kind: str, leads: bool) -> None:
     if leads:
         bench.lead()
     empty = {field: type_of_field() for field, type_of_field in FIELDS[kind].items()}
@@ -22,7 +22,7 @@ def test_every_type_is_handled(bench: Any, kind: str, leads: bool) -> None:
     assert bench.core._isLeader() == leads
 
 
-def test_unknown_types_are_dropped(bench: Any) -> None:
+def test_unknown_message_types_are_dropped(bench: Any) -> None:
     bench.core.receive("b", {"type": "apply_command", "from_term": 1, "command": b"x"})
     bench.tick()
     assert not bench.core._inbox

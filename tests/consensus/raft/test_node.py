@@ -8,7 +8,7 @@ import pytest
 from consensus.raft import AppliedProposal, EntryTooLarge, NotLeader, ProposalTimeout, QueueFull
 
 
-async def test_founder_leads_without_a_timeout(cluster, patient_config):
+async def test_the_first_node_leads_without_an_election_timeout(cluster, patient_config):
     cluster.config = patient_config
     node = await cluster.found("a")
     leader = await cluster.leader()
@@ -69,7 +69,7 @@ async def test_follower_refuses_and_names_the_leader(cluster):
 
 
 @pytest.mark.slow
-async def test_kill_leader_then_restart_all(cluster):
+async def test_entries_survive_a_killed_leader_and_a_restart_of_all_nodes(cluster):
     await cluster.grow("a", "b", "c")
     first = await cluster.leader()
     for number in range(10):

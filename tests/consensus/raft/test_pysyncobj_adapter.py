@@ -43,12 +43,12 @@ CALLED = {
 }
 
 
-def test_the_version_is_the_one_that_was_read():
+def test_the_pysyncobj_version_is_the_reviewed_one():
     assert VERSION == PINNED_VERSION, "read the new PySyncObj whole before raising the pin"
 
 
 @pytest.mark.parametrize(("name", "signature"), sorted((OVERRIDDEN | CALLED).items()))
-def test_private_methods_are_as_they_were(name, signature):
+def test_private_pysyncobj_methods_are_unchanged(name, signature):
     assert str(inspect.signature(getattr(SyncObj, name))) == signature
 
 

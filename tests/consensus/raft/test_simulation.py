@@ -19,13 +19,13 @@ _ROOT = Path(__file__).resolve().parents[3]
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seeds", [10, pytest.param(25, marks=pytest.mark.soak)])
-def test_safety_and_progress_over_some_seeds(seeds):
+def test_safety_and_liveness_hold_for_several_seeds(seeds):
     argv = [sys.executable, "-m", "tests.consensus.raft.simulation.world", "--seeds", str(seeds)]
     done = subprocess.run(argv, cwd=_ROOT, capture_output=True, text=True, timeout=250)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_the_checks_detect_two_votes_and_a_different_state():
+def test_the_checks_detect_double_votes_and_diverged_state():
     properties = Properties()
     properties.voted("a", 2, "b")
     with pytest.raises(Violation):

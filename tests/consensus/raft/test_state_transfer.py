@@ -20,7 +20,7 @@ async def filled(cluster, *names: str) -> RaftNode:
     return leader
 
 
-def taken_from(source: RaftNode):
+def make_state_receiver(source: RaftNode):
     async def receive(at_least: int, path: Path) -> None:
         await source.wait_applied(at_least)
         await source.export_state(path)
@@ -28,7 +28,7 @@ def taken_from(source: RaftNode):
     return receive
 
 
-async def test_an_exported_state_is_that_of_one_index(cluster, tmp_path):
+async def test_an_exported_state_is_consistent_at_one_index(cluster, tmp_path):
     node = await filled(cluster, "a")
     header = await node.export_state(tmp_path / "file")
     await node.propose(b"later", timeout_s=30)
@@ -39,7 +39,7 @@ async def test_an_exported_state_is_that_of_one_index(cluster, tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("more", [0, 5])
-async def test_a_wrong_state_is_replaced_while_the_log_continues(cluster, more):
+async def test_a_diverged_state_is_replaced_while_the_log_continues(cluster, more):
     leader = await filled(cluster, "a", "b", "c")
     wrong = next(member for member in cluster.members.values() if not member.node.is_leader)
     wrong.fsm.entries[3] = b"wrong"
@@ -47,7 +47,7 @@ async def test_a_wrong_state_is_replaced_while_the_log_continues(cluster, more):
     async def receive(at_least: int, path: Path) -> None:
         for number in range(more):
             await leader.propose(b"more %d" % number, timeout_s=30)
-        await taken_from(leader)(at_least, path)
+        await make_state_receiver(leader)(at_least, path)
         await leader.propose(b"after", timeout_s=30)
 
     with trio.fail_after(30):

@@ -85,7 +85,7 @@ def test_a_snapshot_older_than_the_journal_is_refused(data_dir):
         reopen(data_dir)
 
 
-def test_used_files_cannot_be_founded_again(data_dir):
+def test_used_files_cannot_be_bootstrapped_again(data_dir):
     with pytest.raises(StorageMisused):
         create_storage(data_dir, "a", ["a"])
     (data_dir / "identity").unlink()
@@ -100,7 +100,7 @@ def test_an_interrupted_first_start_can_be_repeated(tmp_path):
     reopen(tmp_path / "a")
 
 
-def test_two_processes_and_other_names_are_refused(data_dir):
+def test_a_second_process_or_another_node_name_is_refused(data_dir):
     storage = open_storage(data_dir, "a")
     with pytest.raises(StorageMisused, match="in use"):
         open_storage(data_dir, "a")
@@ -132,7 +132,7 @@ def test_voter_history_follows_the_log():
     assert history.at(6) == ("a", "b")
 
 
-def test_voter_changes():
+def test_voter_changes_are_validated_and_round_trip():
     assert make_voter_change(("a",), "add", "b") == VoterChange("add", "b", ("a", "b"))
     assert make_voter_change(("a",), "add", "a") is None
     assert make_voter_change(("a",), "rem", "a") is None, "the last voter stays"
@@ -153,7 +153,7 @@ def one_file_journal(data_dir):
 
 
 @pytest.mark.parametrize("torn", [b"", b"half a record"])
-def test_a_log_in_one_file_becomes_segments(data_dir, torn):
+def test_a_single_file_log_is_converted_to_segments(data_dir, torn):
     one_file_journal(data_dir)
     with (data_dir / "journal").open("ab") as file:
         file.write(torn)
@@ -185,7 +185,7 @@ def test_an_interrupted_conversion_continues_at_the_next_start(data_dir, monkeyp
 
 
 @pytest.mark.parametrize("at", [9, 30, -5])
-def test_a_damaged_log_in_one_file_is_refused_and_left_as_it_is(data_dir, at):
+def test_a_damaged_single_file_log_is_refused_and_left_unchanged(data_dir, at):
     one_file_journal(data_dir)
     content = bytearray((data_dir / "journal").read_bytes())
     content[at] ^= 1

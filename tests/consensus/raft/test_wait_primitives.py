@@ -9,7 +9,7 @@ import trio
 from consensus.raft.wait_primitives import Deadlines, InterruptibleSleep
 
 
-async def test_an_alarm_ends_when_rung_or_at_its_earliest_deadline(autojump_clock):
+async def test_an_alarm_wakes_when_rung_or_at_its_earliest_deadline(autojump_clock):
     alarm = InterruptibleSleep()
     began_s = trio.current_time()
     await alarm.sleep(5)
@@ -27,7 +27,7 @@ async def test_an_alarm_ends_when_rung_or_at_its_earliest_deadline(autojump_cloc
     assert trio.current_time() == began_s + 10
 
 
-async def test_an_alarm_that_rang_before_the_sleep_ends_it_once(autojump_clock):
+async def test_an_alarm_rung_before_the_sleep_wakes_it_once(autojump_clock):
     alarm = InterruptibleSleep()
     began_s = trio.current_time()
     alarm.interrupt()

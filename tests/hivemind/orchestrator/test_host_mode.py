@@ -11,7 +11,7 @@ from consensus.model.deployment import Change, DeploymentAction
 from consensus.model.service import ServicePort
 from consensus.model.update_strategy import BlueGreen, Canary, RollingUpdate
 from hivemind.orchestrator.apps import deployment_transitions
-from tests.consensus.apply.test_deployment import move
+from tests.consensus.apply.test_deployment import advance
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_node_ports import cluster, rounds
 
@@ -67,6 +67,6 @@ def test_a_change_of_how_nodes_publish_a_port_and_its_rollback_replace_no_replic
     app = feed.state.apps["web"]
     assert app.spec.ports == [after]
     assert not any(map(feed.state.is_outdated, old))
-    move(feed, app.rollout, DeploymentAction.FAIL)
+    advance(feed, app.rollout, DeploymentAction.FAIL)
     rounds(feed, "web", 5)
     assert (feed.state.apps["web"].spec.ports, feed.tasks("web")) == ([before], old)

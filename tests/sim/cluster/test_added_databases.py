@@ -160,7 +160,7 @@ def test_a_failed_addition_keeps_the_password_of_its_data(shop):
 
 
 @pytest.mark.parametrize("removal", ["stack", pytest.param("app", marks=pytest.mark.soak)])
-def test_the_image_that_has_opened_the_data_outlasts_its_server(shop, removal):
+def test_the_image_that_opened_the_data_is_remembered_after_its_server_is_removed(shop, removal):
     shop.deploy(1)
     shop.database("add", "mariadb")
     # Like `database upgrade`, this changes the app and not the settings.
@@ -174,7 +174,7 @@ def test_the_image_that_has_opened_the_data_outlasts_its_server(shop, removal):
 
 
 @pytest.mark.parametrize("has_failed", [False, True])
-def test_a_stack_that_needs_a_database_gets_it_before_its_first_good_deploy(shop, has_failed):
+def test_a_stack_that_needs_a_database_gets_it_before_its_first_successful_deploy(shop, has_failed):
     if has_failed:
         shop.deploy(1, environment={"NEEDS": "1"}, fails=True)
     shop.database("add", "redis")
@@ -280,7 +280,7 @@ def test_clones_exports_and_restores_have_the_database(shop):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("has_service", [True, False])
-def test_the_status_after_adding_a_database_to_a_failed_first_push(shop, git, has_service):
+def test_adding_a_database_to_a_failed_first_push_gives_the_right_status(shop, git, has_service):
     site = Site(shop.cluster, shop.folder, git)
     commit = site.commit(1, env={"NEEDS": "1" if has_service else "${NEEDS:?}"})
     site.run("database", "add", "mariadb", "-n", site.name)
@@ -293,7 +293,7 @@ def test_the_status_after_adding_a_database_to_a_failed_first_push(shop, git, ha
 
 
 @pytest.mark.parametrize("flags", [(), ("--to", 1)], ids=["previous", "to"])
-def test_a_rollback_of_a_stopped_stack_starts_everything_but_its_pauses(shop, flags):
+def test_a_rollback_of_a_stopped_stack_starts_everything_but_its_paused_services(shop, flags):
     shop.deploy(1)
     shop.database("add", "mariadb", "--service", "web")
     for name, *options in (("worker",), ("idle",), ("cron", "--schedule", "0 0 1 1 *")):

@@ -30,18 +30,18 @@ SLEEP = ["sleep", "86400"]
 
 
 @pytest.fixture(scope="module")
-def two(tmp_path_factory):
+def two_nodes(tmp_path_factory):
     programs = {"serve": lambda process: process.serve()}
     with SimulatedCluster(nodes=2, programs=programs, data_dir=tmp_path_factory.mktemp("cluster")) as cluster:
         yield cluster
 
 
 @pytest.fixture
-def project(two, tmp_path):
+def project(two_nodes, tmp_path):
     """A project on the node that is not the leader."""
-    made = ComposeProject(two, f"home{next(NUMBERS)}", tmp_path / "project", node=2)
+    made = ComposeProject(two_nodes, f"home{next(NUMBERS)}", tmp_path / "project", node=2)
     yield made
-    two.cli(1, "stack", "rm", made.name)
+    two_nodes.cli(1, "stack", "rm", made.name)
 
 
 def run(project, *arguments, code=0):
@@ -76,7 +76,7 @@ def hold_copying(monkeypatch):
     monkeypatch.setattr(AdoptionRunner, "_copy_while_running", wait)
 
 
-def test_all_kinds_of_mounts_arrive_and_the_project_stays_untouched(project, tmp_path):
+def test_all_kinds_of_mounts_are_adopted_and_the_project_stays_untouched(project, tmp_path):
     project.add_service("db", SLEEP, ["data:/data", "/cache"], restart="unless-stopped")
     project.add_service("web", ["serve"], ["./uploads:/uploads", f"{tmp_path}/media:/media"], port=28201, after="db")
     project.add_service("worker", SLEEP, restart="no")
@@ -143,7 +143,7 @@ def test_later_deploys_copy_code_and_leave_data_alone(project):
 
 
 @pytest.mark.parametrize("edit", ["renamed", "after-failure", "host-path", "with-service", "read-only"])
-def test_a_written_folder_is_replaced_only_by_a_decision_and_the_old_mount_brings_it_back(project, tmp_path, edit):
+def test_a_written_folder_is_replaced_only_on_confirmation_and_the_old_mount_restores_it(project, tmp_path, edit):
     project.add_service("web", SLEEP, ["./data/db:/db", "./data/files:/files", "./data:/all"])
     (project.folder / "data/files/old").write_text("old")
     run(project, "deploy", "--adopt")
@@ -187,7 +187,7 @@ def test_an_adopted_database_counts_as_written_although_the_stack_has_not_touche
     assert execute(project.locate_new("web", "/data"), "SELECT * FROM orders") == [(1042,)]
 
 
-def test_a_deploy_without_the_flag_warns(project):
+def test_a_deploy_without_the_adoption_flag_warns(project):
     project.add_service("db", SLEEP, ["data:/data"])
     start = f"compose project {project.name} runs on node {project.node.name} ({project.name}-db-1)"
     for command in ("diff", "deploy"):
@@ -221,7 +221,7 @@ def test_a_removed_stack_is_not_advised_to_adopt_older_data(project):
     assert "--adopt" not in run(project, "deploy")
 
 
-def test_data_that_the_stack_had_is_retained(project):
+def test_existing_data_of_the_stack_is_retained(project):
     project.add_service("db", SLEEP, ["data:/data"])
     project.services["db"]["deploy"] = {"placement": {"constraints": [f"node.id=={project.node.name}"]}}
     run(project, "deploy")
@@ -407,7 +407,7 @@ def test_a_text_file_and_the_folder_of_a_renamed_service_are_copied_by_the_node(
     assert (project.locate_new("api", "/db.json") / "db.json").read_text() == "[1]"
 
 
-def test_a_group_moves_with_the_flag_and_keeps_its_container_names(project):
+def test_connected_projects_are_adopted_together_and_keep_their_container_names(project):
     proxy, network = make_neighbour(project, "proxy"), f"{project.name}-shared"
     project.add_service("web", SLEEP, network=network)
     proxy.add_service("nginx", ["sleep", "86400", f"{project.name}-web-1"], network=network)
@@ -419,7 +419,7 @@ def test_a_group_moves_with_the_flag_and_keeps_its_container_names(project):
     assert app["aliases"] == [f"{project.name}-web-1"]
 
 
-def test_a_returning_project_raises_an_alert_and_keeps_running(project, tmp_path):
+def test_a_restarted_original_project_raises_an_alert_and_keeps_running(project, tmp_path):
     def list_alerts():
         alerts = json.loads(call(project, "alert", "ls", "-o", "json"))
         return [each for each in alerts if each["id"] == f"project-returned.{project.name}"]
@@ -448,7 +448,7 @@ def test_projects_with_one_name_are_adopted_separately(project, tmp_path):
     assert (f"copy Docker volume {other.name}_data" in output, other.list_old()) == (True, {"db": (False, "no")})
 
 
-def test_the_volumes_of_a_removed_project_are_named(project):
+def test_the_volumes_of_a_removed_project_are_reported(project):
     project.add_service("db", SLEEP, ["data:/data"])
     project.cluster.loop.run(lambda: project.node.engine.remove(project.containers["db"], force=True))
     for arguments, code in ((["diff"], 0), (["deploy", "--adopt"], 7)):
@@ -456,7 +456,7 @@ def test_the_volumes_of_a_removed_project_are_named(project):
         assert (f"({project.name}_data)" in output, "docker compose up --no-start" in output) == (True, True)
 
 
-def test_it_needs_node_access(project):
+def test_adoption_needs_node_access(project):
     project.add_service("web", SLEEP)
     with project.cluster.client(1) as admin:
         user = {"username": "olga", "password": "a long passphrase 17", "role": "operator"}

@@ -86,7 +86,7 @@ class Site(ComposeProject):
 
 
 @pytest.fixture(scope="module")
-def one(tmp_path_factory):
+def one_node(tmp_path_factory):
     programs = {"store": store, "serve": lambda process: process.serve()}
     with SimulatedCluster(nodes=1, programs=programs, data_dir=tmp_path_factory.mktemp("cluster")) as cluster:
         yield cluster
@@ -158,12 +158,14 @@ def wait_for_step(site, steps):
         pytest.param(True, True, 1, id="reboot-in-rollback", marks=pytest.mark.soak),
     ],
 )
-def test_a_daemon_restart_or_a_reboot_at_any_step(one, tmp_path, reboots, is_broken, stride):
+def test_adoption_finishes_or_rolls_back_after_a_restart_or_reboot_at_any_step(
+    one_node, tmp_path, reboots, is_broken, stride
+):
     async def kill():
         # The client has its response by then.
         with trio.CancelScope(shield=True):
             await trio.sleep(0.1)
-        one.node(1).begin_kill()
+        one_node.node(1).begin_kill()
         await trio.lowlevel.checkpoint()
 
     def restart(site, steps):
@@ -177,29 +179,29 @@ def test_a_daemon_restart_or_a_reboot_at_any_step(one, tmp_path, reboots, is_bro
             wait_until(site.get, 60, "the daemon", errors=DOWN)
 
     outcomes = interrupt_each_step(
-        one, tmp_path, kill, restart, is_broken=is_broken, first=12 * is_broken, stride=stride
+        one_node, tmp_path, kill, restart, is_broken=is_broken, first=12 * is_broken, stride=stride
     )
     print({step: deploy["status"] for step, deploy in outcomes.items()})
     assert {each["status"] for each in outcomes.values()} == {"rolled_back", *([] if is_broken else ["succeeded"])}
 
 
-def test_a_cancellation_at_any_step(one, tmp_path):
+def test_adoption_can_be_cancelled_at_any_step(one_node, tmp_path):
     async def pause():
         await trio.sleep(1)
 
     def cancel(site, steps):
         wait_for_step(site, steps)
         if steps.has_interrupted:
-            one.cli(1, "stack", "cancel", site.name)
+            one_node.cli(1, "stack", "cancel", site.name)
 
-    outcomes = interrupt_each_step(one, tmp_path, pause, cancel)
+    outcomes = interrupt_each_step(one_node, tmp_path, pause, cancel)
     assert outcomes.pop("none")["status"] == "succeeded"
     assert {each["message"] for each in outcomes.values()} == {"cancelled by admin"}
 
 
 @pytest.mark.parametrize("failing_pass", [1, 2])
-def test_a_disk_that_fills_up_leaves_the_project_serving_and_is_freed(one, tmp_path, monkeypatch, failing_pass):
-    site, passes, update = Site(one, tmp_path), itertools.count(1), TreeCopy.run_copy_pass
+def test_a_disk_that_fills_up_leaves_the_project_serving_and_is_freed(one_node, tmp_path, monkeypatch, failing_pass):
+    site, passes, update = Site(one_node, tmp_path), itertools.count(1), TreeCopy.run_copy_pass
 
     def fill(tree):
         is_exact = update(tree)
@@ -213,7 +215,7 @@ def test_a_disk_that_fills_up_leaves_the_project_serving_and_is_freed(one, tmp_p
     assert "No space left on device" in site.check_outcome()["message"]
     assert (site.node.engine.count("stop") > stops) == (failing_pass == 2)
     assert set(site.node.engine.volumes) <= volumes
-    assert one.cli(1, "volume", "ls", "-n", site.name, "-q").stdout.split() == ["data"]
+    assert one_node.cli(1, "volume", "ls", "-n", site.name, "-q").stdout.split() == ["data"]
 
     done = site.run("deploy", "--adopt")
     assert (done.returncode, site.list_old()) == (0, DISABLED), done.stderr
@@ -221,8 +223,8 @@ def test_a_disk_that_fills_up_leaves_the_project_serving_and_is_freed(one, tmp_p
     site.remove()
 
 
-def test_data_that_does_not_fit_is_not_copied(one, tmp_path, monkeypatch):
-    site, measure = Site(one, tmp_path), disks.measure_disk
+def test_data_that_does_not_fit_is_not_copied(one_node, tmp_path, monkeypatch):
+    site, measure = Site(one_node, tmp_path), disks.measure_disk
     (site.locate_old("db", "/data") / "large").write_bytes(b"x" * (2 << 20))
 
     def measure_small(path):

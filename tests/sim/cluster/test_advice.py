@@ -80,7 +80,7 @@ def test_a_failing_job_has_an_alert_until_it_ends(simulate, end):
     wait_until(lambda: not list_alerts(cluster), 5)
 
 
-def test_a_failed_backup_and_a_full_volume_name_the_next_step(simulate, tmp_path):
+def test_a_failed_backup_and_a_full_volume_suggest_the_next_step(simulate, tmp_path):
     async def fill(process):
         process.print("PANIC: could not write to file: No space left on device", "stderr")
         return 1
@@ -99,7 +99,7 @@ def test_a_failed_backup_and_a_full_volume_name_the_next_step(simulate, tmp_path
     assert [words[:3] for words in list_commands(alert["message"])] == [["volume", "backup-schedule", "run"]]
 
 
-def test_a_database_whose_machine_is_drained_and_then_off(simulate):
+def test_a_database_on_a_drained_and_powered_off_node_gets_working_advice(simulate):
     cluster = simulate(nodes=3)
     wait_all_voting(cluster)
     home, door = followers(cluster)[0], leader(cluster).number

@@ -65,7 +65,7 @@ def follow_advice(shop, output, after="Next: "):
     shop.run(*shlex.split(re.search(rf"{after}.*?`hivemind (.*?)`", output)[1]))
 
 
-def test_a_check_follows_the_domains_and_no_change_of_them_restarts_the_replica(shop):
+def test_a_health_check_follows_domain_changes_without_restarting_the_replica(shop):
     old, new = shop.domain, f"new.{shop.domain}"
     shop.deploy()
     allow(shop, f"{old},{new}")
@@ -119,7 +119,7 @@ def test_workers_clones_and_restores_are_healthy(shop):
 
 
 @pytest.mark.parametrize("port", [None, 80])
-def test_an_existing_check_keeps_its_request_and_following_its_failure_helps(shop, port):
+def test_an_existing_check_keeps_its_request_and_the_advice_for_its_failure_works(shop, port):
     shop.deploy()
     shop.save_domain()
     shop.patch(web={"patch": {"health_check": {"http": {"path": "/up", "port": port}, "retries": 2}}})
@@ -137,7 +137,7 @@ def test_an_existing_check_keeps_its_request_and_following_its_failure_helps(sho
     assert (check["http"].get("port"), check["retries"], check["interval"]) == (port, 2, "10s")
 
 
-def test_the_fix_for_a_readiness_check_is_its_header(shop):
+def test_the_advice_for_a_readiness_check_is_to_set_its_host_header(shop):
     shop.deploy()
     shop.save_domain()
     allow(shop, shop.domain)

@@ -22,7 +22,7 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.slow
 
 
-async def chat(process: Process) -> int:
+async def print_lines(process: Process) -> int:
     for number in itertools.count(1):
         process.print(f"line {number}")
         await trio.sleep(0.2)
@@ -105,17 +105,17 @@ class TestCredentials:
 
 
 @pytest.fixture(scope="module")
-def chatty(three: SimulatedCluster) -> dict[str, Any]:
+def logging_container(three: SimulatedCluster) -> dict[str, Any]:
     """A container on node 3 that writes logs. The tests request them from node 1."""
-    three.programs["chat"] = chat
+    three.programs["chat"] = print_lines
     body = {"name": "chatty", "image": "chat", "command": ["chat"], "replicas": 3}
     deploy(three, 1, body)
     return next(item for item in containers(three, 1, "chatty") if item["node_id"] == three.node(3).name)
 
 
 class TestContainers:
-    def test_logs_from_another_node(self, three: SimulatedCluster, chatty: dict[str, Any]) -> None:
-        path = f"/api/containers/{chatty['id']}/logs"
+    def test_logs_from_another_node(self, three: SimulatedCluster, logging_container: dict[str, Any]) -> None:
+        path = f"/api/containers/{logging_container['id']}/logs"
         with three.client(1) as client:
 
             def lines(**params: Any) -> list[str]:
@@ -137,8 +137,10 @@ class TestContainers:
             assert client.get(path, params={"tail": "many"}).status_code == 400
 
     @in_loop
-    async def test_following_logs_from_another_node(self, three: SimulatedCluster, chatty: dict[str, Any]) -> None:
-        path = f"/api/containers/{chatty['id']}/logs"
+    async def test_following_logs_from_another_node(
+        self, three: SimulatedCluster, logging_container: dict[str, Any]
+    ) -> None:
+        path = f"/api/containers/{logging_container['id']}/logs"
         got = b""
         async with await trio.open_tcp_stream(three.node(2).address, API_PORT) as stream:
             head = f"GET {path}?follow=true&tail=1 HTTP/1.0\r\nHost: x\r\nAuthorization: {basic(three)}\r\n\r\n"
@@ -151,13 +153,15 @@ class TestContainers:
         numbers = [int(part.split()[0]) for part in got.split(b"line ")[1:] if part.endswith(b"\n")]
         assert numbers == list(range(numbers[0], numbers[0] + len(numbers)))
 
-    def test_stats_and_health_from_another_node(self, three: SimulatedCluster, chatty: dict[str, Any]) -> None:
+    def test_stats_and_health_from_another_node(
+        self, three: SimulatedCluster, logging_container: dict[str, Any]
+    ) -> None:
         for number in (1, 2, 3):
             with three.client(number) as client:
-                stats = data(client.get(f"/api/containers/{chatty['id']}/stats"))
+                stats = data(client.get(f"/api/containers/{logging_container['id']}/stats"))
                 assert stats["memory_usage"] > 0
                 assert stats["cpu_usage"] >= 0
-                assert data(client.get(f"/api/health/container/{chatty['id']}"))["status"] == "none"
+                assert data(client.get(f"/api/health/container/{logging_container['id']}"))["status"] == "none"
                 path = f"/api/health/node/{three.node(3).name}"
                 wait_until(
                     lambda client=client, path=path: data(client.get(path))["cpu_usage"] is not None,
@@ -194,7 +198,7 @@ def test_a_volume_is_created_at_its_first_use(three: SimulatedCluster) -> None:
         assert client.delete("/api/volumes/fresh").status_code == 409
 
 
-def test_without_a_leader_reads_are_answered_and_writes_refused(three: SimulatedCluster) -> None:
+def test_without_a_leader_reads_succeed_and_writes_are_refused(three: SimulatedCluster) -> None:
     """Kills two of three nodes. The last one answers from its State. This test runs last, because it damages the
     cluster."""
     deploy(three, 1, {"name": "stays", "image": "sh", "command": ["sleep", "1000"], "replicas": 3})

@@ -28,7 +28,7 @@ def owner(simulate, tmp_path, monkeypatch):
     return Shop(simulate(nodes=1), tmp_path)
 
 
-def test_unreadable_specs_are_salvaged_and_a_pinned_orphan_needs_two_decisions(owner, tmp_path):
+def test_unreadable_specs_are_salvaged_and_a_pinned_orphan_needs_two_confirmations(owner, tmp_path):
     old, _ = owner.back_up("a")
     owner.run("backup", "pin", "shop", old)
     damage_object(contents := next(owner.target.glob("*/*/data/shop/*.contents")), "unreadable")

@@ -87,7 +87,7 @@ def site(simulate, tmp_path, monkeypatch):
     return Site(simulate, tmp_path, monkeypatch)
 
 
-def test_a_stored_image_returns_only_for_the_stack_and_the_tenant_that_had_it(site):
+def test_a_stored_image_is_restored_only_for_its_own_stack_and_tenant(site):
     web = site.push(WEB, "private")
     site.release("shop", web=WEB)
     for _ in range(2):
@@ -106,7 +106,7 @@ def test_a_stored_image_returns_only_for_the_stack_and_the_tenant_that_had_it(si
     assert site.present == {make_local_tag_for_digest(web): "private"}
 
 
-def test_a_missing_image_is_named_and_fails_no_backup_and_a_new_one_is_stored_soon(site):
+def test_a_missing_image_is_reported_without_failing_the_backup_and_a_new_one_is_stored_soon(site):
     site.push(WEB, "one")
     site.release("shop", web=WEB)
     site.can_export = False

@@ -69,7 +69,7 @@ class Owner:
         return [each["id"] for each in self.read("alert", "ls") if each["kind"] == "stack-backup-failed"]
 
 
-def test_one_policy_covers_all_stacks_and_reports_what_it_cannot(simulate, tmp_path):
+def test_one_policy_covers_all_stacks_and_reports_what_it_cannot_back_up(simulate, tmp_path):
     owner = Owner(simulate(nodes=1), tmp_path)
     assert "no backup of cache, uploads" in owner.deploy("shop", uploads=1, cache=1)
     (owner.locate("uploads") / "logo").write_bytes(b"x" * 1000)
@@ -139,7 +139,7 @@ def test_one_policy_covers_all_stacks_and_reports_what_it_cannot(simulate, tmp_p
     ] == ["config"]
 
 
-def test_a_backup_is_repeated_after_its_leader_and_never_lacks_a_node(simulate, tmp_path, monkeypatch):
+def test_a_backup_is_repeated_after_a_leader_failure_and_covers_every_node(simulate, tmp_path, monkeypatch):
     owner = Owner(cluster := simulate(nodes=3), tmp_path)
     wait_all_voting(cluster)
     first = leader(cluster)

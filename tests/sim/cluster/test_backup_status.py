@@ -70,7 +70,7 @@ def shop(simulate, tmp_path):
     return Shop(simulate(nodes=1), tmp_path)
 
 
-def test_each_lost_object_is_named_everywhere_until_it_returns(shop):
+def test_each_lost_object_is_reported_everywhere_until_it_returns(shop):
     (old, old_objects), (new, new_objects) = shop.back_up("a"), shop.back_up("b")
     intact = (new, "passed", ["passed", "passed"], set())
     assert shop.observe() == intact
@@ -98,7 +98,7 @@ def test_each_lost_object_is_named_everywhere_until_it_returns(shop):
 
 
 @pytest.mark.parametrize("is_upgraded", [True, pytest.param(False, marks=pytest.mark.soak)])
-def test_the_status_shows_backups_that_have_left_the_repository(shop, monkeypatch, is_upgraded):
+def test_the_status_shows_backups_that_are_missing_from_the_repository(shop, monkeypatch, is_upgraded):
     for module in () if is_upgraded else (repository_checker, backup_scheduler):
         monkeypatch.setattr(module, "RECORDED_CHECKS", 1000)
     point, _ = shop.back_up("a")
@@ -128,7 +128,7 @@ def test_the_status_shows_backups_that_have_left_the_repository(shop, monkeypatc
         assert "`hivemind backup passphrase`" in shop.run("status")
 
 
-def test_the_periodic_check_reports_what_the_inventory_names_until_its_loss_is_accepted(shop):
+def test_the_periodic_check_reports_missing_objects_until_their_loss_is_accepted(shop):
     def list_messages():
         return [each["message"] for each in shop.read("alert", "ls") if each["kind"] == "backup-incomplete"]
 
@@ -149,7 +149,7 @@ def test_the_periodic_check_reports_what_the_inventory_names_until_its_loss_is_a
     assert not list_messages()
 
 
-def test_an_outdated_copy_and_snapshots_without_a_manifest(shop, tmp_path):
+def test_an_outdated_repository_copy_and_snapshots_without_a_manifest_are_reported(shop, tmp_path):
     old, _ = shop.back_up("a")
     copy = shutil.copytree(shop.target, tmp_path / "copy")
     uncopied, _ = shop.back_up("b")
@@ -172,7 +172,7 @@ def test_an_outdated_copy_and_snapshots_without_a_manifest(shop, tmp_path):
 
 
 @pytest.mark.parametrize("nodes", [1, pytest.param(3, marks=pytest.mark.soak)])
-def test_a_check_that_fails_or_takes_long_is_not_a_pass(simulate, tmp_path, monkeypatch, nodes):
+def test_a_failed_or_slow_check_does_not_count_as_passed(simulate, tmp_path, monkeypatch, nodes):
     wait_all_voting(cluster := simulate(nodes=nodes))
     shop, survey = Shop(cluster, tmp_path), Repository.survey
     shop.at = leader(cluster).number % nodes + 1
@@ -196,7 +196,7 @@ def test_a_check_that_fails_or_takes_long_is_not_a_pass(simulate, tmp_path, monk
 
 
 @pytest.mark.soak
-def test_the_leader_checks_again_only_for_a_reason(shop):
+def test_the_leader_repeats_a_check_only_when_needed(shop):
     (old, _), (_, objects) = shop.back_up("a"), shop.back_up("b")
     before = shop.get_status("shop")["check"]
     time.sleep(2 * POLL_S)

@@ -76,7 +76,7 @@ def test_scheduled_tests_stay_within_the_budget_and_reach_all_data(shop, monkeyp
 
 
 @pytest.mark.usefixtures("overlay")
-def test_a_restored_cluster_has_nothing_of_a_test_whenever_its_state_was_saved(shop, monkeypatch):
+def test_a_restored_cluster_has_no_leftovers_of_a_restore_test(shop, monkeypatch):
     shop.back_up()
     states, track = [], stack_clone.delete_emptied_clones
 

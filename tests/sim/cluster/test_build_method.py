@@ -109,7 +109,7 @@ def test_a_pushed_compose_file_is_ignored_until_the_type_changes(stack):
 
 
 @pytest.mark.parametrize("method", ["compose", pytest.param("kubernetes", marks=pytest.mark.soak)])
-def test_a_first_deploy_names_the_application_that_it_leaves_out(stack, method):
+def test_a_first_deploy_reports_the_application_that_it_omits(stack, method):
     files = write_files("dockerfile") | write_files(method) | {".env": "MODE=dev\nSET=1\nUNUSED=1"}
     files = {name: text.replace('"serve", "compose"', '"serve", "$MODE$SET"') for name, text in files.items()}
     advice = f"`hivemind stack deploy {stack.name} --type dockerfile`"
@@ -165,7 +165,7 @@ def test_the_method_of_an_earlier_version_is_imported(stack, old):
 
 
 @pytest.mark.soak
-def test_an_added_database_decides_no_method_and_survives_a_change(stack):
+def test_an_added_database_does_not_choose_the_build_method_and_survives_its_change(stack):
     stack.cluster.programs["redis-server"] = lambda process: process.serve()
     stack.run("database", "add", "redis", "-n", stack.name)
     stack.deploy(write_files("dockerfile", crashes=True), fails=True)

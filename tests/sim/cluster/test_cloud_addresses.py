@@ -19,7 +19,7 @@ from tests.support.waiting import wait_until
 
 
 @pytest.mark.slow
-def test_an_address_survives_its_leading_holder_a_drain_and_a_leave(
+def test_an_address_survives_the_failure_drain_and_leave_of_its_holder(
     simulate: Callable[..., SimulatedCluster], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     account = DigitalOceanAccount()

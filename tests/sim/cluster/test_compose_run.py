@@ -24,17 +24,17 @@ async def show(process):
 
 
 @pytest.fixture(scope="module")
-def one(tmp_path_factory):
+def one_node(tmp_path_factory):
     programs = {**PROGRAMS, "show": show}
     with SimulatedCluster(nodes=1, programs=programs, data_dir=tmp_path_factory.mktemp("cluster")) as cluster:
         yield cluster
 
 
 @pytest.fixture
-def stack(one, tmp_path):
-    made = Stack(one, tmp_path, tmp_path.name.replace("_", "-").replace("--", "-")[5:])
+def stack(one_node, tmp_path):
+    made = Stack(one_node, tmp_path, tmp_path.name.replace("_", "-").replace("--", "-")[5:])
     yield made
-    one.cli(1, "stack", "rm", made.name)
+    one_node.cli(1, "stack", "rm", made.name)
 
 
 def server(name, **keys):
@@ -54,7 +54,7 @@ def write_release(stack, release, **others):
     stack.write({"web": web} | others, **contents)
 
 
-def test_the_deployed_stack_stays_as_it_is(stack, monkeypatch, tmp_path_factory):
+def test_compose_run_does_not_change_the_deployed_stack(stack, monkeypatch, tmp_path_factory):
     def look():
         data = stack.get("/security/secrets"), stack.get("/config-files"), stack.get("/apps")
         return data, stack.run("stack", "export", stack.name), describe(stack)["last_deploy"]["number"]
@@ -98,7 +98,7 @@ def test_a_failed_dependency_keeps_the_command_from_running(stack):
     assert (STORY, [each["name"] for each in stack.get("/config-files")["config_files"]]) == (["web"], ["settings"])
 
 
-def test_a_scheduled_service_and_flags(stack):
+def test_compose_run_accepts_a_scheduled_service_and_container_flags(stack):
     stack.write({"bill": service("tell billed; exit 4", **{"x-hivemind": {"schedule": "@yearly"}})})
     assert run(stack, "bill", code=4).stdout == "billed\n"
     assert stack.get("/jobs")["jobs"] == []
@@ -116,7 +116,7 @@ def test_a_scheduled_service_and_flags(stack):
 @pytest.mark.parametrize(
     "words", [("nobody",), ("-e", "=", "web"), ("-P", "-p", "1:1", "web"), ("--entrypoint", "'", "web")]
 )
-def test_a_mistake_starts_nothing(stack, words):
+def test_invalid_arguments_start_nothing(stack, words):
     stack.write({"db": server("db"), "web": server("web", depends_on=["db"])})
     run(stack, *words, code=ExitCode.USAGE)
     assert stack.count_running() == {}

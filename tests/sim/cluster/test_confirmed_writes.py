@@ -92,7 +92,7 @@ def test_the_entry_of_a_deposed_leader_takes_effect_once(
         assert client.get("/api/security/secrets/two", params={"consistent": "true"}).is_success
 
 
-def test_a_revocation_at_once_names_a_node_that_is_cut_off(simulate: Callable[..., SimulatedCluster]) -> None:
+def test_an_immediate_revocation_reports_a_partitioned_node(simulate: Callable[..., SimulatedCluster]) -> None:
     cluster = start(simulate)
     asked, isolated = followers(cluster)
     with cluster.client(asked.number) as client:

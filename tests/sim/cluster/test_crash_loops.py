@@ -9,7 +9,7 @@ from hivemind.node.monitors import crash_loop
 from tests.support.waiting import wait_until
 
 
-def test_a_crash_loop_is_reported_and_silences_the_heartbeat(simulate, monkeypatch):
+def test_a_crash_loop_is_reported_and_stops_the_heartbeat(simulate, monkeypatch):
     beats = []
 
     async def send(self, receiver, notice):

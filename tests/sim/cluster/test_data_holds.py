@@ -51,7 +51,7 @@ class Shop:
         return [each for each in self.cluster.list_running() if "PGDATA" in each.env]
 
 
-def test_the_container_outlasts_every_change_until_the_dump_is_confirmed(simulate, tmp_path):
+def test_the_container_survives_every_change_until_the_dump_is_confirmed(simulate, tmp_path):
     shop = Shop(simulate(nodes=1), tmp_path)
     (server,) = shop.list_servers()
     assert shop.alert["severity"] == "critical"

@@ -144,7 +144,7 @@ def test_a_failure_returns_to_the_old_container_and_a_retry_copies_its_newer_fil
 
 
 @pytest.mark.parametrize("written", [{"b": b"two"}, pytest.param({}, marks=pytest.mark.soak)])
-def test_files_from_the_time_without_the_volume_become_a_kept_copy(start, written):
+def test_files_written_without_the_volume_become_a_retained_copy(start, written):
     shop = start()
     shop.mount()
     shop.settle("running")
@@ -225,7 +225,7 @@ def test_a_successor_that_needs_what_the_old_container_holds_gets_the_files(star
 
 
 @pytest.mark.parametrize("nodes", [1, pytest.param(3, marks=pytest.mark.soak)])
-def test_each_of_several_replicas_leaves_a_kept_copy(start, nodes):
+def test_each_of_several_replicas_leaves_a_retained_copy(start, nodes):
     shop = start(nodes=nodes, deploy={"replicas": 3})
     for name, layer in shop.layers.items():
         layer[name] = b"own"

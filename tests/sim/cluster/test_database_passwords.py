@@ -37,7 +37,7 @@ def expect_password(shop, password, name="mariadb"):
 @pytest.mark.parametrize(
     "engine", ["postgres", *(pytest.param(it, marks=pytest.mark.soak) for it in ("mariadb", "redis"))]
 )
-def test_the_command_changes_the_password_and_no_rollback_returns_to_the_old_one(shop, engine):
+def test_the_command_changes_the_password_and_no_rollback_restores_the_old_one(shop, engine):
     shop.deploy(1)
     shop.database("add", engine)
     shop.deploy(2)

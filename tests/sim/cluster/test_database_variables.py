@@ -115,7 +115,7 @@ def test_bad_values_name_their_field_and_change_nothing(shop):
     assert shop.request("GET", path) == before
 
 
-def test_the_manuals_variables_expand(shop):
+def test_the_variables_in_the_manual_expand(shop):
     shop.deploy(1, env_file=[{"path": ".env", "required": False}])
     # A simulated PostgreSQL would add nothing to this test.
     shop.database("add", "redis")

@@ -144,7 +144,7 @@ def shop(simulate, tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize(("file", "flags"), [(".env", ""), ("live.env", "--env-file live.env")])
-def test_a_compose_project(shop, tmp_path, file, flags):
+def test_decrypted_values_of_a_compose_project_do_not_leak(shop, tmp_path, file, flags):
     (tmp_path / "part").mkdir()
     (tmp_path / "part/compose.yaml").write_text("services: {part: {image: x, command: 'sleep 9999 ${INCLUDED}'}}")
     (tmp_path / "compose.yaml").write_text(COMPOSE)
@@ -172,7 +172,7 @@ def test_a_compose_project(shop, tmp_path, file, flags):
     shop.check_nothing_leaks("/stacks/{stack_name}/file")
 
 
-def test_the_values_of_a_chart(shop, tmp_path):
+def test_decrypted_values_of_a_chart_do_not_leak(shop, tmp_path):
     (tmp_path / "chart/templates").mkdir(parents=True)
     (tmp_path / "chart/Chart.yaml").write_text("{apiVersion: v2, name: shop, version: 1.0.0}")
     (tmp_path / "chart/templates/all.yaml").write_text(TEMPLATE)

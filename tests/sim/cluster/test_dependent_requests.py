@@ -10,7 +10,7 @@ from tests.support.pairs import send_pairs
 
 
 @pytest.mark.slow
-def test_a_request_finds_what_the_one_before_wrote_at_another_node(simulate):
+def test_a_request_sees_the_previous_write_made_at_another_node(simulate):
     cluster = simulate()
     cluster.node(3).lag_s = 0.05
     with ExitStack() as stack:

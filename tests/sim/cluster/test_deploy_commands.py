@@ -13,7 +13,7 @@ from tests.sim.cluster.test_repeated_deploys import AFTER_MIGRATION, STORY, serv
 from tests.sim.cluster.test_whole_deploys import deploy, list_changes, server
 
 pytestmark = pytest.mark.slow
-one, stack = test_whole_deploys.one, test_whole_deploys.stack
+one_node, stack = test_whole_deploys.one_node, test_whole_deploys.stack
 
 SLOW = service("sleep 9999", healthcheck={"test": ["CMD", "told", "ready"], "interval": "1s", "start_period": "1h"})
 """Becomes healthy when the story has `ready`."""
@@ -24,7 +24,7 @@ def migrating(script, release):
     return {"migrate": service(script), "web": web}
 
 
-def test_ctrl_c_stops_watching_and_the_named_command_resumes(stack, monkeypatch):
+def test_ctrl_c_stops_watching_and_the_suggested_command_resumes(stack, monkeypatch):
     async def interrupt(*_):
         raise KeyboardInterrupt
 
@@ -63,7 +63,7 @@ def test_progress_renews_the_timeout(stack):
     assert STORY == ["step 0", "step 1", "step 2"]
 
 
-def test_a_migration_of_eleven_minutes_gets_its_time(stack):
+def test_an_eleven_minute_migration_does_not_time_out(stack):
     deploy(stack, migrating("tell first", "1"))
     stack.write(migrating("tell second; sleep 660", "2"))
     done = stack.cluster.cli(1, "stack", "deploy", "-f", stack.file, "--timeout", "30m")
@@ -78,7 +78,7 @@ def test_an_unchanged_migration_that_fails_late_fails_the_deploy(stack):
     assert stack.count_running()["web"] == 1
 
 
-def test_the_watch_outlasts_an_outage_that_a_single_request_does_not(stack, monkeypatch):
+def test_the_watch_survives_an_outage_that_fails_a_single_request(stack, monkeypatch):
     poll, node = watch._long_poll_deploy, stack.cluster.node(1)
     monkeypatch.setattr("hivemind.client._async.retries.OUTAGE_S", 3.0)
     outage = []

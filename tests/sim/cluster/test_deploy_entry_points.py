@@ -324,7 +324,7 @@ def test_a_run_that_starts_again_on_a_busy_cluster_does_not_repeat_its_migration
 
 
 @pytest.mark.slow
-def test_a_push_has_its_commit_and_the_history_has_manual_deploys_too(shop):
+def test_the_history_has_the_commit_of_a_push_and_manual_deploys_too(shop):
     shop.write(1)
     assert shop.stack_deploy() == 0
     project, before = make_project(1, shop.port), shop.get("/apps/web")["containers"][0]["id"]
@@ -361,7 +361,7 @@ def test_the_hook_of_a_pushed_chart_gets_more_than_ten_minutes(shop):
 
 
 @pytest.mark.soak
-def test_a_push_of_a_chart_does_not_wait_for_the_broken_one_before_it(shop):
+def test_a_chart_push_does_not_wait_for_the_previous_broken_one(shop):
     assert shop.push(make_chart("1")) == 0
     shop.start_run(make_chart("2", readinessProbe={"exec": {"command": ["is-healthy", "never"]}}))
     wait_until(lambda: shop.get("/apps/web")["deployment_id"], 3000, "the broken rollout", poll_s=2)

@@ -29,7 +29,7 @@ def faults():
 
 
 @pytest.fixture
-def one(simulate, monkeypatch, faults):
+def one_node(simulate, monkeypatch, faults):
     async def serve(process):
         while not faults:  # noqa: ASYNC110
             await trio.sleep(1)

@@ -137,7 +137,7 @@ def test_three_nodes_are_restored_onto_one_and_nothing_starts_on_empty_data(simu
 
 
 @pytest.mark.soak
-def test_a_time_brings_back_a_deleted_stack_and_the_default_does_not(site):
+def test_restoring_to_a_time_includes_a_deleted_stack_but_the_default_does_not(site):
     time.sleep(2)
     before = datetime.fromtimestamp(time.time(), UTC).isoformat()
     time.sleep(2)
@@ -167,7 +167,7 @@ def test_a_restore_to_a_time_warns_that_git_stacks_deploy_later_commits(site):
 
 
 @pytest.mark.soak
-def test_the_id_of_one_point_selects_the_whole_run(site):
+def test_the_id_of_one_point_selects_the_whole_backup_run(site):
     site.deploy("blog")
     time.sleep(20)
     site.write("second")
@@ -237,7 +237,7 @@ def outbound(monkeypatch):
     return nodes
 
 
-def test_a_rehearsal_writes_nothing_sends_nothing_and_runs_no_jobs(outbound, site, monkeypatch):
+def test_a_recovery_drill_writes_nothing_sends_nothing_and_runs_no_jobs(outbound, site, monkeypatch):
     senders = set()
 
     async def send(self, receiver, notice):

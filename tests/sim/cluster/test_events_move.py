@@ -68,7 +68,7 @@ async def follow_changes(cluster: SimulatedCluster, since: str) -> dict[str, lis
     return results
 
 
-def test_moving_clients_see_every_event_once(three: SimulatedCluster) -> None:
+def test_clients_that_switch_nodes_see_every_event_once(three: SimulatedCluster) -> None:
     deploy(three, 1, Sleeper(three, "moving").body(1))
     since = three.loop.run(listed, three, 1)[-1][0]
     results = three.loop.run(follow_changes, three, since)
@@ -94,7 +94,7 @@ async def test_a_node_that_is_behind_its_client_sends_no_event_twice(three: Simu
 
 @pytest.mark.parametrize("since", ["nonsense", "a.b.c", "a.1", "....", "x.-1.0"])
 @in_loop
-async def test_a_bad_since_is_a_400(three: SimulatedCluster, since: str) -> None:
+async def test_an_invalid_since_parameter_is_a_400(three: SimulatedCluster, since: str) -> None:
     async with three.async_client(3) as client:
         for path in ("/api/events", "/api/stream/events"):
             answer = await client.get(path, params={"since": since})
@@ -111,7 +111,7 @@ async def test_a_bad_since_is_a_400(three: SimulatedCluster, since: str) -> None
 
 
 @in_loop
-async def test_the_list_filters_and_pages(three: SimulatedCluster) -> None:
+async def test_the_event_list_is_filtered_and_paginated(three: SimulatedCluster) -> None:
     async with three.async_client(2, timeout_s=30) as client:
 
         async def get(**params: str) -> Any:

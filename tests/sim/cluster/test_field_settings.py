@@ -54,7 +54,7 @@ def check_workers(shop, *expected):
     assert get_job(shop, "report")["env"] == shop.app("worker")["env"]
 
 
-def test_workers_and_fields_last_through_deploys_and_rollbacks(shop):
+def test_workers_and_fields_survive_deploys_and_rollbacks(shop):
     shop.database("add", "mariadb")
     set_fields(shop, "web", "--volume", "uploads:/uploads")
     shop.deploy(1)
@@ -145,7 +145,7 @@ def test_a_rollback_after_an_automatic_one_reverts_no_good_change(shop):
 
 
 @soak
-def test_the_released_commands_keep_their_meaning_and_name_the_new_ones(shop):
+def test_the_released_commands_keep_their_meaning_and_point_to_the_new_ones(shop):
     shop.deploy(1, name=shop.name)
     shop.deploy(2, name=shop.name)
     output = shop.run("set", "env", f"deploy/{shop.name}", "MORE=1", "-n", shop.name)
@@ -178,7 +178,7 @@ def test_a_worker_waits_for_its_parent_and_the_status_says_so(shop):
 
 
 @soak
-def test_an_edit_saves_only_the_difference_and_removals_last(shop):
+def test_an_edit_saves_only_the_difference_and_removals_persist(shop):
     def edit(**fields):
         before = json.loads(shop.run("api", "GET", f"/apps/web/history?namespace={shop.name}", "-o", "json"))
         before = before.get("data", before)["revisions"][0]["spec"]
@@ -358,7 +358,7 @@ def test_a_rollback_returns_to_the_restored_version_and_leaves_restores_to_their
     assert shop.app()["env"]["VERSION"] == "1"
 
 
-def test_the_manuals_settings_can_be_saved_before_the_first_deploy(shop):
+def test_the_settings_in_the_manual_can_be_saved_before_the_first_deploy(shop):
     (page,) = pages(["service-settings"])
     for command in (*(command for _, command in of_blocks(page)), *commands_in_text(page)):
         words = shlex.split(command.replace("shop", shop.name))[1:]

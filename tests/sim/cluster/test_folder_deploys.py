@@ -104,7 +104,7 @@ def test_a_deletion_or_a_conflict_fails_the_deploy_until_it_is_resolved(site, fl
     assert "conf" not in "".join(line for line in site.deploy_folder().splitlines() if "warning" in line.lower())
 
 
-def test_another_copy_of_the_project_may_lack_files(site):
+def test_another_checkout_of_the_project_may_lack_files(site):
     site.write_files({f"server/{name}": text for name, text in CONF.items()})
     site.write_files({"server/compose.yaml": site.make_compose_file("./conf.d:/conf.d")})
     shutil.copytree("server", "laptop", ignore=shutil.ignore_patterns("a.conf"))

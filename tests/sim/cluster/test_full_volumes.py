@@ -39,7 +39,7 @@ def wait_full(cluster, number, *severities):
     return list_full()
 
 
-def test_the_alert_follows_the_free_space(simulate, free):
+def test_the_alert_tracks_the_free_space(simulate, free):
     cluster = simulate(nodes=1)
     run(cluster, 1, "volume", "create", "data", "-n", "shop", "--size", "100Mi")
     deploy(cluster, 1, {**DB, **MOUNT}, running=False)
@@ -68,7 +68,7 @@ def test_the_alert_follows_the_free_space(simulate, free):
     wait_full(cluster, 1)
 
 
-def test_the_alert_keeps_no_old_figures_after_a_reboot_without_the_engine(simulate, free):
+def test_the_alert_keeps_no_old_metrics_after_a_reboot_without_the_engine(simulate, free):
     cluster = simulate(nodes=1)
     run(cluster, 1, "volume", "create", "data", "-n", "shop")
     deploy(cluster, 1, {**DB, **MOUNT}, running=False)
@@ -86,7 +86,7 @@ def test_the_alert_keeps_no_old_figures_after_a_reboot_without_the_engine(simula
 
 @pytest.mark.soak
 @pytest.mark.parametrize("end", ["deletion", "loss"])
-def test_the_alert_ends_when_nobody_can_measure_the_volume(simulate, free, end):
+def test_the_alert_ends_when_the_volume_cannot_be_measured(simulate, free, end):
     cluster = simulate(nodes=3)
     wait_all_voting(cluster)
     home, door = followers(cluster)[0], leader(cluster).number

@@ -117,7 +117,7 @@ def shop(cluster, git, tmp_path):
 
 
 @pytest.mark.soak
-def test_a_rolled_back_change_and_an_exact_rollback_bring_all_kinds_back(shop):
+def test_a_rolled_back_change_and_an_exact_rollback_restore_all_kinds_of_variables(shop):
     assert "Rolled back stack" in shop.env("set", *CHANGES, "CRASH=1", fails=True)
     assert shop.get_view() == OLD_VIEW
     shop.env("set", *CHANGES)
@@ -195,7 +195,7 @@ def test_an_operator_rolls_back_the_owners_commit_after_a_change(shop):
 
 
 @pytest.mark.soak
-def test_new_values_of_the_named_secrets_arrive_and_a_detached_stack_keeps_them(shop):
+def test_new_values_of_referenced_secrets_are_deployed_and_a_detached_stack_keeps_them(shop):
     for name, value in (("named", "new-named"), ("shared", "SHARED=new-shared")):
         shop.run("secret", "update", name, "-", "-n", shop.name, stdin=value)
     shop.trigger()
@@ -210,7 +210,7 @@ def test_new_values_of_the_named_secrets_arrive_and_a_detached_stack_keeps_them(
 @pytest.mark.soak
 @pytest.mark.parametrize("is_overridden", [False, True], ids=["rotated", "rotated and overridden"])
 @pytest.mark.parametrize("command", ["rollback", "stack rollback --exact"])
-def test_a_rollback_restores_the_values_that_the_named_secrets_had(shop, is_overridden, command):
+def test_a_rollback_restores_the_values_that_the_referenced_secrets_had(shop, is_overridden, command):
     def deploy_secrets(named, shared):
         for name, value in (("named", named), ("shared", shared)):
             shop.run("secret", "update", name, "-", "-n", shop.name, stdin=value)

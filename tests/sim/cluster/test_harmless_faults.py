@@ -55,7 +55,7 @@ def test_resets_cause_no_election_but_a_killed_leader_is_replaced_before_the_tim
 
 
 @pytest.mark.parametrize("fault", ["reset", pytest.param("broken link", marks=pytest.mark.soak)])
-def test_a_backup_at_a_follower_continues(simulate, tmp_path, monkeypatch, fault):
+def test_a_backup_at_a_follower_continues_through_connection_faults(simulate, tmp_path, monkeypatch, fault):
     finish, uploads = CaptureSession.finish, []
 
     async def finish_slowly(*arguments):
@@ -136,7 +136,7 @@ def lend_address(cluster, first, other):
         ),
     ],
 )
-def test_a_passing_disturbance_changes_no_leader_or_voter_and_raises_no_alert(simulate, disturb):
+def test_a_transient_fault_changes_no_leader_or_voter_and_raises_no_alert(simulate, disturb):
     cluster = simulate(seed=1)
     wait_all_voting(cluster)
     # The founder is the seed of the others, so they search for it when it is away.

@@ -83,7 +83,7 @@ def test_an_unhealthy_replica_is_restarted_and_its_history_has_the_reason(three:
     delete(three, 1, "sick")
 
 
-def test_a_replica_that_fails_too_often_is_given_up_with_an_alert(three: SimulatedCluster) -> None:
+def test_a_replica_that_fails_too_often_is_no_longer_restarted_and_raises_an_alert(three: SimulatedCluster) -> None:
     restart = {"policy": "on-failure", "max_attempts": 2, "backoff": "100ms"}
     done = {"name": "done", "image": "x", "replicas": 1, "command": ["true"], "restart": restart}
     deploy(three, 2, done, running=False)

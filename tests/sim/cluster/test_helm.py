@@ -98,7 +98,9 @@ def repository(tmp_path: Path) -> Iterator[str]:
         thread.join()
 
 
-def test_the_life_of_a_release(three: SimulatedCluster, repository: str, tmp_path: Path) -> None:
+def test_a_helm_release_is_installed_upgraded_rolled_back_and_deleted(
+    three: SimulatedCluster, repository: str, tmp_path: Path
+) -> None:
     def run(*arguments: str, exit_code: int = 0) -> str:
         done = command_line(three, 2)("helm", *arguments)
         assert done.exit_code == exit_code, done.output

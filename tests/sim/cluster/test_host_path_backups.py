@@ -121,7 +121,7 @@ def test_host_paths_are_restored_only_on_request_and_excluded_files_stay(simulat
     assert "include" not in shop.get_status("shop")["settings"]
 
 
-def test_only_a_user_with_power_over_nodes_reads_or_writes_a_host_path(simulate, tmp_path):
+def test_only_a_user_with_node_access_reads_or_writes_a_host_path(simulate, tmp_path):
     shop = Media(simulate(nodes=1), tmp_path)
     shop.release()
     for name, role in (("ann", "admin"), ("otto", "operator")):
@@ -180,7 +180,7 @@ def test_a_rollback_with_data_from_a_backup_keeps_excluded_files_and_host_paths(
 @pytest.mark.parametrize(
     ("owner", "step"), [(HostPathRestorer, "fetch"), (VolumeFetcher, "keep_excluded"), (HostPathRestorer, "apply")]
 )
-def test_a_restore_outlasts_a_restart_before_each_report(simulate, tmp_path, monkeypatch, owner, step):
+def test_a_restore_survives_a_restart_before_each_report(simulate, tmp_path, monkeypatch, owner, step):
     shop = Media(cluster := simulate(nodes=1), tmp_path)
     shop.release({"include": [str(shop.path)], "exclude": ["uploads:raw"]})
     shop.run("backup", "run")
@@ -313,7 +313,7 @@ def test_a_hostpath_volume_of_a_lost_node_moves_to_its_restored_directory(simula
         assert list_nodes() == [new]
 
 
-def test_a_restore_on_another_node_takes_the_service_along(simulate, tmp_path):
+def test_a_restore_on_another_node_moves_the_service_too(simulate, tmp_path):
     shop = Media(cluster := simulate(nodes=3), tmp_path)
     web = {"image": "busybox:local", "pull_policy": "never", "command": ["sleep", "99999"]}
     web["volumes"] = [f"{shop.path}:/media", "thumbnails:/thumbnails"]

@@ -65,7 +65,7 @@ def wait_address(cluster: SimulatedCluster, node: SimulatedNode) -> None:
     wait_until(lambda: read(cluster, "nodes", "address")[node.name] == node.address, 60, "the address", errors=NOT_YET)
 
 
-def test_a_clone_stays_out_until_an_admin_decides(simulate: Simulate) -> None:
+def test_a_cloned_node_is_excluded_until_an_admin_decides(simulate: Simulate) -> None:
     cluster = start(simulate)
     original = cluster.node(2)
     clone = make_clone(cluster, original)
@@ -92,7 +92,7 @@ def test_a_clone_stays_out_until_an_admin_decides(simulate: Simulate) -> None:
 
 
 @pytest.mark.parametrize("case", ["new address", "fixed advertise", "expired"])
-def test_a_clone_of_the_only_node_stays_out(simulate: Simulate, case: str) -> None:
+def test_a_clone_of_the_only_node_is_excluded(simulate: Simulate, case: str) -> None:
     cluster = start(simulate, nodes=1)
     original = cluster.node(1)
     clone = make_clone(cluster, original)
@@ -174,7 +174,7 @@ def assert_no_clone_found(cluster: SimulatedCluster) -> None:
     assert not any(each.startswith("node-cloned") for each in read(cluster, "alerts", "message"))
 
 
-def test_a_restart_is_no_clone_for_a_member_that_gets_the_old_hello_late(
+def test_a_restart_is_not_mistaken_for_a_clone_after_a_delayed_hello(
     simulate: Simulate, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Node 1 checks the hello of a killed daemon only when its successor responds at the same address."""
@@ -198,7 +198,7 @@ def test_a_restart_is_no_clone_for_a_member_that_gets_the_old_hello_late(
     assert any(verdicts), "the old hello must look like a clone's"
 
 
-def test_a_namesake_at_the_former_address_is_no_original(simulate: Simulate) -> None:
+def test_a_same_named_node_at_the_former_address_is_not_taken_for_the_original(simulate: Simulate) -> None:
     cluster = start(simulate, nodes=1)
     node = cluster.node(1)
     namesake = cluster.make_newcomer(name=node.name)
@@ -251,7 +251,7 @@ def test_a_clone_waits_while_no_member_can_confirm_its_state(simulate: Simulate)
 
 
 @pytest.mark.soak
-def test_the_search_for_a_missing_member_ignores_a_namesake_in_another_cluster(simulate: Simulate) -> None:
+def test_the_search_for_a_missing_member_ignores_a_same_named_node_in_another_cluster(simulate: Simulate) -> None:
     cluster = simulate(nodes=2, seed=1)
     seed = cluster.node(1)
     namesake = cluster.make_newcomer(name=seed.name)

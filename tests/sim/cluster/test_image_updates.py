@@ -72,7 +72,7 @@ class Web:
         return len(self.ask("deployment", "ls"))
 
 
-def test_notify_reports_a_new_digest_and_an_outage_and_changes_nothing(simulate, registry):
+def test_notify_mode_reports_a_new_digest_and_an_outage_and_changes_nothing(simulate, registry):
     web = Web(simulate(nodes=1, programs={"serve": serve}))
     web.deploy("notify@20s")
     assert wait_until(lambda: web.show().get("image_check"), 60, "the first look")["new_images"] == []
@@ -98,7 +98,7 @@ def test_notify_reports_a_new_digest_and_an_outage_and_changes_nothing(simulate,
 
 
 @pytest.mark.parametrize("nodes", [1, pytest.param(3, marks=pytest.mark.soak)])
-def test_auto_tries_each_digest_once_and_a_rollback_lasts(simulate, registry, nodes):
+def test_auto_mode_tries_each_digest_once_and_respects_a_rollback(simulate, registry, nodes):
     cluster = simulate(nodes=nodes, programs={"serve": serve})
     web = Web(cluster)
     web.deploy("auto@10s")

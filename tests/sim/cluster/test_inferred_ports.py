@@ -116,7 +116,7 @@ def test_a_port_that_never_opens_delays_one_deploy_and_fails_none(shop):
         pytest.param({"START": 30, "PORT": 8000}, "", marks=pytest.mark.soak),
     ],
 )
-def test_a_web_service_that_misses_its_port_deploys_with_a_warning(shop, keys, warning):
+def test_a_web_service_that_never_opens_its_port_deploys_with_a_warning(shop, keys, warning):
     shop.deploy(1, web={"expose": [keys["PORT"]], **keys})
     assert (warning in shop.output, "warning: nothing listens" in shop.output) == (True, bool(warning)), shop.output
 

@@ -65,7 +65,7 @@ def test_a_failed_job_is_retried_and_every_node_returns_the_logs_of_its_attempts
         assert text.count("done") == 1, text
 
 
-def test_jobs_on_the_command_line(three: SimulatedCluster) -> None:
+def test_jobs_are_managed_from_the_command_line(three: SimulatedCluster) -> None:
     run_command = command_line(three, 3)
 
     def hivemind(*arguments: str) -> str:

@@ -37,7 +37,7 @@ def member(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SimulatedCluste
 
 
 @pytest.fixture
-def newcomer(member: SimulatedCluster) -> Iterator[Newcomer]:
+def make_joining_node(member: SimulatedCluster) -> Iterator[Newcomer]:
     """Makes daemons that are not members, and not started yet. They are stopped at the end of the test."""
     with ExitStack() as stack:
 
@@ -90,67 +90,69 @@ def logged(node: Node, pattern: str) -> str:
     return wait_until(find, STARTUP_S, f"{pattern!r} in the log of {node.name}")  # type: ignore[return-value]
 
 
-def test_tokens_for_one_node_and_revoked_ones(member: SimulatedCluster, newcomer: Newcomer) -> None:
+def test_single_use_and_revoked_tokens_are_enforced(member: SimulatedCluster, make_joining_node: Newcomer) -> None:
     def run(*arguments: str) -> str:
         done = member.cli(1, "cluster", "token", *arguments)
         assert done.returncode == 0, done.stderr
         return str(done.stdout).strip()
 
     once, revoked, own = run("create", "--uses", "1", "--ttl", "1h"), run("create", "--description", "ci"), run()
-    first = join(member, newcomer, once)
+    first = join(member, make_joining_node, once)
     first.start()
     wait_until(lambda: first.name in run("ls"), STARTUP_S, "the token's use")
-    assert "the join token was used already" in refused(join(member, newcomer, once))
+    assert "the join token was used already" in refused(join(member, make_joining_node, once))
     token_id = run("ls", "-q", "--filter", "description=ci")
     run("rm", token_id)
     assert run("ls", "-q") != ""
     assert run("rotate") == run() != own
     for token in (revoked, own):
-        assert "the token was revoked" in refused(join(member, newcomer, token))
+        assert "the token was revoked" in refused(join(member, make_joining_node, token))
     # Otherwise it would count as lost in the middle of a later test.
     first.stop()
     forget(member, first)
 
 
 class TestRefused:
-    def test_a_wrong_secret(self, member: SimulatedCluster, newcomer: Newcomer) -> None:
+    def test_a_wrong_secret_is_refused(self, member: SimulatedCluster, make_joining_node: Newcomer) -> None:
         before, token = members_state(member), parse_token(member.join_token())
-        node = join(member, newcomer, f"hm1.{token.fingerprint}.{secrets.token_hex(20)}")
+        node = join(member, make_joining_node, f"hm1.{token.fingerprint}.{secrets.token_hex(20)}")
         assert "the join token's secret is wrong, or the token was revoked" in refused(node)
         assert "wrong join secret" in logged(member.node(1), f"join_denied.*{node.name}")
         assert members_state(member) == before
 
-    def test_a_token_of_another_cluster(self, member: SimulatedCluster, newcomer: Newcomer) -> None:
+    def test_a_token_of_another_cluster_is_refused(self, member: SimulatedCluster, make_joining_node: Newcomer) -> None:
         before, token = members_state(member), parse_token(member.join_token())
         other = ClusterCA.generate("other", now_s=time.time())
-        node = join(member, newcomer, f"hm1.{other.fingerprint}.{token.secret}")
+        node = join(member, make_joining_node, f"hm1.{other.fingerprint}.{token.secret}")
         assert "its CA does not have the token's fingerprint: it is another cluster's" in refused(node)
         logged(member.node(1), "another cluster's")
         assert token.secret not in member.node(1).log.read_text()
         assert members_state(member) == before
 
     @pytest.mark.parametrize("length", [3, 30, 70])
-    def test_a_cut_off_token(self, member: SimulatedCluster, newcomer: Newcomer, length: int) -> None:
+    def test_a_truncated_token_is_refused(
+        self, member: SimulatedCluster, make_joining_node: Newcomer, length: int
+    ) -> None:
         token = member.join_token()
-        node = join(member, newcomer, token[:length])
+        node = join(member, make_joining_node, token[:length])
         assert "join token" in refused(node)
 
-    def test_an_id_that_is_taken(self, member: SimulatedCluster, newcomer: Newcomer) -> None:
+    def test_a_duplicate_node_id_is_refused(self, member: SimulatedCluster, make_joining_node: Newcomer) -> None:
         before = members_state(member)
-        node = join(member, newcomer, member.join_token(), name=member.node(1).name)
+        node = join(member, make_joining_node, member.join_token(), name=member.node(1).name)
         text = refused(node)
         assert member.node(1).name in text
         assert "refused this node" in text
         logged(member.node(1), "join_denied")
         assert members_state(member) == before
 
-    def test_no_token(self, member: SimulatedCluster, newcomer: Newcomer) -> None:
-        node = newcomer("--join", seed(member))
+    def test_a_missing_token_is_refused(self, member: SimulatedCluster, make_joining_node: Newcomer) -> None:
+        node = make_joining_node("--join", seed(member))
         assert "`hivemind cluster token` prints it" in refused(node)
 
-    def test_an_expired_certificate(self, member: SimulatedCluster, newcomer: Newcomer) -> None:
+    def test_an_expired_certificate_is_refused(self, member: SimulatedCluster, make_joining_node: Newcomer) -> None:
         """After a long absence, a node reports how to renew its certificate, and can renew it."""
-        node = join(member, newcomer, member.join_token())
+        node = join(member, make_joining_node, member.join_token())
         node.start()
         wait_until(lambda: node.name in member.ready_nodes(1), STARTUP_S, "the newcomer is ready")
         node.kill9()
@@ -167,9 +169,11 @@ class TestRefused:
         node.stop()
         forget(member, node)
 
-    def test_a_certificate_of_a_foreign_ca(self, member: SimulatedCluster, newcomer: Newcomer) -> None:
+    def test_a_certificate_of_a_foreign_ca_is_refused(
+        self, member: SimulatedCluster, make_joining_node: Newcomer
+    ) -> None:
         """A node that has all secrets, but no certificate of the cluster's CA, is accepted by no member."""
-        node = join(member, newcomer, member.join_token())
+        node = join(member, make_joining_node, member.join_token())
         node.start()
         wait_until(lambda: node.name in member.ready_nodes(1), STARTUP_S, "the newcomer is ready")
         assert node.sigterm() == 0
@@ -238,8 +242,8 @@ def forget(cluster: SimulatedCluster, node: Node) -> None:
 
 
 class TestAdmitted:
-    def test_a_node_retries_until_its_seed_is_up(self, member: SimulatedCluster, newcomer: Newcomer) -> None:
-        node = join(member, newcomer, member.join_token())
+    def test_a_node_retries_until_its_seed_is_up(self, member: SimulatedCluster, make_joining_node: Newcomer) -> None:
+        node = join(member, make_joining_node, member.join_token())
         assert member.node(1).sigterm() == 0
         node.start()
         logged(node, "join_failed.*reason")
@@ -258,11 +262,11 @@ class TestAdmitted:
         forget(member, node)
 
     def test_the_second_seed_is_used_if_the_first_is_no_node(
-        self, member: SimulatedCluster, newcomer: Newcomer
+        self, member: SimulatedCluster, make_joining_node: Newcomer
     ) -> None:
         unused = free_addresses(1, (PEER_PORT,))[0]
         options = ("--join", f"{unused}:{PEER_PORT}", "--join", seed(member), "--token", member.join_token())
-        node = newcomer(*options)
+        node = make_joining_node(*options)
         node.start()
         wait_until(lambda: node.name in member.ready_nodes(1), STARTUP_S, "the newcomer is ready")
         assert unused in logged(node, "join_failed")
@@ -275,10 +279,10 @@ class TestWithAState:
     """Starts with the options of a joining node on a data-dir that has an identity already."""
 
     def test_a_node_of_another_cluster_can_join_only_after_leaving(
-        self, member: SimulatedCluster, newcomer: Newcomer
+        self, member: SimulatedCluster, make_joining_node: Newcomer
     ) -> None:
         """The node was started without a seed before, and founded a cluster of its own."""
-        node = newcomer("--admin-password", member.admin_password)
+        node = make_joining_node("--admin-password", member.admin_password)
         alone = list(node.argv)
         node.start()
         logged(node, "node_ready")
@@ -307,22 +311,22 @@ class TestWithAState:
         node.stop()
         forget(member, node)
 
-    def test_a_copy_of_a_member_is_detected(self, member: SimulatedCluster, newcomer: Newcomer) -> None:
+    def test_a_copy_of_a_member_is_detected(self, member: SimulatedCluster, make_joining_node: Newcomer) -> None:
         """After cloning a virtual machine, two nodes have the same name. Without a check, each would run a cluster of
         its own."""
-        node = join(member, newcomer, member.join_token(), name=member.node(1).name)
+        node = join(member, make_joining_node, member.join_token(), name=member.node(1).name)
         shutil.copytree(member.node(1).data_dir / "identity", node.data_dir / "identity")
         text = refused(node)
         assert f"node {node.name} is running at {seed(member)}" in text
         assert f"If {node.data_dir} is a copy, empty it" in text
 
     def test_the_same_settings_stay_in_place(
-        self, member: SimulatedCluster, tmp_path: Path, newcomer: Newcomer
+        self, member: SimulatedCluster, tmp_path: Path, make_joining_node: Newcomer
     ) -> None:
         """The token's file is missing, the seed is down, and the list of seeds contains the node's own address."""
         token = tmp_path / "token"
         token.write_text(member.join_token())
-        node = newcomer("--join", seed(member), "--token-file", str(token))
+        node = make_joining_node("--join", seed(member), "--token-file", str(token))
         node.argv += ["--join", node.address]
         node.start()
         wait_until(lambda: node.name in member.ready_nodes(1), STARTUP_S, "the newcomer is ready")
@@ -338,7 +342,9 @@ class TestWithAState:
         forget(member, node)
 
 
-def test_the_port_of_the_api_is_recognised(member: SimulatedCluster, newcomer: Newcomer) -> None:
+def test_joining_through_the_api_port_is_recognised_as_a_mistake(
+    member: SimulatedCluster, make_joining_node: Newcomer
+) -> None:
     address = f"{member.node(1).address}:{API_PORT}"
-    node = newcomer("--join", address, "--token", member.join_token())
+    node = make_joining_node("--join", address, "--token", member.join_token())
     assert f"{address} was not joined: this is an HTTP port" in refused(node)

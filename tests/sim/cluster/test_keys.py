@@ -78,7 +78,7 @@ def test_a_node_that_was_down_gets_the_new_key_and_stores_it(three: SimulatedClu
     assert rejected(three) == [0.0] * 3
 
 
-def test_secrets_are_readable_after_rotations_and_stored_nowhere_in_plain_form(
+def test_secrets_are_readable_after_rotations_and_never_stored_in_plaintext(
     three: SimulatedCluster, tmp_path: Path
 ) -> None:
     """A lost node gets the new key when it returns, and a backup can be read with the keys of any node."""

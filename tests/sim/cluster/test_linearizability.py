@@ -56,12 +56,12 @@ def wait_for_violation(cluster, pattern, fault="isolate a follower", **options):
     pytest.fail(f"no violation matches {pattern!r}: {found}")
 
 
-def test_plain_reads_are_rejected(simulate):
+def test_the_checker_detects_that_plain_reads_are_not_linearizable(simulate):
     wait_for_violation(start(simulate), r".* no order explains: read .*\(node", consistent=False)
 
 
 @pytest.mark.parametrize("fault", ["isolate a follower", pytest.param("leader in a minority", marks=pytest.mark.soak)])
-def test_a_write_that_is_decided_on_stale_state_is_found(simulate, monkeypatch, fault):
+def test_a_write_that_is_decided_on_stale_state_is_detected(simulate, monkeypatch, fault):
     """A node that was cut off acknowledges a secret update without making it, because its replica has that value."""
     monkeypatch.setattr(StateCatchUp, "catch_up_before_write", lambda catch_up, *_: catch_up.catch_up_best_effort())
     monkeypatch.setattr(Call, "require_row_unchanged", lambda *_: None)
@@ -69,14 +69,14 @@ def test_a_write_that_is_decided_on_stale_state_is_found(simulate, monkeypatch, 
 
 
 @pytest.mark.soak
-def test_an_ignored_condition_is_found(simulate, monkeypatch):
+def test_an_ignored_condition_is_detected(simulate, monkeypatch):
     monkeypatch.setattr(etags, "parse_if_match_guard", lambda *_: None)
     wait_for_violation(start(simulate), r".* no order explains: write . if version")
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("pattern", ["idempotency: ", ".* no order explains"])
-def test_an_ignored_idempotency_key_is_found(simulate, monkeypatch, pattern):
+def test_an_ignored_idempotency_key_is_detected(simulate, monkeypatch, pattern):
     monkeypatch.setattr(dispatcher, "is_idempotent_write", lambda *_: False)
     monkeypatch.setattr(request_checks, "_find_idempotent_outcome", lambda *_: None)
     wait_for_violation(start(simulate), pattern)
@@ -84,7 +84,7 @@ def test_an_ignored_idempotency_key_is_found(simulate, monkeypatch, pattern):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("copies", [0, 2])
-def test_a_lost_or_repeated_event_is_found(simulate, monkeypatch, copies):
+def test_a_lost_or_repeated_event_is_detected(simulate, monkeypatch, copies):
     frame = sse._encode_sse_event
     monkeypatch.setattr(
         sse, "_encode_sse_event", lambda event: frame(event) * (copies if b'"version":2,' in frame(event) else 1)

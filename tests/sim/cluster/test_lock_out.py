@@ -60,7 +60,7 @@ async def ignore_sigterm(process: Process) -> int:
 
 
 @pytest.mark.parametrize("leads", [False, True])
-def test_a_machine_that_still_runs_does_not_get_the_new_keys(tmp_path: Path, leads: bool) -> None:
+def test_a_locked_out_machine_that_still_runs_does_not_get_the_new_keys(tmp_path: Path, leads: bool) -> None:
     """It fetched them on a connection from before its removal, while it waited for its containers to stop."""
     with SimulatedCluster(data_dir=tmp_path, options=["--preset", "local"]) as cluster:
         wait_all_voting(cluster)

@@ -119,7 +119,7 @@ def test_a_followed_log_resumes_without_a_gap(simulate, fault, outage_s, is_down
 @pytest.mark.parametrize(
     ("fault", "running_s"), [("isolate", 5), ("kill_daemon", 5), pytest.param("isolate", 40, marks=pytest.mark.soak)]
 )
-def test_the_output_of_a_run_returns_with_its_node(simulate, fault, running_s):
+def test_the_output_of_a_run_is_available_again_when_its_node_returns(simulate, fault, running_s):
     cluster, near, far = start_three(simulate)
     job = {"name": "bill", "command": ["work"], "backoff_limit": 0, **place_on(far)}
     path = f"/jobs/bill/runs/{create(cluster, near.number, job)['run_id']}/logs"

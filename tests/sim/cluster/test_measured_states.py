@@ -72,7 +72,7 @@ def started(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SimulatedClust
 
 
 @pytest.fixture
-def one(started: SimulatedCluster) -> Iterator[SimulatedCluster]:
+def one_node(started: SimulatedCluster) -> Iterator[SimulatedCluster]:
     yield started
     delete(started, 1, "web")
     wait_until(lambda: not containers(started, 1, "web"), 60, "the end of the replicas", poll_s=1)
@@ -126,50 +126,52 @@ def list_alerts(cluster: SimulatedCluster) -> str:
 @pytest.mark.parametrize(
     "check", [None, pytest.param({"command": "true"}, marks=pytest.mark.soak)], ids=["none", "passes"]
 )
-def test_a_route_that_moves_to_a_wrong_port_fails_and_the_old_version_serves(one: SimulatedCluster, check: Any) -> None:
-    old = start_old(one, routes=[route_to(80)], health_check=check)
-    status, errors, took_s = deploy(one, make_spec("listen 80", routes=[route_to(8080)], health_check=check))
+def test_a_route_that_moves_to_a_wrong_port_fails_and_the_old_version_serves(
+    one_node: SimulatedCluster, check: Any
+) -> None:
+    old = start_old(one_node, routes=[route_to(80)], health_check=check)
+    status, errors, took_s = deploy(one_node, make_spec("listen 80", routes=[route_to(8080)], health_check=check))
     assert (status, WRONG in errors, took_s < 30) == (1, True, True), errors
-    assert (list_ids(one), fetch_tag(one)) == (old, "old")
-    assert call(one, "GET", "/apps/web")["routes"] == [route_to(80)]
-    assert WRONG in list_alerts(one)
+    assert (list_ids(one_node), fetch_tag(one_node)) == (old, "old")
+    assert call(one_node, "GET", "/apps/web")["routes"] == [route_to(80)]
+    assert WRONG in list_alerts(one_node)
 
 
-def test_a_new_route_to_a_wrong_port_is_rolled_back_without_new_replicas(one: SimulatedCluster) -> None:
-    old = start_old(one, routes=[route_to(80)])
+def test_a_new_route_to_a_wrong_port_is_rolled_back_without_new_replicas(one_node: SimulatedCluster) -> None:
+    old = start_old(one_node, routes=[route_to(80)])
     time.sleep(21)
-    status, errors, _ = deploy(one, make_spec("listen 80", routes=[route_to(80), route_to(8080, "admin.test")]))
+    status, errors, _ = deploy(one_node, make_spec("listen 80", routes=[route_to(80), route_to(8080, "admin.test")]))
     assert (status, WRONG in errors) == (1, True), errors
-    assert (list_ids(one), fetch_tag(one)) == (old, "old")
-    wait_until(lambda: containers(one, 1, "web")[0]["health"]["status"] == "none", 10, "the end of the finding")
+    assert (list_ids(one_node), fetch_tag(one_node)) == (old, "old")
+    wait_until(lambda: containers(one_node, 1, "web")[0]["health"]["status"] == "none", 10, "the end of the finding")
 
 
-def test_a_first_deploy_with_a_wrong_port_is_green_nowhere(one: SimulatedCluster) -> None:
-    status, errors, took_s = deploy(one, make_spec("listen 80", routes=[route_to(8080)]))
+def test_a_first_deploy_with_a_wrong_port_is_never_shown_as_healthy(one_node: SimulatedCluster) -> None:
+    status, errors, took_s = deploy(one_node, make_spec("listen 80", routes=[route_to(8080)]))
     assert (status, WRONG in errors, took_s < 30) == (1, True, True), errors
-    domain = call(one, "GET", "/domains/shop.test")
+    domain = call(one_node, "GET", "/domains/shop.test")
     assert (domain["answering_nodes"], domain["routes"][0]["serving_replicas"]) == (0, 0)
     assert [each["answers"] for each in domain["by_node"]] == [False]
-    assert call(one, "GET", "/apps/web")["status"] == "failed"
-    assert call(one, "GET", "/health")["components"]["containers"]["status"] == "unhealthy"
-    assert WRONG in list_alerts(one)
+    assert call(one_node, "GET", "/apps/web")["status"] == "failed"
+    assert call(one_node, "GET", "/health")["components"]["containers"]["status"] == "unhealthy"
+    assert WRONG in list_alerts(one_node)
     finding = {"kind": "wrong_port", "ports": [{"first": 8080, "last": 8080}], "listening": [80], "check": ""}
-    assert call(one, "GET", "/apps/web")["containers"][0]["findings"] == [finding]
-    assert containers(one, 1, "web")[0]["findings"] == [finding]
+    assert call(one_node, "GET", "/apps/web")["containers"][0]["findings"] == [finding]
+    assert containers(one_node, 1, "web")[0]["findings"] == [finding]
 
 
 @pytest.mark.parametrize(
     ("script", "seen", "is_update"), [("listen 80", "80", True), ("sleep 999", "no TCP port", False)]
 )
-def test_a_closed_port_is_explained_while_it_is_awaited(one, monkeypatch, script, seen, is_update):
+def test_a_closed_port_is_explained_while_it_is_awaited(one_node, monkeypatch, script, seen, is_update):
     monkeypatch.setitem(globals(), "cpu_readings", itertools.count(step=10.0))  # The program is busy.
     if is_update:
-        start_old(one, routes=[route_to(80)])
+        start_old(one_node, routes=[route_to(80)])
     strategy = {"type": "rolling-update", "progress_deadline": "2m"}
     spec = make_spec(script, "new", routes=[route_to(8080)], update_strategy=strategy)
     began_s = time.time()
-    _, errors, _ = deploy(one, spec, "--timeout", "25")
-    app, listed, info = call(one, "GET", "/apps/web"), one.cli(1, "ps"), one.cli(1, "app", "info", "web")
+    _, errors, _ = deploy(one_node, spec, "--timeout", "25")
+    app, listed, info = call(one_node, "GET", "/apps/web"), one_node.cli(1, "ps"), one_node.cli(1, "app", "info", "web")
     outcome = "the update is rolled back" if is_update else "it is unready"
     pattern = rf"on 8080 in web-1 yet; it listens on {seen}; awaited until about (\S+), then {outcome}; `hivemind logs"
     waiting = errors.partition("hivemind: ")[0]
@@ -178,57 +180,57 @@ def test_a_closed_port_is_explained_while_it_is_awaited(one, monkeypatch, script
         found = re.search(pattern, text)
         assert found, f"{text}\n{errors}"
         assert datetime.fromisoformat(found[1]).timestamp() - began_s == pytest.approx(120 if is_update else 600, abs=5)
-    assert (app["status"], list_alerts(one)) == ("running" if is_update else "deploying", "")
+    assert (app["status"], list_alerts(one_node)) == ("running" if is_update else "deploying", "")
 
 
-def test_a_program_that_needs_a_minute_is_awaited_while_the_old_version_serves(one: SimulatedCluster) -> None:
-    start_old(one)
-    started = call(one, "PUT", "/apps/web", make_spec("sleep 60; listen 80", "new"))
+def test_a_program_that_needs_a_minute_is_awaited_while_the_old_version_serves(one_node: SimulatedCluster) -> None:
+    start_old(one_node)
+    started = call(one_node, "PUT", "/apps/web", make_spec("sleep 60; listen 80", "new"))
     time.sleep(55)
-    assert (fetch_tag(one), list_alerts(one)) == ("old", "")
-    assert "nothing listens on 80 in web-1 yet" in call(one, "GET", "/apps/web")["deployment_message"]
-    assert wait_ended(one, 1, started["deployment_id"]) == "completed"
-    (replica,) = containers(one, 1, "web")
-    assert (fetch_tag(one), replica["restart_count"], replica["health"]["status"]) == ("new", 0, "none")
-    with one.client(1) as client:
+    assert (fetch_tag(one_node), list_alerts(one_node)) == ("old", "")
+    assert "nothing listens on 80 in web-1 yet" in call(one_node, "GET", "/apps/web")["deployment_message"]
+    assert wait_ended(one_node, 1, started["deployment_id"]) == "completed"
+    (replica,) = containers(one_node, 1, "web")
+    assert (fetch_tag(one_node), replica["restart_count"], replica["health"]["status"]) == ("new", 0, "none")
+    with one_node.client(1) as client:
         (listed,) = client.get("/api/apps/web").json()["data"]["containers"]
     assert (listed["health"], listed["unchecked"]) == ("healthy", True), "released clients wait for this word"
-    assert "healthy" not in one.cli(1, "app", "info", "web").stdout
-    counted = call(one, "GET", "/health")["components"]["containers"]
+    assert "healthy" not in one_node.cli(1, "app", "info", "web").stdout
+    counted = call(one_node, "GET", "/health")["components"]["containers"]
     assert counted == {"status": "healthy", "total": 1, "healthy": 0, "unhealthy": 0, "unchecked": 1}
 
 
 @pytest.mark.parametrize(("after_s", "strategy"), [(8, "rolling-update"), (3, "blue-green")])
-def test_a_late_crash_is_rolled_back(one: SimulatedCluster, after_s: int, strategy: str) -> None:
-    start_old(one)
-    status, errors, _ = deploy(one, make_spec(f"listen 80 {after_s}", "new", update_strategy={"type": strategy}))
+def test_a_late_crash_is_rolled_back(one_node: SimulatedCluster, after_s: int, strategy: str) -> None:
+    start_old(one_node)
+    status, errors, _ = deploy(one_node, make_spec(f"listen 80 {after_s}", "new", update_strategy={"type": strategy}))
     assert (status, "was rolled back" in errors, "cannot find module express" in errors) == (1, True, True), errors
-    assert fetch_tag(one) == "old"
+    assert fetch_tag(one_node) == "old"
 
 
 @pytest.mark.parametrize("after_s", [pytest.param(3, marks=pytest.mark.soak), 8])
-def test_a_first_deploy_that_keeps_crashing_fails(one: SimulatedCluster, after_s: int) -> None:
-    status, errors, took_s = deploy(one, make_spec(f"listen 80 {after_s}"))
+def test_a_first_deploy_that_keeps_crashing_fails(one_node: SimulatedCluster, after_s: int) -> None:
+    status, errors, took_s = deploy(one_node, make_spec(f"listen 80 {after_s}"))
     assert (status, "exited with code 1" in errors, took_s < 30) == (1, True, True), (errors, took_s)
     for _ in range(8):
-        app = call(one, "GET", "/apps/web")
+        app = call(one_node, "GET", "/apps/web")
         assert app["status"] != "running", app["containers"]
         assert app["containers"][0]["health"] not in ("healthy", "none")
         time.sleep(1.3)
 
 
-def test_the_watch_is_paid_once_and_gives_way_to_the_next_update(one: SimulatedCluster) -> None:
-    start_old(one, replicas=4)
-    first = call(one, "PUT", "/apps/web", make_spec("listen 80", "first", replicas=4))["deployment_id"]
-    wait_until(lambda: call(one, "GET", "/apps/web")["env"] == {"TAG": "first"}, 8, "the promotion", poll_s=0.5)
-    assert call(one, "GET", f"/deployments/{first}")["status"] == "in_progress"
-    status, errors, took_s = deploy(one, make_spec("listen 80", "second", replicas=4))
+def test_the_monitoring_period_runs_once_and_yields_to_the_next_update(one_node: SimulatedCluster) -> None:
+    start_old(one_node, replicas=4)
+    first = call(one_node, "PUT", "/apps/web", make_spec("listen 80", "first", replicas=4))["deployment_id"]
+    wait_until(lambda: call(one_node, "GET", "/apps/web")["env"] == {"TAG": "first"}, 8, "the promotion", poll_s=0.5)
+    assert call(one_node, "GET", f"/deployments/{first}")["status"] == "in_progress"
+    status, errors, took_s = deploy(one_node, make_spec("listen 80", "second", replicas=4))
     assert (status, 10 <= took_s < 20) == (0, True), (errors, took_s)
-    assert call(one, "GET", f"/deployments/{first}")["status"] == "completed"
+    assert call(one_node, "GET", f"/deployments/{first}")["status"] == "completed"
 
 
-def test_a_monitor_of_the_user_replaces_the_watch(one: SimulatedCluster) -> None:
-    start_old(one)
+def test_a_user_defined_monitor_replaces_the_default_monitoring_period(one_node: SimulatedCluster) -> None:
+    start_old(one_node)
     strategy = {"type": "rolling-update", "monitor": "1s"}
-    status, errors, took_s = deploy(one, make_spec("listen 80", "new", update_strategy=strategy))
+    status, errors, took_s = deploy(one_node, make_spec("listen 80", "new", update_strategy=strategy))
     assert (status, took_s < 10) == (0, True), (errors, took_s)

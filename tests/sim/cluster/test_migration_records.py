@@ -156,7 +156,7 @@ def list_cases():
 
 
 @pytest.mark.parametrize(("database", "code", "automatically"), list(list_cases()))
-def test_a_stack_takes_every_change_after_a_rollback(shop, database, code, automatically):
+def test_a_stack_accepts_every_change_after_a_rollback(shop, database, code, automatically):
     shop.database, shop.code = database, code
     shop.roll_back(automatically=automatically)
     assert SKIPPED in shop.set("--secret", "KEY=rotated-key")

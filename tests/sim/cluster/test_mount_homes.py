@@ -86,7 +86,7 @@ def list_volumes(project):
     return run(project, "volume", "ls", "-n", project.name, "-q").split()
 
 
-def test_the_dashboard_is_refused_a_renamed_folder_until_it_is_bound(shop):
+def test_the_dashboard_cannot_deploy_a_renamed_folder_until_it_is_bound(shop):
     status, error = send(shop, "PUT", "", parse(shop, "./storage:/d"))
     assert (status, list_volumes(shop)) == (409, ["data"])
     run(shop, *error["next_steps"][0]["command"])
@@ -94,7 +94,7 @@ def test_the_dashboard_is_refused_a_renamed_folder_until_it_is_bound(shop):
     assert (list_files(shop), list_volumes(shop)) == (["new", "old"], ["data"])
 
 
-def test_a_deploy_whose_home_was_bound_anew_meanwhile_is_refused(shop):
+def test_a_deploy_is_refused_if_its_folder_was_rebound_meanwhile(shop):
     outdated = parse(shop, "./data:/d")
     run(shop, "volume", "bind", "other", "./data", "-n", shop.name, "--create")
     status, error = send(shop, "PUT", "", outdated)
@@ -120,7 +120,7 @@ def test_a_host_path_that_is_bound_to_a_volume_is_shown_as_that(shop, tmp_path):
 
 
 @pytest.mark.parametrize(("step", "files"), [(0, ["newer", "old"]), (1, ["new", "old"])])
-def test_a_home_that_was_left_for_its_parent_returns_only_by_a_decision(shop, step, files):
+def test_a_folder_volume_replaced_by_its_parent_is_reused_only_on_confirmation(shop, step, files):
     run(shop, "volume", "separate", "data", ".", "-n", shop.name)
     deploy(shop, ".:/all")
     (shop.locate_new("web", "/all") / "data/newer").write_text("written")
@@ -161,13 +161,13 @@ def test_a_copy_beside_its_original_and_a_folder_with_other_contents_are_new(sho
     assert list_files(shop, "/c") == ["old"]
 
 
-def test_a_switch_between_two_homes_is_named(shop):
+def test_a_switch_between_two_folder_volumes_is_reported(shop):
     deploy(shop, "./data:/d", "./other:/o")
     assert "/d changes from the data in volume data to the data of ./other" in deploy(shop, "./other:/d")
     assert "changes from" not in deploy(shop, "./other:/d")
 
 
-def test_the_inner_mount_that_shows_a_home_cannot_be_dropped_silently(shop):
+def test_an_inner_mount_of_a_folder_volume_cannot_be_dropped_silently(shop):
     deploy(shop, ".:/all", "./data:/all/data")
     assert "Add the mount `./data:/all/data`" in deploy(shop, ".:/all", code=ExitCode.CONFLICT)
 
@@ -190,7 +190,7 @@ def test_a_written_folder_that_becomes_a_part_of_a_new_mount_keeps_its_data(shop
     assert list_files(shop, f"{target}/data") == ["new", "old"]
 
 
-def test_a_new_mount_covers_a_folder_of_a_home_only_if_that_has_no_files(shop):
+def test_a_new_mount_covers_a_subfolder_of_a_volume_only_if_it_is_empty(shop):
     (uploads := shop.locate_new("web", "/d") / "uploads").mkdir()
     (uploads / "photo").write_text("written")
     deploy(shop, "./data:/d", "./cache:/d/cache")
@@ -202,7 +202,7 @@ def test_a_new_mount_covers_a_folder_of_a_home_only_if_that_has_no_files(shop):
     )
 
 
-def test_a_mount_is_narrowed_without_a_decision_only_to_a_subfolder_with_files(shop):
+def test_a_mount_is_narrowed_without_confirmation_only_to_a_subfolder_with_files(shop):
     output = deploy(shop, "./data/app:/d", code=ExitCode.CONFLICT)
     assert "Step 2: Start ./data/app without those files" in output
     follow_first_step(shop, output)
@@ -213,7 +213,7 @@ def test_a_mount_is_narrowed_without_a_decision_only_to_a_subfolder_with_files(s
         assert [(each["volume"], each["path"]) for each in send(shop, "GET", "", None)[1]["mounts"]] == [("data", path)]
 
 
-def test_a_source_is_not_separated_from_its_own_home_but_gets_a_new_one(shop):
+def test_separating_a_source_from_its_own_volume_is_refused_and_suggests_a_new_volume(shop):
     done = shop.cluster.cli(1, "volume", "separate", "data", "./data", "-n", shop.name)
     run(shop, *shlex.split(re.search("`hivemind (.*)`", done.stderr)[1].replace("NEW_NAME", "fresh")))
     deploy(shop, "./data:/d")
@@ -243,7 +243,7 @@ def test_a_separate_inner_volume_is_merged_as_the_manual_says(shop):
     assert (shop.locate_new("web", "/all") / "data/new").read_text() == "written"
 
 
-def test_a_one_off_container_does_not_make_a_second_home(shop):
+def test_a_one_off_container_does_not_create_a_second_folder_volume(shop):
     shutil.copytree(shop.folder / "data", shop.folder / "storage")
     mount(shop, "./storage:/d")
     (shop.folder / "compose.yaml").write_text(json.dumps({"name": shop.name, "services": shop.services}))
@@ -301,7 +301,7 @@ def test_a_folder_that_an_older_client_has_made_read_only_still_counts_as_writte
     wait_until(lambda: send(project, "PUT", "", renamed)[0] == 409, 30, "the rename is refused")
 
 
-def test_a_restore_of_a_deleted_stack_brings_back_the_homes(shop, tmp_path):
+def test_restoring_a_deleted_stack_restores_its_folder_bindings(shop, tmp_path):
     (shop.folder / "data").rename(shop.folder / "storage")
     deploy(shop, "./storage:/d")
     (tmp_path / "repository").mkdir()
@@ -327,7 +327,7 @@ def test_a_writer_shares_the_folder_that_an_earlier_project_only_reads(cluster, 
         ]
 
 
-def test_a_host_path_that_is_the_old_copy_of_another_stack_s_folder_is_refused(shop, cluster, tmp_path):
+def test_a_host_path_that_is_the_old_copy_of_another_stacks_folder_is_refused(shop, cluster, tmp_path):
     backup = ComposeProject(cluster, f"{shop.name}-backup", tmp_path / "backup")
     output = deploy(backup, f"{shop.folder}/data:/b:ro", code=ExitCode.CONFLICT)
     assert f"its data is in volume data of stack {shop.name}" in output

@@ -25,7 +25,7 @@ def stacks(cluster, tmp_path_factory):
     return made
 
 
-def test_every_view_leaves_out_the_other_namespace(cluster, stacks, monkeypatch):
+def test_every_view_omits_the_other_namespace(cluster, stacks, monkeypatch):
     shop, other = stacks
     monkeypatch.chdir(other.folder)
     monkeypatch.setenv("COMPOSE_PROJECT_NAME", other.name)
@@ -40,7 +40,7 @@ def test_every_view_leaves_out_the_other_namespace(cluster, stacks, monkeypatch)
     assert {"stack ls", "stack info", "stack history", "audit"} <= shown.keys()
 
 
-def test_a_change_goes_to_the_namespace_or_says_that_it_does_not(stacks, monkeypatch):
+def test_a_change_applies_to_the_namespace_or_warns_that_it_does_not(stacks, monkeypatch):
     shop, other = stacks
     monkeypatch.chdir(other.folder)
     monkeypatch.setenv("COMPOSE_PROJECT_NAME", other.name)

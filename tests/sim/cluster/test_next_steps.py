@@ -125,7 +125,7 @@ def test_a_second_failed_deploy_with_a_new_service_stays_for_its_settings(shop):
     assert [each["name"] for each in shop.read()["services"]] == ["web", "worker"]
 
 
-def test_the_steps_lead_from_a_rollback_to_the_new_version(shop):
+def test_the_next_steps_lead_from_a_rollback_to_the_new_version(shop):
     shop.write()
     assert "Step 1" not in shop.run("stack deploy shop")
     shop.write("MAIL_KEY", "REDIS_URL")
@@ -146,14 +146,14 @@ def test_an_unrelated_setting_does_not_hide_the_missing_variable(shop):
     ]
 
 
-def test_code_that_lacks_an_applied_migration_is_told_so(shop):
+def test_code_that_lacks_an_applied_migration_gets_a_matching_hint(shop):
     shop.write("REVISION")
     shop.run("stack deploy shop", code=1)
     (step,) = shop.read()["next_steps"]
     assert step["text"].startswith("The database has a migration that this code lacks. Put that migration's file back")
 
 
-def test_a_domain_that_names_its_port_moves_with_port_and_returns_in_a_rollback(shop):
+def test_a_domain_with_an_explicit_port_follows_the_port_variable_and_its_rollback(shop):
     def list_ports():
         web = json.loads(shop.cluster.cli(1, "app", "info", "shop/web", "-o", "json").stdout)
         return [each["port"] for each in web["routes"]]
@@ -169,13 +169,13 @@ def test_a_domain_that_names_its_port_moves_with_port_and_returns_in_a_rollback(
     assert list_ports() == [8000, 8000]
 
 
-def test_a_domain_that_waits_for_the_first_deploy_is_not_to_be_removed(shop):
+def test_no_advice_removes_a_domain_that_waits_for_the_first_deploy(shop):
     shop.run("database add redis -n shop")
     shop.run("set web -n shop --domain http://shop.example.com=80")
     assert [each["command"] for each in shop.read()["next_steps"]] == [["stack", "deploy", "shop"]]
 
 
-def test_a_success_says_that_the_site_is_not_running(shop):
+def test_a_successful_command_warns_if_the_site_is_not_running(shop):
     assert "No site is running" in shop.run("database add redis -n shop")
     shop.write(ports=["28080:80"])
     shop.run("stack deploy shop")

@@ -13,7 +13,7 @@ from tests.support.waiting import wait_until
 
 
 @pytest.mark.slow
-def test_a_failure_that_lasts_is_an_alert_until_it_ends(simulate, monkeypatch):
+def test_a_persistent_failure_raises_an_alert_until_it_ends(simulate, monkeypatch):
     monkeypatch.setattr(problems, "PERSISTENT_AFTER_S", 30.0)
     monkeypatch.setattr(problems, "_ATTEMPT_S", 15.0)
     cluster = simulate(nodes=1, seed=1)

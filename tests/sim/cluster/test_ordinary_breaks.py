@@ -42,7 +42,7 @@ BREAKS = {
 
 
 @pytest.mark.parametrize("name", BREAKS)
-def test_a_broken_deploy(simulate, tmp_path, monkeypatch, name):
+def test_a_broken_deploy_is_rolled_back_and_explained(simulate, tmp_path, monkeypatch, name):
     async def outgrow(process):
         await trio.sleep(2)
         (engine_id,) = (key for key, each in engine.processes.items() if each is process)

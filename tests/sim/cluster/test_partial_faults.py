@@ -67,7 +67,7 @@ def add_receiver(cluster):
 
 
 @pytest.mark.parametrize("fsync_s", [0.5, pytest.param(2.0, marks=pytest.mark.soak)])
-def test_slow_disks_raise_an_alert_and_still_elect(simulate, fsync_s):
+def test_slow_disks_raise_an_alert_and_still_allow_elections(simulate, fsync_s):
     cluster = simulate(seed=1)
     wait_all_voting(cluster)
     faults, old, (one, other) = Faults(cluster), leader(cluster), followers(cluster)
@@ -210,7 +210,7 @@ def draw_faults(cluster, rng):
     ("nodes", "seed"),
     [(3, 0), *(pytest.param(nodes, seed, marks=pytest.mark.soak) for nodes in (3, 5) for seed in range(1, 21))],
 )
-def test_lasting_faults_lose_no_write_and_never_look_healthy(simulate, nodes, seed):
+def test_persistent_faults_lose_no_write_and_never_look_healthy(simulate, nodes, seed):
     cluster = simulate(nodes=nodes, seed=seed)
     wait_all_voting(cluster)
     faults, majority = draw_faults(cluster, random.Random(seed))

@@ -265,7 +265,7 @@ def test_a_new_spec_of_an_added_service_keeps_its_pause(site):
     site.check(["cache"])
 
 
-def test_the_upgrade_tells_pauses_from_stopped_stacks(tmp_path, monkeypatch):
+def test_the_upgrade_distinguishes_paused_services_from_stopped_stacks(tmp_path, monkeypatch):
     level = feature_levels.LEVEL
     monkeypatch.setattr(feature_levels, "LEVEL", feature_levels.PAUSES - 1)
     with start_polling(tmp_path) as daemons:

@@ -213,7 +213,7 @@ def test_no_function_visits_more_rows_in_a_larger_cluster(work, change):
 
 
 @pytest.mark.parametrize("change", EXCEPTIONS, ids=lambda change: change.__name__)
-def test_each_exception_is_still_a_scan_that_shows(work, change):
+def test_each_exempted_function_still_does_a_detectable_scan(work, change):
     few, many = work[change]
     growth = find_growth(few.visits, many.visits, slack=SLACK)
     assert [each for each in EXCEPTIONS[change] if not any(caller.startswith(each) for caller in growth)] == []

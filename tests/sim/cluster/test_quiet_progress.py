@@ -55,7 +55,7 @@ def watch_deploy(shop):
     ],
     ids=["domain", "health check"],
 )
-def test_a_slow_start(cluster, shop, monkeypatch, flags, message):
+def test_progress_explains_a_slow_start(cluster, shop, monkeypatch, flags, message):
     monkeypatch.setitem(cluster.programs, "serve", start_slowly)
     set_fields(shop, "web", *flags)
     shop.write()
@@ -63,7 +63,7 @@ def test_a_slow_start(cluster, shop, monkeypatch, flags, message):
     assert message in watch_deploy(shop)
 
 
-def test_a_backup_and_a_second_deploy_that_wait_for_a_migration(cluster, shop, monkeypatch):
+def test_progress_shows_a_backup_and_a_deploy_waiting_for_a_migration(cluster, shop, monkeypatch):
     set_fields(shop, "web", "-v", "uploads:/uploads")
     shop.deploy(1)
     back_up(shop)

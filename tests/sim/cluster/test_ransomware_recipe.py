@@ -81,7 +81,7 @@ def minio(tmp_path):
             process.kill()
 
 
-def test_backups_return_after_the_key_of_the_cluster_has_overwritten_them_all(minio, simulate, tmp_path):
+def test_backups_are_recovered_after_the_clusters_key_has_overwritten_them_all(minio, simulate, tmp_path):
     def locate(prefix, key_id):
         place = [f"s3://backups/{prefix}", "--passphrase-file", tmp_path / "passphrase", "--s3-endpoint", minio.url]
         return [*place, "--s3-access-key-id", key_id, "--s3-secret-key-file", tmp_path / "key"]

@@ -94,7 +94,7 @@ def deploy_database(cluster):
 
 
 @pytest.mark.parametrize("nodes", [2, pytest.param(3, marks=pytest.mark.soak)])
-def test_all_machines_reboot_once_and_in_turn_while_the_replicas_run(start, machines, nodes):
+def test_all_machines_reboot_once_and_one_at_a_time_while_the_replicas_run(start, machines, nodes):
     cluster, fewest = start(nodes), []
     web = Sleeper(cluster, "web")
     deploy(cluster, 1, web.body(2))
@@ -118,7 +118,7 @@ def test_all_machines_reboot_once_and_in_turn_while_the_replicas_run(start, mach
     assert [each["status"] for each in containers(cluster, 1, "agent")] == ["running"] * nodes
 
 
-def test_a_lone_node_names_all_gaps_and_reboots_if_they_are_accepted(start, machines):
+def test_a_single_node_lists_all_downtime_and_reboots_if_it_is_accepted(start, machines):
     cluster = start(1)
     deploy_database(cluster)
     deploy(cluster, 1, Sleeper(cluster, "web").body(2))
@@ -141,7 +141,7 @@ def test_a_lone_node_names_all_gaps_and_reboots_if_they_are_accepted(start, mach
     assert (len(machines.commands), len(cluster.list_running()), list_inactive(cluster)) == (1, 3, [])
 
 
-def test_a_daemon_that_is_no_service_reboots_nothing(simulate, machines, monkeypatch):
+def test_a_daemon_that_is_not_a_system_service_reboots_nothing(simulate, machines, monkeypatch):
     monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
     cluster = simulate(nodes=1)
     refused = reboot(cluster, "--all", "--accept-gap")
@@ -188,7 +188,7 @@ def test_the_run_stops_at_a_machine_that_does_not_return(start, machines):
 
 
 @pytest.mark.soak
-def test_a_new_leader_orders_no_second_reboot_and_restores_the_maintenance(start, machines):
+def test_a_new_leader_requests_no_second_reboot_and_restores_the_maintenance(start, machines):
     cluster = start(3)
     chief, (target, other) = leader(cluster), followers(cluster)
     assert cluster.cli(1, "node", "maintenance", target.name).returncode == 0
@@ -206,7 +206,7 @@ def test_a_new_leader_orders_no_second_reboot_and_restores_the_maintenance(start
 
 
 @pytest.mark.soak
-def test_a_cancel_awaits_the_machine_and_a_restart_of_the_daemon_is_no_reboot(start, machines):
+def test_a_cancel_waits_for_the_machine_and_a_daemon_restart_is_not_a_reboot(start, machines):
     cluster = start(3)
     at, (target, other) = leader(cluster).number, followers(cluster)
     machines.delay_s = 30.0
@@ -228,7 +228,7 @@ def test_a_cancel_awaits_the_machine_and_a_restart_of_the_daemon_is_no_reboot(st
 
 
 @pytest.mark.soak
-def test_a_database_without_a_copy_is_back_before_the_next_machine_goes(start, machines):
+def test_an_unreplicated_database_is_back_before_the_next_machine_reboots(start, machines):
     cluster = start(3)
     home = deploy_database(cluster)
     at, other = leader(cluster).number, next(node for node in followers(cluster) if node is not home)
@@ -240,7 +240,7 @@ def test_a_database_without_a_copy_is_back_before_the_next_machine_goes(start, m
 
 
 @pytest.mark.soak
-def test_a_machine_that_has_an_order_of_an_ended_run_holds_the_others_back(start, machines):
+def test_a_pending_reboot_request_of_an_ended_run_blocks_other_machines(start, machines):
     cluster = start(3)
     at, (slow, other) = leader(cluster).number, followers(cluster)
     machines.delay_s = 1000.0

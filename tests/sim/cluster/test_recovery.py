@@ -182,7 +182,7 @@ def test_following_the_advice_recovers_the_newest_data_and_nothing_else(simulate
         assert "no lost data" in shop.run("stack", "recover", "shop")
 
 
-def test_an_undo_brings_back_what_was_replaced_and_is_reachable(simulate, tmp_path):
+def test_an_undo_restores_the_replaced_data_that_is_reachable(simulate, tmp_path):
     shop = MixedStack(simulate(nodes=3, seed=1), tmp_path, replica=3, has_backups=True)
     shop.lose(2)
     shop.wait_lost(2)
@@ -520,7 +520,7 @@ def test_a_deploy_does_not_skip_the_edits_for_an_unavailable_volume(simulate, tm
     assert "are not copied" in shop.run("stack", "deploy", "shop", "--keep", "./content", "--detach")
 
 
-def test_a_recovery_without_a_quorum_names_the_forced_recovery(simulate, tmp_path):
+def test_a_recovery_without_a_quorum_suggests_the_forced_recovery(simulate, tmp_path):
     shop = MixedStack(simulate(nodes=3, seed=1), tmp_path, replica=3, has_backups=False)
     shop.lose(2, 3)
     time.sleep(20)
@@ -529,7 +529,7 @@ def test_a_recovery_without_a_quorum_names_the_forced_recovery(simulate, tmp_pat
 
 
 @pytest.mark.parametrize("awaited", [["db"], ["db", "files"]])
-def test_a_volume_without_a_backup_holds_back_only_what_needs_it(simulate, tmp_path, awaited):
+def test_a_volume_without_a_backup_blocks_only_the_services_that_need_it(simulate, tmp_path, awaited):
     shop = Owner(cluster := simulate(nodes=3, seed=1), tmp_path)
     wait_all_voting(cluster)
 
@@ -581,7 +581,7 @@ def test_a_volume_without_a_backup_holds_back_only_what_needs_it(simulate, tmp_p
         ("restore backup set-clock-back undo", "second"),
     ],
 )
-def test_a_recovery_does_not_bring_back_data_that_a_restore_has_replaced(simulate, tmp_path, history, expected):
+def test_a_recovery_does_not_revive_data_that_a_restore_has_replaced(simulate, tmp_path, history, expected):
     shop = Owner(simulate(nodes=1, seed=1), tmp_path)
     shop.deploy("shop", uploads=1)
     shop.init("--schedule", "off")

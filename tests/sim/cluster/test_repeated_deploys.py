@@ -98,16 +98,16 @@ class Stack:
 
 
 @pytest.fixture(scope="module")
-def one(tmp_path_factory):
+def one_node(tmp_path_factory):
     with SimulatedCluster(nodes=1, programs=PROGRAMS, data_dir=tmp_path_factory.mktemp("cluster")) as cluster:
         yield cluster
 
 
 @pytest.fixture
-def stack(one, tmp_path):
-    made = Stack(one, tmp_path, tmp_path.name.replace("_", "-").replace("--", "-")[5:])
+def stack(one_node, tmp_path):
+    made = Stack(one_node, tmp_path, tmp_path.name.replace("_", "-").replace("--", "-")[5:])
     yield made
-    one.cli(1, "stack", "rm", made.name)
+    one_node.cli(1, "stack", "rm", made.name)
 
 
 def test_the_update_of_a_one_shot_runs_once_and_a_failed_one_does_not_run_the_old_version(stack):
@@ -148,7 +148,7 @@ def test_a_server_without_a_restart_policy_is_rolled_back_if_its_new_version_exi
     assert (STORY, stack.count_running()) == (["web 1", "usage"], {"web": 1})
 
 
-def test_the_list_of_stacks_shows_a_deploy_that_was_taken_back_until_the_next_one(stack):
+def test_the_stack_list_shows_a_rolled_back_deploy_until_the_next_one(stack):
     good = {"web": service("sleep 9999"), "cache": service("sleep 9999", volumes=["/data"])}
     stack.write(good)
     assert "anonymous volume" in stack.deploy()
@@ -170,7 +170,7 @@ def test_the_list_of_stacks_shows_a_deploy_that_was_taken_back_until_the_next_on
     assert "partly_stopped" in stack.run("stack", "ls")
 
 
-def test_a_plan_hides_passwords_by_the_rule_of_the_dashboard(stack):
+def test_a_plan_hides_passwords_like_the_dashboard(stack):
     stack.write({"web": service("sleep 9999", environment={"TITLE": "a", "DB_PASSWORD": "a", "DSN": "a"})})
     stack.deploy()
     changed = {"TITLE": "My shop", "DB_PASSWORD": "hunter2", "DSN": "postgres://shop:hunter2@db/shop"}
@@ -189,7 +189,7 @@ def test_a_second_deploy_starts_a_failed_migration_again(stack):
     assert STORY == ["tried", "app"]
 
 
-def test_a_deploy_and_a_start_bring_back_what_has_crashed(stack):
+def test_a_deploy_and_a_start_restart_crashed_services(stack):
     stack.write({"app": service("tell up; await crash; exit 1")})
     stack.deploy()
     for words in (
@@ -298,7 +298,7 @@ def test_the_alert_ends_when_the_file_is_reverted(stack, action):
     assert STORY == ["web"]
 
 
-def test_a_start_brings_back_the_replicas_from_before_the_first_stop(stack):
+def test_a_start_restores_the_replicas_from_before_the_first_stop(stack):
     idle = service("sleep 9999")
     services = {"web": idle, "agent": {**idle, "deploy": {"mode": "global"}}, "off": {**idle, "scale": 0}}
     stack.write(services)

@@ -64,7 +64,7 @@ def test_a_volume_with_a_long_interval_raises_no_alert_and_fails_over(simulate):
     assert 15 < wait_until(lambda: volume.read()["last_failover"], 60, "the failover", poll_s=2)["lag_s"] < 22
 
 
-def test_the_damage_of_a_writer_is_an_alert_until_a_move_has_repaired_it(simulate, monkeypatch):
+def test_a_damaged_writer_raises_an_alert_until_a_move_repairs_it(simulate, monkeypatch):
     volume = Replicated(simulate(nodes=3, seed=1), "--copies", "2")
     writer = volume.cluster.node(2)
     (data,) = writer.data_dir.glob("pool/root/volumes/*/data")

@@ -120,7 +120,7 @@ class Shop(Owner):
         wait_until(lambda: find_newest_restore(self.state, "shop").status.is_final, 300, "the restore", poll_s=0.5)
         return find_newest_restore(self.state, "shop")
 
-    def wait_tidy(self):
+    def wait_for_leftover_removal(self):
         def is_tidy():
             kept = [each for each in self.state.kept_copies.values() if each.expires]
             known = {each.engine_name for each in (*self.state.live_copies.values(), *kept)}
@@ -162,7 +162,7 @@ def slow_down_fetches(patch, seconds):
     patch.setattr(Repository, "restore_files", restore_slowly)
 
 
-def test_everything_returns_together_and_an_undo_reverses_it(open_shop):
+def test_a_restore_covers_the_whole_stack_at_once_and_an_undo_reverses_it(open_shop):
     shop = open_shop()
     cron = {"x-hivemind": {"schedule": "0 0 1 1 *"}}
     shop.release("old", web={"ports": ["18080:80/udp"]}, agent={"deploy": {"mode": "global"}}, report=cron, idle={})
@@ -265,7 +265,7 @@ def test_a_restore_that_cannot_finish_leaves_the_stack_running(open_shop, tmp_pa
     assert "18080" in shop.wait_restored().message
 
     assert (shop.describe(), shop.starts) == (before, [])
-    shop.wait_tidy()
+    shop.wait_for_leftover_removal()
 
 
 class FullDisks:
@@ -276,7 +276,7 @@ class FullDisks:
         return disks.DiskSpace(total=1 << 30, free=1 << 20)
 
 
-def test_neither_a_rollback_nor_a_repeated_cancel_reaches_past_a_restore(open_shop, monkeypatch):
+def test_neither_a_rollback_nor_a_repeated_cancel_reverts_a_restore(open_shop, monkeypatch):
     shop = open_shop()
     shop.release("one")
     point = shop.back_up()
@@ -326,7 +326,7 @@ def test_services_that_do_not_start_keep_the_restored_data_until_an_undo(open_sh
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=pytest.mark.soak) for each in range(1, 6))])
-def test_no_container_sees_a_mixture_whichever_daemon_dies(open_shop, monkeypatch, seed):
+def test_no_container_sees_partly_restored_data_whichever_daemon_dies(open_shop, monkeypatch, seed):
     shop, rng, points = open_shop(3), random.Random(seed), {}
     for version in ("old", "new"):
         shop.release(version)
@@ -344,7 +344,7 @@ def test_no_container_sees_a_mixture_whichever_daemon_dies(open_shop, monkeypatc
         shop.cluster.wait_ready([1, 2, 3])
         assert (row := shop.wait_restored()).status == "succeeded", row.message
         shop.check(version)
-    shop.wait_tidy()
+    shop.wait_for_leftover_removal()
 
     lost = next(each for each in shop.cluster.nodes if each.name == shop.state.volumes["shop/uploads"].node_id)
     shop.at = lost.number % 3 + 1
@@ -374,7 +374,7 @@ def test_the_next_deploy_copies_edits_to_a_restored_project_folder(open_shop, tm
     assert read() == "new"
 
 
-def test_a_damaged_file_is_named_salvaged_and_repaired(open_shop):
+def test_a_damaged_file_is_reported_salvaged_and_repaired(open_shop):
     shop = open_shop()
     shop.release("old")
     photo = random.Random(0).randbytes(50_000)
@@ -420,7 +420,7 @@ def test_a_download_resumes_after_a_restart(open_shop, monkeypatch, end):
         assert shop.wait_restored().find_volume("uploads").attempts == 2
         assert {name: (find_uploads(shop) / name).read_bytes() for name in photos} == photos
         assert len(starts) == len(photos)
-    shop.wait_tidy()
+    shop.wait_for_leftover_removal()
 
 
 def test_the_backup_after_a_failed_restore_test_does_not_build_on_damaged_data(open_shop):
@@ -450,7 +450,7 @@ def test_free_space_is_checked_against_the_files_and_not_the_manifest(open_shop,
             SimpleNamespace(DiskSpace=DiskSpace, measure_disk=lambda _: DiskSpace(1_000_000, 500_000)),
         )
         assert "the restore needs" in shop.restore(fails=True)
-    shop.wait_tidy()
+    shop.wait_for_leftover_removal()
     shop.restore()
     assert (find_uploads(shop) / "photo").read_bytes() == photo
 
@@ -467,7 +467,7 @@ def test_a_restore_can_skip_the_migrations(open_shop):
         shop.check("1")
 
 
-def test_a_node_that_cannot_leave_with_the_data_for_an_undo_raises_an_alert(open_shop, monkeypatch):
+def test_a_node_that_cannot_leave_because_it_holds_undo_data_raises_an_alert(open_shop, monkeypatch):
     monkeypatch.setattr(problems, "PERSISTENT_AFTER_S", 5.0)
     shop = open_shop(nodes=3)
     shop.release("one")

@@ -63,14 +63,14 @@ def test_an_admin_must_select_an_earlier_owners_point(site):
     assert site.starts[-1] == ("shop 1", ["first"])
 
 
-def test_a_granted_point_is_a_default_again(site):
+def test_a_granted_point_can_be_the_default_again(site):
     replace_tenant(site)
     site.run("tenant", "grant", "second", "shop", list_points(site)[0]["ownership"])
     site.run("backup", "restore", "shop", "--yes")
     assert site.starts[-1] == ("shop 1", ["first"])
 
 
-def test_a_hand_over_is_followed_by_a_backup_of_the_new_owner(site):
+def test_a_namespace_transfer_is_followed_by_a_backup_for_the_new_owner(site):
     """Its retention policy does not delete the earlier owner's point."""
     keep = {"keep": {"last": 1, "daily": 0, "weekly": 0, "monthly": 0}, "keep_hours": 0}
     with site.cluster.client(1) as client:

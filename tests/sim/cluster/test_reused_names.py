@@ -113,7 +113,7 @@ def test_a_restart_during_the_catch_up_elects_no_second_leader(simulate, rafts, 
     assert leader(cluster) is node
 
 
-def test_a_forced_recovery_makes_even_such_a_node_the_leader(simulate, rafts):
+def test_a_forced_recovery_makes_even_a_node_that_is_catching_up_the_leader(simulate, rafts):
     cluster = interrupt_catch_up(simulate, rafts, "recovered")
     for number in (2, 3):
         cluster.node(number).kill9()

@@ -136,7 +136,7 @@ SOURCES = [
 @pytest.mark.parametrize(
     "way", ["rollback", *(pytest.param(each, marks=soak) for each in ("rollback --to", "stack rollback --to"))]
 )
-def test_the_flag_keeps_every_secret(shop, git, way, is_git, has_sops):
+def test_the_keep_secrets_flag_keeps_every_secret(shop, git, way, is_git, has_sops):
     project = Project(shop, git if is_git else None, has_sops=has_sops)
     first = project.deploy_and_rotate()
     output = shop.run(*way.removesuffix(" --to").split(), shop.name, KEEP, *["--to", first] * ("--to" in way))
@@ -152,7 +152,7 @@ def test_the_flag_keeps_every_secret(shop, git, way, is_git, has_sops):
 
 
 @pytest.mark.parametrize(("is_git", "has_sops"), SOURCES)
-def test_without_the_flag_every_secret_returns_and_is_named(shop, git, is_git, has_sops):
+def test_without_keep_secrets_every_secret_is_rolled_back_and_listed(shop, git, is_git, has_sops):
     project = Project(shop, git if is_git else None, has_sops=has_sops)
     first = project.deploy_and_rotate()
     labels = {LABELS[name] for name in project.names} | {"REMOVED", "derived"}
@@ -166,7 +166,7 @@ def test_without_the_flag_every_secret_returns_and_is_named(shop, git, is_git, h
 @pytest.mark.sops
 @pytest.mark.parametrize("is_git", [False, pytest.param(True, marks=soak)], ids=["files", "git"])
 @pytest.mark.parametrize("flags", [[KEEP], pytest.param([], marks=soak)], ids=["kept", "reverted"])
-def test_stack_rollback_keeps_or_names_the_secrets_in_the_files(shop, git, is_git, flags):
+def test_stack_rollback_keeps_or_lists_the_secrets_in_the_files(shop, git, is_git, flags):
     project = Project(shop, git if is_git else None, has_sops=True)
     project.secret("create", "age-key", (FILES / "key.txt").read_text())
     project.write_secrets("create", "new")
@@ -249,7 +249,7 @@ def test_a_queued_rollback_keeps_the_secrets(shop):
 
 @soak
 @pytest.mark.parametrize("flags", [[KEEP], []], ids=["kept", "reverted"])
-def test_a_database_keeps_its_password_either_way(shop, flags):
+def test_a_database_keeps_its_password_with_or_without_keep_secrets(shop, flags):
     shop.database("add", "mariadb")
     shop.deploy(1)
     shop.deploy(2)
@@ -262,7 +262,7 @@ def test_a_database_keeps_its_password_either_way(shop, flags):
     assert shop.read("VERSION", "DATABASE_URL") == ["3", url]
 
 
-def test_the_flag_is_refused_where_it_cannot_hold(shop, monkeypatch):
+def test_keep_secrets_is_refused_where_it_cannot_apply(shop, monkeypatch):
     shop.env("set", "--secret", "NEEDED=old-value")
     shop.deploy(1, environment={"NEEDED": "${NEEDED:?}"})
     shop.deploy(2)
@@ -282,7 +282,7 @@ def test_the_flag_is_refused_where_it_cannot_hold(shop, monkeypatch):
     assert shop.read("NEEDED") == ["new-value"]
 
 
-def test_a_plan_keeps_nothing_that_it_removes_and_a_deploy_of_only_a_database_is_no_target(shop):
+def test_a_rollback_plan_does_not_list_as_kept_what_it_removes_and_skips_database_only_deploys(shop):
     shop.database("add", "mariadb")
     shop.deploy(1, name="first")
     shop.write(2)

@@ -68,7 +68,7 @@ def test_without_surge_there_is_never_an_additional_replica(three: SimulatedClus
     delete(three, 1, "tight")
 
 
-def test_a_replica_that_must_not_run_twice_does_not_in_restarts_and_updates(three: SimulatedCluster) -> None:
+def test_a_singleton_never_runs_twice_during_restarts_and_updates(three: SimulatedCluster) -> None:
     walk = Walk(three, "once", 1, keep_lost=True)
     (before,) = walk.ids()
     with _counted(walk) as counts:
@@ -136,7 +136,7 @@ def test_on_a_full_cluster_a_rollout_reports_the_reason_or_replaces_an_old_repli
     delete(three, 1, "full")
 
 
-def test_a_drain_postpones_a_replica_that_must_not_run_twice(three: SimulatedCluster) -> None:
+def test_a_drain_postpones_moving_a_singleton(three: SimulatedCluster) -> None:
     walk = Walk(three, "lone", 1, keep_lost=True, min_available=1)
     (before,) = walk.ids()
     node = containers(three, 1, "lone")[0]["node_id"]

@@ -203,7 +203,7 @@ def test_failing_replicas_and_missing_progress_roll_back_to_the_last_good_spec(t
     delete(three, 1, "deadline")
 
 
-def test_history_diff_and_rollback_on_the_command_line(three: SimulatedCluster) -> None:
+def test_history_diff_and_rollback_on_the_command_line_work(three: SimulatedCluster) -> None:
     walk = Walk(three, "storied", 2)
     hivemind = command_line(three, 3)
     quick = ["--monitor", "100ms", "--timeout", "60"]

@@ -64,7 +64,7 @@ def cluster(tmp_path: Path) -> Iterator[SameSettings]:
     cluster.stop()
 
 
-def test_two_at_once_and_a_third_one_later(cluster: SameSettings) -> None:
+def test_two_nodes_bootstrap_together_and_a_third_joins_later(cluster: SameSettings) -> None:
     """The third has another secret first, and is refused."""
     wrong = cluster.write_settings("wrong.yaml", secrets.token_hex(32))
     late = cluster.node(3)
@@ -79,7 +79,7 @@ def test_two_at_once_and_a_third_one_later(cluster: SameSettings) -> None:
     assert len(cluster.cluster_ids()) == 1
 
 
-def test_a_late_founder_that_is_killed_while_founding(cluster: SameSettings) -> None:
+def test_a_late_first_node_killed_during_bootstrap_still_creates_one_cluster(cluster: SameSettings) -> None:
     cluster.start_nodes([2, 3])
     cluster.wait_logged(2, "bootstraps the cluster")
     founder = cluster.node(1)
@@ -98,7 +98,7 @@ def test_a_late_founder_that_is_killed_while_founding(cluster: SameSettings) -> 
     assert cluster.cluster_ids() == before
 
 
-def test_a_founder_without_its_data_joins_the_others_again(cluster: SameSettings) -> None:
+def test_the_first_node_rejoins_the_others_after_losing_its_data(cluster: SameSettings) -> None:
     cluster.start_nodes([1, 2, 3])
     cluster.wait_ready([1, 2, 3])
     before = cluster.cluster_ids()

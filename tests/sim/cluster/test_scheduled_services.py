@@ -18,16 +18,16 @@ OFTEN = "@every 2s"
 
 
 @pytest.fixture(scope="module")
-def one(tmp_path_factory):
+def one_node(tmp_path_factory):
     with SimulatedCluster(nodes=1, programs=PROGRAMS, data_dir=tmp_path_factory.mktemp("cluster")) as cluster:
         yield cluster
 
 
 @pytest.fixture
-def stack(one, tmp_path):
-    made = Stack(one, tmp_path, tmp_path.name.replace("_", "-").replace("--", "-")[5:])
+def stack(one_node, tmp_path):
+    made = Stack(one_node, tmp_path, tmp_path.name.replace("_", "-").replace("--", "-")[5:])
     yield made
-    one.cli(1, "stack", "rm", made.name)
+    one_node.cli(1, "stack", "rm", made.name)
     wait_until(lambda: not made.get("/containers")["containers"], 60, "the end of the containers")
 
 
@@ -83,7 +83,7 @@ def test_code_runs_only_after_its_migration(stack, needs):
 @pytest.mark.parametrize(
     "needs", [pytest.param(AFTER_MIGRATION, marks=pytest.mark.soak), ["web"]], ids=["directly", "through-web"]
 )
-def test_failed_without_a_rollback_the_job_waits_and_says_so(stack, needs):
+def test_a_scheduled_job_waits_and_says_why_after_a_failed_migration_without_rollback(stack, needs):
     stack.write(release(1, needs=needs))
     stack.deploy()
     stack.write(release(2, "false", needs))
@@ -112,7 +112,7 @@ def test_a_run_that_is_due_during_the_migration_starts_after_it_once(stack):
 
 
 @pytest.mark.parametrize("others", [{"web": server()}, {}], ids=["with-a-server", "alone"])
-def test_life_with_the_stack(stack, others):
+def test_a_scheduled_service_stops_starts_and_is_removed_with_its_stack(stack, others):
     for version in 1, 2:
         off = scheduled("tell off", deploy={"replicas": 0})
         stack.write({**others, "tick": scheduled(f"tell tick {version}"), "off": off})
@@ -142,7 +142,7 @@ def test_a_stop_ends_the_run_in_progress(stack):
     assert [run["status"] for run in stack.get("/jobs/tick/runs")["runs"]] == ["stopped"]
 
 
-def test_only_profiles_and_pruning(stack):
+def test_scheduled_services_respect_only_profiles_and_pruning(stack):
     def deploy(*flags):
         stack.run("stack", "deploy", "-f", stack.file, *flags)
         return {
@@ -164,7 +164,7 @@ def test_only_profiles_and_pruning(stack):
 
 
 @pytest.mark.parametrize("flags", [(), ("--only", "task")], ids=["all", "only"])
-def test_gaining_and_losing_a_schedule(stack, flags):
+def test_adding_or_removing_a_schedule_converts_between_app_and_job(stack, flags):
     def list_names():
         return [[each["name"] for each in stack.get(f"/{kind}")[kind]] for kind in ("apps", "jobs")]
 

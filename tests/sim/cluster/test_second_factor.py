@@ -18,7 +18,7 @@ LOGIN = {"username": "ann", "password": "plough nectar violin"}
 
 
 @in_loop
-async def test_a_code_sent_to_all_nodes_at_once_works_at_one(three: SimulatedCluster) -> None:
+async def test_a_totp_code_sent_to_all_nodes_at_once_is_accepted_by_only_one(three: SimulatedCluster) -> None:
     bob, statuses = {**LOGIN, "username": "bob"}, []
 
     async def log_in(number: int, code: str) -> None:

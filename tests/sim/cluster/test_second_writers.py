@@ -53,7 +53,7 @@ class Shop(Owner):
         assert (self.writing, self.overlaps) == ([writer], [])
 
 
-def test_deploys_runs_restores_and_their_undo(simulate, tmp_path):
+def test_deploys_runs_restores_and_undos_never_start_a_second_writer(simulate, tmp_path):
     shop = Shop(simulate, tmp_path)
     shop.edit("db")
     shop.up()
@@ -83,7 +83,7 @@ def test_deploys_runs_restores_and_their_undo(simulate, tmp_path):
     shop.check("postgres")
 
 
-def test_the_catalogue_and_pushes(simulate, tmp_path_factory):
+def test_catalog_installs_and_pushes_never_start_a_second_writer(simulate, tmp_path_factory):
     with serve_runs(tmp_path_factory.mktemp("git")) as (git, _):
         shop = Shop(simulate, tmp_path_factory.mktemp("home"))
         install = ("catalog", "install", shop.file, "--name", "shop", "--no-protect", "--yes")

@@ -253,7 +253,7 @@ def test_the_alert_about_an_outer_mount_ends_when_its_advice_is_followed(start):
     assert read(server.see("one", "/backup/db", "backup")) == {"rows": "new"}
 
 
-def test_each_mount_is_located_and_only_those_who_read_nodes_see_nodes(start, tmp_path, monkeypatch):
+def test_each_mount_shows_its_location_and_nodes_only_to_users_who_may_read_them(start, tmp_path, monkeypatch):
     server = start()
     project, server.machine = server.root / "one", "machine-1"
     write(project, {"data/db/rows": "old", "app.conf": "a", "conf.d/a": "a", "conf.d/b": "b", "kept/file": "a"})
@@ -319,7 +319,7 @@ def test_sources_may_be_nested_or_files_and_contain_the_project(start):
     assert (server.see("two").stat().st_ino, (server.root / "two/log").read_text()) == (inode, "new")
 
 
-def test_refusals_change_nothing_and_name_a_way_forward(start):
+def test_refusals_change_nothing_and_suggest_a_fix(start):
     server = start(2)
     folder = server.root / "shared"
     write(folder, {"seed": "seed"})
@@ -399,7 +399,7 @@ def test_no_write_is_lost_when_the_copy_from_another_node_is_interrupted(start, 
     assert [each.name for each in (server.root / ".hivemind-restore-shared").iterdir()] == [f"shared-one.{volume}"]
 
 
-def test_ending_replication_needs_consent(start):
+def test_ending_replication_needs_confirmation(start):
     server = start(3)
     folder, server.machine = server.root / "shared", "machine-1"
     server.release("one", "../shared:/shared")
@@ -530,7 +530,7 @@ def copy_shared_projects(server):
     return old, server.release("one", "../media:/shared", fails=True)
 
 
-def test_a_copy_of_the_projects_stays_on_the_shared_folder_only_by_a_decision(start):
+def test_a_copy_of_the_projects_stays_on_the_shared_folder_only_on_confirmation(start):
     server = start()
     old, refusal = copy_shared_projects(server)
     server.follow(refusal, "volume bind")

@@ -183,7 +183,7 @@ def test_a_frozen_machine_runs_nothing_until_it_thaws(open_site):
         assert client.get("/api/health").status_code == 200
 
 
-def test_a_daemon_starts_again_when_its_last_kill_has_healed(open_site):
+def test_a_daemon_restarts_when_its_last_kill_fault_ends(open_site):
     site = open_site(nodes=1)
     site.deploy()
     databases, node = site.list_databases(), site.cluster.node(1)
@@ -274,7 +274,7 @@ def record_trace(home, seed, nodes):
 
 
 @pytest.mark.parametrize("nodes", [1, pytest.param(3, marks=pytest.mark.soak)])
-def test_a_seed_gives_the_same_trace_again(tmp_path, nodes):
+def test_a_seed_reproduces_the_same_trace(tmp_path, nodes):
     first = record_trace(tmp_path / "first", 5, nodes)
     assert record_trace(tmp_path / "another-folder", 5, nodes) == first
     assert any("container" in line for line in first)

@@ -77,7 +77,7 @@ def checked(start_s, **keys):
     return {"START": start_s, "healthcheck": {"test": ["CMD", "check"], "interval": "2s", **keys}}
 
 
-def test_a_migration_outlasts_the_deadline_while_the_old_services_run(shop):
+def test_a_migration_may_exceed_the_deadline_while_the_old_services_run(shop):
     waiting = {**HURRIED, **AFTER_MIGRATION}
     services = {"web": {**waiting, **checked(8, start_period="1m")}, "beat": {**HURRIED, "depends_on": ["web"]}}
     shop.deploy(1, migrate=migration(0), **services)
@@ -156,7 +156,7 @@ def test_only_a_single_replica_that_does_not_listen_stops_first(shop, name, keys
 
 
 @pytest.mark.parametrize("given", ["0s", ["1h"]])
-def test_a_wrong_progress_deadline_is_refused(shop, given):
+def test_an_invalid_progress_deadline_is_refused(shop, given):
     output = shop.deploy(1, status=2, web={"x-hivemind": {"progress_deadline": given}})
     assert "services.web.x-hivemind.progress_deadline: expected" in output
     assert shop.story == []

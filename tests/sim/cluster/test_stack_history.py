@@ -63,7 +63,7 @@ def blog(simulate, tmp_path, monkeypatch):
         yield Blog(simulate(nodes=1, options=OPTIONS), tmp_path, git)
 
 
-def test_one_history_one_status_and_a_rollback_without_git(blog, tmp_path):
+def test_git_and_manual_deploys_share_one_history_and_roll_back_without_git(blog, tmp_path):
     first = blog.push("one")
     summary = blog.deploy_head("--variable", "GREETING=good")
     assert (summary["status"], summary["message"]) == ("running", f"deploy 1 (commit {first[:10]}) is running")

@@ -85,7 +85,7 @@ def site(cluster, tmp_path, git):
 @pytest.mark.parametrize(
     "ports", [[], *(pytest.param(each, marks=pytest.mark.soak) for each in (["81"], ["79", "80"]))]
 )
-def test_a_saved_domain_without_its_service(site, ports):
+def test_a_saved_domain_without_its_service_is_reported_and_the_advice_fixes_it(site, ports):
     site.deploy(1)
     site.patch(web={"routes": [{"domain": site.domain, "allow_from": ["10.0.0.0/8"], "compress": True}]})
     site.write(2, name="app", expose=ports)
@@ -102,7 +102,7 @@ def test_a_saved_domain_without_its_service(site, ports):
 
 
 @pytest.mark.soak
-def test_a_saved_domain_that_a_manual_change_has_removed(site, monkeypatch):
+def test_a_saved_domain_removed_by_a_manual_change_is_reported_and_the_advice_fixes_it(site, monkeypatch):
     monkeypatch.chdir(site.folder)
     site.deploy(1)
     site.save_domain()
@@ -146,7 +146,7 @@ def test_the_deploy_of_a_cancelled_run_resolves_the_alert_of_an_earlier_run(site
 
 
 @pytest.mark.soak
-def test_a_stack_that_has_only_its_added_service(site):
+def test_a_stack_with_only_its_added_service_reports_the_failed_push(site):
     commit = site.commit(1, env={"KEY": "${KEY:?}"})
     site.patch(
         cache={"spec": {"name": "cache", "image": BOX["image"], "pull_policy": "never", "command": ["serve", "x"]}}
@@ -171,7 +171,7 @@ def test_settings_that_repair_a_first_deploy_end_its_alert(site):
 
 
 @pytest.mark.soak
-def test_settings_that_repair_a_later_commit_are_no_rollback(site):
+def test_settings_that_repair_a_later_commit_are_not_a_rollback(site):
     site.commit(1)
     web = json.loads(site.file.read_text())["services"]["web"]
     new = BOX | {"command": ["serve", "new"], "environment": {"CRASH": "${CRASH-1}"}}
@@ -185,7 +185,7 @@ def test_settings_that_repair_a_later_commit_are_no_rollback(site):
 
 
 @pytest.mark.soak
-def test_the_alert_of_a_failed_push_outlasts_restores_and_ends_with_the_repository(site):
+def test_the_alert_of_a_failed_push_survives_restores_and_ends_when_the_repository_is_detached(site):
     site.commit(1)
     site.env("set", "MODE=b")
     second = site.commit(2, env={"CRASH": "1"})
@@ -196,7 +196,7 @@ def test_the_alert_of_a_failed_push_outlasts_restores_and_ends_with_the_reposito
 
 
 @pytest.mark.soak
-def test_rotated_secrets_drift_and_the_undo_of_a_variable(site):
+def test_the_status_reports_rotated_secrets_drift_and_an_undone_variable(site):
     site.run("secret", "create", "api-key", "-", "-n", site.name, stdin="first-key")
     site.commit(1, "--secret-variable", "KEY=api-key", env={"KEY": "${KEY}"})
     site.run("secret", "update", "api-key", "-", "-n", site.name, stdin="second-key")
@@ -227,7 +227,7 @@ def test_rotated_secrets_drift_and_the_undo_of_a_variable(site):
 
 
 @pytest.mark.soak
-def test_a_rollback_after_a_bad_variable_names_its_undo(site):
+def test_a_rollback_after_a_bad_variable_suggests_its_undo(site):
     site.commit(1)
     site.commit(2)
     site.env("set", "MODE=bad")
@@ -258,7 +258,7 @@ def test_a_misspelt_stack_is_listed_and_deleted(site):
     assert site.read("VERSION", "MODE") == ["2", "c"]
 
 
-def test_viewers_see_no_names_of_variables(site):
+def test_viewers_see_no_variable_names(site):
     site.deploy(1)
     with site.cluster.client(1) as admin:
         user = {"username": "vera", "password": PASSWORD, "role": "viewer"}
@@ -296,7 +296,7 @@ def make_manifest(**env):
 @pytest.mark.soak
 @pytest.mark.parametrize("kind", ["compose", "manifests"])
 @pytest.mark.parametrize("flag", ["--secret-variable=KEY=keys", "--variables-secret=keys"])
-def test_a_rotated_secret_is_reported_exactly_until_it_arrives(site, kind, flag):
+def test_a_rotated_secret_is_reported_exactly_until_it_is_deployed(site, kind, flag):
     def store(verb, value):
         site.run("secret", verb, "keys", "-", "-n", site.name, stdin=value if "KEY" in flag else f"KEY={value}")
 
@@ -323,7 +323,7 @@ def test_a_rotated_secret_is_reported_exactly_until_it_arrives(site, kind, flag)
 
 
 @pytest.mark.soak
-def test_settings_that_have_not_arrived_in_a_git_stack(site):
+def test_undeployed_settings_of_a_git_stack_are_reported(site):
     site.push(site.git, files={"web.json": make_manifest(MODE="${MODE}")})
     site.env("set", "MODE=b")
     site.follow(site.check("unapplied", ("variable", "MODE")))
@@ -337,7 +337,7 @@ def test_settings_that_have_not_arrived_in_a_git_stack(site):
     assert "a saved setting is not deployed" in site.run("stack", "info", site.name)
 
 
-def test_a_failed_update_is_named_until_it_arrives(site):
+def test_a_failed_update_is_reported_until_it_is_deployed(site):
     site.write(env={"CRASH": "${A-1}${B-1}"})
     site.run("stack", "deploy", site.name, "-f", site.file, fails=True)
     output = site.env("set", "A=", fails=True)
@@ -348,7 +348,7 @@ def test_a_failed_update_is_named_until_it_arrives(site):
 
 
 @pytest.mark.soak
-def test_a_restore_brings_back_an_unserved_domain_but_a_clone_does_not(site):
+def test_a_restore_keeps_an_unserved_domain_but_a_clone_does_not(site):
     site.deploy(1)
     site.save_domain()
     site.write(2, name="app")

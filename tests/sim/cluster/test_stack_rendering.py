@@ -148,7 +148,7 @@ def test_a_failed_update_of_a_service_that_exits_is_no_manual_change(shop):
 
 
 @pytest.mark.soak
-def test_a_successful_change_ends_the_failure_of_the_one_before(shop):
+def test_a_successful_change_clears_the_previous_failure(shop):
     shop.deploy(1)
     shop.env("set", "--service", "web", "CRASH=1", fails=True)
     shop.env("set", "UNUSED=1")

@@ -226,7 +226,7 @@ def test_settings_survive_the_deploys_of_every_client(shop, git):
     shop.request("GET", f"/volumes/rows?namespace={shop.name}")
 
 
-def test_domains_restart_nothing_and_keep_their_guards(shop):
+def test_domains_restart_nothing_and_keep_their_access_restrictions(shop):
     private = {"domain": shop.domain, "allow_from": ["10.0.0.0/8"]}
     shop.deploy(1, **{"x-hivemind": {"routes": [private]}})
     started = len(STARTS)
@@ -317,7 +317,7 @@ def test_a_generated_service_does_not_repeat_the_stack_variables(shop):
     assert {row["name"]: row["source"] for row in rows} == {"PORT": "files", "TOKEN": "setting"}
 
 
-def test_the_manuals_build_settings_can_be_saved_before_the_first_deploy(shop):
+def test_the_build_settings_in_the_manual_can_be_saved_before_the_first_deploy(shop):
     shop.env("set", "--secret", "DATABASE_URL=postgresql://elsewhere")
     (page,) = pages(["build-settings"])
     for _, command in of_blocks(page):
@@ -367,7 +367,7 @@ def test_manifests_from_git_keep_their_settings(shop, git):
     assert (shop.read("VERSION", "MODE"), shop.list_domains()) == (["2", "b"], [shop.domain])
 
 
-def test_variables_stand_in_for_a_missing_env_file_from_the_first_deploy(shop, git):
+def test_variables_replace_a_missing_env_file_from_the_first_deploy(shop, git):
     lines = "# mail\r\nexport GREETING=\"hello world\"\r\nKEY='a$b # c'\r\n"
     (shop.folder / "saved.env").write_bytes(lines.encode("utf-16"))
     assert "first deploy gets" in shop.env("import", "--secret", shop.folder / "saved.env")
@@ -498,7 +498,7 @@ def test_secret_variables_fill_the_fields_that_cannot_hide_them(shop):
 
 
 @pytest.mark.soak
-def test_the_secrets_of_git_fill_the_paths_of_the_project(shop, git):
+def test_secrets_of_a_git_stack_are_interpolated_into_project_paths(shop, git):
     (shop.folder / "env").write_text(f"DATA=./data\nFILE=web.env\nMEMORY=128m\nDOMAIN={shop.domain}\nKEY=git-secret\n")
     shop.run("secret", "create", "env", shop.folder / "env", "-n", shop.name)
     shop.write(1, **_SHOWN_FIELDS | {"ports": ["18073:80"]}, volumes=["${DATA}:/data"], env_file="${FILE}")

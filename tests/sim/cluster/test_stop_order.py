@@ -59,7 +59,7 @@ IN_ORDER = [f"{name} {event}" for name in ("web", "api", "db") for event in ("st
 
 
 @pytest.mark.parametrize(("verb", "mode"), [("stop", "replicated"), ("stop", "global"), ("rm", "replicated")])
-def test_dependents_end_first(simulate, tmp_path, verb, mode):
+def test_dependents_stop_first(simulate, tmp_path, verb, mode):
     shop = Shop(simulate, tmp_path, db={"deploy": {"mode": mode}})
     shop.run("stack", verb, "shop")
     if verb == "rm":
@@ -89,7 +89,7 @@ def test_a_service_does_not_wait_for_dependents_that_keep_running(simulate, tmp_
 @pytest.mark.soak
 @pytest.mark.parametrize("verb", ["stop", "rm"])
 @pytest.mark.parametrize(("end", "grace"), [("kill9", "1h"), ("sigterm", "5s")])
-def test_a_node_that_is_away_does_not_hold_the_stop(simulate, tmp_path, verb, end, grace):
+def test_an_unreachable_node_does_not_block_the_stop(simulate, tmp_path, verb, end, grace):
     """A lost node is not awaited. One that restarts counts as alive for 60 s, so only the bound ends the wait."""
     shop = Shop(simulate, tmp_path, nodes=3, places={"web": 3, "api": 2, "db": 1}, web={"stop_grace_period": grace})
     getattr(shop.cluster.node(3), end)()

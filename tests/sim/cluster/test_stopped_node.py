@@ -29,12 +29,12 @@ def status_of(cluster: SimulatedCluster, asked: int, node: Node) -> str:
         return str(item["status"])
 
 
-def where(cluster: SimulatedCluster, asked: int, app: Sleeper) -> dict[str, str]:
+def map_container_nodes(cluster: SimulatedCluster, asked: int, app: Sleeper) -> dict[str, str]:
     """The node of each container, by container id."""
     return {item["id"]: item["node_id"] for item in containers(cluster, asked, app.name)}
 
 
-def assert_no_double(cluster: SimulatedCluster, app: Sleeper) -> None:
+def assert_no_duplicate_replicas(cluster: SimulatedCluster, app: Sleeper) -> None:
     """Checks for some time that there is one process per replica, and that all nodes list each slot once."""
     wait_until(lambda: len(app.processes()) == REPLICAS, 30, f"{REPLICAS} processes of {app.name}")
     processes = app.processes()
@@ -56,7 +56,7 @@ def test_a_paused_nodes_tasks_are_moved_and_run_once_afterwards(three: Simulated
     assert any(item["node_id"] == stopped.name for item in containers(three, asked.number, app.name))
     kept = Sleeper(three, f"kept-{who}")
     deploy(three, asked.number, kept.body(len(three.nodes), keep_lost=True))
-    places, processes = where(three, asked.number, kept), kept.processes()
+    places, processes = map_container_nodes(three, asked.number, kept), kept.processes()
     assert stopped.name in places.values()
 
     stopped.sigstop()
@@ -66,12 +66,12 @@ def test_a_paused_nodes_tasks_are_moved_and_run_once_afterwards(three: Simulated
         assert all(item["node_id"] != stopped.name for item in containers(three, asked.number, app.name))
         if who == "leader":
             assert leader(three, [node.number for node in three.nodes if node is not stopped]) is not stopped
-        assert where(three, asked.number, kept) == places, "what must not run twice waits for its node"
+        assert map_container_nodes(three, asked.number, kept) == places, "what must not run twice waits for its node"
     finally:
         stopped.sigcont()
     wait_all_voting(three)
-    assert_no_double(three, app)
-    assert (where(three, stopped.number, kept), kept.processes()) == (places, processes)
+    assert_no_duplicate_replicas(three, app)
+    assert (map_container_nodes(three, stopped.number, kept), kept.processes()) == (places, processes)
     for name in (app.name, kept.name):
         delete(three, stopped.number, name)
     wait_until(lambda: not app.processes() and not kept.processes(), 30, "the apps are gone")
@@ -87,13 +87,13 @@ def test_a_short_pause_moves_no_tasks(three: SimulatedCluster) -> None:
     time.sleep(1.0)
     stopped.sigcont()
     wait_all_voting(three)
-    assert_no_double(three, app)
+    assert_no_duplicate_replicas(three, app)
     assert app.processes() == processes
     delete(three, asked.number, app.name)
 
 
 @pytest.mark.parametrize("waiting_for", ["index", "barrier", "proposal"])
-def test_requests_that_wait_for_a_paused_leader_turn_to_its_successor(
+def test_requests_that_wait_for_a_paused_leader_are_sent_to_its_successor(
     three: SimulatedCluster, monkeypatch: pytest.MonkeyPatch, waiting_for: str
 ) -> None:
     """A machine without power closes no connection, so a call to it ends only by a timeout, long after the election."""

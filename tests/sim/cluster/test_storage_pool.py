@@ -11,7 +11,7 @@ from tests.support.waiting import wait_until
 
 
 @pytest.mark.slow
-def test_a_node_says_why_it_has_no_pool_until_it_can_have_one_and_makes_none(simulate, monkeypatch):
+def test_a_node_reports_why_it_has_no_pool_and_creates_none_unasked(simulate, monkeypatch):
     answers = [support.PoolSupport(problem="the kernel has no btrfs")]
     looks = []
     monkeypatch.setattr(support, "detect_support", lambda *place: looks.append(place) or answers[-1])

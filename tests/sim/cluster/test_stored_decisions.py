@@ -77,7 +77,9 @@ def test_a_rollback_restores_the_secret_version_that_its_deploy_read(stack, tmp_
     assert read_key() == "old"
 
 
-def test_a_secret_that_changes_during_a_deploy_is_not_taken_for_the_version_that_it_read(stack, tmp_path, monkeypatch):
+def test_a_secret_that_changes_during_a_deploy_is_not_mistaken_for_the_version_that_it_read(
+    stack, tmp_path, monkeypatch
+):
     execute = submission.execute_plan
 
     async def rotate_and_execute(call, *arguments, **options):
@@ -229,7 +231,7 @@ def test_a_rollback_with_data_uses_the_last_backup_before_its_deploy(simulate, t
     assert site.starts[-1] == ("shop 1", ["good"])
 
 
-def test_a_new_volume_does_not_inherit_the_backup_of_its_namesake(simulate, tmp_path):
+def test_a_new_volume_does_not_inherit_the_backup_of_a_deleted_volume_of_that_name(simulate, tmp_path):
     site = Site(simulate(nodes=1, seed=1), tmp_path)
     site.deploy("shop")
     site.run("backup", "run")

@@ -95,7 +95,7 @@ def test_a_download_moves_away_from_a_drained_node(open_shop, monkeypatch):  # n
     assert row.status is RestoreStatus.SUCCEEDED, row.message
     assert node not in {each.node_id for each in row.volumes}
     shop.check("old")
-    shop.wait_tidy()
+    shop.wait_for_leftover_removal()
 
 
 def test_a_restore_gets_its_images_before_it_stops_anything(open_shop, monkeypatch):  # noqa: F811
@@ -121,7 +121,7 @@ def test_a_restore_gets_its_images_before_it_stops_anything(open_shop, monkeypat
     assert "nothing was changed" in output
     assert shop.starts == []
     shop.check("new")
-    shop.wait_tidy()
+    shop.wait_for_leftover_removal()
 
 
 @pytest.mark.parametrize("options", [(), ("--strategy", "simple")], ids=["rolling", "simple"])

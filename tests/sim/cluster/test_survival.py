@@ -17,7 +17,7 @@ def service(**keys):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("nodes", [2, 3])
-def test_the_answer_is_what_happens(tmp_path, nodes):
+def test_the_predicted_failure_impact_matches_a_real_node_loss(tmp_path, nodes):
     with SimulatedCluster(nodes=nodes, data_dir=tmp_path / "cluster") as cluster:
         if nodes > 2:
             wait_all_voting(cluster)

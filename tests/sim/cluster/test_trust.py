@@ -23,7 +23,7 @@ DIVERGING_APP = "odd"
 
 
 @pytest.fixture(scope="module")
-def odd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SimulatedCluster]:
+def cluster_with_diverging_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SimulatedCluster]:
     """Three nodes, of which the third applies one command differently, as with a mixed version or bad memory."""
     cluster = SimulatedCluster(data_dir=tmp_path_factory.mktemp("odd"), options=["--preset", "local"])
     deploy_correctly = apply.get_handler(DeployApp)
@@ -47,92 +47,127 @@ def generation(cluster: SimulatedCluster, number: int) -> Any:
         return answer.json()["data"]["generation"] if answer.status_code == 200 else None
 
 
-def test_a_node_with_a_diverged_state_reports_it_and_gets_that_of_the_others(odd: SimulatedCluster) -> None:
-    with odd.client(1) as client:
+def test_a_node_with_a_diverged_state_reports_it_and_resyncs_from_the_others(
+    cluster_with_diverging_node: SimulatedCluster,
+) -> None:
+    with cluster_with_diverging_node.client(1) as client:
         body = {"name": DIVERGING_APP, "image": "hivemind/whoami", "replicas": 0}
         assert client.post("/api/deploy", json=body).status_code == 201
-        before = generation(odd, 1)
-        wait_until(lambda: generation(odd, 3) not in (None, before), 30, "node 3 differs", errors=NOT_YET)
+        before = generation(cluster_with_diverging_node, 1)
+        wait_until(
+            lambda: generation(cluster_with_diverging_node, 3) not in (None, before),
+            30,
+            "node 3 differs",
+            errors=NOT_YET,
+        )
         # The nodes compare their states about every hundred log entries.
         for number in range(110):
             labels = {"labels": {"round": str(number)}}
-            assert client.put(f"/api/nodes/{odd.node(1).name}/labels", json=labels).status_code == 200
-    log = odd.node(3).log
+            assert (
+                client.put(f"/api/nodes/{cluster_with_diverging_node.node(1).name}/labels", json=labels).status_code
+                == 200
+            )
+    log = cluster_with_diverging_node.node(3).log
     wait_until(lambda: "state_replaced" in log.read_text(), 60, "node 3 took another's state")
     assert "state_differs" in log.read_text()
-    wait_until(lambda: generation(odd, 3) == before, 30, "node 3 answers as node 1 does", errors=NOT_YET)
-    assert generation(odd, 1) == generation(odd, 2) == before
-    assert "state_replaced" not in odd.node(1).log.read_text() + odd.node(2).log.read_text()
-    assert odd.node(3).is_running()
+    wait_until(
+        lambda: generation(cluster_with_diverging_node, 3) == before,
+        30,
+        "node 3 answers as node 1 does",
+        errors=NOT_YET,
+    )
+    assert generation(cluster_with_diverging_node, 1) == generation(cluster_with_diverging_node, 2) == before
+    assert (
+        "state_replaced"
+        not in cluster_with_diverging_node.node(1).log.read_text() + cluster_with_diverging_node.node(2).log.read_text()
+    )
+    assert cluster_with_diverging_node.node(3).is_running()
 
 
-def test_leadership_is_transferred_on_request_and_by_maintenance(odd: SimulatedCluster) -> None:
-    before = leader(odd)
-    heir = next(node for node in odd.nodes if node is not before)
-    asked = next(node for node in odd.nodes if node not in (before, heir))
-    done = odd.cli(asked.number, "cluster", "transfer-leader", heir.name)
+def test_leadership_is_transferred_on_request_and_by_maintenance(cluster_with_diverging_node: SimulatedCluster) -> None:
+    before = leader(cluster_with_diverging_node)
+    heir = next(node for node in cluster_with_diverging_node.nodes if node is not before)
+    asked = next(node for node in cluster_with_diverging_node.nodes if node not in (before, heir))
+    done = cluster_with_diverging_node.cli(asked.number, "cluster", "transfer-leader", heir.name)
     assert (done.returncode, done.stdout) == (0, f"Node {heir.name} is now the leader\n"), done.stderr
-    assert leader(odd) is heir
-    with odd.client(asked.number) as client:
+    assert leader(cluster_with_diverging_node) is heir
+    with cluster_with_diverging_node.client(asked.number) as client:
         for node, code in ((heir.name, 409), ("nobody", 404)):
             assert client.post("/api/cluster/transfer-leader", json={"node": node}).status_code == code
         assert client.post(f"/api/nodes/{heir.name}/maintenance", json={"enable": True}).status_code == 200
-        wait_until(lambda: leader(odd) is not heir, 20, "the node in maintenance leads no more", errors=NOT_YET)
+        wait_until(
+            lambda: leader(cluster_with_diverging_node) is not heir,
+            20,
+            "the node in maintenance leads no more",
+            errors=NOT_YET,
+        )
         assert client.post(f"/api/nodes/{heir.name}/maintenance", json={"enable": False}).status_code == 200
 
 
-def test_a_backup_of_a_running_cluster_can_start_a_new_one(odd: SimulatedCluster, tmp_path: Path) -> None:
+def test_a_backup_of_a_running_cluster_can_start_a_new_one(
+    cluster_with_diverging_node: SimulatedCluster, tmp_path: Path
+) -> None:
     file = tmp_path / "backup"
-    with odd.client(1) as client:
+    with cluster_with_diverging_node.client(1) as client:
         cluster_id = client.get("/api/cluster").json()["data"]["id"]
         body = {"name": "kept", "image": "hivemind/whoami", "replicas": 1, "env": {"WHAT": "kept"}}
         assert client.post("/api/deploy", json=body).status_code == 201
-    done = odd.cli(2, "admin", "backup", str(file))
+    done = cluster_with_diverging_node.cli(2, "admin", "backup", str(file))
     assert done.returncode == 0, done.stderr
     assert file.stat().st_mode & 0o777 == 0o600
-    assert "apps" in odd.cli(2, "admin", "inspect", str(file)).stdout
-    node = odd.make_newcomer("--preset", "local")
-    done = odd.cli(1, "admin", "restore", str(file), "--data-dir", str(node.data_dir), "--name", node.name)
+    assert "apps" in cluster_with_diverging_node.cli(2, "admin", "inspect", str(file)).stdout
+    node = cluster_with_diverging_node.make_newcomer("--preset", "local")
+    done = cluster_with_diverging_node.cli(
+        1, "admin", "restore", str(file), "--data-dir", str(node.data_dir), "--name", node.name
+    )
     assert done.returncode == 0, done.stderr
-    again = odd.cli(1, "admin", "restore", str(file), "--data-dir", str(node.data_dir))
+    again = cluster_with_diverging_node.cli(1, "admin", "restore", str(file), "--data-dir", str(node.data_dir))
     assert (again.returncode, "already has a node" in again.stderr) == (1, True)
-    odd.nodes.append(node)
+    cluster_with_diverging_node.nodes.append(node)
     try:
         node.start()
-        odd.wait_ready([4])
-        with odd.client(4) as client:
+        cluster_with_diverging_node.wait_ready([4])
+        with cluster_with_diverging_node.client(4) as client:
             info = client.get("/api/cluster").json()["data"]
             assert (info["voters"], info["id"] == cluster_id) == ([node.name], False)
             app = client.get("/api/apps/kept").json()["data"]
             assert app["env"] == {"WHAT": "kept"}
             assert [item["id"] for item in client.get("/api/nodes").json()["data"]["nodes"]] == [node.name]
-        wait_running(odd, 4, "kept", 1)
-        token = odd.cli(4, "cluster", "token")
-        assert (token.returncode, token.stdout.strip() == odd.join_token()) == (0, False)
+        wait_running(cluster_with_diverging_node, 4, "kept", 1)
+        token = cluster_with_diverging_node.cli(4, "cluster", "token")
+        assert (token.returncode, token.stdout.strip() == cluster_with_diverging_node.join_token()) == (0, False)
     finally:
-        odd.nodes.pop().stop()
+        cluster_with_diverging_node.nodes.pop().stop()
 
 
 @pytest.mark.parametrize("away", [False, True])
-def test_a_removed_node_removes_its_containers_and_stops(odd: SimulatedCluster, away: bool) -> None:
+def test_a_removed_node_removes_its_containers_and_stops(
+    cluster_with_diverging_node: SimulatedCluster, away: bool
+) -> None:
     """Its replicas were replaced on other nodes, so its own would be duplicates. A node that is down meanwhile learns
     of its removal from the members, which refuse its connections."""
     name = f"moved-{away}".lower()
-    there = [node for node in odd.nodes if node.is_running()]
-    gone = next(odd.node(node.number) for node in there if node is not leader(odd, [each.number for each in there]))
+    there = [node for node in cluster_with_diverging_node.nodes if node.is_running()]
+    gone = next(
+        cluster_with_diverging_node.node(node.number)
+        for node in there
+        if node is not leader(cluster_with_diverging_node, [each.number for each in there])
+    )
     rest = [node.number for node in there if node is not gone]
-    deploy(odd, rest[0], Sleeper(odd, name).body(3))
+    deploy(cluster_with_diverging_node, rest[0], Sleeper(cluster_with_diverging_node, name).body(3))
     assert gone.engine.list_running()
     if away:
         # Two voters could not go on without one of them.
-        wait_until(lambda: len(status(odd, rest[0])["voters"]) != 2, 30, "an odd number of voters")
+        wait_until(
+            lambda: len(status(cluster_with_diverging_node, rest[0])["voters"]) != 2, 30, "an odd number of voters"
+        )
         gone.kill9()
-    with odd.client(rest[0]) as client:
+    with cluster_with_diverging_node.client(rest[0]) as client:
         assert client.delete(f"/api/nodes/{gone.name}?force=true").status_code == 200
     if away:
         gone.start()
     assert gone.wait(30) != 0
     assert "was removed from the cluster" in gone.log_tail()
     wait_until(lambda: not gone.engine.list_running(), 30, lambda: f"the end of {gone.engine.list_running()}")
-    odd.wait_ready(rest)
-    wait_running(odd, rest[0], name, 3)
+    cluster_with_diverging_node.wait_ready(rest)
+    wait_running(cluster_with_diverging_node, rest[0], name, 3)

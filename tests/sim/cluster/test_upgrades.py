@@ -89,7 +89,7 @@ def test_nodes_are_upgraded_one_at_a_time_with_the_leader_last_after_a_backup(cl
     assert upgrade(cluster, chief.number, "--status") == report
 
 
-def test_it_stops_at_a_node_that_rolls_back_and_goes_on_when_repeated(cluster, machines: Machines) -> None:
+def test_an_upgrade_stops_at_a_node_that_rolls_back_and_continues_when_repeated(cluster, machines: Machines) -> None:
     chief, (second, source) = leader(cluster), followers(cluster)
     machines[source.number].install(NEW)
     machines[second.number].outcome = "rolled back"
@@ -138,7 +138,9 @@ def test_refusals_name_their_reason_and_change_nothing(cluster, machines: Machin
     ("outcome", "reason"),
     [("refused", "no space left"), ("ignored", "reports no upgrade"), ("gone", "has not come back")],
 )
-def test_it_stops_at_a_node_that_fails(cluster, machines: Machines, monkeypatch, outcome: str, reason: str) -> None:
+def test_an_upgrade_stops_at_a_node_that_fails(
+    cluster, machines: Machines, monkeypatch, outcome: str, reason: str
+) -> None:
     monkeypatch.setattr(rollout, "MAX_SWAP_DURATION_S", 5.0)
     monkeypatch.setattr(rollout, "SETTLE_S", 10.0)
     monkeypatch.setattr(rollout, "_SWAP_START_TIMEOUT_S", 5.0)
@@ -152,7 +154,7 @@ def test_it_stops_at_a_node_that_fails(cluster, machines: Machines, monkeypatch,
 
 
 @pytest.mark.soak
-def test_it_stops_when_the_new_program_brings_a_failing_part(cluster, machines: Machines, monkeypatch) -> None:
+def test_an_upgrade_stops_when_a_component_fails_in_the_new_version(cluster, machines: Machines, monkeypatch) -> None:
     chief, (second, source) = leader(cluster), followers(cluster)
     monkeypatch.setattr(rollout, "SETTLE_S", 5.0)
     monkeypatch.setattr(
@@ -219,7 +221,9 @@ def test_of_two_upgrades_that_start_at_once_at_most_one_runs(cluster, machines: 
 
 
 @pytest.mark.soak
-def test_packages_are_named_and_releases_are_upgraded_by_ssh(machines: Machines, simulate, monkeypatch) -> None:
+def test_package_installs_are_reported_and_released_versions_are_upgraded_over_ssh(
+    machines: Machines, simulate, monkeypatch
+) -> None:
     machines[2].is_released = True
     machines[3].change(method=Method.DEB, obstacle="it was not installed by the install script")
     cluster = simulate(nodes=3)

@@ -112,7 +112,7 @@ class Fault:
 
 
 @pytest.mark.parametrize(("command", "kind"), CASES)
-def test_a_command_survives(cluster, monkeypatch, tmp_path, command, kind):
+def test_a_waiting_command_survives_a_node_fault(cluster, monkeypatch, tmp_path, command, kind):
     (tmp_path / "compose.yaml").write_text(COMPOSE)
     name = f"case{next(_numbers)}"
 
@@ -137,7 +137,7 @@ def test_a_command_survives(cluster, monkeypatch, tmp_path, command, kind):
 
 
 @pytest.mark.slow
-def test_the_timeout_of_a_command_holds_during_an_outage(cluster, monkeypatch):
+def test_the_timeout_of_a_command_applies_during_an_outage(cluster, monkeypatch):
     fault = Fault(cluster, monkeypatch, "restart", lambda request: "/stream/" in request.path)
     began_s = time.monotonic()
     done = cluster.cli(fault.number, "app", "deploy", "--name=late", "--image=web", "--timeout=8", "--", "sleep", "900")

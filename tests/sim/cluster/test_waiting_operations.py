@@ -48,7 +48,7 @@ def wait_for_deploy(shop):
     return find_newest_deploy(shop.state, "shop")
 
 
-def test_a_hung_migration_is_named_raises_an_alert_and_can_be_interrupted(open_shop, monkeypatch):  # noqa: F811
+def test_a_hung_migration_is_reported_raises_an_alert_and_can_be_interrupted(open_shop, monkeypatch):  # noqa: F811
     monkeypatch.setattr(queued_operations, "LONG_WAIT_S", 30.0)
     shop = open_shop()
     shop.release("old")
@@ -75,7 +75,7 @@ def test_a_hung_migration_is_named_raises_an_alert_and_can_be_interrupted(open_s
 
 
 @pytest.mark.parametrize("options", [["--atomic"], []])
-def test_a_deploy_during_a_restore_runs_whole_on_the_restored_stack(open_shop, monkeypatch, options):  # noqa: F811
+def test_a_deploy_during_a_restore_runs_completely_on_the_restored_stack(open_shop, monkeypatch, options):  # noqa: F811
     """The deploy changes only `web`, but the restore has meanwhile taken the spec and the secret of `db` back."""
     shop = open_shop()
     shop.release("old", extra={})

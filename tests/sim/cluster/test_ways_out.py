@@ -38,7 +38,9 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SimulatedClust
         yield made
 
 
-def typed(cluster: SimulatedCluster, node: Node, command: str, **words: str) -> subprocess.CompletedProcess[str]:
+def run_documented_command(
+    cluster: SimulatedCluster, node: Node, command: str, **words: str
+) -> subprocess.CompletedProcess[str]:
     """Runs a command of the page for `node`, with `words` in place of its examples."""
     assert command in PAGE
     for example, word in {**words, "/var/lib/hivemind": str(node.data_dir)}.items():
@@ -100,10 +102,14 @@ def test_an_entry_that_cannot_be_applied_is_skipped(cluster: SimulatedCluster, t
 
     stop_all(cluster)
     words = {"cluster.backup": str(tmp_path / "cluster.backup")}
-    backup = typed(cluster, chief, "hivemind admin backup --from /var/lib/hivemind cluster.backup", **words)
+    backup = run_documented_command(
+        cluster, chief, "hivemind admin backup --from /var/lib/hivemind cluster.backup", **words
+    )
     assert f"entry {found[1]} (DeployApp" in backup.stderr
     for node in (chief, other, behind):
-        done = typed(cluster, node, "hivemind admin skip-entry 19 --from /var/lib/hivemind", **{" 19": f" {found[1]}"})
+        done = run_documented_command(
+            cluster, node, "hivemind admin skip-entry 19 --from /var/lib/hivemind", **{" 19": f" {found[1]}"}
+        )
         assert done.stdout.startswith("Nothing to do" if node is behind else "Skipped entry"), done.stdout
     start_all(cluster)
     deploy(cluster, behind.number, Sleeper(cluster, "later").body(3))
@@ -114,7 +120,7 @@ def test_an_entry_that_cannot_be_applied_is_skipped(cluster: SimulatedCluster, t
     assert_equal_replicas(cluster)
 
 
-def test_a_row_is_dropped(cluster: SimulatedCluster) -> None:
+def test_an_offline_repair_drops_a_row_on_all_nodes(cluster: SimulatedCluster) -> None:
     """One node is stopped before the row exists, so it gets the repaired state as a snapshot."""
     (other, behind), first, report = followers(cluster), leader(cluster), Sleeper(cluster, "report")
     before = apps_at(cluster, first)
@@ -125,11 +131,11 @@ def test_a_row_is_dropped(cluster: SimulatedCluster) -> None:
     first, other = sorted(
         (first, other), key=lambda node: -offline_tools.inspect(node.data_dir / "raft").committed_index
     )
-    done = typed(cluster, first, "hivemind admin drop-row apps report --from /var/lib/hivemind")
+    done = run_documented_command(cluster, first, "hivemind admin drop-row apps report --from /var/lib/hivemind")
     place = re.search(r"--at (\S+)", done.stdout)
     assert place is not None
     for node in (other, behind):
-        typed(
+        run_documented_command(
             cluster,
             node,
             "hivemind admin drop-row apps report --at 57:3 --from /var/lib/hivemind",
@@ -151,7 +157,7 @@ def test_an_app_is_deleted_in_safe_mode(cluster: SimulatedCluster) -> None:
         node.argv.append("--safe-mode")
         node.start()
     leader(cluster, [1, 2])
-    typed(cluster, cluster.node(1), "hivemind app rm report")
+    run_documented_command(cluster, cluster.node(1), "hivemind app rm report")
     assert len(report.processes()) == 3
     stop_all(cluster)
     for node in cluster.nodes[:2]:

@@ -44,18 +44,18 @@ def server(version, *, is_broken=False, port=None, domain=None, **keys):
 
 
 @pytest.fixture(scope="module")
-def one(tmp_path_factory):
+def one_node(tmp_path_factory):
     programs, folder = {**PROGRAMS, "serve": serve}, tmp_path_factory.mktemp("cluster")
     with SimulatedCluster(nodes=1, programs=programs, data_dir=folder) as cluster:
         yield cluster
 
 
 @pytest.fixture
-def stack(one, tmp_path):
-    made = Stack(one, tmp_path, tmp_path.name.replace("_", "-").replace("--", "-")[5:])
+def stack(one_node, tmp_path):
+    made = Stack(one_node, tmp_path, tmp_path.name.replace("_", "-").replace("--", "-")[5:])
     TOGETHER.clear()
     yield made
-    one.cli(1, "stack", "rm", made.name)
+    one_node.cli(1, "stack", "rm", made.name)
 
 
 def deploy(stack, services, code=0, **more):
@@ -70,7 +70,7 @@ def list_changes(stack, services, **more):
     return [(each["change"], each["name"]) for each in answer["objects"] if each["change"] != "none"]
 
 
-def test_a_renamed_service_goes_only_when_its_successor_serves(stack):
+def test_a_renamed_service_is_removed_only_when_its_successor_serves(stack):
     old = {"web": server("web", port=28101, domain="a.test")}
     deploy(stack, old)
     text = deploy(stack, {"front": server("front", is_broken=True, port=28101, domain="a.test")}, code=1)
@@ -88,7 +88,7 @@ def test_a_renamed_database_never_runs_beside_the_old_one(stack):
     assert not any({"db", "postgres"} <= each for each in TOGETHER)
 
 
-def test_a_return_says_that_a_migration_stays(stack):
+def test_a_rollback_reports_that_a_migration_is_not_reverted(stack):
     def make_services(version, is_broken):
         after = {"migrate": {"condition": "service_completed_successfully"}}
         app = server(f"app{version}", is_broken=is_broken, depends_on=after)
@@ -101,7 +101,7 @@ def test_a_return_says_that_a_migration_stays(stack):
     assert list_changes(stack, make_services(1, False)) == [("start", "migrate")]
 
 
-def test_a_rollback_takes_back_the_last_deploy_and_a_second_one_the_rollback(stack):
+def test_a_rollback_reverts_the_last_deploy_and_a_second_one_reverts_the_rollback(stack):
     old, new = {"web": server("web1"), "old": server("old")}, {"web": server("web2"), "new": server("new")}
     deploy(stack, old)
     assert "has no deploy to roll back" in stack.run("stack", "rollback", stack.name, code=7)
@@ -124,7 +124,7 @@ def make_project(rng, seed, *, is_broken):
 
 
 @pytest.mark.parametrize("seed", [*range(3), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(3, 60))])
-def test_after_each_deploy_the_stack_is_wholly_the_last_good_project(stack, seed):
+def test_after_each_deploy_the_stack_fully_matches_the_last_successful_project(stack, seed):
     rng = random.Random(seed)
     deploy(stack, good := make_project(rng, seed, is_broken=False))
     for _ in range(5):
@@ -137,7 +137,7 @@ def test_after_each_deploy_the_stack_is_wholly_the_last_good_project(stack, seed
 
 
 @pytest.mark.parametrize("keeps_worker", [True, False])
-def test_a_return_brings_back_the_versions_of_configs(stack, keeps_worker):
+def test_a_rollback_restores_the_config_versions(stack, keeps_worker):
     def deploy_with(text, code, worker="worker"):
         check = service("check-files && serve web", configs=["settings"], healthcheck=HEALTHY, restart="always")
         services = {worker: server(worker, configs=["settings"], port=28103), "web": check}

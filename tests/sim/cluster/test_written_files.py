@@ -30,7 +30,7 @@ def cluster(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("replicas", [pytest.param(1, marks=pytest.mark.soak), 4])
-def test_writes_survive_until_the_file_is_edited_and_return_with_a_rollback(cluster, tmp_path, replicas):
+def test_written_files_survive_until_edited_and_are_restored_by_a_rollback(cluster, tmp_path, replicas):
     def run(*words):
         done = cluster.cli(1, *words)
         assert done.returncode == 0, done.stdout + done.stderr

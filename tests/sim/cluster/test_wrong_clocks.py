@@ -84,7 +84,7 @@ def test_disaster_recovery_restores_the_last_state(simulate, tmp_path, error_s, 
     assert sorted(site.starts) == [("early 1", ["new"]), ("shop 1", ["new"])]
 
 
-def test_a_fast_clock_at_a_boot_expires_nothing(simulate, tmp_path):
+def test_a_fast_clock_at_boot_expires_nothing(simulate, tmp_path):
     cluster = simulate(nodes=1, seed=1)
     site = Site(cluster, tmp_path)
     site.deploy("shop")
@@ -172,7 +172,7 @@ def test_clocks_that_are_all_wrong_for_a_while_destroy_nothing(simulate, tmp_pat
     wait_until(lambda: not list_kept(site), 120, "the expiry", poll_s=5)
 
 
-def test_only_an_admin_has_timestamps_corrected(simulate, tmp_path, settled_s):
+def test_only_an_admin_can_correct_timestamps(simulate, tmp_path, settled_s):
     cluster = simulate(nodes=1, seed=1)
     site = Site(cluster, tmp_path)
     create_key(cluster, "right")
@@ -211,7 +211,7 @@ def test_a_restart_does_not_make_the_wrong_one_of_two_clocks_win(simulate, tmp_p
 
 @SOAK
 @pytest.mark.parametrize("seed", range(6))
-def test_a_generated_history_of_clocks_destroys_nothing(simulate, tmp_path, settled_s, seed):
+def test_random_clock_changes_destroy_no_data(simulate, tmp_path, settled_s, seed):
     rng, numbers = random.Random(seed), range(1, seed % 3 + 2)
     cluster = simulate(nodes=len(numbers), seed=seed)
     site = open_old_site(cluster, tmp_path, settled_s)
@@ -231,7 +231,7 @@ def test_a_generated_history_of_clocks_destroys_nothing(simulate, tmp_path, sett
     assert "clock-wrong" not in site.list_alerts()
 
 
-def test_a_node_joins_a_cluster_that_was_founded_with_a_clock_that_was_ahead(tmp_path):
+def test_a_node_joins_a_cluster_that_was_bootstrapped_with_a_clock_that_was_ahead(tmp_path):
     cluster = SimulatedCluster(data_dir=tmp_path, nodes=1, seed=1)
     cluster.open()
     try:
@@ -250,7 +250,7 @@ def test_a_node_joins_a_cluster_that_was_founded_with_a_clock_that_was_ahead(tmp
 
 
 @pytest.mark.parametrize("error_s", [YEAR_S, -30 * YEAR_S])
-def test_a_cluster_that_was_founded_with_a_wrong_clock_accepts_its_own_certificate(tmp_path, error_s):
+def test_a_cluster_that_was_bootstrapped_with_a_wrong_clock_accepts_its_own_certificate(tmp_path, error_s):
     cluster = SimulatedCluster(data_dir=tmp_path, nodes=1, seed=1)
     cluster.open()
     try:

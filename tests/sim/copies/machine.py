@@ -71,7 +71,7 @@ class Row:
 
 
 @dataclass(frozen=True)
-class Held:
+class HeldRound:
     round: str
     epoch: int
     at_s: float
@@ -325,7 +325,7 @@ class Machine:
         tasks = {task.id: task for task in member.state.list_node_tasks(self.name)}
         for key in [*self.containers]:
             if (task := tasks.get(labels.get_parent_task_id(key))) is None or not task.wanted:
-                await self._take_time()
+                await self._sleep_randomly()
                 self.containers.pop(key, None)
         if member.state.nodes[self.name].status is NodeStatus.LOST:
             return
@@ -356,7 +356,7 @@ class Machine:
         self._created = {main.engine_id: main}
         with self._uses.guard_container_start(names):
             async with self._keeper.guard_container_start(task.id, main.engine_id, spec):
-                await self._take_time()
+                await self._sleep_randomly()
                 self.require_pool()
                 self.containers[task.id] = main
 
@@ -375,7 +375,7 @@ class Machine:
             network_of=None if holder is None else holder.engine_id,
         )
 
-    async def _take_time(self):
+    async def _sleep_randomly(self):
         await trio.sleep(self._network.rng.uniform(0.1, 1.5))
         await self.wait_awake()
 
@@ -430,7 +430,7 @@ class Machine:
                     fsm=member,
                     proposer=member,
                     nodes=member,
-                    store=SimpleNamespace(sync=lambda _: self._take_time()),
+                    store=SimpleNamespace(sync=lambda _: self._sleep_randomly()),
                     uses=self._uses,
                     continuity=SimpleNamespace(measure=self._measure_intact),
                     cleaner=SimpleNamespace(in_use=Counter()),
@@ -521,7 +521,7 @@ class Link:
         group, member, at_s = self._group, self._member, trio.current_time()
         data = {key: self._machine.disk[self._engine_names[name]] for name, key in group.keys.items()}
         round_id = " ".join(str(row and row.at_s) for row in data.values())
-        rounds = {key: Held(round_id, group.epoch, at_s, row) for key, row in data.items()}
+        rounds = {key: HeldRound(round_id, group.epoch, at_s, row) for key, row in data.items()}
         self._machine.synced = dict(self._machine.disk)
         self.unanswered_since_s = min(self.unanswered_since_s, at_s)
         if await member.call(self.node_id, _RECEIVE, (member.node_id, group.id, group.epoch, rounds)):

@@ -87,15 +87,15 @@ class World:
             await machine.start()
         for task in (self.network.hold_elections, self._orchestrate, self._write):
             self._nursery.start_soon(task)
-        await self._wait_until_well()
+        await self._wait_until_healthy()
 
     async def run(self):
         self.network.is_calm = False
         async with trio.open_nursery() as faults:
             for _ in range(self.rng.randint(2, 7)):
-                faults.start_soon(self._make_trouble)
+                faults.start_soon(self._inject_random_fault)
                 await trio.sleep(self.rng.choice([0.2, 2, 8, 20]) * self.rng.uniform(0.5, 1.5))
-        await self._wait_until_well()
+        await self._wait_until_healthy()
 
     async def run_harmless_fault(self):
         await trio.sleep(self.rng.uniform(15, 20))
@@ -106,7 +106,7 @@ class World:
             + [(kind, other, 60) for kind in LOSSES]
         )
         before, until_s = dict(writer.containers), trio.current_time() + length_s + 20
-        self._nursery.start_soon(self._strike, kind, name, length_s, 0)
+        self._nursery.start_soon(self._inject_fault, kind, name, length_s, 0)
         while trio.current_time() < until_s:
             await trio.sleep(0.1)
             assert writer.containers == before, f"{kind} of {name} has replaced the database"
@@ -123,7 +123,7 @@ class World:
             for name in sorted(self.machines.keys() - {writer}):
                 await self.machines[name].start()
         else:
-            self._nursery.start_soon(self._strike, kind, writer, 1000, 0)
+            self._nursery.start_soon(self._inject_fault, kind, writer, 1000, 0)
         until_s = trio.current_time() + 30 + RESTART_LEASE_S * (kind == "restart")
         while self.answered_by == writer:
             wait_s = 0.0 if self.group.writer == writer else self._count_wait_for_copy_s()
@@ -134,13 +134,13 @@ class World:
         """Return how long a new writer may wait for another copy before it answers."""
         return 0.0
 
-    async def _wait_until_well(self):
+    async def _wait_until_healthy(self):
         self.network.is_calm, began_s = True, trio.current_time()
-        while not (self._is_well() and self.answered_s > began_s):
+        while not (self._is_healthy() and self.answered_s > began_s):
             assert trio.current_time() < began_s + 120, f"the database does not recover: {self.group}"
             await trio.sleep(1)
 
-    def _is_well(self):
+    def _is_healthy(self):
         group, policy = self.group, find_replication_policy(self.state, "data")
         if group is None or group.volumes != list(VOLUMES) or group.failover or group.handover or group.long_lease_s:
             return False
@@ -174,13 +174,15 @@ class World:
 
     # -- faults and orders
 
-    async def _make_trouble(self):
+    async def _inject_random_fault(self):
         rng, network, group = self.rng, self.network, self.group
         name = rng.choice([group.writer, group.writer, network.leader, *group.mirror_ids[:1], *list(self.machines)[:1]])
         length_s = rng.choice([1, 6, 11, 14, 25, 45]) * rng.uniform(0.8, 1.2)
-        await self._strike(rng.choice([*FAULTS, *ORDERS]), name, length_s, rng.randint(0, len(self.machines) // 2 - 1))
+        await self._inject_fault(
+            rng.choice([*FAULTS, *ORDERS]), name, length_s, rng.randint(0, len(self.machines) // 2 - 1)
+        )
 
-    async def _strike(self, kind, name, length_s, companions):
+    async def _inject_fault(self, kind, name, length_s, companions):
         """`companions`: how many machines a cut leaves on the side of `name`."""
         rng, network = self.rng, self.network
         machine, others = self.machines[name], [each for each in self.machines if each != name]
@@ -219,9 +221,9 @@ class World:
         elif kind == "election":
             network.elect()
         else:
-            await self._give_order(kind, name, length_s)
+            await self._send_admin_command(kind, name, length_s)
 
-    async def _give_order(self, kind, name, length_s):
+    async def _send_admin_command(self, kind, name, length_s):
         network, policy = self.network, find_replication_policy(self.state, "data")
         await network.changed.wait_for(lambda: network.has_majority(network.leader))
         if kind == "drain":
@@ -313,7 +315,7 @@ def simulate(seed, monkeypatch, history=World.run, world_type=World):
 
 
 @pytest.mark.slow
-def test_one_writer_answers_and_losses_are_as_reported(monkeypatch):
+def test_only_one_writer_serves_and_losses_match_the_reports(monkeypatch):
     seen = sum((simulate(seed, monkeypatch) for seed in (*range(25), *FOUND_FAULTS)), Counter())
     assert seen["failover, ordered: False"]
     assert seen["handover"]
@@ -322,13 +324,13 @@ def test_one_writer_answers_and_losses_are_as_reported(monkeypatch):
 @pytest.mark.slow
 @pytest.mark.parametrize("runs", [6, pytest.param(1000, marks=pytest.mark.soak)])
 @pytest.mark.parametrize("history", [World.run_harmless_fault, World.run_loss_of_writer])
-def test_one_lasting_fault(monkeypatch, history, runs):
+def test_a_single_persistent_fault_causes_a_failover_only_if_the_writer_is_lost(monkeypatch, history, runs):
     seen = sum((simulate(seed, monkeypatch, history) for seed in range(runs)), Counter())
     assert bool(seen["failover, ordered: False"]) == (history is World.run_loss_of_writer)
 
 
 @pytest.mark.soak
-def test_thousands_of_histories(monkeypatch):
+def test_the_invariants_hold_in_thousands_of_histories(monkeypatch):
     first, runs = int(os.environ.get("HIVEMIND_COPIES_SEED", "0")), int(os.environ.get("HIVEMIND_COPIES_RUNS", "2000"))
     seen = sum((simulate(seed, monkeypatch) for seed in range(first, first + runs)), Counter())
     print(f"\n{runs} histories: {dict(sorted(seen.items()))}")
@@ -351,7 +353,7 @@ def forget_promises(monkeypatch):
     monkeypatch.setattr(MirrorPromises, "_get_promise_remaining_s", lambda self, key: -1000.0)
 
 
-def start_timers_after_the_answer(monkeypatch):
+def start_timers_after_the_response(monkeypatch):
     finish = FencedNetworks.finish
 
     def finish_late(self, renewal, grants, armed, now_s):
@@ -367,11 +369,11 @@ def start_timers_after_the_answer(monkeypatch):
         forget_earlier_terms,
         pytest.param(skip_confirmation, marks=pytest.mark.soak),
         pytest.param(forget_promises, marks=pytest.mark.soak),
-        pytest.param(start_timers_after_the_answer, marks=pytest.mark.soak),
+        pytest.param(start_timers_after_the_response, marks=pytest.mark.soak),
     ],
 )
 @pytest.mark.timeout(3600)
-def test_the_simulation_finds_a_broken_lease(spoil, monkeypatch):
+def test_the_simulation_detects_a_broken_lease(spoil, monkeypatch):
     spoil(monkeypatch)
     with pytest.raises(BaseExceptionGroup) as raised:
         [simulate(seed, monkeypatch) for seed in range(3000)]

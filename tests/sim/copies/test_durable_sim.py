@@ -73,9 +73,9 @@ class DurableWorld(World):
         await super().begin()
         self._has_begun = True
 
-    def _is_well(self):
+    def _is_healthy(self):
         return (
-            super()._is_well()
+            super()._is_healthy()
             and self.group.in_sync_mirror_ids == self.group.mirror_ids
             and ALERT not in self.state.alerts
         )
@@ -91,13 +91,13 @@ class DurableWorld(World):
         rng, group = self.rng, self.group
         self.network.is_calm = False
         async with trio.open_nursery() as faults:
-            faults.start_soon(self._strike, rng.choice(LOSSES), group.mirror_ids[0], rng.choice([1, 7, 14]), 0)
+            faults.start_soon(self._inject_fault, rng.choice(LOSSES), group.mirror_ids[0], rng.choice([1, 7, 14]), 0)
             version = group.in_sync_version + rng.randint(0, 2)
             with trio.move_on_after(40):
                 await self.network.changed.wait_for(lambda: self.group.in_sync_version >= version)
             await trio.sleep(rng.choice([0, 1, 6]) * rng.random())
-            faults.start_soon(self._strike, rng.choice(LOSSES), group.writer, rng.choice([3, 45, 45]), 0)
-        await self._wait_until_well()
+            faults.start_soon(self._inject_fault, rng.choice(LOSSES), group.writer, rng.choice([3, 45, 45]), 0)
+        await self._wait_until_healthy()
 
     async def run_late_round(self):
         """The writer is cut off. It reaches its mirrors again just after one has prepared to take over."""
@@ -124,20 +124,20 @@ class DurableWorld(World):
         await trio.sleep(8)
         network.commit, network.cuts = commit, set()
         commit(delayed[0])
-        await self._wait_until_well()
+        await self._wait_until_healthy()
 
     async def run_planned_work(self):
         await trio.sleep(15)
         self.network.commit(c.BeginHandover("data", self.group.mirror_ids[0]))
-        await self._wait_until_well()
-        await self._strike("restart", self.group.writer, 1.5, 0)
+        await self._wait_until_healthy()
+        await self._inject_fault("restart", self.group.writer, 1.5, 0)
         await trio.sleep(30)
         assert self.seen["handover"]
         assert not self.seen["failed"]
 
     async def run_loss_of_mirrors(self):
         for name in self.group.mirror_ids:
-            self._nursery.start_soon(self._strike, "disk", name, 25, 0)
+            self._nursery.start_soon(self._inject_fault, "disk", name, 25, 0)
         for name in self.machines.keys() - {self.group.writer, *self.group.mirror_ids}:
             self.network.commit(c.SetMaintenance(name, enable=True))
         await trio.sleep(20)
@@ -145,7 +145,7 @@ class DurableWorld(World):
         assert (trio.current_time() - self.answered_s < 3) == continues
         assert not continues or (ALERT in self.state.alerts and not self.group.in_sync_mirror_ids)
         await trio.sleep(5)
-        await self._wait_until_well()
+        await self._wait_until_healthy()
 
     # -- clients and checks
 
@@ -230,7 +230,7 @@ def test_no_acknowledged_write_is_lost(monkeypatch, history):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("history", HISTORIES)
-def test_many_histories(monkeypatch, history):
+def test_no_acknowledged_write_is_lost_in_many_histories(monkeypatch, history):
     first, runs = int(os.environ.get("HIVEMIND_COPIES_SEED", "0")), int(os.environ.get("HIVEMIND_COPIES_RUNS", "500"))
     seen = run_histories(range(first, first + runs), monkeypatch, history)
     print(f"\n{runs} histories: {dict(sorted(seen.items()))}")
@@ -303,7 +303,7 @@ def ignore_change_of_writer(monkeypatch):
         (ignore_change_of_writer, DurableWorld.run_late_round),
     ],
 )
-def test_the_simulation_finds_a_broken_protocol(spoil, history, monkeypatch):
+def test_the_simulation_detects_a_broken_protocol(spoil, history, monkeypatch):
     spoil(monkeypatch)
     with pytest.raises(BaseExceptionGroup) as raised:
         run_histories(range(0, 100, 2), monkeypatch, history)

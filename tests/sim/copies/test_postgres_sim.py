@@ -62,8 +62,8 @@ class DatabaseWorld(World):
         await super().begin()
         self._has_begun = True
 
-    def _is_well(self):
-        return super()._is_well() and bool(self.confirmer)
+    def _is_healthy(self):
+        return super()._is_healthy() and bool(self.confirmer)
 
     def _count_wait_for_copy_s(self):
         # With two copies, the only other one is on the lost machine, and is replaced after this time.
@@ -82,15 +82,15 @@ class DatabaseWorld(World):
         self.network.is_calm = False
         async with trio.open_nursery() as faults:
             kind = rng.choice(["power", "power", "cut"])
-            faults.start_soon(self._strike, kind, first.node_id, rng.choice([1, 7, 12]), 0)
+            faults.start_soon(self._inject_fault, kind, first.node_id, rng.choice([1, 7, 12]), 0)
             step = rng.choice(["at once", "ended", "opened", "confirmed", "confirmed"])
             if step != "at once":
                 await self._wait_for(lambda: self.stream != first)
             if step in ("opened", "confirmed"):
                 await self._wait_for(lambda: self.stream and (step == "opened" or self.stream.is_confirmed))
             await trio.sleep(rng.choice([0, 0, 1, 6]) * rng.random())
-            faults.start_soon(self._strike, rng.choice(["power", *LOSSES]), writer, rng.choice([5, 45, 45]), 0)
-        await self._wait_until_well()
+            faults.start_soon(self._inject_fault, rng.choice(["power", *LOSSES]), writer, rng.choice([5, 45, 45]), 0)
+        await self._wait_until_healthy()
 
     async def run_lost_login(self):
         """The daemon is locked out. The server may restart or lose its receiver, and then the writer may be lost."""
@@ -101,7 +101,7 @@ class DatabaseWorld(World):
             if (trouble := rng.choice(["restart", "receiver", "none"])) == "restart":
                 self.network.commit(c.RemoveTasks(sorted(self.state.tasks)))
             elif trouble == "receiver":
-                faults.start_soon(self._strike, "power", mirror, rng.choice([1, 12]), 0)
+                faults.start_soon(self._inject_fault, "power", mirror, rng.choice([1, 12]), 0)
             if rng.random() < 0.3:
                 await trio.sleep(30)
                 assert not self.confirmer
@@ -109,9 +109,9 @@ class DatabaseWorld(World):
                 self.seen["without a login"] += 1
             else:
                 self.network.is_calm = False
-                faults.start_soon(self._strike, rng.choice(LOSSES), writer, rng.choice([5, 45, 45]), 0)
+                faults.start_soon(self._inject_fault, rng.choice(LOSSES), writer, rng.choice([5, 45, 45]), 0)
         self.settings.allows_login = True
-        await self._wait_until_well()
+        await self._wait_until_healthy()
 
     async def run_unfit_replica(self):
         """The next replica has no WAL senders, and its machine dies just after it has begun to commit."""
@@ -126,8 +126,8 @@ class DatabaseWorld(World):
         await trio.sleep(1)
         self.settings.unfit_tasks = ()
         writer.set_frozen(False)
-        await self._strike("power", writer.name, 45, 0)
-        await self._wait_until_well()
+        await self._inject_fault("power", writer.name, 45, 0)
+        await self._wait_until_healthy()
 
     async def run_new_links(self):
         """A move begins and is cancelled, which replaces the links, while a round is to confirm a stream."""
@@ -143,14 +143,14 @@ class DatabaseWorld(World):
         self.network.commit(c.CancelHandover("data", since_s, "cancelled"))
         await trio.sleep(0.1)
         mirror.set_frozen(False)
-        await self._wait_until_well()
+        await self._wait_until_healthy()
 
     async def run_slow_receivers(self):
         """Each receiver takes longer to start than commits wait for one that has stalled."""
         for machine in self.machines.values():
             machine.start_s = 8.0
         self.network.commit(c.OpenWalStream("db", self.group.writer))
-        await self._wait_until_well()
+        await self._wait_until_healthy()
 
     # -- checks
 
@@ -221,27 +221,27 @@ def test_a_former_writer_does_not_feed_the_stream_of_its_successor(monkeypatch):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("runs", [4, pytest.param(300, marks=pytest.mark.soak)])
-def test_a_confirmed_database_needs_no_person_after_the_loss_of_its_writer(monkeypatch, runs):
+def test_a_database_with_a_synchronous_standby_fails_over_automatically(monkeypatch, runs):
     assert run_seeds(range(runs), monkeypatch, DatabaseWorld.run_loss_of_writer)["failover, ordered: False"] == runs
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("history", [DatabaseWorld.run_new_links, DatabaseWorld.run_slow_receivers])
-def test_a_stream_is_confirmed_in_the_end(monkeypatch, history):
+def test_a_wal_stream_is_eventually_confirmed(monkeypatch, history):
     assert not run_seeds(range(4), monkeypatch, history)["failover, ordered: False"]
 
 
 @pytest.mark.soak
 @pytest.mark.timeout(7200)
 @pytest.mark.parametrize("history", [DatabaseWorld.run, DatabaseWorld.run_both_losses, DatabaseWorld.run_lost_login])
-def test_thousands_of_histories(monkeypatch, history):
+def test_no_acknowledged_commit_is_lost_in_thousands_of_histories(monkeypatch, history):
     first, runs = int(os.environ.get("HIVEMIND_COPIES_SEED", "0")), int(os.environ.get("HIVEMIND_COPIES_RUNS", "2000"))
     seen = run_seeds(range(first, first + runs), monkeypatch, history)
     print(f"\n{runs} histories: {dict(sorted(seen.items()))}")
     assert seen["failover, ordered: False"]
 
 
-def go_alone_before_the_record(monkeypatch):
+def drop_standby_before_the_record(monkeypatch):
     monkeypatch.setattr(sync_replication, "may_commit_despite_stale_stream", lambda *_: True)
 
 
@@ -270,14 +270,14 @@ def promote_any_mirror(monkeypatch):
 @pytest.mark.parametrize(
     ("spoil", "history"),
     [
-        (go_alone_before_the_record, DatabaseWorld.run_loss_of_writer),
+        (drop_standby_before_the_record, DatabaseWorld.run_loss_of_writer),
         (release_before_the_record, DatabaseWorld.run_lost_login),
         (trust_a_new_replica, DatabaseWorld.run_unfit_replica),
         (confirm_without_a_round, DatabaseWorld.run_both_losses),
         (promote_any_mirror, DatabaseWorld.run_both_losses),
     ],
 )
-def test_the_simulation_finds_a_broken_order_of_steps(spoil, history, monkeypatch):
+def test_the_simulation_detects_a_wrong_order_of_steps(spoil, history, monkeypatch):
     spoil(monkeypatch)
     with pytest.raises(BaseExceptionGroup) as raised:
         run_seeds(range(0, 600, 2), monkeypatch, history)

@@ -101,7 +101,7 @@ async def test_a_backup_omits_the_migration_of_a_failed_deploy_that_stays(clock,
     assert (world.versions(), world.serving(), world.migrations["2"]) == (expected, {"web": {"1"}}, 1)
 
 
-async def test_half_a_deploy_is_saved_as_the_current_one_with_its_manual_changes(clock, world):
+async def test_a_partial_deploy_is_saved_as_the_current_one_with_its_manual_changes(clock, world):
     restores = Restores(world)
     await world.deploy(make_release(1) | {"mail": service(1)})
     hotfix = {"name": "mail", "image": "good", "env": {"VERSION": "fix"}, "labels": world.app("mail").spec.labels}

@@ -55,7 +55,7 @@ async def test_a_pending_migration_that_the_next_deploy_repeats_is_not_cancelled
     assert (result["status"], cluster.migrations["2"], cluster.serving()["web"]) == ("succeeded", 1, {"2"})
 
 
-async def test_a_rollback_keeps_a_failed_migration_that_an_earlier_deploy_has_proven(clock, cluster):  # noqa: F811
+async def test_a_rollback_keeps_a_failed_migration_that_an_earlier_deploy_ran_successfully(clock, cluster):  # noqa: F811
     await cluster.deploy(make_release(1))
     await cluster.submit(make_release(2, "fail-5"), atomic=False)
     await cluster.wait_idle()

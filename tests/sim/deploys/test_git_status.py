@@ -91,7 +91,7 @@ async def test_the_upgrade_ends_the_alert_of_an_earlier_repair(clock):
         assert await observe(world) == ("running", "a", "", False)
 
 
-async def test_a_deploy_that_outlasts_its_run_ends_the_alert(clock, world):
+async def test_a_deploy_that_finishes_after_its_run_ends_the_alert(clock, world):
     await push(world, "a", {"web": service(1)})
     await begin_run(world, "b", {"web": service(2, "slow-100")})
     await end_run(world, "timed out")

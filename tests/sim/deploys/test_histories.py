@@ -213,5 +213,5 @@ async def test_every_deploy_ends_and_leaves_one_version(clock):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("first", range(0, 1000, 100))
-async def test_a_thousand_histories(clock, first):
+async def test_the_invariants_hold_in_a_thousand_histories(clock, first):
     print(dict(await run_histories(range(first, first + 100))))

@@ -77,7 +77,7 @@ async def test_a_rollback_to_a_deploy_has_the_permissions_of_its_caller(clock, w
     assert (status, "--approve 1" in error["message"], world.versions()) == (403, True, {"web": "3"})
 
 
-async def test_the_history_keeps_ten_deploys_and_ten_good_ones_of_code_with_their_images(clock, world):
+async def test_the_history_keeps_ten_deploys_and_ten_successful_code_deploys_with_their_images(clock, world):
     digest = "sha256:" + "a" * 64
     await world.deploy({"api": service(1), "old": service(1, f"good:1@{digest}")})
     await world.deploy({"api": service(2)})
@@ -102,7 +102,7 @@ async def test_the_history_keeps_ten_deploys_and_ten_good_ones_of_code_with_thei
     assert (status, "the retained ones are: 2, 36" in error["message"]) == (404, True)
 
 
-async def test_the_history_outlasts_a_rename_of_the_only_service_and_ends_with_the_stack(clock, world):
+async def test_the_history_survives_a_rename_of_the_only_service_and_ends_with_the_stack(clock, world):
     await world.deploy({"web": service(1)})
     await world.deploy({"front": service(2)}, atomic=False, prune=True)
     assert [row.number for row in world.history] == [1, 2]

@@ -15,7 +15,7 @@ async def change_settings(world, services):
 
 @pytest.mark.parametrize("changed", ["web", "worker", "api"])
 @pytest.mark.parametrize("variables", [{}, {"VERSION": "own"}], ids=["worker fails", "worker returns"])
-async def test_a_failed_settings_change_makes_no_manual_change_of_the_newer_code(clock, world, changed, variables):
+async def test_a_failed_settings_change_does_not_mark_newer_code_as_a_manual_change(clock, world, changed, variables):
     await world.deploy({"web": service(1), "api": service(0)})
     added = {"worker": {"extends": "web", "patch": {"args": ["work"]}, "variables": variables}}
     assert await change_settings(world, added) == "succeeded"

@@ -15,7 +15,7 @@ async def collect_sentences(world, services):
     return seen
 
 
-async def test_a_first_deploy_and_an_update_are_told_without_counters_of_one(clock, world):
+async def test_progress_of_single_replica_services_omits_the_counts(clock, world):
     for version in (1, 2):
         web = service(version, "slow-5", **AFTER_MIGRATION)
         seen = await collect_sentences(world, {"migrate": service(version, "migrate-5"), "web": web})
@@ -29,7 +29,7 @@ async def test_a_first_deploy_and_an_update_are_told_without_counters_of_one(clo
     assert "web is up, and is being watched for failures." in seen
 
 
-async def test_replicas_are_counted_and_obstacles_are_named(clock, world):
+async def test_progress_counts_replicas_and_reports_blockers(clock, world):
     await world.deploy({"web": service(1, deploy={"replicas": 3})})
     seen = await collect_sentences(world, {"web": service(2, "slow-5", deploy={"replicas": 3})})
     assert "web is starting (1 of 3 replicas ready)." in seen

@@ -113,7 +113,7 @@ async def test_a_restore_is_admitted_like_a_deploy(clock, world):
 
 
 @pytest.mark.parametrize("start_s", [30, 400])
-async def test_the_domain_opens_last_unless_a_service_takes_long(clock, world, start_s):
+async def test_the_domain_opens_last_unless_a_service_is_slow(clock, world, start_s):
     restores = Restores(world)
     await world.deploy({"web": service(1, **route()), "search": service(1, f"slow-{start_s}")})
     await restores.begin(restores.save())
@@ -140,7 +140,7 @@ async def test_a_deploy_in_progress_does_not_continue_on_the_restored_data(clock
 
 
 @pytest.mark.parametrize("later_versions", [0, 1, 12])
-async def test_each_mount_gets_the_value_that_it_had(clock, world, later_versions):
+async def test_each_secret_mount_is_restored_with_its_own_version(clock, world, later_versions):
     async def send(method, path, body=None):
         status, response = await world.admin.send(method, f"{path}?namespace={STACK}", body)
         assert status < 300, response

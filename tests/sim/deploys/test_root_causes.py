@@ -61,7 +61,7 @@ async def report_failing_requests(world) -> None:
 
 
 @pytest.mark.parametrize("is_later", [False, True])
-async def test_failing_requests_after_a_rollback(clock, world, is_later):
+async def test_failing_requests_after_a_rollback_are_reported(clock, world, is_later):
     await world.deploy({"web": service(1, **route())})
     await world.deploy({"web": service(2, "broken", **route())})
     await trio.sleep(600 * is_later)
@@ -74,7 +74,7 @@ async def test_failing_requests_after_a_rollback(clock, world, is_later):
         assert stack["cause"]["outcome"].endswith("At the last check, requests to the site were failing or slow.")
 
 
-async def test_a_cancelled_rollback_is_followed_by_the_same_rollback(clock, world):
+async def test_after_a_cancelled_rollback_the_next_step_is_the_same_rollback(clock, world):
     await world.deploy({"web": service(1, "slow-20", **route())})
     await world.deploy({"web": service(2, **route())})
     await world.admin.send("POST", "/stacks/shop/deploys/1/redeploy")
@@ -123,7 +123,7 @@ async def test_the_next_steps_name_variables_only_to_those_who_may_read_them(clo
 
 
 @pytest.mark.parametrize("is_secret", [False, True])
-async def test_a_failed_change_of_a_variable_is_named_as_discarded(clock, world, is_secret):
+async def test_a_failed_change_of_a_variable_is_reported_as_discarded(clock, world, is_secret):
     await world.deploy({"web": service(1, **route())})
     world.also_broken.add("many")
     change = {"VERSION": {"value": "many"}, "WORKERS": {"value": "a long enough value", "secret": is_secret}}

@@ -167,7 +167,7 @@ async def test_a_volume_never_has_two_writers(clock, world, form, edit, ending):
     await project.settle()
     if ending in ("rollback", "redeploy", "restore"):
         assert project.map_serving() == after
-        await go_back(project, restores, ending, saved)
+        await roll_back_or_restore(project, restores, ending, saved)
     assert project.overlaps == []
     if ending == "none":
         assert project.map_serving() == (BEFORE if is_refused(form, edit) else after)
@@ -175,7 +175,7 @@ async def test_a_volume_never_has_two_writers(clock, world, form, edit, ending):
         assert project.map_serving().items() >= BEFORE.items()
 
 
-async def go_back(project, restores, ending, saved):
+async def roll_back_or_restore(project, restores, ending, saved):
     if ending == "restore":
         if (error := await restores.begin(saved)) is not None:
             # No label says that an app of manifests was added since the backup.
@@ -200,16 +200,16 @@ async def test_a_later_declaration_lets_a_former_writer_share_the_volume(clock, 
     assert project.map_serving() == {**BEFORE, "web": "data"}
 
 
-async def test_a_rollback_brings_back_a_service_that_shared_a_volume(clock, world):
+async def test_a_rollback_restores_a_service_that_shared_a_volume(clock, world):
     project = Project(world, "atomic")
     await project.deploy({"web": "data", "worker": "data"})
     project.versions = itertools.count(1)
     await project.deploy({"web": "data"})
-    await go_back(project, None, "rollback", None)
+    await roll_back_or_restore(project, None, "rollback", None)
     assert project.map_serving() == {"web": "data", "worker": "data"}
 
 
-async def test_a_rollback_does_not_start_a_writer_beside_one_that_stays(clock, world):
+async def test_a_rollback_does_not_start_a_second_writer_beside_a_remaining_one(clock, world):
     project = Project(world, "atomic")
     await project.deploy(BEFORE)
     await project.submit(EDITS["rename"], slow=["web"])

@@ -86,7 +86,7 @@ class Fuzzer:
         )
         self._handle(Start())
         self._attacks: list[tuple[str, Callable[[], None]]] = [
-            ("junk from a stranger", self._stranger),
+            ("junk from a stranger", self._unauthenticated_packet),
             ("altered inside", self._broken_member),
             ("altered exchange", self._broken_exchange),
             ("well-formed packet", self._malicious_packet),
@@ -107,7 +107,7 @@ class Fuzzer:
 
     # The kinds of input.
 
-    def _stranger(self) -> None:
+    def _unauthenticated_packet(self) -> None:
         """A sender without a key. Its packets must be refused before they reach the core."""
         if self.rng.random() < 0.3:
             datagram = self.rng.randbytes(self.rng.randrange(1500))

@@ -11,7 +11,7 @@ from membership.member import MemberState
 from membership.messages import UserEvent
 
 
-class Sighting(msgspec.Struct, frozen=True):
+class StateObservation(msgspec.Struct, frozen=True):
     """One member's belief about another changed, at a time."""
 
     at_s: float
@@ -20,7 +20,7 @@ class Sighting(msgspec.Struct, frozen=True):
     state: MemberState
 
 
-class EventSighting(msgspec.Struct, frozen=True):
+class EventObservation(msgspec.Struct, frozen=True):
     """One member received a user event, at a time."""
 
     at_s: float
@@ -51,11 +51,11 @@ class Recorder:
     """All recorded changes and events."""
 
     def __init__(self) -> None:
-        self.sightings: list[Sighting] = []
-        self.events: list[EventSighting] = []
+        self.sightings: list[StateObservation] = []
+        self.events: list[EventObservation] = []
         self.deaths_seen = 0
 
-    def saw(self, sighting: Sighting) -> None:
+    def saw(self, sighting: StateObservation) -> None:
         """Add a change."""
         self.sightings.append(sighting)
         self.deaths_seen += sighting.state is MemberState.DEAD

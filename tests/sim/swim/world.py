@@ -43,7 +43,7 @@ from membership.inputs import (
 from membership.member import Address, Member, MemberState
 from membership.messages import Alive, Dead, Left, Message, Packet, Refusal, Suspect
 from membership.swim import Swim
-from tests.sim.swim.record import EventSighting, Recorder, Sighting
+from tests.sim.swim.record import EventObservation, Recorder, StateObservation
 
 RECEIVE_BUFFER_PACKETS = 1300
 """The packets that a paused process can receive: its buffer has 1 MiB, and each packet needs about 800 bytes more."""
@@ -235,7 +235,7 @@ class Simulation:
                 self._answer(host, effect)
             case MemberChanged(member=member, previous=previous):
                 if member.state is not previous:
-                    self.recorder.saw(Sighting(self.now_s, host.swim.name, member.name, member.state))
+                    self.recorder.saw(StateObservation(self.now_s, host.swim.name, member.name, member.state))
             case JoinOutcome():
                 self.joins.append(effect)
             case LeaveSpread():
@@ -243,7 +243,7 @@ class Simulation:
             case ReserveIncarnations():
                 self.reserved[host.swim.name] = effect.upto
             case UserEventHeard():
-                self.recorder.events.append(EventSighting(self.now_s, host.swim.name, effect.event))
+                self.recorder.events.append(EventObservation(self.now_s, host.swim.name, effect.event))
 
     # The network.
 
@@ -305,7 +305,7 @@ class Simulation:
     # Queries for tests.
 
     @property
-    def sightings(self) -> list[Sighting]:
+    def sightings(self) -> list[StateObservation]:
         """All changes of state that any host saw."""
         return self.recorder.sightings
 
@@ -325,7 +325,7 @@ class Simulation:
             for host in self.up()
         )
 
-    def seen(self, state: MemberState, subject: str | None = None) -> list[Sighting]:
+    def seen(self, state: MemberState, subject: str | None = None) -> list[StateObservation]:
         """When each host came to believe this."""
         return [s for s in self.sightings if s.state is state and subject in (None, s.subject)]
 

@@ -38,7 +38,7 @@ def test_a_callback_that_raises_applies_the_entry_once(bench):
     assert bench.fsm.entries == [b"one", b"two"]
 
 
-def test_applying_is_sliced(bench):
+def test_entries_are_applied_in_time_slices(bench):
     """Stock PySyncObj applies all committed entries in one go."""
     original = bench.fsm.apply_in_steps
 

@@ -45,14 +45,14 @@ def test_entries_of_earlier_terms_are_not_committed_by_counting(bench):
     assert bench.core.raftCommitIndex == 3
 
 
-def test_a_leader_without_answers_steps_down(bench):
+def test_a_leader_without_responses_steps_down(bench):
     bench.lead()
     bench.tick(bench.settings.leader_fallback_s + 0.1)
     assert not bench.core._isLeader()
     assert bench.core._getLeader() is None
 
 
-def test_a_former_leaders_last_contact_is_that_with_its_quorum(bench):
+def test_a_former_leaders_last_contact_is_the_last_one_with_its_quorum(bench):
     """Otherwise the node would report its last contact with the leader before it."""
     bench.lead()
     for _ in range(100):

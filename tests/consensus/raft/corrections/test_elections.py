@@ -38,7 +38,7 @@ def test_a_pre_vote_changes_nothing(bench):
 @pytest.mark.parametrize(
     "candidate", [{"last_log_index": 9, "last_log_term": 0}, {"last_log_index": 1, "last_log_term": 1}]
 )
-def test_no_vote_for_a_shorter_log(bench, candidate):
+def test_no_vote_is_granted_to_a_shorter_log(bench, candidate):
     """Raft paper, section 5.4.1."""
     bench.append("b", 1, (1, 0), [[b"\0x", 2, 1], [b"\0x", 3, 1]])
     bench.flush()
@@ -125,13 +125,13 @@ def test_a_removed_voter_may_lead_until_its_removal_is_committed(bench):
     assert not bench.take("pre_vote")
 
 
-def test_a_voter_without_a_leader_also_greets_as_a_learner(bench):
+def test_a_voter_without_a_leader_also_announces_itself_as_a_learner(bench):
     """It may have been removed while it was away. Its log does not say so, and no leader sends to it."""
     bench.tick(bench.settings.leader_fallback_s + 0.1)
     assert {target for target, _ in bench.take("learner")} == {"b", "c"}
 
 
-def test_no_timeout_runs_and_no_pre_vote_is_granted_while_a_vote_is_synced(bench):
+def test_timeouts_and_pre_votes_are_suspended_while_a_vote_is_synced(bench):
     bench.receive("c", "request_vote", term=3, transfer=False, **LAST)
     bench.tick(4.0)
     bench.receive("b", "pre_vote", term=4, from_term=3, **LAST)
@@ -143,7 +143,7 @@ def test_no_timeout_runs_and_no_pre_vote_is_granted_while_a_vote_is_synced(bench
     assert bench.take("pre_vote")
 
 
-def test_timeouts_grow_with_terms_that_have_no_leader_and_shrink_with_one(bench):
+def test_election_timeouts_back_off_without_a_leader_and_shrink_with_one(bench):
     for term in (1, 2, 3):
         bench.receive("c", "request_vote", term=term, transfer=False, **LAST)
         bench.flush()

@@ -209,7 +209,7 @@ def test_a_new_leader_adopts_many_learners_in_batches(bench):
     assert bench.now_s - began_s < 2 * bench.settings.learner_heartbeat_s, "they would all announce themselves"
 
 
-def test_a_voter_keeps_links_only_to_the_members_that_keep_one_to_it(bench):
+def test_a_voter_keeps_only_mutual_links(bench):
     links = set()
     bench.links.connect, bench.links.disconnect = links.add, links.remove
     bench.links.incoming = {"a", "b", "stays", "leaves", "removed"}

@@ -147,7 +147,7 @@ def test_a_follower_can_sleep_until_it_may_campaign(bench):
     assert bench.take("pre_vote")
 
 
-def test_a_learner_without_a_leader_does_not_spin(bench):
+def test_a_learner_without_a_leader_does_not_busy_loop(bench):
     bench.tick()
     bench.core.voter_history.reset_to_snapshot(1, ["b", "c"])
     bench.core.sync_peers_with_voter_set()

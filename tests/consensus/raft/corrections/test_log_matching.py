@@ -9,7 +9,7 @@ from consensus.raft import RaftError
 ENTRIES = [[b"\0x", index, 1] for index in range(2, 7)]
 
 
-def test_a_stale_append_does_not_cut_the_log(bench):
+def test_a_stale_append_does_not_truncate_the_log(bench):
     """Stock PySyncObj cuts the log after prevLogIdx, so a resent old append removes acknowledged entries."""
     bench.append("b", 1, (1, 0), ENTRIES)
     bench.append("b", 1, (1, 0), ENTRIES[:2])
@@ -19,7 +19,7 @@ def test_a_stale_append_does_not_cut_the_log(bench):
     assert [body["next_node_idx"] for _, body in answers] == [7, 4]
 
 
-def test_a_conflict_cuts_the_log(bench):
+def test_a_conflict_truncates_the_log(bench):
     bench.append("b", 1, (1, 0), ENTRIES)
     bench.append("c", 2, (3, 1), [[b"\0y", 4, 2]])
     assert bench.log() == [(1, 0), (2, 1), (3, 1), (4, 2)]
@@ -59,7 +59,7 @@ def test_replacing_a_committed_entry_is_an_error(bench):
         bench.append("c", 2, (3, 1), [[b"\0y", 4, 2]])
 
 
-def test_another_entry_of_the_same_term_is_an_error(bench):
+def test_a_different_entry_with_the_same_index_and_term_is_an_error(bench):
     """A sole voter whose disk was put back leads the same term again."""
     bench.append("b", 1, (1, 0), ENTRIES, commit=6)
     bench.append("b", 1, (3, 1), [[b"\0other", 4, 1]])
@@ -83,7 +83,7 @@ def test_a_leader_of_an_old_term_gets_the_current_term(bench):
     assert bench.take("stale") == [("c", {"type": "stale", "term": 5, "from_term": 5})]
 
 
-def test_a_message_with_only_the_commit_index_is_not_answered(bench):
+def test_a_message_with_only_the_commit_index_gets_no_response(bench):
     """Otherwise half of all messages would be such answers."""
     bench.append("b", 1, (1, 0), [[b"\0x", 2, 1]])
     bench.flush()
@@ -98,7 +98,7 @@ def test_a_message_with_only_the_commit_index_is_not_answered(bench):
 
 @pytest.mark.parametrize("first", [1, 5], ids=["whole log", "compacted"])
 @pytest.mark.parametrize("previous", [3, 5, 6])
-def test_another_term_at_a_committed_entry_is_an_error(bench, previous, first):
+def test_a_different_term_at_a_committed_index_is_an_error(bench, previous, first):
     """A recovered leader may have compacted the entry at which the histories part, so that it never sends that one."""
     bench.append("b", 1, (1, 0), ENTRIES, commit=6)
     bench.flush()

@@ -16,7 +16,7 @@ def change(bench, kind, node_id):
     return reasons
 
 
-def test_a_change_waits_for_the_one_before(bench):
+def test_a_membership_change_waits_for_the_previous_one(bench):
     """In stock PySyncObj the check is dead code. Two changes in flight can have disjoint majorities."""
     bench.lead()
     bench.flush()
@@ -31,12 +31,12 @@ def test_a_change_waits_for_the_one_before(bench):
     assert change(bench, "add", "e") == []
 
 
-def test_no_change_before_an_entry_of_the_leaders_own_term_is_committed(bench):
+def test_membership_does_not_change_before_an_entry_of_the_leaders_term_is_committed(bench):
     bench.lead()
     assert change(bench, "add", "d") == [FAIL_REASON.REQUEST_DENIED]
 
 
-def test_a_change_is_undone_when_its_entry_is_cut(bench):
+def test_a_membership_change_is_undone_when_its_entry_is_truncated(bench):
     bench.lead()
     bench.flush()
     bench.receive("b", "next_node_idx", **ACK)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.consensus.raft.conftest import Bench
 
 
-def to(sent, node_id):
+def filter_by_target(sent, node_id):
     return [body for target, body in sent if target == node_id]
 
 
@@ -15,17 +15,17 @@ def propose(bench, count):
     bench.tick()
 
 
-def test_one_exchange_in_flight(bench):
+def test_only_one_append_is_in_flight_per_follower(bench):
     bench.lead()
     propose(bench, 10)
     bench.tick(0.01)
     propose(bench, 10)
-    appends = [body for body in to(bench.take("append_entries"), "b") if body.get("prevLogIdx")]
+    appends = [body for body in filter_by_target(bench.take("append_entries"), "b") if body.get("prevLogIdx")]
     assert len(appends) == 1, "nothing more until the first is answered"
     first = appends[0]
     after = first["prevLogIdx"] + len(first["entries"]) + 1
     bench.receive("b", "next_node_idx", next_node_idx=after, reset=False, success=True, exchange=first["exchange"])
-    (second,) = [body for body in to(bench.take("append_entries"), "b") if body["entries"]]
+    (second,) = [body for body in filter_by_target(bench.take("append_entries"), "b") if body["entries"]]
     assert second["prevLogIdx"] == after - 1
     assert second["entries"][-1][1] == bench.core.journal.last.index
 
@@ -36,20 +36,20 @@ def test_heartbeats_continue_while_an_exchange_is_in_flight(bench):
     bench.take("append_entries")
     for _ in range(3):
         bench.tick(bench.settings.heartbeat_s + 0.01)
-    assert len(to(bench.take("append_entries"), "b")) == 3
+    assert len(filter_by_target(bench.take("append_entries"), "b")) == 3
 
 
-def test_an_exchange_without_answer_is_repeated(bench):
+def test_an_unacknowledged_append_is_repeated(bench):
     bench.lead()
-    first = to(bench.take("append_entries"), "c")[0]
+    first = filter_by_target(bench.take("append_entries"), "c")[0]
     bench.receive("b", "next_node_idx", next_node_idx=3, reset=False, success=True, exchange=1)
     bench.now_s += bench.settings.exchange_timeout_s + 0.1
     bench.core.replicate()
-    again = [body for body in to(bench.take("append_entries"), "c") if "prevLogIdx" in body]
+    again = [body for body in filter_by_target(bench.take("append_entries"), "c") if "prevLogIdx" in body]
     assert again[0]["prevLogIdx"] == first["prevLogIdx"]
 
 
-def test_an_answer_of_another_term_is_ignored(bench):
+def test_a_response_from_another_term_is_ignored(bench):
     """Stock PySyncObj has no term in answers, so one to an earlier leadership counts."""
     bench.lead()
     fields = {"next_node_idx": 3, "reset": False, "success": True, "exchange": 1}
@@ -59,25 +59,25 @@ def test_an_answer_of_another_term_is_ignored(bench):
     assert bench.core.raftCommitIndex == 1
 
 
-def test_an_old_answer_does_not_move_the_next_index_back(bench):
+def test_an_old_response_does_not_move_the_next_index_back(bench):
     bench.lead()
-    exchange = to(bench.take("append_entries"), "b")[0]["exchange"]
+    exchange = filter_by_target(bench.take("append_entries"), "b")[0]["exchange"]
     bench.receive("b", "next_node_idx", next_node_idx=3, reset=False, success=True, exchange=exchange)
     bench.receive("b", "next_node_idx", next_node_idx=2, reset=False, success=True, exchange=1)
     bench.receive("b", "next_node_idx", next_node_idx=1, reset=True, success=False, exchange=1)
     propose(bench, 1)
-    appends = to(bench.take("append_entries"), "b")
+    appends = filter_by_target(bench.take("append_entries"), "b")
     assert [body["prevLogIdx"] for body in appends if body["entries"]] == [2]
 
 
-def test_a_new_link_ends_the_wait_for_an_answer(bench):
+def test_a_new_link_ends_the_wait_for_a_response(bench):
     """The old link may have lost the exchange in flight, and waiting for its timeout would take seconds."""
     bench.lead()
     bench.take("append_entries")
     bench.core.transport.link_down("b")
     bench.core.transport.link_up("b")
     bench.tick()
-    assert [body["entries"] for body in to(bench.take("append_entries"), "b")] == [[[b"\1", 2, 1]]]
+    assert [body["entries"] for body in filter_by_target(bench.take("append_entries"), "b")] == [[[b"\1", 2, 1]]]
 
 
 def test_a_commit_during_an_exchange_is_sent_after_it(bench):
@@ -85,14 +85,14 @@ def test_a_commit_during_an_exchange_is_sent_after_it(bench):
     sent."""
     bench.lead()
     bench.flush()
-    exchange = to(bench.take("append_entries"), "c")[0]["exchange"]
+    exchange = filter_by_target(bench.take("append_entries"), "c")[0]["exchange"]
     bench.receive("c", "next_node_idx", next_node_idx=3, reset=False, success=True, exchange=exchange)
     assert bench.core.raftCommitIndex == 2
     bench.tick(bench.settings.heartbeat_s + 0.01)
     bench.take("append_entries")
     bench.receive("b", "next_node_idx", next_node_idx=3, reset=False, success=True, exchange=2)
     bench.receive("b", "next_node_idx", next_node_idx=3, reset=False, success=True, exchange=1)
-    messages = [body for body in to(bench.take("append_entries"), "b") if body.get("prevLogIdx") == 2]
+    messages = [body for body in filter_by_target(bench.take("append_entries"), "b") if body.get("prevLogIdx") == 2]
     assert messages
     assert messages[0]["commit_index"] == 2
 
@@ -111,27 +111,27 @@ def test_the_commit_index_is_not_repeated_to_a_follower_behind_the_log(bench):
     bench.take("append_entries")
     for _ in range(20):
         bench.tick()
-    assert len(to(bench.take("append_entries"), "c")) <= 1
+    assert len(filter_by_target(bench.take("append_entries"), "c")) <= 1
 
 
-def answer(bench, node_id, append):
+def acknowledge(bench, node_id, append):
     after = append["prevLogIdx"] + len(append["entries"]) + 1
     fields = {"next_node_idx": after, "reset": False, "success": True, "exchange": append["exchange"]}
     bench.receive(node_id, "next_node_idx", **fields)
 
 
-def answer_all(bench):
+def acknowledge_all(bench):
     sent = bench.take("append_entries")
     for node_id in ("b", "c"):
-        for append in to(sent, node_id):
+        for append in filter_by_target(sent, node_id):
             if append.get("prevLogIdx") and not append.get("quiet"):
-                answer(bench, node_id, append)
+                acknowledge(bench, node_id, append)
 
 
 def lead_with_commit_known_to_all(bench):
     bench.lead()
     bench.flush()
-    answer_all(bench)
+    acknowledge_all(bench)
     bench.tick(bench.settings.commit_news_s)
     bench.take("append_entries")
 
@@ -139,18 +139,18 @@ def lead_with_commit_known_to_all(bench):
 def commit_one(bench):
     propose(bench, 1)
     bench.flush()
-    (append,) = to(bench.take("append_entries"), "b")
-    answer(bench, "b", append)
+    (append,) = filter_by_target(bench.take("append_entries"), "b")
+    acknowledge(bench, "b", append)
     assert bench.core.raftCommitIndex == bench.core.journal.last.index
 
 
 def test_the_next_append_carries_the_commit_index(bench):
     lead_with_commit_known_to_all(bench)
     commit_one(bench)
-    assert not to(bench.take("append_entries"), "b"), "it waits for a moment"
+    assert not filter_by_target(bench.take("append_entries"), "b"), "it waits for a moment"
     committed = bench.core.raftCommitIndex
     propose(bench, 1)
-    (append,) = to(bench.take("append_entries"), "b")
+    (append,) = filter_by_target(bench.take("append_entries"), "b")
     assert append["commit_index"] == committed
     assert append["entries"]
 
@@ -160,19 +160,19 @@ def test_the_commit_index_is_soon_sent_without_an_append(bench):
     commit_one(bench)
     assert bench.core.next_tick_s() <= bench.now_s + bench.settings.commit_news_s
     bench.tick(bench.settings.commit_news_s)
-    (news,) = to(bench.take("append_entries"), "b")
+    (news,) = filter_by_target(bench.take("append_entries"), "b")
     assert news["quiet"]
     assert news["commit_index"] == bench.core.raftCommitIndex
     bench.tick(bench.settings.commit_news_s)
-    assert not to(bench.take("append_entries"), "b"), "once"
+    assert not filter_by_target(bench.take("append_entries"), "b"), "once"
 
 
 def test_the_commit_of_a_batch_is_sent_at_once(bench):
     lead_with_commit_known_to_all(bench)
     propose(bench, 20)
     bench.flush()
-    answer_all(bench)
-    (news,) = to(bench.take("append_entries"), "b")
+    acknowledge_all(bench)
+    (news,) = filter_by_target(bench.take("append_entries"), "b")
     assert news["commit_index"] == bench.core.raftCommitIndex == bench.core.journal.last.index
 
 
@@ -185,16 +185,16 @@ def test_a_voter_begins_to_sync_new_entries_before_it_applies_older_ones(bench, 
     assert (applied_then, bench.fsm.entries) == ([[]], [b"old"])
 
 
-def test_a_follower_that_answers_late_gets_the_commit_index_at_once(bench):
+def test_a_follower_that_responds_late_gets_the_commit_index_at_once(bench):
     lead_with_commit_known_to_all(bench)
     propose(bench, 1)
     bench.flush()
     sent = bench.take("append_entries")
-    answer(bench, "b", to(sent, "b")[0])
+    acknowledge(bench, "b", filter_by_target(sent, "b")[0])
     bench.tick(10 * bench.settings.commit_news_s)
     bench.take("append_entries")
-    answer(bench, "c", to(sent, "c")[0])
-    messages = to(bench.take("append_entries"), "c")
+    acknowledge(bench, "c", filter_by_target(sent, "c")[0])
+    messages = filter_by_target(bench.take("append_entries"), "c")
     assert [message["commit_index"] for message in messages] == [bench.core.raftCommitIndex]
 
 
@@ -202,7 +202,7 @@ def test_a_waiting_voter_gets_the_commit_index_at_once(bench):
     lead_with_commit_known_to_all(bench)
     commit_one(bench)
     bench.core.send_commit("b")
-    (news,) = to(bench.take("append_entries"), "b")
+    (news,) = filter_by_target(bench.take("append_entries"), "b")
     assert news["commit_index"] == bench.core.raftCommitIndex
     bench.core.send_commit("b")
     bench.core.send_commit("stranger")
@@ -215,11 +215,11 @@ def test_a_single_command_is_sent_at_once_and_several_together(bench):
     propose(bench, 1)
     assert not bench.core.is_quiet(), "its answers are awaited"
     bench.flush()
-    answer_all(bench)
+    acknowledge_all(bench)
     assert bench.core.is_quiet()
     propose(bench, 5)
     bench.flush()
-    answer_all(bench)
+    acknowledge_all(bench)
     assert not bench.core.is_quiet(), "who came with others is likely to come with others again"
 
 
@@ -251,14 +251,14 @@ def test_draining_the_queue_does_not_block_the_event_loop(bench):
     assert bench.core.journal.last.index == before + 10
 
 
-def test_an_exchange_that_a_starting_follower_has_dropped_is_repeated_at_its_first_answer(bench):
+def test_an_append_dropped_by_a_starting_follower_is_repeated_at_its_first_response(bench):
     """Its daemon accepts the link before its log runs. The exchange's timeout delayed its API by 3 s."""
 
     def answer_heartbeat():
         bench.tick(bench.settings.heartbeat_s + 0.01)
-        exchange = to(bench.take("append_entries"), "b")[-1]["exchange"]
+        exchange = filter_by_target(bench.take("append_entries"), "b")[-1]["exchange"]
         bench.receive("b", "next_node_idx", next_node_idx=2, reset=False, success=True, exchange=exchange)
-        return [body for body in to(bench.take("append_entries"), "b") if body.get("entries")]
+        return [body for body in filter_by_target(bench.take("append_entries"), "b") if body.get("entries")]
 
     bench.lead()
     assert answer_heartbeat()

@@ -25,7 +25,7 @@ from msgspec import Struct
 from consensus.raft import RaftConfig
 from hivemind.peer.config import PeerConfig
 from tests.consensus.raft.simulation.node import SimulatedNode
-from tests.consensus.raft.simulation.properties import must
+from tests.consensus.raft.simulation.properties import require
 from tests.consensus.raft.simulation.world import NAMES, World
 
 Link = tuple[str, str]
@@ -145,14 +145,14 @@ class DegradedWorld(World):
         ]
 
     def run(self) -> None:
-        must(self.write(1, RECOVERY_S), "no write succeeds before the faults")
+        require(self.write(1, RECOVERY_S), "no write succeeds before the faults")
         self.degrade()
         # The logs differ afterwards, so that not every voter can be elected.
         self.write(_WRITES, 3.0)
         if self.case.kills_leader and (leader := self.find_leader()) is not None:
             leader.crash()
         if self.list_hubs():
-            must(self.write(1, RECOVERY_S), "no write succeeds")
+            require(self.write(1, RECOVERY_S), "no write succeeds")
             self._check_service()
         else:
             self.write(_WRITES, 10.0)
@@ -161,7 +161,7 @@ class DegradedWorld(World):
             kept = all(
                 log.has_index(at) and log.entry_at(at).command[1:] == each for at, each in self.acknowledged.items()
             )
-            must(kept, "an acknowledged entry is lost")
+            require(kept, "an acknowledged entry is lost")
 
     def _check_service(self) -> None:
         """The leadership settles, and its neighbours' neighbours get the log."""
@@ -169,14 +169,14 @@ class DegradedWorld(World):
         leader = self.find_leader()
         assert leader is not None
         term, index = leader.core.raftCurrentTerm, leader.core.raftCommitIndex
-        must(self.write(_WRITES, 30.0), "writes do not continue")
-        must(leader.core._isLeader() and leader.core.raftCurrentTerm == term, "the leadership does not settle")
+        require(self.write(_WRITES, 30.0), "writes do not continue")
+        require(leader.core._isLeader() and leader.core.raftCurrentTerm == term, "the leadership does not settle")
         for relay in self.list_neighbours(leader.name) & set(self.first_voters):
             for name in self.list_neighbours(relay):
-                must(self.nodes[name].core.raftLastApplied >= index, f"{name} does not get the log")
+                require(self.nodes[name].core.raftLastApplied >= index, f"{name} does not get the log")
                 reported = {link for link in leader.core.list_broken_links() if name in link}
-                must(reported <= self.cut, f"{reported - self.cut} are reported as broken")
-                must(not self.cut & {(name, leader.name), (leader.name, name)} - reported, f"{name} is not reported")
+                require(reported <= self.cut, f"{reported - self.cut} are reported as broken")
+                require(not self.cut & {(name, leader.name), (leader.name, name)} - reported, f"{name} is not reported")
 
 
 def list_links(nodes: int) -> list[Link]:

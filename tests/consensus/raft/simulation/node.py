@@ -15,14 +15,14 @@ from consensus.raft.journal import FlushBatch
 from consensus.raft.transport import make_transport_factory
 from consensus.raft.voter_set import Identity
 from tests.consensus.raft.simulation.memory import Disk
-from tests.consensus.raft.simulation.properties import Properties, must
+from tests.consensus.raft.simulation.properties import Properties, require
 
 if TYPE_CHECKING:
     from tests.consensus.raft.simulation.world import World
 
 
 @types.coroutine
-def _later() -> Generator[None, None, None]:
+def _yield_once() -> Generator[None, None, None]:
     yield
 
 
@@ -34,7 +34,7 @@ class _Lock:
 
     async def __aenter__(self) -> None:
         while self._held:
-            await _later()
+            await _yield_once()
         self._held = True
 
     async def __aexit__(self, *_: object) -> None:
@@ -50,7 +50,7 @@ class _Digest:
 
     def apply_in_steps(self, index: int, entry: bytes) -> Generator[None, None, int]:
         yield
-        must(index > self._state[0], f"{self._name} applied {index} after {self._state[0]}")
+        require(index > self._state[0], f"{self._name} applied {index} after {self._state[0]}")
         self._state = [index, self._properties.applied(self._name, index, entry, self._state[1])]
         return index
 
@@ -62,7 +62,7 @@ class _Digest:
         unpacker = msgpack.Unpacker()
         unpacker.feed(bytes(data))
         index, digest = unpacker.unpack()
-        must(self._properties.digests[index] == digest, f"{self._name} loads a snapshot that differs at {index}")
+        require(self._properties.digests[index] == digest, f"{self._name} loads a snapshot that differs at {index}")
 
         def put_in_place() -> Iterable[object]:
             self._state = [index, digest]
@@ -167,15 +167,15 @@ class SimulatedNode:
     # Background work of the core.
 
     async def _in_thread(self, work: Callable[..., Any], *arguments: Any) -> Any:
-        await _later()
+        await _yield_once()
         if self.full:
             raise OSError(28, "no room")
         return work(*arguments)
 
     def _start_soon(self, work: Callable[..., Coroutine[Any, Any, None]], *arguments: Any) -> None:
-        self._go_on(work(*arguments), self.run)
+        self._resume(work(*arguments), self.run)
 
-    def _go_on(self, coroutine: Coroutine[Any, Any, None], run: int) -> None:
+    def _resume(self, coroutine: Coroutine[Any, Any, None], run: int) -> None:
         if not self.up or self.run != run:
             coroutine.close()
             return
@@ -184,7 +184,7 @@ class SimulatedNode:
         except StopIteration:
             self.world.step(self)
         else:
-            self.world.after(self.world.rng.uniform(0.001, 0.5), lambda: self._go_on(coroutine, run))
+            self.world.after(self.world.rng.uniform(0.001, 0.5), lambda: self._resume(coroutine, run))
 
     # RaftLinks.
 

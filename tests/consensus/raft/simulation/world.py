@@ -25,7 +25,7 @@ import structlog
 
 from consensus.raft import RaftConfig
 from tests.consensus.raft.simulation.node import SimulatedNode
-from tests.consensus.raft.simulation.properties import Properties, must
+from tests.consensus.raft.simulation.properties import Properties, require
 
 NAMES = ("a", "b", "c", "d", "e", "f")
 TICK_S = 0.06
@@ -114,7 +114,7 @@ class World:
 
         def answered(index: Any, reason: int) -> None:
             if reason == 0:
-                must(self.properties.commands[index] == command, f"{command!r} was acknowledged at another's index")
+                require(self.properties.commands[index] == command, f"{command!r} was acknowledged at another's index")
                 self.acknowledged[index] = command
 
         node.core._applyCommand(b"\0" + command, answered)
@@ -174,14 +174,14 @@ class World:
     def _check_end(self, halfway: dict[str, int]) -> None:
         """Peace is followed by progress: one leader, everybody level, nothing acknowledged lost."""
         leaders = [node for node in self.nodes.values() if node.core._isLeader()]
-        must(len(leaders) == 1, f"{[node.name for node in leaders]} lead in peace")
+        require(len(leaders) == 1, f"{[node.name for node in leaders]} lead in peace")
         (leader,) = leaders
         applied = leader.core.raftLastApplied
-        must(all(index <= applied for index in self.acknowledged), "an acknowledged entry is lost")
+        require(all(index <= applied for index in self.acknowledged), "an acknowledged entry is lost")
         for node in self.nodes.values():
             # With one entry in an append and a slow disk, catching up takes longer than the peace lasts.
             moves = node.core.raftLastApplied > halfway[node.name] + 10
-            must(moves or node.core.raftLastApplied > applied - 60, f"{node.name} does not catch up")
+            require(moves or node.core.raftLastApplied > applied - 60, f"{node.name} does not catch up")
 
 
 def main() -> None:

@@ -18,7 +18,7 @@ from typing import Any
 import pytest
 
 from runtime import file_identity
-from tests.sim.cluster.edits.model import Use
+from tests.sim.cluster.edits.model import DeployedMount
 from tests.sim.cluster.edits.projects import HOME, HOST, Create, Mount, Move, Project, is_file
 from tests.support.simulated.host import current_host
 from tests.support.simulated.programs import Process
@@ -61,7 +61,7 @@ class Machines:
                 old.rename(self.locate(machine, change.new))
         self._moves += [change] if isinstance(change, Move) else []
 
-    def check_out(self, project: Project, machine: str) -> tuple[Path, list[Use]]:
+    def check_out(self, project: Project, machine: str) -> tuple[Path, list[DeployedMount]]:
         """Write a project's compose file on a machine, and make that the current one. Return its folder and mounts."""
         if machine not in _OWN_MACHINES:
             self._clones += 1
@@ -80,7 +80,7 @@ class Machines:
             services[service]["volumes"].append(long if is_long else f"{text}:{target}{':ro' * mount.is_read_only}")
             anchor = next(each for each in (mount.source, *mount.source.parents) if self.locate(machine, each).exists())
             uses.append(
-                Use(
+                DeployedMount(
                     service,
                     target,
                     mount.source,

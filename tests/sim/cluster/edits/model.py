@@ -34,7 +34,7 @@ class Violation(Exception):
 
 
 @dataclass(frozen=True)
-class Use:
+class DeployedMount:
     """A mount as it was deployed.
 
     Attributes:
@@ -60,8 +60,8 @@ class Stack:
     name: str
     project: str
     is_second_name: bool
-    uses: list[Use] = field(default_factory=list)
-    history: list[Use] = field(default_factory=list)
+    uses: list[DeployedMount] = field(default_factory=list)
+    history: list[DeployedMount] = field(default_factory=list)
     bindings: dict[PurePosixPath, PurePosixPath] = field(default_factory=dict)
 
 
@@ -117,7 +117,7 @@ class Model:
     def separate(self, stack: Stack, source: PurePosixPath) -> None:
         self._splits.add(self._locate(stack, source))
 
-    def bind(self, stack: Stack, source: PurePosixPath, uses: list[Use]) -> None:
+    def bind(self, stack: Stack, source: PurePosixPath, uses: list[DeployedMount]) -> None:
         """Give a source the data that its container path has now. If its data is split, it may get either part."""
         for row in self.rows:
             if any(map(row.path.is_relative_to, self._splits)):
@@ -138,9 +138,9 @@ class Model:
         stack.bindings[VOLUMES / old.name if old.is_relative_to(VOLUMES) else old] = path
         self._splits |= {path for each in self._splits if overlap(each, old)}
 
-    def check_shared_stack(self, stack: Stack, uses: list[Use]) -> None:
+    def check_shared_stack(self, stack: Stack, uses: list[DeployedMount]) -> None:
         """Raise Violation if `uses` are to share the data of a project's second stack, and not of its first."""
-        firsts = [each for each in self.stacks.values() if _are_twins(stack, each) and not each.is_second_name]
+        firsts = [each for each in self.stacks.values() if _are_same_folder(stack, each) and not each.is_second_name]
         owned = {use.source for each in firsts for use in each.uses if use.machine == "server" and not use.is_read_only}
         wanted = {use.source for use in stack.history if any(overlap(use.source, each.source) for each in uses)}
         if wanted and wanted <= owned and not self._old_names:
@@ -153,7 +153,7 @@ class Model:
                 row.viewers.clear()
                 self._splits.add(row.path.parent)
 
-    def may_refuse(self, stack: Stack, uses: list[Use]) -> bool:
+    def may_refuse(self, stack: Stack, uses: list[DeployedMount]) -> bool:
         """Return whether a deploy needs a decision, or could be mistaken for one that does."""
         written = [(each, use) for each in self.stacks.values() for use in each.history if not use.is_read_only]
         for old, new in pair_by_container_path(stack.uses, uses):
@@ -177,18 +177,18 @@ class Model:
                         and (old.source.is_relative_to(new.source) or old.spelled != new.spelled)
                     ):
                         return True
-                    if other is not stack and overlap(old.source, new.source) and not _are_twins(stack, other):
+                    if other is not stack and overlap(old.source, new.source) and not _are_same_folder(stack, other):
                         return True
             has_lost_part = any(each.old.parent.is_relative_to(new.source) for each in self._old_names)
             if has_lost_part or any(overlap(new.source, each) for each in self.in_place | self._splits):
                 return True
         return False
 
-    def list_nodes(self, stack: Stack, uses: list[Use]) -> set[int]:
+    def list_nodes(self, stack: Stack, uses: list[DeployedMount]) -> set[int]:
         """Return the nodes that have rows of these mounts."""
         return {row.node for use in uses for row in self._list_rows(stack, use, uses).values()}
 
-    def accept_deploy(self, stack: Stack, uses: list[Use], views: Views) -> None:
+    def accept_deploy(self, stack: Stack, uses: list[DeployedMount], views: Views) -> None:
         """Check the mounts of a deploy that has succeeded, and record them. Raises Violation."""
         before, stack.uses = stack.uses, uses
         stack.history += uses
@@ -197,7 +197,7 @@ class Model:
             for use in (each for each in uses if each.source.is_relative_to(HOME)):
                 machines = {each.machine for each in other.history if overlap(each.source, use.source)}
                 is_unknown = bool(machines) and use.machine not in machines - {None}
-                if use.spelled.startswith("..") if _are_twins(stack, other) else is_unknown:
+                if use.spelled.startswith("..") if _are_same_folder(stack, other) else is_unknown:
                     self._splits.add(use.source)
         kept = {(old.service, old.target): old.spelled for old in before}
         self.check(stack, views, kept)
@@ -236,7 +236,7 @@ class Model:
                 _note_view(rows[rest], stack, use, rest)
         self._splits |= splits
 
-    def write(self, stack: Stack, use: Use, node: int) -> str:
+    def write(self, stack: Stack, use: DeployedMount, node: int) -> str:
         """Add a row at the top of a mount, and return its name."""
         name = f"row-{len(self.rows) + 1}"
         self.rows.append(row := Row(self._locate(stack, use.source) / name, stack, node))
@@ -259,32 +259,35 @@ class Model:
                 return stack.bindings[each] / source.relative_to(each)
         return VOLUMES / stack.name / source.name if source.parent == VOLUMES else source
 
-    def _list_rows(self, stack: Stack, use: Use, uses: list[Use]) -> dict[PurePosixPath, Row]:
+    def _list_rows(self, stack: Stack, use: DeployedMount, uses: list[DeployedMount]) -> dict[PurePosixPath, Row]:
         top = self._locate(stack, use.source)
         return {
             rest: row
             for row in self.rows
             if row.path.is_relative_to(top) and not _is_covered(use, rest := row.path.relative_to(top), uses)
-            if not _are_twins(stack, row.stack) or any(row.path.is_relative_to(each) for each in (HOST, *self.in_place))
+            if not _are_same_folder(stack, row.stack)
+            or any(row.path.is_relative_to(each) for each in (HOST, *self.in_place))
         }
 
 
-def _are_twins(one: Stack, other: Stack) -> bool:
+def _are_same_folder(one: Stack, other: Stack) -> bool:
     """Return whether two stacks are one folder under two names."""
     return one is not other and one.project == other.project and (one.is_second_name or other.is_second_name)
 
 
-def pair_by_container_path(before: list[Use], after: list[Use]) -> Iterator[tuple[Use, Use]]:
+def pair_by_container_path(
+    before: list[DeployedMount], after: list[DeployedMount]
+) -> Iterator[tuple[DeployedMount, DeployedMount]]:
     return ((old, new) for old in before for new in after if (old.service, old.target) == (new.service, new.target))
 
 
-def _is_covered(use: Use, rest: PurePosixPath, uses: list[Use]) -> bool:
+def _is_covered(use: DeployedMount, rest: PurePosixPath, uses: list[DeployedMount]) -> bool:
     """Return whether another mount of the container hides a path of this one."""
     inner = (each.target for each in uses if each.service == use.service and each.target.startswith(f"{use.target}/"))
     return any((use.target / rest).is_relative_to(target) for target in inner)
 
 
-def _list_keys(row: Row, stack: Stack, use: Use, rest: PurePosixPath) -> set[tuple[object, ...]]:
+def _list_keys(row: Row, stack: Stack, use: DeployedMount, rest: PurePosixPath) -> set[tuple[object, ...]]:
     keys: set[tuple[object, ...]] = {("path", stack.name, posixpath.normpath(use.spelled / rest))}
     if use.spelled.startswith("/"):
         keys.add(("real path", "server", row.path))
@@ -293,7 +296,7 @@ def _list_keys(row: Row, stack: Stack, use: Use, rest: PurePosixPath) -> set[tup
     return keys
 
 
-def _note_view(row: Row, stack: Stack, use: Use, rest: PurePosixPath) -> None:
+def _note_view(row: Row, stack: Stack, use: DeployedMount, rest: PurePosixPath) -> None:
     if (stack.name, use.spelled) not in row.viewers or ("machine", stack.name, use.machine) not in row.keys:
         row.keys |= {("machine", stack.name, use.machine), *_list_keys(row, stack, use, rest)}
         if use.machine is not None and use.spelled.startswith(".") and row.path.is_relative_to(use.anchor):
@@ -301,7 +304,7 @@ def _note_view(row: Row, stack: Stack, use: Use, rest: PurePosixPath) -> None:
     row.viewers.add((stack.name, use.spelled))
 
 
-def _is_traceable(row: Row, stack: Stack, use: Use, rest: PurePosixPath, earlier: str | None) -> bool:
+def _is_traceable(row: Row, stack: Stack, use: DeployedMount, rest: PurePosixPath, earlier: str | None) -> bool:
     return (
         (stack.name, earlier) in row.viewers
         or not row.keys.isdisjoint(_list_keys(row, stack, use, rest))

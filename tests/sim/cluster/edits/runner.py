@@ -32,7 +32,7 @@ import trio
 from hivemind.client.errors import ApiError
 from tests.sim.cluster.edits.generation import Step, Steps
 from tests.sim.cluster.edits.machines import REPOSITORY_PATH, Machines, read_rows, write_row
-from tests.sim.cluster.edits.model import Model, Stack, Use, Views, Violation, pair_by_container_path
+from tests.sim.cluster.edits.model import DeployedMount, Model, Stack, Views, Violation, pair_by_container_path
 from tests.sim.cluster.edits.projects import Mount, Move, Project, Workspace
 from tests.support.leaders import wait_all_voting
 from tests.support.simulated.cluster import SimulatedCluster
@@ -64,7 +64,7 @@ class Result:
     cpu_s: float = 0.0
 
 
-class DataIsApart(Exception):
+class DataOnSeveralNodes(Exception):
     """A deploy has failed because it needs data of several nodes, which ends the sequence."""
 
 
@@ -76,7 +76,7 @@ def run_steps(steps: Steps) -> Result:
             site.perform(steps)
         except Violation as violation:
             site.result.violation = violation
-        except DataIsApart:
+        except DataOnSeveralNodes:
             site.result.followed.append("nothing: the data is on several nodes")
     site.result.cpu_s = time.process_time() - began_s
     return site.result
@@ -215,11 +215,11 @@ class Site:
         self.push(folder)
         return [project.stack, "--repository", f"https://git.example/{project.key}", "--path", REPOSITORY_PATH]
 
-    def _check_refusal(self, stack: Stack, uses: list[Use], output: str, before: dict[str, object]) -> None:
+    def _check_refusal(self, stack: Stack, uses: list[DeployedMount], output: str, before: dict[str, object]) -> None:
         if not self._next_steps:
             nodes = self.model.list_nodes(stack, uses) | {each.node for each in self._find_processes(stack).values()}
             if len(nodes) > 1 and "no node fits" in output:
-                raise DataIsApart
+                raise DataOnSeveralNodes
             raise Violation("deploy-works", f"the deploy has failed without next steps: {output}")
         after = self._take_snapshot()
         if changed := {
@@ -232,7 +232,7 @@ class Site:
             if step["command"] and shlex.join(step["command"]) not in output:
                 raise Violation("advice-works", f"the output lacks `{shlex.join(step['command'])}`: {output}")
 
-    def _can_follow(self, step: NextStep, project: Project, uses: list[Use]) -> bool:
+    def _can_follow(self, step: NextStep, project: Project, uses: list[DeployedMount]) -> bool:
         """Return whether the user can take a step. They neither merge projects nor move folders back."""
         if step["command"] or step["service"]:
             return True
@@ -240,13 +240,13 @@ class Site:
             return any(each.stack == other[1] and each is not project for each in self.workspace.projects.values())
         return step["text"].startswith(("Restore the mount", "Keep the")) and any(self._list_old_mounts(project, uses))
 
-    def _list_old_mounts(self, project: Project, uses: list[Use]) -> Iterator[tuple[Use, Mount]]:
+    def _list_old_mounts(self, project: Project, uses: list[DeployedMount]) -> Iterator[tuple[DeployedMount, Mount]]:
         """Yield the deployed mounts that an edit has replaced, with what restores them in the compose file."""
         for old, new in pair_by_container_path(self.model.get_stack(project).uses, uses):
             if old.spelled != new.spelled and old.spelled == project.format_source(old.source):
                 yield old, Mount(old.source, old.is_read_only)
 
-    def _follow(self, step: NextStep, project: Project, uses: list[Use]) -> None:
+    def _follow(self, step: NextStep, project: Project, uses: list[DeployedMount]) -> None:
         stack, words = self.model.get_stack(project), step["command"] or ()
         if other := _OTHER_DEPLOY.search(step["text"]):
             self.result.followed.append("deploy of the other stack")
@@ -280,12 +280,12 @@ class Site:
         for each in self.model.stacks.values():
             self._wait_for_services(each)
 
-    def _parse_source(self, project: Project, uses: list[Use], text: str) -> PurePosixPath:
+    def _parse_source(self, project: Project, uses: list[DeployedMount], text: str) -> PurePosixPath:
         if found := [use.source for use in uses if use.spelled == text]:
             return found[0]
         return self.machines.to_server_path(text) if text.startswith("/") else project.parse_source(text)
 
-    def _add_nested_mounts(self, step: NextStep, project: Project, uses: list[Use]) -> None:
+    def _add_nested_mounts(self, step: NextStep, project: Project, uses: list[DeployedMount]) -> None:
         texts = re.findall(r"`([./][^`:]*)(:/[^`]+)`", step["text"])
         if not texts or step["service"] not in project.services:
             raise Violation("advice-works", f"expected a service and a mount to add, got {step}")

@@ -85,7 +85,7 @@ def check(steps: Steps) -> Result:
 
 
 @pytest.mark.parametrize(("text", "followed"), DECISIONS)
-def test_the_next_steps_of_a_refusal_work(text: str, followed: str) -> None:
+def test_the_suggested_commands_of_a_refusal_work(text: str, followed: str) -> None:
     assert ", ".join(check(parse_steps(text)).followed) == followed
 
 
@@ -95,5 +95,5 @@ def test_services_keep_their_data(text: str) -> None:
 
 
 @pytest.mark.parametrize("seed", [*range(10), *(pytest.param(each, marks=pytest.mark.soak) for each in range(10, 300))])
-def test_a_random_sequence(seed: int) -> None:
+def test_a_random_sequence_of_edits_keeps_all_data(seed: int) -> None:
     check(draw_steps(seed))

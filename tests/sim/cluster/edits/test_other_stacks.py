@@ -277,7 +277,7 @@ def test_no_request_mounts_the_old_copy_of_a_folder(server: Server, way: str) ->
     assert send(server, *request)[0] < 300
 
 
-def test_a_decision_about_something_that_does_not_exist_says_so(server: Server) -> None:
+def test_a_volume_command_for_a_missing_stack_or_path_reports_it(server: Server) -> None:
     server.start(server.create("a"))
     own = ("-n", server.name)
     assert "no stack nope yet" in server.run("volume", "separate", "data", "./x", *own, "--stack", "nope")
@@ -293,7 +293,7 @@ def test_one_refusal_has_the_commands_for_all_replaced_folders(server: Server) -
     server.deploy(project, **mounts)
 
 
-def test_a_copy_of_a_project_under_another_name_is_told_that_it_has_old_files(server: Server) -> None:
+def test_a_renamed_copy_of_a_project_is_warned_that_its_files_are_outdated(server: Server) -> None:
     server.start(project := server.create("copied", file="seed"))
     copy = shutil.copytree(project, project.with_name(f"{server.name}-copy"))
     assert f"deploy it as stack {server.name}" in server.deploy(copy, crm="./data:/d")

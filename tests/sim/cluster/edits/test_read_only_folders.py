@@ -12,7 +12,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("machine", ["laptop", "git"])
-def test_only_the_copy_that_had_a_file_deletes_it(machine: str) -> None:
+def test_only_the_checkout_that_had_a_file_can_delete_it(machine: str) -> None:
     with open_site(nodes=1) as site:
 
         def list_own_files() -> set[str]:

@@ -91,7 +91,7 @@ def test_a_preview_gets_separate_data_even_after_its_branch_renames_the_folder(s
     assert read(site, "a/db") == {"row-1", "row-2"}
 
 
-def test_every_checkout_reaches_the_same_home(site: Site) -> None:
+def test_every_checkout_resolves_to_the_same_volume(site: Site) -> None:
     machines = ("laptop", "clone", "clone", "git", "server", "laptop")
     perform(site, "; ".join([DATA, *(f"touch a; deploy a {machine}" for machine in machines)]))
     assert len(read(site, "a/db")) == len(machines)
@@ -127,7 +127,7 @@ def test_a_reused_inode_is_not_the_same_folder(
         "mount a web html:/html",
     ],
 )
-def test_removing_and_adding_mounts_abandons_nothing(site: Site, machine: str, edit: str) -> None:
+def test_removing_and_adding_mounts_abandons_no_data(site: Site, machine: str, edit: str) -> None:
     perform(site, f"{DATA}; create a ./html files; mount a web ./html:/html:ro; deploy a {machine}")
     perform(site, f"{edit}; deploy a {machine}; mount a reader ./data:/d:ro; deploy a {machine}")
     assert "row-1" in read(site, "a/reader")

@@ -33,7 +33,7 @@ class Availability:
 
     @property
     def is_recovery_due(self) -> bool:
-        return self._down_since_s is not None and not self._is_excused(self._down_since_s)
+        return self._down_since_s is not None and not self._is_outage_expected(self._down_since_s)
 
     def was_down(self, at_s: float) -> bool:
         """Return whether the site was down for more than a restart of its database."""
@@ -52,7 +52,7 @@ class Availability:
         elif self._down_since_s is None:
             self._record.note("the site is down")
             self._down_since_s = now_s
-        elif not self._is_excused(self._down_since_s):
+        elif not self._is_outage_expected(self._down_since_s):
             self._unexcused_s += passed_s
             if self._unexcused_s > RECOVERY_S:
                 running = ", ".join(map(str, self._record.list_running())) or "nothing"
@@ -71,7 +71,7 @@ class Availability:
         if not (is_immediate or record.list_operations(_INTERRUPTS_WEB, since_s) or self._returns_to_stop(since_s)):
             record.fail("no-gap", f"{web} is stopped before another replica serves")
 
-    def _is_excused(self, since_s: float) -> bool:
+    def _is_outage_expected(self, since_s: float) -> bool:
         record = self._record
         if not (self._outages or self._is_first_start_due()):
             return True
@@ -81,7 +81,7 @@ class Availability:
         if any(each.allows_outage for each in record.operations if each.is_open):
             return True
         deploys = record.list_operations(Effect.DEPLOYS, recent_s)
-        if any(not each.is_atomic and self._is_doomed(each) for each in deploys):
+        if any(not each.is_atomic and self._is_expected_to_fail(each) for each in deploys):
             return True
         restores = record.list_operations(Effect.RESTORES, recent_s)
         if any(self._restores_outage(each) for each in restores):
@@ -133,7 +133,7 @@ class Availability:
         names = {db.service for db in record.list_running("db")}
         return bool(wanted and names) and wanted.isdisjoint(names)
 
-    def _is_doomed(self, deploy: Operation) -> bool:
+    def _is_expected_to_fail(self, deploy: Operation) -> bool:
         is_known = deploy.version is not None or deploy.name == "rollback"
         return is_known and any(self._may_fail(each, deploy.began_s) for each in list_targets(self._record, deploy))
 

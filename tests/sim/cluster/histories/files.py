@@ -43,7 +43,7 @@ class Writer:
 
 
 @dataclass(frozen=True)
-class Sighting:
+class FileObservation:
     writer: Writer
     names: Names
     at_s: float
@@ -53,7 +53,7 @@ class Sighting:
 class Move:
     """A service has left the files of its host path behind, which the cluster must report."""
 
-    before: Sighting
+    before: FileObservation
     writer: Writer
 
 
@@ -64,7 +64,7 @@ class FileLedger:
         self.moves: list[Move] = []
         self._record = record
         self._writers: list[Writer] = []
-        self._sightings: dict[str, list[Sighting]] = defaultdict(list)
+        self._sightings: dict[str, list[FileObservation]] = defaultdict(list)
         self._count = 0
 
     def add(self, writer: Writer) -> None:
@@ -92,7 +92,7 @@ class FileLedger:
             self._check_loss(last, writer, names)
         self._count += 1
         (file := writer.folder / f"{_PREFIX}{self._count}").touch()
-        sightings.append(Sighting(writer, names | {file.name}, trio.current_time()))
+        sightings.append(FileObservation(writer, names | {file.name}, trio.current_time()))
 
     def check_restored(self, restore: Operation) -> None:
         """Check that a running stack has the files that it had seen before the time of the restored data."""
@@ -116,7 +116,7 @@ class FileLedger:
             return None
         return "files-are-shared", f"{one} and {other} have different files, and no alert says so"
 
-    def _check_loss(self, last: Sighting, writer: Writer, names: Names) -> None:
+    def _check_loss(self, last: FileObservation, writer: Writer, names: Names) -> None:
         # A restore in place also replaces the files of the other stack.
         if any(each.step[1] == writer.stack or each.replaces_host_path for each in self._list_replacements(last.at_s)):
             return

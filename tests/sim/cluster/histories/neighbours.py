@@ -100,7 +100,7 @@ class Neighbours:
                 if complaint := find_unreported_move(move, self.host_path, node, await list_open_alerts(user)):
                     self._record.fail("files-stay", complaint)
 
-    async def find_untruth(self, user: User) -> Complaint | None:
+    async def find_false_status(self, user: User) -> Complaint | None:
         """Each stack runs, or has a next step that addresses the cause. Both have the same files, or that is known."""
         for name in NEIGHBOURS:
             stack = await user.get(f"/stacks/{name}", consistent="true")

@@ -45,7 +45,7 @@ from tests.sim.cluster.histories.phases import PHASES
 from tests.sim.cluster.histories.project import EDITS, SLOW_MIGRATION_S, STACK, WRONG
 from tests.sim.cluster.histories.record import Effect, Operation, Record
 from tests.sim.cluster.histories.saved import FLAVOR, KEY, list_possible_values
-from tests.sim.cluster.histories.settled import Complaint, find_leftover, find_untruth
+from tests.sim.cluster.histories.settled import Complaint, find_false_status, find_leftover
 from tests.sim.cluster.histories.site import Site
 from tests.sim.cluster.histories.user import User, log_in
 from tests.sim.cluster.histories.versions import may_be_mixed
@@ -221,7 +221,7 @@ class Run:
         await trio.sleep(2)
         await _wait(lambda: not self._record.list_running("migrate"), _OPERATION_S)
         await self._await_recovery()
-        await self._converge(find_untruth)
+        await self._converge(find_false_status)
         self._record.note("settled")
 
     async def _follow_advice(self) -> None:
@@ -313,9 +313,9 @@ class Run:
         if not self._site.availability.is_serving:
             record.fail("can-be-restored", "the restore has succeeded, but the site is down")
         self._site.ledger.check_restored(record.operations[-1], [*record.list_running("db"), *record.list_added()])
-        await self._converge(find_untruth)
+        await self._converge(find_false_status)
         await self._expect("can-be-restored", "deploy prune")
-        await self._converge(find_untruth)
+        await self._converge(find_false_status)
         await self._remove_all()
         await self._converge(find_leftover)
 
@@ -384,7 +384,7 @@ class _SimulatedRun(Run):
         make_parts = NodeComponents.__init__
         patch.setattr(NodeComponents, "__init__", note_replica)
         patch.setattr(Repository, "restore_files", fetch_slowly)
-        patch.setattr(machine_rebooter, "run_reboot_command", self._order_reboot)
+        patch.setattr(machine_rebooter, "run_reboot_command", self._request_reboot)
         # The simulated engine runs the program that has the image's name.
         patch.setattr("consensus.model.process_engine_support._runs_program_from_image", lambda _: False)
         self._repository, self._build_times = MemoryRepository(), random.Random(record.history.seed)
@@ -413,7 +413,7 @@ class _SimulatedRun(Run):
             record.building.discard(run_id)
         note_build(self._user, run_id, commit)
 
-    async def _order_reboot(self, _command: object) -> str:
+    async def _request_reboot(self, _command: object) -> str:
         self._nursery.start_soon(self._reboot, current_node.get().number)
         return ""
 
@@ -447,7 +447,7 @@ class _RunWithNeighbours(_SimulatedRun):
 
     async def _settle(self) -> None:
         await super()._settle()
-        await self._converge(self._neighbours.find_untruth)
+        await self._converge(self._neighbours.find_false_status)
 
     async def _follow_advice(self) -> None:
         await self._follow_advice_of_neighbours()

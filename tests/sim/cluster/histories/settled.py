@@ -19,15 +19,15 @@ Complaint = tuple[str, str]
 """An invariant, and how it is broken."""
 
 
-async def find_untruth(user: User) -> Complaint | None:
+async def find_false_status(user: User) -> Complaint | None:
     record = user.record
     running = record.list_running()
     servers = [each for each in running if each.role != "migrate"]
     is_up = {"db", "web"} <= {each.role for each in servers if each.is_serving}
     described = ", ".join(f"{each} with {each.password}" for each in running) or "nothing"
-    if not is_up and (promise := _find_promise(record)) is not None:
+    if not is_up and (promise := _find_last_reported_success(record)) is not None:
         return "result-is-true", f"{promise} is {promise.status}, but the site is down; running: {described}"
-    if (failed := _find_half_deploy(record)) is not None:
+    if (failed := _find_partial_deploy(record)) is not None:
         return "deploy-is-atomic", f"{failed} has failed without a rollback: {failed.message}"
     stack = await user.get(f"/stacks/{STACK}", consistent="true")
     if stack is None:
@@ -84,7 +84,7 @@ def _map_versions(project: Project) -> dict[str, int]:
     return {project.db: project.db_version, project.web: project.version} | migration
 
 
-def _find_promise(record: Record) -> Operation | None:
+def _find_last_reported_success(record: Record) -> Operation | None:
     """Return the last operation that has reported a serving stack, unless something may have stopped it since."""
     changes = [each for each in record.operations if each.effect & ~Effect.REPLACES_FILES and each.status != "refused"]
     is_whole = not any(each.node or each.effect & (Effect.RESTORES | Effect.REPLACES_DATA) for each in changes)
@@ -108,7 +108,7 @@ def _find_promise(record: Record) -> Operation | None:
     return None
 
 
-def _find_half_deploy(record: Record) -> Operation | None:
+def _find_partial_deploy(record: Record) -> Operation | None:
     """Return an atomic deploy that has failed although nothing disturbed it, and a working version preceded it."""
     others = [each for each in record.operations if each.status != "refused" and Effect.DEPLOYS not in each.effect]
     disturbed_s = min((each.began_s for each in others if each.effect or each.node), default=math.inf)

@@ -46,7 +46,7 @@ EXEMPT = {
 
 
 @pytest.mark.slow
-def test_every_write_is_drawn_or_exempt():
+def test_every_write_route_is_generated_or_exempt():
     writes = {f"{each.method} {each.path}" for each in all_routes() if each.method != "GET"}
     required = {each for each in writes if each.split()[1].startswith(AREAS)}
     drawn = {route for command in COMMANDS.values() for route in command.routes}
@@ -73,7 +73,7 @@ def test_random_histories_have_every_step_and_replay_from_their_text():
     ("text", "message"),
     [("2 plain", "expected a header"), ("1 plain; dance", "got 'dance'"), ("1 plain; until noon", "got 'noon'")],
 )
-def test_a_wrong_text_is_refused(text, message):
+def test_an_invalid_history_text_is_refused(text, message):
     with pytest.raises(ValueError, match=message):
         check_steps(parse_history(text))
 

@@ -13,11 +13,11 @@ from tests.sim.cluster.histories.test_histories import describe
 pytestmark = pytest.mark.soak
 
 
-def nothing(*_, **__):
+def return_none(*_, **__):
     return None
 
 
-def empty(*_, **__):
+def return_empty(*_, **__):
     return ()
 
 
@@ -28,61 +28,69 @@ GUARDS = {
         "1 plain git; set worker; settle; pause worker; settle; deploy webhook",
     ),
     "consensus.queries.operations.operation_claims:_list_migrations": (
-        empty,
+        return_empty,
         "migration-keeps-database",
         "3 copies+; deploy; until migrating; move spare",
     ),
     "consensus.queries.operations.operation_conflicts:find_move_conflict": (
-        nothing,
+        return_none,
         "migration-keeps-database",
         "3 copies+; deploy; until migrating; drain data",
     ),
     "consensus.queries.nodes.drain:awaits_migration": (
-        nothing,
+        return_none,
         "one-migration",
         "3 plain+; deploy; until migrating; drain migration",
     ),
     "consensus.apply.task:restore_completion": (
-        nothing,
+        return_none,
         "migration-runs-once",
         "1 plain+; set stack-variable; settle; rollback",
     ),
-    "api.deploy_engine.plan.stages:plan_first_stage": (nothing, "no-gap", "1 plain; deploy rename broken"),
-    "api.deploy_engine.check.second_writers:check_writers": (empty, "one-writer", "1 plain; deploy rename rename-db"),
-    "consensus.apply.volume:used_by": (nothing, "data-stays", "1 plain; volume-rm; wait 5; restart"),
+    "api.deploy_engine.plan.stages:plan_first_stage": (return_none, "no-gap", "1 plain; deploy rename broken"),
+    "api.deploy_engine.check.second_writers:check_writers": (
+        return_empty,
+        "one-writer",
+        "1 plain; deploy rename rename-db",
+    ),
+    "consensus.apply.volume:used_by": (return_none, "data-stays", "1 plain; volume-rm; wait 5; restart"),
     "hivemind.orchestrator.stacks.stack_deploys:_may_roll_back": (
-        nothing,
+        return_none,
         "deploy-is-atomic",
         "1 plain; deploy broken db",
     ),
     "consensus.queries.operations.operation_conflicts:explain_backup_delay": (
-        nothing,
+        return_none,
         "backup-awaits-migration",
         "1 plain+; deploy; until migrating; backup",
     ),
     "consensus.queries.apps.dependencies:_is_migrated": (
-        nothing,
+        return_none,
         "site-recovers",
         "3 plain+; deploy slow-migration; until migrating; power-off web",
     ),
     "api.views.failure_steps:_Failure._has_newer_settings": (
-        nothing,
+        return_none,
         "advice-works",
         "1 plain git; deploy needy; advice",
     ),
-    "api.views.stack_next_steps:choose_stack_steps": (empty, "advice-works", "1 plain; deploy broken; advice"),
+    "api.views.stack_next_steps:choose_stack_steps": (return_empty, "advice-works", "1 plain; deploy broken; advice"),
     "api.views.stack_next_steps:explain_outage": (
         lambda *_: "",
         "result-is-true",
         "1 plain; stop; settle; set variable",
     ),
     "consensus.queries.volumes.host_path_homes:_find_pin": (
-        nothing,
+        return_none,
         "files-stay",
         "3 plain host-path; drain files; wait 10",
     ),
-    "consensus.apply.host_path_home:_raise_alert": (nothing, "files-stay", "3 copies host-path; drain files; wait 10"),
-    "consensus.queries.backups.restores:list_running_tasks": (empty, "one-writer", "1 plain; restore"),
+    "consensus.apply.host_path_home:_raise_alert": (
+        return_none,
+        "files-stay",
+        "3 copies host-path; drain files; wait 10",
+    ),
+    "consensus.queries.backups.restores:list_running_tasks": (return_empty, "one-writer", "1 plain; restore"),
 }
 """Each guard with its replacement, the invariant that this breaks, and a history that shows it."""
 

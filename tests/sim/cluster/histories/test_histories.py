@@ -186,7 +186,7 @@ def check_invariants(result: Result) -> None:
 @pytest.mark.parametrize(
     "text", [*REGRESSIONS, *(pytest.param(each, marks=pytest.mark.soak) for each in SLOW_REGRESSIONS)]
 )
-def test_regression(text):
+def test_a_regression_history_has_no_violation(text):
     result = run_history(parse_history(text), closes=False)
     assert (result.record.violation, result.missed) == (None, []), describe(result)
 
@@ -209,7 +209,7 @@ DRAWN_REGRESSIONS = [
     DRAWN_REGRESSIONS,
     ids=["source of a failed migration", "repairing rollout", "migration of an unused volume"],
 )
-def test_drawn_regression(text):
+def test_a_generated_regression_history_keeps_the_invariants(text):
     check_invariants(run_history(parse_history(text)))
 
 
@@ -235,7 +235,7 @@ def test_neither_a_dropped_migration_nor_its_version_starts(text):
 
 
 @pytest.mark.soak
-def test_a_restore_keeps_an_unmounted_volume_with_its_neighbours():
+def test_a_restore_keeps_an_unmounted_volume_on_the_node_of_the_other_volumes():
     """The closing sequence restores the stack, and then deploys the version that mounts both."""
     text = "3 copies seed=27; power-off spare; wait 8; heal; deploy other-volume; until finishing; freeze web; wait 15"
     result = run_history(parse_history(f"{text}; heal; deploy bad-migration second-volume"))
@@ -295,20 +295,20 @@ def test_a_recovery_replaces_the_volume_of_a_lost_node(start):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_random_history(seed):
+def test_a_random_history_keeps_the_invariants(seed):
     check_invariants(run_history(draw_history(seed)))
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("first", range(0, 500, 50))
-def test_many_random_histories(first):
+def test_many_random_histories_keep_the_invariants(first):
     for seed in range(first, first + 50):
         check_invariants(run_history(draw_history(seed)))
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("situation", SITUATIONS)
-def test_each_command_in_each_situation(situation):
+def test_each_command_keeps_the_invariants_in_each_situation(situation):
     for history in (history for name, history in list_overlaps() if name == situation):
         result = run_history(history)
         assert not result.missed, describe(result)
@@ -317,7 +317,7 @@ def test_each_command_in_each_situation(situation):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("nodes", [1, 3])
-def test_a_seed_repeats_its_trace(nodes):
+def test_a_seed_reproduces_its_trace(nodes):
     for seed in range(20):
         first, second = (run_history(draw_history(seed, nodes)) for _ in range(2))
         assert (first.trace, first.record.lines) == (second.trace, second.record.lines), first.record.history
