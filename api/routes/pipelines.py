@@ -63,6 +63,7 @@ from consensus.model.pipeline import Pipeline, PipelineSpec, is_valid_git_ref
 from consensus.model.pipeline_run import PipelineRun, is_commit_id
 from consensus.model.ssh import looks_like_ssh_address
 from consensus.outcomes import AnyOutcome, Refusal, RunStarted, refuse_feature_level
+from consensus.queries.deploys.stack_deploys import find_deploy_in_progress
 from consensus.queries.security.owner_authorization import explain_stopped_delegate
 from runtime.container_access import GatewayError, NodeUnreachable
 from runtime.pipelines.logs import READ_LOG, LogRequest
@@ -375,8 +376,13 @@ async def get_pipeline_run(call: Call) -> Response:
 async def cancel_pipeline_run(call: Call) -> Response:
     """Cancel a run. A deployment that has already started continues."""
     run = _require_run(call)
+    stack = call.state.pipelines[run.pipeline].namespace
     await call.propose(CancelPipelineRun(run.id))
-    return Response(Message(id=run.id, message="Run canceled successfully"))
+    message = "Run canceled successfully"
+    deploy = find_deploy_in_progress(call.state, stack)
+    if deploy is not None and deploy.source.run_id == run.id:
+        message += f"; its deploy {deploy.number} continues, unless you run `hivemind stack cancel {deploy.stack}`"
+    return Response(Message(id=run.id, message=message))
 
 
 async def get_pipeline_run_log(call: Call) -> Response:

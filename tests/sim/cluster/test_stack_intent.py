@@ -139,7 +139,7 @@ def test_the_deploy_of_a_cancelled_run_resolves_the_alert_of_an_earlier_run(site
     site.run("stack", "deploy", site.name, "--repository", site.git.url, "--path", site.name, "-d")
     wait_until(lambda: site.stack["last_deploy"]["number"] == 2, 3000, "the deploy", poll_s=1)
     run = site.stack["source"]["last_run"]["id"]
-    site.request("POST", f"/cicd/pipelines/{site.name}/runs/{run}/cancel?namespace={site.name}")
+    assert "its deploy 2 continues" in site.run("pipeline", "cancel", site.name, run, "-n", site.name)
     assert site.stack["last_deploy"]["status"] != "succeeded"
     wait_until(lambda: site.stack["last_deploy"]["status"] == "succeeded", 900, "the end of the deploy", poll_s=1)
     site.check("running", sync="in sync")
