@@ -202,7 +202,8 @@ def _measure_app_progress(
         is_done = all(task.has_completed for task in current)
         return seen.with_activity("stopped" if not current else "completed" if is_done else "running", state="ready")
     unready = [task for task in replicas if task not in working]
-    doing: Activity = "stopping" if stopping else "running" if migrates else "restarting" if working else "starting"
+    is_replaced = len(current) < len(working)
+    doing: Activity = "stopping" if stopping else "running" if migrates else "restarting" if is_replaced else "starting"
     obstacle = _join_task_messages(unready) or "no node fits" * has_no_node
     seen = replace(seen, message=obstacle) if obstacle else seen.with_activity(doing)
     return seen if stopping else _fail_if_past_deadline(state, app, unready, seen, clock)

@@ -117,6 +117,6 @@ export function LastEntry({ stack, id, children }) {
   if (!entry) return html`<${Problem} error=${error} />`;
   const title = html`<span role="status"><${Status} of=${`${entry.kind[0].toUpperCase()}${entry.kind.slice(1)} ${entry.status === "building" ? "in progress" : entry.status}`} tone=${TONES[entry.status] ?? "busy"} /></span>
     <span class="faint">${entry.number && `#${entry.number}, `}<${Ago} at=${entry.created_at} />, ${entry.title}</span>`;
-  const log = html`<${Actions} stack=${stack} entry=${entry} /><a class="more" href=${to("stacks", stack.name, `deploys/${entry.id}`)}>View the log</a>`;
+  const log = html`<${Actions} stack=${stack} entry=${entry} /><a class="more" href=${to("stacks", stack.name, `deploys/${entry.id}`)}>${may("GET /apps/{app_name}/logs", stack.name) ? "View the log" : "Details"}</a>`;
   return html`<${Panel} title=${title} kind=${entry.status === "failed" ? "rollout failed" : "rollout"} actions=${log}><${Outcome} stack=${stack} entry=${entry} /><${BuildLog} stack=${stack.name} entry=${entry} />${children}<//>`;
 }

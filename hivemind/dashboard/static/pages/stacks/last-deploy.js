@@ -93,7 +93,7 @@ function DeployPanel({ stack, deploy, headline, tone, children }) {
       ${deploy && `#${deploy.number} by ${deploy.author}, `}<${Ago} at=${deploy?.created_at ?? stack.deployed_at} />
       ${commit && `, commit ${shortHash(commit)} ${commit === source?.commit_hash ? source.commit_message : ""}`}
     </span>`;
-  const actions = deploy && html`<${CancelDeploy} stack=${stack.name} deploy=${deploy} /><a class="more" href=${to("stacks", stack.name, `deploys/${deploy.number}`)}>View the log</a>`;
+  const actions = deploy && html`<${CancelDeploy} stack=${stack.name} deploy=${deploy} /><a class="more" href=${to("stacks", stack.name, `deploys/${deploy.number}`)}>${may("GET /apps/{app_name}/logs", stack.name) ? "View the log" : "Details"}</a>`;
   return html`<${Panel} title=${title} kind=${tone === "bad" ? "rollout failed" : "rollout"} actions=${actions}>${children}<//>`;
 }
 
