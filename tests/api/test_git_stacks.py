@@ -104,7 +104,7 @@ async def test_the_user_who_connects_a_repository_owns_the_stack_and_viewers_can
     assert (await read_source(vera))["owner"] == "olga"
 
 
-async def test_a_rollback_goes_to_a_commit_that_was_deployed(admin: Any, world: Any) -> None:
+async def test_a_rollback_targets_a_commit_that_was_deployed(admin: Any, world: Any) -> None:
     async def roll_back(commit: str = "") -> tuple[int, str]:
         status, answer = await admin.send("POST", "/stacks/shop/rollback", {"commit": commit})
         if status == 200:

@@ -32,7 +32,7 @@ def list_modes(world, app):
     return [port.mode for port in find_target_spec(world.fsm.state, world.fsm.state.apps[app]).ports]
 
 
-async def test_a_stack_keeps_the_mode_and_is_told_where_it_has_no_effect(world, admin):
+async def test_a_stack_keeps_the_port_mode_and_warns_where_it_has_no_effect(world, admin):
     web = {"ports": [OWN, {"target": 81, "mode": "host"}, {"target": 82, "published": "8082"}]}
     answer = await deploy(admin, web=web)
     assert list_modes(world, "shop/web") == ["host", "host", "ingress"]

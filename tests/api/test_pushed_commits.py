@@ -71,7 +71,7 @@ async def test_pushes_in_their_order_build_their_own_commits_also_after_a_force_
         assert await pipeline.execute(head=D) == [after]
 
 
-async def test_whoever_has_the_secret_of_a_stacks_webhook_cannot_choose_the_commit(world, admin):
+async def test_a_holder_of_the_webhook_secret_cannot_choose_the_commit(world, admin):
     """Any operator can get the secret, and git servers also give out the commits of forks by their hashes."""
     branch = await Hooked(world, admin, "shop").create(stack_config={})
     assert [(await branch.deliver(before, B)).commit for before in ("", A, B)] == [None] * 3

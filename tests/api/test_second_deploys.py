@@ -178,7 +178,7 @@ async def test_a_restart_follows_the_tag_if_the_app_always_pulls(
 
 
 @pytest.mark.parametrize(("policy", "image"), [("always", "report"), ("missing", f"report@{OLD}")])
-async def test_each_run_of_a_schedule_pulls_the_tag_if_told_to(admin: Any, world: Any, policy: str, image: str) -> None:
+async def test_each_run_of_a_schedule_pulls_the_tag_on_request(admin: Any, world: Any, policy: str, image: str) -> None:
     world.registry.images["report"] = OLD
     await admin.send("POST", "/jobs", {"name": "a", "image": "report", "schedule": "@daily", "pull_policy": policy})
     assert world.fsm.state.jobs["a"].spec.pinned_image == image

@@ -134,7 +134,7 @@ async def test_the_node_must_be_unambiguous_and_have_the_other_volumes():
         ({"image": "postgres:17", "x-hivemind": {"database": "postgres"}}, {}, 3),
     ],
 )
-async def test_copies_are_made_in_their_final_place(service, settings, pooled):
+async def test_adopted_data_is_copied_directly_to_its_final_location(service, settings, pooled):
     world, data = await CopyWorld().start(), "/var/lib/postgresql/data"
     containers = [make_container("db", f"shop_data:{data}", "/srv/init:/init", f"{ANONYMOUS}:/cache")]
     services = {"db": make_service(f"data:{data}", "init:/init", **service)}

@@ -31,6 +31,6 @@ def test_an_invalid_setting_is_refused_with_the_reason(settings: dict[str, float
         SwimConfig(**settings).validate()
 
 
-def test_all_reasons_are_given_at_once() -> None:
+def test_all_validation_errors_are_reported_together() -> None:
     with pytest.raises(ConfigError, match=r"gossip_nodes.*;.*retransmit_mult"):
         SwimConfig(gossip_nodes=0, retransmit_mult=0).validate()

@@ -269,7 +269,7 @@ def test_a_restore_whose_services_have_started_since_is_not_advised_again(shop):
     assert (stack["status"], stack["next_steps"]) == ("running", [])
 
 
-def test_snapshots_and_retained_copies_carry_the_record(shop):
+def test_snapshots_and_retained_copies_carry_the_migration_record(shop):
     shop.deploy(1)
     shop.run("volume", "snapshot", "data", "first", "-n", "shop")
     shop.deploy(2)

@@ -376,7 +376,7 @@ def test_a_recovery_waits_for_the_label_that_its_service_needs_and_can_be_undone
         shop.check_recovered()
 
 
-def test_a_service_that_is_pinned_to_the_lost_node_is_told_the_node_of_its_data(simulate, tmp_path):
+def test_the_error_for_a_service_pinned_to_the_lost_node_names_the_node_of_its_data(simulate, tmp_path):
     shop = PinnedStack(simulate(nodes=3, seed=1), tmp_path, "node.hostname == {}", ["volume", "path"])
     (recover,) = shop.list_steps()
     output = shop.run(*recover["command"], "--yes")

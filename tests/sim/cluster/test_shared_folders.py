@@ -498,7 +498,7 @@ def test_a_sync_leaves_the_files_of_a_folder_that_was_moved_out_of_its_parent(st
     assert read(server.see("one", "/d")) == {"db/rows": "rows", "in/up/photo": "photo"}
 
 
-def test_a_new_folder_goes_to_the_node_that_its_service_needs(start):
+def test_a_new_folder_is_placed_on_the_node_that_its_service_needs(start):
     server = start(nodes=2)
     write(server.root / "one", {"files/photo": "local"})
     other = server.cluster.node(2).name

@@ -95,7 +95,7 @@ def test_containers_outlive_their_daemon(simulate):
 
 
 @pytest.mark.slow
-def test_a_paused_daemon_answers_only_after_it_continues(simulate):
+def test_a_paused_daemon_responds_only_after_it_continues(simulate):
     cluster = simulate(nodes=1)
     app = Sleeper(cluster, "web")
     deploy(cluster, 1, app.body(1))

@@ -217,7 +217,7 @@ async def test_a_late_report_does_not_touch_restored_data(clock, world):
     assert not world.fsm.state.discarded_copies
 
 
-async def test_the_volumes_of_a_deleted_stack_go_where_its_apps_can_run(clock):
+async def test_the_volumes_of_a_deleted_stack_are_restored_where_its_apps_can_run(clock):
     async with open_world(nodes=3) as world:
         restores, last = Restores(world), max(world.nodes)
         files = MOUNT | {"source": "files", "target": "/files"}
