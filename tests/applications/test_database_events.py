@@ -141,7 +141,7 @@ def upgrade(stack):
 
 
 @pytest.mark.parametrize("kind", [Miniflux, Gitea], ids=lambda kind: kind.name)
-def test_journeys_after_each_event(kind, tmp_path):
+def test_user_journeys_pass_after_each_database_event(kind, tmp_path):
     events = random.Random(f"{SEED} {kind.name}").sample([rotate_password, fail_over, restore_time, upgrade], 4)
     print(f"seed {SEED}: {', '.join(event.__name__ for event in events)}")
     (key := tmp_path / "key.txt").write_text("secret")

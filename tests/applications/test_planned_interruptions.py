@@ -83,7 +83,7 @@ def is_replaced(platform, application, service, before):
 
 @pytest.mark.timeout(1800 + 300 * COUNT)
 @pytest.mark.parametrize("hosts", [1, 3])
-def test_no_request_fails(hosts, tmp_path):
+def test_no_request_fails_during_planned_interruptions(hosts, tmp_path):
     with open_platform(Hivemind, tmp_path, hosts) as platform:
         applications = [platform.install(kind) for kind in PAGES]
         gitea, wordpress, _ = applications

@@ -103,7 +103,7 @@ def test_the_commands_of_the_readme_lead_from_a_repository_to_a_site(tmp_path, m
 
 
 @pytest.mark.soak
-def test_another_order_than_the_readmes_is_told_what_it_lacks(tmp_path, monkeypatch):
+def test_running_the_readme_steps_out_of_order_reports_what_is_missing(tmp_path, monkeypatch):
     with ExitStack() as resources:
         platform, servers = open_tenant(resources, tmp_path, monkeypatch, ["shop", "blog"], 1)
         follow_readme(platform, servers["shop"])

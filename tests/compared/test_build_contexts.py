@@ -139,7 +139,7 @@ def describe_difference(ours: Entries, theirs: Entries) -> str:
         pytest.param(range(FIRST_SEED, FIRST_SEED + CONTEXTS), id="many", marks=pytest.mark.soak),
     ],
 )
-def test_generated_contexts_are_those_of_docker(docker_host: str, tmp_path: Path, seeds: range, figure) -> None:
+def test_generated_contexts_match_docker(docker_host: str, tmp_path: Path, seeds: range, figure) -> None:
     problems, refused = [], 0
     for seed in seeds:
         folder = tmp_path / str(seed) / "app"

@@ -24,7 +24,7 @@ from tests.support.stack_site import open_site, write_files
 FEW = ("wildcards", "ssh-map", "contexts-folder", "ulimits-both")
 
 
-def test_each_key_has_a_form() -> None:
+def test_each_build_key_has_a_test_case() -> None:
     assert {key for form in FORMS.values() if isinstance(form.build, dict) for key in form.build} == KEYS
 
 
@@ -38,13 +38,13 @@ def read_warnings(folder: Path, keys: dict[str, object]) -> list[str]:
 
 
 @pytest.mark.parametrize(("keys", "error"), REFUSED.values(), ids=REFUSED)
-def test_what_needs_privileges_or_the_users_machine_is_refused(tmp_path: Path, keys, error: str) -> None:
+def test_keys_that_need_privileges_or_the_users_machine_are_rejected(tmp_path: Path, keys, error: str) -> None:
     with pytest.raises(InvalidInput, match=f"services.web.build.*{error}"):
         read_warnings(tmp_path, keys)
 
 
 @pytest.mark.parametrize("key", IGNORED)
-def test_what_has_no_effect_gets_a_warning(tmp_path: Path, key: str) -> None:
+def test_keys_without_effect_get_a_warning(tmp_path: Path, key: str) -> None:
     (warning,) = read_warnings(tmp_path, {key: IGNORED[key]})
     assert f"services.web.build.{key}: " in warning
 
@@ -77,7 +77,7 @@ def check_results(engine: EngineApi, forms: dict[str, Form], ending) -> None:
 @pytest.mark.buildx
 @pytest.mark.soak
 @pytest.mark.timeout(900)
-def test_docker_compose(docker_host: str, tmp_path: Path) -> None:
+def test_docker_compose_builds_each_key(docker_host: str, tmp_path: Path) -> None:
     if not (program := os.environ.get("HIVEMIND_TEST_COMPOSE")):
         pytest.fail("HIVEMIND_TEST_COMPOSE is not set: `scripts/test --soak` sets it where micromamba is installed")
     engine = EngineApi(docker_host)
@@ -101,7 +101,7 @@ def test_docker_compose(docker_host: str, tmp_path: Path) -> None:
     ],
     ids=["few", "folder", "git"],
 )
-def test_hivemind(docker_host: str, tmp_path: Path, stack: str, names) -> None:
+def test_hivemind_builds_each_key(docker_host: str, tmp_path: Path, stack: str, names) -> None:
     engine = EngineApi(docker_host)
     forms = select_forms(engine, names)
     files = make_files(stack, forms)

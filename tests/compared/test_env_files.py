@@ -97,7 +97,7 @@ def ask_compose(folder: Path, seeds: list[int]) -> Iterator[tuple[int, dict[str,
         yield from ask_compose(folder, seeds[1::2])
 
 
-def test_generated_files_mean_what_they_mean_to_compose(tmp_path: Path, figure) -> None:
+def test_generated_env_files_are_parsed_like_compose(tmp_path: Path, figure) -> None:
     ours: dict[int, dict[str, str] | str] = {}
     for seed in range(FILES):
         (tmp_path / f"{seed}.env").write_bytes(make_file(seed).encode())

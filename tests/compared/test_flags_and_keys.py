@@ -41,7 +41,7 @@ def find_option(words, flag):
     return next((each for each in command.params if flag in (*each.opts, *each.secondary_opts)), None)
 
 
-def test_each_flag_works_or_is_announced_or_refused():
+def test_each_flag_works_or_warns_or_is_rejected():
     verbs, silent, count = re.findall(r"^  ([a-z]+) +[A-Z]", read_help(), re.MULTILINE), [], 0
     for verb in verbs:
         plain = translate_compose(["compose", verb], on_terminal=True)
@@ -155,7 +155,7 @@ def deploy(document):
     return None if wanted.refusals else (wanted, answer.warnings)
 
 
-def test_each_key_works_or_is_announced_or_refused():
+def test_each_key_works_or_warns_or_is_rejected():
     schema, silent, heard = read_schema(), set(), set()
     for path, value in list_samples(schema, schema):
         base = BASE

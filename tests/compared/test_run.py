@@ -96,7 +96,7 @@ def take_steps(folder, program, environment):
             assert (done.returncode, output if expected else None) == (0, expected), shown
 
 
-def test_docker_compose(tmp_path):
+def test_the_run_steps_pass_under_docker_compose(tmp_path):
     if not (program := os.environ.get("HIVEMIND_TEST_COMPOSE")):
         pytest.fail("HIVEMIND_TEST_COMPOSE is not set: `scripts/test --soak` sets it where micromamba is installed")
     with Lab(1) as lab:
@@ -104,7 +104,7 @@ def test_docker_compose(tmp_path):
         take_steps(tmp_path / "shop", lab.host(1).argv(words), None)
 
 
-def test_hivemind(tmp_path):
+def test_the_run_steps_pass_under_hivemind(tmp_path):
     with Lab(1) as lab, LabCluster(lab, data_dir=tmp_path / "cluster") as cluster:
         program = [sys.executable, "-m", "hivemind", "compose"]
         take_steps(tmp_path / "shop", program, {**os.environ, **cluster.login_variables(1)})

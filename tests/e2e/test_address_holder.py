@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.keepalived, pytest.mark.soak]
 WAIT_S = 60.0
 
 
-def test_an_address_stays_over_a_restart_and_goes_with_its_node(tmp_path: Path) -> None:
+def test_an_address_survives_a_restart_and_is_released_when_its_node_leaves(tmp_path: Path) -> None:
     with Lab(2) as lab, LabCluster(lab, data_dir=tmp_path) as cluster:
         address = f"{lab.place.network}.50"
 

@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.keepalived, pytest.mark.soak]
 WAIT_S = 60.0
 
 
-def test_the_manual_is_followed_and_used_addresses_are_refused(tmp_path: Path) -> None:
+def test_the_documented_commands_work_and_used_addresses_are_refused(tmp_path: Path) -> None:
     (home := tmp_path / "home").mkdir()
     with Lab(3) as lab, LabCluster(lab, data_dir=tmp_path / "data") as cluster:
         address = f"{lab.place.network}.50"

@@ -33,7 +33,7 @@ def server(tmp_path_factory):
             yield ComposeServer(cluster, tmp_path_factory.mktemp("projects"))
 
 
-def test_seven_connected_projects_move_under_writes_and_survive_a_reboot(server):
+def test_seven_connected_projects_are_adopted_under_writes_and_survive_a_reboot(server):
     def up(name, handler, networks, **keys):
         service = make_service(handler, container_name=name, networks=networks, **keys)
         server.up(name, {"app": service}, networks=NETWORKS, volumes={"store": {}})
@@ -80,7 +80,7 @@ def test_seven_connected_projects_move_under_writes_and_survive_a_reboot(server)
     wait_until(lambda: "shares no data" in server.run("alert", "ls", "-o", "json"), 60, "the alert", poll_s=3)
 
 
-def test_a_project_moves_back_with_sqlite_deleted_files_and_a_named_volume(server):
+def test_a_project_is_reverted_with_sqlite_deleted_files_and_a_named_volume(server):
     def insert(folder, rows):
         database = sqlite3.connect(folder / "app.db", isolation_level=None)
         database.executescript("PRAGMA journal_mode=WAL; CREATE TABLE IF NOT EXISTS rows (n)")
@@ -124,7 +124,7 @@ def test_a_project_moves_back_with_sqlite_deleted_files_and_a_named_volume(serve
     assert server.host.docker("inspect", "-f", "{{.HostConfig.RestartPolicy.Name}}", "blog-web-1").strip() == "always"
 
 
-def test_what_runs_is_kept_although_the_files_and_the_tags_have_changed(server):
+def test_the_running_configuration_is_kept_although_files_and_tags_have_changed(server):
     (folder := server.folder / "drift").mkdir()
     (folder / "Dockerfile").write_text("FROM busybox:local\nENV RELEASE=1\n")
     (folder / "db.json").write_text("0\n")

@@ -50,7 +50,7 @@ def describe_unusual_files(top):
     )
 
 
-def test_a_project_returns_after_a_failure_and_then_moves_in_with_all_its_data(cluster, tmp_path):
+def test_a_project_is_reverted_after_a_failure_and_then_adopted_with_all_its_data(cluster, tmp_path):
     site = AdoptedSite(cluster, "moving", tmp_path, 18431)
     try:
         old = [locate(site, site.container, place) for place in PLACES]

@@ -236,7 +236,7 @@ def test_a_missing_image_is_reported_and_pulled_again_later(cluster: LabCluster,
     assert (running["id"], running["message"]) == (failed["id"], "")
 
 
-def test_a_killed_container_is_restarted_after_growing_pauses(cluster: LabCluster) -> None:
+def test_a_killed_container_is_restarted_after_backoff(cluster: LabCluster) -> None:
     (container,) = cluster.deploy(1, "mortal", 1)
     host = cluster.node(cluster.number_of(container["node_id"])).host
     path = f"/containers/{container['id']}"

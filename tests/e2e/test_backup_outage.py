@@ -21,7 +21,7 @@ OUTAGE_S = float(os.environ.get("HIVEMIND_OUTAGE_SECONDS", "180"))
 
 
 @pytest.mark.timeout(3600)
-def test_failing_requests_an_outage_and_a_restart(tmp_path):
+def test_backups_survive_failing_requests_an_outage_and_a_restart(tmp_path):
     """The store allows no multipart upload at all, which is stricter than any limit on its parts."""
     rng, size, outage_ends_s = random.Random(0), MEGABYTES * 1e6, []
 

@@ -50,7 +50,7 @@ def lab() -> Iterator[DebianLab]:
         yield lab
 
 
-def test_from_nothing_to_a_container_on_three_machines(package: Path, lab: DebianLab, tmp_path: Path) -> None:
+def test_three_bare_machines_are_installed_and_run_a_container(package: Path, lab: DebianLab, tmp_path: Path) -> None:
     first, *others = lab.machines
     start_s = time.monotonic()
     first.copy(package, "/root")
@@ -110,7 +110,7 @@ def login(machine: Machine) -> str:
     return f"hivemind login --password {password}"
 
 
-def test_a_machine_joins_by_hand(package: Path, lab: DebianLab) -> None:
+def test_a_machine_joins_manually(package: Path, lab: DebianLab) -> None:
     first, last = lab.machine(1), lab.machine(3)
     last.copy(package, "/root")
     typed(last, f"apt install ./hivemind_{VERSION}_amd64.deb", **{"apt install": "apt-get install -y"})

@@ -136,7 +136,7 @@ def test_the_clusters_image_wins_over_a_registrys(site):
         assert_built(site.build(text, "-n", "shop", "--no-cache", *options), "is-cluster")
 
 
-def test_steps_get_all_extra_hosts_and_the_session_outlasts_the_engines_checks(site, tmp_path):
+def test_steps_get_all_extra_hosts_and_the_session_survives_the_engines_checks(site, tmp_path):
     """The engine checks a session every 5 s, and ends it at the second failure."""
     (tmp_path / "Dockerfile").write_text("FROM busybox:local\nRUN sleep 11; grep test /etc/hosts")
     hosts = "['one.test:192.0.2.1', 'two.test:192.0.2.2']"
@@ -172,7 +172,7 @@ def test_an_image_without_the_nodes_platform_is_pulled_for_one_that_it_runs(site
     assert "is made for mips64" in refused.output
 
 
-def test_sessions_and_identical_images_on_each_engine(site, tmp_path):
+def test_sessions_and_identical_images_work_on_each_engine(site, tmp_path):
     def deploy():
         done = site.run("stack", "deploy", "-f", str(tmp_path / "compose.yaml"))
         assert done.exit_code == 0, done.output

@@ -43,7 +43,7 @@ def test_isolated_apps_wait_for_a_bridge_that_filters(cluster: LabCluster) -> No
     wait_for_table(cluster, {"one": {"one", "two"}, "two": {"one", "two"}, "shop/db": {"one", "two", "shop/db"}})
 
 
-def test_networks_hold_for_init_containers_and_from_the_first_packet(cluster: LabCluster) -> None:
+def test_network_isolation_applies_to_init_containers_and_from_the_first_packet(cluster: LabCluster) -> None:
     cluster.deploy(1, "db", 1, networks=["back"], node_affinity=f"node.id={cluster.node(2).name}", **SERVER)
     # The API of another node is outside of the overlay. A name query would wait for the rules, so it comes second.
     escape = f"nc -w 1 {cluster.node(3).address} 4483 < /dev/null && echo escaped"

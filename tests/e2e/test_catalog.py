@@ -136,7 +136,7 @@ def test_apps_are_installed_and_updated_and_outlive_their_machine(visitor: Visit
 
 @pytest.mark.soak
 @pytest.mark.parametrize("hosts", [3])
-def test_the_manual_is_followed(visitor: Visitor, tmp_path: Path) -> None:
+def test_the_documented_catalog_commands_work(visitor: Visitor, tmp_path: Path) -> None:
     site, image = visitor.site, name_image(18)
     replace_public_sources(site.cluster, "coolify", make_coolify("umami", image))
     home = save({"key.txt": "secret", "passphrase.txt": "correct horse"}, tmp_path / "home")

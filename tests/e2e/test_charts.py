@@ -109,7 +109,7 @@ spec:
 """
 
 
-def test_a_chart_with_hooks_and_a_network_policy(cluster: LabCluster, tmp_path: Path) -> None:
+def test_a_chart_with_hooks_and_a_network_policy_is_installed(cluster: LabCluster, tmp_path: Path) -> None:
     chart = tmp_path / "shop"
     (chart / "templates").mkdir(parents=True)
     (chart / "Chart.yaml").write_text("{apiVersion: v2, name: shop, version: 1.0.0}")

@@ -63,7 +63,7 @@ def found(first: Machine, package: Path, url: str) -> str:
     return password
 
 
-def test_machines_become_nodes_and_go(package: Path, lab: DebianLab, tmp_path: Path) -> None:
+def test_machines_join_as_nodes_and_are_removed(package: Path, lab: DebianLab, tmp_path: Path) -> None:
     first, second, third = lab.machines
     provider = Servers()
     with served(provider, lab.place.observer) as url, ThreadPoolExecutor() as pool:

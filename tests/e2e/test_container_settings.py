@@ -27,7 +27,7 @@ def _fetch(cluster: LabCluster, container: dict[str, Any], host: str, port: int)
     return _run(cluster, container, f"{request} | nc -w 2 {host} {port} | tail -n 1").strip()
 
 
-def test_replicas_with_their_nodes_network_are_reached_everywhere_and_updated(cluster: LabCluster) -> None:
+def test_replicas_with_host_networking_are_reached_everywhere_and_updated(cluster: LabCluster) -> None:
     names = {cluster.node(number).name for number in cluster.numbers}
     body = {
         "command": ["sh", "-c", _SERVE_NODE],
@@ -71,7 +71,7 @@ def test_replicas_with_their_nodes_network_are_reached_everywhere_and_updated(cl
     assert {each["node_id"] for each in edge} == names
 
 
-def test_names_with_other_resolver_settings(cluster: LabCluster) -> None:
+def test_names_resolve_with_custom_resolver_settings(cluster: LabCluster) -> None:
     """As docs/reference/networking.md says."""
     (web,) = cluster.deploy(1, "web", 1, ports=[{"container_port": 80}])
     expected = {

@@ -75,7 +75,7 @@ def body(name: str, image: str) -> dict[str, Any]:
     }
 
 
-def test_no_row_is_lost(cluster: LabCluster, image: str) -> None:
+def test_a_database_loses_no_row(cluster: LabCluster, image: str) -> None:
     cluster.post(1, "/deploy", body("pg", image))
     (container,) = cluster.wait_running(1, "pg", 1)
     home = cluster.number_of(container["node_id"])

@@ -18,7 +18,7 @@ HOSTNAME = ["httpd", "-f", "-p", "8080", "-h", "/etc"]
 DOMAIN = "shop.example.com"
 
 
-def test_every_node_leads_requests_to_all_containers(cluster: LabCluster) -> None:
+def test_every_node_routes_requests_to_all_containers(cluster: LabCluster) -> None:
     addresses = [node.address for node in cluster.nodes]
     routes = [{"domain": domain, "tls": "off"} for domain in (DOMAIN, *addresses)]
     spec = {"command": HOSTNAME, "ports": [{"container_port": 8080}], "routes": routes, "drain_timeout": STALL}

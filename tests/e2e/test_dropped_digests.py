@@ -30,7 +30,7 @@ ERRORS = (
         for pair in product((CLASSIC, CONTAINERD), repeat=2)
     ],
 )
-def test_a_node_gets_the_image_from_another(tmp_path, sender, receiver):
+def test_a_node_gets_a_dropped_digest_from_another_node(tmp_path, sender, receiver):
     """Docker's two image stores give the same image different IDs."""
     if CONTAINERD in (sender, receiver) and (reason := why_no_releases()):
         pytest.skip(reason)

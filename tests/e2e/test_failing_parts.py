@@ -42,7 +42,7 @@ def wait_reached(cluster, name, port):
 
 # CI has the parts that need no Docker, in tests/integration/test_failing_parts.py.
 @pytest.mark.soak
-def test_each_part_works_again_and_no_container_notices(lab, clusters, tmp_path):
+def test_each_component_recovers_without_affecting_containers(lab, clusters, tmp_path):
     clusters.stop()
     with LabCluster(lab, data_dir=tmp_path, program=PROGRAM) as cluster:
         node, before = cluster.node(2), deploy_web(cluster, "old", 8081)

@@ -25,7 +25,7 @@ APP = {
 }
 
 
-def test_a_writer_answers_only_while_it_has_a_lease(tmp_path, figure):
+def test_a_writer_responds_only_while_it_has_a_lease(tmp_path, figure):
     with Lab(3) as lab, LabCluster(lab, data_dir=tmp_path / "cluster", options=["--pool-max-size", "512Mi"]) as cluster:
         _check(cluster, figure)
 

@@ -83,7 +83,7 @@ def summarise(what: str, times_s: list[float]) -> None:
 @pytest.mark.parametrize(
     ("hosts", "rounds"), [(2, 1), *(pytest.param(hosts, ROUNDS, marks=pytest.mark.soak) for hosts in (2, 3))]
 )
-def test_the_holder_loses_power(tmp_path: Path, hosts: int, rounds: int) -> None:
+def test_the_address_fails_over_when_the_holder_loses_power(tmp_path: Path, hosts: int, rounds: int) -> None:
     """Every other time, the holder leads. Of two nodes, the survivor then has no quorum."""
     with open_shop(tmp_path, hosts) as (site, clients):
         gaps_s = []
@@ -185,7 +185,7 @@ fi
 @pytest.mark.btrfs
 @pytest.mark.skipif(why_no_databases() is not None, reason=why_no_databases() or "")
 @pytest.mark.soak
-def test_a_stack_with_a_database_outlives_each_machine(tmp_path: Path) -> None:
+def test_a_stack_with_a_database_survives_the_loss_of_each_machine(tmp_path: Path) -> None:
     (tmp_path / "compose.yaml").write_text(STACK)
     (tmp_path / "orders.sh").write_text(ORDERS)
     with open_floating_site(tmp_path / "cluster", hosts=3, images=[postgres_archive(clients=["psql"])]) as site:
@@ -244,7 +244,7 @@ def check_api(site: FloatingSite, address: str, holder: int) -> None:
 
 @pytest.mark.parametrize("binds_one", [False, True])
 @pytest.mark.soak
-def test_everything_answers_at_the_address_on_each_holder(tmp_path: Path, binds_one: bool) -> None:
+def test_all_services_respond_at_the_address_on_each_holder(tmp_path: Path, binds_one: bool) -> None:
     with open_floating_site(tmp_path, hosts=2, binds_one=binds_one) as site, site.plug_neighbour() as from_neighbour:
         cluster, addresses = site.cluster, (site.address4, site.address6)
         ports = [

@@ -92,7 +92,7 @@ def load_images(machine, shared):
     machine.shell(f"for image in {shared}/image-*.tar; do docker load -q -i $image; done")
 
 
-def test_a_site_goes_from_an_empty_server_to_three_and_survives_a_power_cut(shared):
+def test_a_site_grows_from_one_server_to_three_and_survives_a_power_cut(shared):
     with open_machines(3, shared) as (lab, reader):
         first, *others = lab.machines
         reader.follow(FIRST_SITE, end="## Write the compose")
@@ -165,7 +165,7 @@ def test_a_site_on_a_server_with_1_gb_is_backed_up_and_restored_on_an_empty_one(
         assert "out-of-memory" not in new.shell("hivemind alert ls -o json")
 
 
-def test_a_project_moves_in_beside_an_old_proxy_and_back_out(shared):
+def test_a_project_is_adopted_alongside_an_old_proxy_and_reverted(shared):
     """HAProxy's own service is the old proxy, since the machines have no package of nginx."""
     compose = os.environ.get("HIVEMIND_TEST_COMPOSE") or pytest.skip("Docker Compose is missing")
     old_file = next(block.text for block in blocks(MOVE_IN) if block.language == "yaml")

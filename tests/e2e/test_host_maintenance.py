@@ -62,7 +62,7 @@ def test_protections_return_after_every_event(site: MaintainedSite, event: Event
 
 
 @pytest.mark.soak
-def test_protections_return_after_maintenance_that_outlasts_the_lease(site: MaintainedSite) -> None:
+def test_protections_return_after_maintenance_longer_than_the_lease(site: MaintainedSite) -> None:
     def prune_after_failover(node: LabNode) -> None:
         maintained_site.kill_service(node)
         site.wait_failover(node)

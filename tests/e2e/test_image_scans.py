@@ -19,7 +19,7 @@ def cluster_options() -> tuple[str, ...]:
     return ("--trivy", os.environ[VARIABLE], "--trivy-db-repository", "off")
 
 
-def test_the_image_goes_to_the_scanner(cluster: LabCluster) -> None:
+def test_an_image_is_sent_to_the_scanner(cluster: LabCluster) -> None:
     cluster.node(1).host.engine.load_image(debian_archive(VULNERABLE))
     write_trivy_db(cluster.node(3).data_dir / "trivy", ADVISORIES)
     answer = cluster.post(1, "/security/scan", {"image": VULNERABLE})

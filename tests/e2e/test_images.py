@@ -90,7 +90,7 @@ def test_built_images_run_everywhere_and_outlive_a_node(cluster: LabCluster, tmp
     assert run("image", "rm", "shop-web", "-n", "shop").exit_code == 0
 
 
-def test_a_user_pushes_within_the_rights_and_the_quota_of_a_tenant(
+def test_a_user_pushes_within_the_permissions_and_the_quota_of_a_tenant(
     cluster: LabCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # The quota has room for two images. The classic store compresses the loaded layer for a push, and halves it.

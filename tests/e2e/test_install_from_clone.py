@@ -86,7 +86,7 @@ def test_the_installer_makes_a_fresh_machine_a_node_with_docker_and_a_pool_disk(
 
 
 @pytest.mark.soak
-def test_a_cluster_from_a_clone_sends_no_secret_in_clear(wheels: Path, tmp_path: Path) -> None:
+def test_a_cluster_from_a_clone_sends_no_secret_in_plain_text(wheels: Path, tmp_path: Path) -> None:
     """Captures all interfaces of both machines, loopback too, while the commands of the README are typed."""
     archive, value = write_busybox_archive(tmp_path), secrets.token_hex(16)
     with DebianLab(2) as lab:

@@ -26,7 +26,7 @@ RESTORE = """--restore /backups --passphrase-file "ann's passphrase" """
 READ = "hivemind exec web -n shop cat /data/index.html /built /conf/site /run/secrets/key"
 
 
-def test_rehearsal_on_an_empty_server_and_restore_after_a_plain_install(tmp_path):
+def test_a_rehearsal_on_an_empty_server_and_a_restore_after_a_plain_install_work(tmp_path):
     if (reason := why_no_debian()) is not None:
         pytest.skip(reason)
     program, busybox = pack_checkout(tmp_path), write_busybox_archive(tmp_path)

@@ -57,7 +57,7 @@ _MACHINES = {
 
 @pytest.fixture(scope="module", params=[pytest.param(machine, id=name) for name, machine in _MACHINES.items()])
 def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabCluster]:
-    """A cluster of two hosts of this kind. `test_deploy` deploys an app with two replicas."""
+    """A cluster of two hosts of this kind. The first test deploys an app with two replicas."""
     machine: Machine = request.param
     if machine.release.suite and (reason := why_no_releases()):
         pytest.skip(reason)
@@ -105,23 +105,23 @@ def _wait_between(cluster: LabCluster) -> set[str]:
     return reasons()
 
 
-def test_deploy(site: LabCluster) -> None:
+def test_a_deploy_runs_on_every_node(site: LabCluster) -> None:
     containers = reached.deploy_web(site, 2)
     assert {each["node_id"] for each in containers} == {node.name for node in site.nodes}
 
 
-def test_published_port(site: LabCluster) -> None:
+def test_a_published_port_is_reachable_through_every_node(site: LabCluster) -> None:
     """Clients outside of the cluster reach all replicas through every node."""
     _wait_reachable(site, reached.published)
 
 
-def test_name(site: LabCluster) -> None:
+def test_containers_reach_each_other_by_name(site: LabCluster) -> None:
     """Containers resolve and reach each other, or `overlay ls` reports why they cannot."""
     if reasons := _wait_between(site):
         pytest.xfail("; ".join(sorted(reasons)))
 
 
-def test_exec(site: LabCluster) -> None:
+def test_exec_works_through_every_node(site: LabCluster) -> None:
     """Runs a command in each container, through every node."""
     for container in site.containers(1, "web"):
         for number in site.numbers:
@@ -129,7 +129,7 @@ def test_exec(site: LabCluster) -> None:
             assert (done.stdout, done.returncode) == ("out\n", 3), done.stderr
 
 
-def test_settings(site: LabCluster) -> None:
+def test_container_settings_are_applied(site: LabCluster) -> None:
     """Engines translate the settings of containers in different ways."""
     script = (
         "touch /new || echo strict; grep CapEff /proc/self/status; id -u; ulimit -n; cat /proc/sys/net/core/somaxconn"
@@ -155,7 +155,7 @@ def test_settings(site: LabCluster) -> None:
     assert any(re.fullmatch(r"[0-9.]+\s+node", line) for line in lines), lines
 
 
-def test_update(site: LabCluster) -> None:
+def test_an_update_replaces_all_containers(site: LabCluster) -> None:
     before = {each["id"] for each in site.containers(1, "web")}
     done = site.cli(1, "app", "update", "web", "--env", "VERSION=2")
     assert done.returncode == 0, done.stdout + done.stderr
@@ -176,7 +176,7 @@ def _wait_secret(cluster: LabCluster) -> None:
     wait_until(lambda: read() == {"correcthorsecorrect\n"}, _TIMEOUT_S, "the secret", errors=NOT_YET)
 
 
-def test_secret(site: LabCluster) -> None:
+def test_a_secret_reaches_the_container(site: LabCluster) -> None:
     """It is there after the restarts below, too, although it is only in memory."""
     site.post(1, "/security/secrets/create", {"name": "password", "value": "correct"})
     site.post(1, "/config-files", {"name": "password.conf", "content": "horse"})
@@ -201,13 +201,13 @@ def _wait_sidecar(cluster: LabCluster) -> None:
     wait_until(read, _TIMEOUT_S, "an answer at localhost", errors=NOT_YET)
 
 
-def test_sidecar(site: LabCluster) -> None:
+def test_a_sidecar_runs(site: LabCluster) -> None:
     reader = {"name": "reader", "image": "busybox:local", "command": ["sleep", "3600"]}
     site.deploy(1, "pair", 2, command=["httpd", "-f", "-p", "8000", "-h", "/etc"], sidecars=[reader])
     _wait_sidecar(site)
 
 
-def test_restart_of_the_engine(site: LabCluster) -> None:
+def test_apps_survive_an_engine_restart(site: LabCluster) -> None:
     host = site.node(2).host
     host.stop_engine()
     host.start_engine()
@@ -217,7 +217,7 @@ def test_restart_of_the_engine(site: LabCluster) -> None:
     _wait_between(site)
 
 
-def test_restart_of_the_daemon(site: LabCluster) -> None:
+def test_apps_survive_a_daemon_restart(site: LabCluster) -> None:
     """The containers keep running."""
     before = {each["engine_id"] for each in site.wait_running(1, "web", 2)}
     node = site.node(2)
@@ -229,7 +229,7 @@ def test_restart_of_the_daemon(site: LabCluster) -> None:
     _wait_reachable(site, reached.published)
 
 
-def test_restart_of_the_machine(site: LabCluster) -> None:
+def test_apps_survive_a_reboot(site: LabCluster) -> None:
     site.node(2).host.kill_host()
     site.restart_host(2)
     site.wait_ready(site.numbers)

@@ -170,7 +170,7 @@ def test_names_resolve_through_a_restart_and_while_all_daemons_are_down(cluster:
 
 @pytest.mark.soak
 @pytest.mark.parametrize("hosts", [1, 3])
-def test_the_same_with_half_a_minute_of_downtime(hosts: int, tmp_path: Path) -> None:
+def test_names_resolve_through_half_a_minute_of_daemon_downtime(hosts: int, tmp_path: Path) -> None:
     with Lab(hosts) as lab, LabCluster(lab, data_dir=tmp_path) as cluster:
         durations_s = sorted(_restart_and_kill(cluster, down_s=30).durations_s)
         (standby,) = standbys(cluster.node(1))
@@ -212,7 +212,7 @@ def _restart_and_kill(cluster: LabCluster, *, down_s: float) -> LookUps:
 
 
 @pytest.mark.soak
-def test_an_upgrade_brings_the_standby_and_a_downgrade_ends_it(tmp_path: Path) -> None:
+def test_an_upgrade_starts_the_standby_and_a_downgrade_stops_it(tmp_path: Path) -> None:
     """The second node keeps the released version, so that the first one may return to it."""
     released = released_program(tmp_path / "release", "0e92af48")
     with Lab(2) as lab, LabCluster(lab, data_dir=tmp_path, program=released) as cluster:

@@ -50,7 +50,7 @@ REACHED = {
 """The servers that each container reaches."""
 
 
-def test_containers_reach_those_in_their_networks(cluster: LabCluster, tmp_path: Path) -> None:
+def test_containers_reach_only_peers_in_their_networks(cluster: LabCluster, tmp_path: Path) -> None:
     run = command_line(cluster, 2)
     for stack, text in (("shop", SHOP), ("blog", BLOG)):
         (tmp_path / f"{stack}.yaml").write_text(text)

@@ -60,7 +60,7 @@ def start(machine: Machine) -> None:
     typed(machine, RUN, **({"--privileged": NEARLY_PRIVILEGED} if lacking else {}))
 
 
-def test_a_cluster_of_containers_runs_containers(package: Path, lab: DebianLab, tmp_path: Path) -> None:
+def test_nodes_in_containers_run_containers(package: Path, lab: DebianLab, tmp_path: Path) -> None:
     first, second = lab.machines
     for machine in lab.machines:
         machine.shell("apt-get install -y docker.io")

@@ -88,7 +88,7 @@ def recover(shop: Shop) -> str:
     return shop.type(f"{RECOVER} --yes")
 
 
-def test_the_loss_of_the_uploads_node_costs_no_row(tmp_path: Path) -> None:
+def test_the_loss_of_the_uploads_node_loses_no_row(tmp_path: Path) -> None:
     with open_shop(tmp_path, database_copies=2, uploads_node=3) as shop:
         cut_power(shop, 3)
         shop.wait_for(lambda: RECOVER in find_commands(shop.type("hivemind status", fails=None)), "the advice")
@@ -99,7 +99,7 @@ def test_the_loss_of_the_uploads_node_costs_no_row(tmp_path: Path) -> None:
         assert (shop.count_orders(), list_uploads(shop)) == (count, ["saved"])
 
 
-def test_the_loss_of_two_nodes_costs_no_row(tmp_path: Path) -> None:
+def test_the_loss_of_two_nodes_loses_no_row(tmp_path: Path) -> None:
     with open_shop(tmp_path, database_copies=2, uploads_node=2) as shop:
         shop.wait_for(lambda: shop.read("/databases/db")["protection"] == "synchronous", "the standby")
         cluster, count = shop.cluster, shop.add_orders(10)
@@ -116,7 +116,7 @@ def test_the_loss_of_two_nodes_costs_no_row(tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
-def test_an_outdated_replica_is_passed_over_and_kept_with_the_time_of_its_data(tmp_path: Path) -> None:
+def test_an_outdated_replica_is_skipped_and_kept_with_the_time_of_its_data(tmp_path: Path) -> None:
     with open_shop(tmp_path, database_copies=2, uploads_node=1) as shop:
         shop.wait_for(lambda: shop.read("/databases/db")["protection"] == "synchronous", "the standby")
         cluster = shop.cluster

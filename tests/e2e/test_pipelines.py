@@ -110,7 +110,7 @@ def forget_images(cluster: LabCluster) -> None:
 
 
 @pytest.mark.soak
-def test_from_a_push_to_running_replicas(cluster: LabCluster, git: GitServer, figure: Callable[[str], None]) -> None:
+def test_a_push_leads_to_running_replicas(cluster: LabCluster, git: GitServer, figure: Callable[[str], None]) -> None:
     """CI has this path on one engine, in tests/integration/test_pipelines.py."""
     hivemind = command_line(cluster, 3)
     urls = [f"http://{cluster.node(number).address}:{PORT}/" for number in cluster.numbers]

@@ -50,7 +50,7 @@ def copy_checkout(root: Path) -> None:
     run_inside(root, "env", f"--chdir={ROOT}", sys.executable, "-m", "pytest", "--collect-only", *TESTS)
 
 
-def test_pools_copies_and_fences_work() -> None:
+def test_pools_replicas_and_fences_work() -> None:
     if reason := why_no_virtual_machines():
         pytest.skip(reason)
     with VirtualLab(1, System(installed=("btrfs-progs", "nftables")), copy_checkout) as lab:

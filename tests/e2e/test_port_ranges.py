@@ -17,7 +17,9 @@ IMAGE = "perl:local"
 
 
 @pytest.mark.parametrize(("protocol", "open_files"), [("udp", None), ("tcp", None), ("udp", 1024)])
-def test_ten_thousand_ports(lab: Lab, clusters, tmp_path, figure, protocol: str, open_files: int | None) -> None:
+def test_a_range_of_ten_thousand_ports_works(
+    lab: Lab, clusters, tmp_path, figure, protocol: str, open_files: int | None
+) -> None:
     """The range lies within the ephemeral ports, as those of TURN servers do."""
     clusters.stop()
     layer = program_layer([PERL])

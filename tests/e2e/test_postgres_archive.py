@@ -104,7 +104,7 @@ def test_damage_is_found_and_avoided(shop: Shop) -> None:
     assert "of schedule weekly was used instead" in printed
 
 
-def test_a_target_that_hangs_is_late(shop: Shop) -> None:
+def test_a_hanging_target_is_reported_as_lagging(shop: Shop) -> None:
     def read_archive() -> dict:
         return shop.read("/databases/db")["archives"][0]
 

@@ -71,7 +71,7 @@ def delete_kept_copies(pairs: list[Pair]) -> None:
             database.call("DELETE", f"/kept-copies/{copy['id']}")
 
 
-def test_power_cuts(site: Site) -> None:
+def test_power_cuts_cause_a_failover_without_lost_commits(site: Site) -> None:
     """Every other writer is the leader. With three copies, the third machine confirms while one is off."""
     cluster, pairs, gaps = site.cluster, start_both(site, copies=3), []
     for number in range(POWER_CUTS):
@@ -88,7 +88,7 @@ def test_power_cuts(site: Site) -> None:
     print(f"{len(gaps)} failovers: commits again after {median(gaps):.1f} s at the median, {max(gaps):.1f} s at most")
 
 
-def test_writers_that_live_on_are_fenced(site: Site) -> None:
+def test_surviving_writers_are_fenced(site: Site) -> None:
     pairs = start_both(site)
     kinds: list[Callable[[Site, int], Callable[[], None]]] = [
         faults.partition,
@@ -107,7 +107,7 @@ def test_writers_that_live_on_are_fenced(site: Site) -> None:
         assert all(outcome.failover for outcome in settle(pairs, fault.__name__))
 
 
-def test_commits_go_on_while_daemons_restart(site: Site) -> None:
+def test_commits_continue_while_daemons_restart(site: Site) -> None:
     """The same receiver confirms them throughout."""
     database, load = start_postgres(site, 18)
     writer, confirmer = database.wait_synchronous()
@@ -122,7 +122,7 @@ def test_commits_go_on_while_daemons_restart(site: Site) -> None:
     assert site.cluster.node(confirmer).host.pids("pg_receivewal") == receivers != []
 
 
-def test_the_loss_of_the_confirming_machine(site: Site) -> None:
+def test_losing_the_synchronous_standby_degrades_or_blocks_as_configured(site: Site) -> None:
     """One database goes on alone, and the other one waits."""
     alone, waiting = start_postgres(site, 14), start_postgres(site, 18, without_copy="wait")
     confirmer = alone[0].wait_synchronous()[1]
@@ -152,7 +152,7 @@ def test_the_loss_of_the_confirming_machine(site: Site) -> None:
 
 
 @pytest.mark.parametrize("between_s", [1, 12])
-def test_both_machines_in_quick_succession(site: Site, between_s: float) -> None:
+def test_losing_both_machines_in_quick_succession_loses_no_confirmed_commit(site: Site, between_s: float) -> None:
     """The confirming one returns first. It takes over only if the writer has committed nothing without it."""
     database, load = start_postgres(site, 18)
     writer, confirmer = database.wait_synchronous()
@@ -181,7 +181,7 @@ def test_both_machines_in_quick_succession(site: Site, between_s: float) -> None
     database.check_all()
 
 
-def test_random_seconds_come_back_also_in_a_new_cluster(tmp_path: Path) -> None:
+def test_point_in_time_recovery_to_random_times_works_also_in_a_new_cluster(tmp_path: Path) -> None:
     draw = random.Random(int(os.environ.get("HIVEMIND_RESTORES_SEED", "1")))
     objects: dict[str, bytes] = {}
     with open_postgres_site(tmp_path / "old", *MAJORS) as site, serve_s3(site.cluster.lab.place.observer) as store:
@@ -255,7 +255,7 @@ def write_bucket(url: str, objects: dict[str, bytes]) -> None:
         bucket.put_object(Key=key, Body=data)
 
 
-def test_a_target_that_is_away_never_fills_the_volume(site: Site) -> None:
+def test_an_unreachable_target_never_fills_the_volume(site: Site) -> None:
     """The gap is announced, and the archive goes on with a new base backup."""
     database = Postgres(site, 18, site.take_port())
     site.deploy(database, node=2, pooled=True)
@@ -282,7 +282,7 @@ def test_a_target_that_is_away_never_fills_the_volume(site: Site) -> None:
     assert database.ask_restored(time.time(), "SELECT count(*) FROM filler5") == ["400000"]
 
 
-def test_a_clone_and_a_wrong_image(site: Site) -> None:
+def test_a_clone_starts_independently_and_a_wrong_image_is_stopped(site: Site) -> None:
     """A clone does not wait for the receiver of its origin. A tag that names no version is stopped by the node."""
     database, load = start_postgres(site, 14)
     database.wait_synchronous()
@@ -303,7 +303,7 @@ def test_a_clone_and_a_wrong_image(site: Site) -> None:
     load.settle("a wrong image")
 
 
-def test_an_upgrade_of_a_gigabyte_and_the_way_back(site: Site) -> None:
+def test_a_gigabyte_database_is_upgraded_and_rolled_back(site: Site) -> None:
     database = Postgres(site, 14, site.take_port())
     site.deploy(database, node=2)
     database.wait_synchronous()

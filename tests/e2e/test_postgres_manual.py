@@ -67,7 +67,7 @@ class Walk:
         return wait_until(read_end, WAIT_S, lambda: str(self.read()), poll_s=1.0, errors=NOT_YET)
 
 
-def test_the_manual_is_followed(tmp_path: Path) -> None:
+def test_the_documented_postgres_commands_work(tmp_path: Path) -> None:
     def check_rows(walk: Walk) -> None:
         walk.type(f"[ $({_PSQL} 'SELECT count(*) FROM orders') = 1042 ]")
 

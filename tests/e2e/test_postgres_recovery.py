@@ -80,7 +80,7 @@ def without_its_node(shop: Shop) -> Iterator[None]:
     wait_all_voting(cluster)
 
 
-def test_a_node_is_lost(tmp_path: Path) -> None:
+def test_a_database_is_restored_after_a_node_is_lost(tmp_path: Path) -> None:
     with open_shop_lab(tmp_path, 3) as (lab, garage), LabCluster(lab, data_dir=tmp_path / "cluster") as cluster:
         wait_all_voting(cluster)
         shop = Shop(cluster, garage, tmp_path / "home")
@@ -154,7 +154,7 @@ def restore_state(lab: Lab, garage: Garage, lost: Shop, folder: Path, *, name: s
         wipe(lab)
 
 
-def test_all_machines_are_lost(tmp_path: Path) -> None:
+def test_a_database_is_restored_after_all_machines_are_lost(tmp_path: Path) -> None:
     with open_shop_lab(tmp_path, 1) as (lab, garage):
         with LabCluster(lab, data_dir=tmp_path / "first") as cluster:
             first = Shop(cluster, garage, tmp_path / "home")

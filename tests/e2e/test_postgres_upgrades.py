@@ -176,7 +176,7 @@ def test_a_service_that_needs_its_network_is_upgraded_with_a_warning(project: Pr
     project.wait_served(18)
 
 
-def test_all_that_stops_the_database_works_with_dependents(project: Project, site: Site) -> None:
+def test_every_operation_that_stops_the_database_works_with_dependents(project: Project, site: Site) -> None:
     project.deploy()
     project.wait_served(15)
     with serve_s3(site.cluster.lab.place.observer) as store:

@@ -29,7 +29,7 @@ def on_each_node(cluster: LabCluster, name: str, **fields: Any) -> list[dict[str
     return cluster.wait_running(2, name, 3)
 
 
-def test_a_lone_host_serves_with_its_own_replicas(cluster: LabCluster) -> None:
+def test_a_single_host_serves_with_its_own_replicas(cluster: LabCluster) -> None:
     wait_all_voting(cluster)
     ports = [{"container_port": 8080, "service_port": 80, "host_port": 8088}]
     # These take the first addresses and do not start without a leader, so the others get new addresses then.

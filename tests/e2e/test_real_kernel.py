@@ -208,7 +208,7 @@ def boot(setup: Setup, folder: Path) -> Iterator[Node]:
         yield Node(setup, lab.machine(1), registry, folder)
 
 
-def test_it_installs_behind_the_firewall(node: Node) -> None:
+def test_installation_works_behind_the_firewall(node: Node) -> None:
     machine = node.machine
     assert machine.shell("stat -f -c %T /sys/fs/cgroup") == "cgroup2fs"
     assert machine.shell("grep CONFIG_BRIDGE_NETFILTER= /boot/config-$(uname -r)").endswith("=m")
@@ -408,22 +408,22 @@ def check_domain(node: Node) -> None:
     wait_for_page("--cacert", str(ca), *ports, f"https://{DOMAIN}/")
 
 
-def test_networks_isolate_and_virtual_addresses_answer_within_the_node(node: Node) -> None:
+def test_networks_isolate_and_virtual_addresses_respond_within_the_node(node: Node) -> None:
     check_networks(node)
 
 
-def test_the_domain_answers_with_a_certificate_of_the_cluster(node: Node) -> None:
+def test_the_domain_responds_with_a_certificate_of_the_cluster(node: Node) -> None:
     check_domain(node)
 
 
-def test_all_works_after_a_reload_of_the_firewall(node: Node) -> None:
+def test_everything_works_after_a_reload_of_the_firewall(node: Node) -> None:
     node.machine.shell(node.setup.reload)
     wait_for_page(f"http://{node.machine.address}:8080/")
     check_domain(node)
     check_networks(node)
 
 
-def test_all_comes_back_after_a_reboot(node: Node) -> None:
+def test_everything_recovers_after_a_reboot(node: Node) -> None:
     node.machine.reboot()
     assert node.machine.shell("systemctl --failed --no-legend") == ""
     wait_for_page(f"http://{node.machine.address}:8080/")

@@ -47,7 +47,7 @@ def test_no_request_fails_while_all_machines_reboot(tmp_path: Path) -> None:
         assert [(node["status"], node["maintenance"]) for node in read(first, "node ls")] == [("ready", False)] * 3
 
 
-def test_a_lone_machine_reboots_only_with_a_gap_and_keeps_its_data(tmp_path: Path) -> None:
+def test_a_single_machine_reboots_only_with_accepted_downtime_and_keeps_its_data(tmp_path: Path) -> None:
     with open_cluster(1, pack_checkout(tmp_path), docker=True) as lab:
         machine, archive = lab.machine(1), write_busybox_archive(tmp_path)
         machine.copy(archive, "/root")

@@ -57,7 +57,7 @@ def deploy(cluster: LabCluster, name: str, command: list[str], replicas: int) ->
     cluster.post(1, "/deploy", body | {"restart": {"policy": "no"}, "stop_grace_period": "0s"})
 
 
-def test_hogs_and_floods_harm_neither_the_daemon_nor_the_engine(small: LabCluster) -> None:
+def test_resource_hogs_and_floods_harm_neither_the_daemon_nor_the_engine(small: LabCluster) -> None:
     node, is_docker = small.node(1), not isinstance(small, ProcessCluster)
     (bystander,) = small.deploy(1, "bystander", 1)
 

@@ -32,7 +32,7 @@ def cluster(lab: Lab, clusters: Clusters, tmp_path: Path) -> Iterator[LabCluster
 
 
 @pytest.mark.parametrize("reboots", [True, False])
-def test_the_network_and_the_domains_work_as_before(cluster: LabCluster, tmp_path: Path, reboots: bool) -> None:
+def test_the_network_and_the_domains_work_after_a_restore(cluster: LabCluster, tmp_path: Path, reboots: bool) -> None:
     """Without a reboot, the old nodes' HAProxy still has the ports."""
     first, backup = cluster.node(1), str(tmp_path / "cluster.backup")
 

@@ -73,7 +73,7 @@ def clusters(lab: Lab) -> set[str]:
 
 @pytest.mark.parametrize("by_name", [False, True], ids=["addresses", "names"])
 @pytest.mark.parametrize("mishap", ["none", "late", "killed", "two killed", "unplugged"])
-def test_one_cluster_comes_of_it(lab: Lab, tmp_path: Path, mishap: str, by_name: bool) -> None:
+def test_machines_with_the_same_settings_form_one_cluster(lab: Lab, tmp_path: Path, mishap: str, by_name: bool) -> None:
     rng = random.Random(f"{mishap} {by_name}")
     machines = Machines(lab, tmp_path, by_name=by_name)
     one, two, _ = rng.sample(lab.hosts, 3)

@@ -45,7 +45,7 @@ def wait_connected(site: LabCluster) -> list[dict]:
     return web
 
 
-def test_containers_reach_each_other(site: LabCluster) -> None:
+def test_containers_on_different_networks_reach_each_other(site: LabCluster) -> None:
     reached.deploy_web(site, 2)
     assert {each["node_id"] for each in wait_connected(site)} == {node.name for node in site.nodes}
     tunnel = site.node(2).host.exec("ip", "-d", "link", "show", "hivemind-vxlan")
@@ -53,7 +53,7 @@ def test_containers_reach_each_other(site: LabCluster) -> None:
     assert f"local {_INNER}" in tunnel
 
 
-def test_wireguard_keeps_the_way_through_nat_open(site: LabCluster) -> None:
+def test_wireguard_keeps_the_nat_mapping_open(site: LabCluster) -> None:
     assert site.cli(1, "overlay", "encrypt", "wireguard").returncode == 0
 
     def read_keepalives() -> list[list[str]]:

@@ -192,7 +192,7 @@ def watch_bad_deploy(shop: Shop, **mistake: Any) -> float:
 
 
 @pytest.mark.parametrize("is_all", [False, pytest.param(True, marks=pytest.mark.soak)])
-def test_no_break_stays_green(cluster, tmp_path, figure, is_all):
+def test_every_outage_is_detected(cluster, tmp_path, figure, is_all):
     kinds = BREAKS if is_all else {"stopped-api": BREAKS["stopped-api"]}
     mistakes = {"upstream": {"port": 3001}} | ({"token": {"token": "wrong"}} if is_all else {})
     shops = {

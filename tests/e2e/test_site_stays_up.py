@@ -1,7 +1,7 @@
 """Faults of machines, as the visitors of an ordinary site see them. `-s` shows the figures.
 
-HIVEMIND_SITE_FAULTS chooses the cases of `test_each_fault_of_the_database`. HIVEMIND_SITE_SEED and
-HIVEMIND_SITE_SECONDS are for `test_random_histories`.
+HIVEMIND_SITE_FAULTS chooses the cases of `test_the_site_survives_each_database_fault`. HIVEMIND_SITE_SEED and
+HIVEMIND_SITE_SECONDS are for `test_the_site_survives_random_fault_histories`.
 """
 
 from __future__ import annotations
@@ -263,14 +263,14 @@ def run_pair(site, rng, note):
     note(f"{history}: all was well {time.time() - ended_s:.0f} s after their end")
 
 
-def test_the_site_outlives_a_stall_and_a_power_cut(site, note):
+def test_the_site_survives_a_stall_and_a_power_cut(site, note):
     run_case(site, "short stall", site.find_node("cache"), note)
     run_case(site, "power", site.find_node("db"), note)
 
 
 @pytest.mark.soak
 @with_both_databases
-def test_each_fault_of_the_database(site, note):
+def test_the_site_survives_each_database_fault(site, note):
     for name in os.environ.get("HIVEMIND_SITE_FAULTS", ",".join([*CASES, *["power"] * 9])).split(","):
         run_case(site, name, site.find_node("db"), note)
 
@@ -298,7 +298,7 @@ def test_a_daemon_returns_after_its_replica_was_replaced(site, has_hung):
 
 
 @pytest.mark.soak
-def test_stalls_of_each_daemon(site, note):
+def test_the_site_survives_a_stall_of_each_daemon(site, note):
     for name in ("short stall", "long stall"):
         for number in site.cluster.numbers:
             run_case(site, name, number, note)
@@ -306,7 +306,7 @@ def test_stalls_of_each_daemon(site, note):
 
 @pytest.mark.soak
 @with_both_databases
-def test_random_histories(site, note):
+def test_the_site_survives_random_fault_histories(site, note):
     rng, until_s = random.Random(int(os.environ.get("HIVEMIND_SITE_SEED", "0"))), time.monotonic() + SECONDS
     while time.monotonic() < until_s:
         if rng.random() < 0.6:

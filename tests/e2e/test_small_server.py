@@ -96,7 +96,7 @@ def test_the_policy_backs_up_ten_volumes_and_nothing_is_killed(small: LabCluster
     assert "out-of-memory" not in list_alerts(small)
 
 
-def test_a_kill_for_lack_of_the_machines_memory_raises_an_alert(small: LabCluster) -> None:
+def test_a_system_wide_oom_kill_raises_an_alert(small: LabCluster) -> None:
     node = small.node(1)
     hog = "open('/proc/self/oom_score_adj', 'w').write('1000'); b'x' * (2 << 30)"
     node.host.exec(sys.executable, "-c", hog, check=False)

@@ -67,7 +67,7 @@ def back_up(site, stack):
 
 @pytest.mark.parametrize("node", [2, 3], ids=["one node", "two nodes"])
 @pytest.mark.parametrize("pooled", [0, 1, 2], ids=["plain", "mixed", "pooled"])
-def test_volumes_show_one_instant(site, target, key, tmp_path, pooled, node):
+def test_volumes_are_backed_up_at_one_consistent_instant(site, target, key, tmp_path, pooled, node):
     stack = f"pair-{pooled}-{node}"
     ports = [{"container_port": 7000}]
     deploy(site, stack, "receiver", 2, pooled=pooled > 0, command=["sh", "-c", RECEIVER], ports=ports)
@@ -93,7 +93,7 @@ def test_volumes_show_one_instant(site, target, key, tmp_path, pooled, node):
         site.call("DELETE", f"/apps/{app}?namespace={stack}")
 
 
-def test_a_database_that_does_not_fit_the_freeze_is_dumped(site):
+def test_a_database_that_exceeds_the_freeze_time_is_dumped(site):
     server = {"image": name_image(15), "env": {"POSTGRES_PASSWORD": "secret"}}
     deploy(site, "busy", "db", 2, path="/var/lib/postgresql/data", **server)
     deploy(site, "busy", "web", 2, command=["sh", "-c", "while usleep 100000; do date > /data/now; done"])
@@ -108,7 +108,7 @@ def test_a_database_that_does_not_fit_the_freeze_is_dumped(site):
     assert (refused.returncode, "app.sqlite" in refused.stderr) == (1, True), refused.stderr
 
 
-def test_a_managed_database_is_restored_to_any_second(site, target, tmp_path):
+def test_a_managed_database_is_restored_to_any_point_in_time(site, target, tmp_path):
     database, load = start_postgres(site, 15)
     database.wait_archived(0)
     for _ in range(2):

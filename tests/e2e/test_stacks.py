@@ -49,7 +49,7 @@ secrets: {password: {file: password.txt}}
 """
 
 
-def test_a_compose_project_runs_as_it_is(cluster: LabCluster, tmp_path: Path) -> None:
+def test_a_compose_project_runs_unchanged(cluster: LabCluster, tmp_path: Path) -> None:
     (tmp_path / "compose.yaml").write_text(COMPOSE)
     (tmp_path / ".env").write_text(f"PORT={PORT}\n")
     (tmp_path / "password.txt").write_text("s3cret\n")

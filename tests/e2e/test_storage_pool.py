@@ -13,7 +13,7 @@ from tests.support.waiting import wait_until
 pytestmark = [pytest.mark.lab, pytest.mark.btrfs, pytest.mark.soak, pytest.mark.timeout(900)]
 
 
-def test_a_pooled_volume_has_its_limit_and_outlives_daemon_engine_and_power(tmp_path):
+def test_a_pooled_volume_has_its_limit_and_survives_daemon_engine_and_power_failures(tmp_path):
     with Lab(1) as lab, LabCluster(lab, data_dir=tmp_path / "cluster", options=["--pool-max-size", "512Mi"]) as cluster:
         node = cluster.node(1)
         host, file = node.host, node.data_dir / "pool/pool.img"

@@ -100,7 +100,7 @@ def test_the_script_upgrades_a_release(lab, programs):
     assert found["digest"] == found["swap"]["digest"]
 
 
-def test_the_last_node_goes_back_to_the_release_after_a_late_crash(lab, programs):
+def test_the_last_node_rolls_back_to_the_release_after_a_late_crash(lab, programs):
     """Both nodes run the new version for a while. A raised level would shut the release out."""
     first, last = lab.machines
     before = describe(last)
@@ -113,7 +113,7 @@ def test_the_last_node_goes_back_to_the_release_after_a_late_crash(lab, programs
     wait_until(lambda: count_replicas(lab) == 2, 120, "both replicas", poll_s=0.5)
 
 
-def test_a_swap_goes_on_after_a_power_cut_and_then_the_level_rises(lab, programs):
+def test_an_upgrade_continues_after_a_power_cut_and_then_the_feature_level_rises(lab, programs):
     first, last = lab.machines
     with ThreadPoolExecutor() as pool:
         script = pool.submit(install, last, pack_checkout(programs), check=False)
@@ -125,7 +125,7 @@ def test_a_swap_goes_on_after_a_power_cut_and_then_the_level_rises(lab, programs
     wait_until(lambda: read_level(first) == LEVEL, 60, "the new level", poll_s=0.5)
 
 
-def test_a_node_fetches_a_version_that_does_not_start_and_goes_back(lab, programs):
+def test_a_node_fetches_a_version_that_does_not_start_and_rolls_back(lab, programs):
     first, last = lab.machines
     broken = vary(pack_checkout(programs), programs / "broken.tar", break_on(last))
     install(first, broken, "--no-rollback")

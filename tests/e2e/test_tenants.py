@@ -42,7 +42,7 @@ ASK_ALL = (
 """Prints those of the places, each `address:port`, where a server answers."""
 
 
-def test_tenants_are_isolated_as_their_levels_say(cluster: LabCluster) -> None:
+def test_tenants_are_isolated_according_to_their_levels(cluster: LabCluster) -> None:
     own_node = cluster.node(3).name
     for name, level in LEVELS.items():
         cluster.post(1, "/tenants", {"name": name, "namespaces": [name], "isolation_level": level})

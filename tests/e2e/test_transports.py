@@ -44,7 +44,9 @@ def own_cluster(clusters: Clusters) -> Iterator[None]:
 
 
 @pytest.mark.soak
-def test_the_same_with_ipv6(own_cluster: None, cluster: LabCluster, tmp_path: Path) -> None:
+def test_every_path_works_over_every_transport_with_ipv6(
+    own_cluster: None, cluster: LabCluster, tmp_path: Path
+) -> None:
     for number in cluster.numbers:
         settings = [f"net.ipv6.conf.{which}.disable_ipv6=0" for which in ("all", "default")]
         cluster.node(number).host.exec("sysctl", "-qw", *settings)

@@ -322,7 +322,7 @@ def test_other_ways_to_a_container_are_closed(tmp_path: Path, inside: str | None
 
 @pytest.mark.soak
 @pytest.mark.parametrize("release", [pytest.param("", id="default"), "docker-26"])
-def test_without_the_overlay_docker_closes_the_ports_or_doctor_says_how(tmp_path: Path, release: str) -> None:
+def test_without_the_overlay_docker_closes_the_ports_or_doctor_explains_how(tmp_path: Path, release: str) -> None:
     lab = Lab(1, release=_find_release(release))
     with lab, LabCluster(lab, data_dir=tmp_path, options=["--overlay", "off"]) as cluster:
         site = Site(cluster)

@@ -60,7 +60,9 @@ def test_a_database_survives_a_drain_and_a_power_cut(site: Site) -> None:
 
 @pytest.mark.soak
 @pytest.mark.parametrize("is_managed", [True, False])
-def test_the_drill_reports_a_power_cut_and_removes_only_its_own(site: Site, tmp_path: Path, is_managed: bool) -> None:
+def test_the_drill_reports_a_power_cut_and_removes_only_its_own_resources(
+    site: Site, tmp_path: Path, is_managed: bool
+) -> None:
     cluster = site.cluster
     if is_managed and (reason := why_missing(18)):
         pytest.skip(reason)
@@ -114,7 +116,7 @@ def test_the_drill_reports_a_power_cut_and_removes_only_its_own(site: Site, tmp_
 
 
 @pytest.mark.soak
-def test_the_manual_is_followed(site: Site, tmp_path: Path) -> None:
+def test_the_documented_volume_replication_commands_work(site: Site, tmp_path: Path) -> None:
     (home := tmp_path / "home").mkdir()
     reader = Reader(site.cluster, home, {"postgres:17": POSTGRES_IMAGE})
     (copies,), (lost,) = pages(["volume-copies"]), pages(["lost-data"])

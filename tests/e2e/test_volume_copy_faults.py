@@ -70,7 +70,7 @@ def write_random(file: Path, size_mb: int) -> None:
                 os.fsync(written.fileno())
 
 
-def test_power_cuts(site: Site) -> None:
+def test_power_cuts_cause_a_failover_and_an_incremental_resync(site: Site) -> None:
     """Every other writer is the leader. It returns as a copy by an increment, and its newer data is kept."""
     cluster, loads = site.cluster, start_both(site)
     outcomes: dict[str, list[Outcome]] = {load.name: [] for load in loads}
@@ -156,7 +156,7 @@ def kill_daemon(site: Site, writer: int) -> Callable[[], None]:
 
 
 @pytest.mark.parametrize("fault", [partition, partition_without_firewall, freeze_host, freeze_daemon, kill_daemon])
-def test_a_writer_that_lives_on_is_fenced(site: Site, fault: Callable[[Site, int], Callable[[], None]]) -> None:
+def test_a_surviving_writer_is_fenced(site: Site, fault: Callable[[Site, int], Callable[[], None]]) -> None:
     """The old containers still run, and clients on their host keep trying them, also while the node returns."""
     writer = site.cluster.leader(1) if fault in (partition, freeze_daemon) else 2
     loads = start_both(site, writer)
@@ -189,7 +189,7 @@ def test_restarts_of_the_daemon_lose_nothing(site: Site) -> None:
             assert outcome.failover is None or end == node.kill9
 
 
-def test_a_half_received_copy_is_not_promoted(site: Site) -> None:
+def test_a_partially_synced_replica_is_not_promoted(site: Site) -> None:
     """The receiver dies while a large file arrives, and the writer before it can send that again."""
     cluster, loads = site.cluster, start_both(site)
     for load, end in zip(loads, ("kill9", "power"), strict=True):
@@ -237,7 +237,7 @@ def promote_if_asked(site: Site, load: Load, former: int) -> None:
     wait_until(is_over, WAIT_S, lambda: f"the failover of {site.describe(load.database)}", poll_s=1, errors=NOT_YET)
 
 
-def test_all_machines_lose_power(site: Site) -> None:
+def test_data_survives_a_power_cut_of_all_machines(site: Site) -> None:
     loads = start_both(site)
     for number in (2, 1, 3):
         site.cut_power(number)
@@ -267,7 +267,7 @@ def test_a_power_cut_loses_only_what_was_not_synced(site: Site) -> None:
     assert (site.find_data(loads[1].database) / "file").read_bytes() == b"synced"
 
 
-def test_full_disks(tmp_path: Path) -> None:
+def test_full_disks_lose_no_data_and_recover(tmp_path: Path) -> None:
     """A full copy does not stop the app, a full writer loses nothing, and both go on when there is room again."""
     with open_site(tmp_path / "cluster", options=["--pool-max-size", "1Gi"], disk_bytes=3 << 30) as site:
         loads = start_both(site)
@@ -313,7 +313,7 @@ def test_full_disks(tmp_path: Path) -> None:
             recover(f"full disk of the {what}", ballast)
 
 
-def test_a_drain_of_much_data_loses_nothing(site: Site) -> None:
+def test_a_drain_of_a_large_volume_loses_nothing(site: Site) -> None:
     loads = start_both(site)
     write_random(site.find_data(loads[0].database) / "large", DRAIN_MB)
 
@@ -333,7 +333,7 @@ def test_a_drain_of_much_data_loses_nothing(site: Site) -> None:
     assert (site.find_data(loads[0].database) / "large").stat().st_size == DRAIN_MB * MB
 
 
-def test_a_database_in_use_gets_copies(site: Site) -> None:
+def test_a_database_in_use_becomes_replicated(site: Site) -> None:
     loads = [site.start(database, node=2) for database in (site.make_postgres(), site.make_sqlite())]
     for load in loads:
         load.wait_rows()

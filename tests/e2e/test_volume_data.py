@@ -221,7 +221,7 @@ def test_a_new_machine_takes_the_name_and_the_old_disk_returns(shop: Shop) -> No
     assert (shop.rows(), shop.alerts("volume-missing"), shop.alerts("copy-kept")) == (968, [], [])
 
 
-def test_a_volume_is_deleted_and_made_again_while_its_machine_is_away(shop: Shop) -> None:
+def test_a_volume_is_deleted_and_recreated_while_its_machine_is_unreachable(shop: Shop) -> None:
     shop.insert(150)
     shop.power_off()
     shop.cli("stop", "db")

@@ -150,7 +150,7 @@ def test_a_database_is_backed_up_lost_and_restored(site: Site, tmp_path: Path) -
     assert query(site, "SELECT count(*) FROM orders") == "1042"
 
 
-def test_a_domain_with_three_records_outlives_a_machine(
+def test_a_domain_with_three_records_survives_the_loss_of_a_machine(
     site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def wait_answering(nodes: int) -> None:

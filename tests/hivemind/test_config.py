@@ -18,7 +18,7 @@ def _nowhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HOME", str(tmp_path))
 
 
-def test_flag_beats_environment_beats_file_beats_default(tmp_path: Path) -> None:
+def test_flags_override_environment_then_file_then_defaults(tmp_path: Path) -> None:
     (tmp_path / "hivemind.yaml").write_text("api_port: 1001\npeer_port: 1002\nlog_level: error\n")
     config = load({"api_port": "3001"}, {"HIVEMIND_API_PORT": "2001", "HIVEMIND_PEER_PORT": "2002"})
     assert (config.api_port, config.peer_port, config.log_level, config.runtime) == (3001, 2002, "error", "auto")
@@ -36,7 +36,7 @@ def test_config_files_are_found_in_the_usual_places(tmp_path: Path, place: str) 
     assert config.join == (("10.0.0.1", 7946), ("h", 7000))
 
 
-def test_labels_and_seeds_from_environment_and_flags() -> None:
+def test_labels_and_seeds_are_read_from_environment_and_flags() -> None:
     config = load({"join": ("a:1", "b")}, {"HIVEMIND_LABELS": "k=v,k2=v2", "HIVEMIND_JOIN_TOKEN": "hm1.x.y"})
     assert config.labels == {"k": "v", "k2": "v2"}
     assert config.join == (("a", 1), ("b", 7946))
@@ -76,7 +76,7 @@ def test_an_unknown_setting_in_the_file_is_refused(tmp_path: Path) -> None:
         load({}, {})
 
 
-def test_secrets_from_files(tmp_path: Path) -> None:
+def test_secrets_are_read_from_files(tmp_path: Path) -> None:
     (tmp_path / "password").write_text("s3cret\n")
     assert load({"admin_password_file": str(tmp_path / "password")}, {}).admin_password == "s3cret"
 

@@ -108,7 +108,7 @@ def assert_refused(read: Callable[[], object]) -> None:
 
 @pytest.mark.parametrize("reader", READERS)
 @pytest.mark.parametrize("kind", YAML)
-def test_yaml_that_grows_is_refused(tmp_path: Path, reader: str, kind: str) -> None:
+def test_yaml_that_expands_too_much_is_rejected(tmp_path: Path, reader: str, kind: str) -> None:
     path = tmp_path / "file.yaml"
     path.write_text(YAML[kind])
     assert_refused(lambda: READERS[reader](path))
@@ -133,7 +133,7 @@ _TREES = st.recursive(
 @pytest.mark.slow
 @given(_TREES)
 @settings(deadline=None, max_examples=50)
-def test_a_text_is_measured_as_the_values_that_it_stands_for(tree: object) -> None:
+def test_a_document_is_measured_by_its_expanded_values(tree: object) -> None:
     """PyYAML writes the items that a list has twice as aliases."""
     of_text, of_tree = ExpansionBudget(), ExpansionBudget()
     assert bounded_yaml.load(yaml.safe_dump([tree]), yaml.SafeLoader, of_text) == [tree]
@@ -183,7 +183,7 @@ COMPOSE: dict[str, Callable[[], dict]] = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", COMPOSE)
-def test_a_compose_project_that_grows_is_refused(kind: str) -> None:
+def test_a_compose_project_that_expands_too_much_is_refused(kind: str) -> None:
     assert_refused(lambda: read_project("s", msgspec.convert(COMPOSE[kind](), ComposeFiles)))
 
 
@@ -237,7 +237,7 @@ MANIFESTS = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", MANIFESTS)
-def test_manifests_that_grow_are_refused(kind: str) -> None:
+def test_manifests_that_expand_too_much_are_refused(kind: str) -> None:
     assert_refused(lambda: translate_manifests(MANIFESTS[kind], "default"))
 
 
@@ -287,7 +287,7 @@ def test_the_templates_of_a_source_share_the_limit(tmp_path: Path, monkeypatch: 
         template_files.read_templates(tmp_path)
 
 
-def test_a_node_refuses_a_container_whose_secret_references_grow(tmp_path: Path) -> None:
+def test_a_node_refuses_a_container_whose_secret_references_expand_too_much(tmp_path: Path) -> None:
     """The secret may have grown since the API accepted the app."""
     file = tmp_path / "env"
     file.write_bytes(msgspec.json.encode({"HIVEMIND_SECRET_A": LONG}))
@@ -304,7 +304,7 @@ def test_a_long_header_is_refused_before_it_is_read() -> None:
 
 
 @pytest.mark.slow
-async def test_what_templates_make_is_limited_before_the_daemon_gets_it() -> None:
+async def test_template_output_is_limited_before_the_daemon_gets_it() -> None:
     chart = archive({"templates/NOTES.txt": '{{ repeat 20000000 "x" }}'})
     with pytest.raises(ChartError, match="the rendered chart has more than 16 MiB"):
         await render_in_child_process(
@@ -325,6 +325,6 @@ def test_patterns_match_alike_without_backtracking(parts: list[str], path: str) 
         assert patterns.match(path) is expected
 
 
-def test_a_pattern_with_many_stars_ends() -> None:
+def test_a_pattern_with_many_stars_terminates() -> None:
     patterns = PathPatterns(["*a" * 40 + "*b"])
     assert (patterns.match("a" * 200), patterns.match("a" * 200 + "b")) == (False, True)

@@ -62,7 +62,7 @@ def test_a_line_is_one_syslog_message(name, text):
 @pytest.mark.slow
 @given(st.dictionaries(TEXT, TEXT | st.lists(TEXT, max_size=2), max_size=3))
 @example({"a": "\x85😀"})
-def test_yaml_reads_back(value):
+def test_generated_yaml_round_trips(value):
     assert yaml.safe_load(format_yaml(value)) == value
     # Charts put a line break after `toYaml`, which gives a final block of text its own back.
     assert go_yaml.load(go_yaml.dump({"a": value, "z": 1})) == {"a": value, "z": 1}
@@ -71,7 +71,7 @@ def test_yaml_reads_back(value):
 @pytest.mark.parametrize("name", ["host_name", "host_address", "resolver", "search_domain", "resolver_option"])
 @given(st.sampled_from(["", "a", "10.0.0.1", "fe80::1%", "fe80::1%a", "::1%", "ndots:"]), TEXT)
 @example("fe80::1%", "a\nnameserver 192.0.2.1")
-def test_values_for_hosts_and_resolv_conf_are_one_word(name, start, text):
+def test_values_for_hosts_and_resolv_conf_are_single_tokens(name, start, text):
     try:
         getattr(container_value_parsers, name)(start + text)
     except ValueError:

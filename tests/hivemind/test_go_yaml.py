@@ -21,12 +21,12 @@ from api.formats import go_yaml
         ("{a: &a {b: 1}, c: {<<: *a, d: 2}}", {"a": {"b": 1}, "c": {"b": 1, "d": 2}}),
     ],
 )
-def test_values(text: str, value: Any) -> None:
+def test_scalars_are_parsed_like_go_yaml(text: str, value: Any) -> None:
     read = go_yaml.load(text)
     assert (read, type(read)) == (value, type(value))
 
 
-def test_text_that_could_be_another_value_gets_double_quotes() -> None:
+def test_ambiguous_strings_get_double_quotes() -> None:
     texts = ["2020-01-01", "22:22", "true", "y", "0755", "", "1.2.3", "a: b", "x\ny", "é"]
     expected = """- "2020-01-01"\n- "22:22"\n- "true"\n- "y"\n- "0755"\n- ""\n- 1.2.3\n- 'a: b'\n- |-\n  x\n  y\n- é"""
     assert go_yaml.dump(texts) == expected

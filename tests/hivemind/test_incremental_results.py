@@ -260,7 +260,7 @@ FOLLOWERS = [follower for name, follower in list(globals().items()) if name.star
 @pytest.mark.slow
 @given(st.integers(0, 2**32))
 @settings(max_examples=15, deadline=None)
-def test_followers_get_the_results_of_the_whole_state(seed):
+def test_incremental_results_equal_a_full_computation(seed):
     history = make_history.__wrapped__(seed)
     for follower in FOLLOWERS:
         for kept, fresh in follower(history):

@@ -99,7 +99,7 @@ async def work_of_a_life(field: str, count: int, meter: Callable[[], AbstractCon
 
 @pytest.mark.slow
 @pytest.mark.parametrize("field", FIELDS)
-async def test_the_lines_that_run_grow_no_faster_than_the_list(field: str, monkeypatch) -> None:
+async def test_executed_lines_grow_at_most_linearly_with_the_list(field: str, monkeypatch) -> None:
     """Each further 35 items add the same work. A loop over all pairs would add 35 * 35 lines more each time."""
     # Otherwise only the longest bodies are checked for their depth.
     monkeypatch.setattr("api.http.body.MAX_DEPTH", 0)
@@ -109,7 +109,7 @@ async def test_the_lines_that_run_grow_no_faster_than_the_list(field: str, monke
 
 @pytest.mark.soak
 @pytest.mark.parametrize("field", FIELDS)
-async def test_cpu_time_grows_no_faster_than_the_list(field: str) -> None:
+async def test_cpu_time_grows_at_most_linearly_with_the_list(field: str) -> None:
     """Also finds searches in lists, which run no lines."""
     _, short_s, long_s = [await work_of_a_life(field, count, cpu_used_s) for count in (1, 1000, 10_000)]
     assert long_s < 20 * short_s

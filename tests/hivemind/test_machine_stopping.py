@@ -22,7 +22,7 @@ async def test_only_the_state_stopping_is_a_shutdown(tmp_path, monkeypatch, scri
     assert not await systemd_notify.is_machine_stopping()
 
 
-def test_a_handover_extends_the_time_to_stop(tmp_path, monkeypatch):
+def test_a_handover_extends_the_stop_timeout(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("NOTIFY_SOCKET", "notify")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:

@@ -96,7 +96,7 @@ def serve_good(state):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", [AppSpec, JobSpec, BackupSpec, PipelineSpec])
-def test_no_field_of_one_object_stops_the_work_for_the_others(kind):
+def test_an_invalid_field_in_one_object_does_not_block_the_others(kind):
     expected, reported = serve_good(make_cluster()), set()
     for work in ("placed", "CreateTasks", "ScheduleRun", "BeginBackup", "SchedulePipeline", "RouteTarget", "good rule"):
         assert any(work in each for each in expected), work
@@ -113,7 +113,7 @@ def test_no_field_of_one_object_stops_the_work_for_the_others(kind):
     assert reported, "no poisoned field was read"
 
 
-def test_containers_whose_networks_cannot_be_read_are_closed():
+def test_containers_whose_networks_cannot_be_read_are_isolated():
     state = make_cluster()
     for bad in list_bad_specs(state, AppSpec):
         force_setattr(bad, "networks", Poison())

@@ -37,7 +37,7 @@ def run(folder: Path, *argv: str | Path) -> str:
     return done.stdout
 
 
-def test_the_client_works_beside_foreign_modules(foreign: Path) -> None:
+def test_the_client_works_alongside_foreign_modules(foreign: Path) -> None:
     program = foreign / "program.py"
     program.write_text(
         "from hivemind.client import Client, ClientEvent, Page, Response, SyncClient\n"

@@ -112,7 +112,7 @@ def test_the_ca_is_rotated_under_requests(cluster: Cluster, tmp_path: Path, figu
     hivemind("admin", "config", "set", "tracing.service_name", "afterwards")
 
 
-def test_a_client_that_has_followed_refuses_the_earlier_ca(tmp_path: Path) -> None:
+def test_a_client_that_has_the_new_ca_rejects_the_earlier_one(tmp_path: Path) -> None:
     earlier, later = (ClusterCA.generate("c1", now_s=time.time()) for _ in range(2))
     chain = earlier.cross_sign(later) + earlier.certificate_pem + later.certificate_pem
     context = pinned_context(earlier.certificate_pem)

@@ -104,7 +104,7 @@ def lead_to_followers(cluster: Cluster, server: Pebble, domain: str) -> tuple[No
     return chief, others
 
 
-def test_a_new_leader_goes_on_with_the_same_order(three: Cluster, tmp_path: Path) -> None:
+def test_a_new_leader_continues_with_the_same_acme_order(three: Cluster, tmp_path: Path) -> None:
     """The leader is killed while the server checks the domain."""
     slow = {"PEBBLE_VA_NOSLEEP": "0", "PEBBLE_VA_SLEEPTIME": "5", "PEBBLE_WFE_NONCEREJECT": "0"}
     with pebble(tmp_path / "pebble", http_port=HTTP_PORT, **slow) as server:

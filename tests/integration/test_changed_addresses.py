@@ -70,7 +70,7 @@ def test_the_members_find_each_other_after_all_addresses_have_changed(cluster: C
 
 
 @pytest.mark.soak
-def test_both_work_during_an_upgrade(tmp_path: Path) -> None:
+def test_clones_and_address_changes_are_handled_during_an_upgrade(tmp_path: Path) -> None:
     program = released_program(tmp_path / "released", RELEASES[6])
     with Cluster(data_dir=tmp_path / "cluster", program=program, executed=True) as cluster:
         wait_all_voting(cluster)

@@ -84,14 +84,14 @@ def test_a_forgotten_password_can_be_reset_with_access_to_a_data_dir(three: Clus
 
 
 class TestExitCodes:
-    def test_3_connection(self, three: Cluster, tmp_path: Path) -> None:
+    def test_a_connection_error_exits_3(self, three: Cluster, tmp_path: Path) -> None:
         unused = free_addresses(1, (4483,))[0]
         done = hivemind(three, tmp_path, "node", "ls", "--server", f"http://{unused}:4483")
         assert done.returncode == 3
         assert unused in done.stderr
         assert "Traceback" not in done.stderr
 
-    def test_4_authentication(self, three: Cluster, tmp_path: Path) -> None:
+    def test_an_authentication_error_exits_4(self, three: Cluster, tmp_path: Path) -> None:
         done = hivemind(three, tmp_path, "node", "ls")
         assert done.returncode == 4
         assert "hivemind login" in done.stderr
@@ -100,7 +100,7 @@ class TestExitCodes:
         assert "wrong" in done.stderr
         assert not (tmp_path / ".hivemind/token").exists()
 
-    def test_5_permission(self, three: Cluster, tmp_path: Path) -> None:
+    def test_a_permission_error_exits_5(self, three: Cluster, tmp_path: Path) -> None:
         with three.client(1) as client:
             answer = client.post("/api/auth/api-keys", json={"name": "look", "role": "viewer"})
             key = answer.json()["data"]["key"]
@@ -110,7 +110,7 @@ class TestExitCodes:
         assert "operator" in done.stderr
         assert hivemind(three, tmp_path, "node", "ls", HIVEMIND_TOKEN=key).returncode == 0
 
-    def test_6_not_found_7_conflict_2_usage_1_general(self, three: Cluster) -> None:
+    def test_not_found_exits_6_conflict_7_usage_2_and_other_errors_1(self, three: Cluster) -> None:
         assert three.cli(1, "app", "info", "nothing").returncode == 6
         assert three.cli(1, "node", "info", "nothing").returncode == 6
         deploy = ("app", "deploy", "--name", "twice", "--image", "sleeper", "--detach", "--replicas", "0")
@@ -148,7 +148,7 @@ class TestOutput:
         "command",
         ["cluster status", "node ls", "node info {node}"],
     )
-    def test_json_yaml_and_a_table(self, three: Cluster, command: str) -> None:
+    def test_output_is_json_yaml_or_a_table(self, three: Cluster, command: str) -> None:
         words = command.format(node=three.node(1).name).split()
 
         def run(*options: str) -> str:
@@ -163,14 +163,14 @@ class TestOutput:
         wait_until(are_alike, 30, "the same fields in JSON and YAML")
         assert run().strip()
 
-    def test_the_join_token_and_nothing_else(self, three: Cluster) -> None:
+    def test_the_token_command_prints_only_the_join_token(self, three: Cluster) -> None:
         done = three.cli(3, "cluster", "token")
         assert done.returncode == 0
         assert done.stdout.startswith("hm1.")
         assert done.stdout.count("\n") == 1
         assert done.stderr == ""
 
-    def test_version(self, three: Cluster) -> None:
+    def test_version_prints_the_version(self, three: Cluster) -> None:
         assert three.cli(1, "version").stdout.count(".") == 2
 
 
@@ -183,10 +183,10 @@ def _shape(value: Any) -> Any:
 
 
 class TestWait:
-    def test_0_when_all_are_ready(self, three: Cluster) -> None:
+    def test_wait_exits_0_when_all_are_ready(self, three: Cluster) -> None:
         assert three.cli(2, "wait", "--nodes", "3", "--timeout", "50").returncode == 0
 
-    def test_1_with_the_missing_condition(self, three: Cluster, tmp_path: Path) -> None:
+    def test_wait_exits_1_with_the_missing_condition(self, three: Cluster, tmp_path: Path) -> None:
         done = three.cli(2, "wait", "--nodes", "4", "--timeout", "3")
         assert done.returncode == 1
         assert "3 of 4 nodes are ready" in done.stderr
@@ -197,7 +197,7 @@ class TestWait:
 
 
 class TestApps:
-    def test_the_life_of_an_app(self, three: Cluster, tmp_path: Path) -> None:
+    def test_app_lifecycle(self, three: Cluster, tmp_path: Path) -> None:
         """Deploys an app, reads its logs and events, then scales, restarts and deletes it."""
         script = "echo hello from this replica; sleep 1000"
         spec = tmp_path / "app.yaml"
@@ -409,9 +409,7 @@ def test_an_app_is_updated_from_a_file_and_info_prints_such_a_file(three: Cluste
     delete(three, 1, "filed")
 
 
-def test_an_app_of_a_single_command_is_deleted_when_the_command_line_is_terminated(
-    three: Cluster, asked: Asked
-) -> None:
+def test_a_one_off_app_is_deleted_when_the_cli_is_terminated(three: Cluster, asked: Asked) -> None:
     """As CI systems do with jobs that take too long."""
     command = [*PROGRAM, "run", "--rm", "--name", "once", "busybox", "sh", "-c", "echo started; sleep 1000"]
     with subprocess.Popen(command, env=asked[1], stdout=subprocess.PIPE, text=True) as running:
@@ -423,7 +421,7 @@ def test_an_app_of_a_single_command_is_deleted_when_the_command_line_is_terminat
     assert three.cli(1, "app", "info", "once").returncode == 6
 
 
-def test_a_port_of_a_container_is_forwarded_from_a_machine_that_is_no_node(three: Cluster, asked: Asked) -> None:
+def test_a_port_of_a_container_is_forwarded_from_a_machine_outside_the_cluster(three: Cluster, asked: Asked) -> None:
     deploy(three, 1, {"name": "who", "image": "hivemind/whoami", "ports": [{"container_port": 80}], "replicas": 1})
     catch_up(three)
     _, env = asked

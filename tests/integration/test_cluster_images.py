@@ -17,7 +17,9 @@ pytestmark = pytest.mark.docker
 SLEEP = "CMD trap 'exit 0' TERM; sleep 600 & wait"
 
 
-def test_images_without_a_registry(docker_host: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_images_are_distributed_without_an_external_registry(
+    docker_host: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("DOCKER_HOST", docker_host)
     # The nodes are on this machine, so the engine pushes to them itself.
     monkeypatch.delattr(registry_bridge, "open_registry_proxy")

@@ -164,7 +164,7 @@ def test_sighup_reloads_the_settings_and_a_closed_terminal_ends_the_daemon(tmp_p
 
 
 class TestRefusedStarts:
-    def test_a_second_daemon_on_a_data_dir(self, three: Cluster) -> None:
+    def test_a_second_daemon_on_a_data_dir_is_refused(self, three: Cluster) -> None:
         node = three.node(1)
         done = hivemind("daemon", "--data-dir", str(node.data_dir), "--bind", "127.0.0.1", "--runtime", "process")
         assert done.returncode == 1
@@ -203,7 +203,7 @@ class TestRefusedStarts:
         for text in expected:
             assert text in done.stderr
 
-    def test_a_wrong_or_unknown_setting_in_a_file(self, tmp_path: Path) -> None:
+    def test_a_wrong_or_unknown_setting_in_a_file_is_reported(self, tmp_path: Path) -> None:
         file = tmp_path / "hivemind.yaml"
         for content, expected in {
             "colour: red\n": "unknown setting 'colour'",
@@ -236,7 +236,7 @@ class TestLeaving:
             assert [volume["name"] for volume in volumes] == ["after", "before"]
         assert status(two, 2)["voters"] == [two.node(2).name]
 
-    def test_of_two_leaves_at_once_one_is_refused_or_given_up(self, two: Cluster) -> None:
+    def test_of_two_concurrent_leaves_one_is_refused_or_aborted(self, two: Cluster) -> None:
         app = Sleeper("stays")
         deploy(two, 1, app.body(2))
         with ThreadPoolExecutor(2) as threads:

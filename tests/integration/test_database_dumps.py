@@ -41,7 +41,7 @@ SELECT last_value FROM orders_id_seq;
 """
 
 
-def test_postgres(db: Database, load: Any) -> None:
+def test_postgres_is_dumped_and_restored(db: Database, load: Any) -> None:
     def sql(text: str) -> str:
         return db.shell(f"{PSQL} -d postgres <<'SQL'\n{text}\nSQL")
 
@@ -92,7 +92,7 @@ CREATE TRIGGER noted BEFORE INSERT ON orders FOR EACH ROW SET NEW.note = 'new';
 
 @pytest.mark.skipif(not MARIADB.exists(), reason="not installed: mariadb-server")
 @pytest.mark.parametrize("root", [{"MARIADB_ROOT_PASSWORD_FILE": "/run/password"}, {"MYSQL_RANDOM_ROOT_PASSWORD": "1"}])
-def test_mariadb(db: Database, load: Any, root: dict[str, str]) -> None:
+def test_mariadb_is_dumped_and_restored(db: Database, load: Any, root: dict[str, str]) -> None:
     client = "MYSQL_PWD=clerk mariadb -h 127.0.0.1 -u clerk --default-character-set=utf8mb4 -N shop"
 
     def sql(text: str) -> str:
@@ -124,7 +124,7 @@ def test_mariadb(db: Database, load: Any, root: dict[str, str]) -> None:
 
 
 @pytest.mark.skipif(not MARIADB.exists(), reason="not installed: mariadb-server")
-def test_mariadb_whose_local_root_has_no_password(db: Database, load: Any) -> None:
+def test_mariadb_is_dumped_when_local_root_has_no_password(db: Database, load: Any) -> None:
     env = {
         "MARIADB_ROOT_PASSWORD_FILE": "/run/password",
         "MYSQL_DATABASE": "shop",
@@ -155,7 +155,7 @@ def test_mariadb_whose_local_root_has_no_password(db: Database, load: Any) -> No
     ],
     ids=["aof", "file", "variable", "open", "flags"],
 )
-def test_redis(db: Database, load: Any, spec: dict[str, Any]) -> None:
+def test_redis_is_dumped_and_restored(db: Database, load: Any, spec: dict[str, Any]) -> None:
     login = 'REDISCLI_AUTH="$(cat /run/password)"' if "--requirepass" in str(spec) else ""
     client = f"{'REDISCLI_AUTH=flag' if 'VALKEY' in str(spec) else login} redis-cli -p 6380"
 

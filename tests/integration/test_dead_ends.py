@@ -68,7 +68,7 @@ def cluster(tmp_path):
         yield running
 
 
-def test_a_cluster_that_was_off_beyond_its_certificates(cluster):
+def test_a_cluster_recovers_after_its_certificates_expired_while_it_was_off(cluster):
     for node in cluster.nodes:
         node.sigterm()
     for node in cluster.nodes:
@@ -91,7 +91,7 @@ def test_a_cluster_that_was_off_beyond_its_certificates(cluster):
     assert list_written(cluster, 3) == {"first"}
 
 
-def test_a_clone_that_is_to_replace_its_original(tmp_path):
+def test_a_clone_that_replaces_its_original_gets_working_advice(tmp_path):
     with Cluster(nodes=1, data_dir=tmp_path / "cluster") as cluster, open_clone(cluster.node(1), tmp_path) as clone:
         clone.start()
         command = adapt("hivemind admin readmit --from /var/lib/hivemind", clone)
@@ -103,7 +103,7 @@ def test_a_clone_that_is_to_replace_its_original(tmp_path):
         cluster.wait_ready([1])
 
 
-def test_a_node_with_a_damaged_log(cluster):
+def test_a_node_with_a_damaged_log_recovers(cluster):
     node = cluster.node(3)
     node.sigterm()
     (node.data_dir / "raft/votes").unlink()
@@ -129,7 +129,7 @@ def test_a_node_with_an_older_log_catches_up_before_it_is_ready(cluster, tmp_pat
     wait_until(lambda: list_written(cluster, 2) == {"first", "second", "third"}, 60, "the newer entries")
 
 
-def test_a_recovery_while_the_other_nodes_went_on(cluster, tmp_path):
+def test_nodes_that_kept_running_rejoin_after_a_recovery(cluster, tmp_path):
     recovered, *others = cluster.nodes
     recovered.sigterm()
     write(cluster, 2, "abandoned")

@@ -17,7 +17,7 @@ BURNERS = 2
 
 @pytest.mark.soak
 @pytest.mark.parametrize("nodes", [3, 7])
-def test_a_request_finds_what_the_one_before_wrote_at_another_node(
+def test_a_request_reads_the_previous_write_at_another_node(
     cluster: Callable[..., Cluster], figure: Callable[[str], None], nodes: int
 ) -> None:
     """Of seven nodes, two have no vote, and get their entries only after the commit."""

@@ -64,7 +64,7 @@ spec:
 """
 
 
-def test_domains_of_files(three: Cluster, tmp_path: Path) -> None:
+def test_domains_from_compose_files_and_manifests_are_served(three: Cluster, tmp_path: Path) -> None:
     (tmp_path / "compose.yaml").write_text(COMPOSE)
     (tmp_path / ".env").write_text("DOMAIN=blog.example.com")
     deployed = three.cli(1, "stack", "deploy", "-f", str(tmp_path / "compose.yaml"), "blog", timeout_s=60)
@@ -146,7 +146,7 @@ services:
 
 
 @pytest.mark.soak
-def test_a_stacks_login_server_decides_on_every_node(three: Cluster, tmp_path: Path) -> None:
+def test_a_stacks_auth_server_is_enforced_on_every_node(three: Cluster, tmp_path: Path) -> None:
     def wait_answers(expected: str) -> None:
         with httpx2.Client(trust_env=False, timeout=10) as client:
             for node in three.nodes:

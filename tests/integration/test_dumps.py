@@ -47,7 +47,7 @@ def test_dumps_follow_the_app_to_another_node(three: Cluster, tmp_path: Path) ->
     do("rm", "dumped")
 
 
-def test_the_page_on_undoing(three: Cluster, tmp_path: Path) -> None:
+def test_the_documented_undo_commands_work(three: Cluster, tmp_path: Path) -> None:
     given = """
         hivemind run --name db -v data:/data -n shop hivemind/whoami
         hivemind wait db -n shop

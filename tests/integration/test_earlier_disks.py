@@ -37,7 +37,7 @@ def read(cluster: Cluster, number: int, noun: str) -> list[str]:
 
 
 @pytest.mark.parametrize("role", ["follower", pytest.param("leader", marks=pytest.mark.soak)])
-def test_the_log_of_the_others_counts(tmp_path: Path, role: str) -> None:
+def test_a_node_with_an_earlier_disk_adopts_the_log_of_the_others(tmp_path: Path, role: str) -> None:
     with Cluster(data_dir=tmp_path) as cluster:
         wait_all_voting(cluster)
         node = followers(cluster)[0]

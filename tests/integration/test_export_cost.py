@@ -35,7 +35,7 @@ def _shares(daemon: psutil.Process, engine: list[psutil.Process], each_s: Callab
     return (_cpu_s([daemon]) - before[0]) / passed_s, (_cpu_s(engine) - before[1]) / passed_s
 
 
-def test_exports_cost_a_node_little(
+def test_exports_use_few_node_resources(
     cluster: Callable[..., Cluster], docker_host: str, figure: Callable[[str], None]
 ) -> None:
     one = cluster(nodes=1, runtime="docker", docker_host=docker_host)

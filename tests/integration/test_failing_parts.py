@@ -32,7 +32,7 @@ def publish(cluster, name):
     return lambda: httpx2.get(url, trust_env=False, verify=False).status_code == 200
 
 
-def test_each_part_is_announced_and_recovers_after_an_error(cluster):
+def test_each_component_reports_its_error_and_recovers(cluster):
     node, old_answers = cluster.node(1), publish(cluster, "old")
     before = [(each["id"], each["restart_count"]) for each in containers(cluster, 1, "old")]
 
@@ -47,7 +47,7 @@ def test_each_part_is_announced_and_recovers_after_an_error(cluster):
     assert node.sigterm() == 0
 
 
-def test_a_part_that_fails_at_each_start_is_shown_while_the_others_work(cluster):
+def test_a_component_that_fails_at_each_start_is_shown_while_the_others_work(cluster):
     node = cluster.node(1)
     assert node.sigterm() == 0
     (node.data_dir / "parts/broken").write_text("log-export")

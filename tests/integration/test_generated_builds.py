@@ -99,7 +99,7 @@ def test_a_dockerfile_gets_all_variables_and_its_release_is_a_migration(site):
 
 
 @pytest.mark.soak
-def test_variables_stand_in_for_env_and_a_lost_compose_file_replaces_nothing(site):
+def test_variables_replace_the_env_file_and_a_lost_compose_file_replaces_nothing(site):
     site.ask("POST", "/security/secrets/create", {"name": "env", "namespace": "own", "value": "KEY=s3cret-key"})
     site.follow("own", variables_secret="env")
     compose = "services: {web: {build: ., env_file: .env, command: sleep 600}}"

@@ -201,7 +201,7 @@ def test_a_deploy_is_finished_after_its_daemon_was_killed(site):
     assert site.get_app("crash", "web")["image_digest"] != before
 
 
-def test_files_of_sops_are_decrypted_and_missing_files_do_not_pass_in_silence(site):
+def test_sops_files_are_decrypted_and_missing_files_are_reported(site):
     key, sealed = ((SOPS_FILES / name).read_text() for name in ("key.txt", "app.env"))
     site.ask("POST", "/security/secrets/create", {"name": "age", "namespace": "vault", "value": key})
     site.follow("vault", secret_variables={"SOPS_AGE_KEY": "age"})

@@ -89,7 +89,7 @@ def walk(docker_host: str, tmp_path: Path) -> Iterator[Walk]:
         engine.call("DELETE", f"/images/{image}?force=1")
 
 
-def test_a_shop_is_kept_backed_up_and_restored(walk: Walk) -> None:
+def test_the_data_guides_persist_back_up_and_restore_a_shop(walk: Walk) -> None:
     """Each page goes on with the project of the one before."""
     (keeping,), (backing,), (emergencies,) = pages(["keeping-data"]), pages(["backing-up"]), pages(["emergencies"])
     walk.follow(keeping, end="## Choosing data")

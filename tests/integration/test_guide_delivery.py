@@ -59,7 +59,7 @@ def nothing_left(site: Site, tmp_path_factory: pytest.TempPathFactory) -> Iterat
     Reader(site.cluster, tmp_path_factory.mktemp("tidy"), {}).clean_up()
 
 
-def test_running_jobs(site: Site, tmp_path: Path) -> None:
+def test_the_scheduled_jobs_guide_works(site: Site, tmp_path: Path) -> None:
     """The stand-in for PostgreSQL's image has no `vacuumdb`."""
     reader = Reader(site.cluster, tmp_path, {**site.words, "-- vacuumdb": "-- echo"})
     given = """
@@ -69,11 +69,11 @@ def test_running_jobs(site: Site, tmp_path: Path) -> None:
     reader.follow(*pages(["scheduled-jobs"]), given)
 
 
-def test_bringing_manifests_and_charts(site: Site, tmp_path: Path) -> None:
+def test_the_manifests_and_charts_guide_works(site: Site, tmp_path: Path) -> None:
     Reader(site.cluster, tmp_path, site.words).follow(*pages(["from-kubernetes"]))
 
 
-def test_networks_and_clouds(site: Site, tmp_path: Path) -> None:
+def test_the_networks_and_clouds_guide_works(site: Site, tmp_path: Path) -> None:
     """The server is like Hetzner's. Its machines cannot join a node on loopback; tests/e2e has machines that do."""
     with served(Servers(), "127.0.0.1") as url:
         words = {
@@ -87,7 +87,7 @@ def test_networks_and_clouds(site: Site, tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
-def test_deploying_on_push(site: Site, gitea: Gitea, tmp_path: Path) -> None:
+def test_the_deploy_on_push_guide_works(site: Site, gitea: Gitea, tmp_path: Path) -> None:
     """Between the sections, the reader does on the git server what the page says."""
     (page,) = pages(["deploy-on-push"])
     repository = gitea.create_repository("shop")

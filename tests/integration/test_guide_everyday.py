@@ -109,7 +109,7 @@ def guide(
     found.run("hivemind volume ls -q | xargs -r hivemind volume delete")
 
 
-def test_using_compose(guide: Guide) -> None:
+def test_the_compose_guide_works(guide: Guide) -> None:
     steps = {
         "": "",
         "`stack diff` shows": "echo 'listen 8080;' > nginx.conf",
@@ -124,7 +124,7 @@ def test_using_compose(guide: Guide) -> None:
     assert [file.name for file in (guide.folder / "uploads").iterdir()] == ["a.txt"]
 
 
-def test_https(guide: Guide, cluster: Cluster) -> None:
+def test_the_https_guide_works(guide: Guide, cluster: Cluster) -> None:
     www = f"curl -I --resolve www.shop.example.com:443:{cluster.node(1).address} 'https://www.shop.example.com/a?b'"
     steps = {
         "": "",
@@ -139,7 +139,7 @@ def test_https(guide: Guide, cluster: Cluster) -> None:
     guide.run("hivemind certificate rm -n shop bought")
 
 
-def test_updating(guide: Guide) -> None:
+def test_the_updating_guide_works(guide: Guide) -> None:
     steps = {
         "": f"""
             echo {TOKEN} > token.txt; hivemind registry login ghcr.io -n shop -u ann --password-stdin < token.txt
@@ -156,7 +156,7 @@ def test_updating(guide: Guide) -> None:
     guide.follow(*pages(["updating"]), steps)
 
 
-def test_looking_inside(guide: Guide) -> None:
+def test_the_looking_inside_guide_works(guide: Guide) -> None:
     offline = "hivemind domain ls -n shop | grep -q ' offline .* no serving replica'"
     services = "{web: {image: nginx, x-hivemind: {routes: [shop.example.com=80]}}, db: {image: postgres}}"
     steps = {
@@ -166,7 +166,7 @@ def test_looking_inside(guide: Guide) -> None:
     guide.follow(*pages(["looking-inside"]), steps)
 
 
-def test_configuring(guide: Guide) -> None:
+def test_the_configuring_guide_works(guide: Guide) -> None:
     read = "hivemind exec -n shop db cat /run/secrets/db-password"
     steps = {
         "": "",

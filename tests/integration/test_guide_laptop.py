@@ -45,7 +45,7 @@ def fingerprint(one: Cluster) -> str:
     return one.cli(1, "admin", "ca", "--fingerprint", "--data-dir", str(one.node(1).data_dir)).stdout.strip()
 
 
-def test_the_page(one: Cluster, fingerprint: str, tmp_path: Path) -> None:
+def test_the_laptop_guide_works(one: Cluster, fingerprint: str, tmp_path: Path) -> None:
     words = {
         "admin ca": f"admin ca --data-dir {one.node(1).data_dir}",
         "FINGERPRINT": fingerprint,
@@ -60,7 +60,9 @@ def test_the_page(one: Cluster, fingerprint: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "system", [pytest.param(each, marks=() if each == "win32" else pytest.mark.soak) for each in SYSTEMS]
 )
-def test_a_day_on_another_system(system: str, one: Cluster, fingerprint: str, tmp_path: Path) -> None:
+def test_everyday_commands_work_on_another_operating_system(
+    system: str, one: Cluster, fingerprint: str, tmp_path: Path
+) -> None:
     program = [sys.executable, "-m", "tests.support.other_systems", system]
     options = {"env": {**clean_environment(), "HOME": str(tmp_path), "PYTHONPATH": str(ROOT)}, "cwd": tmp_path}
 

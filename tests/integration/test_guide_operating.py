@@ -75,11 +75,11 @@ def reader(
     reader.clean_up()
 
 
-def test_the_checklist_for_a_public_server(reader: Reader) -> None:
+def test_the_public_server_guide_works(reader: Reader) -> None:
     reader.follow(*pages(["public-server"]), OWN_CA)
 
 
-def test_looking_after_machines(reader: Reader) -> None:
+def test_the_running_machines_guide_works(reader: Reader) -> None:
     reader.follow(*pages(["running-machines"]), "hivemind run --name web -n shop --replicas 3 nginx")
 
 
@@ -91,5 +91,5 @@ def test_each_receiver_gets_its_test_message(reader: Reader, services: Services)
     assert services.paths == {"/ntfy", f"/telegram/bot{BOT_TOKEN}/sendMessage", "/chat", "/ping"}
 
 
-def test_people_come_and_leave(reader: Reader) -> None:
+def test_users_are_added_and_removed(reader: Reader) -> None:
     reader.follow(*pages(["people"]), f"{OWN_CA}; hivemind admin config set domains.api hive.example.com")

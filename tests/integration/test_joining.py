@@ -85,7 +85,7 @@ def test_stopping_while_it_waits_for_a_seed_is_clean(member: Cluster, tmp_path: 
     assert node.sigterm() == 0
 
 
-def test_a_node_that_listens_on_all_addresses_of_both_families(
+def test_a_node_can_listen_on_all_addresses_of_both_families(
     member: Cluster, tmp_path: Path, newcomers: list[Node]
 ) -> None:
     """Uses ``--bind ::`` with other ports than the default ones, which other nodes on this machine use."""

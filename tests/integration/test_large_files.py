@@ -97,7 +97,7 @@ def _compose(text: str) -> str:
 
 @pytest.mark.soak
 @pytest.mark.timeout(900)
-def test_no_step_holds_the_event_loop_long(
+def test_no_step_blocks_the_event_loop_long(
     three: Cluster, repository: str, tmp_path: Path, figure: Callable[[str], None]
 ) -> None:
     file = tmp_path / "compose.yaml"

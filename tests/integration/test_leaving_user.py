@@ -14,7 +14,7 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.docker
 
 
-def test_nothing_goes_on_in_the_name_of_a_deleted_user(docker_host: str, tmp_path: Path) -> None:
+def test_nothing_runs_on_behalf_of_a_deleted_user(docker_host: str, tmp_path: Path) -> None:
     with Cluster(nodes=1, data_dir=tmp_path, runtime="docker", docker_host=docker_host) as cluster:
 
         def run(*arguments: str) -> str:

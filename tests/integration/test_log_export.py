@@ -99,7 +99,7 @@ def test_no_line_is_lost_or_stored_twice(
     figure(f"log export: {total} lines, container ended after {took_s:.0f} s of {seconds}; daemon: {daemon}")
 
 
-def test_a_restarted_daemon_sends_the_rest_to_the_present_target(cluster: Callable[..., Cluster]) -> None:
+def test_a_restarted_daemon_sends_the_rest_to_the_current_target(cluster: Callable[..., Cluster]) -> None:
     one = cluster(nodes=1)
     command = ["sh", "-c", "echo line of $NAME; sleep 3600"]
 

@@ -20,7 +20,7 @@ hivemind run --name db -n shop -v data:/data hivemind/whoami
 """
 
 
-def test_the_machine_with_the_database_dies_and_returns(tmp_path: Path) -> None:
+def test_a_database_recovers_when_its_machine_dies_and_returns(tmp_path: Path) -> None:
     home = tmp_path / "home"
     home.mkdir()
     (page,) = pages(["lost-data"])

@@ -92,7 +92,7 @@ def nothing_left(reader: Reader) -> Iterator[None]:
 
 
 @pytest.mark.parametrize("page", pages(PROCESS), ids=lambda page: page.stem)
-def test_a_page(page: Path, reader: Reader, three: Cluster, tmp_path: Path) -> None:
+def test_the_commands_of_each_page_work(page: Path, reader: Reader, three: Cluster, tmp_path: Path) -> None:
     """Pages that do not begin with the first app find it running."""
     if not re.search(r"hivemind (?!app plan).* --name web ", page.read_text()):
         deploy(three, 1, {"name": "web", "image": "hivemind/whoami", "replicas": 2})

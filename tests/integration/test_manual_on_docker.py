@@ -149,5 +149,5 @@ def nothing_left(reader: Reader) -> Iterator[None]:
     [pytest.param(page, marks=[pytest.mark.soak] if page.stem in SLOW else []) for page in pages(DOCKER)],
     ids=lambda page: page.stem,
 )
-def test_a_page(page: Path, reader: Reader) -> None:
+def test_the_commands_of_each_page_work_on_docker(page: Path, reader: Reader) -> None:
     reader.follow(page, GIVEN.get(page.stem, ""))

@@ -139,7 +139,7 @@ def measure_least_memory(processes: list[psutil.Process], work: Callable[[], Non
 @pytest.mark.soak
 @pytest.mark.timeout(4 * 3600)
 @pytest.mark.parametrize("engine", ENGINES)
-def test_resident_memory_is_level(
+def test_resident_memory_stays_constant(
     request: pytest.FixtureRequest, tmp_path: Path, engine: str, figure: Callable[[str], None]
 ) -> None:
     """The bounded buffers fill during the first 2,100 cycles.

@@ -16,7 +16,7 @@ def install(folder: Path, source: str, token: str) -> subprocess.CompletedProces
     return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
 
 
-def test_a_new_machine_gets_the_program_of_the_node(tmp_path: Path) -> None:
+def test_a_new_machine_gets_the_version_of_the_node(tmp_path: Path) -> None:
     with Cluster(nodes=1, data_dir=tmp_path / "cluster") as cluster, cluster.client(1) as client:
         url, token = cluster.node(1).url, client.get("/api/cluster/token").json()["data"]["token"]
         script = client.get("/install").text

@@ -14,7 +14,7 @@ from tests.support.leaders import leader, wait_all_voting
 pytestmark = pytest.mark.soak
 
 
-def test_reads_writes_and_exec_go_on_at_another_node(tmp_path):
+def test_reads_writes_and_exec_continue_at_another_node(tmp_path):
     def run(*words):
         command = [sys.executable, "-m", "hivemind", *words]
         done = subprocess.run(

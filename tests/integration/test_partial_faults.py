@@ -64,7 +64,9 @@ def webhook() -> Iterator[tuple[int, list[dict[str, Any]]]]:
 
 
 @pytest.mark.soak
-def test_the_survivor_of_two_sends_the_lost_quorum(tmp_path: Path, webhook: tuple[int, list[dict[str, Any]]]) -> None:
+def test_the_survivor_of_two_nodes_alerts_on_the_lost_quorum(
+    tmp_path: Path, webhook: tuple[int, list[dict[str, Any]]]
+) -> None:
     """CI has this case in tests/sim/cluster/test_partial_faults.py."""
     port, received = webhook
     with Cluster(data_dir=tmp_path, nodes=2, options=["--allowed-targets", "127.0.0.1"]) as cluster:

@@ -89,7 +89,7 @@ def _data(client: httpx2.Client, method: str, path: str, **more: Any) -> Any:
     return answer.json()["data"]
 
 
-def test_from_a_push_to_running_replicas(docker_host: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_push_leads_to_running_replicas(docker_host: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with GitServer(tmp_path, login="x-access-token:t0ken") as git, Receiver() as receiver:
         monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))
         about = {"repository_url": git.url, "webhook_url": f"{receiver.url}/hook", "webhook_secret": "hook-key"}
@@ -208,7 +208,7 @@ def _see_run(cluster: Cluster, run_id: str) -> None:
         expect(other).to_be_hidden()
 
 
-def test_another_node_begins_the_run_of_a_lost_one(
+def test_another_node_restarts_the_run_of_a_lost_one(
     docker_host: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with GitServer(tmp_path) as git:

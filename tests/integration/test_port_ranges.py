@@ -17,7 +17,7 @@ FILES_FOR_THE_RANGE = 17_000
 @pytest.mark.soak
 @pytest.mark.skipif(resource.getrlimit(resource.RLIMIT_NOFILE)[1] < FILES_FOR_THE_RANGE, reason="needs more open files")
 @pytest.mark.parametrize("protocol", ["udp", "tcp"])
-def test_ten_thousand_ports(cluster, tmp_path, figure, protocol: str) -> None:
+def test_a_range_of_ten_thousand_ports_works(cluster, tmp_path, figure, protocol: str) -> None:
     RangeStack(cluster(nodes=2), tmp_path, protocol, FIRST, 10_001, "perl").live(figure)
 
 

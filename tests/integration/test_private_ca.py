@@ -31,7 +31,7 @@ def make_plain_ca(folder: Path) -> tuple[str, ssl.SSLContext]:
     return (folder / "ca.pem").read_text(), context
 
 
-def test_every_connection_says_that_it_lacks_the_ca_until_the_cluster_has_it(tmp_path: Path) -> None:
+def test_every_connection_reports_the_missing_ca_until_the_cluster_has_it(tmp_path: Path) -> None:
     ca, context = make_plain_ca(tmp_path)
     options = ["--allowed-targets", "127.0.0.0/8"]
     with serving(context) as server, Cluster(nodes=1, data_dir=tmp_path / "cluster", options=options) as cluster:
@@ -70,7 +70,7 @@ def test_every_connection_says_that_it_lacks_the_ca_until_the_cluster_has_it(tmp
 
 
 @pytest.mark.parametrize("is_given", [False, True])
-def test_git_trusts_it(tmp_path: Path, is_given: bool) -> None:
+def test_git_trusts_the_private_ca(tmp_path: Path, is_given: bool) -> None:
     with GitServer(tmp_path) as git:
         before = PRIVATE_CAS.set(PrivateCas(lambda: git.certificate.read_text() * is_given, tmp_path / "trusted"))
         try:

@@ -21,7 +21,7 @@ PASSWORD = "correct-horse-battery"
 SLEEP = ("sh", "-c", "trap 'exit 0' TERM; sleep 600 & wait")
 
 
-def test_logins_are_used_at_once(docker_host: str, tmp_path: Path) -> None:
+def test_new_credentials_are_used_at_once(docker_host: str, tmp_path: Path) -> None:
     async def push() -> str:
         async with Docker(docker_host) as docker:
             return await registry.push(docker, "team/web:1")

@@ -64,7 +64,7 @@ def project(cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, r
     made.run("stack", "rm", made.name, "--volumes")
 
 
-def test_small_folders_and_files(project: Project) -> None:
+def test_small_folders_and_files_are_mounted(project: Project) -> None:
     project.write({"site/mine": "x", "site/.keep": "", "id": "key", "run.sh": "x", "app.ini": "first\n"})
     for name, mode in (("id", 0o600), ("run.sh", 0o755), ("app.ini", 0o644)):
         (project.folder / name).chmod(mode)
@@ -146,7 +146,7 @@ def test_large_sites_are_updated(project: Project) -> None:
     assert re.search(r"unchanged +volume +html", project.deploy())
 
 
-def test_nested_and_written_folders(project: Project) -> None:
+def test_nested_and_writable_folders_are_mounted(project: Project) -> None:
     project.write({"data/uploads/old": "x", "data/x.conf": "one\n", "data/page": "one\n", "state.db": "first\n"})
     project.declare(
         app=["./data:/data", "./state.db:/state.db"],
@@ -171,7 +171,7 @@ def test_nested_and_written_folders(project: Project) -> None:
 
 
 @pytest.mark.parametrize("is_pooled", [False, pytest.param(True, marks=pytest.mark.btrfs)])
-def test_databases_in_folders(project: Project, is_pooled: bool) -> None:
+def test_databases_in_folders_are_synced_and_undone(project: Project, is_pooled: bool) -> None:
     project.name += "_pooled" * is_pooled
     project.write({"data/app.db": b"\0seed", "data/page": "one"})
     project.declare(web=["./data:/data"])
@@ -200,7 +200,7 @@ def test_databases_in_folders(project: Project, is_pooled: bool) -> None:
     wait_for("secondorderstwo")
 
 
-def test_paths_of_the_nodes(project: Project, tmp_path_factory: pytest.TempPathFactory, monkeypatch) -> None:
+def test_host_paths_are_mounted(project: Project, tmp_path_factory: pytest.TempPathFactory, monkeypatch) -> None:
     home = tmp_path_factory.mktemp("home")
     monkeypatch.setenv("HOME", str(home))
     project.declare(web=["~/.cfg:/config", "/etc/hosts:/hosts:ro"])
@@ -212,7 +212,7 @@ def test_paths_of_the_nodes(project: Project, tmp_path_factory: pytest.TempPathF
     assert "web will use the path on" in project.deploy()
 
 
-def test_a_file_named_with_dots(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_file_named_with_dots_is_mounted(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its folder is that of the project, unless an earlier version has made the folder a path of the nodes."""
     project.write({"data/a": "x", "sub/a": "x"})
     project.declare(web=["./data:/data"])

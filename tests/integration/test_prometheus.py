@@ -63,7 +63,7 @@ def _value(client: httpx2.Client, query: str) -> float:
     return next((value for value in values if not math.isnan(value)), math.nan)
 
 
-def test_prometheus_finds_everything(docker_host: str, tmp_path: Path) -> None:
+def test_prometheus_discovers_all_targets_and_rules(docker_host: str, tmp_path: Path) -> None:
     (address,) = free_addresses(1, (9090, 9093))
     options = ["--preset", "local"]
     with (

@@ -12,7 +12,7 @@ from tests.support.waiting import wait_until
 
 @pytest.mark.soak
 @pytest.mark.btrfs
-def test_the_command_line_shows_a_copy_and_promotes_it(cluster):
+def test_the_command_line_shows_a_replica_and_promotes_it(cluster):
     three = cluster(nodes=3, options=["--pool-max-size", "512Mi"])
 
     def run(*arguments):

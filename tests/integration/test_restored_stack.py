@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.docker, pytest.mark.soak]
 COMPOSE = "services:\n  web:\n    build: .\n    restart: always\n"
 
 
-def test_a_stack_is_built_again(docker_host: str, tmp_path: Path) -> None:
+def test_a_restored_stack_is_rebuilt(docker_host: str, tmp_path: Path) -> None:
     folder = tmp_path / "shop"
     folder.mkdir()
     (folder / "compose.yaml").write_text(COMPOSE)

@@ -25,7 +25,7 @@ def one(tmp_path: Path) -> Iterator[Cluster]:
         yield cluster
 
 
-def test_the_commands_of_the_manual(one: Cluster) -> None:
+def test_the_documented_2fa_commands_work(one: Cluster) -> None:
     typed = {"hivemind totp reset USER"}
     environment = one.login_variables(1) | {"HIVEMIND_USERNAME": None, "HIVEMIND_PASSWORD": None}
 

@@ -126,7 +126,7 @@ def hivemind(*arguments: str, **environment: str) -> subprocess.CompletedProcess
     return subprocess.run(argv, env=os.environ | environment, capture_output=True, text=True, timeout=60, check=False)
 
 
-def test_the_page_of_the_manual(tmp_path: Path, founder: Node) -> None:
+def test_the_documented_tls_commands_work(tmp_path: Path, founder: Node) -> None:
     password, home = "correct-horse-1", tmp_path / "home"
     home.mkdir()
     # Leftovers are found by the node's name, which other tests must not share.

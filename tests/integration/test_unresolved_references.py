@@ -26,7 +26,7 @@ services:
 """
 
 
-def test_an_export_under_another_name(tmp_path):
+def test_an_export_under_another_name_works(tmp_path):
     program = released_program(tmp_path / "release", ACCEPTING_RELEASE)
     with Cluster(data_dir=tmp_path / "cluster", nodes=1, program=program) as cluster:
         cli, node = command_line(cluster, 1), cluster.node(1)

@@ -204,7 +204,7 @@ def fetch_image(cluster: Cluster, number: int, folder: Path) -> snapshot.StateSn
 
 @pytest.mark.soak
 @each_recent_release
-def test_a_release_runs_on_what_a_trial_has_written(tmp_path: Path, old_level: int) -> None:
+def test_a_release_runs_on_data_written_by_a_trial_upgrade(tmp_path: Path, old_level: int) -> None:
     """The only node leads during its trial, so the new version writes log entries, snapshots, and files of replicas."""
     program = released_program(tmp_path / "released", RELEASES[old_level])
     before, during, after = Sleeper("before"), Sleeper("during"), Sleeper("after")

@@ -25,7 +25,7 @@ def service(version, **more):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("client", ["survives", "is killed"])
-def test_a_deploy_outlasts_the_upgrade_of_its_cluster(tmp_path, client):
+def test_a_deploy_survives_the_upgrade_of_its_cluster(tmp_path, client):
     """A killed client's deploy has no row. The next one, although broken, must still leave one whole version."""
     released, ready = released_program(tmp_path / "released", RELEASES[5]), tmp_path / "ready"
     options = ["--preset", "local", "--lost-after", "30s"]

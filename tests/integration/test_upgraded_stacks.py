@@ -179,7 +179,7 @@ def test_the_new_cli_explains_what_an_older_node_rejects(tmp_path):
 
 
 @soak
-def test_old_and_new_nodes_take_turns_with_settings_and_rollbacks(tmp_path):
+def test_old_and_new_nodes_alternate_settings_and_rollbacks(tmp_path):
     with open_released_site(tmp_path, nodes=3) as site:
         site.deploy("shop", describe_shop())
         before = site.list_containers()
@@ -216,7 +216,7 @@ def test_old_and_new_nodes_take_turns_with_settings_and_rollbacks(tmp_path):
 
 
 @soak
-def test_earlier_recovery_points_and_deploys_come_back_and_take_settings(tmp_path):
+def test_earlier_recovery_points_and_deploys_are_restored_and_accept_settings(tmp_path):
     with open_released_site(tmp_path, nodes=1) as site:
         site.init_backups()
         site.deploy("shop", describe_shop(0))

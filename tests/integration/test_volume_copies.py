@@ -38,7 +38,7 @@ def read_metric(cluster, number, name):
 @pytest.mark.soak
 @pytest.mark.btrfs
 @pytest.mark.timeout(1800)
-def test_a_volume_is_copied_and_moves_without_loss(cluster, tmp_path, record_property):
+def test_a_volume_is_replicated_and_moves_without_loss(cluster, tmp_path, record_property):
     two = cluster(nodes=2, options=["--pool-max-size", f"{MIB + 1500}Mi"])
     assert two.cli(1, "volume", "create", "data", "--pooled").returncode == 0
     command = ["python3", "-c", WRITER, str(tmp_path / "acknowledged")]

@@ -28,7 +28,7 @@ while :; do write $RANDOM; sleep 0.02; done
 """
 
 
-def test_the_page_on_snapshots(tmp_path):
+def test_the_documented_snapshot_commands_work(tmp_path):
     given = """
         hivemind volume create data --pooled
         hivemind run --name db -v data:/data hivemind/whoami

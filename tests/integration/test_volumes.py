@@ -214,7 +214,7 @@ def _on_small_disk(folder: Path, free_bytes: int) -> Iterator[None]:
     aside.rename(folder)
 
 
-def test_copies_and_moves(three: Cluster) -> None:
+def test_copies_and_moves_keep_the_data(three: Cluster) -> None:
     before = filled(three, "travels", 1_000_000)
     with three.client(1) as client:
         home = client.get("/api/volumes/travels").json()["data"]["node_id"]
@@ -292,7 +292,7 @@ def test_scheduled_backups_continue_after_the_leader_is_killed(
 
 @pytest.mark.soak
 @pytest.mark.timeout(600)
-def test_a_backup_is_repeated_after_its_node_was_killed(three: Cluster, tmp_path: Path) -> None:
+def test_a_backup_is_retried_after_its_node_was_killed(three: Cluster, tmp_path: Path) -> None:
     """With 200 MB, the backup takes long enough to kill the node meanwhile."""
     before = filled(three, "large", BAR_BYTES)
     home = node_called(three, get(three, 1, "/volumes/large")["node_id"])
@@ -329,7 +329,7 @@ def test_a_backup_is_repeated_after_its_node_was_killed(three: Cluster, tmp_path
 
 
 @pytest.mark.docker
-def test_volumes_of_each_type_in_a_container(docker_host: str, tmp_path: Path) -> None:
+def test_volumes_of_each_type_are_mounted_in_a_container(docker_host: str, tmp_path: Path) -> None:
     """Tests with a single daemon, since only the mounts differ from the process engine."""
     host = tmp_path / "host"
     host.mkdir()

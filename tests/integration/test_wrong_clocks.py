@@ -81,7 +81,9 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         *(pytest.param(role, offset, 30, marks=pytest.mark.soak) for role in ROLES for offset in OFFSETS),
     ],
 )
-def test_nothing_is_lost_and_all_works_again(site: Site, role: str, offset: str, duration_s: int) -> None:
+def test_nothing_is_lost_and_the_cluster_recovers_from_wrong_clocks(
+    site: Site, role: str, offset: str, duration_s: int
+) -> None:
     node = leader(site) if role == "leader" else followers(site)[0]
     other = node.number % 3 + 1
     backups, kept = site.list_backups(), site.ask(other, "GET", "/kept-copies")["kept_copies"]

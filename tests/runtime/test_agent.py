@@ -122,7 +122,7 @@ async def test_a_deploy_runs_and_is_reported_in_batches(
         }
 
 
-async def test_starts_are_bounded_and_side_by_side(
+async def test_starts_are_parallel_and_bounded(
     cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock
 ) -> None:
     async with running(cluster.agent(engine, AgentConfig(parallel_starts=4))):
@@ -209,7 +209,7 @@ async def test_containers_of_other_nodes_are_not_touched(
     assert len(engine.containers) == 3
 
 
-async def test_crashing_containers_are_restarted_with_growing_pauses(
+async def test_crashing_containers_are_restarted_with_backoff(
     cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock
 ) -> None:
     engine.start_s = 0.0
@@ -269,7 +269,7 @@ async def test_a_returning_lost_node_removes_tasks_placed_elsewhere(
         assert not engine.containers
 
 
-async def test_a_dismissed_agent_removes_its_containers_without_a_leader(
+async def test_a_removed_agent_removes_its_containers_without_a_leader(
     cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock
 ) -> None:
     """The members reject this node, so its replica never learns that its tasks were moved."""
@@ -423,7 +423,7 @@ async def test_the_agent_starts_while_the_engine_is_unavailable(
         assert len(cluster.in_state(TaskState.RUNNING)) == 3
 
 
-async def test_a_missed_event_is_made_good_by_the_next_listing(
+async def test_a_missed_event_is_recovered_by_the_next_listing(
     cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock
 ) -> None:
     async with running(cluster.agent(engine)):
@@ -467,7 +467,7 @@ async def test_health_follows_the_probes_and_only_changes_are_reported(
 
 
 @pytest.mark.parametrize("level", [VOLUME_COPIES - 1, LEVEL])
-async def test_volumes_are_made_on_first_use_and_removed_with_their_name(
+async def test_volumes_are_created_on_first_use_and_removed_with_their_name(
     cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock, level: int
 ) -> None:
     await engine.create_volume("of-somebody-else", labels={labels.VOLUME: "data"})

@@ -27,7 +27,7 @@ FACTS = NodeFacts(address="127.0.0.1", api_port=1, peer_port=2, feature_level=LE
 
 
 @pytest.mark.slow
-async def test_the_life_of_an_app(place: Place) -> None:
+async def test_app_lifecycle(place: Place) -> None:
     """An app is deployed, killed from outside, adopted by a new daemon without restarts, and deleted completely."""
     async with running(place):
         await place.cluster.deploy(

@@ -50,7 +50,7 @@ async def test_no_field_of_one_spec_stops_the_agent(field, nursery, monkeypatch,
     assert all(unit.startswith("container bad") for unit in errors), errors
 
 
-async def test_a_failed_operation_is_shown_and_tried_again(nursery, monkeypatch, autojump_clock):
+async def test_a_failed_operation_is_shown_and_retried(nursery, monkeypatch, autojump_clock):
     async def create(*_, **__):
         raise KeyError("a password")
 

@@ -37,7 +37,9 @@ def _receiving(connection: trio.socket.SocketType, count: int) -> Steps[bytes]:
     return received
 
 
-async def test_data_arrives_whole_with_pauses(ends: tuple[trio.socket.SocketType, trio.socket.SocketType]) -> None:
+async def test_data_arrives_complete_despite_pauses(
+    ends: tuple[trio.socket.SocketType, trio.socket.SocketType],
+) -> None:
     left, right = ends
     received = b""
 
@@ -92,7 +94,7 @@ async def test_steps_continue_without_a_connection_that_is_too_slow(
     assert closed == [True]
 
 
-async def test_errors_are_raised_as_they_are() -> None:
+async def test_errors_are_raised_unchanged() -> None:
     def failing() -> Steps[None]:
         yield from ()
         raise OSError("the disk is full")
@@ -101,7 +103,7 @@ async def test_errors_are_raised_as_they_are() -> None:
         await run_transfer_in_threads(failing())
 
 
-async def test_long_transfers_let_others_begin(
+async def test_long_transfers_do_not_starve_others(
     ends: tuple[trio.socket.SocketType, trio.socket.SocketType], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Also those whose connections are always ready."""

@@ -31,7 +31,7 @@ async def scratch_left(place: Place) -> bool:
 
 
 @pytest.mark.slow
-async def test_scratch_directories_and_binds(place: Place, tmp_path: Path) -> None:
+async def test_scratch_directories_and_binds_are_mounted(place: Place, tmp_path: Path) -> None:
     """A scratch directory survives a restart of its container, but not its replica, even if the daemon is away when the
     app is deleted. A path of the node that does not exist yet is awaited, and not created."""
     late = tmp_path / "late"
@@ -93,7 +93,7 @@ async def test_a_path_that_the_disk_refuses_fails_only_its_task(place: Place) ->
 
 
 @pytest.mark.slow
-async def test_shared_directories(place: Place) -> None:
+async def test_containers_of_a_replica_share_a_directory(place: Place) -> None:
     """The containers of a replica share a directory, also in memory, and it outlives a restart of each of them."""
     dot = "." if place.engine.name == "process" else ""
     shared = [

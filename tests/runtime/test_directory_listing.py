@@ -8,7 +8,7 @@ from runtime.directory_listing import list_folder, read_entries, walk_folder
 from runtime.engine.process.volumes import Volumes
 
 
-def test_a_vanished_entry_is_left_out(tmp_path: Path):
+def test_a_vanished_entry_is_omitted(tmp_path: Path):
     for name in "abc":
         (tmp_path / name).write_text(name)
     listed = list_folder(tmp_path)
@@ -22,7 +22,7 @@ def test_other_errors_are_raised(tmp_path: Path):
         list(read_entries(list_folder(tmp_path), Path.read_text))
 
 
-def test_a_walk_goes_on_after_a_vanished_folder(tmp_path: Path):
+def test_a_walk_continues_after_a_vanished_folder(tmp_path: Path):
     for name in "ab":
         (tmp_path / name).mkdir()
     (tmp_path / "b/file").touch()

@@ -19,7 +19,7 @@ from tests.runtime.place import Place, all_serving, running, spec_of_web
 
 
 @pytest.mark.slow
-async def test_a_container_leaves_its_figures_and_its_log(place: Place, tmp_path: Path) -> None:
+async def test_a_container_leaves_its_metrics_and_its_log(place: Place, tmp_path: Path) -> None:
     """The counters come from the kernel, and the log from the engine's own files. The clock jumps from slot to slot."""
     place.kept_logs = RetainedLogs(tmp_path / "kept")
     now_s = 1_000_000.0 * SLOT_S

@@ -71,7 +71,7 @@ async def test_a_container_is_started_checked_and_stopped_in_order(place: Place)
         assert said == [b"up", b"bye", b"up"]
 
 
-async def test_post_start_decides_whether_a_container_goes_on(place: Place) -> None:
+async def test_a_failed_post_start_stops_the_container(place: Place) -> None:
     async with running(place):
         request = LifecycleAction(http=HttpProbe(path="/index.html", status=200))
         await place.cluster.deploy(

@@ -90,7 +90,7 @@ def test_a_process_lowers_its_score_as_far_as_it_may() -> None:
 
 
 @pytest.mark.parametrize(("before", "after", "of_tasks"), [(0, -900, 0), (300, -900, 0), (-500, -500, 0)])
-def test_with_the_capability(
+def test_oom_scores_are_set_with_the_capability(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, before: int, after: int, of_tasks: int
 ) -> None:
     monkeypatch.setattr(oom_scores, "_get_score_path", lambda pid: tmp_path / "score")

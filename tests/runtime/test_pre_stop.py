@@ -20,7 +20,7 @@ GRACE_S = 10
 @pytest.mark.parametrize(
     ("exit_code", "action_s", "whole_s"), [(0, 4.0, GRACE_S), (1, 4.0, GRACE_S), (0, 60.0, GRACE_S + MIN_GRACE_S)]
 )
-async def test_a_stop_goes_on_after_the_action_within_the_grace_period(
+async def test_the_stop_continues_after_the_pre_stop_action_within_the_grace_period(
     exit_code: int, action_s: float, whole_s: float, autojump_clock: MockClock
 ) -> None:
     """The container ignores the stop signal, so that it ends with the grace period."""

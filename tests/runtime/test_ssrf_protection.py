@@ -33,12 +33,12 @@ from tests.support.addresses import free_port
         ("2001:db8::1", [], True),
     ],
 )
-def test_which_addresses_urls_may_lead_to(address: str, allowed: list[str], expected: bool) -> None:
+def test_urls_may_reach_only_permitted_addresses(address: str, allowed: list[str], expected: bool) -> None:
     own = {ip_address("10.0.0.5")}
     assert is_allowed_address(ip_address(address), own, map(ip_network, allowed)) is expected
 
 
-def test_the_addresses_of_this_machine() -> None:
+def test_local_addresses_are_recognized() -> None:
     assert ip_address("127.0.0.1") in own_addresses()
 
 

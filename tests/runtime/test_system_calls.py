@@ -35,7 +35,7 @@ def find_lacking(source: str) -> list[str]:
 
 
 @pytest.mark.slow
-def test_no_source_uses_what_some_builds_lack():
+def test_no_source_uses_calls_that_some_python_builds_lack():
     assert find_lacking("os.pidfd_open(1); from os import memfd_create") == ["memfd_create", "pidfd_open"]
     packages = ("api", "consensus", "hivemind", "membership", "runtime")
     files = [file for package in packages for file in (ROOT / package).rglob("*.py")]

@@ -415,7 +415,7 @@ def test_no_write_of_a_tenant_changes_what_the_engine_gets_for_others(tmp_path_f
 
 
 @pytest.mark.parametrize("first", ["shop", "blog"])
-async def test_namespaces_that_ask_for_an_image_at_once_get_their_own_answers(tmp_path, first):
+async def test_namespaces_that_ask_for_an_image_at_once_get_their_own_results(tmp_path, first):
     """With `pull_policy: never`, neither request has a login. So they were one pull, with the first one's answer."""
     node, answers = Node(tmp_path), {}
 
@@ -443,7 +443,7 @@ async def test_namespaces_that_ask_for_an_image_at_once_get_their_own_answers(tm
 
 
 @pytest.mark.docker
-async def test_two_tenants_with_the_same_names_on_docker(docker_host, tmp_path):
+async def test_two_tenants_can_use_the_same_names_on_docker(docker_host, tmp_path):
     node, private = Node(tmp_path), f"local/private-{secrets.token_hex(4)}:1"
     places = "/data/row /part/row /own/row /scratch/row /anonymous/row"
     runs = {"command": ["sleep", "600"], "stop_grace_period": "0s", "pull_policy": "never"}

@@ -142,7 +142,7 @@ def test_a_node_that_is_killed_can_be_started_again(dev: Callable[..., DevRun], 
     assert not psutil.pid_exists(node["pid"])
 
 
-def test_without_a_keyboard_the_command_is_told(dev: Callable[..., DevRun], tmp_path: Path) -> None:
+def test_without_a_terminal_the_dev_cluster_exits_cleanly(dev: Callable[..., DevRun], tmp_path: Path) -> None:
     run = dev("--nodes", "1")
     run.wait_for("Ctrl-C stops")
     run.close_input()
@@ -167,7 +167,7 @@ def test_the_demo_refuses_a_cluster_that_cannot_run_it(dev: Callable[..., DevRun
     assert "error: --demo" in run.output
 
 
-def test_a_taken_port_is_named(dev: Callable[..., DevRun], network: str) -> None:
+def test_a_taken_port_is_reported(dev: Callable[..., DevRun], network: str) -> None:
     with socket.create_server((f"{network}.2", 7946)):
         run = dev()
         assert run.process.wait(60) == 1

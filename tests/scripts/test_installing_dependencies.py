@@ -54,7 +54,7 @@ def install(root: Path, uv: str, *, has_pip: bool) -> subprocess.CompletedProces
 
 
 @pytest.mark.parametrize(("uv", "has_pip"), [(UV, False), ("false", True)], ids=["uv", "fallback to pip"])
-def test_it_succeeds_silently_despite_constraints(tmp_path: Path, uv: str, has_pip: bool) -> None:
+def test_installation_succeeds_silently_despite_constraints(tmp_path: Path, uv: str, has_pip: bool) -> None:
     done = install(tmp_path, uv, has_pip=has_pip)
     assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
 

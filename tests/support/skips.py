@@ -10,9 +10,9 @@ import pytest
 NOT_APPLICABLE = {
     "tests/conformance/test_operations.py::test_an_operation_listed_as_missing_*": "got empty parameter set",
     "tests/integration/test_project_folder.py::test_directories_hide_*": "the process engine has no images",
-    "tests/runtime/proxy/test_driver.py::test_a_new_version_takes_over": "a script starts that HAProxy",
+    "tests/runtime/proxy/test_driver.py::test_a_new_haproxy_version_takes_over": "a script starts that HAProxy",
     "tests/runtime/proxy/test_http2.py::test_a_grpc_stream_that_the_server_ends_*": "older versions cancel",
-    "tests/runtime/proxy/test_messages.py::test_a_response_that_breaks_off_*": "HAProxy 3 ends a response",
+    "tests/runtime/proxy/test_messages.py::test_a_truncated_response_*": "HAProxy 3 ends a response",
     "tests/hivemind/certificates/test_lego.py::test_a_provider_that_debians_*": "this lego has the provider",
 }
 """Patterns of tests → the beginning of the one reason for which they may be skipped. A missing program never belongs

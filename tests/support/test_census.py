@@ -25,7 +25,7 @@ def test_a_variable_counts_only_by_its_name() -> None:
     assert {name.rpartition(":")[2]: gain for name, gain in grown.items()} == {"items": 5}
 
 
-def test_one_more_waiting_task_is_no_growth_but_many_tasks_and_a_growing_variable_are() -> None:
+def test_one_extra_waiting_task_is_not_growth_but_many_tasks_or_a_growing_variable_are() -> None:
     def wait(held: list[int]) -> Iterator[None]:
         yield
 

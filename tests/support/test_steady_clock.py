@@ -7,7 +7,7 @@ import time
 import trio
 
 
-async def test_only_waiting_counts() -> None:
+async def test_the_clock_advances_only_while_waiting() -> None:
     began_s, real_s = trio.current_time(), time.perf_counter()
     with trio.fail_after(0.2):
         time.sleep(0.3)  # noqa: ASYNC251 (the process is stopped)

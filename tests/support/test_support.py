@@ -43,7 +43,7 @@ def test_wait_until_retries_after_the_given_errors() -> None:
     assert wait_until(ask, 1.0, errors=(OSError,), poll_s=0.001) == 7
 
 
-async def test_wait_until_async() -> None:
+async def test_wait_until_async_times_out() -> None:
     async def never() -> bool:
         return False
 

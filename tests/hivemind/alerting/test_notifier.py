@@ -95,7 +95,7 @@ class World:
                 during()
 
 
-async def test_alerts_that_come_together_are_one_message(autojump_clock: trio.testing.MockClock) -> None:
+async def test_simultaneous_alerts_are_batched_into_one_message(autojump_clock: trio.testing.MockClock) -> None:
     world = World()
     world.feed.accepted(c.CreateAlertReceiver(OPS), c.RaiseAlert(alert("n1")))
 
@@ -111,7 +111,7 @@ async def test_alerts_that_come_together_are_one_message(autojump_clock: trio.te
     assert len(world.sent) == 2, "a new leader repeats nothing"
 
 
-async def test_a_heartbeat_goes_on_while_there_is_a_leader(autojump_clock: trio.testing.MockClock) -> None:
+async def test_heartbeats_continue_while_there_is_a_leader(autojump_clock: trio.testing.MockClock) -> None:
     world = World()
     world.feed.accepted(c.CreateAlertReceiver(OPS), c.RaiseAlert(alert("n1")))
     beating = AlertReceiver(name="ops", heartbeat=HeartbeatTarget(secret="url"))
@@ -139,7 +139,7 @@ async def test_a_dead_receiver_delays_no_other(autojump_clock: trio.testing.Mock
     assert world.sent[1:] == [("ops", ["node-lost.n1"], [])]
 
 
-async def test_a_receiver_that_lacks_nothing_has_no_problem(autojump_clock: trio.testing.MockClock) -> None:
+async def test_an_up_to_date_receiver_reports_no_problem(autojump_clock: trio.testing.MockClock) -> None:
     world = World()
     world.away.add("ops")
     world.feed.accepted(c.CreateAlertReceiver(OPS), c.RaiseAlert(alert("n1")))
@@ -174,7 +174,7 @@ async def test_silenced_alerts_are_sent_when_the_silence_ends(autojump_clock: tr
     assert world.sent[1:] == [("ops", ["node-lost.n1"], [])]
 
 
-async def test_less_severe_alerts_and_other_namespaces_are_left_out(autojump_clock: trio.testing.MockClock) -> None:
+async def test_less_severe_alerts_and_other_namespaces_are_filtered_out(autojump_clock: trio.testing.MockClock) -> None:
     world = World()
     for receiver in (
         AlertReceiver(name="night", min_severity=Severity.CRITICAL, webhook=OPS.webhook),
@@ -187,7 +187,7 @@ async def test_less_severe_alerts_and_other_namespaces_are_left_out(autojump_clo
     assert world.sent == [("night", ["node-lost.n1"], [])]
 
 
-async def test_alertmanager_hears_again_of_alerts_that_last(autojump_clock: trio.testing.MockClock) -> None:
+async def test_firing_alerts_are_resent_to_alertmanager(autojump_clock: trio.testing.MockClock) -> None:
     world = World()
     receiver = AlertReceiver(name="am", alertmanager=AlertmanagerTarget(url="http://alertmanager:9093"))
     world.feed.accepted(c.CreateAlertReceiver(receiver), c.RaiseAlert(alert("n1")))

@@ -99,14 +99,14 @@ async def test_mail_is_sent_with_a_token(microsoft: Microsoft) -> None:
     assert "does not offer AUTH XOAUTH2" in await own.test(microsoft.make_receiver())
 
 
-async def test_a_refused_password_points_to_oauth2(microsoft: Microsoft) -> None:
+async def test_a_rejected_password_suggests_oauth2(microsoft: Microsoft) -> None:
     target = microsoft.make_receiver().email
     assert target is not None
     receiver = AlertReceiver(name="mail", email=replace(target, oauth2=None))
     assert (await senders(login="ann:secret").test(receiver)).endswith("is disabled.; use `oauth2` instead")
 
 
-async def test_failures_to_get_a_token_say_why_and_keep_secrets(microsoft: Microsoft) -> None:
+async def test_token_errors_give_the_reason_without_leaking_secrets(microsoft: Microsoft) -> None:
     receiver, own = microsoft.make_receiver(), senders(login="hidden-wrong")
     for microsoft.answer, expected in (
         (None, "responded with 401: invalid_client: AADSTS7000215: Invalid client secret provided."),
@@ -122,7 +122,7 @@ async def test_failures_to_get_a_token_say_why_and_keep_secrets(microsoft: Micro
     assert not microsoft.mail.messages
 
 
-def test_what_cannot_work_is_refused_and_older_nodes_get_no_client() -> None:
+def test_invalid_settings_are_rejected_and_older_nodes_get_no_oauth2_client() -> None:
     client = OAuth2Client(token_url="http://login.test/token", client_id="app", user="a\x01b")
     target = EmailTarget(to=[SENDER], sender=SENDER, server="mail.test", oauth2=client)
     receiver = AlertReceiver(name="mail", email=target)

@@ -74,7 +74,7 @@ def senders(urls: UserUrlGuard = LOCAL, **secrets: str) -> NotificationSender:
     return NotificationSender(urls, secret=secret, now_s=lambda: BEGIN_S + 60)
 
 
-async def test_webhook_and_alertmanager(target: Target) -> None:
+async def test_webhook_and_alertmanager_payloads(target: Target) -> None:
     own = senders(login="ann:secret", url=f"{target.url}/hooks/t0ken")
     await own.send(AlertReceiver(name="ops", webhook=WebhookTarget(url=f"{target.url}/in", secret="login")), NEWS)
     await own.send(AlertReceiver(name="ops", webhook=WebhookTarget(secret="url")), NEWS)
@@ -96,7 +96,7 @@ async def test_webhook_and_alertmanager(target: Target) -> None:
     }
 
 
-async def test_slack(target: Target) -> None:
+async def test_slack_payload_and_error_message(target: Target) -> None:
     own, receiver = (
         senders(url=f"{target.url}/services/T0/B0/t0ken"),
         AlertReceiver(name="s", slack=SlackTarget(secret="url")),
@@ -112,7 +112,7 @@ async def test_slack(target: Target) -> None:
     assert await own.test(receiver) == "Slack responded with 404: no"
 
 
-def test_long_messages_to_slack_are_cut() -> None:
+def test_long_messages_to_slack_are_truncated() -> None:
     text = message_formats.format_slack(AlertNotification([alert(f"<n{number}>") for number in range(30)], [], []))[
         "text"
     ]
@@ -126,7 +126,7 @@ def test_every_kind_of_alert_has_a_short_title_of_its_own() -> None:
 
 
 @pytest.mark.slow
-async def test_discord_telegram_ntfy_and_a_heartbeat(target: Target) -> None:
+async def test_discord_telegram_ntfy_and_heartbeat_payloads(target: Target) -> None:
     own = senders(url=f"{target.url}/t0ken", bot="123:t0-ken", login="tk_abc")
     for kind, fields in {
         "discord": {"secret": "url"},
@@ -165,7 +165,7 @@ def test_no_message_exceeds_the_limit_of_its_service(text: str, count: int) -> N
     assert 0 < len(message_formats.format_ntfy(notice, NtfyTarget(topic="ops"))["message"].encode()) < 4096
 
 
-async def test_failures_say_why_and_keep_secrets(target: Target) -> None:
+async def test_errors_give_the_reason_without_leaking_secrets(target: Target) -> None:
     webhook = AlertReceiver(name="w", webhook=WebhookTarget(secret="url"))
     refused = await senders(UserUrlGuard(), url=f"{target.url}/t0ken").test(webhook)
     assert "127.0.0.1" in refused
@@ -175,7 +175,9 @@ async def test_failures_say_why_and_keep_secrets(target: Target) -> None:
 
 
 @pytest.mark.parametrize("tls", ["starttls", "tls", "off"])
-async def test_mail(tls: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_mail_has_the_recipients_subject_and_body(
+    tls: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     certificate, key = tmp_path / "cert.pem", tmp_path / "key.pem"
     write_certificate(certificate, key, "127.0.0.1")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -217,14 +219,14 @@ def _mail_to(server: SmtpServer, address: str = "ops@example.com") -> AlertRecei
 
 
 @pytest.mark.parametrize("mechanism", ["PLAIN", "LOGIN"])
-async def test_a_login_to_a_mail_server_need_not_be_ascii(mechanism: str) -> None:
+async def test_smtp_credentials_may_be_non_ascii(mechanism: str) -> None:
     with SmtpServer(login="jörg:pä:ss", mechanism=mechanism) as server:
         assert await senders(login="jörg:pä:ss").test(_mail_to(server)) == ""
         assert "535 wrong password" in await senders(login="jörg:wröng").test(_mail_to(server))
     assert len(server.messages) == 1
 
 
-async def test_a_message_that_was_taken_is_no_failure_whatever_follows() -> None:
+async def test_errors_after_a_mail_was_accepted_are_ignored() -> None:
     with SmtpServer(login="a:b") as server:
         server.farewell = "421 shutting down"
         assert await senders(login="a:b").test(_mail_to(server)) == ""
@@ -240,7 +242,7 @@ def _is_parsed(address: str) -> bool:
 
 # The parsers of newer Pythons close the bracket themselves.
 @pytest.mark.parametrize("address", ["ops@example.com\nBcc: x", *filterfalse(_is_parsed, ["ops@[example.com"])])
-async def test_a_stored_address_that_cannot_be_written_is_explained(address: str) -> None:
+async def test_an_unencodable_stored_address_gives_a_clear_error(address: str) -> None:
     with SmtpServer() as server:
         receiver = _mail_to(server, address)
         assert "email.from" in dict(receiver.problems())

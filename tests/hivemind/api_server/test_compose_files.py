@@ -18,7 +18,7 @@ from api.http.errors import InvalidRequest
 from consensus.model.volume import Volume
 
 
-def test_a_file_with_variables_and_a_folder() -> None:
+def test_a_project_with_variables_and_a_folder_is_loaded() -> None:
     file = """
 services:
   db:
@@ -53,7 +53,7 @@ services:
         ("    colour: red\n   bad: x", "line"),
     ],
 )
-def test_files_that_the_node_does_not_have_are_refused(addition: str, place: str) -> None:
+def test_files_missing_on_the_node_are_rejected(addition: str, place: str) -> None:
     """Files of the node itself are not read, either."""
     with pytest.raises(InvalidRequest) as refusal:
         read_project("shop", ComposeFiles(file=f"services:\n  web:\n    image: nginx\n{addition}\n"))
@@ -61,7 +61,7 @@ def test_files_that_the_node_does_not_have_are_refused(addition: str, place: str
     assert "/tmp" not in refusal.value.message
 
 
-def test_a_node_reads_a_project_from_its_files_as_its_author_does(tmp_path: Path) -> None:
+def test_a_node_loads_a_project_from_its_files_like_the_client(tmp_path: Path) -> None:
     """What the stack has, such as secrets and built images, is not needed again."""
     main = """
 include: [base/more.yaml]
@@ -128,6 +128,6 @@ secrets: {key: {file: key.txt}, token: {environment: TOKEN}}
     assert answer.source == given
 
 
-def test_an_override_that_was_not_sent_is_named() -> None:
+def test_an_override_that_was_not_sent_is_reported() -> None:
     with pytest.raises(InvalidRequest, match=r"overrides\[0\]: expected the name of one of `files`"):
         read_project("shop", ComposeFiles(file="services: {web: {image: x}}", overrides=[".."]))

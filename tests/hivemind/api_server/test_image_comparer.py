@@ -74,7 +74,7 @@ BOTH = {AMD: "a", ARM: "b"}
         ("a", "c", set()),
     ],
 )
-async def test_only_another_image_for_the_architecture_is_a_change(registry, is_held, old, new, unchanged):
+async def test_only_a_new_image_for_the_same_architecture_counts_as_a_change(registry, is_held, old, new, unchanged):
     repository = Repository(registry, {} if is_held else None)
     registry.asked.clear()
     assert {each for each in ("amd64", "arm64") if await repository.compare(old, new, each)} == unchanged

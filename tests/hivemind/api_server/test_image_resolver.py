@@ -27,7 +27,7 @@ def resolver(engine: FakeEngine) -> ImageResolver:
     return ImageResolver(engine, NoLogins(), State, now_s=trio.current_time)
 
 
-async def test_the_engines_answer_is_passed_on(engine: FakeEngine, resolver: ImageResolver) -> None:
+async def test_the_engines_result_is_returned(engine: FakeEngine, resolver: ImageResolver) -> None:
     assert await resolver("busybox:local", "default") is None
     engine.registry["web:1"] = FOUND
     assert await resolver("web:1", "default") == FOUND
@@ -38,7 +38,7 @@ async def test_the_engines_answer_is_passed_on(engine: FakeEngine, resolver: Ima
         assert isinstance(raised.value, ImageMissing) == isinstance(error, ImageNotFound)
 
 
-async def test_only_the_first_call_waits_for_a_silent_registry(
+async def test_only_the_first_call_waits_for_a_unresponsive_registry(
     autojump_clock: trio.testing.MockClock, engine: FakeEngine, resolver: ImageResolver
 ) -> None:
     engine.registry["quay.io/web:1"] = None

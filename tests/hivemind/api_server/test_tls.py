@@ -74,7 +74,7 @@ def test_the_certificate_is_not_valid_for_the_peer_channel(tmp_path: Path, ca: C
         certificate_name(certificate)
 
 
-def test_a_certificate_is_replaced_in_time_and_for_new_names(tmp_path: Path, ca: ClusterCA) -> None:
+def test_a_certificate_is_renewed_before_expiry_and_for_new_names(tmp_path: Path, ca: ClusterCA) -> None:
     files = make(tmp_path, ca)
     pem = ca.certificate_pem
     assert files.key.stat().st_mode & 0o777 == 0o600
@@ -97,7 +97,7 @@ def test_a_renewal_keeps_the_key_that_install_commands_pin(tmp_path: Path, ca: C
     assert not certificate.is_certificate_current(files, ca.certificate_pem, NAMES, now=later)
 
 
-def test_clients_that_pin_the_ca_get_its_certificate_beside_one_of_the_operator(tmp_path: Path, ca: ClusterCA) -> None:
+def test_clients_that_pin_the_ca_get_its_certificate_despite_a_custom_one(tmp_path: Path, ca: ClusterCA) -> None:
     other = ClusterCA.generate("public", now_s=NOW.timestamp())
     own = ReloadingTlsContext(make(tmp_path, ca), None)
     given = ReloadingTlsContext(make(tmp_path, other, "given"), None, own.context)
@@ -124,7 +124,9 @@ def test_released_settings_keep_their_meaning(
     assert (config.speaks_tls, config.accepts_plain_http) == (speaks_tls, accepts_plain_http)
 
 
-def test_new_files_count_for_new_connections_and_broken_ones_change_nothing(tmp_path: Path, ca: ClusterCA) -> None:
+def test_new_certificate_files_apply_to_new_connections_and_invalid_ones_are_ignored(
+    tmp_path: Path, ca: ClusterCA
+) -> None:
     files = make(tmp_path, ca)
     tls = ReloadingTlsContext(files, None)
     tls.load()
@@ -142,7 +144,7 @@ def test_new_files_count_for_new_connections_and_broken_ones_change_nothing(tmp_
         ReloadingTlsContext(files, None).load()
 
 
-def test_clients_must_show_a_certificate_where_a_client_ca_is_set(tmp_path: Path, ca: ClusterCA) -> None:
+def test_a_client_certificate_is_required_when_a_client_ca_is_set(tmp_path: Path, ca: ClusterCA) -> None:
     files = make(tmp_path, ca)
     (tmp_path / "ca.pem").write_text(ca.certificate_pem)
     tls = ReloadingTlsContext(files, tmp_path / "ca.pem")
@@ -162,6 +164,6 @@ def test_clients_must_show_a_certificate_where_a_client_ca_is_set(tmp_path: Path
         ({"tls": "yes"}, "off or auto"),
     ],
 )
-def test_contradicting_settings_are_refused(tmp_path: Path, flags: dict[str, str], message: str) -> None:
+def test_conflicting_settings_are_rejected(tmp_path: Path, flags: dict[str, str], message: str) -> None:
     with pytest.raises(ConfigError, match=message):
         load({"data_dir": str(tmp_path), "bind": "127.0.0.1", **flags}, {})

@@ -41,7 +41,7 @@ class Nodes:
 
 
 @pytest.mark.parametrize("problems", [{}, {"n1": "too slow"}, dict.fromkeys(["n1", "n2"], rpcs.NO_FREEZER)])
-async def test_databases_come_first_and_their_live_copy_is_never_good(problems, autojump_clock):
+async def test_databases_are_captured_first_and_a_live_copy_is_never_consistent(problems, autojump_clock):
     for pair in product(KINDS, repeat=2):
         nodes = Nodes(kinds := dict(zip("ab", pair, strict=True)), problems)
         dumps = {name: Dump(preset="mysql") for name, kind in kinds.items() if "server" in kind[0]}
@@ -60,7 +60,7 @@ async def test_databases_come_first_and_their_live_copy_is_never_good(problems, 
             assert set(nodes.reads.values()) == {rpcs.CAPTURE}, pair
 
 
-def test_the_last_point_of_replaced_data_is_kept_for_a_while():
+def test_the_last_recovery_point_of_replaced_data_is_kept_for_a_while():
     history = [(4, "empty", True), (3, "real", False), (2, "real", True), (1, "real", True)]
     points = [
         SimpleNamespace(id=at_s, at_s=at_s, complete=complete, volumes=[SimpleNamespace(name="data", line=line)])
@@ -70,7 +70,7 @@ def test_the_last_point_of_replaced_data_is_kept_for_a_while():
     assert list(list_last_points_per_data_lineage(points, 5 + REPLACED_KEPT_S)) == [4]
 
 
-async def test_a_mysql_dump_says_that_it_lacks_accounts():
+async def test_a_mysql_dump_warns_that_it_omits_accounts():
     async def call(node, service, step):
         return [VolumeEntry(name=name, consistency="dump", data=None, dump=name) for name in step.volumes]
 

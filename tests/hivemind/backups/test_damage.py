@@ -240,7 +240,7 @@ def list_cases():
 
 
 @pytest.mark.parametrize(("site", "damage", "sample"), list(list_cases()), indirect=["site"])
-async def test_damage_stays_local_and_is_named(site, damage, sample):
+async def test_damage_is_isolated_and_reported(site, damage, sample):
     pinned = await site.back_up(1)
     await site.repository.set_pinned(pinned, is_pinned=True)
     paths = sorted(path for path in site.target.rglob(sample or "*") if path.is_file())

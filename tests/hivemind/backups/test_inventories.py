@@ -153,7 +153,7 @@ def run(function, *arguments, **options):
     return trio.run(partial(function, *arguments, **options))
 
 
-def test_a_copy_that_lacks_any_object_or_folder_fails_and_the_newest_complete_inventory_is_named(copy):
+def test_a_copy_that_lacks_any_object_or_folder_fails_and_the_newest_complete_inventory_is_reported(copy):
     """An object is first needed by the inventory that follows it, so the one before that is still complete."""
     complete_without, before = {}, copy.list_files()
     for _ in range(2):
@@ -205,7 +205,7 @@ def test_a_missing_or_damaged_inventory_leaves_the_earlier_one(copy):
     copy.verify()
 
 
-def test_a_point_that_is_absent_with_all_its_objects_is_reported_until_a_user_gives_it_up(copy):
+def test_a_fully_missing_point_is_reported_until_a_user_accepts_the_loss(copy):
     older, before = run(copy.back_up, "shop"), copy.list_files()
     lost = run(copy.back_up, "shop")
     for path in copy.list_files() - before - set(copy.list_inventories()):
@@ -300,7 +300,7 @@ def test_restic_does_not_notice_inventories(copy):
     assert min(copy.root.iterdir()).name == INVENTORIES
 
 
-def test_the_prune_of_an_older_version_is_no_damage(copy):
+def test_the_prune_of_an_older_version_is_not_damage(copy):
     copy.keep(ONE)
     for _ in range(3):
         run(copy.back_up, "shop")

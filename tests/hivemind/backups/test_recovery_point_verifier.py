@@ -33,7 +33,7 @@ NOW_S, MONTH_S = 1_800_000_000.0, 31 * 86400.0
 
 
 @pytest.mark.parametrize("schedule", ["0 5 * * 0", "@daily", "0 5 1 * *", "0 5 * * 1-5", "@every 36h"])
-def test_no_month_exceeds_the_budget_and_small_stacks_are_tested_whole(schedule, monkeypatch):
+def test_verification_stays_within_the_monthly_budget_and_covers_small_stacks_fully(schedule, monkeypatch):
     monkeypatch.setattr(restore_test_budget, "get_schedule", lambda *_: "@daily")
     draw, settings = random.Random(schedule), PolicySettings(verify_schedule=schedule, verify_budget_bytes=50 << 30)
     for _ in range(3):
@@ -55,7 +55,7 @@ def test_no_month_exceeds_the_budget_and_small_stacks_are_tested_whole(schedule,
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_the_rotation_reaches_every_object_while_others_come_and_go(seed):
+def test_rotation_covers_every_object_while_others_are_added_and_removed(seed):
     draw = random.Random(seed)
     lasting = {f"old-{number}": draw.randint(1, 16) for number in range(100)}
     unread, cursor = set(lasting), ""

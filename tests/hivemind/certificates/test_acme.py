@@ -50,7 +50,7 @@ class Server:
         return httpx2.Response(200, headers=headers)
 
 
-def test_the_name_of_a_certificate_is_that_of_the_rfc() -> None:
+def test_the_certificate_id_matches_the_rfc() -> None:
     """RFC 9773, section 4.1."""
     issuer = x509.AuthorityKeyIdentifier(bytes.fromhex("69885b6b87464041e1b37b847ba0ae2cde01c8d4"), None, None)
     certificate = (
@@ -67,7 +67,7 @@ def test_the_name_of_a_certificate_is_that_of_the_rfc() -> None:
     assert compute_renewal_id(certificate) == "aYhba4dGQEHhs3uEe6CuLN4ByNQ.AIdlQyE"
 
 
-async def test_a_renewal_names_its_predecessor_if_the_server_knows_that() -> None:
+async def test_a_renewal_references_the_previous_certificate_if_the_server_supports_it() -> None:
     server = Server()
     window = await server.client.fetch_renewal_window("a.b")
     assert window is not None
@@ -83,7 +83,7 @@ async def test_a_renewal_names_its_predecessor_if_the_server_knows_that() -> Non
     assert len(server.bodies) == 1
 
 
-async def test_bad_nonces_and_short_absences_are_no_failure(autojump_clock: trio.testing.MockClock) -> None:
+async def test_bad_nonces_and_short_outages_are_retried(autojump_clock: trio.testing.MockClock) -> None:
     server = Server(n1="badNonce", n2="badNonce", n3="badNonce")
     await server.client.place_order("shop.dev")
     assert len(server.bodies) == 4

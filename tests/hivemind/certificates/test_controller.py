@@ -66,7 +66,7 @@ def dns_hook(server: Pebble, login: str) -> Iterator[str]:
 
 
 @pytest.mark.pebble
-async def test_wildcards_are_proved_by_dns_also_with_an_external_account(tmp_path: Path, records: list[str]) -> None:
+async def test_wildcards_use_dns_challenges_also_with_an_external_account(tmp_path: Path, records: list[str]) -> None:
     key = "zWNDZM6eQGHWpSRTPal5eIUYFTu7EajVIoguysqZ9wG44nMEtx3MUAsUDkMTQ12W"
     settings = {"externalAccountBindingRequired": True, "externalAccountMACKeys": {"kid-1": key}}
     with pebble(tmp_path / "pebble", settings=settings) as server, dns_hook(server, "bob:pass") as url:
@@ -142,7 +142,7 @@ async def test_a_deactivated_account_is_replaced(tmp_path: Path) -> None:
 
 
 @pytest.mark.pebble
-async def test_a_refusal_is_shown_in_the_words_of_the_server_and_is_not_repeated(tmp_path: Path) -> None:
+async def test_a_rejection_shows_the_servers_message_and_is_not_retried(tmp_path: Path) -> None:
     with pebble(tmp_path / "pebble", settings={"domainBlocklist": ["blocked.example.org"]}) as server:
         world = World()
         world.use(server)
@@ -184,7 +184,7 @@ async def test_an_issued_certificate_is_fetched_by_the_next_leader(tmp_path: Pat
 
 
 @pytest.mark.pebble
-async def test_an_acme_server_of_ones_own_signs_addresses(tmp_path: Path) -> None:
+async def test_a_private_acme_server_issues_certificates_for_ip_addresses(tmp_path: Path) -> None:
     with pebble(tmp_path / "pebble", PEBBLE_VA_ALWAYS_VALID="1") as server:
         world = World()
         world.use(server, dns_hook="http://127.0.0.1:1")
@@ -196,7 +196,7 @@ async def test_an_acme_server_of_ones_own_signs_addresses(tmp_path: Path) -> Non
 
 
 @pytest.mark.slow
-async def test_names_that_no_public_ca_signs_get_a_certificate_of_the_cluster() -> None:
+async def test_non_public_names_get_a_certificate_from_the_cluster_ca() -> None:
     world = World()
     world.deploy("shop.test", "10.0.0.1")
     await world.lead_until(lambda: world.has("shop.test")() and world.has("10.0.0.1")())
@@ -255,7 +255,7 @@ class LimitedServer:
 
 
 @pytest.mark.slow
-async def test_the_pause_that_a_busy_server_asks_for_is_kept() -> None:
+async def test_retry_after_of_a_busy_server_is_respected() -> None:
     server, world = LimitedServer(), World()
     with server.listener:
         threading.Thread(target=server.listener.serve_forever, daemon=True).start()
@@ -278,7 +278,7 @@ async def test_the_pause_that_a_busy_server_asks_for_is_kept() -> None:
     assert "all attempts to connect to 127.0.0.1" in world.failure("shop.example.org")()
 
 
-def test_pauses_after_failures_stay_within_the_limit_of_lets_encrypt() -> None:
+def test_backoff_after_failures_stays_within_the_lets_encrypt_rate_limit() -> None:
     pauses = [OrderTiming().pause_s(failures) for failures in range(1, 9)]
     assert sum(pauses[:3]) < 3600 < sum(pauses[:4]), "five failures in an hour are allowed"
     assert pauses[-1] == 86_400

@@ -78,14 +78,16 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[NameServer]:
     [{"A": "127.0.0.1"}, {"A": "127.0.0.1", "AAAA": "::1"}, {"A": "127.0.0.2", "AAAA": "::ffff:127.0.0.1"}],
     ids=["IPv4 alone", "silent over IPv6", "silent over IPv4"],
 )
-async def test_the_record_is_awaited_at_the_address_that_answers(server: NameServer, addresses: dict[str, str]) -> None:
+async def test_the_record_is_awaited_at_the_name_server_address_that_responds(
+    server: NameServer, addresses: dict[str, str]
+) -> None:
     server.records |= {("ns.example.com.", kind): address for kind, address in addresses.items()}
     with trio.fail_after(20):
         await server.lookups.wait_for_txt_propagation(RECORD, "the value")
     assert server.asked >= 3
 
 
-async def test_a_silent_server_is_given_up_early(server: NameServer, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_unresponsive_server_times_out_early(server: NameServer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dns_lookups, "BLIND_WAIT_S", 0.1)
     server.records["ns.example.com.", "A"] = "127.0.0.2"
     with trio.fail_after(20):

@@ -99,7 +99,9 @@ async def test_wildcards_get_certificates_and_their_records_are_removed(servers:
 
 @pytest.mark.lego
 @pytest.mark.pebble
-async def test_a_leader_that_stops_leaves_no_record_and_the_next_one_goes_on(servers: Any, monkeypatch: Any) -> None:
+async def test_a_stopping_leader_removes_its_record_and_the_next_leader_continues(
+    servers: Any, monkeypatch: Any
+) -> None:
     world = make_world(servers)
     world.deploy(WILDCARD)
     with monkeypatch.context() as patch, trio.CancelScope() as leading:
@@ -128,7 +130,9 @@ async def test_a_leader_that_stops_leaves_no_record_and_the_next_one_goes_on(ser
         ("nope", "A=b", "has no 'nope'; `lego dnshelp` lists them"),
     ],
 )
-async def test_a_failure_says_why_without_the_values(servers: Any, provider: str, variables: str, reason: str) -> None:
+async def test_errors_give_the_reason_without_secret_values(
+    servers: Any, provider: str, variables: str, reason: str
+) -> None:
     with refusing_server() as closed:
         world = make_world(servers, variables.format(usual=servers[0].variables, closed=closed), provider)
         world.deploy(WILDCARD)
@@ -139,7 +143,7 @@ async def test_a_failure_says_why_without_the_values(servers: Any, provider: str
 
 @pytest.mark.lego
 @pytest.mark.pebble
-async def test_a_domain_at_another_provider_is_proved_by_http(servers: Any) -> None:
+async def test_a_domain_at_another_provider_uses_the_http_challenge(servers: Any) -> None:
     world = make_world(servers)
     world.deploy("shop.example.org")
     await world.lead_until(world.failure("shop.example.org"))
@@ -150,7 +154,7 @@ async def test_a_domain_at_another_provider_is_proved_by_http(servers: Any) -> N
 
 @pytest.mark.lego
 @pytest.mark.pebble
-async def test_a_leader_without_a_usable_lego_says_so(servers: Any, monkeypatch: Any) -> None:
+async def test_a_leader_without_a_usable_lego_reports_an_error(servers: Any, monkeypatch: Any) -> None:
     world = make_world(servers)
     world.deploy(WILDCARD)
     monkeypatch.setattr(executable, "find_lego", lambda: None)
@@ -165,7 +169,7 @@ async def test_a_leader_without_a_usable_lego_says_so(servers: Any, monkeypatch:
 
 @pytest.mark.lego
 @pytest.mark.soak
-async def test_no_provider_of_this_lego_gets_a_variable_for_a_file_or_a_program() -> None:
+async def test_no_lego_provider_accepts_a_variable_that_names_a_file_or_program() -> None:
     lego = executable.LegoExecutable()
     codes = re.findall(r"[a-z0-9-]+", (await lego._ask("dnshelp")).rpartition(":\n")[2].partition("More")[0])
     allowed = {
@@ -192,7 +196,7 @@ async def test_a_provider_that_debians_package_lacks_is_explained(servers: Any) 
     assert "unrecognized DNS provider: porkbun; Debian's package lacks some providers" in world.failure(WILDCARD)()
 
 
-async def test_providers_that_run_programs_and_a_hook_beside_a_provider_are_refused() -> None:
+async def test_providers_that_run_programs_and_a_hook_alongside_a_provider_are_refused() -> None:
     for code in ("exec", "manual", "EXEC", " exec", "--help"):
         with pytest.raises(ValueError, match=r"domains\.dns_provider: expected a code of `lego dnshelp`"):
             get_setting_definitions()["domains.dns_provider"].checked(code)

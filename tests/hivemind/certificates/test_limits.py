@@ -84,7 +84,7 @@ PAIRS = [pytest.param(faults, marks=pytest.mark.soak) for faults in ALL if fault
 
 @pytest.mark.slow
 @pytest.mark.parametrize("faults", QUICK + PAIRS, ids=", ".join)
-async def test_sixty_days_of_faults_exceed_no_limit_and_leave_no_harm(
+async def test_sixty_days_of_faults_exceed_no_rate_limit_and_the_cluster_recovers(
     autojump_clock: Any, monkeypatch: Any, faults: Any
 ) -> None:
     """The certificate is due for renewal after 20 days, and expires after 30."""
@@ -104,7 +104,7 @@ async def test_sixty_days_of_faults_exceed_no_limit_and_leave_no_harm(
 
 @pytest.mark.soak
 @pytest.mark.parametrize("seed", range(10))
-async def test_faults_that_come_and_go_exceed_no_limit(autojump_clock: Any, monkeypatch: Any, seed: int) -> None:
+async def test_intermittent_faults_exceed_no_rate_limit(autojump_clock: Any, monkeypatch: Any, seed: int) -> None:
     rng = random.Random(seed)
     scene = Scene(monkeypatch, rng.choice([160 * HOUR_S, 45 * DAY_S]))
     scene.deploy("shop.dev")
@@ -116,9 +116,7 @@ async def test_faults_that_come_and_go_exceed_no_limit(autojump_clock: Any, monk
 
 
 @pytest.mark.soak
-async def test_many_failing_domains_keep_within_the_orders_of_the_account(
-    autojump_clock: Any, monkeypatch: Any
-) -> None:
+async def test_many_failing_domains_stay_within_the_accounts_order_limit(autojump_clock: Any, monkeypatch: Any) -> None:
     scene = Scene(monkeypatch)
     for app in range(6):
         scene.deploy(*(f"n{app}-{number}.dev" for number in range(25)))
@@ -128,7 +126,7 @@ async def test_many_failing_domains_keep_within_the_orders_of_the_account(
     assert scene.ca.counts["orders"] > 300
 
 
-async def test_a_days_certificate_outlives_an_outage(autojump_clock: Any, monkeypatch: Any) -> None:
+async def test_a_one_day_certificate_survives_an_outage(autojump_clock: Any, monkeypatch: Any) -> None:
     """step-ca issues for 24 hours."""
     scene = Scene(monkeypatch, DAY_S)
     scene.deploy("shop.dev")
@@ -142,7 +140,7 @@ async def test_a_days_certificate_outlives_an_outage(autojump_clock: Any, monkey
     assert scene.is_served("shop.dev")
 
 
-async def test_a_challenge_that_was_decided_meanwhile_is_no_failure(autojump_clock: Any, monkeypatch: Any) -> None:
+async def test_a_challenge_that_was_already_validated_is_not_a_failure(autojump_clock: Any, monkeypatch: Any) -> None:
     scene = Scene(monkeypatch)
     scene.ca.faults = {"checked already"}
     scene.deploy("shop.dev")
@@ -151,7 +149,7 @@ async def test_a_challenge_that_was_decided_meanwhile_is_no_failure(autojump_clo
     assert scene.is_served("shop.dev")
 
 
-async def test_an_advice_to_renew_is_followed(autojump_clock: Any, monkeypatch: Any) -> None:
+async def test_a_renewal_suggestion_from_the_server_is_followed(autojump_clock: Any, monkeypatch: Any) -> None:
     scene = Scene(monkeypatch)
     scene.deploy("shop.dev")
     async with scene.leading():
@@ -162,7 +160,7 @@ async def test_an_advice_to_renew_is_followed(autojump_clock: Any, monkeypatch: 
 
 
 @pytest.mark.parametrize("server", ["step-ca", "ZeroSSL"])
-async def test_an_open_challenge_shows_its_error_and_is_asked_for_again(
+async def test_a_pending_challenge_shows_its_error_and_is_retried(
     autojump_clock: Any, monkeypatch: Any, server: str
 ) -> None:
     scene = Scene(monkeypatch)
@@ -175,7 +173,7 @@ async def test_an_open_challenge_shows_its_error_and_is_asked_for_again(
     assert scene.ca.counts["orders"] == 1
 
 
-async def test_a_date_in_retry_after_holds_for_all_domains(autojump_clock: Any, monkeypatch: Any) -> None:
+async def test_a_date_in_retry_after_applies_to_all_domains(autojump_clock: Any, monkeypatch: Any) -> None:
     scene = Scene(monkeypatch)
     scene.ca.faults = {"busy"}
     scene.deploy("a.dev")
@@ -189,7 +187,7 @@ async def test_a_date_in_retry_after_holds_for_all_domains(autojump_clock: Any, 
     assert (scene.is_served("a.dev"), scene.is_served("b.dev")) == (True, True)
 
 
-async def test_an_answer_that_is_lost_costs_no_second_certificate(autojump_clock: Any, monkeypatch: Any) -> None:
+async def test_a_lost_response_does_not_cause_a_second_certificate(autojump_clock: Any, monkeypatch: Any) -> None:
     scene = Scene(monkeypatch)
     scene.ca.faults = {"loses answers"}
     scene.deploy("shop.dev")
@@ -197,9 +195,7 @@ async def test_an_answer_that_is_lost_costs_no_second_certificate(autojump_clock
     assert scene.ca.counts["certificates"] == 1
 
 
-async def test_an_account_is_replaced_if_it_was_deactivated_but_not_again_and_again(
-    autojump_clock: Any, monkeypatch: Any
-) -> None:
+async def test_a_deactivated_account_is_replaced_but_not_repeatedly(autojump_clock: Any, monkeypatch: Any) -> None:
     scene = Scene(monkeypatch)
     scene.ca.faults = {"deactivates"}
     scene.deploy("a.dev", "b.dev", "c.dev")
@@ -228,7 +224,7 @@ async def test_a_slow_plan_does_not_repeat_an_order_that_has_ended_meanwhile(
     assert scene.ca.counts["certificates"] == 1
 
 
-async def test_orders_name_a_profile_that_the_server_has(autojump_clock: Any, monkeypatch: Any) -> None:
+async def test_orders_use_a_profile_that_the_server_offers(autojump_clock: Any, monkeypatch: Any) -> None:
     scene = Scene(monkeypatch)
     scene.change(acme_profile="short")
     scene.deploy("shop.dev")

@@ -27,7 +27,7 @@ def leaf(*domains: str, **options: Any) -> Made:
 LEAF = leaf("Shop.example.com", "*.shop.example.com", aia=AIA)
 
 
-def test_the_order_of_a_file_and_what_else_is_in_it_do_not_matter() -> None:
+def test_block_order_and_extra_content_of_a_pem_file_do_not_matter() -> None:
     files = [
         (LEAF.pem + MIDDLE.pem, LEAF.key_pem()),
         (ROOT.pem + MIDDLE.pem + OTHER.pem + LEAF.pem, LEAF.key_pem().replace("\n", "\r\n")),
@@ -61,7 +61,7 @@ def test_unusable_files_are_refused_with_the_reason(chain: str, key: str, messag
     assert str(refusal.value).startswith(message)
 
 
-def test_expired_certificates_and_keys_that_browsers_refuse() -> None:
+def test_expired_certificates_and_keys_unsupported_by_browsers_are_rejected() -> None:
     old = leaf(days=-2)
     with pytest.raises(pem.Unusable, match="certificate: it expired on 2025-06-13"):
         pem.parse_chain_and_key(old.pem + MIDDLE.pem, old.key_pem(), NOW_S)
@@ -77,7 +77,7 @@ def test_a_certificate_of_a_private_root_needs_no_intermediate() -> None:
     assert "self-signed" in pem.parse_chain_and_key(own.pem, own.key_pem(), NOW_S).remark
 
 
-def test_the_roots_of_this_machine_are_known_by_name() -> None:
+def test_system_root_certificates_are_recognized_by_name() -> None:
     """`ssl` and `cryptography` spell the same names."""
     context = ssl.create_default_context()
     known = [der for der in context.get_ca_certs(binary_form=True) if b"ISRG Root X1" in der]

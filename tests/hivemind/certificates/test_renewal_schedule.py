@@ -73,7 +73,7 @@ def test_domains_get_one_certificate_each_which_is_renewed_after_two_thirds(feed
     assert (todo.due, todo.next_s) == ([], NOW_S + 60 * DAY_S)
 
 
-def test_a_failure_waits_until_its_time_or_new_settings(feed: Feed) -> None:
+def test_a_failure_is_retried_after_its_backoff_or_a_settings_change(feed: Feed) -> None:
     deploy(feed, "a.dev")
     feed.accepted(*plan_certificates(feed.state, NOW_S).commands)
     feed(c.ReportOrder("a.dev", failure="no address", retry_at_s=NOW_S + 60), time_s=NOW_S)
@@ -102,7 +102,7 @@ def test_a_failure_waits_until_its_time_or_new_settings(feed: Feed) -> None:
         (c.SetSetting("domains.trusted_proxies", "10.0.0.0/8"), False),
     ],
 )
-def test_only_new_values_that_orders_depend_on_end_a_pause(feed: Feed, command: Any, is_due: bool) -> None:
+def test_only_settings_that_affect_orders_reset_the_backoff(feed: Feed, command: Any, is_due: bool) -> None:
     deploy(feed, "a.dev")
     feed.accepted(c.SetSetting("domains.email", "a@b.dev"), *plan_certificates(feed.state, NOW_S).commands)
     feed(c.ReportOrder("a.dev", failure="no address", retry_at_s=NOW_S + 600), time_s=NOW_S)
@@ -110,7 +110,7 @@ def test_only_new_values_that_orders_depend_on_end_a_pause(feed: Feed, command: 
     assert bool(plan_certificates(feed.state, NOW_S + 2).due) is is_due
 
 
-def test_during_an_upgrade_a_setting_changes_no_certificate_and_still_ends_its_pause() -> None:
+def test_during_an_upgrade_a_setting_changes_no_certificate_and_still_resets_its_backoff() -> None:
     feed = Feed(level=3)
     feed.add_nodes(1, feature_level=3)
     deploy(feed, "a.dev")
@@ -158,7 +158,7 @@ def test_lets_encrypt_signs_public_addresses_only_in_its_profile_for_them() -> N
     assert choose_issuer("9.9.9.9", DomainSettings(acme_profile="tlsserver")) == "cluster"
 
 
-def test_certificates_that_nobody_wants_stay_until_they_expire(feed: Feed) -> None:
+def test_unused_certificates_are_kept_until_they_expire(feed: Feed) -> None:
     deploy(feed, "a.dev", "b.dev")
     obtained(feed, since=80)
     feed.accepted(c.RequestCertificate("b.dev", "default", "acme"))
@@ -174,7 +174,7 @@ def test_certificates_that_nobody_wants_stay_until_they_expire(feed: Feed) -> No
     ]
 
 
-def test_own_certificates_replace_the_clusters_and_warn_before_their_end(feed: Feed) -> None:
+def test_custom_certificates_replace_the_cluster_ones_and_warn_before_expiry(feed: Feed) -> None:
     deploy(feed, "a.dev")
     obtained(feed)
     row = Certificate(name="own", issued=issued("*.dev", since=70), created_at_s=1, updated_at_s=1)
@@ -190,7 +190,7 @@ def test_own_certificates_replace_the_clusters_and_warn_before_their_end(feed: F
     assert isinstance(feed(c.DeleteCertificate("own")), Refusal)
 
 
-def test_which_names_a_public_ca_signs() -> None:
+def test_names_eligible_for_a_public_ca_are_recognized() -> None:
     public = ("shop.dev", "*.shop.dev", "example.dev", "xn--mller-kva.de", "shop.co.uk")
     others = ("localhost", "web", "shop.test", "shop.example.com", "a.local", "*.corp.internal", "10.0.0.1", "::1")
     assert [name for name in (*public, *others) if is_public_domain(name)] == list(public)

@@ -13,7 +13,7 @@ from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 __all__ = ["bridge", "hivemind", "world"]
 
 
-async def test_an_address_from_creation_to_removal(world: Any, hivemind: Hivemind) -> None:
+async def test_an_address_is_created_listed_and_removed(world: Any, hivemind: Hivemind) -> None:
     await world.add_node("node-2")
     flags = ("--node-label", "zone=zone1", "--interface", "eth0", "--label", "use=web")
     created = await hivemind("address", "create", "2001:DB8::50", *flags)

@@ -11,7 +11,7 @@ from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 __all__ = ["bridge", "hivemind", "world"]
 
 
-async def test_an_alert_is_silenced_for_longer(world: Any, hivemind: Hivemind) -> None:
+async def test_a_silence_can_be_extended(world: Any, hivemind: Hivemind) -> None:
     alert = Alert(
         id="app-failing.web-IN-shop",
         severity=Severity.CRITICAL,

@@ -21,7 +21,7 @@ def test_a_directory_for_kustomize_is_refused_with_the_command_that_works(tmp_pa
     assert f"`kubectl kustomize {tmp_path} | hivemind apply -f -`" in " ".join(result.output.split())
 
 
-def test_files_of_other_commands(tmp_path: Path) -> None:
+def test_files_meant_for_other_commands_get_a_hint(tmp_path: Path) -> None:
     for text, command in (("{name: web, image: nginx}", "deploy"), ("services: {a: {image: x}}", "stack deploy")):
         file = tmp_path / "file.yaml"
         file.write_text(text)
@@ -30,7 +30,7 @@ def test_files_of_other_commands(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_manifests_at_a_url(tmp_path: Path) -> None:
+def test_manifests_are_applied_from_a_url(tmp_path: Path) -> None:
     (tmp_path / "list.yaml").write_text("[1]")
     with ThreadingHTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=str(tmp_path))) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()

@@ -35,7 +35,7 @@ def folder(tmp_path: Path) -> Path:
     return folder
 
 
-def test_the_archive_has_what_the_ignore_file_leaves(folder: Path) -> None:
+def test_the_archive_omits_ignored_files(folder: Path) -> None:
     (folder / ".dockerignore").write_bytes(".git\r\ndocs/*.log\r\nDockerfile\r\n".encode("utf-16"))
     entries = _packed(read_build_context(folder))
     assert set(entries) == {".", "Dockerfile", ".dockerignore", "main.py", "docs", "docs/b.txt", "link"}
@@ -57,7 +57,7 @@ def test_a_dockerfile_may_be_elsewhere(folder: Path) -> None:
     assert read_build_context(folder).added == "FROM ä".encode()
 
 
-def test_the_fingerprint_follows_contents_and_not_times(folder: Path) -> None:
+def test_the_fingerprint_depends_on_contents_not_timestamps(folder: Path) -> None:
     before = read_build_context(folder).fingerprint()
     os.utime(folder / "main.py", (1, 1))
     assert read_build_context(folder).fingerprint() == before
@@ -73,7 +73,7 @@ def test_the_fingerprint_follows_contents_and_not_times(folder: Path) -> None:
     assert len(seen) == 5
 
 
-def test_a_file_that_opens_but_cannot_be_read_is_named(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_file_that_opens_but_cannot_be_read_is_reported(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(*_: object) -> None:
         raise OSError(errno.EINVAL, "Invalid argument")
 
@@ -83,7 +83,7 @@ def test_a_file_that_opens_but_cannot_be_read_is_named(folder: Path, monkeypatch
     assert Path(raised.value.filename).parent == folder
 
 
-def test_what_is_missing_is_named(folder: Path) -> None:
+def test_missing_paths_are_reported(folder: Path) -> None:
     with pytest.raises(InvalidInput, match="there is no such Dockerfile"):
         read_build_context(folder, "Dockerfile.missing")
     with pytest.raises(InvalidInput, match="expected the directory"):
@@ -146,7 +146,7 @@ def test_only_what_the_build_uses_must_be_readable(folder: Path, ignored: str, s
     assert not ignored or "pgdata" not in entries
 
 
-def test_an_exception_brings_back_its_folders_and_nothing_that_is_ignored_in_a_kept_one(folder: Path) -> None:
+def test_an_ignore_exception_includes_its_parent_folders_but_not_their_ignored_files(folder: Path) -> None:
     (folder / ".dockerignore").write_bytes(b"# caf\xe9\n.git\n!.git/config\n**.log\n!docs")
     (folder / ".git").chmod(0o700)
     entries = _packed(read_build_context(folder))

@@ -55,7 +55,7 @@ async def send(folder: Path, node: Any, size: int) -> None:
 @pytest.mark.parametrize(
     ("size", "is_old", "place"), [(10, False, "url"), (100_000, False, "body"), (40_000, True, "url")]
 )
-async def test_long_options_are_in_the_body_if_the_node_knows_that(
+async def test_long_options_are_in_the_body_if_the_node_supports_it(
     tmp_path: Path, size: int, is_old: bool, place: str
 ) -> None:
     node = Node(is_old=is_old)
@@ -68,7 +68,7 @@ async def test_options_that_an_older_node_cannot_receive_are_refused(tmp_path: P
         await send(tmp_path, Node(is_old=True), 100_000)
 
 
-def test_a_lone_dockerfile_gets_the_secrets_of_git_with_a_warning(tmp_path: Path, monkeypatch: Any) -> None:
+def test_a_dockerfile_without_an_ignore_file_warns_about_sending_git_secrets(tmp_path: Path, monkeypatch: Any) -> None:
     (tmp_path / "Dockerfile").write_text("FROM scratch\nARG OF_GIT\nARG SETTING\nEXPOSE 80\n")
     inputs = StackVariablesResponse({name: f"$(HIVEMIND_SECRET_{name})" for name in ("OF_GIT", "SETTING")})
     monkeypatch.setattr(project_files, "fetch_stack_variables", lambda *_: inputs)

@@ -46,7 +46,7 @@ def passphrase(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
 
 @pytest.mark.parametrize("name", FILES)
-def test_files_of_other_systems_are_read(name: str, tmp_path: Path) -> None:
+def test_certificate_files_in_other_formats_are_read(name: str, tmp_path: Path) -> None:
     texts = []
     for number, content in enumerate(FILES[name]):
         file = tmp_path / str(number)
@@ -58,7 +58,7 @@ def test_files_of_other_systems_are_read(name: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("content", [_pkcs12(b"other"), LEAF.key_pem(b"other").encode(), b"\xff\xfe\xfd", b"hello"])
-def test_others_are_refused_with_what_was_expected(content: bytes, tmp_path: Path) -> None:
+def test_unsupported_files_are_rejected_with_the_expected_format(content: bytes, tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(content)
     with pytest.raises(click.UsageError, match=r"passphrase is wrong|in PEM"):
         certificate_files.read_as_unencrypted_pem(tmp_path / "file")

@@ -189,7 +189,7 @@ def test_a_file_without_a_valid_deployment_is_refused(
     assert message in result.output
 
 
-def test_output_as_yaml(hivemind: Hivemind) -> None:
+def test_output_can_be_yaml(hivemind: Hivemind) -> None:
     result = hivemind("volume", "create", "data", "--output", "yaml")
     assert yaml.safe_load(result.stdout) == {"name": "data", "message": "Volume created successfully"}
 
@@ -216,7 +216,7 @@ def test_status_is_a_table(hivemind: Hivemind) -> None:
         (["volume", "ls", "--server", "http://first:1,http://second:1"], {}, "first", None),
     ],
 )
-def test_which_options_take_precedence(
+def test_options_follow_their_precedence_order(
     hivemind: Hivemind, api: Api, arguments: list[str], env: dict[str, str], host: str, token: str | None, tmp_path: Any
 ) -> None:
     assert hivemind(*arguments, HOME=str(tmp_path), **env).exit_code == 0
@@ -225,7 +225,7 @@ def test_which_options_take_precedence(
 
 
 @pytest.mark.parametrize("server", ["node-1", "node-1:4483", "ftp://node-1", "http://a:1,b"])
-def test_a_server_must_be_a_url(hivemind: Hivemind, server: str) -> None:
+def test_the_server_option_must_be_a_url(hivemind: Hivemind, server: str) -> None:
     for arguments in (["--server", server, "status"], ["status", "--server", server]):
         result = hivemind(*arguments)
         assert result.exit_code == ExitCode.USAGE

@@ -16,7 +16,7 @@ from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 __all__ = ["bridge", "hivemind", "world"]
 
 
-async def test_a_list_says_what_it_lacks(world: Any, hivemind: Hivemind) -> None:
+async def test_an_incomplete_list_shows_a_warning(world: Any, hivemind: Hivemind) -> None:
     await world.propose(c.CreateCloudProvider(CloudProvider(name="aws", provider_type="aws", region="r")))
     assert "t3.micro" in (await hivemind("cloud", "ls")).output
     world.cloud.refuses = CloudAway("AWS: timeout")
@@ -24,7 +24,7 @@ async def test_a_list_says_what_it_lacks(world: Any, hivemind: Hivemind) -> None
     assert (listed.exit_code, "provider aws does not list its machines: AWS: timeout" in listed.stderr) == (0, True)
 
 
-async def test_a_token_for_one_machine(world: Any, hivemind: Hivemind) -> None:
+async def test_a_single_use_join_token_is_created(world: Any, hivemind: Hivemind) -> None:
     printed = await hivemind("cluster", "token", "--once", "--ttl", "1h")
     (token,) = world.fsm.state.join_tokens.values()
     assert token.uses == 1
@@ -33,7 +33,7 @@ async def test_a_token_for_one_machine(world: Any, hivemind: Hivemind) -> None:
     assert (await hivemind("cluster", "token", "--once", "ls")).exit_code == 2
 
 
-async def test_a_machine_joins_after_ssh(world: Any, hivemind: Hivemind, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_machine_joins_over_ssh(world: Any, hivemind: Hivemind, monkeypatch: pytest.MonkeyPatch) -> None:
     async def join() -> None:
         while not world.fsm.state.join_tokens:
             await world.fsm.watch.wait_past_index(world.fsm.watch.index)
@@ -47,7 +47,7 @@ async def test_a_machine_joins_after_ssh(world: Any, hivemind: Hivemind, monkeyp
     assert (done.exit_code, done.stdout) == (0, "root@host is node new\n"), done.output
 
 
-async def test_a_machine_that_ssh_does_not_reach(
+async def test_an_ssh_failure_is_reported_and_revokes_the_join_token(
     world: Any, hivemind: Hivemind, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     ran = []

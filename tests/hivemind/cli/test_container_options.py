@@ -42,7 +42,7 @@ def body_of(flags: str, **before: Any) -> dict[str, Any]:
         ("--device /dev/a --gpus '\"device=0,2\"'", {"devices": ["/dev/a", "nvidia.com/gpu=0", "nvidia.com/gpu=2"]}),
     ],
 )
-def test_gpus_have_the_forms_of_docker(flags: str, fields: dict[str, Any]) -> None:
+def test_gpu_flags_accept_docker_syntax(flags: str, fields: dict[str, Any]) -> None:
     assert body_of(flags) == fields
 
 
@@ -102,13 +102,13 @@ def test_flags_of_an_update_keep_the_other_fields() -> None:
         ("""--entrypoint "'" """, "--entrypoint: no closing quotation"),
     ],
 )
-def test_malformed_flags_are_named(flags: str, message: str) -> None:
+def test_malformed_flags_are_reported(flags: str, message: str) -> None:
     with pytest.raises(click.UsageError) as refused:
         body_of(flags)
     assert message in refused.value.message
 
 
-def test_short_forms_of_compose_files() -> None:
+def test_compose_short_syntax_is_accepted() -> None:
     content = {
         "entrypoint": "/init --fast",
         "dns": "1.1.1.1",

@@ -91,9 +91,7 @@ def data_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path / "data"
 
 
-def test_no_other_node_leaves_in_place_of_this_one(
-    hivemind: Any, data_dir: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_leave_never_falls_back_to_another_node(hivemind: Any, data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """This machine's node has left already, is in another cluster, or is known by the address of a NAT."""
     data_dir.mkdir()
     monkeypatch.setattr("psutil.net_if_addrs", lambda: {"lo": [types.SimpleNamespace(address="127.0.0.1")]})
@@ -105,7 +103,7 @@ def test_no_other_node_leaves_in_place_of_this_one(
 
 
 @pytest.mark.usefixtures("data_dir")
-def test_the_node_of_this_machine_leaves(hivemind: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_leave_targets_the_local_node(hivemind: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """The last login may be at another machine. With --server, its node is meant."""
     address = types.SimpleNamespace(address="10.0.0.2")
     hivemind("login", "--server", "http://10.0.0.1:4483", "--username", "admin", "--password", "x")
@@ -119,7 +117,7 @@ def test_the_node_of_this_machine_leaves(hivemind: Any, monkeypatch: pytest.Monk
         assert f"Node {leaving} is draining" in result.output
 
 
-def test_a_command_for_another_cluster(hivemind: Any) -> None:
+def test_a_command_can_target_another_context(hivemind: Any) -> None:
     """The flag may stand before or after the command, and takes precedence over the environment."""
     for host in ("a", "b"):
         assert hivemind("login", "--server", f"http://{host}:4483", "--password", "x")[0].exit_code == 0

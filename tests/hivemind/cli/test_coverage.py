@@ -55,7 +55,7 @@ def test_each_operation_has_a_command_or_a_reason(route: Route) -> None:
     assert requested(route.path) or WITHOUT_COMMAND.get(route.name)
 
 
-def test_each_connection_to_a_container_has_a_command() -> None:
+def test_each_container_stream_endpoint_has_a_command() -> None:
     for socket in SOCKETS:
         assert requested(socket.path), socket.path
 

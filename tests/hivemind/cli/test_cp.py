@@ -80,7 +80,9 @@ async def files(world: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
         ("web-1:/dir", "web-1:/other", "inside/other/x"),
     ],
 )
-async def test_targets(hivemind: Hivemind, files: Path, source: str, target: str, made: str) -> None:
+async def test_cp_resolves_source_and_target_paths(
+    hivemind: Hivemind, files: Path, source: str, target: str, made: str
+) -> None:
     done = await hivemind("cp", source, target)
     assert done.exit_code == 0, done.output
     assert (files / made).read_text().startswith("inside" if source.startswith("web") else "here")
@@ -99,7 +101,9 @@ async def test_targets(hivemind: Hivemind, files: Path, source: str, target: str
         ("file", "dir", ExitCode.USAGE, "web-1:/data"),
     ],
 )
-async def test_refusals(hivemind: Hivemind, files: Path, source: str, target: str, code: ExitCode, words: str) -> None:
+async def test_invalid_cp_arguments_are_rejected(
+    hivemind: Hivemind, files: Path, source: str, target: str, code: ExitCode, words: str
+) -> None:
     done = await hivemind("cp", source, target)
     assert (done.exit_code, words in done.output) == (code, True), done.output
 
@@ -122,7 +126,7 @@ async def test_files_of_all_sizes_arrive(hivemind: Hivemind, files: Path, source
     assert {path.name: path.read_bytes() for path in (files / made).glob("*.data")} == contents
 
 
-async def test_small_files_travel_in_large_pieces(hivemind: Hivemind, files: Path, world: Any) -> None:
+async def test_small_files_are_sent_in_large_chunks(hivemind: Hivemind, files: Path, world: Any) -> None:
     sizes = []
 
     async def count_pieces(task: Any, path: str, pieces: AsyncIterator[bytes], *, container: str = "") -> None:

@@ -100,7 +100,7 @@ def test_info_names_the_storage_pool_only_for_a_volume_outside_it(
 
 @pytest.mark.usefixtures("east_of_utc")
 @pytest.mark.parametrize("text", ["2026-03-01 14:02", "2026-03-01T13:02:00Z", "2026-03-01 13:02:00 UTC"])
-def test_a_restore_names_its_time_in_utc_and_may_take_days(server: Server, text: str) -> None:
+def test_a_restore_shows_its_time_in_utc_and_has_no_short_timeout(server: Server, text: str) -> None:
     done = run(f"database restore db --to '{text}' --replace")
     assert done.exit_code == 0, done.output
     assert "2026-03-01 13:02:00 UTC" in done.stderr
@@ -132,20 +132,20 @@ def test_the_python_client_waits_for_a_restore(server: Server) -> None:
         ("upgrade db --cancel --check", "--cancel"),
     ],
 )
-def test_a_mistake_names_its_flag(server: Server, command: str, named: str) -> None:
+def test_an_invalid_value_names_its_flag(server: Server, command: str, named: str) -> None:
     done = run(f"database {command}")
     assert (done.exit_code, server.posts) == (2, [])
     assert named in done.stderr
 
 
-def test_an_upgrade_ends_with_the_lines_to_change(server: Server) -> None:
+def test_an_upgrade_prints_the_lines_to_change(server: Server) -> None:
     done = run("database upgrade db --image pg:18")
     assert done.exit_code == 0, done.output
     assert done.output.endswith("before the next deploy:\n  image: pg:18\n  volumes: data:/a\n")
 
 
 @pytest.mark.parametrize("flags", ["", "--check", "--yes"])
-def test_a_script_is_warned_of_what_an_upgrade_drops(server: Server, flags: str) -> None:
+def test_a_non_interactive_upgrade_warns_about_what_it_drops(server: Server, flags: str) -> None:
     server.warnings = ["Slots are dropped"]
     done = run(f"database upgrade db --image pg:18 {flags}")
     assert (done.exit_code, len(server.posts), done.stderr.count("warning: Slots are dropped")) == (0, 1, 1)
@@ -153,7 +153,7 @@ def test_a_script_is_warned_of_what_an_upgrade_drops(server: Server, flags: str)
 
 @pytest.mark.parametrize("flags", ["", "--detach"])
 @pytest.mark.parametrize(("typed", "checks"), [("y", [True, False]), ("n", [True])])
-def test_a_person_consents_after_the_check(
+def test_an_interactive_upgrade_asks_for_confirmation_after_the_check(
     server: Server, monkeypatch: pytest.MonkeyPatch, flags: str, typed: str, checks: list[bool]
 ) -> None:
     for module in (database, losses):

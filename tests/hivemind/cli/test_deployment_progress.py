@@ -25,7 +25,7 @@ class _Deployment:
         raise ApiError(409, "resource_conflict", "there is nothing to roll back")
 
 
-def test_a_deployment_that_rolls_itself_back_meanwhile_is_undone() -> None:
+def test_an_automatic_rollback_is_reported_as_undone() -> None:
     def undo(*statuses: str) -> None:
         client = _Deployment(*statuses)
         session: Any = SimpleNamespace(ask=lambda work: finished(work(client)))

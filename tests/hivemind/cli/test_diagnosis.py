@@ -24,11 +24,11 @@ __all__ = ["bridge", "hivemind", "world"]
         ("something else", "hivemind app info web"),
     ],
 )
-def test_each_reason_has_a_next_step(reason: str, command: str) -> None:
+def test_each_failure_reason_suggests_a_next_step(reason: str, command: str) -> None:
     assert command in suggest_next_step("web", reason)
 
 
-def test_a_list_says_once_for_each_app_what_is_wrong() -> None:
+def test_a_list_shows_each_apps_problem_once() -> None:
     def container(app: str, status: str, health: str, message: str) -> dict[str, Any]:
         return {"app": app, "status": status, "health": {"status": health}, "message": message}
 

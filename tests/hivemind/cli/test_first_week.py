@@ -41,7 +41,7 @@ SPACES = [
 
 
 @pytest.mark.parametrize(("text", "line", "character"), SPACES)
-async def test_each_reader_names_what_looks_like_a_space(hivemind, tmp_path, text, line, character):
+async def test_each_parser_reports_characters_that_look_like_a_space(hivemind, tmp_path, text, line, character):
     file = tmp_path / "file.yaml"
     file.write_text(text)
     message = f"line {line}: expected .*, got a {character}"
@@ -72,7 +72,7 @@ def list_patterns(kind):
         yield from list_patterns(each)
 
 
-def test_no_field_of_a_workload_is_explained_by_a_regular_expression():
+def test_no_workload_field_error_shows_a_regular_expression():
     patterns = {each for kind in (AppSpec, JobSpec, NetworkPolicy) for each in list_patterns(inspect.type_info(kind))}
     assert len(patterns) > 8
     for pattern in patterns:

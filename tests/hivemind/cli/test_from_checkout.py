@@ -130,7 +130,7 @@ def _keep_directory(monkeypatch, tmp_path):
     monkeypatch.setenv("HOME", "/nonexistent")
 
 
-def test_no_path_of_a_file_leads_out_of_the_checkout(tmp_path):
+def test_no_path_in_a_file_escapes_the_checkout(tmp_path):
     root = lay_out(tmp_path, CASES)
     assert {case: said for case in CASES if ESCAPES_CHECKOUT_MESSAGE not in (said := try_deploy(root, case))} == {}
 
@@ -162,11 +162,11 @@ def test_the_same_files_are_read_if_the_checkout_has_them(tmp_path):
         ({"a.yaml": "kind: Job", ".gitlab-ci.yml": "image: x"}, "shop", {}, "sent"),
     ],
 )
-def test_what_a_folder_may_have(tmp_path, files, path, config, expected):
+def test_folder_contents_are_validated(tmp_path, files, path, config, expected):
     assert expected in try_deploy(lay_out(tmp_path, {"shop": files}), path, **config)
 
 
-def test_the_folders_of_an_included_neighbour_are_no_paths_of_nodes(tmp_path):
+def test_folders_of_an_included_sibling_project_are_not_host_paths(tmp_path):
     from api.formats.compose.loader.loading import load
     from api.formats.compose.loader.local_files import embed_local_files
 
@@ -193,18 +193,18 @@ def test_the_folders_of_an_included_neighbour_are_no_paths_of_nodes(tmp_path):
         ({"openapi.yaml": "openapi: 3.1.0", "main.py": ""}, [], "dockerfile"),
     ],
 )
-def test_the_format_follows_from_the_files(tmp_path, files, named, expected):
+def test_the_format_is_detected_from_the_files(tmp_path, files, named, expected):
     folder = lay_out(tmp_path, {"shop": files}) / "shop"
     assert detect_format(BoundedProjectFolder(folder), [folder / name for name in named]) == expected
 
 
-def test_the_commit_is_not_filled_into_scripts_and_yields_to_variables():
+def test_the_commit_is_not_substituted_into_scripts_and_variables_override_it():
     container = {"image": "web:${COMMIT}", "env": [{"value": "${BRANCH}"}], "args": ["git checkout ${COMMIT} ${A}"]}
     filled = substitute_variables(container, {"A": "a", "BRANCH": "own"}, {"COMMIT": "abc", "BRANCH": "main"})
     assert filled == {"image": "web:abc", "env": [{"value": "own"}], "args": ["git checkout ${COMMIT} a"]}
 
 
-def test_a_variable_stays_one_text_and_unknown_ones_stay():
+def test_a_variable_expands_to_one_string_and_unknown_variables_are_kept():
     document = {"${A}": ["x${A}", "${B} $A", 1]}
     assert substitute_variables(document, {"A": "a\nb: ${A}"}) == {"${A}": ["xa\nb: ${A}", "${B} $A", 1]}
 
@@ -246,7 +246,7 @@ print(json.dumps(said))
 
 
 @pytest.mark.slow
-def test_the_confinement_holds_where_no_field_is_checked(tmp_path):
+def test_confinement_also_covers_fields_that_are_not_validated(tmp_path):
     lay_out(tmp_path, DEEP_CASES)
     (tmp_path / "scratch").mkdir()
     command = [sys.executable, "-B", "-c", _CONFINED, str(tmp_path)]

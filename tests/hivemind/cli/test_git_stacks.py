@@ -25,7 +25,7 @@ async def world() -> World:
 
 
 @pytest.mark.slow
-async def test_flags_overlay_the_settings(world: Any, hivemind: Any) -> None:
+async def test_flags_override_the_settings(world: Any, hivemind: Any) -> None:
     admin = Client(world, await world.login())
     await admin.send("POST", "/security/secrets/create", {"name": "shop/token", "value": "t"})
     first = ("--repository", URL, "--repository-secret", "token", "--path", "deploy", "-f", "prod.yaml")
@@ -49,7 +49,7 @@ async def test_flags_overlay_the_settings(world: Any, hivemind: Any) -> None:
     assert (spec.stack_config.path, spec.stack_config.files, spec.stack_config.secret_variables) == ("", [], {})
 
 
-async def test_flags_that_do_not_fit_are_refused(world: Any, hivemind: Any) -> None:
+async def test_incompatible_flags_are_rejected(world: Any, hivemind: Any) -> None:
     for flags, word in (
         (("--branch", "live"), "--repository is required"),
         (("--repository", URL, "--env-file", ".env"), "--variables-secret"),
@@ -82,14 +82,14 @@ async def test_lists_show_the_commit_and_the_drift(world: Any, hivemind: Any) ->
 
 
 @pytest.mark.slow
-async def test_a_repeated_deploy_says_that_it_has_ended_the_earlier_webhook(hivemind: Any) -> None:
+async def test_a_repeated_deploy_reports_that_it_replaced_the_earlier_webhook(hivemind: Any) -> None:
     command = (*DEPLOY, "--repository", URL, "--webhook")
     first, second = [await hivemind(*command, HIVEMIND_SERVER="https://hive.test") for _ in range(2)]
     assert (first.exit_code, first.stderr, second.exit_code) == (0, "", 0)
     assert "the earlier webhook no longer works" in second.stderr
 
 
-async def test_a_webhook_that_is_made_on_a_node_says_that_its_address_is_local(hivemind: Any) -> None:
+async def test_a_webhook_created_on_a_node_warns_that_its_address_is_local(hivemind: Any) -> None:
     for command in ((*DEPLOY, "--repository", URL, "--webhook"), ("pipeline", "webhook", "shop/shop")):
         made = await hivemind(*command)
         assert "http://127.0.0.1:4483/api/cicd/webhooks/" in made.stdout

@@ -131,7 +131,7 @@ _DOCUMENT = {
         ("{{le 1 2}} {{ge 1 2}} {{eq 1 1}}", "true false true"),
     ],
 )
-def test_answers_of_kubectl(template: str, expected: str) -> None:
+def test_templates_render_like_kubectl(template: str, expected: str) -> None:
     assert render_template(template, _DOCUMENT) == expected
 
 
@@ -165,12 +165,12 @@ def test_answers_of_kubectl(template: str, expected: str) -> None:
         ),
     ],
 )
-def test_errors_where_kubectl_has_some(template: str, message: str) -> None:
+def test_templates_fail_where_kubectl_fails(template: str, message: str) -> None:
     with pytest.raises(ValueError, match=rf"^line 1, column \d+: {re.escape(message)}$"):
         render_template(template, _DOCUMENT)
 
 
-def test_names_of_kubernetes() -> None:
+def test_fields_accept_kubernetes_names() -> None:
     """As in ``-o jsonpath``, fields also have the names of Kubernetes."""
     pod = {"id": "web.1.0", "name": "web-1", "status": "running", "image": "nginx:2", "ip_address": None}
     pods = {"items": [pod, {**pod, "name": "web-2", "status": "failed"}]}
@@ -195,7 +195,7 @@ _JSON = st.recursive(
 
 @pytest.mark.slow
 @given(st.dictionaries(_NAMES, _JSON, max_size=6))
-def test_any_document(document: dict[str, Any]) -> None:
+def test_templates_render_documents_of_any_shape(document: dict[str, Any]) -> None:
     """Kubernetes' names are made of fields that some answers have in another form."""
     assert render_template("{{len .}}{{range $name, $_ := .}} {{$name}}{{end}}", document).split() == [
         str(len(document)),
@@ -203,7 +203,7 @@ def test_any_document(document: dict[str, Any]) -> None:
     ]
 
 
-async def test_output(world: Any, hivemind: Hivemind, tmp_path: Path) -> None:
+async def test_the_rendered_template_is_printed(world: Any, hivemind: Hivemind, tmp_path: Path) -> None:
     await world.deploy("web")
     text = "{{range .items}}{{.metadata.name}}é\r\n{{end}}"
     for name, data in (
@@ -233,7 +233,9 @@ async def test_output(world: Any, hivemind: Hivemind, tmp_path: Path) -> None:
         assert (result.exit_code, result.stdout) == (0, expected), result.output
 
 
-async def test_errors_come_before_requests(bridge: Bridge, hivemind: Hivemind, tmp_path: Path) -> None:
+async def test_template_errors_are_raised_before_any_request(
+    bridge: Bridge, hivemind: Hivemind, tmp_path: Path
+) -> None:
     (tmp_path / "wrong").write_text("\n{{.metadata.name")
     for output, message in (
         ("go-template={{.metadata.name", "go-template: line 1, column 1: unclosed action"),
@@ -250,6 +252,6 @@ async def test_errors_come_before_requests(bridge: Bridge, hivemind: Hivemind, t
     assert "lists need `range`" in result.output
 
 
-def test_other_commands_do_not_wait_for_the_engine() -> None:
+def test_other_commands_do_not_import_the_template_engine() -> None:
     code = "import sys, hivemind.cli.commands.apps.app; sys.exit('gotpl' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code]).returncode == 0

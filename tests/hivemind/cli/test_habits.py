@@ -53,7 +53,7 @@ __all__ = ["bridge", "hivemind", "world"]
         ("app", "app"),
     ],
 )
-def test_synonyms(typed: str, meant: str) -> None:
+def test_command_synonyms_are_resolved(typed: str, meant: str) -> None:
     assert resolve_synonyms(cli, typed.split()) == meant.split()
 
 
@@ -87,7 +87,7 @@ def test_synonyms(typed: str, meant: str) -> None:
         ("stack ps shop", "container ls --namespace shop"),
     ],
 )
-def test_commands_of_other_tools(typed: str, meant: str) -> None:
+def test_commands_of_other_tools_are_translated(typed: str, meant: str) -> None:
     found = translate_by_rules(typed.split())
     assert found is not None
     assert list(found.words) == meant.split()
@@ -122,7 +122,7 @@ def test_commands_of_other_tools(typed: str, meant: str) -> None:
         ("compose ls", "stack ls"),
     ],
 )
-def test_docker_compose(typed: str, meant: str) -> None:
+def test_docker_compose_commands_are_translated(typed: str, meant: str) -> None:
     found = translate_compose(typed.split(), on_terminal=True)
     assert found is not None
     assert list(found.words) == meant.split()
@@ -149,7 +149,7 @@ def test_docker_compose(typed: str, meant: str) -> None:
         ("update a --env-add", None),
     ],
 )
-def test_flags_of_docker_service(typed: str, meant: str | None) -> None:
+def test_docker_service_flags_are_accepted(typed: str, meant: str | None) -> None:
     found = translate_swarm(["service", *shlex.split(typed)])
     assert (found and list(found.words)) == (meant and meant.split())
 
@@ -177,12 +177,12 @@ def test_flags_of_docker_service(typed: str, meant: str | None) -> None:
         ("scale web 2", None),
     ],
 )
-def test_flags_of_kubectl(typed: str, meant: str | None) -> None:
+def test_kubectl_flags_are_translated(typed: str, meant: str | None) -> None:
     found = translate_kubectl(typed.split())
     assert (found and list(found.words)) == (meant and meant.split())
 
 
-async def test_what_need_not_exist(hivemind: Hivemind) -> None:
+async def test_missing_resources_can_be_ignored(hivemind: Hivemind) -> None:
     for typed, code in (
         ("compose -p shop down -v", 0),
         ("stack rm shop", ExitCode.NOT_FOUND),
@@ -199,7 +199,9 @@ async def test_a_volume_of_an_app_in_use_is_not_waited_for(world: Any, hivemind:
 
 
 @pytest.mark.parametrize("requests", range(10))
-async def test_a_volume_goes_after_its_app_whenever_the_container_ends(world, bridge, hivemind, monkeypatch, requests):
+async def test_a_volume_can_be_removed_after_its_app_whenever_the_container_exits(
+    world, bridge, hivemind, monkeypatch, requests
+):
     """The container ends after so many requests of `volume rm`."""
 
     async def ask_after_the_end(*arguments):
@@ -219,7 +221,7 @@ async def test_a_volume_goes_after_its_app_whenever_the_container_ends(world, br
     assert (result.exit_code, dict(world.fsm.state.volumes)) == (0, {}), result.output
 
 
-async def test_flags_of_all_commands_stand_anywhere(world: Any, hivemind: Hivemind) -> None:
+async def test_global_flags_are_accepted_in_any_position(world: Any, hivemind: Hivemind) -> None:
     await world.deploy("web", namespace="shop")
     for typed in (
         "rollout restart deploy/web -n shop",
@@ -248,17 +250,17 @@ async def test_flags_of_all_commands_stand_anywhere(world: Any, hivemind: Hivemi
         ("zone", False),
     ],
 )
-def test_selectors_of_labels(selector: str, matches: bool) -> None:
+def test_label_selectors_match(selector: str, matches: bool) -> None:
     assert matches_selector(selector, {"tier": "front", "env": "test"}.get) is matches
 
 
-def test_malformed_selectors() -> None:
+def test_malformed_selectors_are_rejected() -> None:
     for selector in ("", "tier=front,", "!tier=front", "tier in front", "tier in (a", "=x"):
         with pytest.raises(ValueError, match="expected KEY=VALUE"):
             matches_selector(selector, lambda key: None)
 
 
-async def test_logs_of_apps_with_a_label(bridge: Any, hivemind: Hivemind) -> None:
+async def test_logs_selects_apps_by_label(bridge: Any, hivemind: Hivemind) -> None:
     for name, tier in (("web", "front"), ("db", "back")):
         assert (await hivemind("run", "-d", "--name", name, "-l", f"tier={tier}", "nginx")).exit_code == 0
     for selector, name in (("tier=front", "web"), ("app=db", "db")):
@@ -268,7 +270,7 @@ async def test_logs_of_apps_with_a_label(bridge: Any, hivemind: Hivemind) -> Non
         assert (await hivemind("logs", *flags)).exit_code == ExitCode.USAGE
 
 
-async def test_waits_of_kubectl(world: Any, hivemind: Hivemind) -> None:
+async def test_kubectl_wait_conditions_are_supported(world: Any, hivemind: Hivemind) -> None:
     await world.deploy("web")
     for typed, code in (
         ("wait --for=condition=Ready pod/web-1 --timeout=9s", 0),
@@ -279,7 +281,7 @@ async def test_waits_of_kubectl(world: Any, hivemind: Hivemind) -> None:
         assert (await hivemind(*typed.split())).exit_code == code, typed
 
 
-async def test_the_names_of_tools_are_dropped(world: Any, hivemind: Hivemind) -> None:
+async def test_a_leading_tool_name_is_dropped(world: Any, hivemind: Hivemind) -> None:
     await world.deploy("web")
     for typed, expected in (
         ("docker ps -q", "web.1."),
@@ -314,7 +316,7 @@ async def test_an_app_is_edited(
     assert world.fsm.state.specs["web", deployment.new_revision].image == "nginx:2"
 
 
-async def test_an_update_during_another_names_the_next_command(world: Any, hivemind: Hivemind) -> None:
+async def test_an_update_during_another_suggests_the_next_command(world: Any, hivemind: Hivemind) -> None:
     assert (await hivemind("run", "-d", "-n", "shop", "--name", "web", "nginx")).exit_code == 0
     for image in ("nginx:2", "nginx:3"):
         result = await hivemind("update", "web", "-n", "shop", "--image", image, "-d")
@@ -322,7 +324,7 @@ async def test_an_update_during_another_names_the_next_command(world: Any, hivem
     assert "`hivemind wait shop/web` or `hivemind app rollback shop/web`" in result.stderr
 
 
-async def test_lists_of_an_app_can_grow(world: Any, hivemind: Hivemind) -> None:
+async def test_items_can_be_appended_to_list_fields(world: Any, hivemind: Hivemind) -> None:
     assert (await hivemind("run", "-d", "--name", "web", "-p", "8080:80", "nginx")).exit_code == 0
     assert (await hivemind("app", "update", "-d", "--add", "-p", "8081:80", "web")).exit_code == 0
     deployment = next(iter(world.fsm.state.deployments.values()))
@@ -336,7 +338,7 @@ def test_without_a_command_the_help_can_be_piped() -> None:
         assert (result.exit_code, word in result.stdout) == (0, True), result.output
 
 
-async def test_all_apps_of_a_namespace(world: Any, hivemind: Hivemind) -> None:
+async def test_a_command_can_select_all_apps_of_a_namespace(world: Any, hivemind: Hivemind) -> None:
     for name in ("a", "b"):
         await world.deploy(name)
     assert (await hivemind("run", "-d", "-n", "shop", "--name", "c", "nginx")).exit_code == 0
@@ -350,11 +352,11 @@ async def test_all_apps_of_a_namespace(world: Any, hivemind: Hivemind) -> None:
     "typed",
     ["run --name web nginx --image-size 3", "job stop web 3f0a", "service create web", "node drain node-1", "ps -a"],
 )
-def test_own_commands_keep_their_meaning(typed: str) -> None:
+def test_native_commands_are_not_translated(typed: str) -> None:
     assert translate_by_rules(typed.split()) is None
 
 
-def test_every_meaning_and_answer_names_commands_that_exist() -> None:
+def test_every_translation_and_hint_names_existing_commands() -> None:
     """Of an answer, the commands between backticks that begin with `hivemind`."""
     named = [target.split() for target in TRANSLATIONS.values()]
     for answer in HINTS.values():
@@ -396,12 +398,12 @@ def test_every_meaning_and_answer_names_commands_that_exist() -> None:
         ("apps delte web", "'delete'"),
     ],
 )
-def test_hints(typed: str, hint: str) -> None:
+def test_unsupported_commands_get_a_hint(typed: str, hint: str) -> None:
     result = CliRunner().invoke(cli, typed.split())
     assert (result.exit_code, hint in result.output) == (ExitCode.USAGE, True), result.output
 
 
-def test_no_meaning_drops_words() -> None:
+def test_no_translation_drops_arguments() -> None:
     dropping = [pattern for pattern, target in TRANSLATIONS.items() if ("..." in pattern) != ("..." in target)]
     assert not dropping
 
@@ -413,13 +415,13 @@ def test_rows_are_sorted_by_fields_as_kubectl_names_them() -> None:
         assert view.filter_rows(rows)[0]["name"] == first
 
 
-async def test_what_cannot_be_followed_is_refused(world: Any, hivemind: Hivemind) -> None:
+async def test_untranslatable_commands_are_rejected(world: Any, hivemind: Hivemind) -> None:
     for typed in ("wait web --for=delete", "get events --sort-by=.reason", "get apps --sort-by=.reason"):
         await world.deploy("web") if "apps" in typed else None
         assert (await hivemind(*typed.split())).exit_code == ExitCode.USAGE, typed
 
 
-async def test_arguments_without_dashes_are_named(world: Any, hivemind: Hivemind) -> None:
+async def test_arguments_without_dashes_are_reported(world: Any, hivemind: Hivemind) -> None:
     await world.deploy("web")
     for dashes, noted in (([], True), (["--"], False)):
         result = await hivemind("app", "update", "web", "-d", *dashes, "nginx:2")
@@ -442,13 +444,13 @@ def test_a_name_finds_the_containers_of_its_app() -> None:
         assert len(view.filter_rows(rows)) == found
 
 
-def test_version_and_help() -> None:
+def test_version_and_help_are_accepted_in_other_spellings() -> None:
     for typed, word in (("--version", "."), ("help app scale", "NAME=REPLICAS"), ("help", "hivemind login")):
         result = CliRunner().invoke(cli, typed.split())
         assert (result.exit_code, word in result.output) == (0, True), result.output
 
 
-async def test_an_app_without_a_noun(world: Any, hivemind: Hivemind) -> None:
+async def test_app_commands_work_without_the_resource_type(world: Any, hivemind: Hivemind) -> None:
     """From `run` to `rm`, as with Docker."""
 
     def replicas() -> dict[str, int]:
@@ -482,7 +484,9 @@ async def test_an_app_without_a_noun(world: Any, hivemind: Hivemind) -> None:
         ("exec web -- ls -i", "web", ["ls", "-i"]),
     ],
 )
-def test_flags_of_exec(monkeypatch: pytest.MonkeyPatch, typed: str, container: str, command: list[str]) -> None:
+def test_exec_flags_may_precede_or_follow_the_container(
+    monkeypatch: pytest.MonkeyPatch, typed: str, container: str, command: list[str]
+) -> None:
     """They may stand before or after the container, as with kubectl."""
     called = []
 
@@ -513,7 +517,7 @@ async def test_run_notes_that_memory_sets_no_limit(
     assert ("sets no limit; --memory-limit" in done.stderr) == has_note
 
 
-async def test_flags_of_docker_run(world: Any, hivemind: Hivemind) -> None:
+async def test_docker_run_flags_are_accepted(world: Any, hivemind: Hivemind) -> None:
     """Docker's --memory is a limit; so is -m here."""
     flags = "-d -m 64m --cpus 0.5 --stop-timeout 5 --mount type=volume,source=data,target=/data,readonly"
     assert (await hivemind("run", *flags.split(), "--mount", "src=logs,dst=/logs", "nginx")).exit_code == 0
@@ -525,7 +529,7 @@ async def test_flags_of_docker_run(world: Any, hivemind: Hivemind) -> None:
     ]
 
 
-async def test_ports_and_networks_of_docker_run(world: Any, hivemind: Hivemind) -> None:
+async def test_docker_run_port_and_network_flags_are_accepted(world: Any, hivemind: Hivemind) -> None:
     flags = "-d --pull always --network back --network bridge -p 8000-8001:80-81/udp -p published=90,target=9"
     assert (await hivemind("run", *flags.split(), "nginx")).exit_code == 0
     spec = world.fsm.state.apps["nginx"].spec
@@ -534,7 +538,7 @@ async def test_ports_and_networks_of_docker_run(world: Any, hivemind: Hivemind) 
     assert ports == [(8000, 80, "udp"), (8001, 81, "udp"), (90, 9, "tcp")]
 
 
-async def test_the_mode_of_ports_as_in_docker_service(world: Any, hivemind: Hivemind) -> None:
+async def test_port_modes_follow_docker_service(world: Any, hivemind: Hivemind) -> None:
     flags = "-d -p mode=host,published=90,target=9 -p 8000-8001:80-81/udp,mode=host -p 91:10,mode=ingress"
     assert (await hivemind("run", *flags.split(), "nginx")).exit_code == 0
     assert [each.mode for each in world.fsm.state.apps["nginx"].spec.ports] == ["host", "host", "host", "ingress"]
@@ -546,7 +550,7 @@ async def test_the_mode_of_ports_as_in_docker_service(world: Any, hivemind: Hive
     assert "expected mode=ingress or mode=host" in refused.stderr
 
 
-async def test_flags_after_the_image_are_named(world: Any, hivemind: Hivemind) -> None:
+async def test_flags_after_the_image_are_reported(world: Any, hivemind: Hivemind) -> None:
     for typed, noted in (
         ("nginx -p 80:80", True),
         ("redis --port=80", True),
@@ -559,7 +563,7 @@ async def test_flags_after_the_image_are_named(world: Any, hivemind: Hivemind) -
     assert refused.stderr.startswith("hivemind: name: expected a name such as my-app"), refused.stderr
 
 
-async def test_a_container_in_the_place_of_its_app(world: Any, hivemind: Hivemind) -> None:
+async def test_a_container_name_is_accepted_instead_of_its_app(world: Any, hivemind: Hivemind) -> None:
     await world.deploy("web")
     for typed in ("stop web-1", "rm -f web-1", "restart web-1"):
         result = await hivemind(*typed.split())
@@ -568,7 +572,7 @@ async def test_a_container_in_the_place_of_its_app(world: Any, hivemind: Hivemin
         )
 
 
-async def test_several_names(world: Any, hivemind: Hivemind) -> None:
+async def test_several_names_are_handled_even_if_one_is_missing(world: Any, hivemind: Hivemind) -> None:
     """Where one does not exist, the others are handled, and the exit code says it."""
     for name in ("a", "b", "c"):
         await world.deploy(name)
@@ -581,7 +585,7 @@ async def test_several_names(world: Any, hivemind: Hivemind) -> None:
     assert (result.exit_code, "there is no app, job, container" in result.stderr) == (ExitCode.NOT_FOUND, True)
 
 
-async def test_logs(world: Any, bridge: Any, hivemind: Hivemind) -> None:
+async def test_logs_flags_become_query_parameters(world: Any, bridge: Any, hivemind: Hivemind) -> None:
     await world.deploy("web")
     for typed, path in (
         ("logs web -n 5", "/api/apps/web/logs?tail=5"),
@@ -597,7 +601,7 @@ async def test_logs(world: Any, bridge: Any, hivemind: Hivemind) -> None:
     assert (await hivemind("logs", "web", "--since", "5 minutes ago")).exit_code != 0
 
 
-async def test_logs_of_several(world: Any, bridge: Any, hivemind: Hivemind) -> None:
+async def test_logs_of_several_targets_are_requested(world: Any, bridge: Any, hivemind: Hivemind) -> None:
     for name in ("web", "db"):
         await world.deploy(name)
     for typed, paths in (
@@ -612,7 +616,7 @@ async def test_logs_of_several(world: Any, bridge: Any, hivemind: Hivemind) -> N
         assert [path for path in asked if path.endswith("/logs")] == paths, typed
 
 
-async def test_values_with_keys(world: Any, hivemind: Hivemind, tmp_path: Path) -> None:
+async def test_keyed_values_create_one_secret_or_config_each(world: Any, hivemind: Hivemind, tmp_path: Path) -> None:
     """A single key makes a secret of the given name, several make one each; all of them or none."""
     (tmp_path / "a.conf").write_text("a")
     (tmp_path / "b.conf").write_text("b")
@@ -635,7 +639,7 @@ async def test_values_with_keys(world: Any, hivemind: Hivemind, tmp_path: Path) 
     assert state.secrets["db"].labels == {"kubernetes.object": "db", "kubernetes.key": "password"}
 
 
-async def test_flags_of_other_tools(world: Any, hivemind: Hivemind) -> None:
+async def test_flags_of_other_tools_are_accepted(world: Any, hivemind: Hivemind) -> None:
     assert (await hivemind("run", "-d", "-h", "box", "-l", "tier=front", "nginx")).exit_code == 0
     assert world.fsm.state.apps["nginx"].spec.hostname == "box"
     assert "Options:" in (await hivemind("run", "-h")).stdout
@@ -645,7 +649,7 @@ async def test_flags_of_other_tools(world: Any, hivemind: Hivemind) -> None:
     assert (await hivemind("job", "run", "-d", "report")).exit_code == 0
 
 
-async def test_usage_of_containers(world: Any, hivemind: Hivemind) -> None:
+async def test_resource_usage_is_listed_per_container(world: Any, hivemind: Hivemind) -> None:
     ids = [*await world.deploy("web"), *await world.deploy("db", replicas=1)]
     for names, expected in (([], ids), (["web-2", "db"], ids[1:]), ([ids[0]], ids[:1])):
         result = await hivemind("stats", *names, "-o", "json")
@@ -666,7 +670,7 @@ async def test_usage_of_containers(world: Any, hivemind: Hivemind) -> None:
         ("--filter name=db --format {{.created-at}}|{{.NAME}}", "2025-06-15T15:06:40Z|db\n"),
     ],
 )
-async def test_lists(world: Any, hivemind: Hivemind, flags: str, expected: str) -> None:
+async def test_list_flags_control_the_output(world: Any, hivemind: Hivemind, flags: str, expected: str) -> None:
     await world.deploy("web")
     await world.deploy("db")
     result = await hivemind("app", "ls", *flags.split())
@@ -674,7 +678,7 @@ async def test_lists(world: Any, hivemind: Hivemind, flags: str, expected: str) 
     assert result.stdout.startswith(expected) if "headers" in flags else result.stdout == expected
 
 
-def test_filters_and_templates_of_docker() -> None:
+def test_docker_filters_and_templates_are_accepted() -> None:
     row = {
         "id": "web.1.0",
         "image": "nginx:2",
@@ -722,7 +726,7 @@ def test_a_filter_matches_items_of_lists_and_mappings() -> None:
         assert (view.filter_rows([row]) == [row]) is matches, text
 
 
-async def test_rows_with_a_label(world: Any, hivemind: Hivemind) -> None:
+async def test_rows_are_filtered_by_label(world: Any, hivemind: Hivemind) -> None:
     assert (await hivemind("run", "-d", "--name", "web", "-l", "tier=front", "nginx")).exit_code == 0
     await world.deploy("db")
     for label, expected in (("tier=front", "web\n"), ("tier", "web\n"), ("tier=back", "")):
@@ -733,7 +737,7 @@ async def test_rows_with_a_label(world: Any, hivemind: Hivemind) -> None:
     assert (refused.exit_code, "these rows have no labels" in refused.output) == (ExitCode.USAGE, True), refused.output
 
 
-async def test_templates(world: Any, hivemind: Hivemind) -> None:
+async def test_format_templates_are_rendered(world: Any, hivemind: Hivemind) -> None:
     await world.deploy("web")
     result = await hivemind("app", "ls", "--format", "table {{.Name}}\\t{{.Image}}")
     assert result.stdout == "NAME  IMAGE\nweb   nginx:latest\n"
@@ -746,7 +750,7 @@ async def test_templates(world: Any, hivemind: Hivemind) -> None:
         assert (result.exit_code, flags[0].lstrip("-")[0] in result.output) == (ExitCode.USAGE, True), result.output
 
 
-async def test_variables_and_cores(world: Any, hivemind: Hivemind, tmp_path: Path) -> None:
+async def test_env_and_cpu_flags_set_the_spec(world: Any, hivemind: Hivemind, tmp_path: Path) -> None:
     file = tmp_path / "env"
     file.write_text("# comment\nA=1\nB='2' $HOME\nHERE\n")
     env = {"HERE": "here", "SECRET": "s"}
@@ -798,7 +802,7 @@ async def test_names_are_completed(world: Any, hivemind: Hivemind, typed: str, e
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
-def test_the_script_for_a_shell(shell: str) -> None:
+def test_a_completion_script_is_printed_for_each_shell(shell: str) -> None:
     result = CliRunner().invoke(cli, ["completion", shell])
     assert (result.exit_code, "_HIVEMIND_COMPLETE" in result.output) == (0, True), result.output
 
@@ -806,7 +810,7 @@ def test_the_script_for_a_shell(shell: str) -> None:
 @pytest.mark.parametrize(
     ("text", "hint"), [("services: {a: {image: x}}", "stack deploy -f"), ("{apiVersion: v1, kind: Pod}", "apply -f")]
 )
-def test_files_of_other_commands(tmp_path: Path, text: str, hint: str) -> None:
+def test_files_meant_for_other_commands_get_a_hint(tmp_path: Path, text: str, hint: str) -> None:
     file = tmp_path / "file.yaml"
     file.write_text(text)
     result = CliRunner().invoke(cli, ["deploy", "-f", str(file)])

@@ -12,7 +12,7 @@ from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 __all__ = ["bridge", "hivemind", "world"]
 
 
-async def test_the_flags_of_scripts(hivemind: Hivemind) -> None:
+async def test_helm_flags_used_in_scripts_are_accepted(hivemind: Hivemind) -> None:
     async def run(line: str) -> str:
         done = await hivemind("helm", *line.split())
         assert done.exit_code == 0, done.output
@@ -57,12 +57,14 @@ async def test_the_flags_of_scripts(hivemind: Hivemind) -> None:
         ("ls -f (", "expected a regular expression"),
     ],
 )
-async def test_what_is_refused_names_the_next_step(hivemind: Hivemind, line: str, message: str) -> None:
+async def test_unsupported_commands_suggest_the_next_step(hivemind: Hivemind, line: str, message: str) -> None:
     done = await hivemind("helm", *line.split())
     assert (done.exit_code, message in done.stderr) == (2, True), done.stderr
 
 
-async def test_charts_in_folders(hivemind: Hivemind, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_local_chart_folders_are_supported(
+    hivemind: Hivemind, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     chart = tmp_path / "web"
     (chart / "templates").mkdir(parents=True)

@@ -40,7 +40,7 @@ def test_the_help_describes_few_commands_and_all_lists_the_rest():
     assert sorted(re.findall(r"^  (\S+)  +[A-Z]", show_help("help", "--all"), re.MULTILINE)) == sorted(cli.commands)
 
 
-def test_every_other_way_to_deploy_back_up_or_roll_back_names_the_recommended_one():
+def test_alternative_deploy_backup_and_rollback_commands_point_to_the_recommended_one():
     recommended = set()
     for advice, paths in RECOMMENDED.items():
         words = shlex.split(advice.split("`")[1])[1:]

@@ -90,7 +90,7 @@ def test_each_suggested_command_and_flag_exists():
 
 
 @pytest.mark.slow
-def test_each_command_about_a_named_row_has_its_namespace():
+def test_each_suggested_command_includes_the_resources_namespace():
     # Rules for other tools repeat what the user typed.
     own = [(file, hint) for file, hint in list_hints() if "/compat/" not in file]
     named = [(file, hint) for file, hint in own if NAMESPACED.match(hint) and "<" in hint]

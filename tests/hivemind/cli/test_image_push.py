@@ -54,7 +54,7 @@ def test_the_engine_pushes_to_the_registry_of_a_node_on_this_machine(
         assert (login.place, login.username) == (address, "ann")
 
 
-def test_requests_are_passed_on_to_a_node_elsewhere(servers: str) -> None:
+def test_requests_are_proxied_to_a_remote_node(servers: str) -> None:
     with _open_registry(Session(servers, None, "table"), LOGIN) as login:
         direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         with direct.open(f"http://{login.place}/v2/", timeout=60) as answer:

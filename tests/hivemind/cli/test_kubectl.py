@@ -50,7 +50,7 @@ _PODS = {"items": [_POD, {**_POD, "name": "web-2", "status": "failed"}]}
         (".image", _POD, "nginx:2"),
     ],
 )
-def test_templates(template: str, data: Any, expected: str) -> None:
+def test_jsonpath_templates_are_rendered(template: str, data: Any, expected: str) -> None:
     assert render_jsonpath(template, data) == expected
 
 
@@ -66,12 +66,12 @@ def test_templates(template: str, data: Any, expected: str) -> None:
         ("{.items[0:2]}", "expected a path"),
     ],
 )
-def test_refused_templates(template: str, message: str) -> None:
+def test_invalid_jsonpath_templates_are_rejected(template: str, message: str) -> None:
     with pytest.raises(ValueError, match=message):
         render_jsonpath(template, _PODS)
 
 
-def test_columns() -> None:
+def test_custom_columns_are_evaluated() -> None:
     columns = "NAME:.metadata.name,IMAGES:.spec.containers[*].image"
     assert evaluate_custom_columns(columns, [_POD]) == [{"NAME": "web-1", "IMAGES": "nginx:2"}]
     with pytest.raises(ValueError, match="HEADER:PATH"):
@@ -104,12 +104,12 @@ def test_columns() -> None:
         ("get", ["get"]),
     ],
 )
-def test_commands_by_kind(typed: str, commands: list[str]) -> None:
+def test_a_command_is_split_by_kind(typed: str, commands: list[str]) -> None:
     kinds = ("deploy", "deployments", "job", "pod", "svc")
     assert split_command_by_kind(typed.split(), kinds.__contains__) == [command.split() for command in commands]
 
 
-async def test_several_kinds(world: Any, hivemind: Hivemind) -> None:
+async def test_several_kinds_work_in_one_command(world: Any, hivemind: Hivemind) -> None:
     await world.deploy("web")
     for typed, expected in (
         ("get deploy,svc --no-headers", ["web  ", "", "web  "]),
@@ -135,20 +135,20 @@ async def test_several_kinds(world: Any, hivemind: Hivemind) -> None:
         assert (await hivemind(*typed.split())).exit_code == ExitCode.USAGE, typed
 
 
-async def test_what_goes_with_an_app_is_deleted_with_it(world: Any, hivemind: Hivemind) -> None:
+async def test_dependent_resources_are_deleted_with_their_app(world: Any, hivemind: Hivemind) -> None:
     for kinds in ("deploy,svc", "svc,deploy"):
         await world.deploy("web")
         result = await hivemind("delete", kinds, "web")
         assert (result.exit_code, len(world.fsm.state.apps)) == (0, 0), result.output
 
 
-async def test_deletions_go_on_after_an_error(world: Any, hivemind: Hivemind) -> None:
+async def test_deletions_continue_after_an_error(world: Any, hivemind: Hivemind) -> None:
     assert (await hivemind("job", "create", "--name", "b", "--image", "x", "--suspended")).exit_code == 0
     result = await hivemind("delete", "job", "a", "b")
     assert (result.exit_code, len(world.fsm.state.jobs)) == (ExitCode.NOT_FOUND, 0), result.output
 
 
-async def test_the_notes_of_charts(world: Any, hivemind: Hivemind) -> None:
+async def test_chart_notes_are_shown(world: Any, hivemind: Hivemind) -> None:
     """Commands that `helm create` writes into the notes of new charts."""
     labels = {"app.kubernetes.io/name": "blog", "app.kubernetes.io/instance": "one"}
     flags = [part for label in labels.items() for part in ("-l", "=".join(label))]

@@ -55,7 +55,7 @@ def test_a_login_with_http_pins_and_uses_tls(hivemind: Any, node: Server, far: N
 
 
 @pytest.mark.parametrize("becomes", ["plain", "another cluster"])
-def test_a_pinned_server_that_changes_gets_nothing(
+def test_no_request_is_sent_to_a_pinned_server_whose_certificate_changed(
     hivemind: Any, node: Server, far: None, tmp_path: Path, becomes: str
 ) -> None:
     hivemind(*login(node.url))
@@ -76,7 +76,7 @@ def test_a_fingerprint_replaces_the_pin(hivemind: Any, node: Server, far: None, 
     assert hivemind(*STATUS).exit_code == 0
 
 
-def test_the_token_of_a_pinned_cluster_reaches_no_other_node_in_clear(hivemind: Any, node: Server) -> None:
+def test_the_token_of_a_pinned_cluster_is_never_sent_in_plain_text(hivemind: Any, node: Server) -> None:
     hivemind(*login(node.url))
     with serving(None) as plain:
         assert hivemind(*STATUS, "--server", plain.url).exit_code == ExitCode.CONNECTION
@@ -85,7 +85,7 @@ def test_the_token_of_a_pinned_cluster_reaches_no_other_node_in_clear(hivemind: 
 
 
 @pytest.mark.slow
-def test_an_unknown_https_server_needs_a_person_or_a_fingerprint(
+def test_an_unknown_https_server_needs_confirmation_or_a_fingerprint(
     hivemind: Any, node: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     done = hivemind(*login(node.secure_url))
@@ -118,7 +118,7 @@ def test_a_released_login_is_pinned_once_its_node_speaks_tls(
     assert node.requests == ["https"]
 
 
-def test_a_script_that_does_not_know_the_ca_is_told_how_to_name_it(hivemind: Any, node: Server, far: None) -> None:
+def test_a_script_without_the_ca_is_told_how_to_specify_it(hivemind: Any, node: Server, far: None) -> None:
     done = hivemind(*STATUS, HIVEMIND_SERVER=node.url.replace("http:", "https:"), HIVEMIND_TOKEN="key")
     assert (done.exit_code, node.requests) == (ExitCode.CONNECTION, [])
     assert "set HIVEMIND_CA_FINGERPRINT to" in done.stderr
@@ -143,7 +143,7 @@ def test_a_new_cluster_on_loopback_replaces_the_pin(hivemind: Any, node: Server,
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_local", [True, False])
-def test_only_on_loopback_does_wait_go_on_with_a_restored_cluster(
+def test_wait_follows_a_restored_cluster_only_on_loopback(
     hivemind: Any, node: Server, tmp_path: Path, request: pytest.FixtureRequest, is_local: bool
 ) -> None:
     if not is_local:

@@ -88,7 +88,7 @@ def engine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[LocalDoc
         server.shutdown()
 
 
-def test_an_image_has_its_other_name_while_it_is_pushed(
+def test_an_image_has_a_temporary_tag_while_it_is_pushed(
     engine: LocalDockerClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     lines = ({"status": "Pushed", "id": "a1"}, {"status": "Preparing"}, {"aux": {"Digest": "sha256:2"}})
@@ -109,14 +109,14 @@ def test_an_image_has_its_other_name_while_it_is_pushed(
         pytest.param("sha256:2", NAME, id="refused"),
     ],
 )
-def test_an_image_without_a_name_outlives_its_push(engine: LocalDockerClient, lasting: str, kept: str) -> None:
+def test_an_untagged_image_survives_its_push(engine: LocalDockerClient, lasting: str, kept: str) -> None:
     """Also an interrupted one. ``docker build -q .`` makes such images."""
     with pytest.raises(KeyboardInterrupt), engine.temporary_tag(NAME, "sha256:2", lasting=lasting):
         raise KeyboardInterrupt
     assert Engine.names == {"web:1": "sha256:1", kept: "sha256:2"}
 
 
-def test_errors_have_the_words_of_the_engine(engine: LocalDockerClient, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_errors_contain_the_engines_message(engine: LocalDockerClient, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(ImageNotFound, match="No such image: other:1"):
         engine.fetch_image_id("other:1")
     with pytest.raises(ImagePullFailed, match="cannot store other:1: No such image"):
@@ -143,7 +143,7 @@ def test_a_failed_push_is_detected_in_every_format(
 
 
 @pytest.mark.parametrize(("newest", "prefix"), [("1.9", "/v1.9"), ("1.99", "/v{}.{}".format(*NEWEST_API)), ("", "")])
-def test_the_api_version_is_known_to_both_sides(
+def test_the_api_version_is_negotiated(
     engine: LocalDockerClient, monkeypatch: pytest.MonkeyPatch, newest: str, prefix: str
 ) -> None:
     monkeypatch.setattr(Engine, "newest_api", newest)
@@ -151,7 +151,7 @@ def test_the_api_version_is_known_to_both_sides(
     assert engine.fetch_image_id("web:1") == "sha256:1"
 
 
-def test_an_engine_that_does_not_answer(tmp_path: Path) -> None:
+def test_an_unreachable_engine_is_reported(tmp_path: Path) -> None:
     with pytest.raises(EngineUnavailable, match=r"none\.sock: No such file"):
         LocalDockerClient(f"unix://{tmp_path}/none.sock").fetch_image_id("web:1")
     with pytest.raises(EngineError, match="expected a Docker host such as"):

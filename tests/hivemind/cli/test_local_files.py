@@ -40,7 +40,7 @@ class Server:
 
 
 @pytest.mark.parametrize("compression", ["zstd", "gzip"])
-async def test_only_a_whole_archive_replaces_a_backup(tmp_path: Path, compression: Any) -> None:
+async def test_only_a_complete_archive_replaces_a_backup(tmp_path: Path, compression: Any) -> None:
     for name in ("volume", "backups", "restored"):
         (tmp_path / name).mkdir()
     (tmp_path / "volume/rows").write_bytes(os.urandom(5000))
@@ -53,7 +53,7 @@ async def test_only_a_whole_archive_replaces_a_backup(tmp_path: Path, compressio
     assert read_archive(tmp_path / "restored", io.BytesIO(file.read_bytes())).size_bytes == 5000
 
 
-async def test_only_a_whole_state_replaces_a_backup_of_the_cluster(
+async def test_only_a_complete_state_replaces_a_backup_of_the_cluster(
     hivemind: Hivemind, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def cut_short(client: Client, write: Any, *, consistent: bool) -> None:
@@ -66,7 +66,7 @@ async def test_only_a_whole_state_replaces_a_backup_of_the_cluster(
     assert (done.exit_code, "was not written" in done.stderr) == (1, True), done.output
 
 
-def test_a_broken_copy_leaves_the_earlier_file(tmp_path: Path) -> None:
+def test_a_failed_download_keeps_the_earlier_file(tmp_path: Path) -> None:
     (tmp_path / "new").write_bytes(os.urandom(50_000))
     target = tmp_path / "target"
     target.mkdir()

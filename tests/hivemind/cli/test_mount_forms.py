@@ -37,7 +37,7 @@ def test_a_named_volume_takes_the_place_of_an_anonymous_one() -> None:
     assert body == {"anonymous_volumes": ["/logs"], "volumes": [{"name": "db-1-5f3a9c01be", "mount_path": "/data"}]}
 
 
-def test_an_app_file_has_both_forms() -> None:
+def test_an_app_file_accepts_both_mount_syntaxes() -> None:
     body = {"volumes": ["/data"], "anonymous_volumes": ["/logs"]}
     expand_short_mount_syntax(body)
     assert body == {"volumes": [], "anonymous_volumes": ["/logs", "/data"]}

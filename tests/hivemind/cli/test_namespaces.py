@@ -155,7 +155,7 @@ def list_ways() -> Iterator[Any]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("command", "how"), list(list_ways()))
-async def test_a_command_reaches_the_row_of_the_namespace(
+async def test_a_command_targets_the_resource_in_its_namespace(
     world: Any, bridge: Bridge, hivemind: Hivemind, command: str, how: str, tmp_path: Path, monkeypatch: Any
 ) -> None:
     """Rows of the same names are in `default` and `dev`, so a bare name in any request would reach one of these."""
@@ -200,7 +200,7 @@ async def test_a_deploy_waits_for_the_app_of_its_namespace(world: Any, bridge: B
     assert "0 of 1 replicas are ready" in result.output
 
 
-async def test_the_namespace_in_a_file(world: Any, hivemind: Hivemind, tmp_path: Path) -> None:
+async def test_the_namespace_is_read_from_a_file(world: Any, hivemind: Hivemind, tmp_path: Path) -> None:
     """It takes precedence over the environment, and must not contradict the flag."""
     await world.deploy("web")
     file = tmp_path / "app.yaml"
@@ -215,7 +215,7 @@ async def test_the_namespace_in_a_file(world: Any, hivemind: Hivemind, tmp_path:
     assert "--namespace is 'dev', but `namespace` in the file is 'shop'" in result.output
 
 
-async def test_the_list_of_namespaces(world: Any, hivemind: Hivemind) -> None:
+async def test_namespaces_are_listed(world: Any, hivemind: Hivemind) -> None:
     """The chosen namespace does not limit the list."""
     await world.deploy("web", namespace="shop")
     result = await hivemind("namespace", "ls", HIVEMIND_NAMESPACE="shop")
@@ -250,14 +250,14 @@ async def test_an_empty_volume_name_never_means_the_volume_of_the_schedule(
     assert not [path for method, path, _, _ in bridge.answers if method == "POST" and "/db/" in path]
 
 
-async def test_delete_names_the_namespace_where_it_finds_nothing(hivemind: Hivemind, tmp_path: Path) -> None:
+async def test_delete_names_the_namespace_in_its_not_found_error(hivemind: Hivemind, tmp_path: Path) -> None:
     file = tmp_path / "config.yaml"
     file.write_text("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: nginx}\ndata: {a: b}\n")
     done = await hivemind("delete", "-f", str(file), "-n", "shop")
     assert (done.exit_code, "nothing to delete in namespace 'shop'" in done.output) == (0, True), done.output
 
 
-async def test_a_refusal_to_create_names_the_command_that_changes(hivemind: Hivemind) -> None:
+async def test_a_create_conflict_suggests_the_update_command(hivemind: Hivemind) -> None:
     for arguments, command in (
         (("app", "deploy", "--name", "web", "--image", "x", "-d"), "`hivemind app update web` changes it"),
         (("app", "deploy", "--name", "web", "--image", "x", "-d", "-n", "shop"), "`hivemind app update web -n shop`"),
@@ -269,7 +269,7 @@ async def test_a_refusal_to_create_names_the_command_that_changes(hivemind: Hive
 
 
 @pytest.mark.slow
-async def test_what_is_in_another_namespace_is_not_deleted_by_its_bare_name(world: Any, hivemind: Hivemind) -> None:
+async def test_a_resource_in_another_namespace_is_not_deleted_by_its_bare_name(world: Any, hivemind: Hivemind) -> None:
     """Except by scripts that use the commands of the first version, where names were unique in the whole cluster."""
     await Alike(world, "shop").make()
     before = rows(world, "shop")
@@ -293,7 +293,7 @@ async def test_what_is_in_another_namespace_is_not_deleted_by_its_bare_name(worl
     assert (await hivemind("rm", "db")).stderr == "hivemind: there is no app 'db'\n"
 
 
-async def test_a_script_that_repeats_a_deletion_spares_the_namesake(world: Any, hivemind: Hivemind) -> None:
+async def test_a_repeated_deletion_keeps_the_same_name_in_another_namespace(world: Any, hivemind: Hivemind) -> None:
     for namespace in ("default", "shop"):
         await world.deploy("db", namespace=namespace)
     assert (await hivemind("app", "delete", "db")).exit_code == 0
@@ -323,14 +323,14 @@ async def test_run_deletes_only_its_own_app(world: Any, hivemind: Hivemind, monk
 
 
 @pytest.mark.parametrize("run", ["..", "../../nightly"])
-async def test_the_id_of_a_run_never_leads_to_its_job(world: Any, hivemind: Hivemind, run: str) -> None:
+async def test_a_run_id_never_resolves_to_its_job(world: Any, hivemind: Hivemind, run: str) -> None:
     """HTTP clients resolve the dots in a path."""
     await Alike(world, "default").make()
     result = await hivemind("job", "delete", "nightly", run)
     assert (result.exit_code, "nightly" in world.fsm.state.jobs) == (ExitCode.NOT_FOUND, True), result.output
 
 
-async def test_quiet_lists_print_names_that_commands_find(world: Any, hivemind: Hivemind) -> None:
+async def test_quiet_lists_print_names_that_other_commands_accept(world: Any, hivemind: Hivemind) -> None:
     await world.deploy("web")
     await world.deploy("web", namespace="shop")
     names = (await hivemind("app", "ls", "-q")).stdout.split()

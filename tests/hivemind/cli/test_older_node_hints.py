@@ -31,5 +31,5 @@ def test_only_an_older_node_is_blamed(error):
     assert explain_older_node(error, refuse) is None
 
 
-def test_other_errors_cause_no_request():
+def test_other_errors_cause_no_version_request():
     assert explain_older_node(ApiError(404, "not_found", "app 'web' does not exist"), pytest.fail) is None

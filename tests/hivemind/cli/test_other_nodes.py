@@ -39,7 +39,7 @@ def power_off(node):
     node.server_close()
 
 
-def test_only_a_member_takes_over(hivemind, start, log_in):
+def test_failover_goes_only_to_cluster_members(hivemind, start, log_in):
     strangers, member = [start(None), start(OTHER)], start(CA)
     power_off(log_in(*strangers, member))
     for command in (STATUS, ("login", "--password", "x"), ("logout",)):
@@ -49,7 +49,7 @@ def test_only_a_member_takes_over(hivemind, start, log_in):
     assert [each.requests for each in strangers] == [[], []]
 
 
-def test_strangers_get_nothing_when_no_member_is_left(hivemind, start, log_in):
+def test_non_members_get_no_request_when_no_member_is_left(hivemind, start, log_in):
     strangers = [start(None), start(OTHER)]
     power_off(log_in(*strangers))
     done = hivemind(*STATUS)
@@ -57,7 +57,7 @@ def test_strangers_get_nothing_when_no_member_is_left(hivemind, start, log_in):
     assert [each.requests for each in strangers] == [[], []]
 
 
-def test_commands_about_one_node_stay_with_it(hivemind, start, log_in):
+def test_node_specific_commands_do_not_fail_over(hivemind, start, log_in):
     member = start(CA)
     node = log_in(member)
     power_off(node)

@@ -169,7 +169,7 @@ def run(*arguments: str, folder: Path, stdin: bytes = b"", **variables: str) -> 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("system", SYSTEMS)
-def test_no_code_uses_what_the_system_lacks(system: str) -> None:
+def test_no_code_uses_apis_missing_on_other_operating_systems(system: str) -> None:
     code = read_code(system)
     assert {
         "hivemind.deploying.folder_sync",
@@ -186,7 +186,7 @@ def test_no_code_uses_what_the_system_lacks(system: str) -> None:
     assert not found, "\n".join(found)
 
 
-def test_each_function_that_is_left_out_exists() -> None:
+def test_each_exempted_function_exists() -> None:
     for module, functions in NOT_CALLED.items():
         assert not [name for name in functions if f"def {name}(" not in find_file(module).read_text()], module
 
@@ -203,7 +203,7 @@ def test_each_function_that_is_left_out_exists() -> None:
         ("def f():\n require_linux()\n import pyroute2", [], []),
     ],
 )
-def test_the_search_itself(code: str, on_macos: list[str], on_windows: list[str]) -> None:
+def test_the_check_detects_unavailable_apis(code: str, on_macos: list[str], on_windows: list[str]) -> None:
     for system, expected in zip(SYSTEMS, (on_macos, on_windows), strict=True):
         assert [name for node in walk(ast.parse(code).body, system) for name in find_lacking(node, system)] == expected
 
@@ -229,7 +229,7 @@ show(sys.modules["hivemind.cli.main"].cli)
 
 
 @pytest.mark.parametrize("command", NODE_COMMANDS)
-def test_a_command_for_nodes_ends_with_one_line(command: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_a_node_only_command_fails_with_one_line(command: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(linux, "sys", SimpleNamespace(platform="darwin", exit=sys.exit))
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.chdir(tmp_path)
@@ -263,7 +263,7 @@ def test_text_files_are_read_with_a_named_encoding() -> None:
     assert not found
 
 
-def test_signals_of_containers_are_those_of_linux() -> None:
+def test_container_signals_use_linux_numbers() -> None:
     assert set(signal.Signals.__members__) == SIGNALS
 
 
@@ -274,7 +274,7 @@ def windows_paths(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("windows_paths")
-def test_paths_of_windows_get_slashes_and_those_of_containers_keep_them() -> None:
+def test_windows_paths_get_slashes_and_container_paths_are_unchanged() -> None:
     assert cp._parse_path_argument(r"C:\site\.") == "C:/site/."
     assert cp._parse_path_argument("web-1:/data") == ("web-1", "/data")
     assert mount_syntax.expand_short_mount(r"C:\shop\conf:/etc/nginx/:ro", "web", Path())["target"] == "/etc/nginx"

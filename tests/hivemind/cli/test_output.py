@@ -32,7 +32,7 @@ def test_a_table_is_as_wide_as_its_cells(capsys: pytest.CaptureFixture[str]) -> 
     assert capsys.readouterr().out.split() == ["ID", "NAME", "USED", "BY"]
 
 
-def test_a_terminal_gets_the_columns_that_fit(
+def test_a_terminal_shows_only_the_columns_that_fit(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """No ID and no word is broken."""
@@ -49,7 +49,7 @@ def test_a_terminal_gets_the_columns_that_fit(
     assert capsys.readouterr().out == "web.1.d05bb500bb  -      waits for a node  node-1\n"
 
 
-def test_rows_of_several_namespaces_have_a_column_with_theirs(capsys: pytest.CaptureFixture[str]) -> None:
+def test_rows_of_several_namespaces_get_a_namespace_column(capsys: pytest.CaptureFixture[str]) -> None:
     rows = [{"name": "web", "namespace": "default"}, {"name": "web", "namespace": "shop"}]
     print_in_output_format("table", rows, {"NAME": "name"})
     assert capsys.readouterr().out.split()[:2] == ["NAMESPACE", "NAME"]
@@ -83,7 +83,7 @@ def test_text_of_users_is_printed_unchanged(capsys: pytest.CaptureFixture[str]) 
     assert yaml.safe_load(text) == details
 
 
-def test_details_are_those_that_are_set(capsys: pytest.CaptureFixture[str]) -> None:
+def test_details_show_only_fields_that_are_set(capsys: pytest.CaptureFixture[str]) -> None:
     containers = [
         {"id": "web.1", "node_id": "node-1", "message": "", "started_at": None},
         {"id": "web.2", "node_id": None, "message": "no node fits", "started_at": None},

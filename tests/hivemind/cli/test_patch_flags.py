@@ -57,7 +57,7 @@ def test_flags_become_a_patch(flags, patch):
     assert read(flags) == {"patch": patch}
 
 
-def test_domains_keep_their_guards_and_redirects_get_a_scheme():
+def test_domains_keep_their_access_rules_and_redirects_get_a_scheme():
     change = read("--domain example.com=81 --redirect www.example.com=example.com --redirect http://a.test=b.test/x")
     assert change["routes"][0] == CURRENT["routes"][0] | {"port": 81}
     assert [each["redirect"] for each in change["routes"][1:]] == ["https://example.com", "http://b.test/x"]

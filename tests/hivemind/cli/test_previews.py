@@ -13,7 +13,7 @@ from tests.hivemind.cli import test_git_stacks
 bridge, hivemind, world = test_git_stacks.bridge, test_git_stacks.hivemind, test_git_stacks.world
 
 
-async def test_flags_overlay_the_settings_and_a_deploy_keeps_them(world, hivemind):
+async def test_flags_override_the_settings_and_a_deploy_keeps_them(world, hivemind):
     shop = await Shop(world, Client(world, await world.login())).open()
 
     async def run(*arguments):

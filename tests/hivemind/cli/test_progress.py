@@ -14,7 +14,7 @@ from hivemind.terminal.progress import show_bar
 _LONG = "step 1/3: Deploying new containers: 0 of 1 new replicas ready"
 
 
-def test_a_line_for_each_change(capsys: pytest.CaptureFixture[str]) -> None:
+def test_progress_prints_one_line_per_change(capsys: pytest.CaptureFixture[str]) -> None:
     with show_bar("starting") as progress:
         for done, text in ((0, _LONG), (0, _LONG), (1, _LONG), (1, "done")):
             progress.update(done, 2, text)
@@ -39,7 +39,7 @@ class _Waiting:
 
 
 @pytest.mark.slow
-async def test_the_command_that_a_deployment_waits_for(capsys: pytest.CaptureFixture[str]) -> None:
+async def test_progress_shows_the_command_that_a_deployment_waits_for(capsys: pytest.CaptureFixture[str]) -> None:
     client: Any = _Waiting()
     with show_bar("starting") as progress:
         assert (await poll_deployment(client, "d1", 60.0, progress))["status"] == "completed"

@@ -40,7 +40,7 @@ def list_commands(command: click.Command, path: str = "") -> Iterator[str]:
             yield path
 
 
-def test_every_command_with_two_names_is_classified() -> None:
+def test_every_command_with_two_name_arguments_is_classified() -> None:
     # The first argument of `domain add` and `domain rm` has no namespace.
     assert set(list_commands(cli)) == {*ACROSS_NAMESPACES, *WITHIN_ONE_NAMESPACE, "domain add", "domain rm"}
 

@@ -22,7 +22,7 @@ from hivemind.cli.inputs.secret_and_config_input import encode_data_field, read_
         (b"\n", b"\n"),
     ],
 )
-def test_only_the_newline_of_a_single_line_is_removed_and_that_is_said(
+def test_a_trailing_newline_is_removed_only_from_a_single_line_with_a_notice(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], data: bytes, value: bytes
 ) -> None:
     file = tmp_path / "value"
@@ -32,7 +32,7 @@ def test_only_the_newline_of_a_single_line_is_removed_and_that_is_said(
     assert read_secret_value(file, keep_newline=True) == data
 
 
-def test_bytes_that_are_no_text_are_sent_in_base64() -> None:
+def test_binary_values_are_sent_in_base64() -> None:
     assert encode_data_field("value", "ä".encode()) == {"value": "ä"}
     assert encode_data_field("value", b"\xff") == {"value": "/w==", "encoding": "base64"}
 

@@ -36,7 +36,7 @@ class FakeSession:
         return {"authorization_url": f"http://127.0.0.1:{body['terminal_port']}/", "state": "ours", "flow": "sealed"}
 
 
-def test_the_port_waits_for_the_answer_to_its_own_login(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_callback_port_accepts_only_its_own_login(monkeypatch: pytest.MonkeyPatch) -> None:
     def browse(url: str) -> None:
         with httpx2.Client(trust_env=False, verify=False) as browser:
             for path in ("favicon.ico", "?provider=company&code=other&state=other", f"?{ANSWER}"):
@@ -46,7 +46,7 @@ def test_the_port_waits_for_the_answer_to_its_own_login(monkeypatch: pytest.Monk
     assert run_sso_login(FakeSession("company"), None, has_browser=True) == FINISH
 
 
-def test_the_wait_for_the_browser_ends(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_wait_for_the_browser_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(webbrowser, "open", lambda url: False)
     monkeypatch.setattr(single_sign_on, "WAIT_S", 0.0)
     with pytest.raises(click.ClickException, match="no login within"):
@@ -66,7 +66,7 @@ def test_a_code_can_be_pasted(monkeypatch: pytest.MonkeyPatch) -> None:
     ("providers", "wanted", "expected"),
     [((), None, "has no login provider"), (("a", "b"), None, "one of a, b"), (("a",), "b", "one of a")],
 )
-def test_the_provider_must_be_clear(providers: tuple[str, ...], wanted: str | None, expected: str) -> None:
+def test_the_provider_must_be_unambiguous(providers: tuple[str, ...], wanted: str | None, expected: str) -> None:
     with pytest.raises(click.ClickException, match=expected):
         run_sso_login(FakeSession(*providers), wanted, has_browser=False)
 
@@ -75,7 +75,7 @@ def test_the_provider_must_be_clear(providers: tuple[str, ...], wanted: str | No
     ("variables", "expected"),
     [((), False), (("DISPLAY",), True), (("DISPLAY", "SSH_CONNECTION"), False), (("BROWSER", "SSH_CONNECTION"), True)],
 )
-def test_a_browser_opens_only_on_the_users_screen(
+def test_a_browser_opens_only_on_a_local_display(
     monkeypatch: pytest.MonkeyPatch, variables: tuple[str, ...], expected: bool
 ) -> None:
     monkeypatch.setattr(sys, "platform", "linux")

@@ -43,7 +43,7 @@ def read(folder, environment=KEY):
 
 
 @pytest.mark.parametrize("newline", [b"\n", b"\r\n"])
-def test_a_project_gets_the_values(project, newline):
+def test_a_project_gets_the_decrypted_values(project, newline):
     for name in (".env", "app.env", "password.txt"):
         (project / name).write_bytes((project / name).read_bytes().replace(b"\n", newline))
     document = read(project)
@@ -52,7 +52,7 @@ def test_a_project_gets_the_values(project, newline):
     assert document["secrets"]["password"]["content"] == "pw\n"
 
 
-def test_a_chart_gets_the_values_and_the_log_hears_of_them():
+def test_a_chart_gets_the_decrypted_values_and_they_are_registered_for_redaction():
     hidden = []
     values = load_values(str(FILES / "values.yaml"), SopsKeyring((FILES / "key.txt").read_text, "", hidden.append))
     assert values == {"a": {"b": 1, "l": ["x", 1.5, True], "n": None, "d": "2020-01-02T00:00:00Z", "e": ""}}
@@ -77,7 +77,7 @@ def test_no_file_is_deployed_without_its_key(project, name, environment, reason)
 
 
 @pytest.mark.parametrize("name", ["app.env", "values.yaml", "password.txt", "settings.ini"])
-def test_a_damaged_file_is_refused_or_gives_the_same(name):
+def test_a_damaged_file_is_rejected_or_decrypts_unchanged(name):
     """Each line in turn is dropped, doubled or cut. Without its checksum, a file is no longer one of SOPS.
 
     That checksum does not cover empty values, so their lines are left alone.
@@ -168,7 +168,7 @@ def compare(path, expected):
 @pytest.mark.sops
 @pytest.mark.parametrize("flags", _FLAGS)
 @pytest.mark.parametrize("kind", _SAMPLES)
-def test_values_types_order_and_documents_are_those_of_sops(tmp_path, kind, flags):
+def test_values_types_order_and_documents_match_sops(tmp_path, kind, flags):
     path = encrypt(tmp_path / f"file.{kind}", _SAMPLES[kind], *flags)
     compare(path, run_sops("decrypt", str(path)))
 

@@ -61,7 +61,7 @@ def test_json_may_have_tabs_escaped_pairs_and_numbers(tmp_path: Path) -> None:
     assert read(tmp_path, content) == {"name": "web", "env": expected, "resources": {"cpu": 0.05}, "replicas": 2}
 
 
-def test_short_forms_are_read_as_docker_reads_them(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_short_syntax_is_parsed_like_docker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("FROM_HERE", "x=y")
     monkeypatch.delenv("NOT_HERE", raising=False)
     content = """
@@ -117,7 +117,7 @@ restart: unless-stopped
 
 
 @pytest.mark.parametrize("time", ["2027-06-30", "2027-06-30T18:00:00Z"])
-def test_times_stay_text(tmp_path: Path, time: str) -> None:
+def test_timestamps_stay_strings(tmp_path: Path, time: str) -> None:
     file = tmp_path / "silence.yaml"
     file.write_text(f"name: work\nuntil: {time}\n")
     assert read_body(file) == {"name": "work", "until": time}
@@ -165,7 +165,7 @@ def test_a_domain_keeps_the_other_settings_of_its_route() -> None:
     }
 
 
-def test_words_of_enums_stay_text(tmp_path: Path) -> None:
+def test_enum_values_stay_strings(tmp_path: Path) -> None:
     assert read(tmp_path, "{tls: off, restart: no, depends_on: [{restart: no}], labels: {on: 1, 0755: 2}}") == {
         "labels": {"on": "1", "0755": "2"},
         "tls": "off",
@@ -174,7 +174,7 @@ def test_words_of_enums_stay_text(tmp_path: Path) -> None:
     }
 
 
-def test_all_fields_with_such_words_are_known() -> None:
+def test_all_enum_fields_are_known() -> None:
     """Those of the API whose values YAML reads as false."""
     bodies = {route.body for module in MODULES for route in module.ROUTES if route.body is not None}
     _, types = msgspec.json.schema_components(bodies, ref_template="{name}")

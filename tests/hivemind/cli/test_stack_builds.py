@@ -105,7 +105,7 @@ def inline(dockerfile: str, **keys: Any) -> dict[str, Any]:
         inline("FROM parent", additional_contexts=["parent=docker-image://shop-base"]),
     ],
 )
-def test_images_follow_their_bases(builder: Builder, app: Any) -> None:
+def test_images_are_rebuilt_when_their_base_changes(builder: Builder, app: Any) -> None:
     def describe(release: int) -> dict[str, Any]:
         return {"base": inline(f"FROM x:{release}", tags=["base:stable"]), "app": app, "top": inline("FROM shop-app")}
 
@@ -139,7 +139,7 @@ def test_identical_builds_run_once(builder: Builder) -> None:
     assert builder.deploy(services) == []
 
 
-def test_the_order_of_builds(builder: Builder) -> None:
+def test_builds_run_in_dependency_order(builder: Builder) -> None:
     first, between = inline("FROM x"), {"image": "x", "depends_on": ["b"]}
     assert builder.deploy({"a": {**first, "depends_on": ["c"]}, "b": first, "c": between}) == ["b", "a"]
     assert builder.deploy({"d": {**first, "depends_on": ["e"]}, "e": inline("FROM shop-d")}) == ["d", "e"]
@@ -202,7 +202,7 @@ def test_nothing_outside_of_a_clone_is_read(builder: Builder, git: GitServer, tm
 
 @needs_lfs
 @pytest.mark.soak
-def test_submodules_and_lfs_over_https_and_ssh(
+def test_submodules_and_lfs_work_over_https_and_ssh(
     builder: Builder, git: GitServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with GitServer(tmp_path) as theme:

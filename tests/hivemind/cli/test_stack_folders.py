@@ -70,7 +70,7 @@ def project(tmp_path: Path) -> Project:
     )
 
 
-async def test_only_missing_volumes_are_filled_beside_those_of_the_same_service(
+async def test_only_missing_volumes_are_filled_alongside_those_of_the_same_service(
     project: Project, tmp_path: Path
 ) -> None:
     client: Any = FakeClient()
@@ -172,7 +172,7 @@ async def test_an_empty_folder_is_copied_for_the_user_who_owns_it(tmp_path: Path
     assert await fill_empty_volumes(FakeClient(), project, {}, print_event) == filled
 
 
-async def test_a_copy_says_which_services_are_tied_to_its_node(project: Project, capsys: Any) -> None:
+async def test_a_copy_reports_which_services_are_pinned_to_its_node(project: Project, capsys: Any) -> None:
     client: Any = FakeClient()
     await fill_empty_volumes(client, project, {"a": "n2"}, print_event)
     assert "to volume b; all replicas of web will run on the volume's node" in capsys.readouterr().err
@@ -185,7 +185,7 @@ async def test_a_volume_without_its_files_is_deleted(project: Project) -> None:
     assert client.requests == [("/volumes/create", "a"), ("/volumes/delete", "a")]
 
 
-async def test_a_folder_that_cannot_be_read_is_named(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_folder_that_cannot_be_read_is_reported(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(path: str) -> None:
         raise PermissionError(13, "Permission denied", path)
 

@@ -87,7 +87,7 @@ async def deploy(node, file):
 
 
 @pytest.mark.slow
-async def test_new_fields_are_sent_only_where_they_say_something_and_left_out_if_refused(node, tmp_path, capsys):
+async def test_new_fields_are_sent_only_when_set_and_dropped_if_rejected(node, tmp_path, capsys):
     for source, suffix, mode in product(SOURCES, (":ro", ""), (0o644, 0o664, 0o600)):
         is_writable_file = source in ("./a.conf", "./run.sh") and not suffix
         requests = await deploy(node, write_project(tmp_path, [f"{source}:/mounted{suffix}"], mode))
@@ -95,7 +95,7 @@ async def test_new_fields_are_sent_only_where_they_say_something_and_left_out_if
         assert ("read-only until the nodes are upgraded" in capsys.readouterr().err) is is_writable_file
 
 
-async def test_the_owner_of_files_that_all_may_read_is_not_sent(node, tmp_path, monkeypatch):
+async def test_the_owner_of_world_readable_files_is_not_sent(node, tmp_path, monkeypatch):
     def read_access(path):
         return FileAccess(mode=f"0{path.stat().st_mode & 0o777:o}", uid=1000, gid=1000)
 

@@ -17,14 +17,14 @@ SERVICES = {
 PROJECT = Project(name="shop", document={"name": "shop", "services": SERVICES})
 
 
-def test_some_services_with_what_they_need() -> None:
+def test_selected_services_are_deployed_with_their_dependencies() -> None:
     assert list(select_services(PROJECT, ["web"], with_needed=True).document["services"]) == ["web", "api", "vpn"]
     assert list(select_services(PROJECT, ["web", "db"], with_needed=False).document["services"]) == ["web", "db"]
     with pytest.raises(InvalidInput, match="no service 'ui'; there are: web, api, vpn, db"):
         select_services(PROJECT, ["ui"], with_needed=True)
 
 
-def test_the_number_of_replicas() -> None:
+def test_the_replica_count_can_be_set() -> None:
     services = override_replica_counts(PROJECT, ["api=2", "db=0"]).document["services"]
     assert services["api"]["deploy"] == {"labels": {"a": "b"}, "replicas": 2}
     assert services["db"]["deploy"] == {"replicas": 0}

@@ -61,7 +61,7 @@ def test_a_directory_keeps_its_files_modes_and_links(source: Path, tmp_path: Pat
     assert (made / "a").stat().st_uid == os.getuid()
 
 
-def test_a_file_and_a_followed_link(source: Path, tmp_path: Path) -> None:
+def test_a_single_file_and_a_followed_link_are_archived(source: Path, tmp_path: Path) -> None:
     for follow, expected in ((False, "a"), (True, b"x" * 700_000)):
         archive, root = opened(tar_stream.pack(source / "link", "c", follow=follow))
         tar_stream.unpack(archive, root, "c", tmp_path)

@@ -22,7 +22,7 @@ def map_service(text):
     return mapping.make_app().scratch, mapping.notes
 
 
-def test_both_make_the_same_mount():
+def test_compose_and_cli_tmpfs_options_give_the_same_mount():
     for options in product(VALID, repeat=2):
         text = f"/tmp:{','.join(options)}"
         flag = msgspec.convert(parse_mounts([], [("--tmpfs", text)])["scratch"], list[ScratchMount])
@@ -32,7 +32,7 @@ def test_both_make_the_same_mount():
 @pytest.mark.parametrize(
     ("option", "refused"), [("nr_inodes=9", False), ("ro", False), ("uid=x", True), ("size", True), ("mode=", True)]
 )
-def test_compose_ignores_only_unknown_options_and_the_command_line_none(option, refused):
+def test_unknown_tmpfs_options_are_ignored_by_compose_and_rejected_by_the_cli(option, refused):
     assert [note.refused for note in map_service(f"/tmp:{option}")[1]] == [refused]
     with pytest.raises(click.UsageError, match="--tmpfs: expected PATH"):
         parse_mounts([], [("--tmpfs", f"/tmp:{option}")])

@@ -57,7 +57,7 @@ async def test_flags_reach_the_policy_and_warnings_go_to_standard_error(world: A
         assert (refused.exit_code, field in refused.stderr) == (ExitCode.USAGE, True)
 
 
-async def test_columns_and_details_of_copies_appear_only_with_copies(world: Any, hivemind: Any) -> None:
+async def test_replica_columns_and_details_appear_only_for_replicated_volumes(world: Any, hivemind: Any) -> None:
     await world.fill("plain")
     before = (await hivemind("volume", "ls")).stdout.splitlines()[0].split()
     assert before == ["NAME", "TYPE", "SIZE", "NODE", "USED", "BY", "CREATED", "DATA"]
@@ -82,7 +82,9 @@ async def test_columns_and_details_of_copies_appear_only_with_copies(world: Any,
     ]
 
 
-async def test_a_narrow_terminal_keeps_the_copies_and_gets_notes(world: Any, hivemind: Any, monkeypatch: Any) -> None:
+async def test_a_narrow_terminal_keeps_the_replica_column_and_gets_notes(
+    world: Any, hivemind: Any, monkeypatch: Any
+) -> None:
     await world.copy("data", unfenced="db has the host's network")
     monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda stream: True)
     result = await hivemind("volume", "ls", COLUMNS="50")
@@ -91,7 +93,7 @@ async def test_a_narrow_terminal_keeps_the_copies_and_gets_notes(world: Any, hiv
 
 
 @pytest.mark.parametrize(("flags", "answer", "code"), [((), "n\n", 1), ((), "", 1), (("--dry-run",), "", 0)])
-async def test_nothing_is_promoted_without_a_yes(world: Any, hivemind: Any, flags: Any, answer: str, code: int) -> None:
+async def test_promotion_requires_confirmation(world: Any, hivemind: Any, flags: Any, answer: str, code: int) -> None:
     await world.copy("data", unfenced="the cluster has fewer than 3 nodes")
     await world.lose("node-1")
     result = await trio.to_thread.run_sync(
@@ -166,7 +168,7 @@ async def test_a_drain_that_times_out_names_the_volume_that_is_left(world: Any, 
 
 
 @pytest.mark.slow
-async def test_a_drain_waits_until_the_apps_answer_again(world: Any, hivemind: Any) -> None:
+async def test_a_drain_waits_until_the_apps_respond_again(world: Any, hivemind: Any) -> None:
     (task_id,) = await world.deploy("web", replicas=1)
 
     async def end_replica() -> None:
@@ -195,7 +197,7 @@ async def test_a_move_waits_for_the_restore_of_a_dump(world: Any, hivemind: Any)
 
 
 @pytest.mark.parametrize("command", [("restore", "data", "FILE"), ("rollback", "data", "monday"), ("delete", "data")])
-async def test_a_person_is_asked_before_a_loss_and_a_script_is_not(
+async def test_data_loss_prompts_for_confirmation_only_when_interactive(
     world: Any, hivemind: Any, command: tuple[str, ...], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     await world.fill("data")

@@ -22,7 +22,7 @@ from hivemind.client import plain
         "volume backup-schedule restore nightly",
     ],
 )
-def test_a_copy_may_take_days(monkeypatch: pytest.MonkeyPatch, command: str) -> None:
+def test_a_volume_copy_request_has_no_short_timeout(monkeypatch: pytest.MonkeyPatch, command: str) -> None:
     limits_s: list[float] = []
 
     async def send(

@@ -7,7 +7,7 @@ import trio
 from hivemind.client import Client
 
 
-async def test_its_connection_is_closed(nursery):
+async def test_a_cancelled_handshake_closes_its_connection(nursery):
     request, closed = trio.CancelScope(), trio.Event()
 
     async def stay_silent(stream):

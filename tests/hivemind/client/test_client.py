@@ -84,7 +84,7 @@ def run(request: pytest.FixtureRequest) -> Callable[..., Any]:
     return run
 
 
-def test_an_answer(run: Callable[..., Any]) -> None:
+def test_a_response_has_data_index_leader_and_etag(run: Callable[..., Any]) -> None:
     servers = Servers(good({"a": 1}))
     answer = run(servers, lambda client: client.request("GET", "/apps", params={"limit": 3, "x": None, "deep": True}))
     assert (answer.data, answer.index, answer.leader, answer.etag) == ({"a": 1}, 7, "n1", '"x"')
@@ -114,19 +114,19 @@ def test_settings_of_a_newer_server_survive_a_change(run: Callable[..., Any]) ->
     assert json.loads(servers.asked[-1].content) == {**spec, "image": "web:2", "replicas": 0}
 
 
-def test_an_error(run: Callable[..., Any]) -> None:
+def test_an_error_response_raises_api_error(run: Callable[..., Any]) -> None:
     with pytest.raises(ApiError) as refused:
         run(Servers(bad(409, "resource_conflict")), lambda client: client.deploy({"name": "web"}))
     assert (refused.value.status, refused.value.code, refused.value.message) == (409, "resource_conflict", "no")
 
 
 @pytest.mark.parametrize(("status", "text"), [(500, "<html>"), (200, "[1]"), (400, '{"error": "so"}')])
-def test_what_is_no_answer_of_ours(run: Callable[..., Any], status: int, text: str) -> None:
+def test_a_non_hivemind_response_raises_api_error(run: Callable[..., Any], status: int, text: str) -> None:
     with pytest.raises(ApiError):
         run(Servers(httpx2.Response(status, text=text)), lambda client: client.get("/apps"))
 
 
-def test_an_answer_of_another_version(run: Callable[..., Any]) -> None:
+def test_a_response_from_another_version_is_handled(run: Callable[..., Any]) -> None:
     with pytest.raises(UnexpectedAnswer, match="replicas"):
         run(Servers(good({"name": "web"})), lambda client: client.scale("web", 1))
 
@@ -142,7 +142,7 @@ def test_an_answer_of_another_version(run: Callable[..., Any]) -> None:
     ],
     ids=["refused", "cut", "gone", "503", "504"],
 )
-def test_a_write_goes_to_the_next_server_with_the_same_key(run: Callable[..., Any], failure: Any) -> None:
+def test_a_write_fails_over_with_the_same_idempotency_key(run: Callable[..., Any], failure: Any) -> None:
     """A retry at another node does not act twice: it is the same key (issue: Idempotency-Key)."""
     servers = Servers(failure, good({"message": "done"}))
     assert run(servers, lambda client: client.restart("web")).message == "done"
@@ -152,14 +152,14 @@ def test_a_write_goes_to_the_next_server_with_the_same_key(run: Callable[..., An
     assert len({request.content for request in servers.asked}) == 1
 
 
-def test_two_writes_have_two_keys(run: Callable[..., Any]) -> None:
+def test_two_writes_have_different_idempotency_keys(run: Callable[..., Any]) -> None:
     servers = Servers(good({"message": ""}))
     for _ in range(2):
         run(servers, lambda client: client.request("POST", "/restart", body={}))
     assert len({request.headers["Idempotency-Key"] for request in servers.asked}) == 2
 
 
-def test_refusals_are_not_tried_again(run: Callable[..., Any]) -> None:
+def test_rejected_requests_are_not_retried(run: Callable[..., Any]) -> None:
     for status in (400, 401, 403, 404, 409, 500):
         servers = Servers(bad(status))
         with pytest.raises(ApiError):
@@ -167,7 +167,7 @@ def test_refusals_are_not_tried_again(run: Callable[..., Any]) -> None:
         assert len(servers.asked) == 1
 
 
-def test_it_stays_with_the_server_that_answers(run: Callable[..., Any]) -> None:
+def test_the_client_stays_with_the_server_that_responds(run: Callable[..., Any]) -> None:
     servers = Servers(httpx2.ConnectError("refused"))
 
     def twice(client: Any) -> Any:
@@ -183,14 +183,14 @@ def test_it_stays_with_the_server_that_answers(run: Callable[..., Any]) -> None:
     assert servers.hosts == ["a", "b", "b"]
 
 
-def test_no_server_at_all(run: Callable[..., Any]) -> None:
+def test_an_error_is_raised_when_no_server_is_reachable(run: Callable[..., Any]) -> None:
     servers = Servers(*[httpx2.ConnectError("refused")] * 9)
     with pytest.raises(ServerUnreachable, match="refused"):
         run(servers, lambda client: client.get("/apps"))
     assert servers.hosts == ["a", "b"]
 
 
-def test_an_unreachable_server_has_a_reason(run: Callable[..., Any]) -> None:
+def test_an_unreachable_server_error_gives_the_reason(run: Callable[..., Any]) -> None:
     verification = httpx2.ConnectError("")
     verification.__cause__ = ssl.SSLError("certificate verify failed")
     for error, reason in (
@@ -204,7 +204,7 @@ def test_an_unreachable_server_has_a_reason(run: Callable[..., Any]) -> None:
             run(Servers(*[error] * 99), lambda client: client.get("/apps"), retry_for_s=0.1)
 
 
-def test_credentials(run: Callable[..., Any]) -> None:
+def test_credentials_set_the_authorization_header(run: Callable[..., Any]) -> None:
     for credentials, header in ((Token("t"), "Bearer t"), (Basic("u", "p"), "Basic dTpw")):
         servers = Servers()
         run(servers, lambda client: client.get("/apps"), credentials=credentials)
@@ -227,7 +227,9 @@ def test_names_in_paths_are_quoted(run: Callable[..., Any]) -> None:
         ("/apps/a#b?x=1", {}, b"/api/apps/a%23b?x=1"),
     ],
 )
-def test_a_query_in_the_path_arrives(run: Callable[..., Any], path: str, params: Any, target: bytes) -> None:
+def test_a_query_string_in_the_path_is_preserved(
+    run: Callable[..., Any], path: str, params: Any, target: bytes
+) -> None:
     """A delete lost its ``?force=true``. What is given twice is the API's to refuse."""
     servers = Servers()
     run(servers, lambda client: client.delete(path, **params))
@@ -264,7 +266,7 @@ def _first(number: int, **wanted: Any) -> Callable[[Any], Any]:
 
 
 @pytest.mark.slow
-def test_events_go_on_at_the_next_server_where_they_broke_off(run: Callable[..., Any]) -> None:
+def test_events_resume_at_the_next_server_where_they_stopped(run: Callable[..., Any]) -> None:
     servers = Servers(
         _stream(("e.5.0", "container.created", {"id": "c1"})),
         httpx2.ConnectError("refused"),
@@ -278,7 +280,7 @@ def test_events_go_on_at_the_next_server_where_they_broke_off(run: Callable[...,
     assert servers.hosts == ["a", "b", "a", "b"]
 
 
-def test_the_place_is_known_before_the_first_event(run: Callable[..., Any]) -> None:
+def test_the_resume_position_is_known_before_the_first_event(run: Callable[..., Any]) -> None:
     servers = Servers(_stream(), _stream(("e.2.0", "node.left", {})))
     run(servers, _first(1))
     assert servers.asked[1].url.params["since"] == "e.1.0"
@@ -298,7 +300,7 @@ _FRAMES = b"\1\0\0\0\0\0\0\4one\n\1\0\0\0\0\0\0\0\2\0\0\0\0\0\0\x08two\n3\xff\xf
         (("application/json", b'{"success":true,"data":{"logs":"one\\n","truncated":false}}'), [("stdout", b"one\n")]),
     ],
 )
-def test_output_by_streams_and_of_nodes_that_do_not_tell_them_apart(
+def test_output_is_split_by_stream_unless_the_node_does_not_separate_streams(
     run: Callable[..., Any], answer: tuple[str, bytes], expected: list[tuple[str, bytes]]
 ) -> None:
     """Nodes of before answer text to who follows a log, and else JSON."""
@@ -318,7 +320,7 @@ def test_output_by_streams_and_of_nodes_that_do_not_tell_them_apart(
     assert run(servers, work) == expected
 
 
-def test_lines_of_a_log(run: Callable[..., Any]) -> None:
+def test_a_log_is_read_line_by_line(run: Callable[..., Any]) -> None:
     headers = {"Content-Type": "application/vnd.docker.multiplexed-stream"}
     servers = Servers(httpx2.Response(200, content=_FRAMES, headers=headers))
 
@@ -336,7 +338,7 @@ def test_lines_of_a_log(run: Callable[..., Any]) -> None:
     assert run(servers, work) == ["one", "two", "3\ufffd\ufffd"]
 
 
-def test_a_refused_stream(run: Callable[..., Any]) -> None:
+def test_a_rejected_stream_raises_api_error(run: Callable[..., Any]) -> None:
     with pytest.raises(ClientError) as refused:
         run(Servers(bad(401, "authentication_failed")), _first(1))
     assert isinstance(refused.value, ApiError)

@@ -41,7 +41,7 @@ class Scripted(SyncClient):
 
 
 @pytest.mark.parametrize("status", [200, 401, 404, 503])
-def test_a_current_node_is_preferred(status):
+def test_an_up_to_date_node_is_preferred(status):
     client = Scripted(respond(status, leader=""), REFUSED, respond(index=9), hosts="abc")
     assert (client.get("/apps"), client.server) == (9, "http://c")
 
@@ -71,13 +71,13 @@ def test_a_stale_node_cannot_refuse_a_write_that_may_have_succeeded():
         respond(index=4),
     ],
 )
-def test_a_command_waits_and_says_so_once(setback):
+def test_a_command_waits_and_prints_one_notice(setback):
     remarks = []
     client = Scripted(respond(), *[setback] * 20, respond(index=9), continuity=Continuity(remarks.append))
     assert ([client.get("/apps"), client.get("/apps")], len(remarks)) == ([5, 9], 1)
 
 
-def test_a_command_gives_up_and_does_not_wait_twice():
+def test_a_command_times_out_and_does_not_wait_twice():
     client = Scripted(respond(), REFUSED, continuity=Continuity(print))
     client.get("/apps")
     for _ in range(2):
@@ -86,7 +86,7 @@ def test_a_command_gives_up_and_does_not_wait_twice():
     assert OUTAGE_S / 2 < client.paused_s <= OUTAGE_S
 
 
-def test_a_lockout_is_not_waited_for():
+def test_a_lockout_is_not_retried():
     locked = respond(429, headers={"Retry-After": "60", "X-RateLimit-Remaining": "90"})
     with pytest.raises(ApiError):
         Scripted(locked, respond(), continuity=Continuity(print)).post("/auth/login")

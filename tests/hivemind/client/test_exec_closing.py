@@ -38,7 +38,7 @@ async def leave_early():
         return "left"
 
 
-def test_a_ping_that_crosses_the_close_frame_is_no_error():
+def test_a_ping_that_crosses_the_close_frame_is_not_an_error():
     """In a run of its own, because pytest-trio takes a stray `Cancelled` for a test that has passed."""
     assert trio.run(leave_early) == "left"
 
@@ -74,7 +74,7 @@ async def run_short_command(frames, hangs_up):
 
 @pytest.mark.parametrize("hangs_up", [False, True])
 @pytest.mark.parametrize("ping_at", range(len(FRAMES) + 1))
-def test_a_ping_at_any_place_of_a_short_command_loses_nothing(ping_at, hangs_up):
+def test_a_ping_at_any_point_of_a_short_command_loses_nothing(ping_at, hangs_up):
     frames = [*FRAMES[:ping_at], PING, *FRAMES[ping_at:]]
     assert trio.run(run_short_command, frames, hangs_up) == [Output("stdout", b"hi"), Ended(0)]
 
@@ -98,7 +98,7 @@ async def ask_busy_server():
 
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::ResourceWarning")  # trio-websocket leaves its socket to the garbage collector.
-def test_a_missing_answer_is_an_error_and_no_hang(monkeypatch):
+def test_a_missing_response_raises_instead_of_hanging(monkeypatch):
     monkeypatch.setattr("hivemind.client.exec.CONNECT_TIMEOUT_S", 0.2)
     assert trio.run(ask_busy_server) == "ended"
     gc.collect()

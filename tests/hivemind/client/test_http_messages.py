@@ -78,7 +78,7 @@ def attempt(function, *args):
 @pytest.mark.slow
 @settings(max_examples=300, derandomize=True, deadline=None)
 @given(answers(), st.sampled_from(["GET", "HEAD"]), st.integers(1, 60), st.integers(0, 40))
-def test_whole_and_cut_answers_are_read_as_by_h11(data: bytes, method: str, size: int, cut: int) -> None:
+def test_complete_and_truncated_responses_are_parsed_like_h11(data: bytes, method: str, size: int, cut: int) -> None:
     assert read(data, method, size) == read_with_h11(data, method)
     data = data[: max(0, len(data) - cut)]
     assert attempt(read, data, method, size) == attempt(read_with_h11, data, method)
@@ -104,20 +104,20 @@ def test_whole_and_cut_answers_are_read_as_by_h11(data: bytes, method: str, size
         (CHUNKED + b"1\r\na\r\n", "incomplete chunked read"),
     ],
 )
-def test_malformed_answers_are_refused_as_by_h11(data: bytes, reason: str) -> None:
+def test_malformed_responses_are_rejected_like_h11(data: bytes, reason: str) -> None:
     with pytest.raises(h11.RemoteProtocolError, match=reason):
         read(data)
     assert attempt(read_with_h11, data) is h11.RemoteProtocolError
 
 
 @pytest.mark.parametrize("piece", [b"a" * 1000, b"A: " + b"b" * 1000 + b"\r\n"], ids=["line", "headers"])
-def test_an_endless_head_is_refused(piece: bytes) -> None:
+def test_an_endless_response_header_is_rejected(piece: bytes) -> None:
     first, others = iter([HEAD]), repeat(piece)
     with pytest.raises(h11.RemoteProtocolError, match="too long"):
         AnswerReader(lambda: next(first, None) or next(others)).read_head("GET")
 
 
-def test_a_connection_is_reusable_only_after_a_whole_body() -> None:
+def test_a_connection_is_reusable_only_after_a_complete_body() -> None:
     reader = make_reader(CHUNKED + b"1\r\na\r\n0\r\n\r\n" + HEAD + b"Content-Length: 1\r\n\r\nb")
     for body in (b"a", b"b"):
         reader.read_head("GET")

@@ -36,7 +36,7 @@ def test_only_operations_that_take_a_namespace_get_one() -> None:
             assert route.takes_namespace_parameter or "namespace" in (*listed, *own), route.name
 
 
-def test_a_spec_with_a_namespace_is_named_with_it() -> None:
+def test_a_spec_is_addressed_in_its_own_namespace() -> None:
     """This includes `default`, because the client may use another namespace for bare names."""
     assert name_of({"name": "web"}) == "web"
     assert name_of({"name": "web", "namespace": "default"}) == "default/web"

@@ -82,7 +82,9 @@ STRANGERS: dict[str, Callable[[Path], ssl.SSLContext | None]] = {
 
 @pytest.mark.parametrize("stranger", STRANGERS)
 @pytest.mark.parametrize("ask", [by_plain, by_sync, by_async, by_events, by_exec, by_port])
-def test_no_request_reaches_another_server(tmp_path: Path, ask: Callable[..., object], stranger: str) -> None:
+def test_no_request_reaches_a_server_with_another_certificate(
+    tmp_path: Path, ask: Callable[..., object], stranger: str
+) -> None:
     with serving(STRANGERS[stranger](tmp_path)) as server:
         with pytest.raises(UntrustedServer):
             ask([server.url])
@@ -130,5 +132,5 @@ def test_no_app_can_have_the_name_of_the_api(domain: str) -> None:
     ("given", "used"),
     [("http://a:4483", "https://a:4483"), ("http://[::1]/x", "https://[::1]:80/x"), ("https://a", "https://a")],
 )
-def test_tls_is_at_the_same_port(given: str, used: str) -> None:
+def test_tls_uses_the_same_port(given: str, used: str) -> None:
     assert pinning.secured(given) == used

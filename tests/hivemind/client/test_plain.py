@@ -140,7 +140,7 @@ CASES: dict[str, tuple[Callable[[Any], Any], tuple[bytes, ...]]] = {
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_both_clients_do_the_same(case: str) -> None:
+def test_plain_and_httpx_clients_behave_the_same(case: str) -> None:
     work, answers = CASES[case]
     results = []
     for run in (of_client, of_plain):
@@ -153,7 +153,7 @@ def test_both_clients_do_the_same(case: str) -> None:
     assert results[0] == results[1]
 
 
-def test_the_next_server_answers_for_one_that_is_gone() -> None:
+def test_requests_fail_over_from_an_unreachable_server() -> None:
     server = Server(answer())
     with refusing_server() as gone:
         url = f"http://{gone}"

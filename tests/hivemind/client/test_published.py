@@ -19,7 +19,7 @@ METHODS = (Path(__file__).parent / "published_methods.txt").read_text().splitlin
 
 
 @pytest.mark.parametrize("line", METHODS, ids=lambda line: line.partition("(")[0])
-def test_each_call_of_a_method_is_still_possible(line: str) -> None:
+def test_each_published_method_call_is_still_accepted(line: str) -> None:
     name = line.partition("(")[0]
     released = _parameters(_function(line))
     present = _parameters(getattr(Client, name))
@@ -48,7 +48,7 @@ def _parameters(function: Callable[..., Any]) -> list[inspect.Parameter]:
 
 
 @pytest.mark.parametrize("name", published_python())
-def test_each_model_is_where_it_was_and_has_its_fields(name: str) -> None:
+def test_each_published_model_keeps_its_import_path_and_fields(name: str) -> None:
     known = published_python()[name]
     model = getattr(importlib.import_module(f"hivemind.client.models.{known.module}"), name)
     present = {field.name: field for field in fields(model)}

@@ -11,7 +11,7 @@ from scripts.sync_client import targets
 
 
 @pytest.mark.slow
-def test_it_is_up_to_date() -> None:
+def test_the_generated_sync_client_is_up_to_date() -> None:
     """But for its format, which is another with another release of ruff."""
     stale = [path.name for path, text in targets().items() if not path.exists() or tree(path.read_text()) != tree(text)]
     assert not stale, "run scripts/sync_client.py"
@@ -21,7 +21,7 @@ def tree(source: str) -> str:
     return ast.dump(ast.parse(source))
 
 
-def test_nothing_in_it_is_awaited() -> None:
+def test_the_sync_client_contains_no_await() -> None:
     import inspect
 
     functions = [value for value in vars(SyncMethods).values() if callable(value)]

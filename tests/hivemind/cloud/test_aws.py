@@ -83,7 +83,7 @@ async def test_an_elastic_ip_moves_between_instances(account: Account) -> None:
 
 
 @pytest.mark.slow
-async def test_a_machine_from_its_order_to_its_end(account: Account) -> None:
+async def test_a_machine_is_created_and_deleted(account: Account) -> None:
     driver = account.driver
     await driver.check()
     (subnet, *_) = await driver.networks()
@@ -141,7 +141,7 @@ async def test_a_machine_behind_an_internet_gateway_gets_a_public_address(accoun
 
 
 @pytest.mark.slow
-async def test_a_rehearsal_finds_mistakes(account: Account) -> None:
+async def test_a_dry_run_finds_invalid_settings(account: Account) -> None:
     (subnet, *_) = await account.driver.networks()
     await account.driver.perform_dry_run(order(image="", network=subnet.id, zone=subnet.zone))
     for change, expected in (
@@ -158,7 +158,7 @@ async def test_a_rehearsal_finds_mistakes(account: Account) -> None:
             await account.driver.perform_dry_run(order(**change))
 
 
-async def test_lists_have_all_pages() -> None:
+async def test_lists_include_all_pages() -> None:
     def serve(request: httpx2.Request) -> httpx2.Response:
         page = dict(parse_qsl(request.content.decode())).get("NextToken", "a")
         kind = f"<item><instanceType>{page}</instanceType><vCpuInfo><defaultVCpus>2</defaultVCpus></vCpuInfo></item>"
@@ -172,7 +172,7 @@ async def test_lists_have_all_pages() -> None:
 
 
 @pytest.mark.slow
-async def test_errors_have_the_words_of_the_provider(account: Account) -> None:
+async def test_errors_contain_the_providers_message(account: Account) -> None:
     driver = account.driver
     with pytest.raises(CloudRefusal, match="InvalidInstanceType"):
         await driver.create(order(image="", instance_type="t9.huge"))
@@ -217,7 +217,7 @@ async def test_a_creation_is_sent_once(status: int, code: str, kind: type[Except
     assert getattr(raised.value, "refused", True) is (code != "InternalError")
 
 
-async def test_the_newest_debian_for_the_processor_with_disks_that_end_with_it() -> None:
+async def test_the_newest_debian_for_the_architecture_is_used_and_disks_are_deleted_with_the_machine() -> None:
     sent = []
     names = [
         "9-arm64-20260301-2400",
@@ -274,7 +274,7 @@ async def test_the_newest_debian_for_the_processor_with_disks_that_end_with_it()
         ("AKIA", None),
     ],
 )
-def test_keys_as_people_keep_them(text: str, expected: aws.AwsKey | None) -> None:
+def test_keys_are_accepted_in_common_formats(text: str, expected: aws.AwsKey | None) -> None:
     if expected is None:
         with pytest.raises(ValueError, match="expected ACCESS_KEY_ID:SECRET"):
             aws.parse_aws_key(text)

@@ -138,7 +138,7 @@ async def driver(server: Manager) -> AsyncIterator[Azure]:
 
 
 @pytest.mark.slow
-async def test_a_machine_from_its_order_to_its_end(
+async def test_a_machine_is_created_and_deleted(
     server: Manager, driver: Azure, autojump_clock: trio.testing.MockClock
 ) -> None:
     await driver.check()
@@ -162,7 +162,7 @@ async def test_a_machine_from_its_order_to_its_end(
         await driver.create(order())
 
 
-async def test_offers(driver: Azure) -> None:
+async def test_machine_types_and_networks_are_listed(driver: Azure) -> None:
     assert [(kind.name, kind.memory_bytes, kind.architecture) for kind in await driver.types()] == [
         ("small", 1 << 29, "arm64"),
         ("old", 0, "amd64"),
@@ -171,7 +171,7 @@ async def test_offers(driver: Azure) -> None:
     assert [(network.id, network.name) for network in await driver.networks()] == [(SUBNET, "v/default")]
 
 
-async def test_the_image_is_one_that_the_size_boots(
+async def test_the_image_matches_the_machine_size(
     server: Manager, driver: Azure, autojump_clock: trio.testing.MockClock
 ) -> None:
     server.offers["debian-14"] = ["14-gen2"]
@@ -201,7 +201,7 @@ async def test_a_second_security_group_is_refused(server: Manager) -> None:
 
 
 @pytest.mark.slow
-async def test_a_rehearsal_finds_mistakes(driver: Azure) -> None:
+async def test_a_dry_run_finds_invalid_settings(driver: Azure) -> None:
     await driver.perform_dry_run(order(zone="1", network=SUBNET, firewalls=[f"{NETWORK}/networkSecurityGroups/nodes"]))
     for change, expected in (
         ({"zone": "2"}, "zone: 2 has no 'small'; it is in: 1"),
@@ -229,7 +229,7 @@ def machine(state: str, code: str = "", message: str = "") -> dict[str, Any]:
 
 
 @pytest.mark.slow
-async def test_refusals_have_azures_words(
+async def test_errors_contain_azures_message(
     server: Manager, driver: Azure, autojump_clock: trio.testing.MockClock
 ) -> None:
     words = "Operation could not be completed as it results in exceeding approved Total Regional Cores quota."

@@ -63,7 +63,7 @@ def drivers(secret: str = "", metadata_url: str | None = None) -> DriverCache:
     )
 
 
-async def test_the_role_of_the_machine(own_server: tuple[str, list[str]]) -> None:
+async def test_credentials_come_from_the_instance_role(own_server: tuple[str, list[str]]) -> None:
     url, asked = own_server
     provider = CloudProvider(name="aws", provider_type="aws", region="eu-west-1", endpoint=url)
     made = drivers(metadata_url=url)
@@ -75,7 +75,7 @@ async def test_the_role_of_the_machine(own_server: tuple[str, list[str]]) -> Non
     assert asked == requests, "the key is asked for once"
 
 
-async def test_an_answer_of_another_form_is_an_error_of_the_provider() -> None:
+async def test_a_malformed_response_is_a_provider_error() -> None:
     def page(request: httpx2.Request, match: re.Match[str]) -> dict[str, Any]:
         return {"servers": [{"id": 1}]}
 
@@ -87,7 +87,7 @@ async def test_an_answer_of_another_form_is_an_error_of_the_provider() -> None:
         await made.aclose()
 
 
-async def test_a_provider_that_does_not_end(autojump_clock: Any) -> None:
+async def test_an_endless_provider_response_is_aborted(autojump_clock: Any) -> None:
     class Slow:
         async def types(self) -> None:
             await trio.sleep_forever()
@@ -96,7 +96,7 @@ async def test_a_provider_that_does_not_end(autojump_clock: Any) -> None:
         await ErrorTranslatingDriver("h", Slow()).types()
 
 
-async def test_metadata_servers_of_google_and_azure() -> None:
+async def test_credentials_come_from_the_google_and_azure_metadata_servers() -> None:
     def token(request: httpx2.Request, match: re.Match[str]) -> dict[str, Any]:
         assert request.headers.get("metadata-flavor") == "Google" or request.headers.get("metadata") == "true"
         return {"access_token": "t", "expires_in": "3599" if "azure" in str(request.url) else 3599}

@@ -112,7 +112,7 @@ async def driver(server: Droplets) -> AsyncIterator[DigitalOcean]:
         yield DigitalOcean(provider, api)
 
 
-async def test_a_machine_from_its_order_to_its_end(server: Droplets, driver: DigitalOcean) -> None:
+async def test_a_machine_is_created_and_deleted(server: Droplets, driver: DigitalOcean) -> None:
     await driver.check()
     made = await driver.create(order(tags={"Environment": "Production"}, ssh_keys=["5"], network="v1"))
     assert server.asked[-1][1]["image"] == "debian-13-x64"
@@ -134,7 +134,7 @@ async def test_droplets_with_gpus_are_found(driver: DigitalOcean) -> None:
     assert [droplet.id for droplet in await driver.instances()] == ["1", "2", made.id]
 
 
-async def test_offers(driver: DigitalOcean) -> None:
+async def test_machine_types_networks_and_keys_are_listed(driver: DigitalOcean) -> None:
     types = await driver.types()
     assert [(kind.name, kind.memory_bytes, kind.currency) for kind in types][:1] == [("s-0", 1 << 30, "USD")]
     assert types[0].hourly_price == pytest.approx(0.00744, rel=0.01)
@@ -156,13 +156,15 @@ async def test_offers(driver: DigitalOcean) -> None:
         ({"tags": {"a b": "c"}}, "tags: DigitalOcean takes"),
     ],
 )
-async def test_a_rehearsal_finds_mistakes(driver: DigitalOcean, change: dict[str, Any], expected: str) -> None:
+async def test_a_dry_run_finds_invalid_settings(driver: DigitalOcean, change: dict[str, Any], expected: str) -> None:
     await driver.perform_dry_run(order(instance_type="s-1"))
     with pytest.raises(CloudRefusal, match=expected):
         await driver.perform_dry_run(order(**{"instance_type": "s-1", **change}))
 
 
-async def test_limits_are_kept(server: Droplets, driver: DigitalOcean, autojump_clock: trio.testing.MockClock) -> None:
+async def test_rate_limits_are_respected(
+    server: Droplets, driver: DigitalOcean, autojump_clock: trio.testing.MockClock
+) -> None:
     """A throttled list is repeated after the pause; a creation is not, and neither is one over the quota."""
     slow = {"id": "too_many_requests", "message": "API Rate limit exceeded."}
     server.next = [httpx2.Response(429, json=slow, headers={"Retry-After": "7"})]

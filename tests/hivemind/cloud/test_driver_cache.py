@@ -58,7 +58,7 @@ async def test_the_default_image_is_the_newest_debian(
     assert f"debian-{max(releases)}" in json.dumps(body)
 
 
-async def test_without_a_debian_nothing_is_ordered(kind: str) -> None:
+async def test_without_a_debian_nothing_is_created(kind: str) -> None:
     server = SERVERS[kind](())
     async with open_driver(kind, server) as driver:
         for step in (driver.perform_dry_run, driver.create):
@@ -68,7 +68,7 @@ async def test_without_a_debian_nothing_is_ordered(kind: str) -> None:
 
 
 @pytest.mark.parametrize("field", ["instance_type", "zone", "image", "network", "ssh_keys", "firewalls"])
-async def test_a_rehearsal_names_the_field_whose_value_the_provider_lacks(kind: str, field: str) -> None:
+async def test_a_dry_run_names_the_field_whose_value_the_provider_lacks(kind: str, field: str) -> None:
     # These are free text: tags, and the public keys themselves.
     is_free = (kind, field) in {("digitalocean", "firewalls"), ("gcp", "firewalls"), ("gcp", "ssh_keys")}
     asked = order(**{"instance_type": TYPES[kind], field: ["404"] if field.endswith("s") else "404"})
@@ -92,7 +92,7 @@ class Failing(Server):
 
 
 @pytest.mark.parametrize("status", [403, 404, 429])
-async def test_no_error_denies_a_machine_that_exists(
+async def test_an_error_never_reports_an_existing_machine_as_missing(
     autojump_clock: trio.testing.MockClock, kind: str, status: int
 ) -> None:
     """After a refusal the leader would forget the machine, and after a request without effect order another."""

@@ -113,7 +113,7 @@ async def driver(server: Zones) -> AsyncIterator[GcpDriver]:
         yield GcpDriver(provider, api, project)
 
 
-async def test_a_machine_from_its_order_to_its_end(
+async def test_a_machine_is_created_and_deleted(
     server: Zones, driver: GcpDriver, autojump_clock: trio.testing.MockClock
 ) -> None:
     await driver.check()
@@ -137,7 +137,7 @@ async def test_a_machine_from_its_order_to_its_end(
     assert server.asked[-1][0].endswith(f"/zones/{found.zone}/instances/m1")
 
 
-async def test_types_of_all_zones_and_pages(driver: GcpDriver) -> None:
+async def test_machine_types_are_listed_from_all_zones_and_pages(driver: GcpDriver) -> None:
     assert [kind.name for kind in await driver.types()] == ["e2-a", "e2-b"]
 
 
@@ -153,13 +153,15 @@ async def test_newer_series_have_other_disks_and_images(
     ]
 
 
-async def test_the_zone_has_the_type(driver: GcpDriver, autojump_clock: trio.testing.MockClock) -> None:
+async def test_the_chosen_zone_offers_the_machine_type(
+    driver: GcpDriver, autojump_clock: trio.testing.MockClock
+) -> None:
     for kind, expected in (("n4a-small", "c"), ("small", "bcd")):
         made = [await driver.create(order(instance_type=kind, operation=str(UUID(int=number)))) for number in range(6)]
         assert {each.zone for each in made} == {f"europe-west1-{letter}" for letter in expected}
 
 
-async def test_quotas_are_errors_of_the_operation(
+async def test_quota_errors_are_read_from_the_operation(
     server: Zones, driver: GcpDriver, autojump_clock: trio.testing.MockClock
 ) -> None:
     server.errors = [{"code": "QUOTA_EXCEEDED", "message": "Quota 'CPUS' exceeded.  Limit: 24.0"}]
@@ -167,7 +169,7 @@ async def test_quotas_are_errors_of_the_operation(
         await driver.create(order())
 
 
-async def test_mistakes_are_named(driver: GcpDriver) -> None:
+async def test_invalid_settings_are_reported(driver: GcpDriver) -> None:
     await driver.perform_dry_run(order())
     for change, expected in (
         ({"zone": "us-east1-b"}, "zone: europe-west1 has no 'us-east1-b'"),

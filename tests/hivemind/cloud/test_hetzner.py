@@ -146,7 +146,7 @@ async def driver(server: Servers) -> AsyncIterator[Hetzner]:
         yield Hetzner(provider, api)
 
 
-async def test_a_machine_from_its_order_to_its_end(server: Servers, driver: Hetzner) -> None:
+async def test_a_machine_is_created_and_deleted(server: Servers, driver: Hetzner) -> None:
     await driver.check()
     made = await driver.create(
         order(instance_type="cax11", network="4711", ssh_keys=["2323", "My key"], firewalls=["7"])
@@ -165,14 +165,14 @@ async def test_a_machine_from_its_order_to_its_end(server: Servers, driver: Hetz
 
 
 @pytest.mark.parametrize("command", ["create_server", "attach_to_network", "start_server"])
-async def test_a_creation_can_fail_after_its_answer(server: Servers, driver: Hetzner, command: str) -> None:
+async def test_a_creation_can_fail_after_its_response(server: Servers, driver: Hetzner, command: str) -> None:
     server.failing = command
     with pytest.raises(BrokenMachine, match=rf"{command} failed: Action failed \(action_failed\)") as raised:
         await driver.create(order(instance_type="cx11", network="4711"))
     assert raised.value.instance.id == "50"
 
 
-async def test_offers(driver: Hetzner) -> None:
+async def test_machine_types_and_networks_are_listed(driver: Hetzner) -> None:
     types = await driver.types()
     assert [(kind.name, kind.architecture, kind.hourly_price, kind.currency) for kind in types] == [
         ("cx11", "amd64", 1.0, "EUR"),
@@ -195,7 +195,7 @@ async def test_offers(driver: Hetzner) -> None:
         ({"image": "plan9"}, "image: Hetzner has no 'plan9' for 'cx11'"),
     ],
 )
-async def test_a_rehearsal_finds_mistakes(driver: Hetzner, change: dict[str, Any], expected: str) -> None:
+async def test_a_dry_run_finds_invalid_settings(driver: Hetzner, change: dict[str, Any], expected: str) -> None:
     await driver.perform_dry_run(order(instance_type="cx11"))
     with pytest.raises(CloudRefusal, match=expected):
         await driver.perform_dry_run(order(**{"instance_type": "cx11", **change}))
@@ -205,7 +205,7 @@ def error(status: int, code: str, **headers: str) -> httpx2.Response:
     return httpx2.Response(status, json={"error": {"code": code, "message": "words"}}, headers=headers)
 
 
-async def test_conflicts_are_repeated_and_limits_are_not(
+async def test_conflicts_are_retried_and_limit_errors_are_not(
     server: Servers, driver: Hetzner, autojump_clock: trio.testing.MockClock
 ) -> None:
     # When all requests of the hour are free again, which is long after the next one is.

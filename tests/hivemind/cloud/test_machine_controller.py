@@ -155,7 +155,7 @@ async def test_a_machine_is_created_and_joins(autojump_clock: trio.testing.MockC
 
 @pytest.mark.parametrize("late_s", [0.0, 15.0])
 @pytest.mark.parametrize("leaders", [1, 2])
-async def test_a_lost_answer_makes_no_second_machine(
+async def test_a_lost_response_creates_no_second_machine(
     autojump_clock: trio.testing.MockClock, late_s: float, leaders: int
 ) -> None:
     """A provider's list may lack a new machine for some seconds, and the next leader knows nothing of the first."""
@@ -168,7 +168,7 @@ async def test_a_lost_answer_makes_no_second_machine(
     assert world.fsm().instance_id == "i-0"
 
 
-async def test_a_request_without_effect_is_repeated(autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_request_without_effect_is_retried(autojump_clock: trio.testing.MockClock) -> None:
     world = World()
     world.answers = [
         (CloudAway("slow down", retry_after_s=40, refused=True), False),
@@ -179,7 +179,7 @@ async def test_a_request_without_effect_is_repeated(autojump_clock: trio.testing
     assert world.asked[1] - world.asked[0] >= 40
 
 
-async def test_a_machine_is_not_created_when_its_token_ends_soon(autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_machine_is_not_created_when_its_token_expires_soon(autojump_clock: trio.testing.MockClock) -> None:
     world = World()
     world.answers = [(CloudAway("maintenance", refused=True), False)] * 100
     await world.lead(JOIN_WITHIN_S, world.order)
@@ -193,7 +193,7 @@ async def test_a_machine_is_not_created_when_its_token_ends_soon(autojump_clock:
 
 
 @pytest.mark.slow
-async def test_a_quota_is_reported_and_never_tried_again(autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_quota_error_is_reported_and_never_retried(autojump_clock: trio.testing.MockClock) -> None:
     world = World()
     world.answers = [(CloudRefusal("AWS: VcpuLimitExceeded: your limit of 5"), False)]
     await world.lead(300, world.order)
@@ -240,7 +240,7 @@ def report(world: World, stage: MachineJoinStage | None, text: str = "") -> None
         (MachineJoinStage.INSTALLED, {}, "no node has admitted it. It must reach", "http"),
     ],
 )
-async def test_the_cause_of_a_missing_node_fits_what_was_seen(
+async def test_the_reason_for_a_missing_node_matches_the_reported_progress(
     autojump_clock: trio.testing.MockClock,
     reported: MachineJoinStage | None,
     listed: dict[str, str],
@@ -266,7 +266,7 @@ async def test_a_machine_that_has_joined_shows_no_earlier_error(autojump_clock: 
     assert (world.fsm().message, world.fsm().stage) == ("it has joined", MachineJoinStage.JOINED)
 
 
-async def test_a_broken_machine_is_deleted_and_a_refusal_of_that_is_shown(
+async def test_a_broken_machine_is_deleted_and_a_failed_deletion_is_shown(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     world = World()
@@ -393,7 +393,9 @@ async def test_a_machine_with_the_volume_of_a_global_app_stays(autojump_clock: t
     assert describe_data_at_risk(state, "n9") == "it has the data of volume spool"
 
 
-async def test_a_machine_with_a_copy_stays_until_another_node_has_one(autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_machine_with_a_volume_replica_stays_until_another_node_has_one(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     world = World()
     await _joined(world)
     feed = world.feed

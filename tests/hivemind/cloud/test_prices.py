@@ -41,7 +41,7 @@ def offer(instance_type: str, price: str, *, unit: str = "Hrs", currency: str = 
     )
 
 
-async def test_prices_of_aws() -> None:
+async def test_aws_prices_are_parsed() -> None:
     signed = []
 
     def products(request: httpx2.Request, match: Any) -> dict[str, Any]:
@@ -82,7 +82,7 @@ async def test_prices_of_aws() -> None:
         ("eusc-de-east-1", "https://api.pricing.eusc-de-east-1.amazonaws.eu/"),
     ],
 )
-def test_aws_has_the_api_in_few_regions(region: str, url: str) -> None:
+def test_the_aws_pricing_api_is_called_in_a_supported_region(region: str, url: str) -> None:
     provider = CloudProvider(name="aws", provider_type="aws", region=region)
     assert make_endpoint_url(provider, "api.pricing", aws_prices.choose_pricing_region(region)) == url
 
@@ -108,7 +108,7 @@ def item(name: str, price: float, **more: Any) -> dict[str, Any]:
     }
 
 
-async def test_prices_of_azure() -> None:
+async def test_azure_prices_are_parsed() -> None:
     """The same type has prices of Windows, Spot, Low Priority and Cloud Services, too."""
 
     def page(request: httpx2.Request, match: Any) -> dict[str, Any]:
@@ -156,7 +156,7 @@ class Shop:
         return self.list.add_prices_to_types(TYPES)
 
 
-async def test_prices_are_kept_for_a_day(autojump_clock: trio.testing.MockClock, nursery: trio.Nursery) -> None:
+async def test_prices_are_cached_for_a_day(autojump_clock: trio.testing.MockClock, nursery: trio.Nursery) -> None:
     shop = Shop(nursery)
     for _ in range(2):
         offered = await shop.offered()
@@ -174,7 +174,7 @@ async def test_prices_are_kept_for_a_day(autojump_clock: trio.testing.MockClock,
     assert shop.asked == 3
 
 
-async def test_a_silent_price_list_delays_the_first_answer_only(
+async def test_an_unresponsive_price_list_delays_only_the_first_response(
     autojump_clock: trio.testing.MockClock, nursery: trio.Nursery
 ) -> None:
     shop = Shop(nursery)

@@ -40,7 +40,7 @@ PUBLIC = "5.75.1.2"
         pytest.param("10.0.0.5", "<html>", "10.0.0.5", "", id="the page of a proxy"),
     ],
 )
-def test_the_advertised_address(own: str, seen: str, default: str, expected: str) -> None:
+def test_the_advertise_address_is_chosen(own: str, seen: str, default: str, expected: str) -> None:
     assert progress.choose_advertise_address(own=own, seen=seen, default=default) == expected
 
 
@@ -84,7 +84,7 @@ def test_the_installer_writes_the_address_to_the_settings(tmp_path: Path, addres
     assert yaml.safe_load((tmp_path / "config.yaml").read_text())["advertise"] == address
 
 
-def test_the_installer_refuses_what_is_no_address() -> None:
+def test_the_installer_rejects_an_invalid_address() -> None:
     command = ["sh", "-s", "--", "--dry-run", "--token", TOKEN, "--advertise", "1'\nbind: '2"]
     done = subprocess.run(command, input=script("http://127.0.0.1:1", "a:1"), capture_output=True, text=True)
     assert (done.returncode, done.stderr) == (1, "error: --advertise: expected an IP address\n")

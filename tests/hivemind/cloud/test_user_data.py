@@ -20,7 +20,7 @@ SCRIPT = make_join_script(
 )
 
 
-def test_it_has_the_script_and_fits_every_provider(tmp_path: Path) -> None:
+def test_user_data_contains_the_script_and_fits_every_providers_limit(tmp_path: Path) -> None:
     """EC2 takes 16 KiB, which its driver compresses, and Hetzner 32 KiB. The others take more."""
     text = make_cloud_init_config(SCRIPT)
     assert len(gzip.compress(text.encode())) < 16 * 1024
@@ -35,7 +35,7 @@ def test_it_has_the_script_and_fits_every_provider(tmp_path: Path) -> None:
 
 
 @pytest.mark.needs("cloud-init")
-def test_cloud_init_accepts_it(tmp_path: Path) -> None:
+def test_cloud_init_accepts_the_user_data(tmp_path: Path) -> None:
     file = tmp_path / "user-data"
     file.write_text(make_cloud_init_config(SCRIPT))
     done = subprocess.run(["cloud-init", "schema", "--config-file", file], capture_output=True, text=True)

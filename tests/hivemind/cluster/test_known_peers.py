@@ -32,7 +32,7 @@ async def kept(folder: Path, peers: list[tuple[str, str, int]]) -> None:
     await wait_until_async(are_kept, 20, f"{peers} kept")
 
 
-async def test_the_addresses_of_the_start_are_replaced_by_those_of_the_state(tmp_path: Path) -> None:
+async def test_startup_addresses_are_replaced_by_those_from_the_cluster_state(tmp_path: Path) -> None:
     fsm = founded_machine()
     proposer = RaftlessTestProposer(fsm, now_s=lambda: 1.0)
     at_start = [("n1", "192.0.2.1", 7946)]

@@ -81,7 +81,7 @@ def forwarding(raft: FakeRaft, calls: FakeCalls | None = None) -> ProposalForwar
     return ProposalForwarder(raft, calls or FakeCalls())  # type: ignore[arg-type]
 
 
-async def test_the_leader_proposes_each_piece_itself_in_order() -> None:
+async def test_the_leader_proposes_each_chunk_itself_in_order() -> None:
     raft = FakeRaft(leader_id="n1", leads=True)
     await forwarding(raft).submit([b"1", b"2"], 1.0)
     assert raft.proposed == [b"1", b"2"]
@@ -93,7 +93,7 @@ async def test_other_nodes_send_to_the_leader() -> None:
     assert calls.calls == [("n2", SERVICE, {"pieces": [b"1"], "timeout_s": pytest.approx(1.5, abs=0.5)})]
 
 
-async def test_a_refusal_of_an_old_leader_is_followed_by_a_try_at_the_new_one(autojump_clock: Any) -> None:
+async def test_a_proposal_rejected_by_an_old_leader_is_retried_at_the_new_one(autojump_clock: Any) -> None:
     calls, raft = FakeCalls(PeerRefusal("not_leader", "n2 hands over")), FakeRaft(leader_id="n2")
     calls.answers["n3"] = {}
     async with trio.open_nursery() as nursery:
@@ -105,7 +105,7 @@ async def test_a_refusal_of_an_old_leader_is_followed_by_a_try_at_the_new_one(au
     assert [node_id for node_id, *_ in calls.calls] == ["n2", "n3"]
 
 
-async def test_a_refusal_is_raised_soon_where_the_leader_stays(autojump_clock: Any) -> None:
+async def test_a_rejection_is_raised_quickly_if_the_leader_is_unchanged(autojump_clock: Any) -> None:
     with pytest.raises(NotAccepted):
         await forwarding(FakeRaft(leader_id="n2"), FakeCalls(PeerRefusal("not_leader", "no"))).submit([b"1"], 5.0)
     assert trio.current_time() < 1
@@ -122,9 +122,7 @@ async def test_a_refusal_is_raised_soon_where_the_leader_stays(autojump_clock: A
         (PeerTimeout("n2", SERVICE, 1.0, ambiguous=True), True),
     ],
 )
-async def test_after_which_failures_of_the_channel_the_proposal_may_be_applied(
-    failure: Exception, ambiguous: bool
-) -> None:
+async def test_channel_failures_are_classified_as_ambiguous_or_definite(failure: Exception, ambiguous: bool) -> None:
     with pytest.raises(NotAccepted) as caught:
         await forwarding(FakeRaft(leader_id="n2"), FakeCalls(failure)).submit([b"1"], 1.0)
     assert caught.value.ambiguous is ambiguous
@@ -224,7 +222,7 @@ class Leader:
 ENTRIES = [b"1", b"2", b"3", b"4"]
 
 
-async def test_proposals_of_one_turn_share_a_call_and_each_has_its_own_fate(autojump_clock: Any) -> None:
+async def test_proposals_of_one_loop_iteration_share_a_call_and_have_separate_results(autojump_clock: Any) -> None:
     leader = Leader()
     leader.raft.failures = [None, QueueFull("full"), OutcomeUnknown("deposed"), None]
     await leader.submit_at_once(ENTRIES)
@@ -241,14 +239,14 @@ async def test_a_leader_of_an_older_version_gets_each_proposal_alone(autojump_cl
     assert sorted(leader.raft.proposed) == ENTRIES
 
 
-async def test_a_node_that_does_not_lead_certainly_refuses_a_whole_batch(autojump_clock: Any) -> None:
+async def test_a_non_leader_definitely_rejects_a_whole_batch(autojump_clock: Any) -> None:
     leader = Leader(leads=False)
     await leader.submit_at_once(ENTRIES)
     assert leader.fates == dict.fromkeys(ENTRIES, "refused")
 
 
 @pytest.mark.parametrize("answer", [{}, [None], [None] * 5, [1] * 4, PeerUnreachable("n2", "lost", ambiguous=True)])
-async def test_without_a_valid_answer_every_proposal_of_a_batch_may_be_applied(
+async def test_without_a_valid_response_every_proposal_of_a_batch_may_be_applied(
     answer: Any, autojump_clock: Any
 ) -> None:
     async def serve(peer: str, body: Any) -> Any:
@@ -263,7 +261,7 @@ async def test_without_a_valid_answer_every_proposal_of_a_batch_may_be_applied(
 
 
 @pytest.mark.parametrize(("count", "size"), [(BATCH_ENTRIES + 2, 3), (9, MAX_ENTRY_BYTES)])
-async def test_a_batch_has_limits(count: int, size: int, autojump_clock: Any) -> None:
+async def test_batch_size_is_limited(count: int, size: int, autojump_clock: Any) -> None:
     leader, entries = Leader(), [number.to_bytes(size) for number in range(count)]
     await leader.submit_at_once(entries)
     assert sorted(leader.raft.proposed) == entries

@@ -49,7 +49,7 @@ def endpoints(state: State) -> set[str | None]:
     return {task.status.ip_address for task in state.tasks.values() if state.takes_traffic(task)}
 
 
-def test_replicas_on_silent_nodes_get_traffic_only_if_there_are_no_others() -> None:
+def test_replicas_on_unresponsive_nodes_get_traffic_only_if_there_are_not_others() -> None:
     feed, reports = two_nodes()
     assert endpoints(apply_local_observations(feed.state, "a", reports, {"a"})) == {"10.0.1.9", "10.0.2.3"}
     assert endpoints(apply_local_observations(feed.state, "a", reports, {"a", "b"})) == {
@@ -87,7 +87,7 @@ def mirrored(
     )
 
 
-async def test_with_a_leader_it_is_the_replica(autojump_clock, nursery) -> None:
+async def test_with_a_leader_routing_uses_the_replicated_state(autojump_clock, nursery) -> None:
     (feed, reports), has_leader, touched = two_nodes(), trio.Event(), set()
     traffic = mirrored(feed.fsm, reports, has_leader)
     traffic.add_app_change_listener(touched.update)
@@ -98,7 +98,7 @@ async def test_with_a_leader_it_is_the_replica(autojump_clock, nursery) -> None:
     assert (traffic.state is feed.state, traffic.watch.index, touched) == (True, feed.fsm.index, {"new"})
 
 
-async def test_observations_count_until_the_leader_has_them(autojump_clock, nursery) -> None:
+async def test_local_observations_apply_until_the_leader_has_them(autojump_clock, nursery) -> None:
     (feed, reports), has_leader = two_nodes(), trio.Event()
     traffic = mirrored(feed.fsm, reports, has_leader)
     nursery.start_soon(traffic.run)
@@ -130,7 +130,7 @@ async def start_watching(nursery: trio.Nursery, *, floats: bool = True) -> tuple
     return feed, gossip, traffic
 
 
-async def test_a_suspected_node_gets_no_traffic_until_it_is_heard_again(autojump_clock, nursery) -> None:
+async def test_a_suspected_node_gets_no_traffic_until_it_responds_again(autojump_clock, nursery) -> None:
     feed, gossip, traffic = await start_watching(nursery)
     for state in (MemberState.SUSPECT, MemberState.DEAD):
         await gossip.tell(state)
@@ -142,7 +142,7 @@ async def test_a_suspected_node_gets_no_traffic_until_it_is_heard_again(autojump
     assert traffic.state is feed.state
 
 
-async def test_a_machine_that_has_started_again_gets_time_to_report(autojump_clock, nursery) -> None:
+async def test_a_rebooted_machine_gets_time_to_report(autojump_clock, nursery) -> None:
     """Gossip hears of it before the cluster learns that its containers have ended."""
     feed, gossip, traffic = await start_watching(nursery)
     await gossip.tell(MemberState.DEAD)
@@ -167,7 +167,7 @@ def test_a_lost_node_gets_no_traffic_for_the_replicas_that_ended_with_it() -> No
     assert endpoints(feed.state) == ALL
 
 
-async def test_the_verdict_of_a_leader_ends_the_observation(autojump_clock, nursery) -> None:
+async def test_the_leaders_decision_replaces_the_local_observation(autojump_clock, nursery) -> None:
     feed, gossip, traffic = await start_watching(nursery)
     await gossip.tell(MemberState.SUSPECT)
     feed.accepted(c.SetNodeStatus(node_id="b", expected=NodeStatus.READY, status=NodeStatus.LOST))
@@ -175,7 +175,7 @@ async def test_the_verdict_of_a_leader_ends_the_observation(autojump_clock, nurs
     assert traffic.state is feed.state
 
 
-async def test_a_restarting_daemon_keeps_its_traffic_for_the_grace(autojump_clock, nursery) -> None:
+async def test_a_restarting_daemon_keeps_its_traffic_for_the_grace_period(autojump_clock, nursery) -> None:
     _, gossip, traffic = await start_watching(nursery)
     await gossip.tell(MemberState.DEAD, DaemonIntent.RESTARTING)
     await trio.sleep(58)
@@ -190,7 +190,7 @@ async def test_without_a_floating_address_only_the_leader_decides(autojump_clock
     assert traffic.state is feed.state
 
 
-async def test_connections_to_a_silent_machine_are_reset_without_a_leader(autojump_clock, nursery) -> None:
+async def test_connections_to_an_unresponsive_machine_are_reset_without_a_leader(autojump_clock, nursery) -> None:
     """Else the entries of failed attempts would lead later connections from the same ports to it, for two minutes."""
     feed, gossip, _ = await start_watching(nursery)
     nodes = feed.state.nodes

@@ -23,7 +23,7 @@ A, B, C = b"a", b"b", b"c"
         ({"l": A, "v": B, "w": B, "learner": A}, {"l": "v", "learner": "v"}),
     ],
 )
-def test_the_nodes_that_differ_and_where_to_get_the_right_state(
+def test_the_check_names_the_diverging_nodes_and_a_source_of_correct_state(
     chains: dict[str, bytes], expected: dict[str, str]
 ) -> None:
     assert find_diverged_nodes(chains, ["l", "v", "w"], "l") == expected

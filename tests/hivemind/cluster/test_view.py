@@ -10,7 +10,7 @@ from runtime.peers.errors import PeerRefusal
 
 
 @pytest.mark.parametrize("service", [name for name in vars(ClusterView) if name.startswith("serve_")])
-async def test_a_former_leader_refuses(service):
+async def test_a_former_leader_rejects_requests(service):
     raft = Mock(read_barrier=AsyncMock(side_effect=NotLeader("n2")), get_read_index=Mock(side_effect=NotLeader("n2")))
     view = ClusterView(raft, Mock(), Mock(), Mock(), Mock(), unfit=lambda: None, failing_parts=list)
     with pytest.raises(PeerRefusal, match="n2") as raised:

@@ -54,7 +54,7 @@ async def test_a_user_that_another_node_has_just_created_is_found() -> None:
     assert feed.state.users[ADMIN.id].password_hash == "hash of new"
 
 
-async def test_the_second_factor_goes_with_the_password() -> None:
+async def test_a_password_reset_also_removes_2fa() -> None:
     feed = Feed()
     feed.accepted(c.BeginSecondFactor(ADMIN.id, "f", b"sealed"))
     feed.accepted(c.ConfirmSecondFactor(ADMIN.id, Proof(factor_id="f", step=1), ()))

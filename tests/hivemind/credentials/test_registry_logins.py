@@ -33,7 +33,7 @@ def _no_value(state: State, name: str, version: int) -> bytes:
         (None, "it is not installed on this node"),
     ],
 )
-async def test_a_credential_helper(
+async def test_credentials_come_from_a_credential_helper(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str | None, result: str
 ) -> None:
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
@@ -67,7 +67,7 @@ def _secret(namespace: str, name: str, host: str, username: str | None = None) -
     )
 
 
-async def test_a_secret_serves_its_namespace() -> None:
+async def test_a_secret_applies_to_its_own_namespace() -> None:
     rows = [
         _secret("default", "hub", "https://index.docker.io/v1/", "ann"),
         _secret("shop", "shop/ghcr", "ghcr.io"),

@@ -57,7 +57,7 @@ async def proposer(fsm: StateMachine, clock: Clock) -> RaftlessTestProposer:
     return proposer
 
 
-async def test_only_the_leader_replaces_a_key_by_its_age(
+async def test_only_the_leader_rotates_an_expired_key(
     fsm: StateMachine, proposer: RaftlessTestProposer, clock: Clock, autojump_clock: trio.testing.MockClock
 ) -> None:
     leads = [True, False]

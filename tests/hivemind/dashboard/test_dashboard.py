@@ -20,7 +20,7 @@ ROUTES = RouteTable(all_routes())
 OPERATIONS = {route.name for route in ROUTES.routes} | {socket.name for socket in list_websocket_routes()}
 
 
-def test_nothing_comes_from_elsewhere_and_what_is_named_is_there() -> None:
+def test_all_referenced_assets_are_local_and_exist() -> None:
     for path, text in TEXTS.items():
         text = re.sub(r"/\*.*?\*/|(?<!\S)// .*", "", text, flags=re.DOTALL if path.endswith(".css") else re.NOFLAG)
         assert not re.findall(r"""(?:src|href|from|url)\s*[=(]?\s*["']?(?:https?:)?//""", text), path
@@ -50,7 +50,7 @@ def test_every_text_colour_has_the_contrast_of_wcag_aa_on_every_background(theme
             assert (lighter + 0.05) / (darker + 0.05) >= 4.5, (text, background)
 
 
-def test_nothing_is_written_into_the_page_that_its_policy_forbids() -> None:
+def test_the_page_contains_nothing_that_its_csp_forbids() -> None:
     for path, text in OWN.items():
         if path.endswith(".html") or (path.count("/") == 1 and "." not in path):
             assert not re.findall(r"<script(?![^>]*\bsrc=)|<style|\son\w+=|\sstyle=", text), path
@@ -71,7 +71,7 @@ def asked(text: str) -> list[tuple[str, str]]:
 
 
 @pytest.mark.parametrize("path", SCRIPTS)
-def test_what_it_asks_for_is_in_the_api(path: str) -> None:
+def test_every_requested_endpoint_exists_in_the_api(path: str) -> None:
     for method, target in asked(SCRIPTS[path]):
         assert ROUTES.find(method, urlsplit(target).path), f"{method} {target}"
     for operation in re.findall(r'"((?:GET|POST|PUT|PATCH|DELETE|WS) /[^"]*)"', SCRIPTS[path]):

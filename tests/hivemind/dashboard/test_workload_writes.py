@@ -75,5 +75,5 @@ def test_no_other_script_writes_an_app_or_a_job() -> None:
         "const locate = (name) => `/apps/${name}`; put(locate(name), spec)",
     ],
 )
-def test_each_way_to_write_one_is_found(script: str) -> None:
+def test_each_kind_of_workload_write_is_detected(script: str) -> None:
     assert list(list_edits(script))

@@ -63,7 +63,7 @@ async def found(level: int = LEVEL) -> Site:
     return site
 
 
-async def test_each_leader_goes_on_where_the_last_one_stopped(autojump_clock: MockClock) -> None:
+async def test_each_leader_continues_where_the_last_one_stopped(autojump_clock: MockClock) -> None:
     site = await found()
     await site.note(2, BEGIN_S - 1)
     await site.note(600)
@@ -79,7 +79,7 @@ async def test_each_leader_goes_on_where_the_last_one_stopped(autojump_clock: Mo
     assert (site.fsm.index, site.delivery.dropped) == (index, 0)
 
 
-async def test_records_that_were_forgotten_are_counted(
+async def test_pruned_records_are_counted_as_dropped(
     monkeypatch: pytest.MonkeyPatch, autojump_clock: MockClock
 ) -> None:
     monkeypatch.setattr("consensus.apply.draft.MAX_AUDIT_RECORDS", 10)

@@ -61,7 +61,7 @@ async def _write(logs: FakeLogs, seconds: int) -> None:
 
 
 @pytest.mark.slow
-async def test_no_line_is_lost_or_doubled_and_memory_is_bounded(
+async def test_no_line_is_lost_or_duplicated_and_memory_is_bounded(
     monkeypatch: pytest.MonkeyPatch, autojump_clock: trio.testing.MockClock, tmp_path: Path
 ) -> None:
     most = 200 * 5000
@@ -94,7 +94,7 @@ async def test_no_line_is_lost_or_doubled_and_memory_is_bounded(
     assert 0 in open_logs, "the log was kept open although there was no room"
 
 
-async def test_a_refused_batch_is_counted_and_the_next_goes_on(autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_rejected_batch_is_counted_and_delivery_continues(autojump_clock: trio.testing.MockClock) -> None:
     target, delivery = Target(), RetryingDelivery("logging", random.Random(1))
     target.refuses = {b"bad"}
     courier = LogShipper(target, delivery)
@@ -125,7 +125,7 @@ async def test_a_target_may_limit_the_size_of_requests(autojump_clock: trio.test
     assert (delivery.sent, delivery.dropped) == (17, 3)
 
 
-async def test_a_divided_batch_is_not_begun_again_after_a_failure(autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_split_batch_is_not_restarted_after_a_failure(autojump_clock: trio.testing.MockClock) -> None:
     class Limited(Target):
         """Takes a request of up to 3 lines each second."""
 
@@ -159,7 +159,7 @@ async def test_a_divided_batch_is_not_begun_again_after_a_failure(autojump_clock
         (None, (3, 0, "working")),
     ],
 )
-async def test_a_receiver_of_otlp_may_refuse_single_lines(partial: Any, expected: tuple[int, int, str]) -> None:
+async def test_an_otlp_receiver_may_reject_single_lines(partial: Any, expected: tuple[int, int, str]) -> None:
     body = ExportLogsServiceResponse(partial_success=partial).SerializeToString()
     request = httpx2.Request("POST", "http://otlp.example/v1/logs")
     answer = httpx2.Response(200, headers={"content-type": PROTOBUF}, content=body, request=request)
@@ -175,7 +175,7 @@ async def test_a_receiver_of_otlp_may_refuse_single_lines(partial: Any, expected
 
 
 @pytest.mark.parametrize("body", [b"", b"ok", b"\x0a", b"\x0a\x02\x08", b"\x08\x01", b"\x0a\x04\x08\x01\x10\x01"])
-def test_other_answers_refuse_nothing(body: bytes) -> None:
+def test_other_responses_reject_no_lines(body: bytes) -> None:
     assert (
         parse_otlp_rejected_items(httpx2.Response(200, headers={"content-type": PROTOBUF}, content=body))
         == RejectedItems()

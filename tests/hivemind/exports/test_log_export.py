@@ -124,7 +124,9 @@ async def test_lines_of_containers_and_of_the_daemon_arrive_once(
 
 
 @pytest.mark.slow
-async def test_the_state_says_why_a_target_takes_nothing(feed: Feed, target: FakeElasticsearch, tmp_path: Path) -> None:
+async def test_the_status_shows_why_a_target_accepts_nothing(
+    feed: Feed, target: FakeElasticsearch, tmp_path: Path
+) -> None:
     logs = FakeLogs()
     export = _export(feed, logs, DaemonLogBuffer(), tmp_path)
     task = _start(feed)
@@ -150,7 +152,7 @@ async def test_the_state_says_why_a_target_takes_nothing(feed: Feed, target: Fak
 @pytest.mark.parametrize(
     "endpoint", ["syslog://host:5l4", "syslog+tcp://[x", "http://[", "http://127.0.0.1:" + "9" * 30]
 )
-async def test_a_stored_endpoint_that_is_no_url_fails_until_it_is_corrected(
+async def test_a_stored_endpoint_with_an_invalid_url_fails_until_it_is_corrected(
     feed: Feed, target: FakeElasticsearch, tmp_path: Path, endpoint: str
 ) -> None:
     logs = FakeLogs()
@@ -172,7 +174,9 @@ async def test_a_stored_endpoint_that_is_no_url_fails_until_it_is_corrected(
 
 
 @pytest.mark.slow
-async def test_exports_may_end_before_they_have_begun(feed: Feed, target: FakeElasticsearch, tmp_path: Path) -> None:
+async def test_an_export_can_be_stopped_before_it_has_started(
+    feed: Feed, target: FakeElasticsearch, tmp_path: Path
+) -> None:
     export = _export(feed, FakeLogs(), DaemonLogBuffer(), tmp_path)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(export.run)
@@ -183,7 +187,7 @@ async def test_exports_may_end_before_they_have_begun(feed: Feed, target: FakeEl
         nursery.cancel_scope.cancel()
 
 
-def test_lines_of_the_daemon_that_do_not_fit_are_counted() -> None:
+def test_daemon_lines_that_overflow_the_buffer_are_counted() -> None:
     own = DaemonLogBuffer()
     own.open("info")
     for number in range(MAX_BUFFERED_LINES + 3):

@@ -29,7 +29,7 @@ PARTS = [
 READ = TEXT.decode("utf-8", "replace")
 
 
-def test_elasticsearch_gets_a_document_with_a_lasting_id_for_each_line() -> None:
+def test_elasticsearch_gets_a_document_with_a_stable_id_for_each_line() -> None:
     rows = [json.loads(row) for row in formats.encode_elasticsearch_bulk(PARTS, "logs").splitlines()]
     actions, documents = rows[::2], rows[1::2]
     assert [action["create"]["_id"] for action in actions] == [
@@ -55,7 +55,7 @@ def test_elasticsearch_gets_a_document_with_a_lasting_id_for_each_line() -> None
     st.floats(1e9, 4e9),
     st.lists(st.tuples(st.sampled_from(["stdout", "stderr"]), st.integers(0, 5)), min_size=2, max_size=30),
 )
-def test_no_target_takes_a_line_for_the_repetition_of_another(first_s: float, writes: list[tuple[str, int]]) -> None:
+def test_no_target_treats_distinct_lines_as_duplicates(first_s: float, writes: list[tuple[str, int]]) -> None:
     """Equal lines are as close as floats can be. The outputs have a thread each, so their times may be out of order."""
     clocks_s, lines = {"stdout": first_s, "stderr": first_s}, []
     for stream, steps in writes:
@@ -97,7 +97,7 @@ def test_loki_gets_a_stream_for_each_container_and_output() -> None:
 
 
 @pytest.mark.parametrize("text", [b"x" * 600_000, b"\xff" * 200_000, "☃".encode() * 100_000], ids=len)
-def test_loki_gets_a_long_line_whole_in_several_entries(text: bytes) -> None:
+def test_a_long_line_is_split_into_several_loki_entries_without_loss(text: bytes) -> None:
     (stream,) = formats.group_into_loki_streams(
         [LogChunk(ORIGIN, LogPosition(0.0, 0), [LogLine("stdout", 2e9, text)])], "prod"
     )
@@ -107,7 +107,7 @@ def test_loki_gets_a_long_line_whole_in_several_entries(text: bytes) -> None:
     assert list(times) == sorted(set(times))
 
 
-def test_otlp_has_the_fields_of_its_own_description() -> None:
+def test_otlp_logs_match_the_protobuf_schema() -> None:
     request = ExportLogsServiceRequest.FromString(formats.encode_otlp(PARTS, "prod"))
     web, daemon = request.resource_logs
     attributes = {each.key: each.value.string_value for each in web.resource.attributes}

@@ -23,7 +23,7 @@ def _log(steps: list[int]) -> list[LogLine]:
 
 @pytest.mark.slow
 @given(st.lists(st.sampled_from([0, 0, 0, 1]), min_size=1, max_size=30), st.data())
-def test_a_log_goes_on_after_any_position(steps: list[int], data: st.DataObject) -> None:
+def test_a_log_resumes_after_any_position(steps: list[int], data: st.DataObject) -> None:
     lines = _log(steps)
     position, read, cut = START, 0, 0
     while cut < len(lines):
@@ -43,7 +43,7 @@ def test_a_log_goes_on_after_any_position(steps: list[int], data: st.DataObject)
         read = cut
 
 
-def test_a_notice_stands_where_the_engine_has_deleted_lines() -> None:
+def test_a_notice_replaces_lines_that_the_engine_has_deleted() -> None:
     position = START.advance_past(_log([0, 0]))
     lines = ExportedLineFilter(position).skip_exported_lines([LogLine("stdout", 61.0, b"later")])
     assert [line.text for line in lines] == [

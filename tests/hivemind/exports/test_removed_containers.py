@@ -65,7 +65,7 @@ class SlowCourier:
 
 
 @pytest.mark.slow
-async def test_the_rest_is_read_after_the_removal(tmp_path: Path) -> None:
+async def test_remaining_lines_are_read_after_a_container_is_removed(tmp_path: Path) -> None:
     engine, tasks, courier, kept = Engine(), Tasks(), SlowCourier(), RetainedLogs(tmp_path / "kept")
     engine.containers["c1"] = container("running")
     engine.path = tmp_path / "00000001.log"

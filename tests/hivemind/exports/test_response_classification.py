@@ -63,7 +63,7 @@ async def _judge(target: Any, answer: httpx2.Response) -> tuple[str, str]:
 @pytest.mark.parametrize(
     ("target", "final"), [(ElasticsearchTarget, set()), (LokiTarget, {400, 422}), (OtlpTarget, {400, 422, 500})]
 )
-async def test_of_all_statuses_only_those_about_the_lines_drop_them(target: Any, final: set[int]) -> None:
+async def test_only_statuses_that_reject_the_lines_drop_them(target: Any, final: set[int]) -> None:
     found = {status: await _judge(target, httpx2.Response(status, text="why")) for status in range(300, 600)}
     expected = dict.fromkeys(found, WAIT) | dict.fromkeys(final, DROP) | {413: SPLIT}
     assert {status: fate for status, (fate, _) in found.items()} == expected
@@ -85,7 +85,7 @@ async def test_of_all_statuses_only_those_about_the_lines_drop_them(target: Any,
         (260, {"text": "ingestion blocked for user a until '2030'"}, DROP, "until '2030'"),
     ],
 )
-async def test_answers_of_servers_and_their_proxies(
+async def test_responses_of_servers_and_proxies_are_classified(
     target: Any, status: int, body: Any, fate: str, reason: str
 ) -> None:
     found, text = await _judge(target, httpx2.Response(status, **body))
@@ -134,7 +134,7 @@ def test_every_reason_is_a_printable_line(body: bytes, kind: str) -> None:
         (503, "unavailable_shards_exception", "primary shard is not active", WAIT),
     ],
 )
-async def test_the_items_of_elasticsearch(status: int, kind: str, reason: str, fate: str) -> None:
+async def test_elasticsearch_bulk_items_are_classified(status: int, kind: str, reason: str, fate: str) -> None:
     items = [{"create": {"status": status, "error": {"type": kind, "reason": reason}}}] * 2
     expected = "" if fate == SENT else f"http://logs.test: {kind}: {reason}"
     assert await _judge(ElasticsearchTarget, httpx2.Response(200, json={"errors": True, "items": items})) == (
@@ -143,7 +143,7 @@ async def test_the_items_of_elasticsearch(status: int, kind: str, reason: str, f
     )
 
 
-async def test_json_of_another_server_is_no_success_of_elasticsearch() -> None:
+async def test_json_from_another_server_is_not_an_elasticsearch_success() -> None:
     assert (await _judge(ElasticsearchTarget, httpx2.Response(200, json={"status": "ok"})))[0] == WAIT
 
 
@@ -222,14 +222,14 @@ async def test_only_the_lines_that_loki_refuses_count_as_dropped(logs: dict[str,
     assert "responded with 400" in delivery.status("loki").message
 
 
-async def test_a_rate_limit_while_refused_lines_are_counted_holds_up_nothing() -> None:
+async def test_a_rate_limit_while_counting_rejected_lines_blocks_nothing() -> None:
     loki = FakeLoki()
     http: Any = Http(lambda body: httpx2.Response(429) if loki.stored else loki(body))
     refused = await LokiTarget(http, "logs").send([_part("web", "behind", "a"), _part("db", "a")])
     assert refused.count == 3, "what is not confirmed does not count as sent"
 
 
-async def test_a_batch_above_the_burst_size_of_loki_is_divided() -> None:
+async def test_a_batch_above_the_burst_size_of_loki_is_split() -> None:
     loki = FakeLoki(burst_bytes=100)
     delivery = await _deliver(loki, [_part("web", *["x" * 30] * 20)])
     assert (delivery.sent, delivery.dropped, len(loki.stored)) == (20, 0, 20)

@@ -54,7 +54,7 @@ async def test_a_server_that_closes_idle_connections_gets_every_batch(
             await stream.aclose()
 
 
-async def test_a_batch_for_a_connection_that_the_server_has_forgotten_is_repeated(
+async def test_a_batch_on_a_stale_connection_is_resent(
     listener: trio.SocketListener, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """After a power cut of the server, or if its end of the connection is still on the way, only a reset tells."""
@@ -70,7 +70,7 @@ async def test_a_batch_for_a_connection_that_the_server_has_forgotten_is_repeate
             assert (await stream.receive_some()).endswith(b"two")
 
 
-async def test_lines_that_are_still_in_this_machine_are_not_sent(
+async def test_lines_still_in_the_send_buffer_do_not_count_as_sent(
     listener: trio.SocketListener, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(syslog, "TIMEOUT_S", 0.2)
@@ -80,7 +80,7 @@ async def test_lines_that_are_still_in_this_machine_are_not_sent(
             await target.send(_batch(b"x" * 20_000))
 
 
-async def test_lines_wait_while_nothing_has_the_udp_port() -> None:
+async def test_lines_wait_while_nothing_listens_on_the_udp_port() -> None:
     with trio.socket.socket(type=socket.SOCK_DGRAM) as server:
         await server.bind(("127.0.0.1", 0))
         target = SyslogTarget("syslog", "127.0.0.1", server.getsockname()[1], "logs")

@@ -54,7 +54,7 @@ struct Batch { 1: required Process process, 2: required list<Span> spans }
 """The fields of Jaeger's interface, with their numbers and types."""
 
 
-def test_otlp() -> None:
+def test_spans_are_encoded_as_otlp() -> None:
     (spans,) = ExportTraceServiceRequest.FromString(formats.encode_otlp([ROOT, CHILD], "prod", "node-1")).resource_spans
     attributes = {each.key: each.value.string_value for each in spans.resource.attributes}
     assert attributes == {"service.name": "prod", "host.name": "node-1"}
@@ -67,7 +67,7 @@ def test_otlp() -> None:
     assert child.attributes[0].value.string_value == "web-0"
 
 
-def test_jaeger() -> None:
+def test_spans_are_encoded_as_jaeger_thrift() -> None:
     batch = deserialize(
         load_fp(io.StringIO(JAEGER), "jaeger_thrift").Batch(), formats.encode_jaeger([ROOT, CHILD], "prod", "n")
     )

@@ -103,7 +103,7 @@ def test_containers_of_other_requests_are_not_traced(node: Node) -> None:
     assert node.spans == []
 
 
-def test_a_request_is_traced_as_often_as_the_settings_say() -> None:
+def test_requests_are_sampled_at_the_configured_rate() -> None:
     for rate, expected in ((0.0, 0), (1.0, 50)):
         node = Node(sample_rate=rate)
         for _ in range(50):
@@ -115,14 +115,14 @@ def test_a_request_is_traced_as_often_as_the_settings_say() -> None:
         assert len(node.spans) == 2 * expected
 
 
-def test_a_failed_request_says_why(node: Node) -> None:
+def test_a_failed_request_reports_why(node: Node) -> None:
     with pytest.raises(ValueError, match="no"), node.tracer.open_request_span("POST /deploy", None):
         raise ValueError("no")
     assert [(span.error, span.is_request) for span in node.spans] == [("no", True)]
 
 
 @pytest.mark.slow
-async def test_spans_that_wait_go_to_the_target_of_new_settings(node: Node) -> None:
+async def test_pending_spans_go_to_the_new_target_after_a_settings_change(node: Node) -> None:
     node.deploy()
     export = TraceExport(
         "n1", node.feed.fsm, login=lambda name: b"", rng=random.Random(1), now_s=lambda: trio.current_time()

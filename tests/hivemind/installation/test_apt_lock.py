@@ -36,7 +36,7 @@ def apt_install(machine: Machine, package: str) -> subprocess.CompletedProcess[s
 
 @pytest.mark.slow
 @pytest.mark.parametrize("word", ["update", "haproxy", "btrfs-progs"])
-def test_the_install_script_waits_and_says_for_what(tmp_path: Path, word: str) -> None:
+def test_the_install_script_waits_for_the_apt_lock_and_reports_it(tmp_path: Path, word: str) -> None:
     machine = make_locked(tmp_path, word)
     done = machine.run("--found", "--only-packages")
     assert done.returncode == 0, done.stderr
@@ -45,7 +45,7 @@ def test_the_install_script_waits_and_says_for_what(tmp_path: Path, word: str) -
 
 
 @pytest.mark.slow
-def test_a_lock_that_stays_does_not_leave_a_node_without_a_storage_pool(tmp_path: Path) -> None:
+def test_a_stuck_lock_does_not_leave_a_node_without_a_storage_pool(tmp_path: Path) -> None:
     machine = make_locked(tmp_path, "btrfs-progs", is_released=False)
     done = machine.run("--found")
     assert done.returncode == 1
@@ -54,7 +54,7 @@ def test_a_lock_that_stays_does_not_leave_a_node_without_a_storage_pool(tmp_path
 
 
 @pytest.mark.parametrize("word", ["update", "install"])
-def test_the_scripts_of_a_clone_wait(tmp_path: Path, word: str) -> None:
+def test_the_repository_scripts_wait_for_the_apt_lock(tmp_path: Path, word: str) -> None:
     machine = make_locked(tmp_path, word)
     done = apt_install(machine, "git")
     assert (done.returncode, machine.list_changes()) == (0, ["install git"]), done.stderr

@@ -25,7 +25,7 @@ TOKEN = "hm1.abc.def"
 
 @pytest.mark.slow
 @pytest.mark.parametrize("shell", [shell for shell in ("dash", "bash", "busybox") if shutil.which(shell)])
-def test_a_dry_run_names_the_steps(shell: str, tmp_path: Path) -> None:
+def test_a_dry_run_lists_the_steps(shell: str, tmp_path: Path) -> None:
     link = tmp_path / "sh"
     link.symlink_to(str(shutil.which(shell)))
     machine = Machine(tmp_path, "Debian 12")
@@ -55,7 +55,7 @@ def test_an_installed_node_keeps_its_settings(tmp_path: Path) -> None:
     assert "Using the settings in /etc/hivemind/config.yaml" in done.stderr
 
 
-def test_settings_of_a_machine_that_joins_again(tmp_path: Path) -> None:
+def test_a_rejoining_machine_gets_the_right_settings(tmp_path: Path) -> None:
     """The first token may have ended, and the machine may have left another cluster. Its own settings stay."""
     file = tmp_path / "config.yaml"
     for token, join in ((TOKEN, "10.0.0.1:7946"), ("hm1.ghi.jkl", "[fd00::1]:7946,10.0.0.2:7946")):
@@ -97,7 +97,7 @@ def test_the_packed_libraries_are_those_that_the_program_needs() -> None:
     assert not {"pytest", "mypy", "hivemind"} & set(found)
 
 
-def test_a_library_by_an_older_pip_is_found_on_the_next_machine(tmp_path: Path) -> None:
+def test_a_library_installed_by_an_older_pip_is_found_on_the_next_machine(tmp_path: Path) -> None:
     old = tmp_path / "old-1.2-py3.11.egg-info"
     old.mkdir()
     (old / "PKG-INFO").write_text("Metadata-Version: 1.0\nName: old\nVersion: 1.2\n")
@@ -112,7 +112,7 @@ def test_a_library_by_an_older_pip_is_found_on_the_next_machine(tmp_path: Path) 
 
 
 @pytest.mark.parametrize("data", [b"", b"<html>", b"\x1f\x8b" + bytes(100)])
-def test_something_else_than_the_program_is_not_unpacked(data: bytes, tmp_path: Path) -> None:
+def test_an_archive_that_is_not_the_program_is_not_unpacked(data: bytes, tmp_path: Path) -> None:
     with pytest.raises(InstallError, match="not a Hivemind archive"):
         unpack(data, tmp_path)
     assert not list(tmp_path.iterdir())

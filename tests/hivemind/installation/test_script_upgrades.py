@@ -39,7 +39,7 @@ def make_member(root, *, has_watcher=True):
 
 
 @pytest.mark.parametrize(("name", "is_rolled_back"), [("old", False), ("new", True)])
-def test_the_previous_watcher_swaps_if_there_is_one(name, is_rolled_back, tmp_path):
+def test_the_previous_versions_watcher_performs_the_upgrade_if_present(name, is_rolled_back, tmp_path):
     machine = make_member(tmp_path, has_watcher=name == "old")
     before = (tmp_path / FOLDER / "current").readlink()
     if is_rolled_back:
@@ -53,7 +53,7 @@ def test_the_previous_watcher_swaps_if_there_is_one(name, is_rolled_back, tmp_pa
 
 @pytest.mark.soak
 @pytest.mark.parametrize("case", ["same program", "new cannot report", "daemon is down", "no member"])
-def test_without_a_way_back_the_daemon_is_only_restarted(case, tmp_path):
+def test_without_a_rollback_version_the_daemon_is_only_restarted(case, tmp_path):
     machine = make_member(tmp_path)
     match case:
         case "same program":
@@ -67,7 +67,7 @@ def test_without_a_way_back_the_daemon_is_only_restarted(case, tmp_path):
     assert (machine.run().returncode, machine.list_changes()) == (0, [RESTART])
 
 
-def test_an_upgrade_under_way_is_ended_only_on_request(tmp_path):
+def test_an_upgrade_in_progress_is_aborted_only_on_request(tmp_path):
     machine = make_member(tmp_path)
     paths = ("active/hivemind-swap.service", "etc/systemd/system/hivemind-swap.service", f"{FOLDER}/swap.json")
     files = [machine.write(path, "") for path in paths]

@@ -80,7 +80,7 @@ def node(tmp_path, monkeypatch):
 
 
 @pytest.mark.slow
-async def test_a_checked_program_is_handed_to_the_watcher_once(node):
+async def test_a_verified_version_is_handed_to_the_watcher_once(node):
     swap = await node.swapper.begin(REQUEST)
     assert swap.state is SwapState.TRYING
     assert await node.swapper.begin(REQUEST) == (await node.swapper.describe()).swap == swap
@@ -101,7 +101,7 @@ async def test_a_checked_program_is_handed_to_the_watcher_once(node):
     ],
     ids=["away", "cut", "other", "broken"],
 )
-async def test_a_wrong_program_leaves_nothing_behind(node, archive, problem):
+async def test_an_invalid_version_leaves_nothing_behind(node, archive, problem):
     node.archive = archive
     with pytest.raises(GatewayError, match=problem) as raised:
         await node.swapper.begin(REQUEST)
@@ -112,7 +112,7 @@ async def test_a_wrong_program_leaves_nothing_behind(node, archive, problem):
 @pytest.mark.parametrize(
     "obstacle", ["does not run as hivemind.service", "differs from the version", "free space", "script", "repair.sh"]
 )
-async def test_a_node_with_an_obstacle_names_it_and_refuses(node, obstacle, monkeypatch):
+async def test_a_node_with_a_blocker_reports_it_and_refuses_to_upgrade(node, obstacle, monkeypatch):
     assert (await node.swapper.describe()).obstacle == ""
     match obstacle:
         case "differs from the version":
@@ -133,7 +133,7 @@ async def test_a_node_with_an_obstacle_names_it_and_refuses(node, obstacle, monk
 
 @pytest.mark.parametrize("new", ["own", "other"])
 @pytest.mark.parametrize("state", SwapState)
-def test_the_level_rises_only_when_there_is_no_way_back(state, new, tmp_path, monkeypatch):
+def test_the_feature_level_rises_only_when_rollback_is_no_longer_possible(state, new, tmp_path, monkeypatch):
     before = NodeFacts(address="a", api_port=1, peer_port=2, feature_level=feature_levels.LEVEL - 1)
     stored_engine.save(tmp_path, stored_engine.StoredEngine(docker_host="", facts=before))
     monkeypatch.setattr(method, "find_installation_folder", lambda: tmp_path / "own")
@@ -153,7 +153,7 @@ def test_the_level_rises_only_when_there_is_no_way_back(state, new, tmp_path, mo
         ("", [], Method.OTHER),
     ],
 )
-def test_the_method_of_installation(prefix, files, expected, tmp_path, monkeypatch):
+def test_the_installation_method_is_detected(prefix, files, expected, tmp_path, monkeypatch):
     (tmp_path / "scripts").mkdir()
     for name in files:
         (tmp_path / name).touch()

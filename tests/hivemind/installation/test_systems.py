@@ -67,7 +67,7 @@ def test_a_running_docker_outside_of_the_path_wins_over_podman(tmp_path):
     assert "systemctl enable --now docker.service" in succeed(machine, "--found", "--dry-run")
 
 
-def test_an_engine_that_does_not_start_ends_the_installation(tmp_path):
+def test_an_engine_that_does_not_start_aborts_the_installation(tmp_path):
     machine = Machine(tmp_path, "Fedora 43")
     machine.write("broken/docker.service", "")
     done = machine.run("--found")
@@ -136,7 +136,7 @@ def test_a_system_without_the_packages_gets_the_whole_list(system, messages, tmp
 
 
 @pytest.mark.parametrize("is_member", [False, True])
-def test_faults_only_warn_a_member_and_those_who_skip_the_checks(is_member, tmp_path):
+def test_faults_are_only_warnings_for_members_and_with_skipped_checks(is_member, tmp_path):
     machine = Machine(tmp_path, "Debian 12")
     spoil(machine, "var/snap/docker/current", "")
     if is_member:
@@ -145,7 +145,7 @@ def test_faults_only_warn_a_member_and_those_who_skip_the_checks(is_member, tmp_
     assert machine.list_changes()[-1] == SERVICE
 
 
-def test_the_check_alone_warns_and_changes_nothing(tmp_path):
+def test_check_only_mode_warns_and_changes_nothing(tmp_path):
     machine = Machine(tmp_path, "Debian 12")
     machine.write("ports/tcp80", NGINX)
     machine.write("lib/modules/6.1.0-28-amd64/modules.dep", "")
@@ -155,14 +155,14 @@ def test_the_check_alone_warns_and_changes_nothing(tmp_path):
     assert machine.list_changes() == []
 
 
-def test_settings_with_other_ports_pass_beside_a_swarm(tmp_path):
+def test_settings_with_other_ports_pass_alongside_a_swarm(tmp_path):
     machine = Machine(tmp_path, "Debian 12")
     machine.write("ports/tcp7946", NGINX)
     assert machine.run("--check", "--config", str(machine.write("own.yaml", "# peer_port: 7947\n"))).returncode == 1
     succeed(machine, "--check", "--config", str(machine.write("own.yaml", "peer_port: 7947\n")))
 
 
-def test_the_check_does_not_use_up_settings_that_come_by_a_pipe(tmp_path):
+def test_the_check_does_not_consume_settings_from_a_pipe(tmp_path):
     machine = Machine(tmp_path, "Debian 12")
     with subprocess.Popen(["echo", "join: 10.0.0.1"], stdout=subprocess.PIPE) as writer:
         succeed(machine, "--check", "--config", f"/proc/{os.getpid()}/fd/{writer.stdout.fileno()}")
@@ -184,7 +184,7 @@ def test_another_python_or_processor_gets_pip_and_its_own_libraries(system, pack
     assert machine.list_changes()[-2:] == [f"install {package}", "pip quart>=0.20 within quart<=0.23.1"]
 
 
-def test_a_machine_without_pypi_is_told_so_and_keeps_no_half_program(tmp_path):
+def test_a_machine_without_pypi_gets_an_error_and_no_partial_installation(tmp_path):
     machine = Machine(tmp_path, "Debian 12", ["python3", "python3-pip"])
     machine.write("broken/pip", "")
     (tmp_path / "program.tar").write_bytes(pack_program(OTHER_ABI))
@@ -243,7 +243,7 @@ def test_a_program_that_does_not_run_is_uninstalled(upgraded, tmp_path):
 
 
 @pytest.mark.parametrize("is_offered", [True, False])
-def test_an_upgrade_brings_btrfs_where_it_can(is_offered, tmp_path):
+def test_an_upgrade_installs_btrfs_where_possible(is_offered, tmp_path):
     machine = Machine(tmp_path, "Debian 12", ["python3"])
     machine.write(UNIT, "")
     if not is_offered:

@@ -153,7 +153,7 @@ OLD = ("old", "old", "unit of old", False)
 NEW = ("new", "new", "unit of new", False)
 
 
-def test_a_version_that_rejoins_stays_and_so_does_the_previous_one(tmp_path):
+def test_a_version_that_rejoins_is_kept_along_with_the_previous_one(tmp_path):
     machine = Machine(tmp_path)
     assert machine.upgrade().state == watcher.CONFIRMED
     assert (machine.describe(), machine.starts) == (NEW, ["old", "new"])
@@ -218,7 +218,7 @@ def test_a_service_that_is_uninstalled_meanwhile_stays_so(tmp_path):
     assert (machine.running, list(machine.units.iterdir())) == ("", [])
 
 
-def test_a_second_swap_is_refused_only_while_the_first_is_watched(tmp_path):
+def test_a_second_upgrade_is_refused_only_while_the_first_is_watched(tmp_path):
     machine = Machine(tmp_path)
     machine.begin()
     with pytest.raises(SwapError, match="another upgrade"):
@@ -229,7 +229,7 @@ def test_a_second_swap_is_refused_only_while_the_first_is_watched(tmp_path):
     assert machine.upgrade().state == watcher.CONFIRMED
 
 
-def test_without_a_watcher_nothing_is_swapped(tmp_path):
+def test_without_a_watcher_nothing_is_upgraded(tmp_path):
     machine = Machine(tmp_path)
     machine.broken.add(("systemctl", "restart", WATCHER))
     with pytest.raises(SwapError):
@@ -238,7 +238,7 @@ def test_without_a_watcher_nothing_is_swapped(tmp_path):
     assert (machine.describe(), machine.starts) == (OLD, ["old"])
 
 
-def test_a_record_of_a_later_version_is_read_and_a_damaged_one_is_named(tmp_path):
+def test_a_record_of_a_later_version_is_read_and_a_damaged_one_is_reported(tmp_path):
     machine = Machine(tmp_path)
     record, file = machine.upgrade(), machine.folder / "swap.json"
     file.write_text(json.dumps({**json.loads(file.read_text()), "later": 1}))
@@ -249,18 +249,18 @@ def test_a_record_of_a_later_version_is_read_and_a_damaged_one_is_named(tmp_path
             read_record(machine.folder)
 
 
-def test_other_nodes_know_each_state():
+def test_other_nodes_recognize_each_upgrade_state():
     assert set(SwapState) == {watcher.TRYING, watcher.CONFIRMED, watcher.ROLLING_BACK, watcher.ROLLED_BACK}
 
 
-def test_it_needs_only_the_standard_library(tmp_path):
+def test_the_watcher_needs_only_the_standard_library(tmp_path):
     command = [sys.executable, "-I", "-S", "-c", Path(watcher.__file__).read_text()]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert "not enough values to unpack" in done.stderr
 
 
 @pytest.mark.parametrize("fault", ["start", "join", "crash"])
-def test_a_full_disk_does_not_keep_the_machine_from_going_back(fault, tmp_path):
+def test_a_full_disk_does_not_prevent_a_rollback(fault, tmp_path):
     machine = Machine(tmp_path, fault)
     write = machine.write
 

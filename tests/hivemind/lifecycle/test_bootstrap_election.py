@@ -36,7 +36,7 @@ TOKEN = JoinToken("f" * 52, "0" * 64)
         (None, {A: HERE, B: SeedIsClusterMember(TOKEN), C: SeedIsClusterMember(TOKEN)}, JoinDecision(TOKEN, (B, C))),
     ],
 )
-def test_the_first_founds_with_a_majority_and_all_join_a_member(own, answers, expected) -> None:
+def test_the_first_machine_bootstraps_with_a_majority_and_the_others_join(own, answers, expected) -> None:
     assert decide_bootstrap_or_join(SEEDS, own, answers) == expected
 
 
@@ -62,7 +62,7 @@ def test_a_machine_gives_up_when_most_others_have_other_settings(setting) -> Non
     assert f"a:1 has another {setting}; c:1 has another {setting}" in decision.reason
 
 
-def test_one_machine_alone_founds() -> None:
+def test_a_single_machine_bootstraps_alone() -> None:
     assert decide_bootstrap_or_join([A], A, {}) == BootstrapDecision()
 
 
@@ -71,7 +71,7 @@ _EVENTS = st.lists(st.tuples(st.sampled_from(["start", "stop", "ask", "found, an
 
 @pytest.mark.slow
 @given(machines=st.integers(1, 5), events=_EVENTS, lost=st.randoms(use_true_random=False))
-def test_there_is_never_a_second_cluster_and_finally_one(machines, events, lost) -> None:
+def test_exactly_one_cluster_is_eventually_created(machines, events, lost) -> None:
     seeds = [(f"m{number}", 1) for number in range(machines)]
     up: set[int] = set()
     cluster: dict[int, JoinToken] = {}

@@ -27,7 +27,7 @@ def test_the_files_of_older_versions_can_be_read(tmp_path: Path, stored: bytes, 
     assert (tmp_path / post_join.FILE).read_bytes() == stored
 
 
-def test_nothing_is_left_once_all_is_done(tmp_path: Path) -> None:
+def test_no_state_is_left_after_all_steps_are_done(tmp_path: Path) -> None:
     post_join.save(tmp_path, StartFromBackup())
     post_join.mark_done(tmp_path)
     assert post_join.load(tmp_path) is None

@@ -61,7 +61,7 @@ def make_leaving(cluster, node_id="n1"):
 
 
 @pytest.mark.parametrize("replicas", [0, 1])
-async def test_a_node_leaves_only_when_its_volume_has_moved_and_has_its_copies_again(autojump_clock, replicas):
+async def test_a_node_leaves_only_when_its_volume_has_moved_and_is_fully_replicated_again(autojump_clock, replicas):
     cluster = make_copied(app={"replicas": replicas})
     leaving = make_leaving(cluster)
     await leaving.serve("", None)
@@ -77,7 +77,7 @@ async def test_a_node_leaves_only_when_its_volume_has_moved_and_has_its_copies_a
 
 
 @pytest.mark.parametrize(("nodes", "waits"), [(2, False), (3, True)])
-async def test_a_mirror_waits_for_its_replacement_if_there_can_be_one(autojump_clock, nodes, waits):
+async def test_a_volume_replica_waits_for_its_replacement_if_one_is_possible(autojump_clock, nodes, waits):
     """The leader has not chosen the replacement yet."""
     leaving = make_leaving(make_copied(nodes), "n2")
     await leaving.serve("", None)
@@ -85,7 +85,7 @@ async def test_a_mirror_waits_for_its_replacement_if_there_can_be_one(autojump_c
         assert await is_over(left, 3 * DRAIN_TIMEOUT_S) is not waits
 
 
-async def test_the_last_copy_stays_until_a_user_activates_its_node(autojump_clock):
+async def test_the_last_volume_replica_stays_until_a_user_activates_its_node(autojump_clock):
     cluster = make_copied()
     cluster.lose_writer()
     leaving = make_leaving(cluster, "n2")
@@ -99,7 +99,7 @@ async def test_the_last_copy_stays_until_a_user_activates_its_node(autojump_cloc
         assert cluster.state.nodes["n2"].schedulable
 
 
-async def test_a_node_with_a_volume_that_has_no_copy_yet_refuses_to_leave(autojump_clock):
+async def test_a_node_with_a_not_yet_replicated_volume_refuses_to_leave(autojump_clock):
     cluster = Cluster(2)
     cluster.accepted(c.SetMaintenance(node_id="n2", enable=True))
     cluster.create(copies=2)
@@ -120,7 +120,7 @@ def make_shutdown(cluster, *, is_stopping=True, has_leader=True, is_replaced=Fal
     return ShutdownHandover("n1", cluster.fsm, make_proposer(cluster), **queries)
 
 
-async def test_a_shutdown_waits_for_the_handover_and_tries_the_next_copy(autojump_clock):
+async def test_a_shutdown_waits_for_the_handover_and_tries_the_next_replica(autojump_clock):
     cluster = make_copied(copies=3)
     async with running(make_shutdown(cluster).hand_over) as done:
         first = cluster.group.handover
@@ -175,7 +175,7 @@ async def test_only_a_shutdown_overrides_min_available(autojump_clock):
         assert cluster.group.handover is not None
 
 
-async def test_a_shutdown_does_not_wait_for_a_whole_copy(autojump_clock):
+async def test_a_shutdown_does_not_wait_for_a_full_sync(autojump_clock):
     cluster = make_copied()
     cluster.accepted(c.ReportMirror(cluster.group.id, cluster.group.epoch, "n2", current=False))
     before = cluster.fsm.index
@@ -187,7 +187,7 @@ async def test_a_shutdown_does_not_wait_for_a_whole_copy(autojump_clock):
     ("cause", "limit_s"),
     [("longer", shutdown_handover.MAX_HANDOVER_S), ("no leader", shutdown_handover.LEADERLESS_S), ("stopping, too", 1)],
 )
-async def test_a_shutdown_gives_up_in_time(autojump_clock, cause, limit_s):
+async def test_a_shutdown_stops_waiting_in_time(autojump_clock, cause, limit_s):
     cluster = make_copied()
     async with running(make_shutdown(cluster, has_leader=cause != "no leader").hand_over) as done:
         if cause == "stopping, too":

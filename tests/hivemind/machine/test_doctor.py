@@ -43,7 +43,7 @@ def test_a_taken_port_and_a_missing_engine_are_problems(tmp_path: Path) -> None:
     assert not list(tmp_path.iterdir())
 
 
-def test_a_running_daemon_is_seen_by_its_lock(tmp_path: Path) -> None:
+def test_a_running_daemon_is_detected_by_its_lock(tmp_path: Path) -> None:
     assert find_daemon_pid(tmp_path) is None
     with locked(tmp_path):
         assert find_daemon_pid(tmp_path) == os.getpid()

@@ -30,13 +30,13 @@ GIB = 1 << 30
         (DiskSpace(100 * GIB, 50 * GIB, 10**6, 10), FindingSeverity.PROBLEM, "10 of 1000000 inodes free"),
     ],
 )
-def test_a_disk_needs_room(disk: DiskSpace, level: FindingSeverity, text: str) -> None:
+def test_low_disk_space_is_reported(disk: DiskSpace, level: FindingSeverity, text: str) -> None:
     finding = doctor_findings.evaluate_free_disk_space("/var/lib/hivemind", disk, "buy another")
     assert (finding.level, finding.text.startswith(f"{text} at /var/lib/hivemind")) == (level, True), finding
     assert bool(finding.advice) == (level is not FindingSeverity.OK)
 
 
-def test_a_disk_needs_speed() -> None:
+def test_a_slow_disk_is_reported() -> None:
     levels = [
         [finding.level for finding in doctor_findings.evaluate_fsync_latency("/var", sync_s)]
         for sync_s in (0.001, 0.05, None)
@@ -103,7 +103,7 @@ def test_pipelines_need_git() -> None:
 
 
 @pytest.mark.parametrize("setting", ["optional", "off", "required", "auto"])
-def test_clear_text_is_noted_where_other_machines_can_send_it(setting: str) -> None:
+def test_plain_text_traffic_is_noted_if_other_machines_can_reach_the_port(setting: str) -> None:
     found = doctor_findings.evaluate_api_tls(setting, "0.0.0.0", has_certificate=False)
     assert (found.level is FindingSeverity.NOTE) == ("clear text" in found.text) == (setting in ("optional", "off"))
     assert doctor_findings.evaluate_api_tls(setting, "127.0.0.1", has_certificate=False).level is FindingSeverity.OK

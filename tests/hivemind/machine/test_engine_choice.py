@@ -80,7 +80,7 @@ async def test_a_new_service_refuses_to_replace_an_engine_that_is_down(installed
         assert engine.name == "process"
 
 
-def test_doctor_names_the_snap_of_docker():
+def test_doctor_reports_docker_installed_as_a_snap():
     (finding,) = doctor_findings.evaluate_docker_snap("/var/snap/docker/common/var-lib-docker")
     assert "snap" in finding.text
     assert doctor_findings.evaluate_docker_snap("/var/lib/docker") == []

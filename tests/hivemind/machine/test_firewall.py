@@ -136,7 +136,7 @@ def compare(arrives, ports, context=""):
 
 
 @pytest.mark.parametrize("name", sorted(path.name for path in RULESETS.iterdir()))
-def test_verdicts_on_real_firewalls_are_certain_and_true(arrives, name):
+def test_verdicts_on_real_firewalls_are_definite_and_correct(arrives, name):
     load(name)
     verdicts = compare(arrives, (22, 53, 80, 137, 443, 2222, 4483, 4789, 7946, 8080, 51843))
     assert set(verdicts) == ({"open"} if name in ("ufw-off.rules", "ufw-open.rules6") else {"open", "closed"})
@@ -316,7 +316,7 @@ def test_nodes_arrive_by_the_link_of_the_advertised_address():
         "nft 'add table inet f; add chain inet f out { type filter hook forward priority 0; policy drop; }'",
     ],
 )
-def test_the_advised_commands_open_other_firewalls_but_no_private_port_to_strangers(arrives, closing):
+def test_the_advised_commands_open_other_firewalls_but_no_private_port_to_the_public(arrives, closing):
     sh(closing)
     private = (("udp", 4789), ("tcp", 7946), ("tcp", 4483))
     before = [arrives(STRANGER, *port) for port in private]
@@ -331,14 +331,14 @@ def test_the_advised_commands_open_other_firewalls_but_no_private_port_to_strang
     assert arrives(STRANGER, "tcp", 443)
 
 
-def test_a_condition_that_is_not_understood_is_named():
+def test_an_unknown_rule_condition_is_reported():
     add_link()
     sh("iptables -A INPUT -p tcp --dport 4483 -m mark --mark 7 -j DROP")
     text = "cannot tell whether clients of the API reach 4483/tcp: it depends on `--mark 0x7` in the chain INPUT"
     assert [each[:2] for each in summarise(examine())] == [("note", text)]
 
 
-def test_rules_that_cannot_be_read_are_not_called_open(monkeypatch):
+def test_unreadable_rules_are_not_reported_as_open(monkeypatch):
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
     assert summarise(examine()) == [("note", "cannot tell which ports are open: only root can read the rules", "")]
 
@@ -368,7 +368,7 @@ def test_vrrp_is_traced_while_the_node_runs_keepalived(closing, monkeypatch):
         ("firewalld-ports.nft", "ADDRESS protocol value=vrrp accept"),
     ],
 )
-def test_vrrp_is_opened_in_the_words_of_the_firewall(ruleset, command, monkeypatch):
+def test_vrrp_advice_uses_the_firewalls_own_syntax(ruleset, command, monkeypatch):
     add_link()
     load(ruleset)
     monkeypatch.setattr(inspection, "is_keepalived_running", lambda _: True)

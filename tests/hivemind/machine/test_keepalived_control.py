@@ -9,7 +9,7 @@ from hivemind.machine import keepalived_control, systemd_service
 
 
 @pytest.mark.parametrize("name", ["config.yaml", 'my "node" 100% $HOME.yaml'])
-def test_the_data_dir_is_that_of_the_units_settings(tmp_path, name):
+def test_the_data_dir_comes_from_the_units_settings(tmp_path, name):
     config = tmp_path / name
     assert systemd_service._find_data_dir(systemd_service.render_unit(config)) == default_data_dir()
     config.write_text(f"data_dir: {tmp_path}/data\n")

@@ -41,7 +41,7 @@ def test_systemd_learns_that_the_daemon_runs(tmp_path: Path, monkeypatch: pytest
         assert manager.recv(1000).startswith(b"STOPPING=1")
 
 
-def test_a_daemon_that_does_not_start_says_why(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_daemon_that_does_not_start_reports_why(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, text in (
         ("systemctl", '[ "$1" != restart ]'),
         ("journalctl", "echo 'hivemind: the join token has expired'"),

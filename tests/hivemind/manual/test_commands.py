@@ -25,7 +25,7 @@ def no_files() -> Iterator[None]:
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
-def test_blocks(page: Path) -> None:
+def test_commands_in_code_blocks_are_valid(page: Path) -> None:
     wrong = []
     for line, command in of_blocks(page):
         for words in filter(None, simple_commands(command)):
@@ -37,7 +37,7 @@ def test_blocks(page: Path) -> None:
 
 
 @pytest.mark.slow
-def test_each_page_with_commands_is_followed() -> None:
+def test_each_page_with_commands_is_executed_by_a_test() -> None:
     typed = {
         page.stem
         for page in PAGES
@@ -49,13 +49,13 @@ def test_each_page_with_commands_is_followed() -> None:
         assert f'pages(["{topic}"])' in (ROOT / file).read_text(), file
 
 
-def test_each_reason_for_untyped_commands_is_in_use() -> None:
+def test_each_reason_for_skipping_commands_is_in_use() -> None:
     commands = [command for page in PAGES for _, command in of_blocks(page)]
     assert not [begin for begin in NOT_TYPED if not any(command.startswith(begin) for command in commands)]
 
 
 @pytest.mark.slow
-def test_commands_for_machines_are_typed_there() -> None:
+def test_commands_for_machines_are_run_on_machines() -> None:
     """`installing.typed` checks the reverse: what the tests type stands in the pages."""
     blocks = [command for page in pages(MACHINES) for _, command in of_blocks(page)]
     by_reader = re.findall(r'pages\(\["([\w-]+)', (ROOT / "tests/e2e/test_guide_start.py").read_text())
@@ -72,7 +72,7 @@ def test_commands_for_machines_are_typed_there() -> None:
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
-def test_code_in_the_text(page: Path) -> None:
+def test_inline_commands_are_valid(page: Path) -> None:
     """A command may be named without the arguments that it needs."""
     wrong = []
     for line, code in spans(page):
@@ -99,7 +99,7 @@ def all_flags(command: click.Command) -> Iterator[str]:
             yield from all_flags(each)
 
 
-def test_flags_in_the_text() -> None:
+def test_inline_flags_exist() -> None:
     scripts = "".join(path.read_text() for path in (ROOT / "scripts").iterdir() if path.is_file())
     scripts += (ROOT / "hivemind/installation/install.sh").read_text()
     scripts += (ROOT / "scripts/drill/__main__.py").read_text()
@@ -122,5 +122,5 @@ def habits() -> Iterator[str]:
 
 
 @pytest.mark.parametrize("command", list(habits()))
-def test_habits_work(command: str) -> None:
+def test_commands_of_other_tools_in_the_manual_are_accepted(command: str) -> None:
     assert refusal(shlex.split(command)) is None

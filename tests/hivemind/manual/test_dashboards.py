@@ -16,7 +16,7 @@ from hivemind.manual.site import site
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["app", "cluster"])
-def test_grafana_knows_every_setting(name: str) -> None:
+def test_the_grafana_dashboards_use_only_valid_settings(name: str) -> None:
     register_default_plugins()
     given = json.loads(site()[f"/docs/grafana-{name}.json"].body)
     assert given["panels"]

@@ -47,7 +47,7 @@ def command_of(content: Mapping[str, Any]) -> tuple[str, ...]:
 
 
 @pytest.mark.parametrize("block", FILES, ids=lambda block: f"{block.page}:{block.line}")
-async def test_a_file(block: Block, hivemind: Hivemind, tmp_path: Path) -> None:
+async def test_each_example_file_is_valid(block: Block, hivemind: Hivemind, tmp_path: Path) -> None:
     documents = [each for each in yaml.safe_load_all(block.text) if each]
     file = tmp_path / "file.yaml"
     file.write_text(block.text.replace("…", "x" * 32))

@@ -15,7 +15,7 @@ from tests.hivemind.manual.shell import ROOT, blocks, typed
 
 
 @pytest.mark.slow
-def test_generated_files_are_written(tmp_path: Path) -> None:
+def test_generated_files_are_up_to_date(tmp_path: Path) -> None:
     (page,) = pages(["extending"])
     clone = tmp_path / "clone"
     ignored = shutil.ignore_patterns(".*", "__pycache__", "node_modules", "dist")

@@ -36,7 +36,7 @@ def of(tree: ast.AST) -> Iterator[str]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("message", MESSAGES)
-def test_a_message_exists(message: str) -> None:
+def test_each_quoted_message_exists_in_the_source(message: str) -> None:
     """Its parts may come from several places."""
     gone = [part for part in message.split("…") if part.strip(" .,:()") not in texts()]
     assert not gone, gone

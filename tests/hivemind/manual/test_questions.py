@@ -13,7 +13,7 @@ QUESTIONS = tomllib.loads(Path(__file__).with_name("questions.toml").read_text()
 
 
 @pytest.mark.parametrize("question", QUESTIONS, ids=lambda question: question["text"])
-def test_links_lead_to_the_answer(question):
+def test_question_links_lead_to_the_answer(question):
     pages = [ROOT / name for name in ("README.md", *question["path"])]
     assert len(pages) <= 3
     for page, following in itertools.pairwise(pages):

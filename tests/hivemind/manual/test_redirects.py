@@ -30,12 +30,12 @@ def resolve(address):
     return load_redirects().get(address) or load_redirects().get(topic, topic).partition("#")[0] + mark + anchor
 
 
-def test_released_addresses_resolve(addresses):
+def test_released_urls_resolve(addresses):
     broken = [address for address in RELEASED if resolve(address) not in addresses]
     assert not broken, "hivemind/docs/redirects.txt needs lines for:\n" + "\n".join(broken)
 
 
-def test_redirects_lead_from_former_addresses_to_current_ones(addresses):
+def test_redirects_lead_from_old_urls_to_current_ones(addresses):
     assert [f"{old} {new}" for old, new in load_redirects().items() if old in addresses or new not in addresses] == []
 
 

@@ -26,7 +26,7 @@ def html(files):
 
 
 @pytest.mark.slow
-def test_addresses_lead_to_files(files, html) -> None:
+def test_urls_resolve_to_files(files, html) -> None:
     topics = [*(page.topic for page in load_pages()), *(old for old in load_redirects() if "#" not in old)]
     assert set(html) == {"/docs", "/docs/", *(f"/docs/{topic}" for topic in topics)}
     for path, page in html.items():
@@ -37,7 +37,7 @@ def test_addresses_lead_to_files(files, html) -> None:
                 assert not anchor or f'id="{anchor}"' in html[target], f"{path}: {address}"
 
 
-def test_pages_have_nothing_that_their_policy_forbids(files, html) -> None:
+def test_pages_contain_nothing_that_their_csp_forbids(files, html) -> None:
     for path, page in html.items():
         assert not re.findall(r"<script(?![^>]*\bsrc=)|<style|<[^>]*\s(?:on\w+|style)=", page), path
     assert b"innerhtml" not in files["/docs/manual.js"].body

@@ -26,7 +26,7 @@ def test_pages_fit_80_columns(page: object) -> None:
     assert text.startswith(f"{page.title}\n")
 
 
-def test_topics_and_commands() -> None:
+def test_help_shows_topics_and_commands() -> None:
     code, text = shown()
     assert code == 0
     assert all(page.topic in text for page in load_pages())
@@ -39,6 +39,6 @@ def test_topics_and_commands() -> None:
 @pytest.mark.parametrize(
     ("typed", "hint"), [("volums", "volumes"), ("WireGuard", "overlay"), ("upgrade", "upgrading"), ("sclae", "scale")]
 )
-def test_near_misses(typed: str, hint: str) -> None:
+def test_a_misspelled_topic_gets_a_suggestion(typed: str, hint: str) -> None:
     code, text = shown(typed)
     assert (code, f"`hivemind help {hint}`" in text) == (ExitCode.USAGE, True), text

@@ -25,7 +25,7 @@ def printed(program: str) -> str:
     return done.stdout.strip()
 
 
-def test_a_cycle_that_has_lived_for_long_is_freed() -> None:
+def test_a_long_lived_reference_cycle_is_freed() -> None:
     program = """
 memory_tuning.MAX_COLLECTION_S = float("inf")
 memory_tuning.tune_garbage_collector()

@@ -13,7 +13,7 @@ from hivemind.node.process import find_last_advertised_address
 from tests.runtime.local_cluster import FACTS
 
 
-def test_only_a_node_with_others_has_an_address_to_wait_for(tmp_path: Path) -> None:
+def test_only_a_node_with_peers_waits_for_its_address(tmp_path: Path) -> None:
     """A cluster of one node also starts without a network, such as on a laptop."""
     assert find_last_advertised_address(tmp_path) == ""
     for own, others, expected in (

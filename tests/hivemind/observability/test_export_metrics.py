@@ -7,7 +7,7 @@ from hivemind.observability.export_metrics import make_export_metrics_source
 from hivemind.observability.metrics import MetricsRegistry
 
 
-def test_exports_that_are_off_are_left_out() -> None:
+def test_disabled_exports_are_omitted() -> None:
     statuses = [
         ExportStatus(name="logging", state="failing", sent=7, dropped=2),
         ExportStatus(name="alerts", state="working", sent=1),

@@ -34,7 +34,7 @@ def clocks(monkeypatch: pytest.MonkeyPatch) -> Clocks:
     return clocks
 
 
-def test_steps_count_from_begin_on_and_the_longest_is_named(clocks: Clocks) -> None:
+def test_loop_steps_are_measured_after_begin_and_the_longest_is_reported(clocks: Clocks) -> None:
     lag = LoopLagMonitor()
 
     async def main() -> None:

@@ -69,7 +69,7 @@ def test_the_deadline_begins_when_the_migration_ends(skew_s):
     assert [fails(feed, end_s + after_s) for after_s in (0, 590, 610)] == [False, False, True]
 
 
-def test_a_migration_in_a_restart_loop_is_no_progress():
+def test_a_migration_in_a_restart_loop_is_not_progress():
     feed, migration = start_migration()
     feed.report(running(restart_count=MAX_RESTARTS), migration.id)
     assert fails(feed, migration.created_at_s + HOUR_S, "migrate")
@@ -105,7 +105,7 @@ def test_a_replica_that_outlives_its_grace_period_does_not_hold_the_rollout():
 
 @pytest.mark.parametrize("check", ["health_check", "startup_check", "readiness_check"])
 @pytest.mark.parametrize(("given", "late_s"), [(None, HOUR_S + 90), ("20m", 1200)])
-def test_only_a_deadline_of_the_user_cuts_a_start_period_short(check, given, late_s):
+def test_only_a_user_deadline_shortens_a_start_period(check, given, late_s):
     feed = cluster(1)
     feed.accepted(c.DeployApp(spec("web", 1, **{check: HealthCheck(command="true", start_period="1h")})))
     serve_all(feed)

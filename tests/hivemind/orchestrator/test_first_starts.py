@@ -333,7 +333,7 @@ def test_an_update_repairs_a_replica_for_which_a_move_waits():
     ]
 
 
-def test_a_shutdown_hands_the_volume_over_all_the_same():
+def test_a_shutdown_hands_the_volume_over_anyway():
     cluster, _ = provoke("pool move", running())
     cluster.finish_moves()
     (task,) = cluster.tasks("db")

@@ -138,7 +138,7 @@ def test_old_replicas_that_do_not_serve_make_room_for_the_update() -> None:
 
 
 @pytest.mark.slow
-def test_an_update_that_completes_without_room_leaves_no_old_replica() -> None:
+def test_an_update_that_completes_without_capacity_leaves_no_old_replica() -> None:
     """The app once ran both revisions until there was room."""
     strategy = RollingUpdate(max_surge=1, on_failure="continue", progress_deadline="10s", monitor=0)
     feed = _full(strategy, spec("web", 4, cpu=3))

@@ -72,7 +72,7 @@ def replace_replicas(feed):
 
 
 @pytest.mark.parametrize("guard", [*GUARDS, "tenant"])
-def test_a_node_without_the_overlay_needs_an_admins_consent(guard):
+def test_a_node_without_the_overlay_needs_an_admins_approval(guard):
     feed = cluster(OFF, VXLAN)
     feed.accepted(c.LabelNode("n1", {"hivemind.unguarded": "blog", "hivemind.trusts": "*"}, []))
     (task,) = deploy(feed, guard, node_affinity="node.id=n1")
@@ -99,7 +99,7 @@ def test_a_new_policy_stops_no_replica():
 
 
 @pytest.mark.parametrize("guard", GUARDS)
-def test_what_ran_unguarded_before_the_upgrade_goes_on_until_it_is_deleted(guard):
+def test_unisolated_apps_from_before_the_upgrade_run_until_deleted(guard):
     feed = cluster(OFF, level=3)
     assert [task.node_id for task in deploy(feed, guard)] == ["n1"]
     feed.accepted(c.RaiseFeatureLevel(LEVEL))
@@ -108,7 +108,7 @@ def test_what_ran_unguarded_before_the_upgrade_goes_on_until_it_is_deleted(guard
     assert [task.node_id for task in deploy(feed, guard)] == [None]
 
 
-def test_what_ran_guarded_before_the_upgrade_stays_guarded():
+def test_isolated_apps_from_before_the_upgrade_stay_isolated():
     feed = cluster(VXLAN, level=3)
     deploy(feed, "internal")
     add_node(feed, 2, OFF)
@@ -116,7 +116,7 @@ def test_what_ran_guarded_before_the_upgrade_stays_guarded():
     assert [task.node_id for task in replace_replicas(feed)] == ["n1"]
 
 
-def test_what_ran_unguarded_in_an_older_backup_goes_on():
+def test_unisolated_apps_from_an_older_backup_keep_running():
     feed = cluster(OFF, level=3)
     deploy(feed, "internal")
     empty = {"fingerprint": Fingerprint(()), "sessions": [], "parts": [], "history": EventLogSnapshot((), None)}
@@ -126,7 +126,7 @@ def test_what_ran_unguarded_in_an_older_backup_goes_on():
 
 
 @pytest.mark.parametrize("case", ["waits", "runs", "has data", "no other node"])
-def test_a_waiting_task_leaves_a_node_that_cannot_isolate_if_it_is_free_to(case):
+def test_a_waiting_task_leaves_a_node_that_cannot_isolate_unless_it_is_pinned(case):
     feed = cluster(VXLAN)
     fields = {"networks": ["back"]}
     if case == "has data":

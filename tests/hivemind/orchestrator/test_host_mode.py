@@ -35,7 +35,7 @@ def _list_answering(feed: Feed) -> list[str]:
 
 @pytest.mark.parametrize("of_service", [False, True])
 @pytest.mark.parametrize("strategy", [None, RollingUpdate(max_surge=2), BlueGreen(), Canary()])
-def test_the_same_nodes_answer_all_through_a_restart_or_an_update(strategy, of_service: bool) -> None:
+def test_the_same_nodes_serve_throughout_a_restart_or_an_update(strategy, of_service: bool) -> None:
     feed = _start([Port(80)] if of_service else OWN)
     if of_service:
         feed.accepted(c.UpdateService(name="web", ports=[ServicePort(80, host_port=8080, mode="host")]))

@@ -115,7 +115,7 @@ def test_no_service_is_silently_separated_from_its_files(seed: int) -> None:
 
 
 @pytest.mark.soak
-def test_many_histories() -> None:
+def test_no_service_is_separated_from_its_files_in_many_random_histories() -> None:
     for seed in range(40, 1000):
         print(f"seed {seed}")
         run_history(seed)

@@ -167,7 +167,7 @@ def test_a_job_waits_for_a_lost_node(site: Site) -> None:
     assert "are on node n3, which is down: start that machine" in site.reason("tidy")
 
 
-def test_a_replicated_volume_takes_its_service_along() -> None:
+def test_a_service_moves_with_its_replicated_volume() -> None:
     site = Site()
     site.create("data", pooled=True)
     site.start_on("n3", deploy("web", "/media", volumes=[VolumeMount("data", "/data")]))
@@ -194,7 +194,7 @@ def test_several_replicas_spread_with_an_alert(site: Site) -> None:
         deploy("web", "/srv", mode="global"),
     ],
 )
-def test_some_paths_have_no_home(command: c.DeployApp) -> None:
+def test_some_paths_are_not_pinned_to_a_node(command: c.DeployApp) -> None:
     site = Site()
     site.kinds = {(node_id, "/nas/films"): "homeless" for node_id in site.state.nodes}
     site.run(command)
@@ -217,13 +217,13 @@ def test_a_new_affinity_does_not_move_a_writer(site: Site) -> None:
     assert "without the files of host path /media on n3" in site.reason("web")
 
 
-def test_removing_the_node_releases_the_home(site: Site) -> None:
+def test_removing_the_node_unpins_the_path(site: Site) -> None:
     site.run(c.RemoveNode("n3", force=True))
     assert site.nodes_of("web") == [find_home_node(site.state, "/media")] != [None]
     assert "/media, used by default/web, were left behind on the removed node n3" in site.list_alerts()[0]
 
 
-def test_the_upgrade_records_homes_and_splits_and_restarts_nothing() -> None:
+def test_the_upgrade_records_path_nodes_and_splits_and_restarts_nothing() -> None:
     site = Site(level=HOST_PATH_HOMES - 1)
     site.start_on("n3", deploy("web", "/media"), deploy("one", "/srv"), deploy("a", "/nas"))
     site.start_on("n2", deploy("two", "/srv"), deploy("b", "/nas"), deploy("many", "/www", replicas=2))
@@ -260,7 +260,7 @@ def test_a_restore_does_not_wait_for_the_host_path_of_a_lost_node(site: Site) ->
     assert placed.node_id in ("n1", "n2")
 
 
-def test_a_node_pool_keeps_the_home(site: Site) -> None:
+def test_a_node_pool_keeps_the_node_that_holds_a_path(site: Site) -> None:
     assert explain_why_node_is_kept(site.state, site.state.nodes["n3"], ()) == "it has the files of host path /media"
 
 

@@ -107,7 +107,7 @@ def test_a_volume_does_not_move_away_from_its_apps_other_volumes() -> None:
     assert site.nodes_of("a/web") == ["n2"]
 
 
-def test_a_backup_reads_the_home_of_a_stopped_app() -> None:
+def test_a_backup_of_a_stopped_app_reads_from_the_node_that_holds_its_path() -> None:
     site = Site()
     site.start_on("n3", deploy("web", "/media", namespace="a"))
     site.run(c.StopApp("a/web"))
@@ -115,7 +115,7 @@ def test_a_backup_reads_the_home_of_a_stopped_app() -> None:
 
 
 @pytest.mark.parametrize(("is_lost", "others"), [(True, "n1"), (False, "n3")])
-def test_a_restore_on_another_node_moves_the_home(is_lost: bool, others: str) -> None:
+def test_a_restore_on_another_node_repins_the_path(is_lost: bool, others: str) -> None:
     site = Site()
     site.start_on("n3", deploy("web", "/media", namespace="a"), deploy("web", "/media", namespace="b"))
     if is_lost:

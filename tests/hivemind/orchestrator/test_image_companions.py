@@ -17,7 +17,7 @@ from tests.consensus.making import Feed, spec
 OLD, NEW = (f"sha256:{digit * 64}" for digit in "12")
 
 
-async def test_one_new_image_has_the_companions_looked_up_before_any_rollout() -> None:
+async def test_a_new_image_resolves_related_images_before_any_rollout() -> None:
     feed = Feed()
     feed.add_nodes(1)
     for name, image in {"app": "shop", "migrate": "shop", "blog": "blog"}.items():

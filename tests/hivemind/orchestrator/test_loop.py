@@ -186,7 +186,7 @@ async def test_a_deposed_leaders_round_is_cancelled(autojump_clock: trio.testing
 
 
 @pytest.mark.parametrize("error", [Unavailable("no leader"), OutcomeUnknown("who knows")])
-async def test_a_failed_proposal_is_planned_again(error: Exception, autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_failed_proposal_is_replanned(error: Exception, autojump_clock: trio.testing.MockClock) -> None:
     async with opened() as stage:
         stage.door.errors = [error, error]
         stage.feed.accepted(c.DeployApp(spec("web", 3)), c.CreateTasks("web", [4]))
@@ -239,7 +239,7 @@ async def test_a_node_whose_channel_hangs_is_lost_in_two_seconds(autojump_clock:
         assert stage.feed.state.nodes["n3"].status.value == "lost"
 
 
-async def test_entries_among_calm_nodes_do_not_judge_them_and_hide_no_change(
+async def test_entries_in_a_stable_cluster_skip_the_liveness_check_and_hide_no_change(
     autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def write(stage: Stage, seconds: float) -> None:
@@ -268,7 +268,7 @@ async def test_entries_among_calm_nodes_do_not_judge_them_and_hide_no_change(
         assert stage.feed.state.nodes["n4"].status.value == "lost"
 
 
-async def test_a_refused_change_of_voters_is_repeated(autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_rejected_voter_change_is_retried(autojump_clock: trio.testing.MockClock) -> None:
     async with opened(3) as stage:
         stage.raft.refusals = 2
         stage.lead()
@@ -277,7 +277,7 @@ async def test_a_refused_change_of_voters_is_repeated(autojump_clock: trio.testi
         assert stage.raft.changes == ["+n2", "+n3"]
 
 
-async def test_a_refused_plan_is_repeated_after_a_pause(autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_rejected_plan_is_retried_after_a_delay(autojump_clock: trio.testing.MockClock) -> None:
     """Without `retry_pause_s`, a plan that is always refused would fill the log."""
     async with opened(3) as stage:
         stage.lead()

@@ -75,7 +75,7 @@ def test_a_node_that_returns_before_the_successor_serves_keeps_its_container():
     assert cluster.tasks() == [task]
 
 
-def test_users_know_beforehand_that_the_app_would_not_fit_and_the_volume_moves_on_to_room():
+def test_users_are_warned_that_the_app_would_not_fit_and_the_volume_moves_to_a_node_with_capacity():
     cluster = make_copied(app={"cpu": 5.0})
     (mirror,) = cluster.group.mirror_ids
     (spare,) = cluster.state.nodes.keys() - {"n1", mirror}
@@ -92,7 +92,7 @@ def test_users_know_beforehand_that_the_app_would_not_fit_and_the_volume_moves_o
     assert (cluster.group.writer, cluster.group.handover.to) == (mirror, spare)
 
 
-def test_without_a_complete_copy_the_alert_leads_to_the_kept_one():
+def test_without_a_complete_replica_the_alert_points_to_the_retained_data():
     cluster = make_copied()
     (mirror,) = cluster.group.mirror_ids
     cluster.lose_writer()

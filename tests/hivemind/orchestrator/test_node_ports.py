@@ -66,7 +66,7 @@ def test_a_port_is_taken_once_on_each_node() -> None:
     assert messages(feed) == {"no node fits: 3 nodes where another replica has port 80/tcp"}
 
 
-def test_a_successor_gets_the_room_of_all_containers_of_its_predecessor() -> None:
+def test_a_successor_reuses_the_capacity_of_all_containers_of_its_predecessor() -> None:
     feed = cluster(1)
     side = SideContainer(name="side", image="busybox", resources=Resources(memory="6G"))
     app = spec("web", network_mode="host", ports=[Port(80)], sidecars=[side])

@@ -77,7 +77,7 @@ def test_a_task_that_waits_for_room_keeps_its_message_while_others_are_placed() 
     assert [one.task_id for one in command.placements] == [task.id for task in feed.tasks("idle")]
 
 
-def test_the_cause_is_left_out_while_older_nodes_are_in_the_cluster() -> None:
+def test_the_cause_is_omitted_while_older_nodes_are_in_the_cluster() -> None:
     feed = cluster(level=1)
     feed.accepted(c.DeployApp(spec("vip", 1, cpu=2, priority_class="high-priority")))
     gone = [command for command in placement.plan(feed.state, IDLE) if isinstance(command, c.RemoveTasks)]

@@ -45,7 +45,7 @@ def _names(commands: Iterable[c.AnyCommand]) -> set[str]:
     return {type(command).__name__ for command in commands}
 
 
-def test_no_reader_takes_a_change_from_another() -> None:
+def test_no_stage_consumes_a_change_meant_for_another() -> None:
     changed = ChangedNames(["one", "two"])
     changed.add(["web"])
     assert changed.pop_unread("one") == {"web"}
@@ -78,7 +78,7 @@ def test_a_job_is_due_until_its_run_is_scheduled(order: int) -> None:
         assert plans.due_at_s <= 3600.0
 
 
-def test_an_agenda_names_what_is_due_until_another_instant_is_noted() -> None:
+def test_an_agenda_lists_a_due_item_until_it_is_rescheduled() -> None:
     agenda = Timers()
     agenda.set_timer("a", 10.0)
     agenda.set_timer("b", 20.0)

@@ -252,7 +252,7 @@ class TestPreemption:
             "no node fits: 2 nodes lack cpu (need 1 cores)"
         }
 
-    def test_no_task_is_preempted_for_an_equal_one_or_in_vain(self) -> None:
+    def test_no_task_is_preempted_for_equal_priority_or_without_benefit(self) -> None:
         feed = self.full()
         feed.accepted(c.DeployApp(spec("more", 1, cpu=1, priority_class="low-priority")))
         feed.accepted(c.DeployApp(spec("huge", 1, cpu=7, priority_class="high-priority")))
@@ -276,7 +276,7 @@ class TestPreemption:
         assert feed.state is before
         assert isinstance(dry_run(before, spec("low"), SILENCE, 1.0), Refusal)
 
-    def test_a_dry_run_of_an_update_finds_the_room_that_the_app_has_now(self) -> None:
+    def test_a_dry_run_of_an_update_counts_the_apps_current_capacity(self) -> None:
         feed = cluster(1)
         feed.accepted(c.DeployApp(spec("web", 4, cpu=1)))
         serve_all(feed)
@@ -466,7 +466,7 @@ class TestRolling:
         assert spread(feed, "agent") == {"n1": 1, "n2": 1}
         assert rolling_replacement.plan(feed.state, feed.state.apps) == []
 
-    def test_a_second_restart_during_the_first_one(self) -> None:
+    def test_a_second_restart_supersedes_the_first_one(self) -> None:
         feed = self.restarted(3)
         self.step(feed)
         serve_all(feed)
@@ -510,7 +510,7 @@ class TestAlerts:
         assert feed.state.alerts["mass-node-loss"].kind == (AlertKind.MASS_NODE_LOSS if level == LEVEL else None)
         assert mass_loss.is_rescheduling_paused(feed.state)
 
-    def test_single_and_old_losses_are_no_mass_loss(self) -> None:
+    def test_single_and_old_losses_are_not_a_mass_loss(self) -> None:
         feed = cluster(2)
         self.lose(feed, "n2")
         assert self.plan(feed) == []

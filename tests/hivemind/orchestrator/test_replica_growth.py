@@ -70,7 +70,7 @@ async def world():
     return await Growing().start(1)
 
 
-async def test_only_a_number_that_nobody_has_set_grows(world, admin):
+async def test_only_a_default_replica_count_grows(world, admin):
     changes, expected = [{"copies": 1}, {"max_loss": "9s"}, {"size": "5G"}], {}
     for number, (first, later) in enumerate(itertools.product(changes, repeat=2)):
         await world.create(admin, f"v{number}", pooled=True, **first)
@@ -89,7 +89,7 @@ async def test_only_a_number_that_nobody_has_set_grows(world, admin):
 @pytest.mark.parametrize(
     ("other", "grows"), [({"pooled": True}, True), ({"pooled": True, "copies": 1}, False), ({}, False)]
 )
-async def test_growth_neither_overrides_nor_moves_a_companion(world, admin, other, grows):
+async def test_growth_neither_overrides_nor_moves_a_co_located_volume(world, admin, other, grows):
     await world.create(admin, "a", pooled=True)
     await world.create(admin, "b", **other)
     await world.deploy(replicas=1, volumes=mount("a", "b"))
@@ -98,7 +98,7 @@ async def test_growth_neither_overrides_nor_moves_a_companion(world, admin, othe
     assert world.fsm.state.tasks == tasks
 
 
-async def test_a_lack_of_room_is_shown_until_a_node_has_some(world, admin, mock_clock):
+async def test_a_lack_of_capacity_is_shown_until_a_node_has_some(world, admin, mock_clock):
     await world.create(admin, "a", pooled=True)
     world.room = dict.fromkeys(world.room, GIB)
     assert await world.join(2, 3) == {}

@@ -94,7 +94,7 @@ def test_a_replica_finds_its_volume_again() -> None:
     assert homes(feed) == before
 
 
-def test_a_volume_of_another_origin_is_not_taken() -> None:
+def test_a_volume_of_another_origin_is_not_reused() -> None:
     feed = cluster()
     other: dict[str, Any] = {"name": "data-2", "created_at_s": 1.0}
     feed.accepted(c.CreateVolume(Volume(**other)))
@@ -112,7 +112,7 @@ def test_a_volume_of_another_origin_is_not_taken() -> None:
     assert all(task.serving for task in feed.tasks("db"))
 
 
-def test_a_volume_that_appears_later_is_not_taken_either() -> None:
+def test_a_volume_that_appears_later_is_not_reused_either() -> None:
     feed = cluster(1)
     feed.accepted(c.DeployApp(spec("db", 2, volumes=[MOUNT])))
     feed.accepted(c.CreateVolume(Volume(name="data-2", created_at_s=1.0)))

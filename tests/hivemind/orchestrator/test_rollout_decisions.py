@@ -162,7 +162,7 @@ def test_no_move_happens_before_the_announced_time(seed: int, steps: int) -> Non
         assert not _for_now(feed, wall_s + 1e6)
 
 
-def test_a_round_decides_once_about_each_rollout(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_round_makes_one_decision_per_rollout(monkeypatch: pytest.MonkeyPatch) -> None:
     """It once decided twice, for the move and for the next deadline, and changes in between made the two differ."""
     feed = _began(Canary(percentage=25, interval="10m"), spec("web", 4))
     _settle(feed)

@@ -68,7 +68,7 @@ def test_a_tenant_stops_only_containers_of_its_own() -> None:
     assert stopped == [[feed.tasks("shop/own")[0].id]]
 
 
-def test_the_containers_of_a_suspended_tenant_stop_and_come_back() -> None:
+def test_the_containers_of_a_suspended_tenant_stop_and_restart() -> None:
     feed = cluster(1)
     feed.accepted(c.DeployApp(spec("web", 3, namespace="shop")), c.DeployApp(spec("open", 1)))
     place(feed)

@@ -58,7 +58,7 @@ def test_a_drain_waits_for_the_volume_of_a_stopped_app():
     assert read_drain(cluster) == []
 
 
-def test_a_volume_without_copies_stays_as_before():
+def test_an_unreplicated_volume_is_not_moved():
     cluster = Cluster()
     cluster.create(pooled=True)
     cluster.deploy()
@@ -72,7 +72,7 @@ def test_a_volume_without_copies_stays_as_before():
     assert list_places(cluster) == [("db", "n3", True)]
 
 
-def test_a_drain_says_why_no_move_begins_and_goes_to_a_node_without_a_copy():
+def test_a_drain_reports_why_no_move_starts_and_can_target_a_node_without_a_replica():
     cluster = make_copied(app={"cpu": 4})
     cluster.deploy("big", volumes=(), replicas=2, cpu=4)
     on_n3 = next(task for task in cluster.state.tasks.values() if task.node_id == "n3")
@@ -96,7 +96,7 @@ def test_a_drain_that_is_repeated_does_not_wait_for_the_end_of_the_first():
     assert cluster.group.handover.to == "n2"
 
 
-def test_a_drain_moves_one_replica_at_a_time_if_min_available_says_so():
+def test_a_drain_moves_one_replica_at_a_time_if_min_available_requires_it():
     cluster = Cluster()
     for name in ("data-1", "data-2"):
         volume = Volume(name=name, node_id="n1", labels={OWNER: "db"}, created_at_s=1.0)
@@ -119,7 +119,7 @@ def test_a_drain_moves_one_replica_at_a_time_if_min_available_says_so():
     assert find_volume_group(cluster.state, second.volumes[0]).handover is not None
 
 
-def test_a_volume_that_has_no_copy_yet_holds_the_drain():
+def test_a_not_yet_replicated_volume_blocks_the_drain():
     cluster = Cluster()
     cluster.create()
     cluster.deploy(replicas=0)
@@ -145,7 +145,7 @@ def test_a_node_with_the_only_data_is_removed_only_by_force():
 
 
 @pytest.mark.parametrize("node_id", ["n1", "n2"], ids=["writer", "mirror"])
-def test_a_scale_in_takes_a_node_only_if_as_many_complete_copies_remain(node_id):
+def test_a_scale_in_removes_a_node_only_if_as_many_complete_replicas_remain(node_id):
     def explain(cluster, leaving=()):
         return explain_why_node_is_kept(cluster.state, cluster.state.nodes[node_id], leaving)
 

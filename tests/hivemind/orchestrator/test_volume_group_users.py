@@ -69,7 +69,7 @@ def test_a_replica_waits_for_the_copy_of_its_anonymous_volume(is_removed):
     assert sorted(cluster.state.volumes) == volumes
 
 
-def test_a_replica_that_claims_its_anonymous_volume_late_does_not_hold_the_move():
+def test_a_replica_that_claims_its_anonymous_volume_late_does_not_block_the_move():
     cluster = make_anonymous()
     cluster.accepted(c.RemoveTasks([task.id for task in cluster.tasks("db")]))
     cluster.settle()
@@ -84,7 +84,7 @@ def test_a_replica_that_claims_its_anonymous_volume_late_does_not_hold_the_move(
 
 
 @pytest.mark.parametrize("volumes", [["cache"], []], ids=["named", "anonymous"])
-def test_the_default_gives_no_copies_to_the_data_of_a_global_app(volumes):
+def test_the_default_policy_does_not_replicate_the_data_of_a_global_app(volumes):
     cluster = OneGroup()
     cluster.accepted(c.SetSetting("volumes.copies", 2))
     deploy_globally(cluster, volumes)
@@ -95,7 +95,7 @@ def test_the_default_gives_no_copies_to_the_data_of_a_global_app(volumes):
     assert (cluster.group, cluster.plan.shortages) == (None, {})
 
 
-def test_the_data_of_one_node_of_a_global_app_replaces_that_of_another_only_by_order():
+def test_the_data_of_one_node_of_a_global_app_replaces_that_of_another_only_on_request():
     cluster = make_copied()
     deploy_globally(cluster, ["data"])
     cluster.accepted(c.ClaimCopy("data", "n2", ""))
@@ -115,7 +115,7 @@ def test_the_data_of_one_node_of_a_global_app_replaces_that_of_another_only_by_o
     assert not [task for task in cluster.tasks("agent") if task.node_id == "n2" and task.wanted]
 
 
-def test_data_that_the_mirror_gets_after_the_loss_of_the_writer_holds_the_failover():
+def test_data_that_a_replica_gets_after_the_writer_is_lost_blocks_the_failover():
     cluster = make_copied()
     cluster.lose_writer()
     choice = cluster.choose(n2=12)
@@ -130,7 +130,7 @@ def test_data_that_the_mirror_gets_after_the_loss_of_the_writer_holds_the_failov
 # -- other volumes of the same app
 
 
-def test_an_app_that_needs_a_directory_of_its_node_does_not_fail_over_by_itself():
+def test_an_app_that_needs_a_directory_of_its_node_does_not_fail_over_automatically():
     cluster = Cluster()
     cluster.create(copies=2)
     cluster.accepted(c.CreateVolume(Volume(name="etc", type="hostpath", path="/srv", node_id="n1", created_at_s=1.0)))
@@ -138,7 +138,7 @@ def test_an_app_that_needs_a_directory_of_its_node_does_not_fail_over_by_itself(
     assert (cluster.group.fence, cluster.group.unfenced) == ("off", "volume etc is a directory of node n1")
 
 
-def test_groups_that_are_joined_keep_their_mirrors_until_one_has_all_volumes():
+def test_merged_groups_keep_their_replicas_until_one_has_all_volumes():
     cluster = make_copied()
     cluster.create("uploads", copies=2)
     cluster.deploy("web", ["uploads"])
@@ -151,7 +151,7 @@ def test_groups_that_are_joined_keep_their_mirrors_until_one_has_all_volumes():
     assert len(cluster.group.mirrors) == 1
 
 
-def test_a_volume_that_no_mirror_has_yet_can_be_given_up_to_promote_the_others():
+def test_a_volume_that_no_replica_has_yet_can_be_abandoned_to_promote_the_others():
     cluster = make_copied()
     cluster.deploy("worker", ["data", "uploads"])
     cluster.lose_writer()
@@ -171,7 +171,7 @@ def test_a_volume_that_no_mirror_has_yet_can_be_given_up_to_promote_the_others()
     assert list_places(cluster) == [("db", "n2", True), ("worker", "n2", True)]
 
 
-def test_an_automatic_snapshot_leaves_its_group_when_it_goes_with_its_node():
+def test_an_automatic_snapshot_leaves_its_group_when_its_node_is_removed():
     cluster = make_copied()
     cluster.accepted(c.CreateDeployment(app="db", change=Change(image="db:2"), execute=True))
     [due] = cluster.state.update_snapshots["data"].snapshots
@@ -214,7 +214,7 @@ def test_the_app_starts_again_on_its_drained_node_if_the_target_is_lost_at_the_l
     assert [name for name, *_ in read_drain(cluster)] == ["db"]
 
 
-def test_the_app_starts_again_on_its_node_in_maintenance_if_its_move_is_given_up():
+def test_the_app_starts_again_on_its_node_in_maintenance_if_its_move_is_abandoned():
     cluster = Cluster()
     cluster.create(pooled=True)
     cluster.deploy()

@@ -189,7 +189,7 @@ def test_volumes_that_are_mounted_together_share_a_group_and_keep_their_keys():
     assert {order.key for order in cluster.state.mirror_discards.values()} == {uploads}
 
 
-def test_copies_are_spread_over_zones():
+def test_replicas_are_spread_over_zones():
     assert make_copied(5, copies=3, zones="aabbc").group.mirror_ids == ["n3", "n5"]
 
 
@@ -250,7 +250,7 @@ def test_a_stack_with_durable_responses_gets_one_alert_during_and_after_a_failov
     assert f"volumes data, other are missing a replica: node {lost} is down" in cluster.plan.shortages["data"]
 
 
-def test_a_lost_mirror_is_replaced_after_a_while_and_dropped_when_its_successor_is_complete():
+def test_a_lost_replica_is_replaced_after_a_while_and_dropped_when_its_successor_is_complete():
     cluster = make_copied()
     cluster.set_status("n2", NodeStatus.LOST)
     assert cluster.group.mirror_ids == ["n2"]
@@ -271,7 +271,7 @@ def test_a_lost_mirror_is_replaced_after_a_while_and_dropped_when_its_successor_
     [c.SetVolumePolicy(VolumePolicy(volume="data")), c.DeleteVolume("data", force=True), c.ResetVolume("data")],
     ids=lambda command: type(command).__name__,
 )
-def test_no_mirror_is_discarded_while_the_writer_is_lost(command):
+def test_no_replica_is_discarded_while_the_writer_is_lost(command):
     cluster = make_copied()
     group = cluster.group
     cluster.set_status("n1", NodeStatus.LOST)
@@ -283,7 +283,7 @@ def test_no_mirror_is_discarded_while_the_writer_is_lost(command):
         assert cluster.group.keys["data"] != group.keys["data"], "the empty volume would overwrite the mirror"
 
 
-def test_deleting_a_volume_discards_its_mirrors_and_its_policy():
+def test_deleting_a_volume_discards_its_replicas_and_its_policy():
     cluster = make_copied()
     cluster.accepted(c.DeleteVolume("data", force=True))
     assert sorted(order.node_id for order in cluster.state.mirror_discards.values()) == ["n1", "n2"]
@@ -300,7 +300,7 @@ def test_deleting_a_volume_discards_its_mirrors_and_its_policy():
         ({"app": {"cap_add": ["cap_net_admin"]}}, "db may change the rules"),
     ],
 )
-def test_a_group_without_a_fence_fails_over_only_by_order(more, reason):
+def test_a_group_without_a_fence_fails_over_only_on_request(more, reason):
     cluster = make_copied(**more)
     assert cluster.group.fence == "off"
     cluster.lose_writer()
@@ -346,7 +346,7 @@ def test_a_drain_moves_the_app_only_after_its_data():
     assert not cluster.state.kept_copies
 
 
-def test_a_volume_in_the_pool_moves_without_copies_and_leaves_nothing_behind():
+def test_an_unreplicated_pool_volume_moves_and_leaves_nothing_behind():
     cluster = Cluster()
     cluster.create(pooled=True)
     cluster.deploy()
@@ -358,7 +358,7 @@ def test_a_volume_in_the_pool_moves_without_copies_and_leaves_nothing_behind():
     assert sorted(order.node_id for order in cluster.state.mirror_discards.values()) == ["n1", "n3"]
 
 
-def test_a_move_to_a_node_without_room_is_given_up_before_the_app_stops():
+def test_a_move_to_a_node_without_capacity_is_abandoned_before_the_app_stops():
     cluster = make_copied(app={"memory": "6Gi"})
     cluster.deploy("other", [], memory="6Gi", node_affinity="node.id=n3")
     [task] = cluster.tasks("db")
@@ -377,7 +377,7 @@ def test_the_app_starts_again_if_the_target_is_lost_at_the_last_moment():
     assert [task.node_id for task in cluster.tasks("db")] == ["n1"]
 
 
-def test_a_volume_with_data_goes_into_the_pool_when_it_gets_copies():
+def test_a_volume_with_data_moves_into_the_pool_when_it_becomes_replicated():
     cluster = Cluster()
     cluster.create()
     cluster.deploy()
@@ -398,7 +398,7 @@ def test_a_volume_with_data_goes_into_the_pool_when_it_gets_copies():
 # -- failovers
 
 
-def test_the_newest_copy_takes_over_and_the_old_data_is_kept():
+def test_the_newest_replica_is_promoted_and_the_old_data_is_retained():
     cluster = make_copied(copies=3)
     old = find_live_copy(cluster.state, "data", "n1").engine_name
     cluster.lose_writer()
@@ -414,13 +414,13 @@ def test_the_newest_copy_takes_over_and_the_old_data_is_kept():
 
 
 @pytest.mark.parametrize("errors_s", [{}, {"n2": 7200}, {"n2": 3e7}, {"n3": -7200}, {"n3": -3e7}])
-def test_the_newest_copy_is_promoted_whatever_the_clock_of_the_writer_said(errors_s):
+def test_the_newest_replica_is_promoted_regardless_of_the_writers_clock(errors_s):
     cluster = make_copied(copies=3)
     cluster.lose_writer()
     assert cluster.choose(errors_s, n2=14, n3=12).promotion.node_id == "n3"
 
 
-def test_a_copy_that_lags_more_than_max_loss_waits_for_an_order():
+def test_a_replica_that_lags_more_than_max_loss_needs_a_manual_promotion():
     cluster = make_copied(max_loss_s=30)
     cluster.lose_writer()
     assert isinstance(cluster.choose(n2=40), ChosenMirror)
@@ -433,7 +433,7 @@ def test_a_copy_that_lags_more_than_max_loss_waits_for_an_order():
 @pytest.mark.parametrize(
     ("image", "zones", "mirror"), [("postgres:17", "aba", "n3"), ("web", "aba", "n2"), ("web", "", "n3")]
 )
-def test_copies_prefer_the_architecture_of_the_writer_and_a_database_even_over_zones(image, zones, mirror):
+def test_replicas_prefer_the_writers_architecture_and_for_a_database_even_over_zones(image, zones, mirror):
     cluster = Cluster(zones=zones)
     for node_id, name in (("n1", "x86_64"), ("n2", "aarch64"), ("n3", "amd64")):
         node = cluster.state.nodes[node_id]
@@ -466,7 +466,7 @@ def report_damage(cluster, node_id):
     cluster.accepted(c.ReportPool(StoragePoolReport(node_id=node_id, kind="file", damage=damage)))
 
 
-def test_a_damaged_copy_takes_over_only_by_an_order_and_without_an_intact_one():
+def test_a_damaged_replica_is_promoted_only_on_request_and_if_none_is_intact():
     cluster = make_copied(copies=3)
     report_damage(cluster, "n2")
     cluster.lose_writer()
@@ -478,7 +478,7 @@ def test_a_damaged_copy_takes_over_only_by_an_order_and_without_an_intact_one():
     assert cluster.choose(n2=12).promotion.node_id == "n2"
 
 
-def test_a_drain_prefers_an_intact_copy():
+def test_a_drain_prefers_an_intact_replica():
     cluster = make_copied(copies=3)
     report_damage(cluster, "n2")
     assert list_handover_target_nodes(
@@ -489,7 +489,7 @@ def test_a_drain_prefers_an_intact_copy():
     ]
 
 
-def test_fewer_copies_never_leave_only_the_damaged_one():
+def test_reducing_replicas_never_leaves_only_the_damaged_one():
     cluster = make_copied(copies=3)
     report_damage(cluster, "n2")
     cluster.accepted(c.SetVolumePolicy(VolumePolicy(volume="data", copies=2)))
@@ -497,7 +497,7 @@ def test_fewer_copies_never_leave_only_the_damaged_one():
     assert cluster.group.mirror_ids == ["n3"]
 
 
-def test_an_order_that_cannot_be_followed_lapses():
+def test_a_promotion_request_that_cannot_be_executed_expires():
     cluster = make_copied()
     cluster.lose_writer()
     cluster.accepted(c.PromoteCopy("data"))
@@ -507,7 +507,7 @@ def test_an_order_that_cannot_be_followed_lapses():
     assert not cluster.group.failover.ordered
 
 
-def test_an_app_with_reschedule_after_holds_the_failover_for_that_time():
+def test_an_app_with_reschedule_after_delays_the_failover_for_that_time():
     cluster = make_copied(app={"reschedule_after": "10m"})
     cluster.lose_writer()
     assert "reschedule_after" in cluster.choose(n2=12)
@@ -515,7 +515,7 @@ def test_an_app_with_reschedule_after_holds_the_failover_for_that_time():
     assert isinstance(cluster.choose(n2=12), ChosenMirror)
 
 
-def test_a_fenced_replica_with_keep_lost_fails_over_as_those_of_stateful_sets_must():
+def test_a_fenced_stateful_set_replica_with_keep_lost_fails_over():
     cluster = make_copied(app={"keep_lost": True})
     cluster.lose_writer()
     cluster.finish(cluster.choose(n2=12))
@@ -523,7 +523,7 @@ def test_a_fenced_replica_with_keep_lost_fails_over_as_those_of_stateful_sets_mu
     assert [task.node_id for task in cluster.tasks("db")] == ["n2"]
 
 
-def test_an_app_that_also_writes_to_nfs_holds_the_failover():
+def test_an_app_that_also_writes_to_nfs_blocks_the_failover():
     cluster = make_copied()
     cluster.accepted(c.CreateVolume(Volume(name="far", type="nfs", server="nas", path="/far", created_at_s=1.0)))
     cluster.deploy("worker", ["data", "far"])
@@ -540,7 +540,7 @@ def test_a_writer_that_returns_in_time_keeps_its_volume():
     assert "moves it without loss" in cluster(c.PromoteCopy("data")).message
 
 
-def test_leases_go_only_to_the_present_data_of_a_writer_that_is_not_being_replaced():
+def test_leases_go_only_to_the_current_data_of_a_writer_that_is_not_being_replaced():
     cluster = make_copied()
     name, leases = find_live_copy(cluster.state, "data", "n1").engine_name, WriterLeases(0.0)
     assert leases.grant(cluster.state, "n1", {name: "data", "earlier": "data"}, 5.0) == {name: LEASE_S}
@@ -550,7 +550,7 @@ def test_leases_go_only_to_the_present_data_of_a_writer_that_is_not_being_replac
     assert 5.0 + LEASE_S < leases.compute_expiry_s(cluster.group) < 6.0 + LEASE_S
 
 
-def test_a_long_lease_outlasts_a_new_leader_a_new_group_and_a_late_report():
+def test_a_long_lease_survives_a_new_leader_a_new_group_and_a_late_report():
     cluster = make_copied()
     late = c.ReportFence(cluster.group.id, cluster.group.epoch)
     cluster.accepted(c.ExtendLease("n1", 70.0), late)
@@ -561,7 +561,7 @@ def test_a_long_lease_outlasts_a_new_leader_a_new_group_and_a_late_report():
     assert cluster.group.lease_s == LEASE_S
 
 
-def test_an_outdated_arrangement_changes_nothing():
+def test_an_outdated_placement_command_changes_nothing():
     cluster = make_copied()
     assert isinstance(cluster(c.ArrangeGroups("n1", {}, (GroupPlan(("data",), ("n3",)),))), Refusal)
     assert isinstance(cluster(c.ArrangeGroups("n2", {cluster.group.id: cluster.group.epoch}, ())), Refusal)
@@ -642,7 +642,7 @@ def check_records(before, state):
 @pytest.mark.slow
 @pytest.mark.parametrize("seeds", [range(25), pytest.param(range(25, 1500), marks=pytest.mark.soak)], ids=str)
 @pytest.mark.timeout(3600)
-def test_records_stay_whole_and_plans_end_after_any_commands(seeds):
+def test_records_stay_consistent_and_plans_converge_after_any_commands(seeds):
     done = Counter()
     for seed in seeds:
         rng, cluster, late = random.Random(seed), make_copied(4), []
@@ -664,7 +664,7 @@ def test_records_stay_whole_and_plans_end_after_any_commands(seeds):
 
 
 @pytest.mark.parametrize("flaw", ["architecture", "damage"])
-def test_the_only_replica_is_not_given_up_for_a_better_node(flaw):
+def test_the_only_replica_is_not_dropped_for_a_better_node(flaw):
     cluster = Cluster()
     cluster.create(copies=2)
     cluster.accepted(c.DeployApp(replace(spec("db", volumes=[VolumeMount("data", "/data")]), image="postgres:17")))

@@ -92,7 +92,7 @@ def only(feed: Feed, app: str = "pg") -> Task:
 
 
 @pytest.mark.parametrize("volume", [None, NFS, {"type": "hostpath", "path": "/srv"}])
-def test_a_restart(volume: dict[str, Any] | None) -> None:
+def test_a_restart_never_overlaps_two_writers(volume: dict[str, Any] | None) -> None:
     feed = deployed(volume=volume)
     before = only(feed)
     feed.accepted(c.RestartApp("pg"))
@@ -104,7 +104,7 @@ def test_a_restart(volume: dict[str, Any] | None) -> None:
     "strategy", [None, Simple(), RollingUpdate(max_unavailable=1), RollingUpdate(max_surge=1, max_unavailable=0)]
 )
 @pytest.mark.parametrize("image", ["new", "bad"])
-def test_an_update(strategy: Strategy | None, image: str) -> None:
+def test_an_update_never_overlaps_two_writers(strategy: Strategy | None, image: str) -> None:
     feed = deployed()
     feed.accepted(c.CreateDeployment("pg", Change(image=image), strategy, execute=True))
     least = rounds(feed, 40)
@@ -125,7 +125,7 @@ def test_no_replica_stops_for_a_successor_without_a_node() -> None:
     assert only(feed) == before
 
 
-def test_a_successor_uses_the_room_of_its_predecessor() -> None:
+def test_a_successor_reuses_the_capacity_of_its_predecessor() -> None:
     feed = deployed(cpu=5.0)
     feed.accepted(c.RestartApp("pg"))
     rounds(feed)
@@ -167,7 +167,7 @@ def test_a_drain_respects_min_available() -> None:
 @pytest.mark.parametrize(
     ("more", "moves"), [({}, False), ({"shared": True}, True), ({"reschedule_after": "30s"}, True)]
 )
-def test_a_lost_node(more: dict[str, Any], moves: bool) -> None:
+def test_the_writer_on_a_lost_node_is_replaced_only_when_safe(more: dict[str, Any], moves: bool) -> None:
     """The replica may be cut off, still write to the server, and cannot be stopped."""
     feed = deployed(volume=NFS, **more)
     task = only(feed)
@@ -180,7 +180,7 @@ def test_a_lost_node(more: dict[str, Any], moves: bool) -> None:
 
 
 @pytest.mark.parametrize("volume", [None, NFS])
-def test_another_app_after_a_delete(volume: dict[str, Any] | None) -> None:
+def test_a_new_app_waits_for_the_writer_of_a_deleted_app(volume: dict[str, Any] | None) -> None:
     feed = deployed(volume=volume)
     before = only(feed)
     feed.accepted(c.DeleteApp("pg"))
@@ -191,7 +191,7 @@ def test_another_app_after_a_delete(volume: dict[str, Any] | None) -> None:
     assert before.id not in feed.state.tasks
 
 
-def test_a_job_after_a_delete() -> None:
+def test_a_job_waits_for_the_writer_of_a_deleted_app() -> None:
     feed = deployed()
     before = only(feed)
     feed.accepted(c.DeleteApp("pg"))
@@ -212,7 +212,7 @@ def test_different_apps_share_a_volume() -> None:
 
 
 @pytest.mark.parametrize(("replicas", "more"), [(3, {}), (1, {"shared": True})])
-def test_apps_that_share_a_volume_are_updated_without_a_gap(replicas: int, more: dict[str, Any]) -> None:
+def test_apps_that_share_a_volume_are_updated_without_downtime(replicas: int, more: dict[str, Any]) -> None:
     feed = deployed(replicas, **more)
     feed.accepted(c.RestartApp("pg"))
     assert rounds(feed, alone=False) == replicas

@@ -168,7 +168,7 @@ def test_a_damaged_identity_is_refused(authority: Any, tmp_path: Path) -> None:
             broken.save(tmp_path)
 
 
-def test_renewal_is_due_at_two_thirds(authority: Any) -> None:
+def test_renewal_is_due_at_two_thirds_of_the_lifetime(authority: Any) -> None:
     identity = authority.identity("node-1")
     now_s = time.time()
     assert not identity.is_renewal_due(now_s + 59 * DAY_S)

@@ -16,7 +16,7 @@ async def _fill(stream: trio.SocketStream) -> None:
 
 
 @pytest.mark.slow
-async def test_a_stream_to_a_lost_machine_ends_and_one_to_a_slow_reader_goes_on(
+async def test_a_stream_to_a_lost_machine_ends_and_one_to_a_slow_reader_continues(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")

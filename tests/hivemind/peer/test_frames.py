@@ -31,7 +31,7 @@ A = CertificateName(cluster_id="alpha", node_id="a")
 
 @pytest.mark.slow
 @given(st.lists(st.binary(min_size=1, max_size=50)), st.integers(1, 20))
-def test_frames_survive_any_division_of_the_stream(payloads: list[bytes], size: int) -> None:
+def test_frames_survive_any_split_of_the_stream(payloads: list[bytes], size: int) -> None:
     wire = b"".join(pack_frame(payload) for payload in payloads)
     decoder = FrameDecoder(64)
     out: list[bytes] = []
@@ -42,7 +42,7 @@ def test_frames_survive_any_division_of_the_stream(payloads: list[bytes], size: 
 
 
 @given(st.lists(st.binary(min_size=1, max_size=50), min_size=1))
-def test_no_more_is_missing_than_the_rest_of_a_frame(payloads: list[bytes]) -> None:
+def test_the_missing_byte_count_never_exceeds_the_rest_of_the_frame(payloads: list[bytes]) -> None:
     decoder = FrameDecoder(64)
     for payload in payloads:
         wire, read = pack_frame(payload), 0
@@ -61,7 +61,7 @@ def test_a_length_over_the_limit_is_an_error_before_anything_is_buffered() -> No
 
 
 @given(st.binary(max_size=200))
-def test_any_bytes_are_a_message_or_a_frame_error(payload: bytes) -> None:
+def test_any_bytes_decode_to_a_message_or_a_frame_error(payload: bytes) -> None:
     try:
         decode_payload(payload)
     except FrameError:
@@ -131,7 +131,7 @@ def test_the_dialling_side_checks_the_welcome() -> None:
         check_welcome(Welcome(9, "b", "alpha"), b, "b", us)
 
 
-def test_admission_limits_strangers_by_address_and_in_total() -> None:
+def test_admission_limits_unauthenticated_peers_by_address_and_in_total() -> None:
     admission = ConnectionLimiter(PeerConfig(max_handshakes=3, max_handshakes_per_address=2, max_streams_per_address=1))
     assert admission.admit_connection("x") is None
     assert admission.admit_connection("x") is None
@@ -165,7 +165,7 @@ def test_log_lines_are_limited() -> None:
     assert not budget.may_log_now(1.5)
 
 
-def test_settings_that_contradict_each_other_are_named() -> None:
+def test_conflicting_settings_are_reported() -> None:
     PeerConfig().validate()
     with pytest.raises(ValueError, match="link_silence_s"):
         PeerConfig(ping_interval_s=2).validate()

@@ -96,7 +96,7 @@ async def test_a_connection_without_tls_is_closed_in_time(cluster: Any, data: by
     ],
     ids=["slow", "huge", "empty", "8MiB", "not-msgpack", "deep", "no-hello", "no-certificate", "join-hellos"],
 )
-async def test_a_stranger_cannot_call_a_service(cluster: Any, frames: bytes) -> None:
+async def test_an_unauthenticated_peer_cannot_call_a_service(cluster: Any, frames: bytes) -> None:
     a, b = await served(cluster)
     async with tls(b) as stream:
         if frames:
@@ -126,7 +126,7 @@ async def test_invalid_data_from_a_member_only_ends_its_connection(cluster: Any,
 
 
 @pytest.mark.slow
-async def test_many_slow_strangers_use_limited_memory(cluster: Any, eventually: Any) -> None:
+async def test_many_slow_unauthenticated_peers_use_limited_memory(cluster: Any, eventually: Any) -> None:
     a, b = await served(cluster)
     process = psutil.Process()
     before = process.memory_info().rss
@@ -151,7 +151,7 @@ async def test_many_slow_strangers_use_limited_memory(cluster: Any, eventually: 
 
 
 @pytest.mark.slow
-async def test_a_half_sent_frame_of_a_stranger_is_not_kept(cluster: Any) -> None:
+async def test_a_partial_frame_from_an_unauthenticated_peer_is_not_kept(cluster: Any) -> None:
     _, b = await served(cluster)
     async with tls(b) as stream:
         await stream.send_all(b"\x00\x00\xff\xff" + b"x" * 1000)

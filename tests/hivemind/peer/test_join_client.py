@@ -111,7 +111,7 @@ async def test_a_seed_with_an_expired_certificate_is_not_trusted(cluster: Any) -
     assert door.requests == []
 
 
-async def test_unreachable_seeds(cluster: Any) -> None:
+async def test_unreachable_seeds_raise_an_error(cluster: Any) -> None:
     token = make_token(cluster.ca.fingerprint, SECRET)
     channel, _ = await start(cluster)
     address = channel.address

@@ -48,7 +48,7 @@ def test_the_answer_of_a_live_member_overrides_the_token(authority: Any) -> None
         ([("b", "alpha"), ("a", "alpha")], r"10\.0\.0\.2:7946 is node 'a', and /data is a copy"),
     ],
 )
-def test_a_node_that_is_no_member_ends_with_advice(authority: Any, others: list[tuple[str, str]], words: str) -> None:
+def test_a_non_member_exits_with_advice(authority: Any, others: list[tuple[str, str]], words: str) -> None:
     token = str(make_token(authority.ca.fingerprint, SECRET))
     with pytest.raises(NotAMember, match=words):
         check_node_is_in_named_cluster(authority.identity("a"), met(authority, *others), token, HERE)

@@ -73,7 +73,7 @@ async def test_a_node_waits_for_the_index_of_its_caller_before_it_handles_a_call
     assert seen == [7, "call", 7, "stream", "without an index"]
 
 
-async def test_other_types_than_declared_are_errors_of_the_family(two: Any) -> None:
+async def test_undeclared_types_raise_a_peer_error(two: Any) -> None:
     nodes = two[1][0]
     with pytest.raises(GatewayError, match="invalid request"):
         await nodes.call("n1", Service(FIND.name, int, Found), 1)

@@ -63,7 +63,9 @@ async def peer(data_dir: Path, host: str, port: int) -> AsyncIterator[tuple[trio
 
 
 @pytest.mark.slow
-async def test_killed_restarted_stopped_and_continued(cluster: Any, recorder: Any, tmp_path: Path) -> None:
+async def test_calls_recover_after_a_peer_is_killed_restarted_stopped_and_continued(
+    cluster: Any, recorder: Any, tmp_path: Path
+) -> None:
     """Only `patient` notices no silence, but the end of the connection."""
     cluster.identity("b").save(tmp_path)
     patient, a = cluster.channel("p", config=PeerConfig(link_silence_s=300)), cluster.channel("a")

@@ -77,7 +77,7 @@ async def test_a_call_runs_once_whichever_messages_are_lost(work, monkeypatch, f
     assert (await work.call(), work.runs, remaining) == ("done", 1, [])
 
 
-async def test_a_call_whose_result_is_forgotten_is_not_repeated(work, monkeypatch):
+async def test_a_call_whose_result_has_expired_is_not_repeated(work, monkeypatch):
     monkeypatch.setattr(resumable_calls, "_MAX_RESULTS", 0)
     lose(monkeypatch, Response)
     work.may_end.set()
@@ -128,7 +128,7 @@ async def test_a_handler_ends_with_its_caller_before_the_grace_period(work, end)
         await work.ended.wait()
 
 
-async def test_a_handler_ends_if_its_caller_cannot_be_asked(cluster):
+async def test_a_handler_ends_if_its_caller_is_unreachable(cluster):
     work = Work(cluster, PeerConfig(resume_s=0.01))
     await cluster.start(work.a, work.b)
     del cluster.addresses["a"]

@@ -58,7 +58,7 @@ async def test_a_local_call_copies_its_body_like_a_remote_one(cluster: Any) -> N
         await channel.call("n1", "nothing", None, timeout_s=1)
 
 
-async def test_the_caller_gets_refusals_and_bugs_have_the_code_internal(
+async def test_rejections_reach_the_caller_and_bugs_have_the_code_internal(
     cluster: Any, logs: Any, eventually: Any
 ) -> None:
     async def refuse(peer: str, body: Any) -> Any:
@@ -227,7 +227,7 @@ async def test_all_calls_to_a_peer_that_stops_reading_end(cluster: Any, stalled_
 
 
 @pytest.mark.slow
-async def test_a_silent_connection_is_closed_after_a_call_was_given_up(
+async def test_a_silent_connection_is_closed_after_a_call_times_out(
     cluster: Any, stalled_peer: Any, eventually: Any
 ) -> None:
     """In a partition, short calls time out before the silence is noticed. If the connection were kept, the first calls
@@ -291,7 +291,7 @@ async def test_a_connection_without_calls_wakes_no_task(cluster: Any) -> None:
 
 
 @pytest.mark.slow
-async def test_after_a_rest_a_slow_call_is_kept_alive_by_pings(cluster: Any) -> None:
+async def test_after_idling_a_slow_call_is_kept_alive_by_pings(cluster: Any) -> None:
     """Both the rest and the call last longer than a peer may be silent."""
 
     async def slow(peer: str, body: Any) -> Any:
@@ -309,7 +309,7 @@ async def test_after_a_rest_a_slow_call_is_kept_alive_by_pings(cluster: Any) -> 
 
 
 @pytest.mark.slow
-async def test_after_a_rest_a_silent_peer_is_noticed(cluster: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_after_idling_a_silent_peer_is_noticed(cluster: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     async def hang(peer: str, body: Any) -> None:
         await trio.sleep_forever()
 
@@ -377,7 +377,9 @@ async def test_expired_certificates_are_refused_on_both_sides(cluster: Any, logs
     ("days", "reason"),
     [(-11, "certificate of a is not yet valid"), (-9, "CA of a"), (-7, None), (-4, "certificate of a has expired")],
 )
-async def test_certificates_are_dated_by_agreement(cluster: Any, monkeypatch: Any, days: int, reason: Any) -> None:
+async def test_certificate_validity_is_checked_against_the_agreed_time(
+    cluster: Any, monkeypatch: Any, days: int, reason: Any
+) -> None:
     """By the machine's clock, both certificates have expired."""
     ca = ClusterCA.generate("alpha", now_s=time.time() - 8 * DAY_S)
     identities = {name: cluster.identity(name, ca=ca, age_s=10 * DAY_S, lifetime_s=5 * DAY_S) for name in "ab"}
@@ -421,7 +423,7 @@ async def test_a_node_under_a_wrong_name_is_refused(cluster: Any, logs: Any, eve
     assert "the certificate is for a, the hello says z" in reasons(logs)
 
 
-async def test_peers_without_a_common_version_are_told_so(cluster: Any, logs: Any, eventually: Any) -> None:
+async def test_peers_without_a_common_version_get_a_clear_error(cluster: Any, logs: Any, eventually: Any) -> None:
     a, b = cluster.channel("a"), cluster.channel("b")
     await cluster.start(a, b)
     a._trust.us = LocalHandshakeInfo(node_id="a", cluster_id="alpha", min_version=7, max_version=9)

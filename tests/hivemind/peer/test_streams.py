@@ -28,7 +28,7 @@ async def two(cluster: Any, *, config: PeerConfig | None = None, **handlers: Any
     return channels[0]
 
 
-async def test_half_close_both_ways(cluster: Any, target: str) -> None:
+async def test_half_close_works_in_both_directions(cluster: Any, target: str) -> None:
     async def digest(peer: str, request: Any, stream: PeerStream) -> None:
         total = hashlib.sha256()
         while data := await stream.receive():
@@ -52,7 +52,7 @@ async def test_half_close_both_ways(cluster: Any, target: str) -> None:
     assert answer == b"a x " + hashlib.sha256(payload).digest()
 
 
-async def test_bulk_data_in_threads(cluster: Any, target: str) -> None:
+async def test_bulk_data_is_transferred_in_threads(cluster: Any, target: str) -> None:
     payload = os.urandom(3_000_000)
 
     async def echo(peer: str, request: Any, stream: PeerStream) -> None:
@@ -110,7 +110,7 @@ async def test_a_stalled_reader_blocks_the_sender(cluster: Any, target: str) -> 
     assert received == 640 * 65_536
 
 
-async def test_a_handler_s_refusal_reaches_the_reader(cluster: Any, target: str) -> None:
+async def test_a_handlers_rejection_reaches_the_reader(cluster: Any, target: str) -> None:
     async def refuse(peer: str, request: Any, stream: PeerStream) -> None:
         await stream.send(b"some")
         raise PeerRefusal("gone", "the container is gone")
@@ -195,7 +195,7 @@ async def test_a_peer_that_dies_is_an_error_and_not_the_end_of_the_stream(cluste
 
 
 @pytest.mark.slow
-async def test_many_streams_at_once(cluster: Any) -> None:
+async def test_many_streams_run_concurrently(cluster: Any) -> None:
     async def echo(peer: str, request: Any, stream: PeerStream) -> None:
         while data := await stream.receive():
             await stream.send(data)
@@ -233,7 +233,7 @@ async def test_closing_is_quick_with_a_stalled_reader(cluster: Any) -> None:
 
 
 @pytest.mark.parametrize("sender", [0, 1], ids=["caller", "handler"])
-async def test_the_kernel_holds_enough_to_send_while_the_loop_is_busy(cluster: Any, sender: int) -> None:
+async def test_the_send_buffer_is_large_enough_while_the_loop_is_busy(cluster: Any, sender: int) -> None:
     """At 100 Mbit/s, 128 KiB last for 10 ms."""
     send, served = trio.open_memory_channel[PeerStream](1)
 

@@ -38,7 +38,7 @@ async def read(stream: TlsStream, count: int) -> bytes:
     return bytes(data)
 
 
-async def test_a_message_is_sent_without_a_turn_of_the_loop(ends: tuple[TlsStream, TlsStream]) -> None:
+async def test_a_message_is_sent_without_yielding_to_the_event_loop(ends: tuple[TlsStream, TlsStream]) -> None:
     client, server = ends
     assert client.try_send_without_waiting(b"one")
     assert client.try_send_without_waiting(b"two")
@@ -48,7 +48,7 @@ async def test_a_message_is_sent_without_a_turn_of_the_loop(ends: tuple[TlsStrea
     assert await read(client, 4) == b"back"
 
 
-async def test_data_that_the_kernel_has_no_room_for_is_sent_first_later(ends: tuple[TlsStream, TlsStream]) -> None:
+async def test_data_that_does_not_fit_the_send_buffer_is_sent_later_in_order(ends: tuple[TlsStream, TlsStream]) -> None:
     client, server = ends
     sent = b""
     for number in range(100_000):

@@ -36,7 +36,7 @@ async def test_only_the_main_process_of_the_service_may_reboot(tmp_path, monkeyp
     assert status.boot == machine_rebooter.read_boot_id() != ""
 
 
-async def test_an_order_holds_only_for_its_run_its_stage_and_its_boot(monkeypatch):
+async def test_a_reboot_request_is_valid_only_for_its_run_stage_and_boot(monkeypatch):
     cluster = begin(Cluster())
     handlers, run_id = serve(cluster, ["true"]), find_latest_reboot(cluster.state).id
 

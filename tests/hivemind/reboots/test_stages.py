@@ -48,7 +48,7 @@ def list_gaps(state, node_id, voters, up):
     return downtime.predict_downtime(state, node_id, voters, up, {})
 
 
-def test_the_quorum_is_a_gap_exactly_if_the_other_voters_that_are_up_are_no_majority():
+def test_quorum_loss_is_predicted_exactly_if_the_other_live_voters_are_not_majority():
     state = Cluster().state
     for voters in (ALL, (*ALL, "n4"), (*ALL, "n4", "n5")):
         for count in range(len(voters)):
@@ -60,7 +60,7 @@ def test_the_quorum_is_a_gap_exactly_if_the_other_voters_that_are_up_are_no_majo
     assert list_gaps(state, "n1", ["n1"], {"n1"})
 
 
-def test_data_is_a_gap_unless_a_complete_copy_can_take_over():
+def test_a_volume_causes_downtime_unless_a_complete_replica_can_take_over():
     assert list_gaps(make_copied().state, "n1", ALL, ALL) == []
 
     lone = Cluster()
@@ -82,7 +82,7 @@ def place_address(*, held, fit):
     return {ADDRESS: downtime.AddressHolders(set(held.split()), set(fit.split()))}
 
 
-def test_an_address_that_no_other_node_can_take_is_a_gap():
+def test_an_address_that_no_other_node_can_take_causes_downtime():
     cluster, alone = Cluster(), place_address(held="n1", fit="n1")
     assert [bool(downtime.predict_downtime(cluster.state, each, ALL, ALL, alone)) for each in ALL] == [
         True,
@@ -105,7 +105,7 @@ def test_an_address_leaves_before_the_reboot_and_may_return_before_the_next():
     advance(cluster, addresses=place_address(held="n2", fit="n1 n2"))
 
 
-async def test_a_silent_node_may_hold_an_address_and_one_with_a_problem_cannot_take_it():
+async def test_an_unresponsive_node_may_hold_an_address_and_one_with_a_problem_cannot_take_it():
     class Nodes:
         async def call(self, node_id, service, request):
             if node_id == "n1":
@@ -118,7 +118,7 @@ async def test_a_silent_node_may_hold_an_address_and_one_with_a_problem_cannot_t
 
 
 @pytest.mark.parametrize("accept_gap", [False, True])
-def test_a_machine_reboots_after_its_volume_has_moved_and_the_next_after_the_copy_is_whole(accept_gap):
+def test_a_machine_reboots_after_its_volume_has_moved_and_the_next_after_the_replica_is_in_sync(accept_gap):
     cluster = begin(make_copied(), accept_gap=accept_gap)
     drain(cluster)
     assert "volume data moves to node n2" in look(cluster).message
@@ -136,7 +136,7 @@ def test_a_machine_reboots_after_its_volume_has_moved_and_the_next_after_the_cop
     assert find_latest_reboot(cluster.state).step.node_id == "n2"
 
 
-def test_a_quorum_that_is_lost_after_the_check_holds_the_order_back():
+def test_quorum_loss_after_the_check_delays_the_reboot_request():
     cluster, up = begin(Cluster()), frozenset({"n1", "n2"})
     assert "quorum" in look(cluster, up=up).message
     advance(cluster)
@@ -159,7 +159,7 @@ def test_a_status_from_before_the_reboot_does_not_count_as_recovered():
 
 @pytest.mark.parametrize("stages", [0, 1])
 @pytest.mark.parametrize("order", [c.CancelReboot(), c.SetMaintenance(node_id="n1", enable=False, drain=False)])
-def test_no_order_follows_a_cancel_or_an_activation(stages, order):
+def test_no_reboot_request_follows_a_cancel_or_an_activation(stages, order):
     cluster = begin(Cluster())
     for _ in range(stages):
         advance(cluster)
@@ -171,7 +171,7 @@ def test_no_order_follows_a_cancel_or_an_activation(stages, order):
     assert isinstance(cluster(c.AdvanceReboot(RebootPosition(run.id, "n1", run.step.stage))), Refusal)
 
 
-def test_the_next_turn_waits_for_a_node_that_is_gone_again_also_if_gaps_are_accepted():
+def test_the_next_reboot_waits_for_a_node_that_is_down_again_even_if_downtime_is_accepted():
     cluster = begin(Cluster(), accept_gap=True)
     advance(cluster)
     advance(cluster, boot="second")

@@ -82,7 +82,7 @@ def files_of(folder: Path) -> dict[Path, bytes]:
     return {path.relative_to(folder): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
 
 
-def test_inspect_backup_and_recover_name_the_entry_and_go_on(tmp_path: Path) -> None:
+def test_inspect_backup_and_recover_report_the_failing_entry_and_continue(tmp_path: Path) -> None:
     node, backup = make_node(tmp_path / "n1", LOG), tmp_path / "backup"
     inspected = run("inspect", node, "-o", "json")
     assert (json.loads(inspected.stdout)["apps"], json.loads(inspected.stdout)["failed_entries"]) == (3, [4, 6])
@@ -108,7 +108,7 @@ def test_a_recovery_starts_a_new_epoch_once_and_keeps_the_state(tmp_path: Path) 
     assert epochs[0] != epochs[1] == epochs[2]
 
 
-def test_a_skipped_entry_takes_its_repetitions_and_nothing_else(tmp_path: Path) -> None:
+def test_skipping_an_entry_skips_its_duplicates_and_nothing_else(tmp_path: Path) -> None:
     node = make_node(tmp_path, [*LOG, *deployed(6, "poison-2")])
     before, entries = files_of(node / "raft"), raft_files.read_snapshot_and_entries(node / "raft")[1]
     done = run("skip-entry", 4, "--from", node)
@@ -219,7 +219,7 @@ def test_an_interrupted_drop_is_completed(tmp_path: Path, monkeypatch: pytest.Mo
     assert (apps_of(replay(node / "raft")), raft_files.inspect(node / "raft").first_index) == (["after"], 3)
 
 
-def test_the_copy_undoes_a_repair(tmp_path: Path) -> None:
+def test_the_saved_copy_undoes_a_repair(tmp_path: Path) -> None:
     node = make_node(tmp_path, LOG)
     run("skip-entry", 4, "--from", node)
     shutil.rmtree(node / "raft")
@@ -231,7 +231,7 @@ def test_the_copy_undoes_a_repair(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("table", DROPPABLE_TABLES)
-def test_each_droppable_row_leaves_a_whole_state_with_all_volumes(table: str) -> None:
+def test_each_droppable_row_leaves_a_consistent_state_with_all_volumes(table: str) -> None:
     image = stored.read_backup(stored.NEWEST)
     assert getattr(image.state, table)
     for key in getattr(image.state, table):

@@ -121,7 +121,7 @@ def upgrade_stacks(state: State, time_s: float) -> State:
 
 
 @pytest.mark.parametrize("release", stored.WITH_REPOSITORY, ids=lambda path: path.name)
-def test_each_table_is_kept_or_changed_on_purpose(tmp_path: Path, release: Path) -> None:
+def test_each_table_is_kept_or_changed_explicitly(tmp_path: Path, release: Path) -> None:
     decided = sorted((*KEPT, *EMPTIED, *CHANGED))
     assert decided == sorted(KEYED_TABLES), (
         "decide in consensus/replica/backup_restore.py what a restore does with a new table"

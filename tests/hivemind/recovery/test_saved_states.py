@@ -126,12 +126,12 @@ def test_unrelated_clusters_may_share_a_repository():
     assert detect_duplicate_running_cluster(own, [cluster("ac", 4, 9)], 9 * DAY_S) is not None
 
 
-def test_the_exceptions_name_tables():
+def test_the_listed_exceptions_are_existing_tables():
     assert user_changes.OBSERVED_TABLES | user_changes.DECLARED_FIELDS.keys() <= TABLES.keys()
 
 
 @pytest.mark.parametrize("name", portable_settings.PORTABLE)
-def test_a_portable_setting_comes_back(name, tmp_path):
+def test_a_portable_setting_is_restored(name, tmp_path):
     (file := tmp_path / "config.yaml").write_text("advertise: 127.0.0.1")
     (field,) = (each.field for each in SETTINGS if each.name == name)
     lost = load({name: _VALUES[name][0]}, {}, file)

@@ -91,7 +91,7 @@ def export(*arguments, status=0):
     return done
 
 
-def test_a_project(repository):
+def test_a_stack_is_exported_as_a_compose_project(repository):
     store(repository, 1, uncovered={"cache": "excluded\nservices: {}"})
     said = export("shop", "--to", "out").stderr
     project = yaml.safe_load(Path("out/compose.yaml").read_text())
@@ -127,7 +127,7 @@ def test_one_file_keeps_its_mode_and_time(repository):
 
 @pytest.mark.soak
 @pytest.mark.skipif(not Path(COMPOSE).is_file(), reason="docker compose is not installed")
-def test_docker_compose_reads_every_text_as_it_was(repository):
+def test_docker_compose_reads_every_exported_string_unchanged(repository):
     store(repository, 1)
     export("--to", "out")
     output = subprocess.check_output([COMPOSE, "--profile=manual", "config", "--format=json"], cwd="out")
@@ -135,14 +135,14 @@ def test_docker_compose_reads_every_text_as_it_was(repository):
     assert {key: environment[key].replace("$$", "$") for key in WEB["env"]} == WEB["env"]
 
 
-def test_a_newer_point_without_a_manifest_is_named(repository):
+def test_a_newer_point_without_a_manifest_is_reported(repository):
     store(repository, 1)
     absent = store(repository, 2)
     next(Path("backups").rglob(f"shop.{absent.id}")).unlink()
     assert all(absent.id in export("shop", option).stderr for option in ("--verify", "--list"))
 
 
-def test_the_choice_of_a_point(repository):
+def test_the_right_recovery_point_is_selected(repository):
     read = partial(export, "--file", "volumes/data/day", "--to", "-")
     store(repository, 1)
     store(repository, 3)
@@ -202,7 +202,7 @@ def test_images_and_folders_are_exported_and_any_damage_is_found(repository):
     assert "wrong passphrase" in export(status=1).stderr
 
 
-def test_a_damaged_byte_costs_one_file(repository):
+def test_a_damaged_byte_affects_only_one_file(repository):
     files = {f"{number:03}": random.Random(number).randbytes(10_000) for number in range(100)}
     for name, data in files.items():
         Path("data", name).write_bytes(data)

@@ -25,9 +25,7 @@ from tests.support.repositories import back_up, make_repository
     ],
     ids=["removed", "lost"],
 )
-async def test_images_are_kept_while_a_point_or_the_cluster_has_them_and_lost_ones_come_back(
-    tmp_path, nursery, loss, holders
-):
+async def test_images_are_kept_while_referenced_and_lost_ones_are_restored(tmp_path, nursery, loss, holders):
     world, repository = Registries(tmp_path, nursery), await make_repository(tmp_path / "repository")
     propose, first, second = world.proposer.propose, world.nodes["n1"], world.nodes["n2"]
     await propose(commands.SetBackupPolicy(RepositoryAccess(target=DirectoryTarget(path="/b"), key_sealed=b""), "id"))

@@ -58,17 +58,17 @@ def survey(status: NodeStatus = NodeStatus.READY, **installations: Installation 
         (program("kept on disk", at_s=3, installed_at_s=1), program("given up", at_s=2, installed_at_s=2)),
     ],
 )
-def test_the_newest_program_is_chosen_whichever_node_is_asked(newer: Installation, older: Installation | None) -> None:
+def test_the_newest_version_is_chosen_whichever_node_is_asked(newer: Installation, older: Installation | None) -> None:
     for (new, old), asked in itertools.product(("ab", "ba"), "ab"):
         assert plan.choose_newest_version_node(survey(**{new: newer, old: older}), asked) == new
 
 
-def test_a_program_is_as_old_as_its_first_installation() -> None:
+def test_a_version_is_dated_by_its_first_installation() -> None:
     found = survey(a=program("old", at_s=1), b=program("new", at_s=2), c=program("old", at_s=3))
     assert [plan.choose_newest_version_node(found, asked) for asked in "abc"] == ["b"] * 3
 
 
-def test_programs_without_an_order_are_refused() -> None:
+def test_versions_that_cannot_be_ordered_are_rejected() -> None:
     with pytest.raises(UpgradeRefused, match="--from"):
         plan.choose_newest_version_node(survey(a=program("one"), b=program("other")), "a")
 
@@ -90,12 +90,12 @@ def test_no_daemon_restarts_during_a_reboot(status, absences: list[str]) -> None
     )
 
 
-def test_nodes_without_a_vote_are_first_and_the_leader_is_last() -> None:
+def test_non_voters_upgrade_first_and_the_leader_last() -> None:
     assert plan.order_nodes_for_upgrade("abcd", survey()) == ["d", "b", "c", "a"]
 
 
 @pytest.mark.parametrize("method", Method)
-def test_a_node_that_cannot_swap_gets_a_reason_and_its_command(method: Method) -> None:
+def test_a_node_that_cannot_upgrade_gets_a_reason_and_its_command(method: Method) -> None:
     found = survey(a=program("old", method=method, obstacle="no systemd"))
     (node,) = plan.plan_node_upgrades(found, program("new"), make_install_command(FACTS, "sha256//a+b="))
     assert (node.status, bool(node.message)) == ("manual", True)

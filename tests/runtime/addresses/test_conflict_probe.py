@@ -48,7 +48,7 @@ def lan(own_network):  # noqa: F811
     ("used", "free", "subnet"),
     [("192.0.2.8", "192.0.2.50", "192.0.2.0/24"), ("2001:db8::8", "2001:db8::50", "2001:db8::/64")],
 )
-async def test_only_an_address_that_a_neighbour_has_is_used(used, free, subnet):
+async def test_only_an_address_that_a_neighbour_has_counts_as_in_use(used, free, subnet):
     assert await probe_for_address_conflict(ProbeRequest(used)) == ProbeResult(
         interface="eth0", subnet=subnet, used_by=NEIGHBOUR
     )
@@ -71,7 +71,7 @@ async def test_an_address_of_this_machine_is_found_on_any_interface():
         ("192.0.2.50", "lo", "not an Ethernet"),
     ],
 )
-async def test_an_address_that_cannot_be_held_says_why(address, interface, problem):
+async def test_an_address_that_cannot_be_held_reports_why(address, interface, problem):
     assert problem in (await probe_for_address_conflict(ProbeRequest(address, interface))).problem
 
 

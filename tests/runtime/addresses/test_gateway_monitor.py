@@ -14,7 +14,7 @@ pytestmark = pytest.mark.needs("root")
 
 
 @pytest.mark.parametrize("router", ["127.0.0.1", pytest.param("::1", marks=pytest.mark.soak)])
-async def test_a_slow_daemon_does_not_take_its_router_for_lost(monkeypatch, nursery, router):
+async def test_a_slow_daemon_does_not_consider_its_router_lost(monkeypatch, nursery, router):
     path, rounds, changes = ("lo", ":" in router), [], []
     monkeypatch.setattr(interface_addresses, "find_gateway", lambda interface, ipv6: router)
 

@@ -96,7 +96,7 @@ async def test_connections_to_containers_outlast_the_lease(lan_of, monkeypatch):
 
 
 @soak
-async def test_drains_in_turn_and_of_all_leave_one_holder(lan_of):
+async def test_draining_nodes_in_turn_or_all_at_once_leaves_one_holder(lan_of):
     async with lan_of(2) as lan:
         await lan.create(V4)
         await lan.wait_until_fit(V4)
@@ -158,7 +158,7 @@ async def test_a_partition_ends_with_one_holder_that_clients_know(lan_of):
 
 
 @soak
-async def test_a_node_that_cannot_serve_gives_way_without_any_daemon(lan_of, monkeypatch):
+async def test_a_node_that_cannot_serve_releases_the_address_without_any_daemon(lan_of, monkeypatch):
     async with lan_of(2) as lan:
         fsm = lan.cluster.fsm
         domain = Setting(key=API_DOMAIN, value="api.example.com", set_at_s=0.0)
@@ -298,7 +298,7 @@ async def test_a_holder_that_loses_its_label_hands_over(lan_of):
 
 
 @soak
-async def test_a_former_holder_whose_daemon_dies_loses_the_address_by_itself(lan_of, monkeypatch):
+async def test_a_former_holder_whose_daemon_dies_loses_the_address_automatically(lan_of, monkeypatch):
     monkeypatch.setattr("runtime.addresses.connection_forwarding.LEASE_S", 2)
     async with lan_of(1) as lan:
         (host,) = lan.nodes
@@ -349,7 +349,7 @@ async def test_another_keepalived_with_the_same_router_id_is_left_alone(lan_of, 
             await own.stop()
 
 
-async def test_a_node_without_keepalived_or_a_subnet_says_so(lan_of, monkeypatch):
+async def test_a_node_without_keepalived_or_a_subnet_reports_it(lan_of, monkeypatch):
     monkeypatch.setattr(keepalived.shutil, "which", lambda name, path: None)
     async with lan_of(1) as lan:
         (host,) = lan.nodes

@@ -23,7 +23,7 @@ def test_no_script_is_behind_a_linked_folder(tmp_path):
 @pytest.mark.keepalived
 @pytest.mark.soak
 @pytest.mark.parametrize("suite", ["trixie", "forky"])
-async def test_the_probe_finds_a_configuration_that_is_refused(suite, tmp_path, monkeypatch):
+async def test_the_probe_detects_a_rejected_configuration(suite, tmp_path, monkeypatch):
     if reason := why_no_releases():
         pytest.skip(reason)
     link_program(suite, "keepalived", tmp_path)

@@ -47,7 +47,7 @@ OWN = [
         ("10.1.0.50", "lo", "10.9.0.7", None),
     ],
 )
-def test_the_source_is_a_lasting_address_of_the_same_link_and_version(address, interface, advertised, site):
+def test_the_source_is_a_permanent_address_of_the_same_link_and_version(address, interface, advertised, site):
     row = FloatingAddress(address=address, interface=interface)
     assert choose_vrrp_source(row, OWN, advertised, {"10.1.0.9"}) == site
 
@@ -82,7 +82,7 @@ def test_the_latest_former_peers_on_the_same_link_stay():
     assert add_former_peers((), VrrpSource("eth1", "10.2.0.7"), before) == ()
 
 
-def test_a_trouble_outweighs_all_lesser_ones_and_no_sum_is_cut_off():
+def test_each_fault_outweighs_all_lesser_ones_and_priorities_never_saturate():
     troubles = [
         PriorityAdjustment.NO_PROXY,
         PriorityAdjustment.NO_GATEWAY,

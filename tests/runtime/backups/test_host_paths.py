@@ -73,7 +73,7 @@ async def test_other_paths_are_refused(tmp_path, name, message):
         await make_access(tmp_path, is_local=False).check(f"{tmp_path}/{name}")
 
 
-def test_a_download_is_out_of_the_reach_of_others(tmp_path):
+def test_a_download_is_inaccessible_to_other_users(tmp_path):
     path = write(tmp_path / "media", OLD)
     with open_work_directory(ResolvedHostPath(tmp_path, str(path), {"own": str(path)}), is_file=False) as work:
         work.require_not_writable_by_containers()

@@ -112,7 +112,7 @@ async def test_a_client_that_leaves_cancels_the_build(connect: Any, level: int) 
         await builder.ended.wait()
 
 
-async def test_the_context_travels_on_while_it_arrives(connect: Any, tmp_path: Path) -> None:
+async def test_the_context_is_forwarded_while_it_arrives(connect: Any, tmp_path: Path) -> None:
     """Stored first and sent on afterwards, it would take twice as long."""
     (entry, _), upload = connect(LEVEL), Upload()
 

@@ -35,13 +35,13 @@ from runtime.builds.dockerfile_parser import explain_forbidden_dockerfile, find_
         ("FROM a:$TARGETARCH\nFROM b:${TARGETARCH:-x}", []),
     ],
 )
-def test_base_images(dockerfile: str, images: list[str]) -> None:
+def test_base_images_are_listed(dockerfile: str, images: list[str]) -> None:
     assert list_base_images(dockerfile, {"TAG": "2"}) == images
 
 
 @pytest.mark.parametrize("instruction", ["RUN python {}", "run {} cat", "COPY {} /x", "ONBUILD ADD --chmod=755 {} /x"])
 @pytest.mark.parametrize("opening", ["<<EOF", "<<-EOF", "<<'EOF'", '3<<"EOF"', "<< EOF", "<<ONE <<EOF"])
-def test_lines_of_heredocs_are_no_instructions(instruction, opening):
+def test_heredoc_lines_are_not_instructions(instruction, opening):
     body = "from os import path\nONE\nFROM users\n EOF\nCOPY --from=no / /\nends with \\\n"
     end = "\tEOF" if "-" in opening else "EOF"
     assert list_base_images(f"FROM a\n{instruction.format(opening)}\n{body}{end}\r\nFROM b", {}) == ["a", "b"]
@@ -70,7 +70,7 @@ def test_members_get_no_frontend_and_no_download_from_the_node(dockerfile: str, 
     )
 
 
-def test_bases_for_other_platforms_than_the_builds():
+def test_bases_for_other_platforms_are_recognized():
     dockerfile = """# syntax=own:1
         ARG P=linux/arm64
         FROM --platform=$BUILDPLATFORM native

@@ -53,7 +53,7 @@ class Names:
 
 
 @pytest.mark.docker
-async def test_others_keep_their_image_while_a_build_has_its_name(docker_host, tmp_path):
+async def test_others_keep_their_image_while_a_build_borrows_its_tag(docker_host, tmp_path):
     plain, held, fresh = (f"local/{word}-{secrets.token_hex(4)}:1" for word in ("plain", "held", "fresh"))
     seen = []
 
@@ -115,7 +115,7 @@ async def test_others_keep_their_image_while_a_build_has_its_name(docker_host, t
                 await docker.images.delete(each)
 
 
-async def test_a_name_is_lent_only_after_the_calls_that_use_it():
+async def test_a_tag_is_borrowed_only_after_pending_calls_that_use_it():
     """A container's creation has decided on the plain name, and reaches the engine after the build has begun."""
     names, lent, done = TemporaryImageTags(Names(USUAL)), trio.Event(), trio.Event()
 
@@ -151,7 +151,7 @@ async def assert_usual_images(engine, names):
     assert engine.ids == Names(USUAL).ids
 
 
-async def test_a_daemon_may_be_killed_at_any_point_of_a_build(tmp_path):
+async def test_tags_are_restored_if_the_daemon_is_killed_at_any_point_of_a_build(tmp_path):
     remains = []
 
     def keep_remains():
@@ -178,7 +178,7 @@ async def test_a_daemon_may_be_killed_at_any_point_of_a_build(tmp_path):
                 nursery.cancel_scope.cancel()
 
 
-async def test_names_stay_guarded_if_the_engine_fails_at_the_end_of_a_build(tmp_path):
+async def test_tags_stay_protected_if_the_engine_fails_at_the_end_of_a_build(tmp_path):
     def fail():
         raise EngineUnavailable("connection refused")
 
@@ -191,14 +191,14 @@ async def test_names_stay_guarded_if_the_engine_fails_at_the_end_of_a_build(tmp_
     await assert_usual_images(engine, names)
 
 
-async def test_a_name_that_a_person_has_given_anew_stays(tmp_path):
+async def test_a_tag_that_a_user_has_reassigned_is_kept(tmp_path):
     engine = Names(USUAL)
     async with TemporaryImageTags(engine, tmp_path).override_tags(LOANS):
         engine.ids["fresh:1"] = USUAL["web:latest"]
     assert engine.ids["fresh:1"] == USUAL["web:latest"]
 
 
-async def test_no_name_is_lent_without_its_record(tmp_path):
+async def test_no_tag_is_borrowed_unless_it_is_recorded(tmp_path):
     engine = Names(USUAL)
     with pytest.raises(EngineError, match="cannot be recorded"):
         async with TemporaryImageTags(engine, tmp_path / "missing").override_tags(LOANS):

@@ -62,9 +62,7 @@ _HOLDS = "head -c 40m /dev/zero > /dev/shm/held; sleep 600"
     ],
     ids=["alone", "together"],
 )
-async def test_steps_are_ended_that_need_more_memory_than_they_may_have(
-    docker_host: str, steps: str, tmp_path: Path
-) -> None:
+async def test_steps_that_exceed_the_memory_limit_are_killed(docker_host: str, steps: str, tmp_path: Path) -> None:
     events: list[BuildEvent] = []
 
     async def emit(event: BuildEvent) -> None:
@@ -87,7 +85,7 @@ async def test_steps_are_ended_that_need_more_memory_than_they_may_have(
     assert not any("no CPU and memory limits" in event.log for event in events)
 
 
-async def test_builds_that_hang_or_fill_a_disk_are_ended(docker_host: str, tmp_path: Path) -> None:
+async def test_builds_that_hang_or_fill_a_disk_are_killed(docker_host: str, tmp_path: Path) -> None:
     conditions, door = NodeConditions(), SimpleNamespace(address="127.0.0.1:1", problem="")
     seconds = str(1000 + secrets.randbelow(1_000_000))
     async with Docker(docker_host) as docker:

@@ -25,7 +25,7 @@ def cluster(**tenant: Any) -> Feed:
     return feed
 
 
-def test_a_node_builds_itself_unless_it_is_busy() -> None:
+def test_a_node_builds_locally_unless_it_is_busy() -> None:
     state = cluster().state
     assert choose_build_node(state, "shop", "n3", is_busy=False) == "n3"
     assert choose_build_node(state, "shop", "n3", is_busy=True) == "n1"
@@ -42,7 +42,7 @@ def test_the_node_with_the_cache_builds_the_next_version_while_it_can() -> None:
     assert choose_build_node(feed.state, "shop", "n3", is_busy=False, image="web") == "n3"
 
 
-def test_of_several_platforms_that_of_the_nodes_is_built() -> None:
+def test_the_platform_of_the_nodes_is_chosen_among_several() -> None:
     state = cluster().state
     own = f"linux/{state.nodes['n1'].facts.architecture}"
     assert choose_platform(state, ["linux/s390x", own, "linux/riscv64"]) == own
@@ -100,7 +100,7 @@ def test_commands_of_pipelines_get_no_more_than_the_quota() -> None:
         ("linux/ppc64le", {"n1", "n2", "n3", "n4"}),
     ],
 )
-def test_the_platform_decides_and_not_the_node_that_was_asked(platform: str, nodes: set[str]) -> None:
+def test_the_platform_selects_the_builder_not_the_requested_node(platform: str, nodes: set[str]) -> None:
     feed = cluster()
     machines = {"n1": ("aarch64", []), "n2": ("x86_64", []), "n3": ("amd64", ["arm64", "s390x"]), "n4": ("riscv64", [])}
     for node_id, (machine, emulates) in machines.items():

@@ -52,6 +52,6 @@ async def test_the_context_and_the_events_arrive(caller: str, reachable: bool) -
     assert events == [BuildEvent(log="one"), BuildEvent(log="two"), BuildEvent(digest="web:1")]
 
 
-async def test_a_node_that_does_not_answer_ends_the_build_with_an_error() -> None:
+async def test_a_node_that_does_not_respond_ends_the_build_with_an_error() -> None:
     events = await build_on_n1("n2", reachable=False)
     assert events == [BuildEvent(error="the build on node n1 was interrupted: n1: connection refused")]

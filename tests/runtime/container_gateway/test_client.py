@@ -61,7 +61,7 @@ async def pair() -> AsyncIterator[Pair]:
 
 
 @pytest.mark.parametrize("node_id", ["n1", "n2"])
-async def test_any_node_answers_for_the_container(node_id: str) -> None:
+async def test_any_node_serves_requests_for_the_container(node_id: str) -> None:
     async with pair() as it:
         it.engine.log_lines = [LogLine("stdout", 1.5, b"one"), LogLine("stderr", 2.5, b"two \xff")]
         gateway = it.gateways[node_id]
@@ -115,7 +115,7 @@ async def test_errors_are_the_same_on_both_nodes() -> None:
                 await gateway.stats(it.task)
 
 
-async def test_a_node_that_does_not_answer_is_named() -> None:
+async def test_a_node_that_does_not_respond_is_reported() -> None:
     async with pair() as it:
         it.net.unreachable.add("n1")
         gateway = it.gateways["n2"]
@@ -126,7 +126,7 @@ async def test_a_node_that_does_not_answer_is_named() -> None:
                 pass
 
 
-async def test_invalid_requests_and_answers_of_a_peer_are_rejected() -> None:
+async def test_invalid_requests_and_responses_of_a_peer_are_rejected() -> None:
     async with pair() as it:
         async with it.net.channel("n2").open_stream("n1", "container.logs", {"tail": "x"}) as stream:
             assert b"invalid request" in await stream.receive()

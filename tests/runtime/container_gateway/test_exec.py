@@ -99,7 +99,7 @@ async def test_input_output_size_and_exit_code_are_transferred() -> None:
             await local.command.left.wait()
 
 
-async def test_a_connection_to_a_port() -> None:
+async def test_a_connection_to_a_port_is_forwarded() -> None:
     async with cluster() as (net, local):
         wanted = PortRequest(task_id="t1", port=5432)
         async with net.channel("n2").nodes.call_streaming("n1", PORT, wanted) as remote:

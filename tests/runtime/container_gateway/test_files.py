@@ -73,7 +73,7 @@ async def test_an_incomplete_archive_is_an_error() -> None:
 
 
 @pytest.mark.parametrize(("node_id", "error"), [("n1", FileMissing), ("n3", NodeUnreachable)])
-async def test_the_reason_of_a_refusal_arrives(node_id: str, error: type[GatewayError]) -> None:
+async def test_a_rejection_includes_its_reason(node_id: str, error: type[GatewayError]) -> None:
     async with cluster() as (net, _):
         peers, request = net.channel("n2").nodes, FileRequest("t1", "/missing")
         with pytest.raises(error):

@@ -126,7 +126,7 @@ def test_a_folder_of_another_user_is_refused(tmp_path: Path) -> None:
             MemoryFolder(tmp_path / name / "node").open()
 
 
-def test_mountinfo_tells_the_file_system_and_its_namespace() -> None:
+def test_mountinfo_gives_the_file_system_and_its_namespace() -> None:
     """The second line is as in a systemd service with ProtectSystem, whose mounts the engine does not see."""
     text = (
         "24 30 0:22 / /run rw,nosuid shared:5 - tmpfs tmpfs rw,size=100k\n"

@@ -59,7 +59,7 @@ async def read(place: Place, task: Task, script: str) -> str:
 
 
 @pytest.mark.needs("root")
-async def test_files_and_variables_come_change_and_go(place: Place, memory: MemoryFolder) -> None:
+async def test_files_and_variables_are_added_changed_and_removed(place: Place, memory: MemoryFolder) -> None:
     """A container without root's rights reads them. They come back after a restart of the machine."""
     secrets = [
         DataMount(name="password", mode="0400", uid=999, on_change="signal"),
@@ -118,7 +118,7 @@ async def test_a_value_that_cannot_be_read_fails_the_task_by_name(place: Place, 
 
 
 @pytest.mark.needs("root")
-async def test_files_are_written_again_after_a_failure_but_not_without_reason(
+async def test_files_are_rewritten_only_after_a_failure_or_a_change(
     memory_folder: MemoryFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A node may lack the new key of a rotation for a moment."""

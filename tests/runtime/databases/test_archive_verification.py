@@ -65,7 +65,7 @@ async def list_offered(scene):
     ("fault", "is_running"),
     [("damaged", True), pytest.param("damaged", False, marks=pytest.mark.soak), ("deleted", True)],
 )
-async def test_each_offered_time_can_be_restored_afterwards(scene, number, fault, is_running):
+async def test_each_listed_time_can_be_restored_afterwards(scene, number, fault, is_running):
     async with scene.archiving() as archiver:
         paths = await fill(scene)
         assert len(paths) <= OBJECTS
@@ -86,7 +86,7 @@ async def test_each_offered_time_can_be_restored_afterwards(scene, number, fault
             assert at_s in await list_offered(scene)
 
 
-async def test_a_whole_archive_passes(scene):
+async def test_a_complete_archive_passes(scene):
     async with scene.archiving() as archiver:
         paths = await fill(scene)
         assert await verify(scene, archiver) == ""
@@ -95,7 +95,7 @@ async def test_a_whole_archive_passes(scene):
 
 
 @pytest.mark.parametrize(("place", "fails_again"), [(2, False), (-2, True)])
-async def test_a_gap_is_found_without_an_archiver_and_counts_until_a_base_follows(scene, place, fails_again):
+async def test_a_gap_is_found_without_an_archiver_and_counts_until_a_base_backup_follows(scene, place, fails_again):
     async with scene.archiving():
         await fill(scene)
     scene.list_chunks()[place].unlink()
@@ -103,7 +103,7 @@ async def test_a_gap_is_found_without_an_archiver_and_counts_until_a_base_follow
     assert bool(await verify(scene)) == fails_again
 
 
-async def test_a_repaired_object_counts_again(scene):
+async def test_a_repaired_object_is_valid_again(scene):
     async with scene.archiving():
         await fill(scene)
     before, path = await list_offered(scene), scene.list_chunks()[2]
@@ -116,7 +116,7 @@ async def test_a_repaired_object_counts_again(scene):
     assert await list_offered(scene) == before
 
 
-async def test_wal_of_the_present_segment_is_sent_again(scene):
+async def test_wal_of_the_current_segment_is_sent_again(scene):
     """A new base backup alone would not help: it needs its whole first segment."""
     async with scene.archiving() as archiver:
         await scene.back_up()
@@ -129,7 +129,7 @@ async def test_wal_of_the_present_segment_is_sent_again(scene):
     assert await scene.can_restore(at_s)
 
 
-async def test_marks_expire_with_their_objects(scene):
+async def test_damage_markers_expire_with_their_objects(scene):
     async with scene.archiving() as archiver:
         await fill(scene)
         path = scene.list_chunks()[0]

@@ -123,7 +123,7 @@ async def test_wal_without_usable_base_backups_is_late(autojump_clock, monkeypat
         assert (bool(site.archiving.archivers), bool(site.status.problem), site.is_reported) == (True, True, True)
 
 
-async def test_without_commits_a_hanging_target_lacks_nothing(autojump_clock, monkeypatch):
+async def test_without_commits_a_hanging_target_has_no_lag(autojump_clock, monkeypatch):
     async with open_site(monkeypatch) as site:
         site.bucket.mode = "hanging"
         await trio.sleep(2 * MAX_ARCHIVE_LAG_S)

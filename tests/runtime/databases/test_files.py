@@ -26,7 +26,7 @@ FIRST, SECOND, THIRD = (wal_positions.format_segment_name(1, number * SEGMENT, S
 # -- positions
 
 
-def test_names_are_those_of_postgresql():
+def test_wal_file_names_match_postgresql():
     position = wal_positions.parse_position("16/B374D848")
     assert wal_positions.format_segment_name(2, position, 16 << 20) == "0000000200000016000000B3"
     assert wal_positions.format_segment_name(2, position, 1 << 30) == "000000020000001600000002"
@@ -34,7 +34,7 @@ def test_names_are_those_of_postgresql():
 
 
 @given(st.integers(0, 2**64 - 1), st.integers(20, 30))
-def test_a_position_is_in_its_segment(position, power):
+def test_an_lsn_maps_to_its_segment(position, power):
     start = wal_positions.parse_segment_start(wal_positions.format_segment_name(1, position, 1 << power), 1 << power)
     assert start == wal_positions.floor_to_segment(position, 1 << power) <= position < start + (1 << power)
     assert wal_positions.parse_position(wal_positions.format_position(position)) == position
@@ -59,7 +59,7 @@ _OWN_LINES = ["# Do not edit", "work_mem = '8MB'", "max_slot_wal_keep_size = '1G
 
 
 @given(st.lists(st.sampled_from(_OWN_LINES)), st.booleans(), st.integers(0, 2))
-def test_only_hiveminds_lines_are_added_and_taken_out(lines, limits_slots, replays):
+def test_only_hiveminds_lines_are_added_and_removed(lines, limits_slots, replays):
     own = "".join(f"{line}\n" for line in lines)
     rendered = config_files.render_auto_conf(own, "/data", limits_slots=limits_slots)
     assert rendered.endswith("include_if_exists '/.hivemind-database/../data/hivemind.conf'\n")
@@ -69,7 +69,7 @@ def test_only_hiveminds_lines_are_added_and_taken_out(lines, limits_slots, repla
     assert config_files.strip_auto_conf(promoted) == own
 
 
-def test_the_standby_that_alter_system_has_copied_is_taken_out():
+def test_the_standby_that_alter_system_has_copied_is_removed():
     assert (
         config_files.strip_auto_conf(config_files.render_hivemind_conf("hivemind_1") + "hot_standby = 'off'")
         == "hot_standby = 'off'\n"
@@ -98,7 +98,7 @@ def add_wal(root):
 
 @pytest.mark.slow
 @given(st.integers(0, SEGMENT // 8), st.integers(0, SEGMENT // 8), st.booleans())
-def test_the_copy_gets_the_longer_wal(tmp_path_factory, own_words, received_words, is_reused):
+def test_the_replica_gets_the_longer_wal(tmp_path_factory, own_words, received_words, is_reused):
     root = tmp_path_factory.mktemp("replay")
     (data, received), own_bytes, received_bytes = make_copy(root), own_words * 8, received_words * 8
     written = _WAL[:own_bytes].ljust(-(-own_bytes // PAGE) * PAGE, b"\0")
@@ -112,7 +112,7 @@ def test_the_copy_gets_the_longer_wal(tmp_path_factory, own_words, received_word
         assert not any(result[end : -(-end // PAGE) * PAGE])
 
 
-def test_new_segments_are_whole_and_the_next_start_replays_them(tmp_path):
+def test_new_segments_are_complete_and_the_next_start_replays_them(tmp_path):
     data, received = make_copy(tmp_path)
     (data / config_files.AUTO_CONF).write_text("work_mem = '8MB'")
     for name, content in {FIRST: _WAL, f"{FIRST}.partial": b"old", f"{SECOND}.partial": _WAL[:90], "note": b""}.items():
@@ -124,7 +124,7 @@ def test_new_segments_are_whole_and_the_next_start_replays_them(tmp_path):
     assert (data / config_files.AUTO_CONF).read_text() == "work_mem = '8MB'" + config_files.REPLAY_SETTINGS
 
 
-def test_the_copy_is_as_old_as_its_received_wal(tmp_path):
+def test_the_replicas_age_is_that_of_its_received_wal(tmp_path):
     """An outdated replica that becomes a kept copy must not look newer than a backup."""
     data, received = make_copy(tmp_path)
     for file in (data / "pg_wal" / FIRST, received / FIRST, received / f"{SECOND}.partial"):

@@ -202,7 +202,7 @@ async def test_a_session_that_waits_for_a_replay_is_released(synchronous):
 
 
 @soak
-async def test_an_empty_list_of_standbys_on_the_command_line(synchronous):
+async def test_an_empty_standby_list_on_the_command_line_is_handled(synchronous):
     async with synchronous() as server:
         server.arguments = ["-c", "synchronous_standby_names="]
         await server.restart()
@@ -236,7 +236,7 @@ async def test_the_protection_returns_after_alter_system(synchronous, statement)
 
 @soak
 @pytest.mark.parametrize("line", ["no_such_setting = 1", "work_mem = = 1", "include 'missing.conf'"])
-async def test_commits_go_on_although_a_broken_file_prevents_every_reload(synchronous, line):
+async def test_commits_continue_although_a_broken_file_prevents_every_reload(synchronous, line):
     async with synchronous() as server:
         before = (server.volume / "postgresql.conf").read_text()
         server.append("postgresql.conf", line)
@@ -259,14 +259,14 @@ async def test_commits_go_on_although_a_broken_file_prevents_every_reload(synchr
         (["COPY (SELECT) TO PROGRAM 'touch standby.signal'"], "standby.signal"),
     ],
 )
-async def test_changes_of_the_data_directory_at_run_time(synchronous, statements, cause):
+async def test_runtime_changes_of_the_data_directory_are_detected(synchronous, statements, cause):
     async with synchronous() as server:
         await server.ask(*statements)
         await server.check_withdrawn(cause)
 
 
 @soak
-async def test_a_standby_has_no_confirmation(synchronous):
+async def test_a_server_in_standby_mode_has_no_synchronous_standby(synchronous):
     async with synchronous() as server:
         await server.stop()
         server.append("standby.signal", "")
@@ -278,7 +278,7 @@ async def test_a_standby_has_no_confirmation(synchronous):
 
 
 @soak
-async def test_a_lack_of_slots_is_named(opened):
+async def test_a_lack_of_slots_is_reported(opened):
     async with opened() as server:
         server.arguments = ["-c", "max_replication_slots=1"]
         server.start()
@@ -333,7 +333,7 @@ async def close_template(server):
         pytest.param(close_template, "not currently accepting connections", marks=soak),
     ],
 )
-async def test_a_lost_login_is_announced_and_blocks_no_commit(synchronous, monkeypatch, lock_out, cause):
+async def test_lost_database_access_is_reported_and_blocks_no_commit(synchronous, monkeypatch, lock_out, cause):
     monkeypatch.setattr(supervisor, "LOGIN_TEST_S", 0.5)
     monkeypatch.setattr(supervisor, "_LOGIN_AGAIN_S", 0.1)
     async with synchronous() as server:
@@ -381,7 +381,7 @@ async def test_clients_that_take_all_connections_are_not_blocked(synchronous):
 
 
 @soak
-async def test_a_server_without_addresses_is_released_before_the_login_ends(synchronous):
+async def test_a_server_without_addresses_is_released_before_access_is_lost(synchronous):
     async with synchronous() as server:
         server.arguments = ["-c", "listen_addresses="]
         await server.restart()
@@ -390,7 +390,7 @@ async def test_a_server_without_addresses_is_released_before_the_login_ends(sync
 
 
 @soak
-async def test_a_rejected_receiver_is_named(synchronous):
+async def test_a_rejected_receiver_is_reported(synchronous):
     async with synchronous() as server:
         write_hba(server, "local all all trust", "host replication all all reject")
         await server.restart()
@@ -422,7 +422,7 @@ async def test_variables_and_settings_that_move_the_server_do_not_mislead_the_lo
 
 
 @soak
-async def test_a_statement_that_waits_for_a_blocked_commit_does_not_block_it_for_good(synchronous):
+async def test_a_statement_that_waits_for_a_blocked_commit_does_not_block_it_forever(synchronous):
     async with synchronous() as server:
         await server.stop_daemon()
         await server.kill_receiver()
@@ -435,7 +435,7 @@ async def test_a_statement_that_waits_for_a_blocked_commit_does_not_block_it_for
 
 
 @soak
-async def test_with_wait_a_lost_login_keeps_the_receiver_and_then_blocks_with_a_critical_alert(synchronous):
+async def test_with_wait_lost_access_keeps_the_receiver_and_then_blocks_with_a_critical_alert(synchronous):
     async with synchronous(without_copy="wait") as server, trio.open_nursery() as clients:
         await require_peer(server)
         await server.stop_daemon()
@@ -462,7 +462,7 @@ async def test_a_server_that_shuts_down_keeps_its_successor(synchronous):
 
 
 @soak
-async def test_without_the_engine_the_confirmation_lasts_until_a_commit_is_blocked(synchronous):
+async def test_without_the_engine_synchronous_mode_lasts_until_a_commit_is_blocked(synchronous):
     async with synchronous() as server:
         server.has_engine = False
         await server.ask("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'hivemind'")
@@ -523,7 +523,7 @@ async def test_data_outside_the_volume_withdraws_the_protection(synchronous, pat
 
 
 @soak
-async def test_a_mount_over_the_whole_data_directory(synchronous):
+async def test_a_mount_over_the_whole_data_directory_is_detected(synchronous):
     """The engine makes one for the VOLUME of an image."""
     async with synchronous() as server:
         await server.stop()

@@ -94,7 +94,7 @@ CASES = {
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_the_history_is_the_right_one_or_is_in_doubt(case):
+def test_the_selected_history_is_correct_or_marked_uncertain(case):
     spans, has_data, wanted = CASES[case]
     lines = {each.history.id: each.history.line for each in spans}
     for ordered in itertools.permutations(spans):

@@ -36,14 +36,14 @@ class Psql:
 
 
 @pytest.mark.parametrize("piece_bytes", [1, 7, 1000])
-async def test_a_session_goes_on_after_a_failed_statement(piece_bytes):
+async def test_a_session_continues_after_a_failed_statement(piece_bytes):
     async with open_session(Psql(piece_bytes), "e") as session:
         with pytest.raises(QueryFailed, match=r"^fail with two lines$"):
             await session.ask("fail with\n  two lines")
         assert await session.ask("row\n" * 30) == b"row\n" * 30
 
 
-async def test_the_answer_to_a_cancelled_statement_is_given_to_nobody():
+async def test_the_result_of_a_cancelled_statement_is_discarded():
     async with open_session(Psql(), "e") as session:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(session.ask, "hold")
@@ -52,13 +52,13 @@ async def test_the_answer_to_a_cancelled_statement_is_given_to_nobody():
         assert await session.ask("next") == b"next"
 
 
-async def test_the_end_of_psql_is_explained_by_its_last_words():
+async def test_a_psql_exit_is_explained_by_its_last_output():
     async with open_session(Psql(), "e") as session:
         with pytest.raises(SessionLost, match="terminating connection"):
             await session.ask("quit")
 
 
-async def test_a_silent_server_ends_the_session(autojump_clock):
+async def test_an_unresponsive_server_ends_the_session(autojump_clock):
     async with open_session(Psql(), "e") as session:
         began_s = trio.current_time()
         with pytest.raises(SessionLost, match="does not respond"):
@@ -66,5 +66,5 @@ async def test_a_silent_server_ends_the_session(autojump_clock):
         assert trio.current_time() - began_s == pytest.approx(RESPONSE_TIMEOUT_S)
 
 
-def test_a_literal_cannot_be_left():
+def test_a_quoted_literal_cannot_be_escaped():
     assert quote("it's'; --") == "'it''s''; --'"

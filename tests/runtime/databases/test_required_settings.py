@@ -46,7 +46,7 @@ def test_values_are_read_as_postgres_does():
         ("configuration file", "off", ["on"], "in the running server"),
     ],
 )
-def test_both_the_present_value_and_the_next_one_count(source, running, in_files, place):
+def test_both_the_current_value_and_the_next_one_count(source, running, in_files, place):
     entries = [
         ConfigFileSetting(name="fsync", value=value, file=f"{number}.conf") for number, value in enumerate(in_files)
     ]

@@ -122,7 +122,7 @@ def quick_keys(monkeypatch):
 
 
 @pytest.mark.parametrize("at_s", [None, START_S + 250])
-async def test_any_two_damaged_objects_are_avoided_if_a_whole_chain_is_left(tmp_path, at_s):
+async def test_any_two_damaged_objects_are_avoided_if_a_complete_chain_is_left(tmp_path, at_s):
     site = await Site().start(tmp_path, "nightly", "weekly")
     await site.write("nightly", bases=(1, 2))
     await site.write("weekly", bases=(0,))

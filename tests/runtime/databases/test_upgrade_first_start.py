@@ -30,7 +30,7 @@ def judge(has_opened, waited_s=0.0, **status):
         (None, 0, {"state": TaskState.FAILED}, "wait"),
     ],
 )
-def test_verdicts(has_opened, waited_s, status, verdict):
+def test_first_start_outcomes_are_classified(has_opened, waited_s, status, verdict):
     assert judge(has_opened, waited_s, **status) == verdict
 
 

@@ -154,7 +154,7 @@ def scene(tmp_path):
     return Scene(tmp_path / "target")
 
 
-async def test_times_are_offered_from_the_first_base_on(scene):
+async def test_restore_times_are_available_from_the_first_base_backup(scene):
     async with scene.archiving() as archiver:
         early_s = await scene.send(100)
         assert scene.orders
@@ -166,7 +166,7 @@ async def test_times_are_offered_from_the_first_base_on(scene):
     assert (scene.server.slot, scene.gaps) == (len(scene.server.wal), [])
 
 
-async def test_a_quiet_server_is_current_without_new_objects(scene, monkeypatch):
+async def test_an_idle_server_is_up_to_date_without_new_objects(scene, monkeypatch):
     monkeypatch.setattr(archiver_module, "_POLL_S", 0.001)
     monkeypatch.setattr(archiver_module, "ARCHIVE_PERIOD_S", 0.0)
     async with scene.archiving() as archiver:
@@ -182,7 +182,7 @@ async def test_a_quiet_server_is_current_without_new_objects(scene, monkeypatch)
         assert len(scene.list_chunks()) == len(chunks) + 1
 
 
-async def test_the_wal_waits_for_a_target_that_is_away(scene):
+async def test_wal_waits_for_an_unreachable_target(scene):
     async with scene.archiving() as archiver:
         await scene.back_up()
         until_s = archiver.status.until_s
@@ -197,7 +197,7 @@ async def test_the_wal_waits_for_a_target_that_is_away(scene):
     assert not scene.gaps
 
 
-async def test_too_much_waiting_wal_is_given_up_and_a_new_base_ends_the_gap(scene):
+async def test_excess_pending_wal_is_dropped_and_a_new_base_backup_closes_the_gap(scene):
     async with scene.archiving(most_pending_bytes=2 * SEGMENT) as archiver:
         await scene.back_up()
         before_s = await scene.send(10)
@@ -241,7 +241,7 @@ async def test_damage_that_another_node_has_marked_leaves_the_cached_listing_on_
         assert damaged not in archiver.history_and_catalog[1]
 
 
-async def test_a_new_base_is_ordered_when_all_are_deleted(scene):
+async def test_a_new_base_backup_is_requested_when_all_are_deleted(scene):
     async with scene.archiving() as archiver:
         await scene.back_up()
         scene.orders = 0
@@ -251,7 +251,7 @@ async def test_a_new_base_is_ordered_when_all_are_deleted(scene):
         assert (archiver.status.until_s, bool(scene.orders), len(scene.gaps)) == (None, True, 1)
 
 
-async def test_wal_expires_with_its_base_and_that_is_no_gap(scene):
+async def test_wal_expires_with_its_base_backup_without_causing_a_gap(scene):
     async with scene.archiving():
         await scene.back_up()
         old_s, first = await scene.send(3 * SEGMENT), scene.list_chunks()[0]
@@ -264,7 +264,7 @@ async def test_wal_expires_with_its_base_and_that_is_no_gap(scene):
 
 
 @pytest.mark.parametrize("lacking_bytes", [0, 20, 2 * SEGMENT])
-async def test_the_next_writer_goes_on_without_a_new_base(scene, lacking_bytes):
+async def test_the_next_writer_continues_without_a_new_base_backup(scene, lacking_bytes):
     """The lost writer has archived commits that its successor lacks."""
     server = scene.server
     async with scene.archiving():
@@ -280,7 +280,7 @@ async def test_the_next_writer_goes_on_without_a_new_base(scene, lacking_bytes):
     assert all([await scene.can_restore(at_s) for at_s in range(int(before_s), int(after_s) + 1)])
 
 
-async def test_data_that_went_back_is_not_written_over_its_archive(scene):
+async def test_rolled_back_data_does_not_overwrite_its_archive(scene):
     async with scene.archiving():
         await scene.send(3 * SEGMENT)
     chunks, scene.server = scene.list_chunks(), FakeServer()

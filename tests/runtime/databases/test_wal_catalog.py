@@ -105,7 +105,7 @@ pasts = st.lists(st.tuples(_STEPS, st.integers(1, 7)), min_size=5, max_size=25).
 
 @pytest.mark.slow
 @given(pasts, st.data())
-def test_each_offered_time_is_restored_to_exactly_its_commits(past, data):
+def test_each_listed_time_is_restored_to_exactly_its_commits(past, data):
     chunks = [each for each in past.contents if isinstance(each, Chunk)]
     lost = data.draw(st.sets(st.sampled_from(chunks), max_size=2))
     numbers = [number for number in past.numbers if data.draw(st.integers(0, 3))]
@@ -121,7 +121,7 @@ def test_each_offered_time_is_restored_to_exactly_its_commits(past, data):
 
 @pytest.mark.slow
 @given(pasts)
-def test_a_whole_archive_offers_all_times_since_its_first_base(past):
+def test_a_complete_archive_covers_all_times_since_its_first_base_backup(past):
     bases = [
         base
         for base, wal in past.contents.items()
@@ -135,7 +135,7 @@ def test_a_whole_archive_offers_all_times_since_its_first_base(past):
 
 @pytest.mark.slow
 @given(pasts, st.data())
-def test_expiry_takes_no_time_from_a_kept_base(past, data):
+def test_expiry_keeps_the_full_time_range_of_a_retained_base_backup(past, data):
     numbers = [number for number in past.numbers if data.draw(st.booleans())]
     catalog = make_catalog(past.contents, numbers)
     expired = catalog.list_expired(HISTORY)
@@ -151,14 +151,14 @@ def test_commits_that_only_a_lost_writer_has_archived_are_not_restored():
     assert past.restore(chain, 5) == [1, 2, 3, 4]
 
 
-def test_what_expires():
+def test_expired_objects_are_listed():
     earlier, foreign = History("abcdef", "9999999999", "1"), History("000000", HISTORY.line, HISTORY.system)
     gone = [Chunk(HISTORY, 1, 0, 4), BaseBackupEntry(HISTORY, 1, 0, 1, 1000, 1), Chunk(earlier, 1, 0, 9)]
     kept = [Chunk(HISTORY, 1, 4, 9, 5000), BaseBackupEntry(HISTORY, 1, 4, 5, 2000, 2), Chunk(foreign, 1, 0, 4)]
     assert set(make_catalog([*gone, *kept], [2]).list_expired(HISTORY)) == set(gone)
 
 
-def test_wal_waits_for_the_first_base():
+def test_wal_waits_for_the_first_base_backup():
     assert not make_catalog([Chunk(HISTORY, 1, 0, 4)], []).list_expired(HISTORY)
 
 

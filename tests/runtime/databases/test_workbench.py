@@ -156,7 +156,7 @@ CARRIED = {
 }
 
 
-def test_an_upgrade_keeps_all_that_it_does_not_list(site):
+def test_an_upgrade_keeps_everything_that_it_does_not_list_as_dropped(site):
     old = site.create(OLD, "live", "--wal-segsize=2").start()
     old.ask(*CARRIED)
     (old.data / "pg_certificates").mkdir()
@@ -332,7 +332,7 @@ NOT_TRANSACTIONAL = [
 
 
 @pytest.mark.parametrize("major", [OLD, pytest.param(NEW, marks=pytest.mark.soak)])
-def test_a_restore_has_no_effect_of_a_later_statement(site, major):
+def test_a_restore_excludes_the_effects_of_later_statements(site, major):
     """The first time has no commit after the base backup, and the last one is on a later timeline."""
     server = site.create(major, "live", "--wal-segsize=1", settings=_KEEPS_WAL).start()
     server.ask("CREATE SEQUENCE ids", "SELECT setval('ids', 500)", "CREATE TABLESPACE other LOCATION ''")

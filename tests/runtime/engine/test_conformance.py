@@ -56,14 +56,14 @@ async def read_logs(engine: Engine, engine_id: str, **options: Any) -> list[LogL
         return [line async for found in lines for line in found]
 
 
-async def test_info_tells_of_the_machine(bench: Any) -> None:
+async def test_info_describes_the_machine(bench: Any) -> None:
     info = await bench.engine.info()
     assert info.name == bench.engine.name
     assert info.cpu_cores >= 1
     assert info.memory_bytes > 100 * 1024 * 1024
 
 
-async def test_life_of_a_container(bench: Any) -> None:
+async def test_container_lifecycle(bench: Any) -> None:
     engine, spec = bench.engine, bench.spec()
     await engine.ensure_image(spec.image)
     engine_id = await engine.create(spec)
@@ -92,7 +92,7 @@ async def test_life_of_a_container(bench: Any) -> None:
 
 
 @pytest.mark.parametrize("code", [0, 1, 42])
-async def test_exit_code(bench: Any, code: int) -> None:
+async def test_the_exit_code_is_reported(bench: Any, code: int) -> None:
     state = await run_to_end(bench.engine, bench.spec(f"exit {code}"))
     assert (state.status, state.exit_code, state.oom_killed) == ("exited", code, False)
 
@@ -109,7 +109,7 @@ async def test_stop_lets_the_container_clean_up(bench: Any) -> None:
     assert [line.text for line in lines if line.stream == "stdout"] == [b"ready", b"bye"]
 
 
-async def test_a_long_line_stays_one(bench: Any) -> None:
+async def test_a_long_line_is_not_split(bench: Any) -> None:
     """Docker splits it into pieces of 16 KiB, and a pipe holds 64 KiB."""
     state = await run_to_end(bench.engine, bench.spec("yes 12345678 | head -c 100000 | tr -d '\\n'; echo; echo short"))
     lines = await read_logs(bench.engine, state.engine_id)
@@ -130,7 +130,7 @@ async def test_a_command_that_times_out_is_killed_with_its_children(bench: Any) 
     assert left.output == b"0\n"
 
 
-async def test_stop_with_another_signal(bench: Any) -> None:
+async def test_stop_uses_a_custom_signal(bench: Any) -> None:
     spec = bench.spec("trap 'exit 6' USR1; echo ready; while :; do sleep 0.05; done")
     engine_id = await bench.engine.create(spec)
     await bench.engine.start(engine_id)
@@ -141,7 +141,7 @@ async def test_stop_with_another_signal(bench: Any) -> None:
 
 
 @pytest.mark.slow
-async def test_stop_kills_after_the_grace(bench: Any) -> None:
+async def test_stop_kills_after_the_grace_period(bench: Any) -> None:
     engine_id = await bench.engine.create(bench.spec("trap '' TERM; echo deaf; while :; do sleep 0.05; done"))
     await bench.engine.start(engine_id)
     async with bench.engine.logs(engine_id, follow=True) as lines:
@@ -152,7 +152,7 @@ async def test_stop_kills_after_the_grace(bench: Any) -> None:
     assert (await bench.engine.inspect(engine_id)).exit_code == 137
 
 
-async def test_kill(bench: Any) -> None:
+async def test_kill_ends_a_running_container(bench: Any) -> None:
     async with bench.engine.events(bench.labels) as events:
         engine_id = await bench.engine.create(bench.spec())
         await bench.engine.start(engine_id)
@@ -181,7 +181,7 @@ async def test_removing_a_running_container_needs_force(bench: Any) -> None:
 
 
 @pytest.mark.slow
-async def test_logs_tail_since_until(bench: Any) -> None:
+async def test_logs_support_tail_since_and_until(bench: Any) -> None:
     script = "echo one; echo two >&2; until [ -e ./go ]; do sleep 0.05; done; echo three; printf four"
     engine_id = await bench.engine.create(bench.spec(script, workdir="/"))
     await bench.engine.start(engine_id)
@@ -229,7 +229,7 @@ async def test_logs_rotate(bench: Any) -> None:
 
 
 @pytest.mark.slow
-async def test_stats(bench: Any) -> None:
+async def test_stats_report_cpu_and_memory(bench: Any) -> None:
     engine_id = await bench.engine.create(bench.spec("while :; do :; done", memory_limit_bytes=64 * 1024 * 1024))
     with pytest.raises(ContainerNotRunning):
         await bench.engine.stats(engine_id)
@@ -249,7 +249,7 @@ async def test_stats(bench: Any) -> None:
 
 
 @pytest.mark.needs("root")
-async def test_cpu_limit(bench: Any) -> None:
+async def test_the_cpu_limit_is_enforced(bench: Any) -> None:
     spec = bench.spec("while :; do :; done & while :; do :; done", cpu_limit_cores=0.2)
     engine_id = await bench.engine.create(spec)
     await bench.engine.start(engine_id)
@@ -257,7 +257,7 @@ async def test_cpu_limit(bench: Any) -> None:
 
 
 @pytest.mark.slow
-async def test_exec(bench: Any) -> None:
+async def test_exec_returns_output_and_exit_code(bench: Any) -> None:
     engine_id = await bench.engine.create(bench.spec(env={"COLOUR": "blue"}))
     with pytest.raises(ContainerNotRunning):
         await bench.engine.exec(engine_id, ["true"], timeout_s=_PATIENCE_S)
@@ -274,7 +274,7 @@ async def test_exec(bench: Any) -> None:
         await bench.engine.exec(engine_id, ["sleep", "100"], timeout_s=0.3)
 
 
-async def test_exec_stream(bench: Any) -> None:
+async def test_exec_streams_input_and_output(bench: Any) -> None:
     engine_id = await bench.engine.create(bench.spec())
     await bench.engine.start(engine_id)
     async with bench.engine.exec_stream(engine_id, ["sh", "-c", "cat; echo done >&2; exit 4"]) as stream:
@@ -318,7 +318,7 @@ async def test_exec_stream_with_a_terminal(bench: Any) -> None:
 
 
 @pytest.mark.slow
-async def test_commands_with_a_terminal_but_little_time_or_input(bench: Any) -> None:
+async def test_terminal_commands_work_with_a_short_runtime_or_no_input(bench: Any) -> None:
     """All output arrives although the command ends before its terminal has a size, or after its input."""
     engine_id = await bench.engine.create(bench.spec())
     await bench.engine.start(engine_id)
@@ -358,7 +358,7 @@ async def test_streams_can_be_cancelled(bench: Any) -> None:
     assert (await bench.engine.inspect(engine_id)).status == "running"
 
 
-async def test_list_by_labels(bench: Any) -> None:
+async def test_containers_are_listed_by_labels(bench: Any) -> None:
     red = await bench.engine.create(bench.spec(labels={**bench.labels, "colour": "red"}))
     blue = await bench.engine.create(bench.spec(labels={**bench.labels, "colour": "blue"}))
     await bench.engine.start(blue)
@@ -385,7 +385,7 @@ async def test_a_listing_includes_changes_since_the_seen_states(bench: Any) -> N
     assert states == {engine_id: await bench.engine.inspect(engine_id) for engine_id in ids}
 
 
-async def test_events_of_a_life(bench: Any) -> None:
+async def test_lifecycle_events_are_emitted(bench: Any) -> None:
     async with bench.engine.events(bench.labels) as events:
         with trio.fail_after(_PATIENCE_S):
             other = await bench.engine.create(bench.spec(labels={"hivemind.other": bench.labels["hivemind.test"]}))
@@ -401,14 +401,14 @@ async def test_events_of_a_life(bench: Any) -> None:
     assert abs(seen[0].timestamp_s - seen[3].timestamp_s) < _PATIENCE_S
 
 
-async def test_a_name_is_taken_once(bench: Any) -> None:
+async def test_a_duplicate_name_is_rejected(bench: Any) -> None:
     spec = bench.spec()
     await bench.engine.create(spec)
     with pytest.raises(NameConflict, match=spec.name):
         await bench.engine.create(spec)
 
 
-async def test_an_unavailable_image(bench: Any) -> None:
+async def test_an_unavailable_image_is_named_in_the_error(bench: Any) -> None:
     """Docker cannot pull the image, and the process engine has no command to run. Both errors name the image."""
 
     async def deploy(image: str) -> None:
@@ -423,7 +423,7 @@ async def test_an_unavailable_image(bench: Any) -> None:
     assert words in str(failure.value)
 
 
-async def test_a_missing_program(bench: Any) -> None:
+async def test_a_missing_program_is_named_in_the_error(bench: Any) -> None:
     engine_id = await bench.engine.create(bench.spec(args=("no-such-program",)))
     with pytest.raises(InvalidSpec, match="no-such-program"):
         await bench.engine.start(engine_id)
@@ -432,14 +432,14 @@ async def test_a_missing_program(bench: Any) -> None:
     assert "no-such-program" in state.error
 
 
-async def test_command_and_args(bench: Any) -> None:
+async def test_command_and_args_are_combined(bench: Any) -> None:
     spec = bench.spec(command=("sh", "-c"), args=("echo $0 $GREETING; exit 2", "zero"), env={"GREETING": "hi"})
     state = await run_to_end(bench.engine, spec)
     assert state.exit_code == 2
     assert [line.text for line in await read_logs(bench.engine, state.engine_id)] == [b"zero hi"]
 
 
-async def test_volumes(bench: Any) -> None:
+async def test_volumes_are_created_mounted_and_removed(bench: Any) -> None:
     name = f"vol-{bench.labels['hivemind.test']}"
     volume = await bench.engine.create_volume(name, labels=bench.labels)
     assert (volume.name, volume.driver) == (name, "local")
@@ -465,7 +465,7 @@ async def test_volumes(bench: Any) -> None:
         await bench.engine.create_volume("../escape", labels=bench.labels)
 
 
-async def test_memory_limit(bench: Any) -> None:
+async def test_exceeding_the_memory_limit_kills_the_container(bench: Any) -> None:
     """A shell grows a variable until it exceeds the limit.
 
     Docker reports the end of the container and its cause independently. If the cause comes second, the state lacks it.
@@ -484,7 +484,7 @@ async def test_memory_limit(bench: Any) -> None:
     assert state.oom_killed or (bench.engine.name == "docker" and actions.index("die") < actions.index("oom"))
 
 
-async def test_adoption_by_a_new_engine_object(bench: Any) -> None:
+async def test_a_new_engine_object_adopts_containers(bench: Any) -> None:
     script = "trap 'echo after; exit 11' TERM; echo before; while :; do sleep 0.1; done"
     running = await bench.engine.create(bench.spec(script))
     await bench.engine.start(running)

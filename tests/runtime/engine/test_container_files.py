@@ -31,7 +31,7 @@ class Archive(AsyncIterator[bytes]):
         raise StopAsyncIteration
 
 
-async def test_files_go_into_a_volume_and_come_back(bench: Any) -> None:
+async def test_files_round_trip_through_a_volume(bench: Any) -> None:
     engine, data = bench.engine, b"x" * 1_000_000
     name = f"{bench.labels['hivemind.test']}-data"
     await engine.create_volume(name, labels=bench.labels)

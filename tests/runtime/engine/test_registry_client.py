@@ -50,7 +50,7 @@ def challenge(header):
 
 @pytest.mark.parametrize(("tokens", "tls"), [(True, True), (True, False), (False, False)])
 @pytest.mark.needs("docker-registry")
-async def test_a_real_registry(tmp_path, tokens, tls):
+async def test_images_are_pulled_from_a_real_registry(tmp_path, tokens, tls):
     # Loopback by another name than `localhost` counts as another machine, which is asked with TLS.
     name = "registry.test" if tls else ""
     with DockerRegistry(tmp_path, tokens=tokens, tls=tls, name=name) as registry:
@@ -94,7 +94,7 @@ async def test_a_real_registry(tmp_path, tokens, tls):
 
 
 @pytest.mark.parametrize("kind", ALL)
-async def test_hosted_registries(kind, autojump_clock):
+async def test_hosted_registry_authentication_works(kind, autojump_clock):
     for public, login in ((False, LOGIN), (True, LOGIN), (True, ())):
         registry = fill(kind, public=public)
         client = connect(registry, *login, host=kind.name)
@@ -152,7 +152,7 @@ async def test_no_redirect_takes_credentials_to_another_server(login):
     assert reached > 10
 
 
-async def test_a_registry_that_only_redirects_to_a_public_one():
+async def test_a_registry_that_redirects_to_a_public_one_works():
     registry = fill(public=True)
 
     def handle(request):
@@ -167,7 +167,7 @@ async def test_a_registry_that_only_redirects_to_a_public_one():
     ("host", "realm"),
     [("registry.test", "http://tokens.test"), ("registry.test", "http://127.0.0.1:1"), ("[::1]", "http://tokens.test")],
 )
-async def test_a_login_is_never_sent_in_plain_text(host, realm):
+async def test_credentials_are_never_sent_in_plain_text(host, realm):
     def handle(request):
         assert request.url.path.startswith("/v2/")
         assert "Authorization" not in request.headers
@@ -198,14 +198,14 @@ async def test_only_blobs_may_come_without_tls():
         (503, {}, 0.5),
     ],
 )
-async def test_each_request_is_repeated_after_the_pause(status, headers, pause_s, autojump_clock):
+async def test_each_request_is_retried_after_retry_after(status, headers, pause_s, autojump_clock):
     for step in range(await count_requests()):
         start_s, busy = trio.current_time(), fail(status, "TOOMANYREQUESTS", "Rate exceeded", headers)
         assert await pull(connect(disturb(fill(), step, [busy]), *LOGIN)) == b"layer"
         assert trio.current_time() - start_s == pause_s
 
 
-async def test_a_limit_that_lasts_is_explained(autojump_clock):
+async def test_a_persistent_rate_limit_is_explained(autojump_clock):
     start_s = trio.current_time()
     with pytest.raises(RegistryError, match=r"rate of requests \(429\): pull limit; try again in 21600 s"):
         await pull(connect(lambda _: fail(429, "TOOMANYREQUESTS", "pull limit", {"Retry-After": "21600"})))
@@ -214,7 +214,7 @@ async def test_a_limit_that_lasts_is_explained(autojump_clock):
         await pull(connect(lambda _: fail(429, "TOOMANYREQUESTS", "Rate exceeded")))
 
 
-async def test_content_must_have_its_digest():
+async def test_content_must_match_its_digest():
     for is_manifest in (True, False):
         registry = HostedRegistry()
         digest = registry.push("1", b"layer")
@@ -228,7 +228,7 @@ async def test_content_must_have_its_digest():
 
 
 @pytest.mark.slow
-async def test_faulty_answers_to_any_request_are_errors_without_secrets(autojump_clock):
+async def test_faulty_responses_to_any_request_are_errors_without_secrets(autojump_clock):
     bodies = (b"", b"<html>", b"[]", b"\xff", b"[" * 5000, b'{"tags": 1, "layers": [1], "token": "a\\nb", "errors": 1}')
     faults = [
         *({"status_code": status, "content": body} for status in (200, 401, 404, 500) for body in bodies),
@@ -253,7 +253,7 @@ async def test_faulty_answers_to_any_request_are_errors_without_secrets(autojump
     assert failed > len(faults)
 
 
-async def test_answers_without_an_end():
+async def test_endless_responses_are_aborted():
     with pytest.raises(RegistryError, match="redirects more than 10 times"):
         await pull(connect(lambda request: redirect(request.url)))
     scopes = count()
@@ -271,7 +271,7 @@ async def test_answers_without_an_end():
             await client.fetch_blob("team/web", Descriptor(digest, size), max_bytes=MIB)
 
 
-async def test_pages_of_tags():
+async def test_tag_lists_are_paginated():
     def serve(link):
         def handle(request):
             if request.url.params.get("last") == "1":
@@ -297,7 +297,7 @@ async def test_names_cannot_change_the_url(bad):
         await client.fetch_blob("team/web", Descriptor(bad, 1), max_bytes=MIB)
 
 
-async def test_the_request_for_a_token():
+async def test_the_token_request_is_well_formed():
     """The realm's own query stays, and a challenge without a scope gets the one for pulls."""
     for scope, wanted in (("", ["repository:team/web:pull"]), (',scope="a:b:pull c:d:pull"', ["a:b:pull", "c:d:pull"])):
         asked = []
@@ -326,7 +326,7 @@ async def test_the_request_for_a_token():
         ("", None),
     ],
 )
-def test_challenges(header, parsed):
+def test_auth_challenges_are_parsed(header, parsed):
     assert parse_challenge(header) == parsed
 
 

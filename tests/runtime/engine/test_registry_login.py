@@ -24,7 +24,7 @@ from runtime.engine.registry_login import (
         ("http://127.0.0.1:5000/v2/", "127.0.0.1:5000"),
     ],
 )
-def test_places_as_people_write_them(text: str, place: str) -> None:
+def test_registry_names_are_normalized(text: str, place: str) -> None:
     assert normalize_registry_prefix(text) == place
 
 
@@ -40,7 +40,7 @@ def test_places_as_people_write_them(text: str, place: str) -> None:
         ("quay.io/web", None),
     ],
 )
-def test_the_longest_place_that_has_the_image(image: str, place: str | None) -> None:
+def test_the_longest_matching_registry_prefix_is_used(image: str, place: str | None) -> None:
     assert find_longest_registry_prefix(image, ("docker.io", "docker.io/team", "ghcr.io", "ghcr.io/team")) == place
 
 

@@ -31,7 +31,7 @@ async def output_of(bench: Any, script: str, **fields: Any) -> list[str]:
 
 
 @root
-async def test_the_process_of_a_container(bench: Any) -> None:
+async def test_process_settings_apply_to_the_container(bench: Any) -> None:
     script = "id -u; id -g; id -G; ulimit -Sn; ulimit -Hn; ulimit -c; pwd; echo $HOSTNAME"
     fields = {
         "user": "65534:65533",
@@ -50,7 +50,7 @@ async def test_the_process_of_a_container(bench: Any) -> None:
 
 
 @only_docker
-async def test_the_isolation_of_a_container(bench: Any) -> None:
+async def test_isolation_settings_apply_to_the_container(bench: Any) -> None:
     script = """
     touch /new 2>/dev/null || echo read-only
     grep -E 'CapEff|NoNewPrivs|Seccomp:' /proc/self/status | cut -f 2
@@ -102,7 +102,7 @@ async def test_the_isolation_of_a_container(bench: Any) -> None:
 
 
 @only_docker
-async def test_a_container_with_the_nodes_namespaces(bench: Any) -> None:
+async def test_a_container_can_share_the_host_namespaces(bench: Any) -> None:
     shown = "for kind in net pid ipc; do readlink /proc/self/ns/$kind; done"
     namespaces = await output_of(bench, shown, network="host", pid="host", ipc="host")
     assert namespaces == [os.readlink(f"/proc/self/ns/{kind}") for kind in ("net", "pid", "ipc")]
@@ -110,7 +110,7 @@ async def test_a_container_with_the_nodes_namespaces(bench: Any) -> None:
 
 
 @only_docker
-async def test_what_the_engine_refuses_is_said_in_its_words(bench: Any) -> None:
+async def test_a_rejected_setting_shows_the_engines_message(bench: Any) -> None:
     engine_id = await bench.engine.create(bench.spec(devices=(Device("/dev/no-such", "/dev/x"),)))
     with pytest.raises(EngineError, match="/dev/no-such"):
         await bench.engine.start(engine_id)

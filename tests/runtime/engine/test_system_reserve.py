@@ -56,9 +56,7 @@ def write(path: Path, text: str) -> None:
         (2, "hivemind/memory.max", "hivemind/pids.max"),
     ],
 )
-async def test_the_group_gets_its_limits_and_loses_them_with_off(
-    tmp_path: Path, version: int, memory: str, pids: str
-) -> None:
+async def test_cgroup_limits_are_set_and_removed_with_off(tmp_path: Path, version: int, memory: str, pids: str) -> None:
     cgroups = machine(tmp_path, version)
     assert (await NodeReserveLimiter(ReserveSettings(), cgroups).ensure_limits(CgroupPlacement())).amounts == DEFAULTS
     assert [int((cgroups.root / name).read_text()) for name in (memory, pids)] == list(DEFAULTS.values())
@@ -68,7 +66,7 @@ async def test_the_group_gets_its_limits_and_loses_them_with_off(
     assert [(cgroups.root / name).read_text() for name in (memory, pids)] == ["-1" if version == 1 else "max", "max"]
 
 
-async def test_a_removed_group_is_created_again(tmp_path: Path) -> None:
+async def test_a_removed_cgroup_is_created_again(tmp_path: Path) -> None:
     cgroups = machine(tmp_path, 2)
     reserve = NodeReserveLimiter(ReserveSettings(), cgroups)
     await reserve.ensure_limits(CgroupPlacement())
@@ -77,7 +75,7 @@ async def test_a_removed_group_is_created_again(tmp_path: Path) -> None:
     assert cgroups.read_limit("pids", "hivemind") == DEFAULTS["pids"]
 
 
-async def test_a_limit_below_the_present_use_is_not_set(tmp_path: Path) -> None:
+async def test_a_limit_below_the_current_usage_is_not_set(tmp_path: Path) -> None:
     """The kernel would kill containers at once."""
     cgroups = machine(tmp_path, 2)
     await NodeReserveLimiter(ReserveSettings(), cgroups).ensure_limits(CgroupPlacement())
@@ -114,7 +112,7 @@ def test_the_default_leaves_containers_three_quarters(capacity: int) -> None:
 
 
 @pytest.mark.parametrize(("gibibytes", "reserve_mib"), [(1, 256), (2, 512), (3, 512), (8, 512), (16, 768), (64, 2048)])
-def test_the_default_reserve_by_the_size_of_the_machine(gibibytes: int, reserve_mib: int) -> None:
+def test_the_default_reserve_depends_on_the_machine_size(gibibytes: int, reserve_mib: int) -> None:
     assert default_reserve("memory", gibibytes * GIB) == reserve_mib * MIB
 
 
@@ -128,7 +126,9 @@ def test_the_default_reserve_by_the_size_of_the_machine(gibibytes: int, reserve_
         ("unix:///docker.sock", {"CgroupDriver": "none"}, "driver is none"),
     ],
 )
-def test_engines_whose_containers_cannot_be_limited(host: str, differences: dict[str, Any], obstacle: str) -> None:
+def test_engines_whose_containers_cannot_be_limited_are_detected(
+    host: str, differences: dict[str, Any], obstacle: str
+) -> None:
     found = detect_cgroup_placement(INFO | differences, host).obstacle
     assert obstacle in found
     assert bool(found) == bool(obstacle)
@@ -183,7 +183,7 @@ async def test_the_limits_are_restored_before_the_start_and_not_read_for_the_cre
     assert limits_at_start == [DEFAULTS["pids"]]
 
 
-async def test_incomplete_limits_are_not_recalled_for_ever(tmp_path: Path, mock_clock: MockClock) -> None:
+async def test_incomplete_limits_are_not_remembered_forever(tmp_path: Path, mock_clock: MockClock) -> None:
     cgroups = machine(tmp_path, 2)
     write(cgroups.root / "hivemind", "a file, where no group can be made")
     reserve = NodeReserveLimiter(ReserveSettings(), cgroups)

@@ -18,7 +18,7 @@ from runtime.engine.volume_permissions import DirectoryPermissions, apply_direct
 pytestmark = pytest.mark.needs("root")
 
 
-async def test_access(bench: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_group_changes_and_the_owner_is_kept(bench: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """The group of a volume changes, and its owner stays, also if the daemon cannot reach the files of the engine."""
     engine, image = bench.engine, "busybox:local"
     for reachable in (True, False) if engine.name == "docker" else (True,):
@@ -60,7 +60,7 @@ def test_the_group_may_write_to_all_files_of_the_volume(tmp_path: Path) -> None:
     assert (volume / "folder/late").stat().st_gid == 0
 
 
-def test_files_that_another_container_removes_meanwhile_are_passed_over(
+def test_files_that_another_container_removes_meanwhile_are_skipped(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     chown, names = os.chown, ("a", "b", "c")

@@ -40,7 +40,7 @@ def _health(verdicts: list[HealthVerdict]) -> list[Health]:
     return [verdict.health for verdict in verdicts]
 
 
-def test_one_check_decides_about_requests_and_restarts() -> None:
+def test_one_check_controls_both_traffic_and_restarts() -> None:
     checkup = _checkup(health=PLAN)
     verdicts = _give(checkup, "health_check", "", "a", "b", "c", "d", "")
     assert _health(verdicts) == [
@@ -69,7 +69,7 @@ def test_the_newest_results_are_kept() -> None:
     assert report.consecutive_failures == HISTORY_LENGTH + 10
 
 
-def test_a_readiness_check_only_keeps_requests_away() -> None:
+def test_a_readiness_check_only_removes_traffic() -> None:
     checkup = _checkup(health=PLAN, readiness=PLAN)
     assert checkup.due == ("health_check", "readiness_check")
     assert _health(_give(checkup, "health_check", "")) == [Health.STARTING]
@@ -113,7 +113,7 @@ def test_a_container_that_does_not_get_ready_reports_few_of_its_failures() -> No
         ("readiness_check", {"readiness": PLAN}),
     ],
 )
-def test_the_verdict_has_the_newest_lasting_failure(
+def test_the_verdict_has_the_newest_persistent_failure(
     name: CheckName, checks: dict[str, ProbePlan], has_passed: bool, earlier: list[str]
 ) -> None:
     verdicts = _give(_checkup(**checks), name, *[""] * has_passed, *earlier, "status 400", "status 400")

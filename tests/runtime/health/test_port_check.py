@@ -45,7 +45,7 @@ def judge_for(seconds, sockets, *, tcp=(8080,), udp=(), is_routed=False, serves=
         (["tcp 127.0.0.1 8080", "tcp ::1 8080"], "127.0.0.1:8080 only (bind it to 0.0.0.0)", (8080,)),
     ],
 )
-def test_a_wrong_port_names_those_that_listen(sockets, others, listening):
+def test_a_wrong_port_error_lists_the_listening_ports(sockets, others, listening):
     assert judge_for(10, sockets) == HealthVerdict(
         Health.STARTING,
         f"nothing listens on 8080 in web-1 yet; it listens on {others}",
@@ -58,19 +58,19 @@ def test_a_wrong_port_names_those_that_listen(sockets, others, listening):
     )
 
 
-def test_a_process_that_ignores_its_given_port_is_told():
+def test_a_process_that_ignores_its_given_port_is_reported():
     verdict = judge_for(21, ["tcp 0.0.0.0 8080"], port_map={8080: 41000})
     assert verdict.message.endswith("8080 of the node instead of $HIVEMIND_PORT_8080")
 
 
 @pytest.mark.parametrize(("sockets", "cores"), [([], 0.0), (["tcp 0.0.0.0 9300"], 0.5)], ids=["silent", "busy"])
-def test_a_slow_start_is_no_wrong_port(sockets, cores):
+def test_a_slow_start_is_not_a_wrong_port(sockets, cores):
     verdict = judge_for(300, sockets, cores=cores)
     assert (verdict.health, verdict.findings[0].kind) == (Health.STARTING, FindingKind.SLOW_START)
     assert judge_for(600, sockets, cores=cores).health is Health.UNREADY
 
 
-def test_a_program_without_ports_says_so_after_some_seconds_and_never_has_a_wrong_port():
+def test_a_program_without_ports_is_reported_after_some_seconds_and_never_has_a_wrong_port():
     assert judge_for(5, []).message == "nothing listens on 8080 in web-1 yet"
     assert judge_for(11, []).message == "nothing listens on 8080 in web-1 yet; it listens on no TCP port"
     assert judge_for(600, []).findings[0].kind is FindingKind.CLOSED_PORT

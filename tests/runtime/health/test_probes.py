@@ -182,7 +182,7 @@ async def test_an_accepted_connection_passes_and_a_closed_port_fails() -> None:
         ("none", "gRPC: the server has no health service"),
     ],
 )
-async def test_a_grpc_health_service(service: str, message: str) -> None:
+async def test_a_grpc_health_service_is_probed(service: str, message: str) -> None:
     async def serve(stream: trio.abc.Stream) -> None:
         connection = H2Connection(H2Configuration(client_side=False, header_encoding="utf-8"))
         connection.initiate_connection()

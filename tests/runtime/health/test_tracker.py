@@ -15,7 +15,7 @@ def _fail(tracker: HealthTracker, now_s: float) -> Health:
     return tracker.record_probe_result(passed=False, now_s=now_s)
 
 
-def test_a_pass_is_healthy_at_once_and_retries_failures_are_unhealthy() -> None:
+def test_one_pass_is_healthy_and_reaching_retries_is_unhealthy() -> None:
     tracker = HealthTracker(CHECK, started_at_s=0.0)
     assert tracker.health is Health.STARTING
     assert tracker.record_probe_result(passed=True, now_s=1.0) is Health.HEALTHY

@@ -72,7 +72,7 @@ def bench(tmp_path: Path) -> Bench:
     return Bench(tmp_path)
 
 
-async def test_images_go_when_they_were_unused_for_long(bench: Bench) -> None:
+async def test_images_are_removed_after_being_unused_for_long(bench: Bench) -> None:
     await bench.add("used", containers=1)
     await bench.add("built", pulled=False)
     await bench.add("old")
@@ -92,7 +92,7 @@ async def test_images_go_when_they_were_unused_for_long(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize("own_name", ["db:before-upgrade", "my-db:1"])
-async def test_a_pulled_image_stays_while_it_has_a_name_of_the_user(bench: Bench, own_name: str) -> None:
+async def test_a_pulled_image_stays_while_it_has_a_user_tag(bench: Bench, own_name: str) -> None:
     """The user tagged it, or built it here before the same image came from a registry under another name."""
     await bench.add("db")
     pulled = bench.engine.images["db"]
@@ -105,7 +105,7 @@ async def test_a_pulled_image_stays_while_it_has_a_name_of_the_user(bench: Bench
     assert bench.left == []
 
 
-async def test_records_of_earlier_versions_tell_own_names_by_their_repositories(bench: Bench) -> None:
+async def test_old_records_identify_own_tags_by_their_repositories(bench: Bench) -> None:
     for name, names in (("plain", ("plain:1",)), ("tagged", ("tagged:1", "mine:1"))):
         await bench.add(name)
         digests = (f"{name}@sha256:{'a' * 64}",)
@@ -116,7 +116,7 @@ async def test_records_of_earlier_versions_tell_own_names_by_their_repositories(
     assert bench.left == ["tagged"]
 
 
-async def test_a_full_disk_takes_the_longest_unused_first(bench: Bench) -> None:
+async def test_a_full_disk_evicts_the_least_recently_used_first(bench: Bench) -> None:
     for name in ("a", "b", "c", "d"):
         await bench.add(name)
     assert not await bench.cleaner.remove(unused_s=WEEK_S, want_bytes=15, foreign=False, reason="")
@@ -128,7 +128,7 @@ async def test_a_full_disk_takes_the_longest_unused_first(bench: Bench) -> None:
     assert [image.freed_bytes for image in removed] == [10, 10, 10, 1010]
 
 
-async def test_the_cache_of_builds_goes_before_any_image(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_build_cache_is_pruned_before_any_image(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     await bench.add("old")
     bench.now_s += MIN_AGE_S
     disk = DiskSpace(total=100, free=1)
@@ -216,7 +216,7 @@ async def test_the_images_of_retained_deploys_stay_until_the_disk_is_full(bench:
     assert bench.left == ["gone"]
 
 
-async def test_images_that_the_cluster_holds_have_another_name_on_the_engine(bench: Bench) -> None:
+async def test_images_that_the_cluster_holds_have_another_tag_on_the_engine(bench: Bench) -> None:
     """Those of jobs stay. Those of apps' revisions go, because the cluster gives them again."""
     for number, name in enumerate(("pinned", "plain", "revision", "old")):
         digest = f"sha256:{number:064}"
@@ -236,7 +236,7 @@ async def test_images_that_the_cluster_holds_have_another_name_on_the_engine(ben
     assert bench.left == ["pinned", "plain"]
 
 
-async def test_a_pull_onto_a_full_disk_makes_room(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_pull_onto_a_full_disk_frees_space(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     await bench.add("old")
     bench.now_s += MIN_AGE_S
     bench.engine.pull_error = ImagePullFailed("cannot pull web:1: write /var/lib/x: no space left on device")
@@ -262,7 +262,9 @@ class Login:
         return RegistryLogin(place="ghcr.io", username="ann", password="x", source=namespace)
 
 
-async def test_an_image_on_the_disk_is_no_permission(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_cached_image_does_not_grant_access_to_other_namespaces(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Where one namespace pulled an image with its login, the registry is asked before another one uses it."""
     asked: list[str] = []
 
@@ -292,5 +294,5 @@ async def test_an_image_on_the_disk_is_no_permission(bench: Bench, monkeypatch: 
 
 
 @pytest.mark.parametrize(("free", "missing"), [(100, 0), (15, 0), (14, 6), (0, 20)])
-def test_missing_space(free: int, missing: float) -> None:
+def test_the_bytes_to_free_are_computed(free: int, missing: float) -> None:
     assert compute_bytes_to_free(DiskSpace(100, free), 0.15) == pytest.approx(missing)

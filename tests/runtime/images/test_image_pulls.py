@@ -20,7 +20,7 @@ class Logins:
         return RegistryLogin(place="ghcr.io", username="ann", password=self.password, source="secret 'ghcr'")
 
 
-async def test_a_refused_login_is_tried_again_after_a_while_or_when_it_has_changed(
+async def test_rejected_credentials_are_retried_after_a_delay_or_a_change(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     engine, logins = FakeEngine(), Logins()
@@ -66,7 +66,7 @@ class Source:
         return None if name is None else PullSource(name, login)
 
 
-async def test_images_of_the_cluster_have_another_name_on_the_engine() -> None:
+async def test_images_of_the_cluster_have_another_tag_on_the_engine() -> None:
     engine = FakeEngine()
     pulls = ImagePuller(engine, source=Source(), parallel_pulls=1)
     found = await pulls.ensure(ImageRequest("web:1", "shop"), lambda _: None)

@@ -62,7 +62,7 @@ class Node:
 
 @pytest.mark.parametrize("policy", ["missing", "always"])
 @pytest.mark.parametrize("failure", FAILURES, ids=repr)
-async def test_a_peer_gives_the_image_as_soon_as_it_has_it(failure, policy):
+async def test_a_peer_provides_the_image_as_soon_as_it_has_it(failure, policy):
     node = Node(failure)
     node.peer_has_it = False
     with pytest.raises(type(failure), match=str(failure)):

@@ -14,7 +14,7 @@ LAYERS = st.lists(st.builds(ImageLayer, st.sampled_from("ab"), st.integers(0, 3)
 
 @pytest.mark.slow
 @given(st.dictionaries(st.sampled_from("12345"), LAYERS, min_size=1), st.randoms())
-def test_removals_free_what_no_other_image_has(images: dict[str, list[ImageLayer]], rng: object) -> None:
+def test_removal_frees_only_unshared_layers(images: dict[str, list[ImageLayer]], rng: object) -> None:
     def whole(names: list[str]) -> int:
         stacks = {tuple(images[name][: n + 1]) for name in names for n in range(len(images[name]))}
         return sum(stack[-1].size_bytes for stack in stacks)

@@ -108,7 +108,7 @@ def former(container_id: str, app: str = "web", namespace: str = "default") -> F
     return FormerContainer(task=task, namespace=namespace)
 
 
-async def test_every_removed_container_leaves_its_log_where_the_files_are_here(tmp_path: Path) -> None:
+async def test_every_removed_container_leaves_its_log_if_the_log_files_are_local(tmp_path: Path) -> None:
     """Docker's rotated files are kept by links, and read when somebody asks for them."""
     engine = LocalFiles(tmp_path / "engine")
     rows = [

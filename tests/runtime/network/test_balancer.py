@@ -121,6 +121,6 @@ def test_the_circuit_stays_open_longer_after_each_further_failure() -> None:
     assert not circuit.list_failing_backends(now_s - 1.0)
 
 
-def test_without_backends_there_are_no_candidates() -> None:
+def test_no_candidate_is_returned_without_backends() -> None:
     assert Balancer(random.Random(1)).rank_backends("c", 0.0) == []
     assert balancer(weights=(0, 0, 0)).rank_backends("c", 0.0) == []

@@ -34,7 +34,7 @@ from tests.support.addresses import free_port
 
 
 @pytest.mark.parametrize("count", [1, 40])
-def test_with_any_policy_the_kernel_leads_a_port_of_the_mode_host_only_to_local_replicas(count: int) -> None:
+def test_with_any_policy_a_host_mode_port_routes_only_to_local_replicas(count: int) -> None:
     feed = overlay_cluster()
     ports = [Port(80, 8000), *(Port(100 + i, 9000 + i, mode="host") for i in range(count))]
     feed.accepted(c.DeployApp(spec("web", 3, ports=ports)))
@@ -69,7 +69,7 @@ async def _deploy(net: Net, ports: list[Port]) -> str:
 
 
 @pytest.mark.parametrize(("first", "count"), [(21_200, 1), (21_210, 40)])
-async def test_a_node_without_a_replica_refuses_a_port_of_the_mode_host(first: int, count: int) -> None:
+async def test_a_node_without_a_replica_refuses_a_host_mode_port(first: int, count: int) -> None:
     async with two_nodes() as net:
         usual = free_port(net.addresses["n1"])
         task_id = await _deploy(net, [Port(80, usual), *(Port(80 + i, first + i, mode="host") for i in range(count))])

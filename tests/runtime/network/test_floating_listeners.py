@@ -36,11 +36,11 @@ def with_addresses(*addresses: str) -> Feed:
         (["::1"], ()),
     ],
 )
-def test_only_addresses_that_no_socket_answers_get_one(listening: list[str], expected: tuple[str, ...]) -> None:
+def test_only_addresses_without_a_listening_socket_get_one(listening: list[str], expected: tuple[str, ...]) -> None:
     assert list_unbound_addresses(with_addresses(FOUR, SIX).state, listening) == expected
 
 
-async def test_servers_follow_the_table_and_outlast_a_taken_port(autojump_clock, nursery) -> None:
+async def test_servers_follow_the_table_and_survive_a_port_in_use(autojump_clock, nursery) -> None:
     feed, served, taken = with_addresses(FOUR), set(), {SIX}
 
     async def serve(address: str) -> None:
@@ -63,7 +63,7 @@ async def test_servers_follow_the_table_and_outlast_a_taken_port(autojump_clock,
     assert served == {SIX}
 
 
-def test_other_entries_wake_nobody() -> None:
+def test_unrelated_entries_cause_no_wakeup() -> None:
     feed = with_addresses(FOUR)
     changed = FloatingAddressWatcher(feed.fsm).get_next_change_event()
     feed.accepted(c.AddNode(node_id="a", facts=facts(1)))

@@ -211,7 +211,7 @@ async def test_unreachable_replicas_and_nodes_are_skipped() -> None:
             assert await _line(stream) == b""
 
 
-async def test_a_connection_may_wait_for_its_turn_to_dial(autojump_clock: Any) -> None:
+async def test_a_connection_may_queue_for_a_dial_slot(autojump_clock: Any) -> None:
     class Busy:
         """Peers that open a stream only after a minute."""
 

@@ -144,7 +144,7 @@ def _may_connect(clients: AllowedClients, client: str) -> bool:
         ),
     ],
 )
-def test_a_problem_names_the_field(fields: dict[str, Any], path: str) -> None:
+def test_a_validation_error_names_the_field(fields: dict[str, Any], path: str) -> None:
     assert [where for where, _ in policy(**fields).problems()] == [path]
 
 

@@ -56,7 +56,7 @@ _PORTS = st.dictionaries(st.integers(100, 115), st.sampled_from([0, 0, 0, 500]),
 @pytest.mark.slow
 @given(_PORTS, _PORTS)
 @settings(deadline=None, max_examples=60)
-def test_groups_lead_where_their_single_ports_would(old: list[Port], new: list[Port]) -> None:
+def test_port_groups_route_like_their_single_ports(old: list[Port], new: list[Port]) -> None:
     """Also while replicas of two revisions with other ports serve."""
     feed = Feed()
     feed.add_nodes(1)
@@ -80,7 +80,7 @@ def start_update(feed: Feed, new: AppSpec) -> None:
     )
 
 
-def test_a_range_is_two_frontends_and_reports_of_replicas_do_not_lay_it_out_again() -> None:
+def test_a_range_is_two_frontends_and_replica_reports_do_not_rebuild_it() -> None:
     feed, table = Feed(), RouteTable("n1")
     feed.add_nodes(1)
     feed.accepted(c.DeployApp(spec("turn", 3, ports=port_range(10_001))))
@@ -92,13 +92,13 @@ def test_a_range_is_two_frontends_and_reports_of_replicas_do_not_lay_it_out_agai
 
 
 @given(st.sets(st.integers(1, 40)))
-def test_ranges_have_exactly_the_numbers_and_never_touch(numbers: set[int]) -> None:
+def test_ranges_cover_exactly_their_ports_and_are_never_adjacent(numbers: set[int]) -> None:
     ranges = group_into_ranges(numbers)
     assert [n for first, last in ranges for n in range(first, last + 1)] == sorted(numbers)
     assert all(last + 1 not in numbers for _, last in ranges)
 
 
-def test_groups_leave_files_for_single_ports_and_those_for_the_daemon(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_groups_leave_file_descriptors_for_single_ports_and_the_daemon(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("resource.getrlimit", lambda _: (1024, 1024))
     files = FileDescriptorBudget()
     files.acquire(512, for_group=True)

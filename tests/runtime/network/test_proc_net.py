@@ -39,7 +39,7 @@ def test_only_sockets_on_overlapping_addresses_conflict(local: str, bind: str, t
     assert list(parse_listening_tcp_ports(_lines((local, "0A")), bind)) == expected
 
 
-def test_connected_sockets_take_no_port() -> None:
+def test_connected_sockets_do_not_occupy_a_port() -> None:
     tcp = _lines(("00000000:0016", "0A"), ("0100007F:0050", "01"))
     assert list(parse_listening_tcp_ports(tcp, "0.0.0.0")) == [PublishedPort(22, "tcp")]
     udp = _lines(("0100007F:0050", "01"), ("00000000:0035", "07"))

@@ -314,7 +314,7 @@ def deploy(namespace, name):
     ],
     ids="-".join,
 )
-def test_no_write_of_a_tenant_changes_another_one(wiring, levels):
+def test_no_write_of_a_tenant_changes_another_tenant(wiring, levels):
     accepted = Counter()
 
     async def check(writes):

@@ -27,7 +27,7 @@ DATA, ENGINE = Path("/data"), Path("/var/lib/docker")
         (DiskSpace(0, 0), True),
     ],
 )
-def test_limits_of_a_full_disk(disk: DiskSpace, full: bool) -> None:
+def test_full_disk_thresholds(disk: DiskSpace, full: bool) -> None:
     disks = FullDiskTracker()
     disks.apply_measurements({DATA: disk})
     assert bool(disks.message) is full

@@ -38,7 +38,7 @@ def _names(engine: FakeEngine) -> set[str]:
     return {container.name for container in engine.containers.values()}
 
 
-async def test_containers_of_a_node_that_is_no_member_go(
+async def test_containers_of_a_former_member_are_removed(
     cluster: LocalCluster, autojump_clock: trio.testing.MockClock
 ) -> None:
     engine = await _engine((CLUSTER, "gone"), (CLUSTER, NODE), (CLUSTER, "member"), ("another", "gone"))

@@ -39,7 +39,7 @@ def write_events(folder: Path, oom: int, oom_kill: int = 0) -> None:
         ("Out of memory: Killed process 4242 (written by a program)", 11, ""),
     ],
 )
-def test_the_kernels_log_tells_of_the_whole_machine(tmp_path: Path, text: str, priority: int, process: str) -> None:
+def test_the_kernel_log_reports_machine_wide_oom_kills(tmp_path: Path, text: str, priority: int, process: str) -> None:
     write_log(tmp_path, "Out of memory: Killed process 1 (earlier)")
     with watch(tmp_path) as kills:
         write_log(tmp_path, text, priority=priority)
@@ -58,7 +58,7 @@ def test_after_a_crash_the_kill_of_the_last_daemon_is_found(tmp_path: Path, monk
     ("group", "expected"),
     [("", OomKill(False)), ("hivemind", OomKill(True)), ("hivemind.slice", OomKill(True)), ("hivemind/web", None)],
 )
-def test_groups_tell_of_their_own_limits(tmp_path: Path, group: str, expected: OomKill | None) -> None:
+def test_cgroups_report_oom_kills_at_their_own_limits(tmp_path: Path, group: str, expected: OomKill | None) -> None:
     write_events(tmp_path / group, 3)
     with watch(tmp_path) as kills:
         write_events(tmp_path / group, 3, oom_kill=1)

@@ -29,7 +29,7 @@ async def test_samples_are_published_and_kept(tmp_path: Path, autojump_clock: tr
     assert 0 <= vitals.disk_percent <= 100
 
 
-def test_vitals_fit_in_a_packet() -> None:
+def test_metrics_fit_in_a_packet() -> None:
     most = NodeResourceSample(
         timestamp_s=1e300,
         cpu_percent=1e300,
@@ -45,7 +45,7 @@ def test_vitals_fit_in_a_packet() -> None:
     assert unpack(encode_sample(most)) == most
 
 
-def test_invalid_vitals_are_ignored() -> None:
+def test_invalid_metrics_are_ignored() -> None:
     for data in (b"", b"\xff", b"\x91\xa1x", b"\x90" * 1000):
         assert unpack(data) is None
     assert unpack(b"\x90") == NodeResourceSample()

@@ -31,7 +31,7 @@ def _new(folder: Path) -> Path:
 
 
 @pytest.mark.slow
-async def test_the_newest_commit_or_a_known_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_newest_or_a_given_commit_is_checked_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with GitServer(tmp_path) as git:
         monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))
         old, new = git.push("One\n\nText", {"a": "1"}), git.push("Two", {"a": "2"})
@@ -60,7 +60,7 @@ async def test_the_newest_commit_or_a_known_one(tmp_path: Path, monkeypatch: pyt
 
 
 @pytest.mark.slow
-async def test_the_highest_tag_and_changed_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_highest_tag_and_changed_files_are_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with GitServer(tmp_path) as git:
         monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))
         old = git.push("One", {"a": "1", "b/c": "1"})
@@ -85,7 +85,7 @@ async def test_the_highest_tag_and_changed_files(tmp_path: Path, monkeypatch: py
 
 
 @pytest.mark.slow
-async def test_logins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_missing_and_rejected_credentials_are_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with GitServer(tmp_path, login="ann:secret") as git:
         monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))
         git.push("One", {"a": "1"})
@@ -104,7 +104,7 @@ async def test_other_protocols_are_refused(tmp_path: Path, url: str) -> None:
 
 
 @pytest.mark.slow
-async def test_a_repository_that_has_moved(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_moved_repository_is_handled(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with GitServer(tmp_path, login="ann:secret") as git:
         monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))
         monkeypatch.setenv("SSL_CERT_FILE", str(git.certificate))
@@ -118,14 +118,14 @@ async def test_a_repository_that_has_moved(tmp_path: Path, monkeypatch: pytest.M
         assert other.logins == [None], "another port is another server"
 
 
-async def test_the_node_itself_is_no_server_of_users(tmp_path: Path) -> None:
+async def test_user_repositories_may_not_be_on_the_node_itself(tmp_path: Path) -> None:
     for host in ("127.0.0.1", "localhost"):
         with pytest.raises(CheckoutFailed, match="URLs may not lead to the node itself"):
             await Repository(f"https://{host}:1/a", "", UserUrlGuard()).check_out("main", None, tmp_path, _ignore)
 
 
 @pytest.mark.slow
-async def test_a_repository_with_sha256(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_sha256_repository_is_supported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with GitServer(tmp_path, hashes="sha256") as git:
         monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))
         old, new = git.push("One", {"a": "1"}), git.push("Two", {"b": "2"})
@@ -137,6 +137,6 @@ async def test_a_repository_with_sha256(tmp_path: Path, monkeypatch: pytest.Monk
 
 
 @pytest.mark.parametrize(("host", "user"), [("bitbucket.org", "x-token-auth"), ("github.com", "x-access-token")])
-def test_a_bare_token_has_the_user_that_its_server_wants(host: str, user: str) -> None:
+def test_a_bare_token_gets_the_username_that_its_server_expects(host: str, user: str) -> None:
     header = _make_auth_headers("token", f"https://{host}/ann/web")["Authorization"]
     assert base64.b64decode(header.removeprefix("Basic ")).decode() == f"{user}:token"

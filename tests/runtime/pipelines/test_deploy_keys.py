@@ -68,7 +68,7 @@ def list_problems(url: str = URL, **settings: Any) -> list[str]:
     return [field for field, _ in spec.problems()]
 
 
-def test_the_forms_of_addresses() -> None:
+def test_repository_url_forms_are_parsed() -> None:
     for url in (URL, "ssh://git@git.example:2222/a/b", "ssh://git@[2001:db8::1]/~ann/b", "git@10.0.0.1:/srv/a.git"):
         assert list_problems(url) == [], url
     for url in (
@@ -93,7 +93,7 @@ def test_an_ssh_address_needs_a_key_and_statuses_need_a_token() -> None:
     )
 
 
-def test_host_keys_are_read_as_users_bring_them() -> None:
+def test_host_keys_are_accepted_in_common_formats() -> None:
     scanned = f"# git.example:22 SSH-2.0\n[git.example]:2222 {HOST_KEY}\r\n\n{OTHER_HOST_KEY} root@git\n"
     assert parse_host_keys(scanned) == [HOST_KEY, OTHER_HOST_KEY]
     assert list_problems(build_config=PipelineBuild(host_key=scanned)) == []
@@ -101,7 +101,7 @@ def test_host_keys_are_read_as_users_bring_them() -> None:
         assert list_problems(build_config=PipelineBuild(host_key=text)) == ["build_config.host_key"], text
 
 
-def test_the_first_host_key_stays_until_the_server_is_another(tmp_path: Path) -> None:
+def test_the_first_host_key_is_pinned_until_the_server_changes(tmp_path: Path) -> None:
     node = Node(tmp_path, URL)
 
     def pin(key: str, server: str = "git.example:22") -> object:
@@ -131,7 +131,7 @@ async def test_keys_and_tokens_are_not_mixed_up(tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
-async def test_a_deploy_key_at_gitea(gitea: Gitea, tmp_path: Path) -> None:
+async def test_a_deploy_key_works_with_gitea(gitea: Gitea, tmp_path: Path) -> None:
     remote, (private, public) = gitea.create_repository("web"), generate_key_pair()
     old = remote.push("One", {"a": "1"})
     node = Node(tmp_path, remote.ssh_url, private.replace(b"\n", b"\r\n").strip())
@@ -166,7 +166,7 @@ async def test_a_deploy_key_at_gitea(gitea: Gitea, tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
-async def test_keys_of_ssh_keygen(gitea: Gitea, tmp_path: Path) -> None:
+async def test_keys_from_ssh_keygen_are_accepted(gitea: Gitea, tmp_path: Path) -> None:
     remote = gitea.create_repository("keys")
     remote.push("One", {"a": "1"})
     for name, options in {
@@ -184,7 +184,7 @@ async def test_keys_of_ssh_keygen(gitea: Gitea, tmp_path: Path) -> None:
 
 @needs_lfs
 @pytest.mark.soak
-async def test_submodules_and_lfs_over_ssh(gitea: Gitea, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_submodules_and_lfs_work_over_ssh(gitea: Gitea, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("GIT_SSL_CAINFO", str(gitea.ca))
     site, theme = gitea.create_repository("site"), gitea.create_repository("theme")
     icons = gitea.create_repository("icons", private=False)

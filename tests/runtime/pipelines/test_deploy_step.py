@@ -19,7 +19,7 @@ from runtime.pipelines.progress import AttemptProgress
 _RUN = PipelineRun(id="run-1", pipeline="web", namespace="default", number=1, reason="push", created_at_s=0.0)
 
 
-async def test_it_waits_for_other_deployments_of_the_app(autojump_clock: trio.abc.Clock) -> None:
+async def test_a_deploy_step_waits_for_other_deployments_of_the_app(autojump_clock: trio.abc.Clock) -> None:
     watch, lines, reports, rollouts = (
         AppliedIndexWatch(),
         list[str](),

@@ -38,7 +38,7 @@ _GO = b"""<testsuite><testcase classname="app" name="TestA"><error></error><syst
         (b"<testsuite/>", CaseCounts()),
     ],
 )
-def test_the_results_of_a_report(report: bytes, expected: CaseCounts) -> None:
+def test_a_junit_report_is_parsed(report: bytes, expected: CaseCounts) -> None:
     assert junit.parse_report(report) == expected
 
 
@@ -50,12 +50,12 @@ def test_the_results_of_a_report(report: bytes, expected: CaseCounts) -> None:
         (b'<!DOCTYPE a [<!ENTITY b "c">]><testsuite/>', "document type declaration"),
     ],
 )
-def test_what_is_no_report(report: bytes, reason: str) -> None:
+def test_invalid_reports_are_rejected(report: bytes, reason: str) -> None:
     with pytest.raises(junit.ReportInvalid, match=reason):
         junit.parse_report(report)
 
 
-def test_secrets_are_hidden_before_texts_are_cut() -> None:
+def test_secrets_are_redacted_before_text_is_truncated() -> None:
     token = "t0ken" * 100
     report = f'<testcase name="a"><failure message="no {token}"/></testcase>'.encode()
     assert junit.parse_report(report, lambda text: text.replace(token, "***")).failures == ["a: no ***"]

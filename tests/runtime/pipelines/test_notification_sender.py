@@ -59,7 +59,7 @@ def _status(kind: Any, tag: str = "") -> NotificationRequest:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-async def test_which_statuses_are_tried_again(kind: str) -> None:
+async def test_only_temporary_http_statuses_are_retried(kind: str) -> None:
     found = {
         code: await Server(lambda _, code=code: httpx2.Response(code)).post(_status(kind)) for code in range(300, 600)
     }
@@ -79,7 +79,7 @@ async def test_which_statuses_are_tried_again(kind: str) -> None:
         (403, {**DATE, "x-ratelimit-remaining": "7", "x-ratelimit-reset": "5400"}, "Resource not accessible", 0),
     ],
 )
-async def test_the_rate_limits_of_github(code: int, headers: dict[str, str], text: str, pause_s: float) -> None:
+async def test_github_rate_limits_are_recognized(code: int, headers: dict[str, str], text: str, pause_s: float) -> None:
     error = await Server(lambda _: httpx2.Response(code, headers=headers, json={"message": text})).post(
         _status("github")
     )
@@ -115,7 +115,7 @@ async def test_a_token_follows_no_redirect_to_another_server(kind: str, location
     assert len(server.requests) == 1
 
 
-async def test_redirects_that_lead_to_no_api() -> None:
+async def test_redirects_to_a_non_api_url_fail() -> None:
     moved, page = httpx2.Response(302, headers={"location": "/login"}), httpx2.Response(200, html="Sign in")
     assert "more than 5 times" in str(await Server(lambda _: moved).post(_status("gitea")))
     server = Server(lambda request: page if request.url.path == "/login" else moved)
@@ -137,10 +137,10 @@ async def test_a_moved_project_of_gitlab_is_found_by_its_id() -> None:
     assert server.requests[-1].content == server.requests[0].content
 
 
-async def test_gitlab_has_a_repeated_status_already() -> None:
+async def test_a_duplicate_status_at_gitlab_is_not_an_error() -> None:
     again = httpx2.Response(400, json={"message": "Cannot transition status via :run from :running (Reason(s): …)"})
     assert await Server(lambda _: again).post(_status("gitlab")) is None
 
 
-def test_gitlab_is_told_the_branch_or_the_tag() -> None:
+def test_gitlab_receives_the_branch_or_the_tag() -> None:
     assert [json.loads(_status("gitlab", tag).body)["ref"] for tag in ("", "v1")] == ["release", "v1"]

@@ -102,7 +102,7 @@ def _begun(feed: Feed) -> str:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["github", "gitea", "gitlab"])
-async def test_the_begin_and_the_end_of_a_run_are_told_once(receiver: Receiver, kind: Any, tmp_path: Path) -> None:
+async def test_the_start_and_end_of_a_run_are_sent_once(receiver: Receiver, kind: Any, tmp_path: Path) -> None:
     feed, logs = _feed(receiver, kind), RunLogs(tmp_path)
     receiver.refusals = [500]
     async with trio.open_nursery() as nursery:
@@ -124,7 +124,7 @@ async def test_the_begin_and_the_end_of_a_run_are_told_once(receiver: Receiver, 
     assert statuses == list(zip(states, ("run 1", "test: exit code 1"), strict=True))
 
 
-def test_the_status_of_a_canceled_run() -> None:
+def test_a_canceled_run_sends_its_status() -> None:
     pipeline = Pipeline(name="web", spec=PipelineSpec(repository_url=REPOSITORY))
     run = PipelineRun(id="r", pipeline="web", namespace="default", number=7, reason="push", created_at_s=1.0)
     canceled = replace(run, status=PipelineRunStatus.CANCELED, ended_at_s=9.0)
@@ -133,7 +133,7 @@ def test_the_status_of_a_canceled_run() -> None:
 
 
 @pytest.mark.slow
-async def test_a_refusal_is_in_the_log_of_the_run(receiver: Receiver, tmp_path: Path) -> None:
+async def test_a_rejected_notification_is_in_the_run_log(receiver: Receiver, tmp_path: Path) -> None:
     feed, logs = _feed(receiver, "github"), RunLogs(tmp_path)
     receiver.refusals = [404, 404]
     async with trio.open_nursery() as nursery:
@@ -151,9 +151,7 @@ async def test_a_refusal_is_in_the_log_of_the_run(receiver: Receiver, tmp_path: 
 
 
 @pytest.mark.slow
-async def test_the_pause_that_a_server_asks_for_is_kept(
-    receiver: Receiver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_retry_after_is_respected(receiver: Receiver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     feed, times_s = _feed(receiver, "github"), []
 
     async def post(self: NoticePoster, notice: NotificationRequest) -> None:
@@ -173,7 +171,7 @@ async def test_the_pause_that_a_server_asks_for_is_kept(
 
 
 @pytest.mark.slow
-async def test_notices_that_wait_for_their_server_outlive_the_daemon(receiver: Receiver, tmp_path: Path) -> None:
+async def test_pending_notifications_survive_a_daemon_restart(receiver: Receiver, tmp_path: Path) -> None:
     feed, logs = _feed(receiver, "github"), RunLogs(tmp_path)
     receiver.refusals = [503, 503]
     async with trio.open_nursery() as nursery:
@@ -219,7 +217,7 @@ async def test_nothing_is_sent_to_this_machine(receiver: Receiver, host: str) ->
         ),
     ],
 )
-def test_where_the_status_of_a_commit_is_set(kind: Any, repository: str, api_url: str, expected: str) -> None:
+def test_the_commit_status_url_is_derived(kind: Any, repository: str, api_url: str, expected: str) -> None:
     assert CommitStatus(type=kind, api_url=api_url).url(repository, COMMIT) == f"{expected}/statuses/{COMMIT}"
 
 
@@ -230,7 +228,7 @@ def test_where_the_status_of_a_commit_is_set(kind: Any, repository: str, api_url
         ("http://127.0.0.1:1/hook", "t\N{LATIN SMALL LETTER O WITH DIAERESIS}ken", "can't encode character"),
     ],
 )
-async def test_what_cannot_be_sent_is_no_crash(url: str, token: str, expected: str) -> None:
+async def test_an_unsendable_notification_causes_no_crash(url: str, token: str, expected: str) -> None:
     with pytest.raises(NotTaken, match=expected):
         await NoticePoster(LOCAL).post(
             NotificationRequest("webhook_url", url, {"Authorization": f"Bearer {token}"}, b"{}")

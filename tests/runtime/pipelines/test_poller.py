@@ -97,9 +97,7 @@ class _Applying:
         return SimpleNamespace(outcome=self._feed(command))
 
 
-async def test_a_repository_that_crashes_the_look_ends_no_daemon(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_poll_error_does_not_stop_the_daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def newest(*_: Any) -> Commit:
         raise UnicodeError("label empty or too long")
 
@@ -146,7 +144,7 @@ async def test_only_commits_that_change_the_paths_are_built(tmp_path: Path, monk
 
 
 @pytest.mark.slow
-async def test_a_look_that_was_asked_for_finds_files_that_a_force_push_dropped(
+async def test_a_requested_poll_finds_files_that_a_force_push_dropped(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its first attempt fails, because the server's certificate is not trusted yet."""
@@ -182,7 +180,7 @@ async def test_a_look_that_was_asked_for_finds_files_that_a_force_push_dropped(
     assert decided == [False, True]
 
 
-async def test_a_look_does_not_replace_the_run_of_a_newer_push(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_poll_does_not_replace_the_run_of_a_newer_push(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The webhook of a push arrives while the repository's answer, from before that push, is on its way."""
     feed = _feed()
 
@@ -198,7 +196,7 @@ async def test_a_look_does_not_replace_the_run_of_a_newer_push(tmp_path: Path, m
 
 
 @pytest.mark.slow
-async def test_a_stack_backs_up_its_webhook_and_says_when_it_cannot(tmp_path: Path, monkeypatch: Any) -> None:
+async def test_a_stack_polls_as_a_webhook_fallback_and_reports_when_it_cannot(tmp_path: Path, monkeypatch: Any) -> None:
     with GitServer(tmp_path) as git:
         monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))
         feed = Feed()

@@ -40,7 +40,7 @@ class _Workspaces:
         self.tidied.set()
 
 
-async def test_what_is_left_on_an_engine_is_deleted_when_it_answers(autojump_clock: Any, tmp_path: Path) -> None:
+async def test_leftovers_on_an_engine_are_deleted_when_it_responds(autojump_clock: Any, tmp_path: Path) -> None:
     feed = Feed()
     feed.add_nodes(1, engine="docker")
     feed.accepted(c.CreatePipeline(Pipeline(name="web", spec=PipelineSpec(repository_url="https://example.com/web"))))

@@ -59,7 +59,7 @@ async def test_a_checkout_has_the_files_of_a_recursive_clone(tmp_path: Path) -> 
 
 
 @needs_lfs
-async def test_the_login_goes_only_to_the_server_of_the_repository(tmp_path: Path) -> None:
+async def test_credentials_go_only_to_the_repositorys_server(tmp_path: Path) -> None:
     with GitServer(tmp_path, login="ann:secret") as site, GitServer(tmp_path) as other:
         commit = other.push("Theme", {"a": "1"})
         name = other.url.rpartition("/")[2]
@@ -85,7 +85,7 @@ async def test_the_login_goes_only_to_the_server_of_the_repository(tmp_path: Pat
 @pytest.mark.slow
 @needs_lfs
 @pytest.mark.parametrize("personal", [False, pytest.param(True, marks=pytest.mark.soak)])
-async def test_urls_of_a_repository_pass_the_guards(tmp_path: Path, personal: bool) -> None:
+async def test_repository_urls_pass_the_ssrf_checks(tmp_path: Path, personal: bool) -> None:
     (tmp_path / "inner").mkdir()
     with GitServer(tmp_path) as site, GitServer(tmp_path / "inner", address="127.0.0.2") as inner:
         commit = inner.push("Secret", {"a": "1"})

@@ -20,7 +20,7 @@ def _packed(tmp_path: Path, files: dict[str, str]) -> Path:
     return tmp_path / "files.tar"
 
 
-def test_the_builder_gets_what_the_ignore_file_leaves(tmp_path: Path) -> None:
+def test_the_builder_gets_only_files_that_are_not_ignored(tmp_path: Path) -> None:
     ignored = "node_modules\n*.txt\n!KEPT.txt\nDockerfile\n"
     names = ("Dockerfile", "app.js", "a.txt", "KEPT.txt", "node_modules/x.js", ".git/config")
     files = _packed(tmp_path, {".dockerignore": ignored, **dict.fromkeys(names, "FROM a")})
@@ -56,13 +56,13 @@ def test_links_within_the_repository_lead_to_the_dockerfile_and_the_ignore_file(
         assert sorted(filter(None, tar.getnames())) == [".", ".dockerignore", "dockerfile", context.name]
 
 
-def test_a_wrong_ignore_file_is_named(tmp_path: Path) -> None:
+def test_an_invalid_ignore_file_is_reported(tmp_path: Path) -> None:
     files = _packed(tmp_path, {"Dockerfile": "FROM a", ".dockerignore": "!\n"})
     with pytest.raises(workspace_archives.ContextInvalid, match="dockerignore: expected a pattern"):
         workspace_archives.build_context(files, "Dockerfile", tmp_path / "context.tar")
 
 
-def test_a_hard_link_whose_first_name_is_left_out_becomes_a_file(tmp_path: Path) -> None:
+def test_a_hard_link_whose_first_name_is_omitted_becomes_a_file(tmp_path: Path) -> None:
     """Cargo links its programs so."""
     source = tmp_path / "source"
     _packed(tmp_path, {"Dockerfile": "FROM a", "deps/web-1a2b": "program", ".dockerignore": "deps\n"})

@@ -37,7 +37,7 @@ def query(**more: object) -> RequestQuery:
     return RequestQuery(**{"namespace": "default", "app": "web", "limit": 100, **more})  # type: ignore[arg-type]
 
 
-def test_the_newest_requests_of_an_app(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_newest_requests_of_an_app_are_returned(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(access_log, "_CHUNK_BYTES", 100)
     log = AccessLog(tmp_path / "requests.log")
     assert log.read(query()) == []
@@ -56,7 +56,7 @@ def test_the_newest_requests_of_an_app(tmp_path: Path, monkeypatch: pytest.Monke
     assert [each.status for each in log.read(query(status="5"))] == [503]
 
 
-def test_no_line_is_lost_when_the_log_is_shortened(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_line_is_lost_when_the_log_is_truncated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(access_log, "MAX_BYTES", 2000)
     path = tmp_path / "requests.log"
     log = AccessLog(path)

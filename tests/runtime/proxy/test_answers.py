@@ -192,7 +192,7 @@ def test_no_spelling_of_a_path_avoids_its_rules(address: str, path: str, status:
         assert client.recv(12).decode().split()[1] == str(status)
 
 
-def test_users_log_in(address: str) -> None:
+def test_basic_auth_checks_the_password(address: str) -> None:
     def status(password: str) -> int:
         return ask(
             address, "/staff", authorization=f"Basic {b64encode(f'ann:{password}'.encode()).decode()}"
@@ -201,7 +201,7 @@ def test_users_log_in(address: str) -> None:
     assert [status("wrong"), status("secret"), status("wrong"), status("secret")] == [401, 200, 401, 200]
 
 
-def test_paths_bodies_and_redirects(address: str) -> None:
+def test_path_body_and_redirect_rules_apply(address: str) -> None:
     got = ask(address, "/api/v1?q=1").json()
     assert (got["path"], got["x-forwarded-prefix"]) == ("/v1?q=1", "/api")
     assert ask(address, "/api").json()["path"] == "/"
@@ -248,7 +248,7 @@ def test_a_cookie_keeps_a_client_at_its_replica(address: str) -> None:
 
 
 @pytest.mark.parametrize("secure", [False, True])
-def test_websockets_pass(address: str, secure: bool) -> None:
+def test_websockets_are_proxied(address: str, secure: bool) -> None:
     with _connection(address, secure=secure, protocols=["http/1.1"]) as client:
         headers = f"host: {HOST}\r\nconnection: upgrade\r\nupgrade: websocket\r\nsec-websocket-version: 13\r\n"
         # The example of RFC 6455, §1.3.

@@ -51,7 +51,7 @@ def apr1(password: str) -> str:
     return made.stdout.strip()
 
 
-def test_logins_with_hashes_of_apache(tmp_path: Path) -> None:
+def test_basic_auth_accepts_apache_hashes(tmp_path: Path) -> None:
     hashes = {f"user{number}": apr1(password) for number, password in enumerate(PASSWORDS)}
     hashes["o'b \"$x"] = "{SHA}" + base64.b64encode(hashlib.sha1(b"old").digest()).decode()
     users = parse_users("\n".join(f"{name}:{value}" for name, value in hashes.items()).encode())

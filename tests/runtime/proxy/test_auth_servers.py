@@ -88,7 +88,7 @@ async def test_a_url_names_a_service_or_a_domain(url, server, port, path):
     assert await find(url, server) == ([port], path)
 
 
-async def test_a_network_in_common_leads_to_another_namespace():
+async def test_a_shared_network_reaches_an_auth_server_in_another_namespace():
     shared = {"networks": ["proxy"]}
     assert await find("http://sso:9091", {"namespace": "auth", **shared}, app=shared) == ([9091], "")
 
@@ -117,7 +117,7 @@ async def test_a_network_in_common_leads_to_another_namespace():
         ("http://sso:4483", {}, {"address": "127.0.0.1"}, "has no port 4483"),
     ],
 )
-async def test_a_server_beyond_the_apps_reach_is_not_asked(url, server, more, problem):
+async def test_an_auth_server_that_the_app_cannot_reach_is_not_called(url, server, more, problem):
     assert problem in await find(url, server, **more)
 
 

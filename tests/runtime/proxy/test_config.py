@@ -101,20 +101,20 @@ def words(line: str) -> list[str]:
 
 @pytest.mark.slow
 @given(_PRINTABLE, _PRINTABLE)
-def test_a_text_of_a_user_is_one_word(first: str, second: str) -> None:
+def test_user_text_is_quoted_as_one_token(first: str, second: str) -> None:
     assert words(f"a {quote_word(first)} {quote_word(second)} b") == ["a", first, second, "b"]
 
 
 @pytest.mark.slow
 @given(st.text())
-def test_a_text_never_ends_a_line(text: str) -> None:
+def test_user_text_never_ends_a_line(text: str) -> None:
     with suppress(ValueError):
         assert "\n" not in quote_word(text)
 
 
 @pytest.mark.slow
 @given(_PRINTABLE)
-def test_a_literal_has_no_formats(text: str) -> None:
+def test_a_literal_contains_no_format_specifiers(text: str) -> None:
     assert "%" not in quote_format_literal(text).replace("%%", "")
 
 
@@ -198,7 +198,7 @@ def test_a_stored_route_with_odd_values_harms_no_other(route: dict, refused: lis
     assert checked.returncode == 0, checked.stderr
 
 
-def test_plain_http_leads_to_https_once_there_is_a_certificate() -> None:
+def test_plain_http_redirects_to_https_once_there_is_a_certificate() -> None:
     shop, blog = target(tls="auto"), target("blog", domain="blog.example.com", tls="auto")
     old = target("old", domain="example.com", tls="auto", redirect="https://shop.example.com")
     kept = target("kept", domain="kept.example.com", tls="auto", keep_http=True)
@@ -210,7 +210,7 @@ def test_plain_http_leads_to_https_once_there_is_a_certificate() -> None:
     assert config.files["certificates.list"] == "/run/proxy/1.pem kept.example.com shop.example.com\n"
 
 
-def test_clients_that_name_no_server_get_the_certificate_of_an_address() -> None:
+def test_clients_without_sni_get_the_certificate_of_an_address() -> None:
     shop, address = target(tls="auto"), target("address", domain="10.0.0.5", tls="auto")
     served = {shop.name: "1.pem", address.name: "2.pem"}
     config = compiled(shop, address, served=served)
@@ -245,7 +245,7 @@ def test_large_weights_fit() -> None:
         (f"ann:{_HASH} x".encode(), "line 1: expected a hash"),
     ],
 )
-def test_wrong_files_of_users(content: bytes, problem: str) -> None:
+def test_invalid_user_files_are_rejected(content: bytes, problem: str) -> None:
     with pytest.raises(ValueError, match=problem) as raised:
         parse_users(content)
     assert "secret" not in str(raised.value)
@@ -267,7 +267,7 @@ _ROUTES = st.fixed_dictionaries(
 @settings(max_examples=300)
 @given(st.lists(_ROUTES, min_size=1, max_size=3, unique_by=lambda route: route["path"]), st.booleans())
 @example([{"path": "/api", "port": 80, "strip_path": True}, {"path": "/a", "port": 90, "allow_from": ["::1"]}], True)
-def test_replicas_change_only_servers_unless_the_plan_says_so(routes, is_first):
+def test_replica_changes_affect_only_servers_unless_the_plan_requires_more(routes, is_first):
     """The driver sends such changes to HAProxy without compiling the configuration."""
     before = [target(ports=() if is_first else (1,), **route) for route in routes]
     after = [target(ports=(2, 3), **route) for route in routes]

@@ -104,7 +104,7 @@ def quick(monkeypatch):
 
 @pytest.mark.haproxy
 @pytest.mark.parametrize("changes", [3, pytest.param(70, marks=pytest.mark.soak)])
-async def test_a_websocket_outlives_other_apps_changes_but_not_a_new_guard(tmp_path, quick, changes):
+async def test_a_websocket_outlives_other_apps_changes_but_not_a_new_access_rule(tmp_path, quick, changes):
     async with proxies(tmp_path) as net:
         await start_web(net)
         socket = await send(net, "/admin/socket", UPGRADE)
@@ -118,7 +118,7 @@ async def test_a_websocket_outlives_other_apps_changes_but_not_a_new_guard(tmp_p
 
 
 @pytest.mark.haproxy
-async def test_the_old_worker_with_the_fewest_connections_makes_room(tmp_path, quick, monkeypatch):
+async def test_the_old_worker_with_the_fewest_connections_is_stopped_first(tmp_path, quick, monkeypatch):
     monkeypatch.setattr(old_workers, "MAX_OLD_WORKERS", 2)
     async with proxies(tmp_path) as net:
         await start_web(net)
@@ -137,7 +137,7 @@ async def test_the_old_worker_with_the_fewest_connections_makes_room(tmp_path, q
 
 
 @pytest.mark.haproxy
-async def test_an_old_worker_takes_no_requests_under_outdated_guards(tmp_path, quick, monkeypatch):
+async def test_an_old_worker_takes_no_requests_under_outdated_access_rules(tmp_path, quick, monkeypatch):
     monkeypatch.setattr(config, "OLD_GUARDS_S", -1)
     async with proxies(tmp_path) as net:
         _, container = await start_web(net)
@@ -165,7 +165,7 @@ async def test_an_old_worker_takes_no_requests_under_outdated_guards(tmp_path, q
     ],
 )
 @pytest.mark.parametrize("domain", ["a.example.com", "*.example.com"])
-def test_only_guards_of_its_paths_outdate_a_route(domain, others, is_outdated):
+def test_only_access_rules_on_its_paths_outdate_a_route(domain, others, is_outdated):
     chat = target(domain=domain, path="/chat")
     before, after = compiled(chat).guards, compiled(chat, *(target("other", **each) for each in others)).guards
     assert find_outdated_targets(before, after) == ({chat.name} if is_outdated else set())

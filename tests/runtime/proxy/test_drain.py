@@ -33,7 +33,9 @@ from tests.runtime.proxy.test_driver import web
         ({}, 4.5, 1, 30),
     ],
 )
-async def test_the_wait_ends_with_the_requests_or_its_bound(fields, busy_s, away_after_s, waited_s, autojump_clock):
+async def test_the_drain_ends_with_the_last_request_or_its_timeout(
+    fields, busy_s, away_after_s, waited_s, autojump_clock
+):
     """The requests come through n2, which stops to answer questions after `away_after_s`."""
     cluster = LocalCluster()
     for number, node_id in enumerate(("n1", "n2")):

@@ -340,7 +340,7 @@ async def test_a_certificate_is_renewed_under_load(tmp_path: Path) -> None:
     assert requests.problems == []
 
 
-async def test_a_new_version_takes_over(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pytestconfig) -> None:
+async def test_a_new_haproxy_version_takes_over(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pytestconfig) -> None:
     monkeypatch.setattr(driver, "WATCH_S", 0.3)
     program, folder = find_haproxy_binary(), tmp_path / "bin"
     if pytestconfig.getoption("--programs-of"):
@@ -428,7 +428,7 @@ async def test_a_taken_port_is_reported_and_opened_later(tmp_path: Path) -> None
                 await trio.sleep(0.02)
 
 
-async def test_a_route_that_haproxy_refuses_is_left_out_alone_at_a_cold_start(tmp_path: Path) -> None:
+async def test_only_the_route_that_haproxy_rejects_is_omitted_at_a_cold_start(tmp_path: Path) -> None:
     async with proxies(tmp_path) as net:
         await _issue(net, PemBundle(chain=self_signed(SHOP).chain, key=self_signed(SHOP).key))
         routes = [HttpRoute(domain=SHOP, tls="off"), HttpRoute(domain=SHOP, path="/admin", keep_http=True)]
@@ -463,7 +463,7 @@ async def test_open_connections_end_with_a_response_after_a_handover(tmp_path: P
         await wait_until_async(is_closed, 60, "a response that ends the connection")
 
 
-async def test_replicas_come_and_go_without_a_look_at_other_routes(tmp_path, monkeypatch):
+async def test_replica_changes_do_not_recompute_other_routes(tmp_path, monkeypatch):
     assembled = []
 
     def note_assembly(node, *arguments, **options):
@@ -494,7 +494,7 @@ async def test_replicas_come_and_go_without_a_look_at_other_routes(tmp_path, mon
         await wait_until_async(is_saved, 60, "the file for the next reload has the new servers")
 
 
-async def test_no_request_fails_while_a_domain_goes_to_another_app(tmp_path: Path) -> None:
+async def test_no_request_fails_while_a_domain_moves_to_another_app(tmp_path: Path) -> None:
     async with proxies(tmp_path) as net, trio.open_nursery() as nursery:
         (old,) = await net.deploy(replace(web(), replicas=1))
         (new,) = await net.deploy(replace(web(), name="front", replicas=1, routes=[]))

@@ -116,7 +116,7 @@ async def open_shop(folder):
 
 
 @pytest.mark.parametrize("protocol", ["--http1.1", "--http2"])
-async def test_no_success_is_sent_before_its_confirmation(tmp_path, protocol):
+async def test_no_success_response_is_sent_before_replication_is_confirmed(tmp_path, protocol):
     responses = {
         "POST": WHOLE,
         "DELETE": b"HTTP/1.1 204 No Content\r\n\r\n",
@@ -192,7 +192,7 @@ async def test_errors_and_other_routes_do_not_wait_and_writes_count_for_their_ro
         assert sum(each.answers[3] for each in routes.values()) == 1
 
 
-async def test_a_response_outlasts_the_daemon_and_tells_its_age(tmp_path):
+async def test_a_held_response_survives_a_daemon_restart_and_reports_its_age(tmp_path):
     async with open_shop(tmp_path) as shop:
         client, app = await shop.write()
         began_s = time.perf_counter()

@@ -76,7 +76,7 @@ def ask(tmp_path_factory):
     ],
     ids=lambda value: value[:20],
 )
-def test_visitors_get_a_page_that_nobody_caches(ask, host, text):
+def test_error_pages_are_not_cacheable(ask, host, text):
     answer = ask(host)
     assert (answer.status_code, text in answer.text) == (503, True)
     assert (answer.headers["content-type"], answer.headers["cache-control"]) == ("text/html; charset=utf-8", "no-store")

@@ -131,7 +131,7 @@ def test_a_route_is_closed_while_no_replica_of_the_server_answers(site, host, st
     assert {send(site, host, "ok")[0] for _ in range(2 if host == "half" else 1)} == {status}
 
 
-def test_the_server_gets_the_proxys_word_on_the_request_and_no_body(site):
+def test_the_auth_server_gets_the_forwarded_headers_and_no_body(site):
     forged = dict.fromkeys(("X-Forwarded-Uri", "X_Forwarded_Host", "X-Original-URL", "X-Hivemind-Verifier"), "forged")
     headers = {**forged, "Cookie": "s=1", "Authorization": "Bearer a, b"}
     _, _, body = send(site, "traefik", "ok", "/a%20b?c=d", method="POST", body=b"x" * 300_000, headers=headers)
@@ -153,13 +153,13 @@ def test_the_server_gets_the_proxys_word_on_the_request_and_no_body(site):
     assert {name: asked.get(name) for name in expected} == expected
 
 
-def test_method_and_headers_of_the_question_can_be_chosen(site):
+def test_method_and_headers_of_the_auth_request_are_configurable(site):
     send(site, "few", "ok", method="POST", body=b"x", headers={"Cookie": "s=1"})
     method, _, asked = AuthServer.asked[-1]
     assert (method, asked["content-length"], "cookie" in asked) == ("POST", ["0"], False)
 
 
-def test_the_own_domain_is_asked_with_the_whole_path(site):
+def test_an_auth_server_on_the_same_domain_gets_the_full_path(site):
     assert json.loads(send(site, "own", "ok", "/a/b")[2])["path"] == "/b"
     _, path, asked = AuthServer.asked[-1]
     assert (path, asked["host"], asked["x-forwarded-uri"]) == ("/oauth2/auth", ["own.test"], ["/a/b"])
@@ -180,7 +180,7 @@ def test_large_cookies_reach_the_server(site):
     assert AuthServer.asked[-1][2]["cookie"] == [cookie]
 
 
-def test_a_request_without_room_for_the_identity_is_refused(site):
+def test_a_request_without_space_for_the_identity_headers_is_refused(site):
     assert send(site, "traefik", "long", headers={"Filler": "x" * 40_000})[0] == 431
 
 
@@ -210,34 +210,34 @@ def test_a_request_without_room_for_the_identity_is_refused(site):
         ),
     ],
 )
-def test_clients_get_the_servers_answer_as_the_style_has_it(site, host, answer, status, headers, body):
+def test_clients_get_the_auth_response_according_to_the_style(site, host, answer, status, headers, body):
     got_status, got_headers, got_body = send(site, host, answer, "/a?b=%25&c")
     assert (got_status, {name: got_headers.get(name) for name in headers}) == (status, headers)
     assert body is None or got_body == body
 
 
-def test_the_style_of_nginx_names_the_original_url(site):
+def test_the_nginx_style_sends_the_original_url(site):
     send(site, "nginx", "ok", "/a?b", method="POST", headers={"X-Original-URL": "http://public.test/"})
     asked = AuthServer.asked[-1][2]
     assert (asked["x-original-url"], asked["x-original-method"]) == (["http://nginx.test/a?b"], ["POST"])
 
 
 @pytest.mark.parametrize("path", ["/public/../admin", "/public/%2e%2E/admin", "/public/..;/admin", "/public%2f..%2fa"])
-def test_no_path_leaves_what_the_server_has_seen(site, path):
+def test_the_app_gets_no_other_path_than_the_auth_server_checked(site, path):
     assert send(site, "traefik", "ok", path)[0] == 400
 
 
-def test_other_spellings_of_a_guarded_path_are_asked_about(site):
+def test_other_spellings_of_a_protected_path_are_checked(site):
     assert [send(site, "parts", "unknown", path)[0] for path in ("/", "/admin", "/%41dmin")] == [200, 401, 401]
 
 
-def test_concurrent_requests_get_their_own_answers(site):
+def test_concurrent_requests_get_their_own_responses(site):
     answers = ["ok", "unknown"] * 40
     with ThreadPoolExecutor(4) as threads:
         assert list(threads.map(lambda answer: send(site, "traefik", answer)[0], answers)) == [200, 401] * 40
 
 
-def test_each_stream_of_http2_is_asked_about(site):
+def test_each_http2_stream_is_checked(site):
     with httpx2.Client(http2=True, verify=False, trust_env=False, timeout=60) as client:
         for answer, status, size in (("ok", 200, 200_000), ("chunks", 403, 0), ("away", 302, 0), ("ok", 200, 1)):
             response = client.post(
@@ -251,14 +251,14 @@ def test_each_stream_of_http2_is_asked_about(site):
             assert (asked["x-forwarded-proto"], asked["x-forwarded-uri"]) == (["https"], ["/a?b"])
 
 
-def test_a_websocket_is_asked_about_as_a_plain_request(site):
+def test_a_websocket_is_checked_as_a_plain_request(site):
     upgrade = {"Connection": "Upgrade", "Upgrade": "websocket", "Sec-WebSocket-Key": "a2V5a2V5a2V5a2V5a2V5aw=="}
     assert send(site, "traefik", "unknown", headers=upgrade)[0] == 401
     assert json.loads(send(site, "traefik", "ok", headers=upgrade)[2])["headers"]["upgrade"] == ["websocket"]
     assert "upgrade" not in AuthServer.asked[-1][2]
 
 
-def test_a_client_that_closes_its_side_is_still_checked(site):
+def test_a_half_closed_client_is_still_checked(site):
     with socket.create_connection(site, 60) as client:
         client.sendall(b"GET / HTTP/1.1\r\nHost: traefik.test\r\n\r\n")
         client.shutdown(socket.SHUT_WR)

@@ -156,7 +156,7 @@ def spellings(draw):
 @example("admin/report.txt", "{}", "1")
 @example("/v1/admin/report.txt", "{}", "1")
 @example("/;%2fx/admin/report.txt", "{}", "2")
-def test_no_spelling_gets_a_guarded_file(site, path, form, way):
+def test_no_path_spelling_reaches_a_protected_file(site, path, form, way):
     address, domains = site
     for domain in domains:
         host = form.format(domain.upper() if len(path) % 2 else domain)
@@ -190,7 +190,7 @@ def test_ordinary_paths_and_logins_work(site):
         ("python.test", "/%2fx/admin/report.txt"),
     ],
 )
-def test_requests_with_two_meanings_are_refused(site, host, path):
+def test_ambiguous_requests_are_rejected(site, host, path):
     assert get(site[0], host, path).startswith("HTTP/1.1 400")
 
 
@@ -222,7 +222,7 @@ _STORED = st.fixed_dictionaries(
 
 @settings(max_examples=15, phases=[Phase.generate])
 @given(st.lists(st.tuples(st.sampled_from(["web", "nl\n"]), _STORED), min_size=3, max_size=12))
-def test_routes_of_one_tenant_change_no_answer_of_another(tmp_path_factory, stored):
+def test_routes_of_one_tenant_change_no_response_of_another(tmp_path_factory, stored):
     """The routes include those that only released versions have accepted."""
     blog = [
         target("blog", domain="blog.test", path="/login", redirect="https://blog.test/in"),
@@ -234,7 +234,7 @@ def test_routes_of_one_tenant_change_no_answer_of_another(tmp_path_factory, stor
     assert answers == ["308", "403", "403", "404", "404"]
 
 
-def test_no_other_route_gets_the_requests_of_a_left_out_guard(tmp_path):
+def test_requests_of_an_omitted_protected_route_reach_no_other_route(tmp_path):
     targets = [target(redirect="https://open.test"), target(path="/admin", allow_from=("fe80::1%eth0",))]
     with proxy(tmp_path, targets) as address:
         answers = [get(address, "shop.example.com", path)[9:12] for path in ("/", "/admin/x", "/Admin")]

@@ -226,7 +226,7 @@ def test_a_grpc_stream_that_the_server_ends_first_has_its_status(address, port, 
 
 
 @pytest.mark.parametrize("method", ["break", "hang"])
-def test_a_grpc_stream_that_breaks_off_has_no_status_and_spares_its_connection(address, method):
+def test_a_truncated_grpc_stream_has_no_status_and_keeps_its_connection(address, method):
     with closing(Client(address)) as client:
         call = client.begin("POST", f"/grpc/{method}", *GRPC)
         client.peer.end_stream(call)

@@ -36,7 +36,7 @@ def test_new_replicas_are_added_and_deleted_ones_forgotten() -> None:
     ]
 
 
-def test_some_changes_need_a_reload() -> None:
+def test_structural_changes_need_a_reload() -> None:
     live = LiveServers({"t": {"a": server("unix@/run/1"), "b": server("10.0.0.1:80")}})
     assert not live.needs_reload({"t": {"a": server("unix@/run/1", 5), "b": server("10.0.0.2:80")}})
     assert live.needs_reload({"t": {"a": server("10.0.0.1:80")}})

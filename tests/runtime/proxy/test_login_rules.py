@@ -162,7 +162,7 @@ def seen(answer, name):
         "https://blog.test/ADMIN/a",
     ],
 )
-def test_a_browser_returns_to_its_address_with_a_session(site, url):
+def test_a_browser_returns_to_its_url_with_a_session(site, url):
     first = ask(site, url, PAGE)
     port = f":{HTTPS}" if urlsplit(url).port else ""
     assert first.headers["location"].startswith(f"https://hive.test{port}/enter?ticket=")
@@ -175,7 +175,7 @@ def test_a_browser_returns_to_its_address_with_a_session(site, url):
     assert (seen(page, "remote-user"), seen(page, "cookie")) == (["ann@example.com"], [])
 
 
-def test_the_client_chooses_no_port_and_a_long_address_returns_to_the_route(site):
+def test_the_client_cannot_choose_the_port_and_a_long_url_returns_to_the_route(site):
     assert begin(site, "https://wiki.test:9/")[0].startswith(f"https://wiki.test:{HTTPS}/?")
     assert begin(site, f"https://blog.test/admin/x?{'a' * 9000}")[0].startswith("https://blog.test/admin?hivemind_")
 
@@ -198,7 +198,7 @@ def test_a_code_works_once_within_a_minute_in_its_browser_and_domain(site):
     assert not logs_in("https://wiki.test/?hivemind_code=&a=1", session())
 
 
-def test_no_answer_to_a_code_begins_a_loop_and_tabs_do_not_disturb_each_other(site):
+def test_no_code_exchange_causes_a_redirect_loop_and_tabs_are_independent(site):
     assert ask(site, begin(site, "https://wiki.test/")[0]).status_code == 400
     assert ask(site, *begin(site, "https://blog.test/admin", BOB)).status_code == 403
     url, own = begin(site, "https://wiki.test/a")
@@ -206,7 +206,7 @@ def test_no_answer_to_a_code_begins_a_loop_and_tabs_do_not_disturb_each_other(si
     assert ask(site, url, session()).headers["location"] == "https://wiki.test/a"
 
 
-def test_only_a_present_member_with_a_signed_session_of_this_domain_passes(site):
+def test_only_a_current_member_with_a_signed_session_of_this_domain_passes(site):
     good = session()["cookie"]
     assert ask(site, "https://wiki.test/", {"cookie": good}).status_code == 200
     wrong = [
@@ -294,7 +294,7 @@ def test_no_spelling_of_a_path_avoids_the_login_over_http_2(site, path):
         assert not re.match(r"/+(admin/|far/|key\.txt$)", posixpath.normpath(read.lower()))
 
 
-def test_a_login_is_a_guard_like_basic_auth():
+def test_a_login_protects_a_route_like_basic_auth():
     def compile_with(logins, **guard):
         return compiled(target(tls="auto"), target(tls="auto", path="/admin", **guard), logins=logins)
 

@@ -72,7 +72,7 @@ def make(targets, memo, *, user="ann", tenant=None, chain="old", **domain_settin
 @pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(st.lists(_TARGETS, min_size=1, max_size=4), st.lists(st.tuples(st.integers(0, 15), _SURROUNDINGS), max_size=5))
-def test_each_configuration_of_a_history_is_as_without_it(targets, history):
+def test_memoized_configurations_equal_uncached_ones(targets, history):
     memo = Memo()
     for mask, surroundings in history:
         some = [each for number, each in enumerate(targets) if not mask >> number & 1]

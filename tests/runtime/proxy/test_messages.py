@@ -146,12 +146,12 @@ def test_large_headers_pass_in_both_directions(ours, way, size, cookies):
 
 
 @pytest.mark.parametrize("way", WAYS)
-def test_larger_headers_are_errors(ours, way):
+def test_oversized_headers_are_rejected(ours, way):
     assert get(ours, way, "/?cookies=17").status_code == 502
 
 
 @pytest.mark.parametrize("filler", ["%", "/", ";", "%25", "."])
-def test_a_long_path_hides_no_guarded_path(ours, filler):
+def test_a_long_path_hides_no_protected_path(ours, filler):
     """The proxy rewrites a copy of the path, and must not lose its end."""
     for size, expected in ((16_000, (400, 401)), (17_000, (414,)), (55_000, (414,))):
         path = f"/x/{filler * (size // len(filler))}/../../staff"
@@ -184,7 +184,7 @@ def test_a_trusted_proxy_sets_forwarded_headers(ours, given, port):
 
 
 @pytest.mark.parametrize("way", WAYS)
-def test_complete_responses_are_complete(ours, way):
+def test_complete_responses_arrive_unchanged(ours, way):
     for framing in ("chunks", "length", "close"):
         assert get(ours, way, f"/?framing={framing}&end=0").text == "abcd"
     for status in (204, 304):
@@ -215,7 +215,7 @@ def test_a_request_ends_with_its_response_while_the_connection_stays_open(ours, 
         ("h2", "close", "reset"),
     ],
 )
-def test_a_response_that_breaks_off_is_an_error(ours, way, framing, end):
+def test_a_truncated_response_is_an_error(ours, way, framing, end):
     if framing == "close" and subprocess.run([find_haproxy_binary(), "-cc", "version_before(3.0)"]).returncode:
         pytest.skip("HAProxy 3 ends a response without a length in order, as the manual says")
     with request(ours, way, f"/{'hasty' * (end == 'silence')}?framing={framing}&end={end}") as answer:
@@ -231,7 +231,7 @@ def test_a_response_that_breaks_off_is_an_error(ours, way, framing, end):
 @pytest.mark.parametrize("way", ["tls", "h2"])
 @pytest.mark.parametrize("framing", ["chunks", "length"])
 @pytest.mark.parametrize("end", ["exit", "reset", "silence"])
-def test_a_compressed_response_that_breaks_off_is_an_error(ours, way, framing, end):
+def test_a_truncated_compressed_response_is_an_error(ours, way, framing, end):
     assert get(ours, way, f"/gzip/patient?framing={framing}&end=0").text == "abcd"
     with request(
         ours, way, f"/gzip/{'hasty' if end == 'silence' else 'patient'}?framing={framing}&end={end}"
@@ -243,7 +243,7 @@ def test_a_compressed_response_that_breaks_off_is_an_error(ours, way, framing, e
             list(answer.iter_raw())
 
 
-def test_responses_that_break_off_are_errors_among_others(ours):
+def test_truncated_responses_are_errors_among_concurrent_requests(ours):
     """The requests of a thread of HAProxy 2.6 share the switch that makes its filter look at a response."""
 
     def is_complete(path):
@@ -265,7 +265,7 @@ def test_a_quiet_stream_without_a_timeout_ends_with_its_client(ours, way):
         pass
 
 
-def test_a_client_may_close_its_side_after_the_request(ours):
+def test_a_client_may_half_close_after_the_request(ours):
     with socket.create_connection((ours, HTTP), 60) as client:
         client.sendall(f"GET /usual?after=0.2 HTTP/1.1\r\nhost: {HOST}\r\n\r\n".encode())
         client.shutdown(socket.SHUT_WR)
@@ -292,14 +292,14 @@ def theirs(replica, tmp_path_factory):
 class TestLikeTraefik:
     @pytest.mark.parametrize("way", WAYS)
     @pytest.mark.parametrize("host", [HOST, f"{HOST}:8443"])
-    def test_forwarded_headers(self, ours, theirs, way, host):
+    def test_forwarded_headers_match_the_reference_proxy(self, ours, theirs, way, host):
         # Traefik 3.7.1 still passes on some headers that its later versions remove.
         forged = {name: value for name, value in forge().items() if "scheme" not in name.lower()}
         mine, other = (read_forwarded(each, way, "/", {**forged, "host": host}) for each in (ours, theirs))
         assert mine == other
 
     @pytest.mark.parametrize("given", [{}, {"x-forwarded-proto": "https"}, {"x-forwarded-port": "81"}])
-    def test_forwarded_headers_of_a_trusted_proxy(self, ours, theirs, given):
+    def test_forwarded_headers_of_a_trusted_proxy_match_the_reference_proxy(self, ours, theirs, given):
         mine, other = (read_forwarded(each, "plain", "/", given, client=BALANCER) for each in (ours, theirs))
         assert mine == other
 

@@ -37,7 +37,7 @@ def list_lasting(verdicts):
 @pytest.mark.slow
 @settings(max_examples=30)
 @given(st.sampled_from([0, 0.02, 0.2, 1, 20]), st.integers(0, 10_000), st.integers(100, 3000))
-def test_an_hour_with_one_percent_of_errors_and_a_fail_over_wakes_nobody(rate, seed, outage_s):
+def test_an_hour_with_one_percent_of_errors_and_a_fail_over_raises_no_alert(rate, seed, outage_s):
     def share(at_s):
         return 1.0 if outage_s <= at_s < outage_s + 18 else 0.01
 
@@ -47,7 +47,7 @@ def test_an_hour_with_one_percent_of_errors_and_a_fail_over_wakes_nobody(rate, s
     assert list_lasting(live(3600, rate=rate, of_visitors=share, of_probe=of_probe, seed=seed)) == []
 
 
-def test_a_crawler_at_a_broken_link_of_a_quiet_site_wakes_nobody():
+def test_a_crawler_at_a_broken_link_of_a_quiet_site_raises_no_alert():
     assert list_lasting(live(3600, rate=0.05, of_visitors=lambda _: 1.0, of_probe=lambda *_: (200, 0.01))) == []
 
 
@@ -63,7 +63,7 @@ def test_a_crawler_at_a_broken_link_of_a_quiet_site_wakes_nobody():
     ],
 )
 @pytest.mark.parametrize("broken_s", range(100, 120, 3))
-def test_a_break_is_found_within_a_minute_and_ends_with_its_repair(rate, share, answer, broken_s):
+def test_an_outage_is_detected_within_a_minute_and_resolves_after_the_repair(rate, share, answer, broken_s):
     def is_broken(at_s):
         return broken_s <= at_s < 400
 

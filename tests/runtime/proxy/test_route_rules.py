@@ -192,7 +192,7 @@ def test_only_matching_urls_are_redirected(send):
         ({"redirects": [{"pattern": "a", "to": "b", "status": 200}]}, "redirects[0].status"),
     ],
 )
-def test_wrong_settings_are_named_and_reach_no_configuration(fields, place):
+def test_invalid_settings_are_reported_and_never_reach_the_configuration(fields, place):
     wrong = make_target("wrong", fields)
     assert [name for name, _ in wrong.route.problems()] == [place]
     assert [each.problem.partition(":")[0] for each in compiled(wrong).left_out] == [place]

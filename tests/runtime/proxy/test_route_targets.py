@@ -103,7 +103,7 @@ async def test_apps_without_routes_change_nothing() -> None:
     assert not table.update()
 
 
-async def test_replicas_of_a_lost_node_are_left_out() -> None:
+async def test_replicas_of_a_lost_node_are_omitted() -> None:
     cluster = LocalCluster()
     await cluster.add_node()
     table = Table(cluster)

@@ -38,7 +38,7 @@ def test_holders_follow_the_images() -> None:
     assert holders.find_holders("a") is None
 
 
-def test_a_push_costs_only_a_look_at_its_own_image() -> None:
+def test_a_push_reads_only_its_own_image() -> None:
     """The cluster may have thousands of images, and the event loop waits."""
     state = Map({row.id: row for row in (_row(f"i{number}", "n1") for number in range(100))})
     holders = BlobHolders(lambda: state)

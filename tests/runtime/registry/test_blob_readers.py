@@ -36,7 +36,7 @@ async def net(nursery: trio.Nursery) -> PeerNet:
     return net
 
 
-async def test_another_node_continues(net: PeerNet) -> None:
+async def test_a_read_resumes_from_another_node(net: PeerNet) -> None:
     received = bytearray()
 
     def take(data: Bytes) -> Steps[None]:
@@ -67,7 +67,7 @@ class _Peers:
         return await self._others.call(node_id, service, body, timeout_s=timeout_s)
 
 
-async def test_another_node_continues_after_one_that_freezes(net: PeerNet, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_read_resumes_from_another_node_after_one_hangs(net: PeerNet, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(blob_readers, "PEER_IDLE_S", 0.01)
     received = bytearray()
 
@@ -84,7 +84,7 @@ async def test_another_node_continues_after_one_that_freezes(net: PeerNet, monke
             assert b"".join([piece async for piece in blob]) == received == DATA
 
 
-async def test_a_client_that_takes_nothing_ends_the_transfer(net: PeerNet) -> None:
+async def test_a_client_that_reads_nothing_ends_the_transfer(net: PeerNet) -> None:
     """It is not the node's fault, and another node would send the same again."""
     taken = []
     ours, theirs = socket.socketpair()
@@ -101,7 +101,7 @@ async def test_a_client_that_takes_nothing_ends_the_transfer(net: PeerNet) -> No
     assert len(taken) == 1
 
 
-async def test_without_another_node_it_breaks_off(net: PeerNet) -> None:
+async def test_a_read_fails_without_another_node(net: PeerNet) -> None:
     def take(data: Bytes) -> Steps[None]:
         yield from ()
 

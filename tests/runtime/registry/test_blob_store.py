@@ -22,7 +22,7 @@ def _files(folder: Path) -> list[str]:
     return [path.name for path in folder.rglob("*") if path.is_file()]
 
 
-def test_a_blob_gets_its_name_only_with_the_right_digest(tmp_path: Path) -> None:
+def test_a_blob_is_committed_only_with_the_right_digest(tmp_path: Path) -> None:
     blobs, data = BlobStore(tmp_path, lambda: 0.0), b"layer" * 1000
     upload = blobs.begin()
     for start in range(0, len(data), 700):
@@ -44,7 +44,7 @@ def test_only_digests_name_files(tmp_path: Path, name: str) -> None:
         BlobStore(tmp_path, lambda: 0.0).size(name)
 
 
-def test_a_disk_without_room_is_refused_before_anything_is_written(tmp_path: Path) -> None:
+def test_a_disk_without_space_is_refused_before_anything_is_written(tmp_path: Path) -> None:
     share = 0.0
     blobs = BlobStore(tmp_path, lambda: share)
     blobs.store_small_blob(b"before")

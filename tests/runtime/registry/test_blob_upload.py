@@ -48,7 +48,7 @@ async def _pieces(data: bytes) -> AsyncIterator[bytes]:
         yield data[start : start + 70_001]
 
 
-async def test_both_nodes_store_it(tmp_path: Path) -> None:
+async def test_an_upload_is_stored_on_both_nodes(tmp_path: Path) -> None:
     async with trio.open_nursery() as nursery:
         nodes = Nodes(tmp_path, nursery)
         blob = nodes.begin()
@@ -73,7 +73,7 @@ async def test_a_wrong_digest_is_refused_and_an_unfinished_upload_leaves_nothing
         assert await nodes.files_there() == []
 
 
-async def test_without_the_second_node_it_is_stored_here(tmp_path: Path) -> None:
+async def test_without_a_second_node_the_blob_is_stored_locally(tmp_path: Path) -> None:
     async with trio.open_nursery() as nursery:
         nodes = Nodes(tmp_path, nursery)
         nodes.net.unreachable.add("there")
@@ -84,7 +84,7 @@ async def test_without_the_second_node_it_is_stored_here(tmp_path: Path) -> None
         assert await nodes.files_there() == []
 
 
-async def test_a_second_node_that_fails_is_given_up(tmp_path: Path) -> None:
+async def test_a_failing_second_node_is_dropped(tmp_path: Path) -> None:
     async with trio.open_nursery() as nursery:
         nodes = Nodes(tmp_path, nursery)
 
@@ -98,7 +98,7 @@ async def test_a_second_node_that_fails_is_given_up(tmp_path: Path) -> None:
         assert nodes.here.read(compute_digest(DATA)) == DATA
 
 
-async def test_an_upload_goes_on_without_a_second_node_that_freezes(
+async def test_an_upload_continues_without_a_second_node_that_hangs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(blob_upload, "PEER_IDLE_S", 0.01)
@@ -110,7 +110,7 @@ async def test_an_upload_goes_on_without_a_second_node_that_freezes(
     assert blobs.read(compute_digest(DATA)) == DATA
 
 
-async def test_an_upload_ends_without_the_answer_of_a_second_node_that_freezes(
+async def test_an_upload_ends_without_the_answer_of_a_second_node_that_hangs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(blob_upload, "PEER_IDLE_S", 0.01)

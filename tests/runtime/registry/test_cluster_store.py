@@ -42,9 +42,7 @@ async def test_a_push_over_a_slow_link_may_take_hours(cluster: Registries) -> No
 
 
 @pytest.mark.parametrize("name", NAMES)
-async def test_a_layer_that_was_there_at_the_begin_of_a_push_is_there_at_its_end(
-    cluster: Registries, name: str
-) -> None:
+async def test_a_layer_present_at_the_start_of_a_push_is_kept_until_its_end(cluster: Registries, name: str) -> None:
     """The only image with the layer may be forgotten meanwhile, wherever it is."""
     node = cluster.nodes[name]
     digest = await cluster.nodes["n1"].push("old", b"layer")
@@ -55,7 +53,7 @@ async def test_a_layer_that_was_there_at_the_begin_of_a_push_is_there_at_its_end
     await node.publish(manifest_of(await node.upload(CONFIG), [part_of(b"layer")]), "1")
 
 
-async def test_a_manifest_without_a_tag_is_there_for_an_index(cluster: Registries) -> None:
+async def test_an_untagged_manifest_is_available_to_an_index(cluster: Registries) -> None:
     """A build for each architecture pushes its image by digest, and a later one joins them, through any node."""
     node, other = cluster.nodes["n1"], cluster.nodes["n3"]
     manifest = manifest_of(await node.upload(CONFIG), [await node.upload(b"layer")])
@@ -76,7 +74,7 @@ async def test_a_manifest_without_a_tag_is_there_for_an_index(cluster: Registrie
     assert list(cluster.fsm.state.cluster_images) == ["shop/web:1"], "the index keeps what belongs to it"
 
 
-async def test_a_manifest_that_nothing_uses_goes_after_a_day(cluster: Registries) -> None:
+async def test_an_unused_manifest_is_deleted_after_a_day(cluster: Registries) -> None:
     node = cluster.nodes["n1"]
     await node.publish(manifest_of(await node.upload(CONFIG)), None)
     cluster.later_s += REPLACED_RETENTION_S
@@ -145,7 +143,7 @@ async def test_small_blobs_need_no_stream_unless_their_node_is_older(
 
 
 @pytest.mark.parametrize("which", [0, 1])
-async def test_a_small_blob_comes_from_the_holder_that_is_left(cluster: Registries, which: int) -> None:
+async def test_a_small_blob_is_read_from_the_remaining_holder(cluster: Registries, which: int) -> None:
     digest = await cluster.nodes["n1"].push("web", b"layer")
     holders = cluster.holders("web:1")
     (name,) = set(NAMES) - set(holders)

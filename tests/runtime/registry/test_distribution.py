@@ -61,7 +61,7 @@ def clock() -> MockClock:
     return MockClock(rate=1.0)
 
 
-async def test_idle_uploads_end_by_themselves(distribution: DistributionApi, clock: MockClock, tmp_path: Path) -> None:
+async def test_idle_uploads_expire(distribution: DistributionApi, clock: MockClock, tmp_path: Path) -> None:
     """One that was used lately stays, however long ago it began."""
     idle, used = [(await _ask(distribution, "POST", UPLOADS)).headers["Location"] for _ in range(2)]
 
@@ -90,7 +90,7 @@ async def test_the_first_blobs_of_a_slow_push_wait_for_its_manifest(
     assert content.blobs.size(compute_digest(b"first")) == 5
 
 
-async def test_a_registry_without_referrers_is_no_missing_repository(distribution: DistributionApi) -> None:
+async def test_missing_referrers_support_is_not_a_missing_repository(distribution: DistributionApi) -> None:
     """Clients such as oras then look for a tag that lists them, but give up at NAME_UNKNOWN.
 
     Source: OCI distribution specification 1.1, "Unavailable Referrers API".
@@ -99,7 +99,7 @@ async def test_a_registry_without_referrers_is_no_missing_repository(distributio
     assert (answer.status, _code(answer)) == (404, "UNSUPPORTED")
 
 
-async def test_a_blob_that_is_no_manifest_is_no_image(distribution: DistributionApi) -> None:
+async def test_a_non_manifest_blob_is_not_an_image(distribution: DistributionApi) -> None:
     """Users take the id of an image, which is the digest of its configuration, for the image's digest."""
     config = json.dumps({"architecture": "amd64"}).encode()
     assert (await _ask(distribution, "POST", UPLOADS, config, digest=compute_digest(config))).status == 201

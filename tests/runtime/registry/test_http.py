@@ -31,7 +31,7 @@ from tests.support.addresses import free_addresses
 PORT = 4484
 
 
-async def test_clients_that_try_tls_first_learn_that_this_is_http(nursery: trio.Nursery) -> None:
+async def test_clients_that_try_tls_first_get_an_http_response(nursery: trio.Nursery) -> None:
     """As Docker with images in containerd does, which then goes on with HTTP."""
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
 
@@ -44,7 +44,7 @@ async def test_clients_that_try_tls_first_learn_that_this_is_http(nursery: trio.
         assert (await client.receive_some()).startswith(b"HTTP/1.1 400 ")
 
 
-async def test_a_body_that_breaks_off_ends_only_its_connection(nursery: trio.Nursery) -> None:
+async def test_a_truncated_body_closes_only_its_connection(nursery: trio.Nursery) -> None:
     """As when all nodes that have a blob are lost while an engine pulls it."""
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
 
@@ -70,7 +70,7 @@ async def test_a_body_that_breaks_off_ends_only_its_connection(nursery: trio.Nur
     assert received.endswith(b"half")
 
 
-async def test_files_are_sent_from_their_position_on(nursery: trio.Nursery, tmp_path: Path) -> None:
+async def test_files_are_sent_from_their_offset(nursery: trio.Nursery, tmp_path: Path) -> None:
     data = os.urandom(5_000_000)
     (tmp_path / "blob").write_bytes(data)
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
@@ -130,7 +130,7 @@ async def test_large_uploads_arrive_whole_or_are_refused(nursery: trio.Nursery, 
     assert blobs.read(compute_digest(data)) == data
 
 
-async def test_only_logins_of_users_are_passed_on(nursery: trio.Nursery, tmp_path: Path) -> None:
+async def test_only_user_credentials_are_forwarded(nursery: trio.Nursery, tmp_path: Path) -> None:
     """Not that of the daemon's last run, which an engine may still have: it would count as a guessed password."""
     unused: Any = None
     content = Content(

@@ -37,7 +37,7 @@ def _holders(cluster: Registries, images: Sequence[str] = IMAGES) -> dict[str, s
     return {image: " ".join(cluster.holders(f"{image}:1")) for image in images}
 
 
-async def test_a_full_node_leaves_its_copies_to_others(cluster: Registries) -> None:
+async def test_a_full_node_leaves_replication_to_others(cluster: Registries) -> None:
     await cluster.join("n2")
     await cluster.join("n3")
     cluster.nodes["n2"].min_free = 1.0
@@ -46,7 +46,7 @@ async def test_a_full_node_leaves_its_copies_to_others(cluster: Registries) -> N
     assert compute_digest(b"unused") not in cluster.nodes["n1"].blobs
 
 
-async def test_a_lost_blob_concerns_only_its_image(cluster: Registries) -> None:
+async def test_a_lost_blob_affects_only_its_image(cluster: Registries) -> None:
     cluster.nodes["n1"].content.blobs.remove([compute_digest(b"a")])
     await cluster.join("n2")
     await cluster.nodes["n1"].upkeep.check_once()
@@ -64,7 +64,7 @@ async def test_a_node_with_an_empty_disk_stops_counting_as_a_holder(cluster: Reg
     assert _holders(cluster) == dict.fromkeys(IMAGES, "")
 
 
-async def test_a_node_that_leaves_hands_over_what_it_has(cluster: Registries) -> None:
+async def test_a_leaving_node_hands_over_its_blobs(cluster: Registries) -> None:
     """It waits neither for the full node nor for the image that it has lost itself."""
     cluster.nodes["n1"].content.blobs.remove([compute_digest(b"a")])
     await cluster.join("n2")
@@ -113,9 +113,7 @@ async def test_a_node_that_left_keeps_the_images_that_no_other_has(
     assert (data_dir / "registry/blobs" / compute_digest(b"a").removeprefix("sha256:")).exists() is not has_room
 
 
-async def test_a_full_disk_keeps_only_what_was_just_uploaded(
-    cluster: Registries, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_full_disk_keeps_only_recent_uploads(cluster: Registries, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("runtime.registry.maintenance.GRACE_PERIOD_S", 1e9)
     node = cluster.nodes["n1"]
     await node.upkeep.remove_unneeded_blobs()

@@ -53,7 +53,7 @@ def test_pulls_spread_over_the_holders() -> None:
 
 
 @given(st.fixed_dictionaries({node: st.sampled_from(NodeStatus) for node in _NODES}), _HOLDERS)
-def test_copies_converge_to_two_present_nodes(statuses: dict[str, NodeStatus], holders: list[str]) -> None:
+def test_copies_converge_to_two_live_nodes(statuses: dict[str, NodeStatus], holders: list[str]) -> None:
     state = _state(statuses, [_version("x", holders)])
     present = {node for node, status in statuses.items() if status in (NodeStatus.READY, NodeStatus.RESTARTING)}
     ready = {node for node, status in statuses.items() if status is NodeStatus.READY}
@@ -97,7 +97,7 @@ def test_a_node_that_drains_gets_no_copies() -> None:
     assert [copy.targets for copy in plan_image_replication(state, "a", now_s=LOST_NODE_GRACE_S)] == [["c"]]
 
 
-def test_what_a_name_or_a_spec_uses_stays() -> None:
+def test_blobs_referenced_by_a_tag_or_a_spec_are_kept() -> None:
     versions = [
         _version("current", ["a"]),
         _version("fresh", ["a"], 10_000.0 - REPLACED_RETENTION_S + 1),

@@ -56,7 +56,7 @@ async def _push(engine: DockerEngine, docker: Docker, door: RegistryListener) ->
     await docker.images.delete(name)
 
 
-async def test_images_outlive_nodes_and_go_when_unused(docker_host: str, tmp_path: Path) -> None:
+async def test_images_survive_node_loss_and_are_deleted_when_unused(docker_host: str, tmp_path: Path) -> None:
     async with Docker(docker_host) as docker, trio.open_nursery() as nursery:
         engine, cluster = DockerEngine(docker), Registries(tmp_path, nursery)
         nodes = await _start(cluster, nursery)

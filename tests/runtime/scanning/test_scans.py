@@ -101,7 +101,7 @@ async def bench(data_dir: Path, docker_host: str) -> AsyncIterator[Bench]:
     await made.engine.aclose()
 
 
-async def test_the_updates_of_debian_make_the_difference(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_debian_updates_change_the_findings(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     bench.write_database()
     report = await bench.scan(VULNERABLE)
     assert [(one.id, one.severity, one.package, one.version, one.fixed_version) for one in report.vulnerabilities] == [
@@ -129,7 +129,7 @@ def spring(bench: Bench, docker_host: str, monkeypatch: pytest.MonkeyPatch) -> B
     return bench
 
 
-async def test_java_archives_are_identified_or_named(spring: Bench, tmp_path: Path, monkeypatch) -> None:
+async def test_java_archives_are_identified_or_reported(spring: Bench, tmp_path: Path, monkeypatch) -> None:
     with Registry() as registry:
         now_s = NOW_S
         spring.scans._java = JavaDatabase(spring.trivy, f"{registry.host}/trivy-java-db:1", now_s=lambda: now_s)
@@ -165,7 +165,7 @@ async def test_java_archives_are_identified_or_named(spring: Bench, tmp_path: Pa
     assert (await spring.scan(SPRING_APP)).warnings == report.warnings
 
 
-async def test_a_copied_java_database_on_another_disk_during_an_upgrade(spring: Bench, monkeypatch) -> None:
+async def test_a_java_database_copied_to_another_disk_works_during_an_upgrade(spring: Bench, monkeypatch) -> None:
     def refuse(*_: object) -> None:
         raise OSError(errno.EXDEV, "Invalid cross-device link")
 
@@ -225,7 +225,7 @@ async def test_running_images_are_scanned_again_after_an_update_of_the_database(
     assert scan.later == ["CVE-2026-0861"]
 
 
-async def test_the_answer_says_what_is_missing(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_response_reports_what_is_missing(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(ScannerMissing, match=r"there is no vulnerability database; .* copy trivy.db and metadata.json"):
         await bench.scan(VULNERABLE)
     bench.write_database(NOW_S - 12 * 86400)
@@ -237,7 +237,7 @@ async def test_the_answer_says_what_is_missing(bench: Bench, monkeypatch: pytest
     assert warnings[2].startswith("no packages were recognised")
 
 
-async def test_an_image_that_no_registry_has_is_named(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_image_that_no_registry_has_is_reported(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     async def ensure(request: ImageRequest, on_progress: object) -> ImageRef:
         raise ImageNotFound(f"{request.image} is in no registry")
 
@@ -270,7 +270,7 @@ async def test_the_copy_that_the_cluster_holds_is_scanned(bench: Bench) -> None:
     assert (report.scan.image, report.vulnerabilities[0].id) == ("web:1", "CVE-2025-4802")
 
 
-async def test_trivy_has_few_rights_and_ends_in_time(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_trivy_runs_unprivileged_and_with_a_timeout(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     bench.write_database()
     program = Path(tempfile.mkdtemp()) / "trivy"
     program.parent.chmod(0o755)

@@ -90,5 +90,5 @@ async def test_the_java_database_does_not_fill_the_disk(tmp_path: Path, monkeypa
         ("mirror.example/vulnerabilities:2", OFF),
     ],
 )
-def test_the_java_database_is_beside_the_other_one(repository: str | None, java: str | None) -> None:
+def test_the_java_database_is_stored_alongside_the_main_one(repository: str | None, java: str | None) -> None:
     assert derive_java_repository(repository) == java

@@ -39,7 +39,7 @@ def pauses(monkeypatch):
 
 
 @pytest.mark.parametrize("fault", FAULTS)
-async def test_every_request_outlasts_minutes_of_a_transient_error(server, pauses, fault):
+async def test_every_request_survives_minutes_of_transient_errors(server, pauses, fault):
     store = S3Store(server.target, "secret", "nightly", has_worked=True)
     server.choose_fault = lambda _: fault if sum(pauses) < 180 else ""
     for request, expected in (
@@ -62,7 +62,7 @@ async def test_the_check_of_an_upload_is_retried_without_an_error_code(server, p
     assert (server.received_bytes, len(pauses)) == (10, 1)
 
 
-async def test_what_is_not_retried_for_long(server, pauses):
+async def test_permanent_errors_are_not_retried_for_long(server, pauses):
     store = S3Store(server.target, "secret", "nightly")
     for fault in ("reset", "403 AccessDenied", "507 InsufficientStorage"):
         server.choose_fault = lambda _, fault=fault: fault
@@ -90,7 +90,7 @@ async def test_a_truncated_listing_without_a_token_is_continued_or_fails(server)
         await store.stored()
 
 
-async def test_ranges(server):
+async def test_byte_ranges_are_read(server):
     await S3Store(server.target, "secret", "x").put("a", b"0123456789")
     for store in (S3Store(server.target, "secret", "x"), DirectoryStore(str(server.root), "x")):
         found = [await store.read_range("a", *part) for part in ((0, 1), (8, 5), (10, 5), (3, 0))]

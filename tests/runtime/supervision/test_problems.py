@@ -11,7 +11,7 @@ from runtime.supervision.problems import PERSISTENT_AFTER_S, ProblemTracker
 
 
 @pytest.mark.parametrize("again_s", [1.0, 60.0, 3600.0])
-async def test_a_problem_lasts_only_if_it_recurs_and_ends_when_it_does_not(autojump_clock, again_s):
+async def test_a_problem_persists_only_while_it_recurs(autojump_clock, again_s):
     problems, began_s = ProblemTracker(), trio.current_time()
     while trio.current_time() < began_s + PERSISTENT_AFTER_S:
         problems.record_failed_attempt("export_failed", "logs", "refused", again_s)
@@ -24,7 +24,7 @@ async def test_a_problem_lasts_only_if_it_recurs_and_ends_when_it_does_not(autoj
     assert not problems.list_persistent()
 
 
-async def test_failures_between_successes_do_not_last(autojump_clock):
+async def test_intermittent_failures_do_not_persist(autojump_clock):
     problems = ProblemTracker()
     for _ in range(100):
         problems.record_failed_attempt("export_failed", "logs", "refused", 10.0)
@@ -33,7 +33,7 @@ async def test_failures_between_successes_do_not_last(autojump_clock):
         problems.clear_problem("export_failed", "logs")
 
 
-async def test_a_problem_without_retries_stays_until_its_end(autojump_clock):
+async def test_a_problem_without_retries_stays_until_it_is_resolved(autojump_clock):
     problems = ProblemTracker()
     problems.record_failed_attempt("certificate_unavailable", "", "no key", math.inf)
     assert not problems.list_persistent()

@@ -26,7 +26,7 @@ def list_units(failures):
     return {part: [each.unit for each in units] for part, units in failures.list_current().items()}
 
 
-def test_an_error_outside_of_a_part_is_raised():
+def test_an_error_outside_of_a_component_is_raised():
     with pytest.raises(KeyError), catch_and_report("app web"):
         raise KeyError
 
@@ -43,7 +43,7 @@ def test_a_unit_that_fails_halfway_contributes_nothing():
 
 @pytest.mark.slow
 @given(st.dictionaries(st.text("abc", min_size=1), st.booleans()))
-def test_exactly_the_failing_names_are_left_out(is_bad):
+def test_exactly_the_failing_names_are_omitted(is_bad):
     def work(names):
         if any(is_bad[name] for name in names):
             raise ValueError
@@ -68,7 +68,7 @@ def test_the_description_of_an_error_has_its_place_but_not_its_text():
     )
 
 
-async def test_a_part_that_keeps_failing_stays_shown_and_pauses_longer(nursery, autojump_clock):
+async def test_a_component_that_keeps_failing_stays_visible_and_backs_off(nursery, autojump_clock):
     failures, starts = FailureTracker(), []
 
     async def run():
@@ -92,7 +92,7 @@ async def test_a_part_that_keeps_failing_stays_shown_and_pauses_longer(nursery, 
     assert 1 < sum(isinstance(line.get("exc_info"), KeyError) for line in logs) < 12
 
 
-async def test_a_part_that_fails_before_its_start_does_not_hold_up_the_next(nursery, autojump_clock):
+async def test_a_component_that_fails_before_starting_does_not_block_the_next(nursery, autojump_clock):
     order = []
 
     async def slow(*, task_status):
@@ -114,7 +114,7 @@ async def test_a_part_that_fails_before_its_start_does_not_hold_up_the_next(nurs
     assert order == ["slow", "last"]
 
 
-async def test_an_error_of_work_on_changes_is_shown_until_the_work_succeeds(nursery, autojump_clock):
+async def test_a_change_handler_error_is_shown_until_the_handler_succeeds(nursery, autojump_clock):
     failures, units, mended = FailureTracker(), PersistentErrorBoundary("service"), trio.Event()
 
     def update(divisor):

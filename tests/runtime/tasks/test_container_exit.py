@@ -18,7 +18,7 @@ from runtime.tasks.container_exit import describe_exit
         (0, True, "exited with code 0"),
     ],
 )
-def test_only_a_killed_container_is_called_killed(code: int, has_limit: bool, reason: str) -> None:
+def test_only_a_killed_container_is_reported_as_killed(code: int, has_limit: bool, reason: str) -> None:
     container = ContainerState(
         engine_id="a",
         name="a",

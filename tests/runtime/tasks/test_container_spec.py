@@ -45,7 +45,9 @@ def main(attachment: NetworkAttachment | None = OVERLAY, **fields: Any) -> Conta
         ({"entrypoint": [], "command": ["a"]}, (), ("a",)),
     ],
 )
-def test_with_an_entrypoint_the_command_is_dockers(fields: dict[str, Any], command: object, args: object) -> None:
+def test_with_an_entrypoint_the_command_follows_docker_semantics(
+    fields: dict[str, Any], command: object, args: object
+) -> None:
     found = main(**fields)
     assert (found.command, found.args) == (command, args)
 
@@ -88,7 +90,7 @@ def test_settings_are_normalised() -> None:
         (None, {"dns_search": ["corp"]}, None, (), ("corp",), ()),
     ],
 )
-def test_only_own_resolvers_replace_those_of_the_cluster(
+def test_only_custom_resolvers_replace_those_of_the_cluster(
     attachment: NetworkAttachment | None,
     fields: dict[str, Any],
     network: str | None,
@@ -100,7 +102,7 @@ def test_only_own_resolvers_replace_those_of_the_cluster(
     assert (found.network, found.dns, found.dns_search, found.dns_opt) == (network, dns, search, options)
 
 
-def test_variables_with_facts() -> None:
+def test_env_fields_are_filled_with_task_metadata() -> None:
     facts = ("id", "name", "app", "namespace", "slot", "node", "node_address")
     found = main(env_fields={fact.upper(): fact for fact in facts}, env={"SLOT": "mine"})
     assert found.env == {
@@ -122,7 +124,7 @@ def test_a_stable_name_is_the_host_name() -> None:
     assert (found.hostname, found.env["POD_NAME"]) == ("web-1", "web-1"), "slot 2 is the second one"
 
 
-def test_facts_are_inserted_into_texts() -> None:
+def test_task_metadata_is_interpolated_into_strings() -> None:
     texts = {"env": {"URL": "http://$(SLOT).web", "SHELL": "$(date)"}, "args": ["--id=$(SLOT)", "$SLOT"]}
     spec = main(env_fields={"SLOT": "slot"}, **texts)
     assert (spec.env["URL"], spec.env["SHELL"], spec.args) == ("http://2.web", "$(date)", ("--id=2", "$SLOT"))

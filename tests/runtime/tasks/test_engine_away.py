@@ -135,7 +135,7 @@ def test_a_reported_exit_stays_one_after_an_engine_restart() -> None:
     bench.none(StartContainer)
 
 
-def test_an_engine_that_does_not_answer_uses_up_no_restart() -> None:
+def test_an_engine_that_does_not_respond_consumes_no_restart() -> None:
     """A regression: after a failed start, the exit of the previous run was taken for that of a new one, which caused
     ten restarts a second."""
     bench = Bench(ON_FAILURE)

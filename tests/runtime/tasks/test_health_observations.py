@@ -69,14 +69,14 @@ def follow(ports, status=None):
 
 
 @pytest.mark.parametrize("holds_traffic", [True, False])
-def test_a_replica_serves_when_its_port_listens_or_if_it_is_older_than_the_wait(holds_traffic):
+def test_a_replica_serves_when_its_port_listens_or_the_wait_has_expired(holds_traffic):
     bench = follow(replace(AWAITED, holds_traffic=holds_traffic))
     assert bench.status.serves is bench.only(StartPortCheck).serves is not holds_traffic
     bench.give(PortsProbed(0, Health.HEALTHY))
     assert (bench.status.health, bench.status.message) == (Health.NONE, "")
 
 
-def test_a_new_daemon_continues_the_wait_and_takes_no_traffic_away():
+def test_a_new_daemon_continues_the_wait_and_removes_no_traffic():
     waiting = follow(AWAITED).status
     adopted = follow(AWAITED, waiting)
     assert (adopted.status, adopted.only(StartPortCheck).serves) == (waiting, False)

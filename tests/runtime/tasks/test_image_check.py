@@ -46,7 +46,7 @@ def _labels(spec: AppSpec, task: Task = _TASK) -> dict[str, str]:
         ({}, None),
     ],
 )
-def test_the_forms_of_the_dockerfile(config: dict[str, Any], command: tuple[str, ...] | None) -> None:
+def test_dockerfile_healthcheck_forms_are_parsed(config: dict[str, Any], command: tuple[str, ...] | None) -> None:
     found = parse_image_ref({"Id": "i", "Config": config}).health_check
     assert (found and found.command) == command
 

@@ -147,7 +147,7 @@ async def test_the_end_of_the_network_restarts_all_in_order(bench: Bench, autoju
         assert bench.task.serving
 
 
-async def test_a_removed_holder_is_replaced_and_the_others_join_the_new_one(
+async def test_a_removed_network_holder_is_replaced_and_the_others_join_the_new_one(
     bench: Bench, autojump_clock: MockClock
 ) -> None:
     async with bench.agent():
@@ -161,7 +161,9 @@ async def test_a_removed_holder_is_replaced_and_the_others_join_the_new_one(
         assert bench.task.serving
 
 
-async def test_a_new_daemon_adopts_all_and_completes_a_half(bench: Bench, autojump_clock: MockClock) -> None:
+async def test_a_new_daemon_adopts_all_containers_and_completes_a_partial_replica(
+    bench: Bench, autojump_clock: MockClock
+) -> None:
     async with bench.agent():
         await bench.deploy()
         await trio.sleep(10)
@@ -207,7 +209,7 @@ async def test_a_failed_init_container_is_retried_and_seen(bench: Bench, autojum
 
 
 @pytest.mark.parametrize("policy", [RestartPolicy(policy="no"), RestartPolicy(max_attempts=2)])
-async def test_an_init_container_that_fails_for_good_fails_the_replica(
+async def test_an_init_container_that_fails_permanently_fails_the_replica(
     bench: Bench, autojump_clock: MockClock, policy: RestartPolicy
 ) -> None:
     bench.fail = {"migrate:1"}

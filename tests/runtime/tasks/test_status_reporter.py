@@ -64,7 +64,7 @@ async def test_a_slow_start_is_reported_meanwhile(autojump_clock: MockClock) -> 
         assert reported(cluster) == [{task: TaskState.STARTING}]
 
 
-async def test_urgent_reports_take_waiting_ones_along(autojump_clock: MockClock) -> None:
+async def test_urgent_reports_flush_pending_ones(autojump_clock: MockClock) -> None:
     async with reporting(2) as (cluster, reporter, (one, other)):
         reporter.put(one, STARTING)
         reporter.put(other, RUNNING)

@@ -76,7 +76,7 @@ def test_the_policy_decides_about_restarts(policy: str, exit_code: int, final: b
         _runs_again(bench, 200.0)
 
 
-def test_a_final_end_stays_final_over_a_restart_of_the_daemon() -> None:
+def test_a_final_exit_stays_final_after_a_daemon_restart() -> None:
     status = TaskStatus(state=TaskState.COMPLETED, engine_id="c1", exit_code=0, final=True)
     bench = Bench(AppSpec(name="web", image="i", restart=RestartPolicy(policy="on-failure")), status)
     bench.give(AllowedActions(True, True), TaskAssigned(bench.task, bench.spec), ContainerListed(died(0)))
@@ -92,7 +92,7 @@ def test_a_manually_started_container_is_a_new_run() -> None:
     assert (bench.status.state, bench.status.restart_count, bench.status.final) == (TaskState.RUNNING, 1, False)
 
 
-def test_pauses_double_and_are_reset_by_a_long_run() -> None:
+def test_backoff_doubles_and_is_reset_by_a_long_run() -> None:
     bench = _bench(RestartPolicy(backoff="1s", max_backoff="3s"))
     bench.running()
     pauses = []

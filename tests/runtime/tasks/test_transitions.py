@@ -248,7 +248,7 @@ def _crash(bench: Bench, ran_s: float = 0.01) -> float:
     return pause_s
 
 
-def test_pauses_double_to_a_minute_and_are_reset_by_a_long_run() -> None:
+def test_backoff_doubles_up_to_a_minute_and_is_reset_by_a_long_run() -> None:
     bench = Bench()
     bench.running()
     pauses = [_crash(bench) for _ in range(12)]
@@ -277,7 +277,7 @@ def test_a_failed_pull_is_reported_once_with_the_engines_message_and_retried() -
     bench.only(CreateContainer)
 
 
-def test_an_engine_that_does_not_answer_changes_the_message_not_the_state() -> None:
+def test_an_engine_that_does_not_respond_changes_the_message_not_the_state() -> None:
     bench = Bench()
     bench.give(AllowedActions(True, True), TaskAssigned(TASK, SPEC), ContainerListed(None))
     bench.give(OperationFailed(bench.lifecycle.operations, "no answer", not_now=True))
@@ -393,7 +393,7 @@ def test_an_observed_removal_is_a_failure() -> None:
     )
 
 
-def test_removal_does_not_wait_for_the_pause_before_a_restart() -> None:
+def test_removal_does_not_wait_for_the_restart_backoff() -> None:
     bench = Bench()
     bench.running()
     bench.give(ContainerEvent("c1", "die"))
@@ -402,7 +402,7 @@ def test_removal_does_not_wait_for_the_pause_before_a_restart() -> None:
     bench.only(Remove)
 
 
-def test_a_failed_pull_is_repeated_at_once_when_a_login_has_changed() -> None:
+def test_a_failed_pull_is_retried_at_once_when_credentials_change() -> None:
     """And with the policy and the namespace of the spec."""
     bench = Bench(replace(SPEC, pull_policy="always", namespace="shop"))
     bench.give(AllowedActions(start=True, remove=True), ContainerListed(None))
@@ -419,7 +419,7 @@ def test_a_failed_pull_is_repeated_at_once_when_a_login_has_changed() -> None:
     bench.none(EnsureImage)
 
 
-def test_a_pull_is_given_up_when_the_task_is_no_longer_wanted() -> None:
+def test_a_pull_is_cancelled_when_the_task_is_no_longer_wanted() -> None:
     bench = Bench()
     bench.give(AllowedActions(True, True), TaskAssigned(TASK, SPEC), ContainerListed(None))
     number = bench.only(EnsureImage).number

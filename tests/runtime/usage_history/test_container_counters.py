@@ -54,7 +54,7 @@ def write(root: Path, files: dict[str, str]) -> None:
         ),
     ],
 )
-def test_both_versions_of_control_groups(membership: str, files: dict[str, str], tmp_path: Path) -> None:
+def test_counters_are_read_from_cgroup_v1_and_v2(membership: str, files: dict[str, str], tmp_path: Path) -> None:
     write(tmp_path / "groups", files)
     write(tmp_path / "proc/7", {"cgroup": membership, "net/dev": NETWORK, "net/snmp": TCP})
     for process, network in (("7", "net:[2]"), ("self", "net:[1]")):
@@ -68,7 +68,7 @@ def test_both_versions_of_control_groups(membership: str, files: dict[str, str],
     assert reader.read([container(8)]) == {}
 
 
-def test_processes_without_a_group_are_added_up() -> None:
+def test_processes_without_a_cgroup_are_summed() -> None:
     """A shell whose child uses memory. The network is this machine's, so it has no figures."""
     child = "import sys; data = b'x' * 50_000_000; print(flush=True); sys.stdin.read()"
     command = f'"$0" -c "{child}"; true'
@@ -84,7 +84,7 @@ def test_processes_without_a_group_are_added_up() -> None:
     assert found["a"].received_bytes is None
 
 
-def test_without_the_memory_controller_the_group_gives_the_cpu_and_the_processes_the_memory(tmp_path: Path) -> None:
+def test_without_the_memory_controller_the_cgroup_gives_the_cpu_and_the_processes_the_memory(tmp_path: Path) -> None:
     write(tmp_path / "groups", {f"docker/{ID}/cpu.stat": "usage_usec 2500000\n"})
     write(tmp_path / "proc/7", {"cgroup": f"0::/docker/{ID}\n", "stat": f"7 (web) S 1 {'0 ' * 19}3"})
     found = UsageReader(proc=tmp_path / "proc", groups=tmp_path / "groups").read([container(7)])

@@ -55,7 +55,7 @@ def test_an_app_has_the_sum_of_its_containers_while_they_ran() -> None:
     assert (node.name, node.usage.cpu) == ("n1", [1.0, None])
 
 
-def test_containers_outside_the_interval_are_left_out() -> None:
+def test_containers_outside_the_interval_are_omitted() -> None:
     store = UsageStore("n1")
     store.add_slot_samples(100, NODE, {"web.1.aa": (WEB, sample(1.0))})
     store.add_slot_samples(101, NODE, {"web.1.bb": (WEB, sample(1.0))})
@@ -90,7 +90,7 @@ def test_many_containers_shorten_the_history(monkeypatch: pytest.MonkeyPatch) ->
 
 @pytest.mark.slow
 @given(st.lists(st.tuples(st.integers(1, 5), st.floats(0, 100, width=32)), min_size=1, max_size=30), st.integers(1, 7))
-def test_means_are_those_of_a_plain_computation(steps: list[tuple[int, float]], slots: int) -> None:
+def test_means_match_a_naive_computation(steps: list[tuple[int, float]], slots: int) -> None:
     store, slot, samples = UsageStore("n1"), 1000, {}
     for gap, cpu in steps:
         slot += gap

@@ -61,7 +61,7 @@ async def test_a_machine_that_returns_after_a_restore_keeps_its_copy(world: Worl
 
 
 @pytest.mark.parametrize("per_replica", [False, True])
-async def test_missing_data_is_not_created_again_until_a_user_says_so(world: World, per_replica: bool) -> None:
+async def test_missing_data_is_not_created_again_until_a_user_confirms(world: World, per_replica: bool) -> None:
     one, name = world.join("n1"), "shop/v-1" if per_replica else "shop/v"
     world.place("shop/v", "n1", per_replica=per_replica)
     (await one.mount(name) / "row").touch()
@@ -78,7 +78,7 @@ async def test_missing_data_is_not_created_again_until_a_user_says_so(world: Wor
     assert (await one.rows(name), alerts(world)) == (set(), [])
 
 
-async def test_a_volume_that_the_engine_made_under_the_same_name_is_not_the_data(world: World) -> None:
+async def test_a_same_named_volume_created_by_the_engine_is_not_accepted_as_the_data(world: World) -> None:
     one = world.join("n1")
     await one.write("v", "row")
     (name,) = one.copies()
@@ -118,7 +118,7 @@ async def test_a_backup_fails_if_the_volume_vanishes_meanwhile(world: World, mon
         await one.backup("v")
 
 
-async def test_a_deletion_removes_only_data_within_reach(world: World) -> None:
+async def test_a_deletion_removes_only_data_that_is_reachable(world: World) -> None:
     one, two = world.join("n1"), world.join("n2")
     await one.write("near", "a")
     await two.write("far", "b")
@@ -196,7 +196,7 @@ async def test_each_node_of_a_global_app_has_its_own_checked_copy(world: World) 
 
 
 @pytest.mark.parametrize("level", [3, LEVEL])
-async def test_names_that_collide_on_a_shared_engine(tmp_path: Path, level: int) -> None:
+async def test_name_collisions_on_a_shared_engine_are_handled(tmp_path: Path, level: int) -> None:
     world, other = World(tmp_path, level=level), World(tmp_path, level=level, cluster_id="c1-a")
     hosts = {"b-c-d": world.join("a", "one"), "c-d": world.join("a-b", "one"), "d": other.join("b-c", "one")}
     for name, host in hosts.items():

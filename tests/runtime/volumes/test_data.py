@@ -135,7 +135,7 @@ async def test_backup_and_restore_through_another_node(nodes: tuple[Node, Node],
 
 
 @pytest.mark.parametrize("through", [0, 1])
-async def test_a_restore_that_breaks_off_changes_nothing(nodes: tuple[Node, Node], through: int) -> None:
+async def test_an_interrupted_restore_changes_nothing(nodes: tuple[Node, Node], through: int) -> None:
     one = nodes[0]
     held = await filled(one)
     archive = await backed_up(one.gateway, "n1")
@@ -190,7 +190,7 @@ async def test_an_interrupted_backup_gives_the_reason(
 
 
 @pytest.mark.slow
-async def test_a_tree_deeper_than_python_recurses(nodes: tuple[Node, Node]) -> None:
+async def test_a_tree_deeper_than_the_recursion_limit_is_handled(nodes: tuple[Node, Node]) -> None:
     one = nodes[0]
     await filled(one)
     nest(await one.directory("v"))
@@ -204,7 +204,7 @@ async def test_a_tree_deeper_than_python_recurses(nodes: tuple[Node, Node]) -> N
             await trio.run_process(["rm", "-r", (await one.directory("v")).parents[1]])
 
 
-async def test_a_copy_and_a_move(nodes: tuple[Node, Node]) -> None:
+async def test_a_volume_is_copied_and_moved(nodes: tuple[Node, Node]) -> None:
     one, two = nodes
     held = await filled(one)
     assert arrived_file(one, await two.nodes.call("n1", COPY, CopyRequest("v", "w"))) == held
@@ -260,7 +260,7 @@ async def test_a_stored_backup_is_listed_and_restored_by_the_node_that_sees_it(
     assert (await one.directory("v") / "file").read_bytes() == held
 
 
-async def test_a_copy_on_another_node_may_take_a_day(autojump_clock: Any) -> None:
+async def test_a_copy_on_another_node_has_no_short_timeout(autojump_clock: Any) -> None:
     class SlowPeers:
         async def call(self, node_id: str, service: str, body: Any, *, timeout_s: float, index: int) -> Any:
             with trio.move_on_after(timeout_s):
@@ -293,7 +293,7 @@ async def test_an_archive_without_its_directory_keeps_the_owner(nodes: tuple[Nod
     assert (after.st_mode, after.st_uid, after.st_gid) == (before.st_mode, before.st_uid, before.st_gid)
 
 
-async def test_the_remains_of_a_killed_daemon_are_removed(nodes: tuple[Node, Node]) -> None:
+async def test_the_leftovers_of_a_killed_daemon_are_removed(nodes: tuple[Node, Node]) -> None:
     one = nodes[0]
     await filled(one)
     left = (await one.directory("v")).parent / ".hivemind-new-dead"
@@ -331,7 +331,7 @@ async def test_operations_on_a_volume_exclude_each_other(
             await two.gateway.restore("n1", "v", pieces_of([b""]))
 
 
-async def test_several_backups_at_a_time_and_a_deleted_volume(nodes: tuple[Node, Node]) -> None:
+async def test_concurrent_backups_and_a_deleted_volume_are_handled(nodes: tuple[Node, Node]) -> None:
     one = nodes[0]
     held = await filled(one)
     async with one.gateway.backup("n1", "v", "zstd") as slow:
@@ -356,7 +356,9 @@ async def test_a_failed_restore_on_another_node_leaves_no_copy(nodes: tuple[Node
     assert two.host.copies() == {}
 
 
-async def test_missing_volumes_and_unreachable_nodes(nodes: tuple[Node, Node], monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_missing_volumes_and_unreachable_nodes_are_reported(
+    nodes: tuple[Node, Node], monkeypatch: pytest.MonkeyPatch
+) -> None:
     one, two = nodes
     with pytest.raises(VolumeNotHere, match="has no data on node n1"):
         await two.nodes.call("n1", USAGE, "v")
@@ -378,7 +380,7 @@ class TestQuota:
         one.world.feed.accepted(CreateVolume(Volume(name="w", size="1M", node_id="n1", created_at_s=0)))
         assert (await one.directory("w")).is_dir()
 
-    async def test_a_required_quota_prevents_the_volume(self, nodes: tuple[Node, Node]) -> None:
+    async def test_a_missing_required_quota_prevents_the_volume(self, nodes: tuple[Node, Node]) -> None:
         one = nodes[0]
         volume = Volume(name="w", size="1M", without_quota="refuse", node_id="n1", created_at_s=0)
         one.world.feed.accepted(CreateVolume(volume))
@@ -387,7 +389,7 @@ class TestQuota:
 
 
 @pytest.mark.parametrize("user", ["container", "reader"])
-async def test_nothing_sees_the_mixture_of_an_interrupted_restore(nodes: tuple[Node, Node], user: str) -> None:
+async def test_partial_data_of_an_interrupted_restore_is_never_visible(nodes: tuple[Node, Node], user: str) -> None:
     """The volume has a quota, so the killed daemon was copying over it. See test_directory_replacement.py."""
     one, _ = nodes
     directory = await one.directory("v")
@@ -398,7 +400,7 @@ async def test_nothing_sees_the_mixture_of_an_interrupted_restore(nodes: tuple[N
     assert os.listdir(directory) == ["rows"]
 
 
-async def test_a_move_takes_the_record_of_the_last_sync_along(nodes: tuple[Node, Node], tmp_path: Path) -> None:
+async def test_a_move_keeps_the_record_of_the_last_sync(nodes: tuple[Node, Node], tmp_path: Path) -> None:
     (one, two), local = nodes, tmp_path / "local"
     await one.directory("v")
     write(local, {"index": "first"})

@@ -81,7 +81,7 @@ def test_a_listing_has_directories_first_and_odd_names(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("in_place", [False, True])
-def test_a_replaced_file_is_kept_first_and_keeps_its_mode(tmp_path, in_place):
+def test_a_replaced_file_is_backed_up_first_and_keeps_its_mode(tmp_path, in_place):
     (file := tmp_path / "file").write_text("the old contents")
     file.chmod(0o640)
     inode, kept = file.stat().st_ino, []
@@ -90,7 +90,7 @@ def test_a_replaced_file_is_kept_first_and_keeps_its_mode(tmp_path, in_place):
     assert (file.stat().st_ino == inode, os.listdir(tmp_path)) == (in_place, ["file"])
 
 
-def test_a_file_stays_if_it_has_changed_or_the_upload_breaks_off(tmp_path):
+def test_a_file_is_kept_if_it_has_changed_or_the_upload_is_interrupted(tmp_path):
     first = write(tmp_path, "file", b"first", version=ABSENT_VERSION)
     with pytest.raises(VolumeBusy, match="exists already"):
         write(tmp_path, "file", version=ABSENT_VERSION)

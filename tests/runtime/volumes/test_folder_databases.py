@@ -167,13 +167,13 @@ async def run_sequence(host, top, seed):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
-async def test_generated_writes_to_real_sqlite_on_both_sides(host, tmp_path, seed):
+async def test_random_writes_to_sqlite_on_both_sides_never_corrupt_it(host, tmp_path, seed):
     await run_sequence(host, tmp_path, seed)
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("seed", range(8, 300))
-async def test_many_generated_writes(host, tmp_path, seed):
+async def test_many_random_writes_to_sqlite_never_corrupt_it(host, tmp_path, seed):
     await run_sequence(host, tmp_path, seed)
 
 
@@ -211,7 +211,7 @@ def test_a_database_that_is_only_open_is_live(tmp_path):
         assert pair.sync().copied == ["db"]
 
 
-def test_the_wal_of_a_file_that_is_mounted_alone_is_out_of_sight(tmp_path):
+def test_the_wal_of_a_singly_mounted_file_is_not_visible(tmp_path):
     pair = Pair(tmp_path, {"app.db": ""}, parts=frozenset({"app.db"}))
     mine = Database(pair.local / "app.db", "wal")
     mine.insert("seed", "closed")
@@ -294,7 +294,7 @@ def test_a_link_does_not_replace_the_directory_above_a_database(tmp_path):
     assert read(pair.volume)["var/lib/PG_VERSION"] == "17"
 
 
-def test_text_files_with_the_names_of_databases_are_code(tmp_path):
+def test_text_files_with_the_names_of_databases_are_synced_as_code(tmp_path):
     files = ["example.com.db", "travel", "travel-journal", "yarn", "yarn.lock", "wal/a.go", "snap/a.go"]
     pair = Pair(tmp_path, dict.fromkeys(files, "one"))
     write(pair.volume, {"travel": "theirs", "yarn": "theirs", "example.com.db.lock": "1", "wal/a.o": "x"})

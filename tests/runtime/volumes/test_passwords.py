@@ -46,6 +46,6 @@ async def test_the_engine_gets_the_password() -> None:
     assert (await create_with(KEYS))["o"] == "addr=nas,password=tulip"
 
 
-async def test_a_node_without_the_key_mounts_nothing_and_says_why() -> None:
+async def test_a_node_without_the_key_mounts_nothing_and_reports_why() -> None:
     with pytest.raises(InvalidSpec, match="create the volume again"):
         await create_with(MemberKeys(lambda: [bytes([1]) * 32]))

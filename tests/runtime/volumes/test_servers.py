@@ -106,7 +106,7 @@ async def cluster(dns):
 
 
 @pytest.mark.parametrize("body", [NFS, CIFS], ids=["nfs", "cifs"])
-async def test_a_members_server_is_not_on_a_node(cluster, dns, body):
+async def test_a_members_server_may_not_be_on_a_node(cluster, dns, body):
     await cluster.create_volume(cluster.member, body)
     for address in ("127.0.0.1", "::1", "::ffff:127.0.0.1", NODE, f"::ffff:{NODE}", "10.244.3.1"):
         dns["nas.test"] = [address]
@@ -170,7 +170,7 @@ def stores():
 
 
 @pytest.mark.slow
-async def test_a_members_store_is_not_on_a_node(cluster, dns, stores):
+async def test_a_members_store_may_not_be_on_a_node(cluster, dns, stores):
     dns["s3.test"], host = ["127.0.0.1"], f"s3.test:{stores[0].server_port}"
     await cluster.schedule(cluster.member, f"http://{host}")
     with pytest.raises(BackupStoreFailed, match=r"servers may not be on a node .*s3\.test, 127\.0\.0\.1"):
@@ -183,7 +183,7 @@ async def test_a_members_store_is_not_on_a_node(cluster, dns, stores):
         await cluster.list_backups("127.0.0.1")
 
 
-async def test_a_second_look_up_and_a_redirect_lead_nowhere_else(cluster, dns, stores):
+async def test_a_second_dns_lookup_or_a_redirect_cannot_change_the_address(cluster, dns, stores):
     allowed, other = stores
     await cluster.schedule(cluster.member, f"http://s3.test:{allowed.server_port}")
     dns["s3.test"] = ["127.0.0.1", "127.0.0.2"]
@@ -211,7 +211,7 @@ async def test_tls_verifies_the_name_and_not_the_address(cluster, dns, tmp_path,
             await cluster.list_backups("127.0.0.1")
 
 
-async def test_whoever_has_chosen_the_place_decides(cluster, dns, stores):
+async def test_store_address_checks_depend_on_who_configured_the_store(cluster, dns, stores):
     dns["s3.test"], endpoint = ["127.0.0.1"], f"http://s3.test:{stores[0].server_port}"
     await cluster.schedule(cluster.admin, endpoint)
     await cluster.schedule(cluster.member, endpoint, "PUT", access_key_id="renewed")

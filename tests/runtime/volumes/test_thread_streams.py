@@ -24,11 +24,11 @@ class Pieces(AsyncIterator[bytes]):
         return bytes(PIECE_BYTES)
 
 
-async def test_an_empty_piece_is_not_the_end() -> None:
+async def test_an_empty_chunk_is_not_end_of_stream() -> None:
     assert [piece async for piece in iterate_in_thread(iter([b"a", b"", b"b"]))] == [b"a", b"b"]
 
 
-async def test_a_gathering_reader_takes_little_at_first_and_then_a_bounded_amount_per_call() -> None:
+async def test_a_buffering_reader_reads_little_at_first_and_then_a_bounded_amount_per_call() -> None:
     pieces = Pieces(320)
     reader, read, ahead = BlockingChunkReader(pieces, gathers=True), 0, []
 

@@ -100,7 +100,7 @@ async def test_until_all_nodes_are_upgraded_a_large_volume_is_copied_only_for_co
     assert read(await host.mount("v"))["monday"] == "monday"
 
 
-async def test_a_copy_expires_unless_it_may_be_all_that_is_left(host):
+async def test_retained_data_expires_unless_it_may_be_the_only_copy(host):
     world, kept = host.world, await restore(host, await host.backup("v"))
     assert (list_ending(host, WEEK_S - 1), list_ending(host, WEEK_S)) == ([], [kept.id])
     world.lose("a")
@@ -133,14 +133,14 @@ async def test_many_restores_keep_the_oldest_and_the_newest_and_a_full_disk_only
     assert list_ending(host) == sorted(kept[:-1])
 
 
-async def test_the_copies_go_with_their_volume(host):
+async def test_retained_data_is_deleted_with_its_volume(host):
     await restore(host, await host.backup("v"))
     host.world.feed.accepted(c.DeleteVolume("v"))
     await host.clean()
     assert (host.copies(), dict(host.world.state.kept_copies)) == ({}, {})
 
 
-async def test_neither_an_undo_nor_the_expiry_cuts_a_restore(host):
+async def test_neither_an_undo_nor_the_expiry_interrupts_a_restore(host):
     kept = await host.data.keep("v", "the restore of b")
     load = DumpLoad(backup="b", app="db", undo_id=kept)
     await host.provider.confirm_copy_is_live("v", await host.provider.ensure_engine_volume("v"), load)

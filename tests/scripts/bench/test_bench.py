@@ -55,7 +55,7 @@ def test_a_stopped_engine_has_no_running_containers() -> None:
     assert (tally.count(["h1"]), tally.count(["h2"]), tally.last_change_s) == (1, 0, 3.0)
 
 
-def test_ratios_of_medians_and_medians_of_each_rounds_ratio() -> None:
+def test_ratios_of_medians_and_medians_of_ratios_are_computed() -> None:
     seconds = {"hivemind": (1.0, 2.0, 30.0), "floor": (4.0, 1.0, 10.0)}
     samples = [sample(name, s, number=number) for name in seconds for number, s in enumerate(seconds[name])]
     (row,) = summary(samples)

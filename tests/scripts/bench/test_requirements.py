@@ -24,13 +24,13 @@ BENCHMARKS = {
 }
 
 
-def test_the_exceptions_exist() -> None:
+def test_the_exempted_benchmarks_exist() -> None:
     assert WITHOUT_PEERS | ARGUMENTS.keys() <= BENCHMARKS
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", sorted(BENCHMARKS - WITHOUT_PEERS))
-def test_without_programs_a_benchmark_says_how_to_get_them(
+def test_a_benchmark_with_missing_tools_explains_how_to_get_them(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(ROOT)

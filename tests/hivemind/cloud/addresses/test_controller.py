@@ -131,7 +131,7 @@ async def test_an_address_leaves_a_lost_node_and_does_not_return(world: World, a
 
 
 @only(HetznerAccount, DigitalOceanAccount)
-async def test_an_ipv6_address_moves_beside_an_ipv4_one(world: World, autojump_clock: MockClock) -> None:
+async def test_an_ipv6_address_moves_alongside_an_ipv4_one(world: World, autojump_clock: MockClock) -> None:
     world.create()
     world.create(IPV6)
     async with world.lead():
@@ -188,7 +188,7 @@ async def test_only_a_long_restart_moves_the_address(world: World, autojump_cloc
         assert world.locate() == 2
 
 
-async def test_a_holder_that_does_not_answer_a_new_leader_keeps_the_address_until_it_is_lost(
+async def test_a_holder_that_does_not_respond_to_a_new_leader_keeps_the_address_until_it_is_lost(
     world: World, autojump_clock: MockClock
 ) -> None:
     behind_vpn = replace(facts(1), address="100.64.0.1")
@@ -203,7 +203,7 @@ async def test_a_holder_that_does_not_answer_a_new_leader_keeps_the_address_unti
         assert world.locate() == 2
 
 
-async def test_an_order_that_arrives_at_a_lost_node_is_undone(world: World, autojump_clock: MockClock) -> None:
+async def test_an_assignment_that_reaches_a_lost_node_is_undone(world: World, autojump_clock: MockClock) -> None:
     """The leader that gave the order is gone, and so is the state's record of it."""
     world.account.holders[ADDRESS] = 2
     world.create()
@@ -225,7 +225,7 @@ async def test_the_address_leaves_a_running_machine_whose_node_was_removed(
 
 
 @pytest.mark.parametrize("deposed_after_s", [0.015, 0.5, 2.9])
-async def test_a_new_leader_ends_the_move_of_the_last(
+async def test_a_new_leader_finishes_the_previous_leaders_move(
     world: World, autojump_clock: MockClock, deposed_after_s: float
 ) -> None:
     world.account.holders[ADDRESS] = 3
@@ -243,9 +243,7 @@ async def test_a_new_leader_ends_the_move_of_the_last(
     assert world.alert is None
 
 
-async def test_a_machine_that_the_provider_cannot_route_to_is_passed_over(
-    world: World, autojump_clock: MockClock
-) -> None:
+async def test_a_machine_that_the_provider_cannot_route_to_is_skipped(world: World, autojump_clock: MockClock) -> None:
     world.account.machines[1].is_broken = True
     world.create()
     async with world.lead():
@@ -265,7 +263,9 @@ async def test_a_node_that_cannot_add_the_address_loses_it(world: World, autojum
         assert world.locate() == 3
 
 
-async def test_a_refused_login_is_an_alert_until_it_works_again(world: World, autojump_clock: MockClock) -> None:
+async def test_rejected_credentials_raise_an_alert_until_they_work_again(
+    world: World, autojump_clock: MockClock
+) -> None:
     world.create()
     async with world.lead():
         world.account.outage = httpx2.Response(401, text="bad token")
@@ -280,7 +280,7 @@ async def test_a_refused_login_is_an_alert_until_it_works_again(world: World, au
         assert (world.locate(), world.alert) == (2, None)
 
 
-async def test_the_alert_ends_with_its_address(world: World, autojump_clock: MockClock) -> None:
+async def test_the_alert_resolves_when_its_address_is_deleted(world: World, autojump_clock: MockClock) -> None:
     world.account.outage = httpx2.Response(401)
     world.create()
     async with world.lead():
@@ -290,7 +290,9 @@ async def test_the_alert_ends_with_its_address(world: World, autojump_clock: Moc
         assert world.alert is None
 
 
-async def test_the_provider_is_asked_rarely_and_its_pause_is_kept(world: World, autojump_clock: MockClock) -> None:
+async def test_the_provider_is_polled_rarely_and_its_retry_after_is_respected(
+    world: World, autojump_clock: MockClock
+) -> None:
     world.create()
     async with world.lead():
         await trio.sleep(3600)
@@ -306,7 +308,7 @@ async def test_the_provider_is_asked_rarely_and_its_pause_is_kept(world: World, 
         assert world.locate() == 3
 
 
-async def test_an_address_that_a_person_gave_to_another_machine_stays_while_that_runs(
+async def test_a_manually_reassigned_address_stays_while_its_machine_runs(
     world: World, autojump_clock: MockClock
 ) -> None:
     world.create()
@@ -331,7 +333,9 @@ async def test_only_nodes_with_the_labels_get_the_address(world: World, autojump
 
 
 @only(DigitalOceanAccount, AwsAccount)
-async def test_two_addresses_never_choose_a_machine_that_can_have_one(world: World, autojump_clock: MockClock) -> None:
+async def test_two_addresses_never_choose_a_machine_that_allows_only_one(
+    world: World, autojump_clock: MockClock
+) -> None:
     world.create()
     world.create(SECOND)
     async with world.lead():
@@ -349,7 +353,7 @@ async def test_an_address_without_a_second_node_is_a_warning(world: World, autoj
         assert "no other node could take it from n2: n1: its " in world.alert.message
 
 
-async def test_what_the_cluster_cannot_adopt_is_refused(world: World) -> None:
+async def test_addresses_that_cannot_be_adopted_are_rejected(world: World) -> None:
     with pytest.raises(CloudRefusal, match=r"^address: .* has no \w+ IP 203.0.113.99"):
         await world.check("203.0.113.99")
     with pytest.raises(CloudRefusal, match="no node has the labels"):
@@ -361,7 +365,7 @@ async def test_what_the_cluster_cannot_adopt_is_refused(world: World) -> None:
     assert not world.account.orders
 
 
-async def test_a_node_elsewhere_with_the_private_address_of_a_machine_is_not_taken_for_it(world: World) -> None:
+async def test_a_node_elsewhere_with_the_private_address_of_a_machine_is_not_mistaken_for_it(world: World) -> None:
     at_home = {"addresses": ("10.0.0.2",), "macs": ("02:42:00:00:00:01",)}
     world.account.describe_node = lambda number: at_home
     with pytest.raises(CloudRefusal, match="n1: provider cloud lists no machine with its public or hardware address"):
@@ -389,7 +393,7 @@ async def test_no_instance_loses_an_address_that_it_needs(world: World) -> None:
 
 
 @only(HetznerAccount)
-async def test_hetzner_s_own_conditions_are_checked(world: World) -> None:
+async def test_hetzner_specific_requirements_are_checked(world: World) -> None:
     world.create(IPV6)
     with pytest.raises(CloudRefusal, match=f"outside of 2001:db8:f::/64, which moves as a whole with {IPV6}"):
         await world.check("2001:db8:f::2")
@@ -405,7 +409,7 @@ async def test_hetzner_s_own_conditions_are_checked(world: World) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 40))])
-async def test_after_any_faults_the_addresses_settle_at_fit_nodes(
+async def test_after_any_faults_the_addresses_settle_at_eligible_nodes(
     world: World, autojump_clock: MockClock, seed: int
 ) -> None:
     rng = random.Random(seed)

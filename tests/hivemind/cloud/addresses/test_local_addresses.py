@@ -71,7 +71,7 @@ async def wait_added(*addresses: str) -> None:
             await trio.sleep(0.01)
 
 
-async def test_candidates_have_what_arrives_untranslated_until_it_is_deleted(node: Node) -> None:
+async def test_candidates_configure_untranslated_addresses_until_they_are_deleted(node: Node) -> None:
     node.create(ADDRESS)
     node.create(SECOND, "digitalocean")
     node.create(IPV6, "digitalocean")
@@ -113,7 +113,7 @@ async def test_an_address_of_the_user_is_never_removed(node: Node) -> None:
     assert (list_added(), node.record.exists()) == ({ADDRESS}, False)
 
 
-async def test_what_cannot_be_added_is_reported(node: Node) -> None:
+async def test_an_address_that_cannot_be_added_is_reported(node: Node) -> None:
     node.create(ADDRESS, interface="eth7")
     node.create(SECOND)
     async with node.run(bind="127.0.0.2") as links:
@@ -128,7 +128,7 @@ async def test_what_cannot_be_added_is_reported(node: Node) -> None:
     ("address", "own", "router"),
     [(ADDRESS, "198.51.100.1/24", "198.51.100.254/24"), (IPV6, "2001:db8:1::1/64 nodad", "2001:db8:1::2/64 nodad")],
 )
-async def test_routed_packets_are_answered_and_the_address_is_no_source(
+async def test_routed_packets_are_answered_and_the_address_is_not_used_as_a_source(
     node: Node, address: str, own: str, router: str
 ) -> None:
     own_ip, router_ip = own.partition("/")[0], router.partition("/")[0]
@@ -156,7 +156,7 @@ async def test_routed_packets_are_answered_and_the_address_is_no_source(
 
 
 @pytest.mark.usefixtures("own_network")
-async def test_an_address_that_a_network_manager_removes_comes_back(tmp_path: Path, monkeypatch) -> None:
+async def test_an_address_that_a_network_manager_removes_is_restored(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setattr("hivemind.cloud.addresses.local_addresses.POLL_INTERVAL_S", 0.05)
     node = Node(tmp_path)
     node.create(ADDRESS)

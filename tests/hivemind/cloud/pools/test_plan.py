@@ -129,7 +129,7 @@ def test_a_pool_grows_as_tasks_need(replicas: int, change: dict[str, Any], creat
     assert message in world.message(plan)
 
 
-def test_the_last_price_holds_while_the_provider_does_not_tell_it() -> None:
+def test_the_last_price_is_kept_while_the_provider_returns_none() -> None:
     silent = replace(KNOWN, types={("cloud", "small"): replace(TYPE, hourly_price=None, currency="")})
     world = World(replace(POOL, monthly_cost_limit=150.0))
     world.do(c.DeployApp(spec("web", 10, cpu=2.0)))
@@ -144,7 +144,7 @@ def test_the_last_price_holds_while_the_provider_does_not_tell_it() -> None:
     assert (report.hourly_price, report.currency) == (0.1, "EUR")
 
 
-def test_tasks_that_no_machine_would_help_create_none() -> None:
+def test_unplaceable_tasks_create_no_machine() -> None:
     world = World()
     world.do(c.DeployApp(spec("large", 1, cpu=7.0)))
     world.do(c.DeployApp(spec("elsewhere", 1, node_affinity="zone=b")))
@@ -152,7 +152,7 @@ def test_tasks_that_no_machine_would_help_create_none() -> None:
     assert not world.plan().creations
 
 
-def test_machines_that_will_join_are_not_ordered_again() -> None:
+def test_pending_machines_are_not_requested_twice() -> None:
     world = World()
     world.do(c.DeployApp(spec("web", 8, cpu=2.0)))
     world.settle()
@@ -162,7 +162,7 @@ def test_machines_that_will_join_are_not_ordered_again() -> None:
     assert not world.plan().creations
 
 
-def test_a_provider_that_does_not_answer_is_reported() -> None:
+def test_a_provider_that_does_not_respond_is_reported() -> None:
     world = World(replace(POOL, min=1))
     name = world.order("workers", joins=False)
     machine = world.state.cloud_machines[name]
@@ -174,7 +174,7 @@ def test_a_provider_that_does_not_answer_is_reported() -> None:
     assert any(isinstance(each, c.RaiseAlert) for each in plan.commands)
 
 
-def test_a_spare_machine_is_removed_after_a_calm_time() -> None:
+def test_a_spare_machine_is_removed_after_the_cooldown() -> None:
     world = World()
     world.order("workers")
     world.order("workers")
@@ -199,7 +199,7 @@ def test_a_pool_shrinks_while_another_one_is_full() -> None:
 
 
 @pytest.mark.parametrize("reason", ["volume", "image", "maintenance", "job", "busy", "quorum"])
-def test_a_machine_that_something_needs_stays(reason: str) -> None:
+def test_a_machine_in_use_is_not_removed(reason: str) -> None:
     world, known = World(), KNOWN
     name = world.order("workers")
     match reason:
@@ -238,7 +238,7 @@ def test_a_lost_machine_with_data_is_kept_and_reported() -> None:
 
 @pytest.mark.parametrize("fate", ["lost", "removed"])
 @pytest.mark.parametrize("data", ["", "the data of volume db", "the only copy of image web:1"])
-def test_a_pool_gives_up_only_machines_without_data(fate: str, data: str) -> None:
+def test_a_pool_removes_only_machines_without_data(fate: str, data: str) -> None:
     """It never uses force: the node may come back and get a volume before the provider deletes its machine."""
     world = World()
     name = world.order("workers")
@@ -271,7 +271,7 @@ def test_a_deleted_pool_deletes_its_machines() -> None:
     more=st.integers(0, 4),
     loads=st.lists(st.tuples(st.integers(0, 25), st.sampled_from([0.0, 0.5, 2.0, 3.0])), min_size=1, max_size=3),
 )
-def test_a_pool_stays_in_its_bounds_and_comes_to_rest(least: int, more: int, loads: list[tuple[int, float]]) -> None:
+def test_a_pool_stays_within_its_bounds_and_converges(least: int, more: int, loads: list[tuple[int, float]]) -> None:
     """Any sequence of loads: nothing that runs loses its place, and a pool at rest neither grows nor shrinks."""
     pool = replace(POOL, min=least, max=least + more)
     world = World(pool)

@@ -40,12 +40,12 @@ async def deploy(tmp_path, monkeypatch):
     return run_script
 
 
-async def test_the_process_has_nothing_of_the_daemons_environment_and_its_token_is_not_logged(deploy, monkeypatch):
+async def test_the_process_inherits_no_daemon_environment_and_its_token_is_not_logged(deploy, monkeypatch):
     monkeypatch.setenv("OF_DAEMON", "set")
     assert await deploy("echo \"<$OF_DAEMON$HOME>\"; grep -ao 'hmr_[0-9a-f_]*'") == ["deploy: <>", "deploy: ***"]
 
 
-async def test_a_deploy_is_repeated_while_the_cluster_gives_no_answer(deploy):
+async def test_a_deploy_is_retried_while_the_cluster_does_not_respond(deploy):
     script = r"test -e tried && exit 0; : > tried; printf '\036no leader\n'; exit 75"
     assert await deploy(script) == ["deploy: no leader; trying again"]
 

@@ -59,7 +59,7 @@ def play(monkeypatch, tmp_path):
         pytest.param([(60, [FLOATING])], False, id="floating"),
     ],
 )
-async def test_only_a_lasting_replacement_restarts_the_daemon(play, autojump_clock, steps, restarts):
+async def test_only_a_permanent_address_change_restarts_the_daemon(play, autojump_clock, steps, restarts):
     assert (await play(steps)).restarts is restarts
 
 

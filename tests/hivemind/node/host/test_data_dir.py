@@ -26,7 +26,7 @@ async def test_a_daemon_refuses_a_directory_whose_files_it_would_delete(
     assert os.listdir(tmp_path) == ["pipelines"]
 
 
-def test_other_files_and_those_of_a_daemon_are_no_obstacle(tmp_path: Path) -> None:
+def test_other_files_and_those_of_a_daemon_do_not_block_the_start(tmp_path: Path) -> None:
     (tmp_path / "config.yaml").touch()
     (tmp_path / "registry/blobs").mkdir(parents=True)
     refuse_unrelated_files(tmp_path)

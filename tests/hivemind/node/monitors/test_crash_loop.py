@@ -7,7 +7,7 @@ from pathlib import Path
 from hivemind.node.monitors.crash_loop import CRASH_RETENTION_S, FILE, record_clean_stop, record_start_and_list_crashes
 
 
-def test_crashes_add_up_until_they_are_old_or_a_daemon_stops_in_order(tmp_path: Path) -> None:
+def test_crashes_accumulate_until_they_expire_or_the_daemon_stops_cleanly(tmp_path: Path) -> None:
     assert [record_start_and_list_crashes(tmp_path, now_s) for now_s in (0, 10, 30)] == [[], [0], [20, 0]]
     assert record_start_and_list_crashes(tmp_path, CRASH_RETENTION_S + 20) == [CRASH_RETENTION_S - 10, 0]
     record_clean_stop(tmp_path)

@@ -46,7 +46,7 @@ def list_late(world):
     return [alert.message for alert in world.state.alerts.values() if alert.kind == "copy-late"]
 
 
-def test_the_alert_has_the_cause_and_ends_with_a_fresh_round(world):
+def test_the_alert_has_the_cause_and_resolves_after_a_successful_sync(world):
     assert watch(world) == []
     assert watch(world, **(FULL | {"failing_s": NOW_S - 5})) == []
     assert watch(world, lag_s=None) == []
@@ -75,7 +75,7 @@ def test_the_leader_resolves_an_alert_that_no_writer_watches(world, change):
     assert len(list_late(world)) == (change == "none")
 
 
-def test_a_mirror_keeps_the_images_of_the_apps(world):
+def test_a_replica_node_keeps_the_images_of_the_apps(world):
     assert (
         find_needed_images(world.state, "b").now
         == find_needed_images(world.state, "a").now
@@ -83,7 +83,7 @@ def test_a_mirror_keeps_the_images_of_the_apps(world):
     )
 
 
-def test_the_gauge_has_a_sample_for_each_copy():
+def test_the_gauge_has_a_sample_for_each_replica():
     (gauge,) = make_mirror_lag_metrics_source(lambda: [("shop/data", 1.5), ("files", 3.0)])()
     assert [(*sample.labels.values(), sample.value) for sample in gauge.samples] == [
         ("shop", "data", 1.5),

@@ -24,7 +24,7 @@ class Kills(list[OomKill]):
         self.clear()
 
 
-async def test_the_alert_follows_the_kills(
+async def test_the_alert_tracks_oom_kills(
     nursery: trio.Nursery, autojump_clock: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(clock, "now_s", trio.current_time)

@@ -39,7 +39,7 @@ def volume(name="data", **fields):
         (DiskSpace(100 * GIB, 50 * GIB, files=10_000, free_files=0), False, "critical"),
     ],
 )
-def test_thresholds(disk, raised, severity):
+def test_severity_follows_the_usage_thresholds(disk, raised, severity):
     problem = make_low_space_alert(volume(), "n1", ["db"], disk, raised=raised)
     assert (problem and problem.severity) == severity
 

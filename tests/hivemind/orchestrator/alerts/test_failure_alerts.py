@@ -154,7 +154,7 @@ def test_a_replica_without_a_node_causes_an_alert_that_ends_with_the_app() -> No
     assert _alerts(feed) == []
 
 
-def test_waiting_for_another_app_is_no_failure() -> None:
+def test_waiting_for_another_app_is_not_a_failure() -> None:
     feed = cluster(1)
     feed.accepted(c.DeployApp(spec("web", 1, depends_on=[Dependency(app="db")])))
     place_all(feed)
@@ -208,7 +208,7 @@ def test_reschedule_after_delays_the_replacement_of_lost_replicas(level: int) ->
         assert {feed.state.tasks[task_id].app for task_id in feed.state.unplaced_task_ids} == replaced
 
 
-def test_the_alert_about_open_routing_outlasts_a_restart_of_the_daemon() -> None:
+def test_the_alert_about_open_routing_survives_a_restart_of_the_daemon() -> None:
     feed, own = Feed(), replace(facts(1), overlay=OverlayMode.VXLAN)
     feed.accepted(c.AddNode("n1", own), c.StartNode(node_id="n1", boot_id="a", facts=own))
     feed.accepted(c.ReportOverlay("n1", "a", OverlayReport(OverlayStatus.CONNECTED, has_open_routing=True)))

@@ -53,7 +53,7 @@ def test_each_move_is_one_event_also_when_the_leader_was_the_holder(leader):
     assert leader.feed.state.addresses[ADDRESS].announced_at is None
 
 
-def test_only_lasting_problems_are_alerts(leader):
+def test_only_persistent_problems_raise_alerts(leader):
     for statuses in [{"n1": HELD, "n2": HELD}, {"n1": FIT, "n2": FIT}] * 2:
         assert leader.see(rounds=1, **statuses) == {}
     assert "nodes n1, n2 hold" in leader.see(n1=HELD, n2=HELD)["address-contested"]
@@ -61,7 +61,7 @@ def test_only_lasting_problems_are_alerts(leader):
     assert leader.see(rounds=1, n1=UNFIT, n2=HELD) == {}
 
 
-def test_a_silent_node_may_be_the_holder(leader):
+def test_an_unresponsive_node_may_be_the_holder(leader):
     assert leader.see(n1=FIT) == {}
     message = leader.see(n1=UNFIT)["address-unheld"]
     why = f"n1: {UNFIT.problem}; no response from n2"
@@ -80,6 +80,6 @@ def test_an_address_without_candidates_has_an_alert_until_it_is_deleted(leader):
     assert leader.see(rounds=1) == {}
 
 
-def test_the_metric_has_a_sample_for_each_candidacy():
+def test_the_metric_has_a_sample_for_each_candidate():
     (family,) = make_floating_ip_metrics_source(lambda: [(ADDRESS, True), ("2001:db8::50", False)])()
     assert [(each.labels["address"], each.value) for each in family.samples] == [(ADDRESS, 1), ("2001:db8::50", 0)]

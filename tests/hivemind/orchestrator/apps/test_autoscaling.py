@@ -46,7 +46,7 @@ def test_fully_measured_apps_follow_the_kubernetes_formula(count: int, used: flo
 
 
 @given(replicas, st.integers(0, 200), cores)
-def test_missing_measurements_do_not_change_the_number(count: int, measured: int, used: float) -> None:
+def test_missing_measurements_do_not_change_the_replica_count(count: int, measured: int, used: float) -> None:
     """For any use from 0 to the target, the number is not further off than with all measurements."""
     measured = min(measured, count)
     found = compute_desired_replicas(RULE, TARGET, count, measured, used)
@@ -60,7 +60,7 @@ def test_missing_measurements_do_not_change_the_number(count: int, measured: int
 
 
 @given(replicas, cores, cores)
-def test_more_use_never_means_fewer_replicas(count: int, one: float, more: float) -> None:
+def test_higher_usage_never_means_fewer_replicas(count: int, one: float, more: float) -> None:
     low, high = sorted((one, one + more))
     assert compute_desired_replicas(RULE, TARGET, count, count, low) <= compute_desired_replicas(
         RULE, TARGET, count, count, high
@@ -68,7 +68,7 @@ def test_more_use_never_means_fewer_replicas(count: int, one: float, more: float
 
 
 @given(replicas, cores)
-def test_the_number_settles_under_steady_load(count: int, used: float) -> None:
+def test_the_replica_count_settles_under_steady_load(count: int, used: float) -> None:
     """The number stops changing, and each replica is near its target then."""
     for _ in range(12):
         count = compute_desired_replicas(RULE, TARGET, count, count, used)
@@ -78,7 +78,7 @@ def test_the_number_settles_under_steady_load(count: int, used: float) -> None:
 
 
 @given(st.integers(1, 20), st.integers(0, 20), replicas, cores)
-def test_the_number_stays_within_its_bounds(low: int, more: int, count: int, used: float) -> None:
+def test_the_replica_count_stays_within_its_bounds(low: int, more: int, count: int, used: float) -> None:
     rule = Autoscale(min=low, max=low + more, cpu_target=50)
     assert low <= compute_desired_replicas(rule, TARGET, count, count, used) <= low + more
 
@@ -90,7 +90,7 @@ def test_the_number_stays_within_its_bounds(low: int, more: int, count: int, use
     st.floats(0, 300),
     st.floats(0, 300),
 )
-def test_the_number_changes_only_as_far_as_all_recommendations_in_the_window_allow(
+def test_the_replica_count_changes_only_as_far_as_all_recommendations_in_the_window_allow(
     recommended: list[tuple[float, int]], count: int, up_s: float, down_s: float
 ) -> None:
     history = [ReplicaCountRecommendation(at_s, number) for at_s, number in sorted(recommended)]
@@ -108,7 +108,7 @@ def test_the_number_changes_only_as_far_as_all_recommendations_in_the_window_all
 # -- readings
 
 
-def test_use_is_averaged_over_the_window_and_dropped_when_stale() -> None:
+def test_usage_is_averaged_over_the_window_and_dropped_when_stale() -> None:
     use = CpuUsageHistory()
     for second in range(40):
         # Idle for 20 s, then one core.
@@ -234,7 +234,7 @@ def test_a_new_leader_scales_down_only_after_a_whole_window() -> None:
     assert watch.replicas == 2
 
 
-def test_a_number_set_by_a_user_holds_for_a_whole_window() -> None:
+def test_a_replica_count_set_by_a_user_holds_for_a_whole_window() -> None:
     watch = Watch(down_window="60s")
     watch.run(100, 0.1)
     watch.feed.accepted(c.ScaleApp("web", 7))
@@ -260,7 +260,7 @@ def test_a_scale_out_of_bounds_is_refused_and_a_stale_decision_too() -> None:
     assert [(data["previous_replicas"], data["replicas"], data["reason"]) for data in scaled] == [(2, 4, "busy")]
 
 
-def test_an_update_keeps_the_autoscaled_number_within_the_new_bounds() -> None:
+def test_an_update_keeps_the_autoscaled_replica_count_within_the_new_bounds() -> None:
     watch = Watch()
     watch.run(40, 0.3)
     assert watch.replicas == 6

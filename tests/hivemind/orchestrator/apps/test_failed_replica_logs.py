@@ -53,14 +53,14 @@ async def test_the_deployment_keeps_the_last_lines() -> None:
     assert deployment.failed_replicas == (reported,)
 
 
-async def test_the_field_is_left_out_while_older_nodes_are_in_the_cluster() -> None:
+async def test_the_field_is_omitted_while_older_nodes_are_in_the_cluster() -> None:
     """They would refuse the entry, so the deployment would never fail."""
     feed, command, _ = failing(2)
     assert await attach_failed_replica_logs(command, feed.state, says_why) == command
 
 
 @pytest.mark.parametrize("patience_s", [0.5, 100.0])
-async def test_a_node_that_does_not_answer_does_not_delay_the_rollback(
+async def test_a_node_that_does_not_respond_does_not_delay_the_rollback(
     patience_s: float, autojump_clock: trio.testing.MockClock
 ) -> None:
     feed, command, new = failing(LEVEL)

@@ -118,7 +118,7 @@ def test_a_lost_node_loses_its_replica_after_a_while_and_gets_a_new_one_when_it_
     assert where(feed) == ["n1", "n2", "n3"]
 
 
-def test_a_replica_that_must_not_run_twice_waits_for_its_node() -> None:
+def test_a_singleton_replica_waits_for_its_node() -> None:
     feed = deployed(2, keep_lost=True)
     before = {task.id for task in feed.tasks("agent")}
     feed.accepted(c.SetNodeStatus("n2", expected=NodeStatus.READY, status=NodeStatus.LOST))
@@ -148,7 +148,7 @@ def test_a_rollout_continues_while_nodes_join_and_are_lost() -> None:
     assert where(feed) == ["n2", "n3", "n4"]
 
 
-def test_a_pending_replica_says_why_its_node_does_not_fit() -> None:
+def test_a_pending_replica_reports_why_its_node_does_not_fit() -> None:
     feed = Feed()
     feed.add_nodes(1)
     add_node(feed, 2)
@@ -160,7 +160,7 @@ def test_a_pending_replica_says_why_its_node_does_not_fit() -> None:
     assert waiting.placement_message == f"bound to {waiting.bound_to}: no node fits: 1 node lacks cpu (need 3 cores)"
 
 
-def test_scaling_and_changes_of_the_mode_are_refused() -> None:
+def test_scaling_and_mode_changes_are_rejected() -> None:
     feed = deployed(2)
     refused = feed(c.ScaleApp("agent", 5))
     assert isinstance(refused, Refusal)

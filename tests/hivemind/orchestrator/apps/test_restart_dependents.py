@@ -56,7 +56,7 @@ def test_an_app_restarts_after_the_one_that_it_follows() -> None:
     assert restarted(feed) == []
 
 
-def test_both_are_updated_at_once() -> None:
+def test_an_app_and_its_dependent_can_be_updated_at_once() -> None:
     feed = founded()
     feed.accepted(c.DeployApp(spec("db", 1)))
     feed.accepted(c.DeployApp(spec("web", 1, depends_on=[Dependency(app="db", restart=True)])))

@@ -68,7 +68,7 @@ def pins(feed: Feed) -> dict[str, int]:
     return {mount.name: mount.used_version for mount in feed.state.apps["web"].spec.secrets}
 
 
-def test_several_new_versions_are_one_rollout_with_a_reason() -> None:
+def test_several_new_versions_cause_one_rollout_with_a_reason() -> None:
     feed = began(DataMount(name="a"), DataMount(name="b"), DataMount(name="old", version=1))
     before = {task.id for task in feed.tasks()}
     assert settle(feed) is None
@@ -84,7 +84,7 @@ def test_several_new_versions_are_one_rollout_with_a_reason() -> None:
     assert feed.state.apps["web"].history[-1].reason.endswith(deployment.reason)
 
 
-def test_a_rollback_brings_the_earlier_version_back_and_lasts() -> None:
+def test_a_rollback_restores_the_earlier_version_permanently() -> None:
     feed = began(DataMount(name="a"))
     renew(feed, "a")
     deployment = settle(feed)
@@ -105,7 +105,7 @@ def test_a_rollback_brings_the_earlier_version_back_and_lasts() -> None:
     assert pins(feed) == {"a": 3}
 
 
-def test_files_that_are_written_again_replace_no_replicas() -> None:
+def test_rewritten_files_replace_no_replicas() -> None:
     feed = began(DataMount(name="a", on_change="signal"), DataMount(name="b", on_change="none"))
     before, revision = {task.id for task in feed.tasks()}, feed.state.apps["web"].revision
     renew(feed, "b")
@@ -137,7 +137,7 @@ def test_a_deployment_that_cannot_begin_is_tried_once() -> None:
     assert pins(feed) == {"a": 1}
 
 
-def test_what_does_not_exist_is_refused_by_name() -> None:
+def test_missing_secrets_and_configs_are_rejected_by_name() -> None:
     feed = founded()
     renew(feed, "a")
     for mount, text in (
@@ -173,7 +173,7 @@ def test_each_run_of_a_job_has_the_newest_version() -> None:
     assert not feed.state.specs
 
 
-def test_new_versions_wait_a_moment_for_further_ones() -> None:
+def test_new_versions_are_debounced() -> None:
     """Only users of secrets are searched, and only when a secret has changed or the moment is over."""
     feed = began(DataMount(name="a"))
     feed.accepted(c.DeployApp(spec("other")))

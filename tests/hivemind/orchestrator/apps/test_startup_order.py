@@ -164,7 +164,7 @@ def _drained(min_available: int | None, cpu: float = 4.0) -> Feed:
     return feed
 
 
-def test_a_drain_without_room_elsewhere_says_what_blocks_it() -> None:
+def test_a_drain_without_capacity_elsewhere_says_what_blocks_it() -> None:
     feed = _drained(None)
     progress = measure_drain_progress(feed.state, feed.state.nodes["n3"])
     assert progress is not None

@@ -68,7 +68,9 @@ def on(feed: Feed, node: str) -> list[Task]:
     ("condition", "words"),
     [(ENGINE, "1 node with condition engine_unavailable"), (DISK, "1 node with condition disk_full")],
 )
-def test_no_task_is_placed_there_and_the_message_gives_the_reason(condition: NodeCondition, words: str) -> None:
+def test_no_task_is_placed_on_an_unfit_node_and_the_message_gives_the_reason(
+    condition: NodeCondition, words: str
+) -> None:
     feed = cluster(1)
     tell(feed, condition)
     feed.accepted(c.DeployApp(spec("web")))

@@ -63,7 +63,7 @@ def test_the_announcement_of_an_earlier_run_is_ignored() -> None:
 
 
 @pytest.mark.parametrize("status", [NodeStatus.LOST, NodeStatus.RESTARTING])
-def test_a_node_is_back_if_the_same_run_is_alive_and_answers(status: NodeStatus) -> None:
+def test_a_node_is_back_if_the_same_run_is_alive_and_responds(status: NodeStatus) -> None:
     assert verdict(status, view(ALIVE), answers=True) is NodeStatus.READY
     assert verdict(status, view(ALIVE), answers=False) is None
     assert verdict(status, view(SUSPECT), answers=True) is None
@@ -84,7 +84,7 @@ def test_joining_and_left_nodes_keep_their_status(status: NodeStatus) -> None:
 
 
 class TestObserver:
-    def test_only_doubted_nodes_are_pinged(self) -> None:
+    def test_only_suspected_nodes_are_pinged(self) -> None:
         observer = NodeObserver("n0", CONFIG)
         nodes = [node(NodeStatus.READY, "n0"), node(NodeStatus.READY)]
         assert observer.update_and_list_suspects(nodes, {"n1": view(ALIVE)}, 0.0) == frozenset()
@@ -112,7 +112,7 @@ class TestObserver:
         )
         assert observer.collect_liveness_evidence(16.5)["n1"].silent_s == 0.5
 
-    def test_the_silence_of_an_earlier_doubt_does_not_count(self) -> None:
+    def test_silence_from_an_earlier_suspicion_does_not_count(self) -> None:
         observer = NodeObserver("n0", CONFIG)
         observer.update_and_list_suspects([node(NodeStatus.READY)], {"n1": view(SUSPECT)}, 10.0)
         observer.update_and_list_suspects([node(NodeStatus.READY)], {"n1": view(ALIVE)}, 11.0)
@@ -143,7 +143,7 @@ class TestObserver:
 
 
 @pytest.mark.parametrize("name", ["lost_after_s", "settle_s", "retry_pause_s"])
-def test_invalid_settings_are_named(name: str) -> None:
+def test_invalid_settings_are_reported(name: str) -> None:
     CONFIG.validate()
     with pytest.raises(ValueError, match=name):
         OrchestratorConfig(**{name: 0.0}).validate()

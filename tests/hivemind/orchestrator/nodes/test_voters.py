@@ -40,7 +40,7 @@ def ready(count: int) -> list[Node]:
 
 
 @pytest.mark.parametrize(("members", "wanted"), [(1, 1), (2, 1), (3, 3), (4, 3), (5, 5), (6, 5), (300, 5)])
-def test_one_three_or_five_vote(members: int, wanted: int) -> None:
+def test_the_voter_count_is_one_three_or_five(members: int, wanted: int) -> None:
     nodes, voting = ready(members), ["n1"]
     while isinstance(change := plan(nodes, voting), AddVoter):
         voting.append(change.node_id)
@@ -141,7 +141,7 @@ def test_a_leader_in_maintenance_transfers_the_leadership() -> None:
     st.sets(st.integers(2, 9)),
 )
 @settings(max_examples=300, deadline=None)
-def test_changes_come_to_an_end_and_never_remove_the_leader(
+def test_voter_changes_converge_and_never_remove_the_leader(
     statuses: list[NodeStatus], voting: set[int], behind: set[int]
 ) -> None:
     zones = [{}, {ZONE: "a"}, {ZONE: "b"}]

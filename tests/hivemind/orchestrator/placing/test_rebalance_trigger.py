@@ -7,7 +7,7 @@ from hivemind.orchestrator.placing.rebalance_trigger import RebalanceTrigger
 from tests.consensus.making import Feed, spec
 
 
-def test_deleted_apps_cause_a_search_but_are_not_remembered():
+def test_deleted_apps_trigger_a_rebalance_check_but_are_not_remembered():
     feed, watch = Feed(), RebalanceTrigger()
     feed.add_nodes(2)
     feed.accepted(c.DeployApp(spec("web", 2)))

@@ -239,7 +239,7 @@ def test_replicas_stay_where_they_were_just_placed(seed: int) -> None:
     "why",
     ["off", "app", "keep_lost", "volume", "affinity", "unhealthy", "unsettled", "taint", "strategy", "threshold"],
 )
-def test_replicas_that_must_not_or_need_not_move_stay(why: str) -> None:
+def test_replicas_that_must_not_or_need_not_move_are_kept(why: str) -> None:
     feed = cluster(1)
     more: dict[str, dict[str, Any]] = {
         "app": {"rebalance": False},

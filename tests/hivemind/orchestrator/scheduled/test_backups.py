@@ -17,7 +17,7 @@ from tests.consensus.making import Feed
 from tests.hivemind.orchestrator.test_volume_groups import Cluster
 
 
-def test_missed_instants_cause_only_one_backup() -> None:
+def test_missed_schedule_times_cause_only_one_backup() -> None:
     feed, watch = feed_with(), BackupPlanner()
     assert (watch.plan(feed.state, 1019.0), watch.due_at_s) == ([], 1020.0)
     assert watch.plan(feed.state, 1320.0 + 59) == [c.BeginBackup("nightly", 1, 1320.0)]
@@ -26,7 +26,7 @@ def test_missed_instants_cause_only_one_backup() -> None:
     assert watch.plan(feed.state, 1320.0 + 59) == []
 
 
-def test_schedules_of_one_volume_take_turns() -> None:
+def test_schedules_of_one_volume_run_one_at_a_time() -> None:
     feed, watch = feed_with(spec("a"), spec("b")), BackupPlanner()
     assert watch.plan(feed.state, 1020.0) == [c.BeginBackup("a", 1, 1020.0)]
     feed.accepted(c.BeginBackup("a", 1, 1020.0))
@@ -35,7 +35,7 @@ def test_schedules_of_one_volume_take_turns() -> None:
     assert watch.plan(feed.state, 1022.0) == [c.BeginBackup("b", 1, 1020.0)]
 
 
-def test_failed_backups_are_repeated_with_growing_delays() -> None:
+def test_failed_backups_are_retried_with_backoff() -> None:
     feed, watch = feed_with(spec(schedule="@yearly")), BackupPlanner()
     feed.accepted(c.TriggerBackup("nightly"))
     for number, pause_s in ((1, 60.0), (2, 120.0), (3, 240.0)):
@@ -100,7 +100,7 @@ def feed_at_level(*specs: BackupSpec) -> Feed:
     return feed
 
 
-def test_a_schedule_that_a_wrong_clock_has_advanced_comes_back() -> None:
+def test_a_schedule_advanced_by_a_wrong_clock_recovers() -> None:
     feed, watch, rewinding, ahead_s = feed_at_level(spec()), BackupPlanner(), ScheduleRewinder(), 365 * 86_400.0
     feed.accepted(*watch.plan(feed.state, ahead_s), c.EndBackup("nightly", 1, stored="x"))
     assert (watch.plan(feed.state, 1200.0), rewinding.plan(feed.state, ahead_s - 30)) == ([], [])

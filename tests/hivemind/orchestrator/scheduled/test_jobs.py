@@ -37,7 +37,7 @@ def plan_runs(feed: Feed, wall_s: float) -> list[runs.Command]:
     return runs.plan_run_attempts(feed.state, ["backup"], wall_s)
 
 
-def test_missed_instants_cause_only_one_run() -> None:
+def test_missed_schedule_times_cause_only_one_run() -> None:
     feed = feed_with(schedule="* * * * *")
     assert jobs.compute_next_run_s(feed.state.jobs["backup"]) == 1020.0
     assert jobs.plan_job_commands(feed.state, ["backup", "gone"], 1019.9) == []
@@ -78,7 +78,7 @@ def test_the_oldest_succeeded_and_failed_runs_are_forgotten() -> None:
     assert last.status is JobRunStatus.RUNNING
 
 
-def test_a_failed_attempt_is_repeated_after_its_delay() -> None:
+def test_a_failed_attempt_is_retried_after_its_delay() -> None:
     feed = feed_with(retry_delay="1m")
     feed.report(BROKEN, *start(feed))
     (run,) = feed.state.runs.values()
@@ -205,7 +205,7 @@ def test_running_attempts_of_a_lost_node_are_repeated_but_not_finished_ones() ->
     assert second not in feed.state.tasks
 
 
-def test_the_agenda_names_what_is_due_and_forgets_replaced_instants() -> None:
+def test_the_agenda_lists_due_items_and_drops_replaced_times() -> None:
     agenda = Timers()
     agenda.set_timer("a", 10.0)
     agenda.set_timer("b", 5.0)

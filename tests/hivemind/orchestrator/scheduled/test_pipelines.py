@@ -67,7 +67,7 @@ def _refusal(feed: Feed, command: c.AnyCommand) -> str:
     return outcome.message
 
 
-def test_a_pipeline_runs_once_at_a_time_and_pipelines_run_side_by_side() -> None:
+def test_a_pipeline_has_one_run_at_a_time_and_pipelines_run_in_parallel() -> None:
     feed = _feed("web", "api", "db")
     first, second = _trigger(feed), _trigger(feed)
     others = [_trigger(feed, name) for name in ("api", "db")]
@@ -128,7 +128,7 @@ def test_a_run_prefers_the_node_with_the_cache(paths: list[str], expected: str) 
     assert (_run(feed, first).node_id, _run(feed, second).node_id) == ("n1", expected)
 
 
-def test_another_node_begins_again_with_the_same_commit() -> None:
+def test_another_node_restarts_a_run_with_the_same_commit() -> None:
     feed = _feed()
     run_id, commit = _trigger(feed), Commit("abc", "Fix", "Ann")
     _plan(feed)
@@ -199,7 +199,7 @@ def test_a_canceled_run_deploys_nothing() -> None:
     assert not feed.state.pipeline_runs
 
 
-def test_a_schedule_begins_one_run_that_a_timeout_ends() -> None:
+def test_a_schedule_starts_one_run_that_ends_on_timeout() -> None:
     feed = _feed()
     spec = PipelineSpec(
         repository_url=URL,
@@ -254,7 +254,7 @@ def test_a_run_waits_ten_minutes_from_the_loss_of_the_last_node() -> None:
     assert _run(feed, waiting.id).status is PipelineRunStatus.FAILED
 
 
-def test_a_push_waits_for_the_end_of_maintenance_and_a_user_hears_of_it() -> None:
+def test_a_push_waits_for_the_end_of_maintenance_and_the_user_is_told() -> None:
     feed = _feed(nodes=1)
     feed.accepted(c.SetMaintenance("n1", True))
     expected = "no node with a Docker engine takes new containers: n1 is in maintenance"
@@ -292,7 +292,7 @@ def test_an_image_is_deployed_once() -> None:
     assert len(feed.tasks()) == 1
 
 
-def test_a_deployment_keeps_to_the_quotas_of_the_tenant() -> None:
+def test_a_deployment_respects_the_quotas_of_the_tenant() -> None:
     feed = _feed(resource_quotas=Quotas(max_containers=2))
     spec = PipelineSpec(repository_url=URL, deployment_config=PipelineDeployment(replicas=3))
     feed.accepted(c.UpdatePipeline(name="web", spec=spec))
@@ -316,7 +316,7 @@ def test_a_run_that_has_begun_waits_longer_for_its_node() -> None:
     assert _run(feed, run_id).status is PipelineRunStatus.RUNNING
 
 
-def test_a_trigger_says_why_no_run_can_begin() -> None:
+def test_a_trigger_reports_why_no_run_can_begin() -> None:
     feed = _feed(nodes=0)
     assert "this cluster has none" in _refusal(feed, c.TriggerPipeline("web"))
     (name,) = feed.add_nodes(1, engine="docker")
@@ -382,12 +382,12 @@ def test_a_trigger_says_why_no_run_can_begin() -> None:
         ({"deployment_config": PipelineDeployment(replicas=2)}, None),
     ],
 )
-def test_the_first_problem_of_a_pipeline(changes: dict[str, Any], field: str | None) -> None:
+def test_the_first_problem_of_a_pipeline_is_reported(changes: dict[str, Any], field: str | None) -> None:
     spec = PipelineSpec(**{"repository_url": URL, **changes})
     assert next((name for name, _ in spec.problems()), None) == field
 
 
-def test_the_deploy_of_a_stack_stays_with_its_node_and_begins_again_if_that_is_lost() -> None:
+def test_the_deploy_of_a_stack_stays_with_its_node_and_restarts_if_that_is_lost() -> None:
     feed = _feed()
     spec = PipelineSpec(repository_url=URL, stack_config=PipelineStack())
     feed.accepted(c.CreatePipeline(Pipeline(name="shop", namespace="shop", spec=spec, owner=Person(user_id=ADMIN.id))))

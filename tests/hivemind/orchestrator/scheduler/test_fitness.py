@@ -177,7 +177,7 @@ def test_a_rollout_waits_if_another_node_can_run_the_image() -> None:
         ({"memory": "9G"}, ""),
     ],
 )
-def test_demands_beyond_the_largest_node_are_impossible(asked: dict[str, Any], words: str) -> None:
+def test_requests_larger_than_the_largest_node_are_unschedulable(asked: dict[str, Any], words: str) -> None:
     feed = cluster("x86_64", "x86_64")
     feed.accepted(c.DeployApp(spec("web", 1, **asked)))
     app = feed.state.apps["web"]

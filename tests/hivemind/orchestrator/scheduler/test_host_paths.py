@@ -33,7 +33,7 @@ def look(feed: Feed, *nodes: str, exists: bool) -> None:
     feed.accepted(*(c.ReportPaths(node, f"{node}-1", {"/srv": exists}) for node in nodes))
 
 
-def test_a_node_is_chosen_when_it_has_looked(feed: Feed) -> None:
+def test_a_node_is_chosen_after_it_has_checked_the_path(feed: Feed) -> None:
     feed.accepted(c.DeployApp(spec("web", 1, **BIND)))
     plan(feed)
     assert [task.placement_message for task in wanted(feed)] == ["no node fits: 2 nodes without /srv"]
@@ -72,7 +72,7 @@ def test_volumes_of_type_hostpath_are_found_alike(feed: Feed) -> None:
     assert places(feed) == ["n2"]
 
 
-def test_a_dry_run_does_not_wait_for_nodes_to_look(feed: Feed) -> None:
+def test_a_dry_run_does_not_wait_for_nodes_to_check_paths(feed: Feed) -> None:
     look(feed, "n1", exists=False)
     done = dry_run(feed.state, spec("web", 1, **BIND), NodeLoadAndCoordinates(), 2000.0)
     assert isinstance(done, DryRun)

@@ -36,7 +36,7 @@ def test_nodes_with_the_named_apps_match() -> None:
     assert found.nearness == {}
 
 
-def test_nearness_follows_the_round_trips_to_related_tasks() -> None:
+def test_proximity_follows_the_round_trip_times_to_related_tasks() -> None:
     found = match_affinity(with_db_on("n1").state, "app=db", COORDINATES).nearness
     assert found["n1"] == 1.0
     assert found["n2"] == pytest.approx(0.5, abs=0.001)
@@ -44,7 +44,7 @@ def test_nearness_follows_the_round_trips_to_related_tasks() -> None:
     assert found["n4"] == pytest.approx(sum(found[f"n{i}"] for i in (1, 2, 3)) / 3)
 
 
-def test_affinities_without_related_tasks_have_no_nearness() -> None:
+def test_affinities_without_related_tasks_have_no_proximity() -> None:
     assert match_affinity(with_db_on("n1").state, "app!=db", COORDINATES).nearness == {}
     assert match_affinity(with_db_on("n1").state, "app", COORDINATES) == NO_AFFINITY
 

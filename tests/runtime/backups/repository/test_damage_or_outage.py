@@ -54,7 +54,7 @@ async def test_only_an_object_that_fails_alone_is_replaced(repository, point, pa
         await remote.restore_files(point, point.volumes[0], tmp_path / "copy")
 
 
-async def test_a_bad_sector_costs_only_its_file(repository, point, pack, tmp_path, monkeypatch):
+async def test_a_bad_sector_affects_only_its_file(repository, point, pack, tmp_path, monkeypatch):
     with pack.open("r+b") as file:
         file.seek(300_000)
         file.write(BAD_SECTOR)

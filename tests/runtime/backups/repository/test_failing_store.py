@@ -21,7 +21,7 @@ MEGABYTES = int(os.environ.get("HIVEMIND_BACKUP_MB", "2000"))
 OUTAGE_S = float(os.environ.get("HIVEMIND_OUTAGE_SECONDS", "180"))
 
 
-def test_failing_requests_an_outage_and_a_restart(tmp_path):
+def test_backups_survive_failing_requests_an_outage_and_a_restart(tmp_path):
     """The store has no multipart uploads, so no limit on their parts matters."""
     key = trio.run(make_repository, tmp_path / "repository").key
     (root := tmp_path / "volume").mkdir()

@@ -102,7 +102,7 @@ async def test_vanished_objects_are_replaced(site, lost):
 
 
 @pytest.mark.usefixtures("staleness")
-async def test_another_node_deletes_and_repacks(site):
+async def test_the_cache_survives_another_node_deleting_and_repacking(site):
     before = set(list_packs(site.folder))
     shutil.copytree(site.root, site.home / "less", ignore=shutil.ignore_patterns("[1-5]"))
     await site.back_up(site.other, site.home / "less")
@@ -111,7 +111,7 @@ async def test_another_node_deletes_and_repacks(site):
     await site.check_next_backup()
 
 
-async def test_the_cache_is_deleted_during_a_backup(site):
+async def test_a_backup_survives_deletion_of_the_cache(site):
     previous, point_id = await site.node.find_previous("shop", "data"), make_point_id(3 * DAY_S, "")
     async with site.node.begin_files("shop", point_id, previous, volume="data") as backup:
         shutil.rmtree(site.home / "cache")

@@ -35,7 +35,7 @@ async def read(repository, point, directory):
 
 
 @pytest.mark.parametrize("incarnation", ["first", "restored"])
-async def test_a_pin_holds_for_every_cluster_until_it_is_removed(repository, old, tmp_path, incarnation):
+async def test_a_pin_applies_to_every_cluster_until_it_is_removed(repository, old, tmp_path, incarnation):
     other = Repository(repository.location, repository.key, incarnation)
     await other.set_pinned(old, is_pinned=True)
     assert await prune(repository) == []
@@ -70,7 +70,7 @@ async def test_an_unpin_without_the_key_does_not_count(repository, old, tmp_path
     assert await prune(repository) == [old.id]
 
 
-async def test_a_pin_just_before_the_deletion_holds(repository, old, tmp_path, monkeypatch):
+async def test_a_pin_just_before_the_deletion_is_respected(repository, old, tmp_path, monkeypatch):
     remove_many = DirectoryStore.remove_many
 
     async def pin_first(store, names):

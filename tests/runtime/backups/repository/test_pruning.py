@@ -81,7 +81,7 @@ async def test_backups_into_an_unfinished_copy_destroy_nothing(shop, tmp_path, a
     assert len(shop.list_data_packs()) == 1
 
 
-async def test_a_pin_outranks_a_recorded_failure_and_a_request(shop):
+async def test_a_pin_overrides_a_recorded_failure_and_a_request(shop):
     repository, point = shop.repository, await shop.back_up(1)
     await repository.set_pinned(point, is_pinned=True)
     (shop.folder / f"points/shop.{point.id}").unlink()
@@ -95,7 +95,7 @@ async def test_a_pin_outranks_a_recorded_failure_and_a_request(shop):
         await repository.list_own_points_strictly()
 
 
-async def test_the_remains_of_a_backup_go_only_once_it_is_recorded_as_failed(shop, tmp_path):
+async def test_leftovers_of_a_backup_are_deleted_only_once_it_is_recorded_as_failed(shop, tmp_path):
     (tmp_path / "volume/file").write_bytes(random.Random(0).randbytes(10_000))
     async with shop.repository.begin_files("shop", run := make_point_id(HOUR_S, ""), None, volume="data") as backup:
         await backup.upload(tmp_path / "volume")
@@ -109,7 +109,7 @@ async def test_the_remains_of_a_backup_go_only_once_it_is_recorded_as_failed(sho
 
 
 @pytest.mark.needs("restic")
-async def test_a_snapshot_that_a_person_has_tagged_stays_until_it_is_deleted(shop):
+async def test_a_snapshot_that_a_user_has_tagged_stays_until_it_is_deleted(shop):
     await shop.back_up(1)
     run_restic(shop.folder / "restic/shop", "tag", "--add", "keep")
     assert not (await shop.prune(2)).orphans

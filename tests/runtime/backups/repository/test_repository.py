@@ -66,7 +66,7 @@ async def restore(repository, point):
         return read_tree(folder)
 
 
-async def test_the_location_and_the_passphrase_are_enough(repository, root, tmp_path):
+async def test_the_location_and_the_passphrase_are_enough_to_open_a_repository(repository, root, tmp_path):
     written = await back_up(repository, "shop", {"data": root}, contents=b"confidential")
     reader = await Repository.unlock(repository.location, f"\ufeff{PASSPHRASE}\r\n")
     point = await reader.find_point("shop")
@@ -148,7 +148,9 @@ async def test_a_random_history_restores_and_leaves_no_garbage(repository, root,
 
 
 @in_old_format
-async def test_every_interruption_of_a_backup_and_a_prune(repository, root, tmp_path, monkeypatch):
+async def test_the_repository_survives_every_interruption_of_a_backup_and_a_prune(
+    repository, root, tmp_path, monkeypatch
+):
     old = read_tree(root)
     await back_up(repository, "shop", {"data": root}, at_s=DAY_S)
     (root / "folder/large").write_text("new")
@@ -191,7 +193,7 @@ async def test_every_interruption_of_a_backup_and_a_prune(repository, root, tmp_
 
 @in_old_format
 @pytest.mark.parametrize("damage", ["flipped", "truncated", "emptied", "swapped", "deleted"])
-async def test_damage_to_any_object_is_named(repository, root, damage):
+async def test_damage_to_any_object_is_reported(repository, root, damage):
     point = await back_up(repository, "shop", {"data": root})
     paths = list_objects(repository)
     assert len(paths) == 4
@@ -262,7 +264,7 @@ async def test_a_read_error_stores_nothing(repository, root, monkeypatch):
     assert not [each for each in list_objects(repository) if "config" not in each.parts and "keys" not in each.parts]
 
 
-async def test_only_a_person_deletes_the_points_of_another_incarnation(repository, root):
+async def test_only_a_user_deletes_the_points_of_another_incarnation(repository, root):
     old = [await back_up(repository, "shop", {"data": root}, at_s=day * DAY_S) for day in (1, 2)]
     second = Repository(repository.location, repository.key, "second")
     new = [await back_up(second, "shop", {"data": root}, at_s=day * DAY_S) for day in (3, 400, 5)]
@@ -277,7 +279,7 @@ async def test_only_a_person_deletes_the_points_of_another_incarnation(repositor
     assert not any(path.stat().st_size > 1000 for path in list_objects(second) if "first" in path.parts)
 
 
-async def test_a_manifest_is_not_trusted(repository, root):
+async def test_manifest_contents_are_validated(repository, root):
     point = await back_up(repository, "shop", {"data": root})
     entry = point.volumes[0]
     for change in (

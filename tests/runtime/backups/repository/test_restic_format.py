@@ -89,7 +89,7 @@ async def test_all_three_readers_restore_a_generated_tree_exactly(repository, fo
     assert describe_tree(tmp_path / "tar") == expected
 
 
-async def test_what_only_our_own_readers_keep(repository, tmp_path):
+async def test_our_own_readers_preserve_metadata_that_restic_drops(repository, tmp_path):
     (root := tmp_path / "volume").mkdir()
     (root / "link").symlink_to(os.fsdecode(b"\xff"))
     os.link(root / "link", root / "second", follow_symlinks=False)
@@ -106,7 +106,7 @@ async def test_what_only_our_own_readers_keep(repository, tmp_path):
 
 
 @needs_restic
-async def test_a_dump_and_a_new_passphrase(repository, folder, tmp_path):
+async def test_a_dump_is_readable_after_a_passphrase_change(repository, folder, tmp_path):
     output = random.Random(0).randbytes(1500) * 1000 + bytes(1 << 20)
     packed, point_id = DumpPacker("zstd").pack(output, is_last=True), make_point_id(DAY_S, "")
 
@@ -129,7 +129,7 @@ async def test_a_dump_and_a_new_passphrase(repository, folder, tmp_path):
 
 
 @needs_restic
-async def test_a_repository_of_the_last_release_goes_on(repository, root, folder, tmp_path):
+async def test_a_repository_of_the_last_release_remains_usable(repository, root, folder, tmp_path):
     shutil.rmtree(tmp_path / "repository/restic")
     repository.writes_restic = False
     old = await back_up(repository, "shop", {"data": root}, at_s=DAY_S)
@@ -241,7 +241,7 @@ async def test_damage_to_any_object_is_local_and_repaired(repository, root, fold
         assert [len(list(folder.glob(each))) for each in ("data/*/*", "index/*", "marks/*")] == [3, 3, 0]
 
 
-async def test_a_doubtful_backup_is_read_back_and_old_damage_blocks_no_prune(repository, root, folder, tmp_path):
+async def test_a_suspect_backup_is_read_back_and_old_damage_blocks_no_prune(repository, root, folder, tmp_path):
     old = await back_up(repository, "shop", {"data": root}, at_s=DAY_S)
     for at in (50, 15_000):
         flip(list_packs(folder)[0], at)
@@ -277,7 +277,7 @@ async def test_nothing_expires_while_the_newest_point_lacks_data(repository, roo
     assert len((await repository.list_points()).points) == 2
 
 
-async def test_a_restore_resumes_and_distrusts_what_it_finds(repository, root, tmp_path, monkeypatch):
+async def test_a_restore_resumes_and_verifies_existing_files(repository, root, tmp_path, monkeypatch):
     monkeypatch.setattr(snapshot_reader, "BATCH_BYTES", 10_000)
     (root / "a/link").symlink_to("00")
     (root / "a/second").hardlink_to(root / "a/00")
@@ -346,7 +346,7 @@ async def test_restics_locks_snapshots_and_index_files_are_respected(repository,
     [["*.log", "!keep.log", "/cache", "b/c/", "[^a-c]?"], ["a/**/x", "/b/*", "!/b/cache", "\\*", "#ü"]],
     ids=["names", "paths"],
 )
-async def test_patterns_exclude_what_they_do_in_restic(repository, tmp_path, patterns):
+async def test_exclude_patterns_match_like_restic(repository, tmp_path, patterns):
     root = tmp_path / "volume"
     for folder in ("", "a", "a/b/c", "b", "b/c", "cache", "a/cache", "b/cache"):
         (root / folder).mkdir(parents=True, exist_ok=True)

@@ -124,7 +124,7 @@ async def run_hooked(hook, function):
         before_request.reset(token)
 
 
-async def test_a_kill_at_each_step_of_a_backup_and_a_prune(site):
+async def test_the_repository_survives_a_kill_at_each_step_of_a_backup_and_a_prune(site):
     await site.back_up("old", 1)
     steps = []
 
@@ -176,7 +176,7 @@ STRIDES = [3, pytest.param(1, marks=pytest.mark.soak)]
 
 
 @pytest.mark.parametrize("stride", STRIDES)
-async def test_a_former_leader_goes_on_pruning(site, stride):
+async def test_a_former_leader_that_keeps_pruning_loses_no_data(site, stride):
     """Meanwhile its successor backs up the very blobs that it has found unused, and prunes those that it has copied."""
 
     async def succeed():
@@ -189,7 +189,7 @@ async def test_a_former_leader_goes_on_pruning(site, stride):
 
 
 @pytest.mark.parametrize("stride", STRIDES)
-async def test_a_prune_takes_a_running_backup_for_a_failed_one(site, stride):
+async def test_a_prune_that_mistakes_a_running_backup_for_failed_is_safe(site, stride):
     """As with a clock that is ahead. The backup may fail, but leaves no point without its data."""
     await site.back_up("old", 1)
     await site.back_up("new", 2)
@@ -206,7 +206,7 @@ async def test_a_prune_takes_a_running_backup_for_a_failed_one(site, stride):
 
 
 @pytest.mark.parametrize("is_pruned", [False, True])
-async def test_a_snapshot_is_deleted_just_before_its_manifest_is_written(site, monkeypatch, is_pruned):
+async def test_deleting_a_snapshot_just_before_its_manifest_is_written_is_safe(site, monkeypatch, is_pruned):
     async def write_late(manifests, point):
         if is_pruned:
             await site.prune(9, resumes=False)
@@ -224,7 +224,7 @@ async def test_a_snapshot_is_deleted_just_before_its_manifest_is_written(site, m
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=pytest.mark.soak) for each in range(1, 100))])
-async def test_backups_and_prunes_in_random_interleavings(site, monkeypatch, seed):
+async def test_random_interleavings_of_backups_and_prunes_are_safe(site, monkeypatch, seed):
     monkeypatch.setattr(pruning, "MAX_SMALL_PACKS", seed % 4)
     rng, waiting, running = random.Random(seed), [], 0
 

@@ -70,12 +70,12 @@ async def test_paths_come_with_their_parents_and_targets(tmp_path: Path, pattern
 
 
 @pytest.mark.parametrize("pattern", ["[[]x]", r"\[x\]", "[^a]x]", "loop"])
-async def test_what_cannot_be_decided_selects_more(tmp_path: Path, pattern: str) -> None:
+async def test_undecidable_patterns_select_more_files(tmp_path: Path, pattern: str) -> None:
     (files,) = await index(tmp_path, pack(TREE))
     assert "[x]" in list_paths(files.select([pattern]))
 
 
-async def test_archives_follow_each_other_and_contents_decide_the_times(tmp_path: Path) -> None:
+async def test_archives_are_concatenated_and_timestamps_derive_from_contents(tmp_path: Path) -> None:
     trees = await index(tmp_path, *(pack({"a": content}) for content in (bytes(2000), b"1", b"2", b"1")))
     times = [entry.modified_ns for files in trees for _, entry in files.list_paths()]
     assert len(times) == 4

@@ -32,7 +32,7 @@ async def _hold(groups: StepCgroups, last: Path, limits: StepLimits = _LIMITS) -
 
 
 @pytest.mark.parametrize("step", ["docker/buildkit/id", "system.slice/system.slice:docker:id"])
-async def test_version_2(tmp_path: Path, step: str) -> None:
+async def test_limits_are_set_with_cgroup_v2(tmp_path: Path, step: str) -> None:
     root, proc = tmp_path / "groups", tmp_path / "proc"
     _file(root / "cgroup.controllers", "cpu memory")
     app = _file(root / "system.slice/docker-id.scope/cpu.max", "max")
@@ -50,7 +50,7 @@ async def test_version_2(tmp_path: Path, step: str) -> None:
 @pytest.mark.parametrize(
     "step", ["docker/buildkit/id", "system.slice:docker:id", "system.slice/docker.service/system.slice:docker:id"]
 )
-async def test_version_1(tmp_path: Path, step: str) -> None:
+async def test_limits_are_set_with_cgroup_v1(tmp_path: Path, step: str) -> None:
     root, proc = tmp_path / "groups", tmp_path / "proc"
     _file(root / "pids" / step / "cgroup.procs", "7\n")
     _file(proc / "7/oom_score_adj")
@@ -88,7 +88,7 @@ async def test_steps_that_run_at_once_share_the_limits(
     assert sleepers[0].poll() is None
 
 
-def test_obstacles(tmp_path: Path) -> None:
+def test_the_reason_why_limits_cannot_be_set_is_reported(tmp_path: Path) -> None:
     root, proc = tmp_path / "groups", tmp_path / "proc"
     _file(root / "cgroup.controllers")
     membership = _file(proc / "1/cgroup", "0::/init.scope\n")

@@ -69,7 +69,7 @@ def test_fields_are_read_as_they_were_written(fields: list[tuple[int, int | byte
 
 
 @given(st.binary(max_size=40))
-def test_other_data_is_refused_or_read(data: bytes) -> None:
+def test_arbitrary_data_is_rejected_or_parsed(data: bytes) -> None:
     try:
         list(decode_fields(data))
     except MessageInvalid:

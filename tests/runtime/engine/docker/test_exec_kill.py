@@ -44,7 +44,7 @@ class Container:
         return Command([{"Running": False, "ExitCode": 0}])
 
 
-async def test_a_command_that_the_engine_starts_after_the_first_look_is_killed_too(
+async def test_a_command_that_the_engine_starts_after_the_first_poll_is_killed_too(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     container = Container()
@@ -83,7 +83,7 @@ HANG = "sh -c 'echo; exec sleep 1000'"
     ],
     ids=["check", "pipeline", "loop"],
 )
-def test_the_first_process_gets_no_killed_orphan(shell: str, line: str) -> None:
+def test_pid_1_inherits_no_killed_orphan(shell: str, line: str) -> None:
     if subprocess.run([*ALONE, "true"]).returncode:
         pytest.skip("this needs a namespace for processes")
     first = [sys.executable, "-I", "-S", "-c", FIRST_PROCESS, SCRIPT, f"{MARKER_VARIABLE}=m", line, *shell.split()]

@@ -89,7 +89,7 @@ async def test_a_notice_replaces_lines_that_are_gone() -> None:
     assert rest == [b"1002.0", b"1002.5", b"1003.0"]
 
 
-async def test_lines_out_of_order_come_once() -> None:
+async def test_out_of_order_lines_are_delivered_once() -> None:
     engine = Engine([1001.0, 1001.0002, 1001.0001])
     assert len(await engine.read((1001.1, [1001.0, 1001.0002, 1001.0001]))) == 3
 
@@ -104,7 +104,7 @@ async def test_the_log_ends_if_the_container_is_removed_at_its_exit(monkeypatch:
     assert rest == [b"1003.0"]
 
 
-async def test_repeated_lines_come_once() -> None:
+async def test_repeated_lines_are_delivered_once() -> None:
     engine = Engine([])
     found = await engine.read(
         (1001.0, [1001.0, 1001.1, 1001.2]), (1001.3, [1001.1, 1001.2, 1001.3]), (1001.4, [1001.3, 1001.4, 1001.3])
@@ -123,7 +123,7 @@ async def test_the_rest_of_an_ended_log_is_read() -> None:
 
 
 @pytest.mark.parametrize("ahead_s", [0.0, 50.0])
-async def test_pauses_of_the_writer_are_no_gaps(ahead_s: float) -> None:
+async def test_pauses_of_the_writer_are_not_gaps(ahead_s: float) -> None:
     """Neither older lines nor lines already read are read again, even if the engine's clock differs."""
     engine = Engine([], ahead_s=ahead_s)
     times = [900.0, 950.0, 1001.0, 1002.0, 1003.0]
@@ -134,7 +134,7 @@ async def test_pauses_of_the_writer_are_no_gaps(ahead_s: float) -> None:
 @pytest.mark.soak
 @pytest.mark.docker
 @pytest.mark.parametrize("bench", ["docker"], indirect=True)
-async def test_a_real_engine_that_is_held_up(bench: object) -> None:
+async def test_lines_skipped_by_a_stalled_real_engine_get_a_notice(bench: object) -> None:
     """The engine buffers 4,096 lines for its reader. These lines fill two files, and it skips those after them."""
     script = "i=0; while [ $i -lt 30 ]; do seq $((i*500)) $((i*500+499)) | sed 's/$/ {}/'; i=$((i+1)); sleep 0.3; done"
     spec = replace(

@@ -54,7 +54,7 @@ _ID, _DIGEST, _OTHER = (f"sha256:{digit * 64}" for digit in "012")
         ("web:3", set(), False),
     ],
 )
-def test_images_that_are_not_from_the_registry(name: str, digests: set[str], of_registry: bool) -> None:
+def test_local_images_are_recognized(name: str, digests: set[str], of_registry: bool) -> None:
     """A local image that was tagged or loaded under a name has no digest in that name's repository."""
     pulled = {"Id": _ID, "RepoDigests": [f"nginx@{_DIGEST}", f"quay.io/team/web@{_OTHER}"]}
     assert parse_present_image(name, pulled) == PresentImage(frozenset(digests), of_registry)
@@ -73,7 +73,9 @@ _BUILT = {"Id": _DIGEST, "RepoDigests": [f"127.0.0.1:5000/web@{_DIGEST}"]}
         ({"Pull": [{"Repository": "docker.io/library/web"}]}, None),
     ],
 )
-def test_images_in_containerd(identity: dict[str, Any] | None, of_registry: bool | None) -> None:
+def test_image_origin_is_detected_with_the_containerd_store(
+    identity: dict[str, Any] | None, of_registry: bool | None
+) -> None:
     """Every image has a digest under its name, wherever it is from. `Identity` can prove only that it was pulled."""
     assert parse_present_image("127.0.0.1:5000/web:1", {**_BUILT, "Identity": identity}).of_registry is of_registry
 
@@ -94,7 +96,7 @@ def test_a_pulled_image_is_recognised_by_the_name_that_docker_lists(name: str, l
     assert parse_present_image(f"{name}:1", document).of_registry is True
 
 
-def test_layers_of_reproducible_images() -> None:
+def test_layers_of_reproducible_images_are_identified() -> None:
     """Such images have the same history, without times and commands, but other layers."""
     history = [{"Size": 5}, {"Size": 0, "CreatedBy": "ENV A=1"}, {"Size": 7}]
     one, other = (image_layers({"Id": _ID, "RootFS": {"Layers": ["a", top]}}, history) for top in "bc")
@@ -103,7 +105,7 @@ def test_layers_of_reproducible_images() -> None:
     assert one[1] != other[1]
 
 
-def test_architectures_of_an_image_in_a_registry() -> None:
+def test_image_architectures_are_read_from_the_registry() -> None:
     """An index made by buildx contains an attestation for each image."""
     platforms = [
         {"architecture": "arm64", "os": "linux", "variant": "v8"},
@@ -125,7 +127,7 @@ async def test_the_image_of_the_process_engine_is_not_pulled(docker: Docker) -> 
 
 
 @pytest.mark.docker
-async def test_a_tag_that_stays_is_looked_up_without_a_pull(docker: Docker, registry: Registry) -> None:
+async def test_an_unchanged_tag_is_resolved_without_a_pull(docker: Docker, registry: Registry) -> None:
     """Docker Hub counts each GET of a manifest as a pull."""
     engine, name = DockerEngine(docker), f"t{secrets.token_hex(4)}:1"
     image = f"{registry.host}/{name}"
@@ -161,7 +163,7 @@ async def test_a_locally_built_image_is_not_looked_up(docker: Docker, registry: 
 
 
 @pytest.mark.docker
-async def test_pinned_images_of_a_real_engine(docker: Docker, registry: Registry) -> None:
+async def test_pinned_images_work_on_a_real_engine(docker: Docker, registry: Registry) -> None:
     engine, name = DockerEngine(docker), f"{registry.host}/t{secrets.token_hex(4)}"
     path = name.removeprefix(f"{registry.host}/")
     old = registry.push(f"{path}:1", VERSION="old")

@@ -27,11 +27,11 @@ from runtime.engine.docker_api.timestamps import parse_unix_seconds
         ("0001-01-01T00:00:00Z", None),
     ],
 )
-def test_times(text: str, expected: float | None) -> None:
+def test_timestamps_are_parsed(text: str, expected: float | None) -> None:
     assert parse_unix_seconds(text) == expected
 
 
-def test_invalid_times() -> None:
+def test_invalid_timestamps_are_rejected() -> None:
     with pytest.raises(ValueError, match="not a time"):
         parse_unix_seconds("yesterday")
 
@@ -44,7 +44,7 @@ def test_no_tag_means_latest_and_not_all(image: str, tag: str | None) -> None:
     assert choose_default_pull_tag(image) == tag
 
 
-def test_limits() -> None:
+def test_resource_limits_are_converted() -> None:
     spec = ContainerSpec(
         name="n",
         image="i",
@@ -61,7 +61,7 @@ def test_limits() -> None:
     assert host["RestartPolicy"] == {"Name": "no"}
 
 
-def test_all_users_may_write_to_directories_in_memory() -> None:
+def test_all_users_may_write_to_tmpfs_mounts() -> None:
     """Also where the image has a directory of root's: runc 1.1 would keep its permissions for a mount `tmpfs`."""
     spec = ContainerSpec(name="n", image="i", mounts=(Mount(kind="tmpfs", source="", target="/t", size_bytes=4096),))
     (docker,) = build_container_config(spec)["HostConfig"]["Mounts"]
@@ -72,7 +72,7 @@ def test_all_users_may_write_to_directories_in_memory() -> None:
 
 
 @pytest.mark.parametrize("podman", [False, True])
-def test_a_directory_in_memory_may_run_programs_and_have_an_owner(podman: bool) -> None:
+def test_a_tmpfs_may_be_executable_and_have_an_owner(podman: bool) -> None:
     mount = Mount(kind="tmpfs", source="", target="/t", executable=True, mode=0o750, uid=5, gid=6)
     (made,) = build_container_config(ContainerSpec(name="n", image="i", mounts=(mount,)), podman=podman)["HostConfig"][
         "Mounts"
@@ -95,7 +95,7 @@ def test_command_and_args_default_to_those_of_the_image() -> None:
         ("", "json-file", {"max-size": "1000", "max-file": "2"}),
     ],
 )
-def test_logs_go_where_the_engine_has_them_go_and_stay_readable(
+def test_the_engines_log_driver_is_used_and_logs_stay_readable(
     of_engine: str, driver: str, options: dict[str, str]
 ) -> None:
     spec = ContainerSpec(name="n", image="i", log_rotation=LogRotation(max_bytes=1000, max_files=2))
@@ -107,7 +107,7 @@ def test_settings_that_are_not_given_are_left_to_the_engine() -> None:
     assert set(host) == {"RestartPolicy", "Mounts", "LogConfig"}
 
 
-def test_unmasked_paths() -> None:
+def test_unmasked_paths_are_converted_for_docker_and_podman() -> None:
     """Docker's API has fields for them, which its command line fills; Podman's API reads the option."""
     spec = ContainerSpec(name="n", image="i", security_opt=("systempaths=unconfined", "label=disable"))
     docker = build_container_config(spec)["HostConfig"]
@@ -124,7 +124,7 @@ def test_a_single_log_file_is_not_compressed() -> None:
     assert options == {"max-size": "1000", "max-file": "1", "compress": "false"}
 
 
-def test_privileged() -> None:
+def test_privileged_is_passed_to_the_engine() -> None:
     assert (
         build_container_config(ContainerSpec(name="n", image="i", privileged=True))["HostConfig"]["Privileged"] is True
     )
@@ -151,7 +151,7 @@ def test_a_container_runs_without_the_memory_controller(memory):
         assert (parse_container_stats(stopped), cpu_time(stopped), parse_container_usage(stopped)) == (None, None, None)
 
 
-def test_the_engine_says_where_its_images_are_and_whether_it_limits_memory():
+def test_engine_info_has_the_image_directory_and_memory_limit_support():
     plain = {"ServerVersion": "29.1.3", "Architecture": "aarch64", "NCPU": 4, "MemTotal": 1, "MemoryLimit": False}
     store = {"DriverStatus": [["driver-type", "io.containerd.snapshotter.v1"]], "Containerd": {"Address": "/c.sock"}}
     info = parse_engine_info({**plain, **store}, podman=False)

@@ -29,7 +29,7 @@ def test_lines_have_their_time_and_no_line_end() -> None:
     ]
 
 
-def test_pieces_of_a_long_line_are_joined_across_lines_of_the_other_stream() -> None:
+def test_chunks_of_a_long_line_are_joined_across_lines_of_the_other_stream() -> None:
     joiner, piece = LineJoiner(), b"x" * _PIECE_BYTES
     assert joiner.join_messages([Message(1, _STAMP + piece)]) == []
     found = joiner.join_messages(

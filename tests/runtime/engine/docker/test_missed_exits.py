@@ -49,7 +49,7 @@ async def test_a_live_or_paused_container_costs_no_request(engine, fake, documen
 
 
 @pytest.mark.parametrize("top", [ONE_PROCESS, NO_PS], ids=["listed", "without-ps"])
-async def test_a_container_in_another_pid_namespace_is_asked_once_and_never_signalled(engine, fake, top):
+async def test_a_container_in_another_pid_namespace_is_inspected_once_and_never_signalled(engine, fake, top):
     fake.answers = [inspected(), top, inspected()]
     states = [await engine.inspect("c1"), await engine.inspect("c1")]
     assert [(each.status, engine.has_container_ended(each)) for each in states] == [("running", False)] * 2
@@ -71,7 +71,7 @@ async def test_an_overdue_exit_is_signalled_once_and_keeps_its_exit_code(engine,
     assert list_actions(fake) == ["json", "top", "kill", "json", "top", "json"]
 
 
-async def test_a_lost_exit_is_no_success_and_the_next_start_waits_for_docker(engine, fake):
+async def test_a_lost_exit_is_not_a_success_and_the_next_start_waits_for_docker(engine, fake):
     fake.answers = [inspected(), NO_TASK, NO_TASK, DONE, inspected("exited", 0)]
     for _ in range(2):
         state = await engine.inspect("c1")

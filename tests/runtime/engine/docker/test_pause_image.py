@@ -24,6 +24,6 @@ def test_the_program_waits_until_it_is_killed(tmp_path: Path) -> None:
     assert process.wait() == -9
 
 
-def test_an_unknown_architecture_is_named() -> None:
+def test_an_unknown_architecture_is_reported() -> None:
     with pytest.raises(InvalidSpec, match="an engine on amd64 or arm64, got one on s390x"):
         build_sleep_executable("s390x")

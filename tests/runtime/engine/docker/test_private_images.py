@@ -38,7 +38,7 @@ class OneLogin:
 
 
 @pytest.mark.parametrize("tokens", [False, True], ids=["basic", "tokens"])
-async def test_a_private_image(docker: Docker, tmp_path: Path, tokens: bool) -> None:
+async def test_a_private_image_needs_valid_credentials(docker: Docker, tmp_path: Path, tokens: bool) -> None:
     with DockerRegistry(tmp_path, tokens=tokens) as registry:
         registry.set_password("ann", "old")
         image = await registry.push(docker, "team/web:1")
@@ -90,7 +90,7 @@ async def test_a_private_image(docker: Docker, tmp_path: Path, tokens: bool) -> 
             await pulls.ensure(ImageRequest(image, "shop", "never"), lambda _: None)
 
 
-async def test_listed_and_removed_images(docker: Docker, tmp_path: Path) -> None:
+async def test_private_images_are_listed_and_removed(docker: Docker, tmp_path: Path) -> None:
     """An image with several names is one image, which goes with all of them unless a container uses it."""
     with DockerRegistry(tmp_path) as registry:
         registry.set_password("ann", "pw")

@@ -39,7 +39,7 @@ def _refuses(request: httpx2.Request) -> httpx2.Response:
         (lambda _: httpx2.Response(401, headers={"WWW-Authenticate": 'Bearer realm="http://other.test/"'}), None),
     ],
 )
-async def test_a_tag(answer: object, digest: str | None) -> None:
+async def test_a_tag_resolves_to_its_digest(answer: object, digest: str | None) -> None:
     client = partial(httpx2.AsyncClient, transport=httpx2.MockTransport(answer))  # type: ignore[arg-type]
     with patch.object(httpx2, "AsyncClient", client):
         assert await fetch_registry_digest("web:1.27") == digest

@@ -129,7 +129,7 @@ async def build_with_all_inputs(docker_host, folder, large, log):
 @pytest.mark.parametrize(
     ("refused", "used"), [([SESSION], GRPC), ([GRPC], SESSION)], ids=["without-session", "without-http2"]
 )
-async def test_secrets_keys_and_directories_arrive_in_either_way(docker_host, tmp_path, refused, used):
+async def test_secrets_keys_and_directories_arrive_over_either_transport(docker_host, tmp_path, refused, used):
     # Several times the flow control windows of both connections.
     large, log = secrets.token_bytes(8 << 20), []
     async with serve_proxy(docker_host, tmp_path / "proxy", refused) as (proxy, passed):

@@ -15,7 +15,7 @@ from tests.support.images import BUSYBOX_IMAGE
 pytestmark = pytest.mark.docker
 
 
-async def test_without_the_memory_controller_the_processes_are_added_up(docker_host, monkeypatch):
+async def test_without_the_memory_controller_process_memory_is_summed(docker_host, monkeypatch):
     def drop_memory(sample):
         return parse_container_stats({**sample, "memory_stats": {}})
 

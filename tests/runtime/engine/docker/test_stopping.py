@@ -22,7 +22,7 @@ SAY_WHICH = "trap 'exit 2' INT; trap 'exit 10' USR1; trap 'exit 15' TERM; echo r
 @pytest.mark.parametrize(
     ("of_image", "of_spec", "expected"), [("SIGINT", None, 2), ("SIGINT", "SIGUSR1", 10), ("", None, 15)]
 )
-async def test_the_stop_signal_is_the_specs_or_else_the_images(
+async def test_the_stop_signal_comes_from_the_spec_or_else_the_image(
     docker_host: str, images: ModuleType, of_image: str, of_spec: str | None, expected: int
 ) -> None:
     mark = f"stopping-{random.randrange(10**9)}"

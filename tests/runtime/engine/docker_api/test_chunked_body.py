@@ -53,11 +53,11 @@ async def body_of(sent: list[bytes]) -> bytes:
 
 
 @pytest.mark.parametrize("cuts", [[], [3], [len(_HEAD) - 2], [len(_HEAD)], [len(_HEAD) + 1], [20, len(_HEAD) - 1, 60]])
-async def test_the_body_begins_where_the_head_ends(cuts: list[int]) -> None:
+async def test_the_body_begins_where_the_headers_end(cuts: list[int]) -> None:
     """The head and the body may arrive in one packet. Body data that h11 had read would be lost."""
     assert await body_of(pieces(_HEAD + chunked([b"one\r\n\r\n", b"two"]), cuts)) == b"one\r\n\r\ntwo"
 
 
-async def test_a_body_that_breaks_off_is_noticed() -> None:
+async def test_a_truncated_body_is_detected() -> None:
     with pytest.raises(BrokenConnection, match="before the last chunk"):
         await body_of([_HEAD + chunked([b"one"]).removesuffix(b"0\r\n\r\n")])

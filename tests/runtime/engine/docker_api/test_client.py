@@ -15,7 +15,7 @@ pytestmark = pytest.mark.docker
 
 
 @pytest.mark.parametrize("backend", ["trio", "asyncio"])
-def test_the_life_of_each_resource(docker_host: str, images: ModuleType, backend: str) -> None:
+def test_each_resource_is_created_inspected_and_removed(docker_host: str, images: ModuleType, backend: str) -> None:
     async def main() -> None:
         with anyio.fail_after(200):
             async with Docker(docker_host) as docker:

@@ -96,7 +96,7 @@ def run(request: pytest.FixtureRequest) -> Callable[[Callable[[], Awaitable[Any]
     return runner
 
 
-def test_no_engine(tmp_path: Path, run: Any) -> None:
+def test_a_missing_engine_raises_a_connection_error(tmp_path: Path, run: Any) -> None:
     async def main() -> None:
         async with Docker(f"unix://{tmp_path}/none.sock") as docker:
             with pytest.raises(DockerConnectionError, match=r"none\.sock") as failure:
@@ -114,7 +114,7 @@ def test_an_invalid_host_is_rejected(host: str) -> None:
         Docker(host or "/var/run/docker.sock")
 
 
-def test_the_version_is_the_newest_that_both_know(fake: FakeEngine, run: Any) -> None:
+def test_the_newest_common_api_version_is_used(fake: FakeEngine, run: Any) -> None:
     """Docker is upgraded from 20.10 to 29 while the daemon runs, and then to a version newer than this client."""
 
     def answer(status: bytes, api: bytes, body: bytes) -> bytes:
@@ -156,7 +156,7 @@ def test_the_engines_messages_are_kept(fake: FakeEngine, run: Any) -> None:
     run(main)
 
 
-def test_podmans_500_answers_are_mapped_to_dockers_statuses(fake: FakeEngine, run: Any) -> None:
+def test_podmans_500_responses_are_mapped_to_dockers_statuses(fake: FakeEngine, run: Any) -> None:
     refusal = b'{"cause":"that name is already in use","message":"the name web is in use","response":500}'
     fake.answers = [whole(b"500 Internal Server Error", refusal)]
 
@@ -170,7 +170,7 @@ def test_podmans_500_answers_are_mapped_to_dockers_statuses(fake: FakeEngine, ru
 
 
 @pytest.mark.slow
-def test_the_cpu_of_a_container_of_podman(fake: FakeEngine, run: Any) -> None:
+def test_podman_container_cpu_usage_is_computed(fake: FakeEngine, run: Any) -> None:
     """Podman's samples include no previous one."""
 
     def sample(second: int, used_ns: int) -> bytes:
@@ -191,7 +191,7 @@ def test_the_cpu_of_a_container_of_podman(fake: FakeEngine, run: Any) -> None:
     assert run(main) == 50.0
 
 
-def test_an_answer_that_breaks_off(fake: FakeEngine, run: Any) -> None:
+def test_a_truncated_response_is_an_error(fake: FakeEngine, run: Any) -> None:
     """The engine dies between the headers and the body of its answer."""
     fake.answers = [_OK + b"Content-Length: 100\r\n\r\n{", b""]
 
@@ -204,7 +204,7 @@ def test_an_answer_that_breaks_off(fake: FakeEngine, run: Any) -> None:
     run(main)
 
 
-def test_events_until_the_connection_breaks(fake: FakeEngine, run: Any) -> None:
+def test_events_stream_until_the_connection_breaks(fake: FakeEngine, run: Any) -> None:
     """Events split into pieces are joined. A broken connection and a clean end both raise EngineUnavailable."""
     now = whole(b"200 OK", b'{"SystemTime":"2026-01-02T03:04:05.678901234Z"}')
     event = (
@@ -257,7 +257,9 @@ def test_leaving_a_stream_early_leaves_nothing_behind(fake: FakeEngine, run: Any
         (whole(b"400 Bad", b'{"message":"invalid reference format"}'), InvalidSpec, "invalid reference"),
     ],
 )
-def test_a_failed_pull(fake: FakeEngine, run: Any, answer: bytes, kind: type[Exception], words: str) -> None:
+def test_a_failed_pull_raises_the_matching_error(
+    fake: FakeEngine, run: Any, answer: bytes, kind: type[Exception], words: str
+) -> None:
     fake.answers = [whole(b"404 Not Found", b'{"message":"No such image"}'), answer]
 
     async def main() -> None:
@@ -269,7 +271,7 @@ def test_a_failed_pull(fake: FakeEngine, run: Any, answer: bytes, kind: type[Exc
     run(main)
 
 
-def test_pull_progress(fake: FakeEngine, run: Any) -> None:
+def test_pull_progress_is_reported(fake: FakeEngine, run: Any) -> None:
     layers = (
         b'{"status":"Downloading","id":"l1","progressDetail":{"current":10,"total":100}}\n'
         b'{"status":"Downloading","id":"l2","progressDetail":{"current":5,"total":50}}\n'
@@ -291,7 +293,7 @@ def test_pull_progress(fake: FakeEngine, run: Any) -> None:
     assert seen == [(10, 100), (15, 150), (105, 150)]
 
 
-def test_errors_of_a_busy_engine(fake: FakeEngine, run: Any) -> None:
+def test_errors_of_a_busy_engine_are_classified(fake: FakeEngine, run: Any) -> None:
     fake.answers = [whole(b"500 Oops", b'{"message":"containerd is away"}')]
 
     async def main() -> None:

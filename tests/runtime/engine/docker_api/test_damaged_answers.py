@@ -187,7 +187,7 @@ def _damaged(draw: st.DrawFn, paths: list[str]) -> dict[str, bytes]:
     return bodies | {path: bytes(body)}
 
 
-def test_a_log_line_without_its_time() -> None:
+def test_a_log_line_without_a_timestamp_is_handled() -> None:
     frame = b"\1\0\0\0" + (8).to_bytes(4, "big") + b"no time"
     with pytest.raises(EngineBusy, match="a line of the log: not a time: 'no'"):
         _call("logs", {"/containers/c1/logs": frame})
@@ -195,7 +195,7 @@ def test_a_log_line_without_its_time() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("call", sorted(_CALLS.keys() - {"logs"}))
-def test_a_damaged_answer_is_an_engine_error_at_most(call: str) -> None:
+def test_a_damaged_response_raises_only_engine_errors(call: str) -> None:
     sound = {path: json.dumps(document).encode() for path, document in _ANSWERS.items()}
     paths = [path for path in _call(call, sound) if path in _ANSWERS]
 

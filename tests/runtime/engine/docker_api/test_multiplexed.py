@@ -36,7 +36,7 @@ def test_frames_do_not_depend_on_how_they_arrive(messages: list[Message], cuts: 
 @pytest.mark.slow
 @settings(deadline=None)
 @given(_MESSAGES.filter(bool), st.data())
-def test_a_cut_stream_is_noticed(messages: list[Message], data: st.DataObject) -> None:
+def test_a_truncated_stream_is_detected(messages: list[Message], data: st.DataObject) -> None:
     whole = b"".join(frame(message) for message in messages)
     end = data.draw(st.integers(len(whole) - len(frame(messages[-1])) + 1, len(whole) - 1))
     parser = FrameParser()

@@ -86,7 +86,7 @@ async def get(pool: ConnectionPool, path: str, **options: object) -> bytes:
     return answer.body
 
 
-async def test_complete_answers_share_a_connection(tmp_path: Path) -> None:
+async def test_complete_responses_share_a_connection(tmp_path: Path) -> None:
     async with serving(tmp_path) as (server, pool):
         assert [await get(pool, path) for path in ("/ok", "/empty", "/chunked", "/ok")] == [b"{}", b"", b"{}", b"{}"]
         assert len(server.streams) == 1
@@ -145,7 +145,7 @@ SPOILERS = {
 
 
 @pytest.mark.parametrize("spoil", SPOILERS.values(), ids=SPOILERS)
-async def test_a_spoiled_connection_is_closed_and_replaced(
+async def test_a_broken_connection_is_closed_and_replaced(
     tmp_path: Path, spoil: Callable[[Server, ConnectionPool], Awaitable[object]]
 ) -> None:
     """Otherwise the next request could get the answer to an earlier one."""
@@ -177,7 +177,7 @@ async def test_an_answer_that_is_closed_twice_leaves_the_next_request_alone(tmp_
         assert len(server.streams) == 2
 
 
-async def test_only_some_connections_are_kept(tmp_path: Path) -> None:
+async def test_the_number_of_idle_connections_is_limited(tmp_path: Path) -> None:
     async with serving(tmp_path) as (server, pool):
         for answer in [await pool.send("GET", "/ok", HOST) for _ in range(MAX_IDLE_CONNECTIONS + 3)]:
             await answer.read()
@@ -186,7 +186,7 @@ async def test_only_some_connections_are_kept(tmp_path: Path) -> None:
         assert len(server.streams) == MAX_IDLE_CONNECTIONS + 3
 
 
-async def test_a_refusal_is_read_although_the_body_cannot_be_sent(tmp_path: Path) -> None:
+async def test_an_error_response_is_read_although_the_body_cannot_be_sent(tmp_path: Path) -> None:
     closed = []
 
     async def endless() -> AsyncIterator[bytes]:
@@ -202,7 +202,7 @@ async def test_a_refusal_is_read_although_the_body_cannot_be_sent(tmp_path: Path
         assert (answer.status, answer.body, closed) == (413, b"no", [True])
 
 
-async def test_an_upgraded_connection_has_the_bytes_that_came_with_the_head(tmp_path: Path) -> None:
+async def test_an_upgraded_connection_has_the_bytes_that_came_with_the_headers(tmp_path: Path) -> None:
     async with serving(tmp_path) as (_, pool):
         answer = await pool.send("GET", "/upgrade", {**HOST, "Connection": "Upgrade", "Upgrade": "tcp"})
         stream = answer.take_stream()
@@ -213,7 +213,7 @@ async def test_an_upgraded_connection_has_the_bytes_that_came_with_the_head(tmp_
 
 @settings(deadline=None, max_examples=30)
 @given(st.sampled_from([b"/ok", b"/chunked"]), st.lists(st.integers(0, 100), max_size=8), st.integers(0, 100))
-def test_an_answer_is_whole_or_an_error(path: bytes, cuts: list[int], length: int) -> None:
+def test_a_response_is_complete_or_an_error(path: bytes, cuts: list[int], length: int) -> None:
     sent = b"HTTP/1.1 100 Continue\r\n\r\n" + ANSWERS[path]
 
     async def read(data: bytes) -> bytes:

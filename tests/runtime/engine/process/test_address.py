@@ -30,9 +30,7 @@ def lose_address() -> Iterator[Callable[[], None]]:
 
 
 @pytest.mark.lab
-async def test_tasks_are_started_again_at_the_address_that_the_machine_has(
-    tmp_path: Path, lose_address: Callable[[], None]
-) -> None:
+async def test_tasks_restart_at_the_machines_current_address(tmp_path: Path, lose_address: Callable[[], None]) -> None:
     before = await open_engine("process", docker_host=None, data_dir=tmp_path, address=ADDRESS)
     spec = ContainerSpec(name="web", image="hivemind/whoami", ports=(ContainerPort(container_port=80),))
     engine_id = await before.create(spec)

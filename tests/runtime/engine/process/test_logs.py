@@ -19,11 +19,11 @@ def texts(lines: list[LogLine]) -> list[int]:
 
 
 @pytest.mark.parametrize("junk", [b"", b"x", b"1.0", b"1.0 z text", b"one o text"])
-def test_half_records_are_skipped(junk: bytes) -> None:
+def test_partial_records_are_skipped(junk: bytes) -> None:
     assert parse_log_record(junk) is None
 
 
-def test_a_record() -> None:
+def test_a_log_record_is_parsed() -> None:
     assert parse_log_record(b"1.5 e a b  c ") == LogLine("stderr", 1.5, b"a b  c ")
     assert parse_log_record(b"1.5 o ") == LogLine("stdout", 1.5, b"")
 
@@ -49,7 +49,7 @@ def test_reading_continues_over_rotations(tmp_path: Path) -> None:
     assert reader.read() == []
 
 
-def test_a_line_that_is_longer_than_a_read(tmp_path: Path) -> None:
+def test_a_line_longer_than_the_read_buffer_is_returned_whole(tmp_path: Path) -> None:
     text = b"x" * 1_000_000
     (tmp_path / "00000001.log").write_bytes(b"1.0 o %s\n2.0 o end\n" % text)
     assert [line.text for line in LogReader(tmp_path).read()] == [text, b"end"]

@@ -42,12 +42,14 @@ async def output_of(engine: ProcessEngine, script: str, **fields: Any) -> list[s
         ({"network": "none"}, "network_mode none"),
     ],
 )
-async def test_what_it_lacks_is_refused_by_name(engine: ProcessEngine, fields: dict[str, Any], missing: str) -> None:
+async def test_unsupported_settings_are_rejected_by_name(
+    engine: ProcessEngine, fields: dict[str, Any], missing: str
+) -> None:
     with pytest.raises(InvalidSpec, match=f"the process engine has no {missing}"):
         await engine.create(ContainerSpec(name="box", image="any", args=("true",), **fields))
 
 
-def test_the_scheduler_knows_what_it_lacks() -> None:
+def test_the_scheduler_knows_the_unsupported_settings() -> None:
     plain = AppSpec(
         name="web", image="i", args=["a"], user="1", ulimits={"nofile": 1}, init=True, network_mode="host", pid="host"
     )
@@ -61,7 +63,7 @@ def test_the_scheduler_knows_what_it_lacks() -> None:
     assert lacking.startswith("image nginx: set its `command`")
 
 
-def test_what_it_ignores_is_named() -> None:
+def test_ignored_settings_are_reported() -> None:
     spec = AppSpec(
         name="web",
         image="hivemind/whoami",
@@ -92,7 +94,7 @@ async def test_volumes_are_found_by_the_users_name(engine: ProcessEngine, tmp_pa
     assert bound == str(tmp_path)
 
 
-async def test_with_the_nodes_network_the_ports_are_the_containers(engine: ProcessEngine) -> None:
+async def test_with_host_networking_the_container_ports_are_used_directly(engine: ProcessEngine) -> None:
     ports = (ContainerPort(container_port=4321),)
     assert await output_of(engine, "echo $PORT $HIVEMIND_PORT_4321", ports=ports, network="host") == ["4321 4321"]
 
@@ -104,7 +106,7 @@ async def test_a_container_has_the_host_name_of_the_one_whose_network_it_shares(
     await engine.remove(holder, force=True)
 
 
-async def test_a_limit_that_cannot_be_set_is_named(engine: ProcessEngine) -> None:
+async def test_a_limit_that_cannot_be_set_is_reported(engine: ProcessEngine) -> None:
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     # Above fs.nr_open, the limit is refused to root, too.
     too_many = 2**31

@@ -117,7 +117,7 @@ def bystander() -> Iterator[tuple[subprocess.Popen[bytes], ProcessIdentity]]:
         process.kill()
 
 
-async def test_a_reused_pid_is_not_mistaken(bench: Any, tmp_path: Path, bystander: Any) -> None:
+async def test_a_reused_pid_is_not_mistaken_for_the_task(bench: Any, tmp_path: Path, bystander: Any) -> None:
     """The pid in the file now belongs to another process. The task counts as dead, and the process gets no signal."""
     process, actual = bystander
     assert actual.alive()
@@ -154,7 +154,7 @@ async def test_a_task_may_end_just_before_its_signal(
     assert not main.alive()
 
 
-async def test_ports_in_the_environment(bench: Any, loopback: str) -> None:
+async def test_ports_are_passed_in_the_environment(bench: Any, loopback: str) -> None:
     ports = (ContainerPort(container_port=80), ContainerPort(container_port=53, protocol="udp"))
     engine_id = await bench.engine.create(
         bench.spec("echo $PORT $HIVEMIND_PORT_80 $HIVEMIND_PORT_53 $HIVEMIND_ADDRESS; sleep 1000", ports=ports)
@@ -173,7 +173,7 @@ async def test_ports_in_the_environment(bench: Any, loopback: str) -> None:
     assert again.port_map[53] == state.port_map[53]
 
 
-async def test_whoami(bench: Any) -> None:
+async def test_the_whoami_image_serves_http(bench: Any) -> None:
     spec = bench.spec(image="hivemind/whoami:1", args=None, ports=(ContainerPort(container_port=80),))
     engine_id = await bench.engine.create(spec)
     await bench.engine.start(engine_id)
@@ -260,7 +260,7 @@ for _ in range(4):
     assert (state.exit_code, state.oom_killed) == (0, False)
 
 
-async def test_process_count_limit(bench: Any) -> None:
+async def test_exceeding_the_process_limit_kills_the_task(bench: Any) -> None:
     spec = bench.spec("for i in 1 2 3 4 5 6 7 8 9; do sleep 1000 & done; wait", pids_limit=5)
     assert await _killed(bench, spec) == "pids_limit"
 
@@ -292,14 +292,14 @@ async def _killed(bench: Any, spec: ContainerSpec) -> str:
         {"user": "no-such-user"},
     ],
 )
-async def test_specs_rejected_at_creation(bench: Any, fields: dict[str, Any]) -> None:
+async def test_invalid_specs_are_rejected_at_creation(bench: Any, fields: dict[str, Any]) -> None:
     with pytest.raises(InvalidSpec):
         await bench.engine.create(bench.spec(**fields))
     assert await bench.engine.list(bench.labels) == []
 
 
 @pytest.mark.parametrize("fields", [{"mounts": (Mount(kind="bind", source="/no/such", target="/x"),)}])
-async def test_specs_rejected_at_the_start(bench: Any, fields: dict[str, Any]) -> None:
+async def test_invalid_specs_are_rejected_at_start(bench: Any, fields: dict[str, Any]) -> None:
     engine_id = await bench.engine.create(bench.spec(**fields))
     with pytest.raises(PathNotFound, match="/no/such"):
         await bench.engine.start(engine_id)

@@ -12,7 +12,7 @@ from runtime.engine.process.volumes import Volumes
 from tests.support.deep_tree import nest
 
 
-def test_links_of_the_task_lead_the_engine_nowhere(tmp_path: Path) -> None:
+def test_the_engine_does_not_follow_links_created_by_a_task(tmp_path: Path) -> None:
     root, victim = tmp_path / "root", tmp_path / "victim"
     (victim / "cache").mkdir(parents=True)
     (victim / "cache" / "file").write_text("precious")

@@ -46,7 +46,7 @@ def resolve(cluster, name, source):
 
 
 @pytest.mark.parametrize("fields", [STACK, {"endpoint_mode": "vip"}])
-def test_names_keep_their_address_while_replicas_come_and_go(fields):
+def test_names_keep_their_address_while_replicas_change(fields):
     cluster = NamedCluster()
     (client,) = cluster.deploy("front", HEALTHY)
     (first,) = cluster.deploy("api", STARTING, aliases=["shop_api"], **fields)
@@ -72,7 +72,7 @@ def test_plain_apps_and_older_clusters_have_the_addresses_of_healthy_replicas(le
 
 
 @pytest.mark.parametrize(("name", "fields"), [("tasks.api", STACK), ("api", {**STACK, "endpoint_mode": "dnsrr"})])
-def test_replicas_that_run_stand_in_while_none_is_healthy(name, fields):
+def test_running_replicas_are_returned_while_none_is_healthy(name, fields):
     cluster = NamedCluster()
     (client,) = cluster.deploy("front", HEALTHY)
     first, second = cluster.deploy("api", STARTING, UNHEALTHY, **fields)
@@ -89,7 +89,7 @@ def test_replicas_that_run_stand_in_while_none_is_healthy(name, fields):
 
 
 @pytest.mark.parametrize("guard", ["readiness", "service", "kubernetes"])
-def test_checks_that_keep_requests_away_do_so_from_the_last_replica(guard):
+def test_readiness_checks_also_remove_the_last_replica(guard):
     cluster = NamedCluster()
     (client,) = cluster.deploy("front", HEALTHY)
     fields = {

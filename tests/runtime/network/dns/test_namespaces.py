@@ -81,7 +81,7 @@ def test_a_client_is_in_the_namespace_of_its_container(cluster: Feed) -> None:
     assert clients.find_by_address(cluster.state, "10.244.0.99") is None, "a container that has just started"
 
 
-async def test_a_new_container_is_answered_when_its_namespace_is_known(cluster: Feed) -> None:
+async def test_a_new_container_gets_a_response_when_its_namespace_is_known(cluster: Feed) -> None:
     """Its first question can come before the report of its address has been applied."""
     resolver = Resolver(cluster.fsm, dead=frozenset, upstream=UpstreamResolvers(lambda: ResolvConf((), ())))
     outcome = cluster.accepted(c.DeployApp(replace(spec("web", 1), namespace="shop")))

@@ -60,7 +60,7 @@ async def dig(port: int, name: str, rdtype: str, *options: str) -> set[str]:
     return set(done.stdout.decode().splitlines())
 
 
-async def test_a_forwarded_denial_is_final_for_the_engine() -> None:
+async def test_a_forwarded_nxdomain_is_final_for_the_engine() -> None:
     async with serving(Cluster()) as (_, port, _):
         for _ in ("forwarded", "cached"):
             response = await ask(port, "nobody.example.com")
@@ -154,7 +154,7 @@ async def test_names_of_the_local_network_resolve_unless_the_cluster_has_the_sam
         assert not upstream.asked
 
 
-async def test_that_a_possible_cluster_name_does_not_exist_is_cached_for_seconds_only() -> None:
+async def test_nxdomain_for_a_possible_cluster_name_is_cached_only_briefly() -> None:
     """RFC 2308. Upstream resolvers say so for a day, but the name may be deployed within a minute."""
     async with serving(Cluster()) as (_, port, upstream):
         for behavior in ("", "REFUSED"):
@@ -198,7 +198,7 @@ async def test_many_concurrent_queries_are_all_answered() -> None:
             nursery.start_soon(ask, port, "shop" if number % 2 else f"x{number}.local")
 
 
-async def test_a_stream_takes_several_queries_and_malformed_ones_end_only_their_own() -> None:
+async def test_a_stream_takes_several_queries_and_malformed_ones_close_only_their_own_stream() -> None:
     """RFC 7766 §6.2.1.1: a connection serves many queries."""
     cluster = Cluster()
     cluster.deploy("shop", 60)

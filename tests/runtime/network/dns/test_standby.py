@@ -106,7 +106,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
 
 
 @pytest.mark.slow
-async def test_no_query_is_lost_while_daemons_come_and_go(node: Node) -> None:
+async def test_no_query_is_lost_while_daemons_restart(node: Node) -> None:
     cluster, rounds = Cluster(), 0
     cluster.deploy("web", 1)
 
@@ -151,7 +151,7 @@ async def test_no_query_is_lost_while_daemons_come_and_go(node: Node) -> None:
 
 
 @pytest.mark.slow
-async def test_a_daemon_without_a_leader_takes_over_in_the_end(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_daemon_without_a_leader_takes_over_eventually(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service, "_RETURN_S", 0.1)
     cluster = Cluster()
     cluster.deploy("web", 1)
@@ -192,7 +192,7 @@ async def test_a_standby_that_dies_or_hangs_is_reported_and_replaced(
 
 
 @pytest.mark.slow
-async def test_the_standby_ends_when_nobody_wants_it(node: Node) -> None:
+async def test_the_standby_exits_when_it_is_no_longer_needed(node: Node) -> None:
     cluster, empty = Cluster(), Cluster()
     cluster.deploy("web", 1)
     async with node.daemon(cluster.fsm):
@@ -257,7 +257,7 @@ async def test_a_resolver_that_stops_finishes_a_forwarded_query() -> None:
                 assert dns.message.from_wire(await client.recv(512)).answer
 
 
-async def test_a_container_that_the_last_records_lack_learns_no_names_of_others() -> None:
+async def test_a_container_missing_from_the_last_records_cannot_resolve_other_containers() -> None:
     feed = test_isolation.cluster()
     test_isolation.run(feed, "db", "10.244.0.2", networks=["back"])
     resolver = Resolver(feed.fsm, dead=lambda: _NOBODY, upstream=UpstreamResolvers(ResolvConf), refuses_unknown=True)

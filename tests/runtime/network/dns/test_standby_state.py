@@ -68,7 +68,7 @@ def test_a_copy_that_follows_the_writes_answers_like_the_state(apps: Any, tenant
     assert _answers(copied, before) == _answers(feed.state, before) != []
 
 
-def test_half_a_change_has_no_effect() -> None:
+def test_a_partial_change_has_no_effect() -> None:
     """The daemon may be killed between two messages. A task without its spec would fail every query of its node."""
     feed, copy = cluster(), StateCopy()
     *rows, commit = standby_state.encode_updates(feed.state, standby_state.list_keys(feed.state), 7, {"n9"})

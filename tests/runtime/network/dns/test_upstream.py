@@ -31,7 +31,7 @@ def texts(response: dns.message.Message) -> list[str]:
 
 
 @pytest.mark.parametrize("behavior", ["REFUSED", "SERVFAIL", "NOTIMP", "FORMERR", "lame", "silent"])
-async def test_where_a_resolver_fails_the_next_one_is_asked(behavior: str) -> None:
+async def test_if_a_resolver_fails_the_next_one_is_queried(behavior: str) -> None:
     """As in glibc (res_send): only an answer with records and NXDOMAIN are final."""
     first, second = FakeResolver(behavior=behavior), FakeResolver({"www.example": "198.51.100.7"})
     async with running(first, second) as (servers, port):
@@ -41,7 +41,7 @@ async def test_where_a_resolver_fails_the_next_one_is_asked(behavior: str) -> No
     assert first.asked[:1] == ["www.example"]
 
 
-async def test_where_no_resolver_listens_the_next_one_is_asked_and_nxdomain_is_final() -> None:
+async def test_if_no_resolver_listens_the_next_one_is_queried_and_nxdomain_is_final() -> None:
     first, second = FakeResolver(), FakeResolver({"www.example": "198.51.100.7"})
     async with running(first, second) as (servers, port):
         upstream = UpstreamResolvers(lambda: ResolvConf((NOBODY, servers[1])), port=port, timeouts=SHORT)
@@ -100,7 +100,7 @@ async def test_while_all_resolvers_are_silent_queries_fail_fast_until_one_answer
         assert texts(await ask(upstream, "www.example")) == ["198.51.100.7"]
 
 
-async def test_where_all_resolvers_fail_the_answer_is_an_error_and_not_nxdomain() -> None:
+async def test_if_all_resolvers_fail_the_answer_is_an_error_and_not_nxdomain() -> None:
     failing, refusing = FakeResolver(behavior="SERVFAIL"), FakeResolver(behavior="REFUSED")
     async with running(failing, refusing) as (servers, port):
 
@@ -139,7 +139,7 @@ async def test_short_names_are_looked_up_in_the_search_domains() -> None:
         assert texts(await ask(upstream, "db.site")) == ["db.site.corp.example.", "192.0.2.3"]
 
 
-async def test_malformed_and_large_answers_for_expanded_names() -> None:
+async def test_malformed_and_large_answers_for_expanded_names_are_handled() -> None:
     resolver = FakeResolver({"dc1.corp.example": "192.0.2.1"})
     async with running(resolver) as (servers, port):
         upstream = UpstreamResolvers(lambda: ResolvConf(tuple(servers), ("corp.example",)), port=port, timeouts=SHORT)

@@ -83,6 +83,6 @@ enable_hairpin("other")
 
 
 @pytest.mark.needs("root")
-def test_hairpin_mode_of_a_real_bridge_port() -> None:
+def test_hairpin_mode_is_set_on_a_real_bridge_port() -> None:
     """Links that do not exist or are no bridge port are ignored."""
     run_in_own_network(_SCRIPT, timeout_s=60)

@@ -38,7 +38,7 @@ def test_a_protocol_that_escapes_the_rules_is_noticed(protocol: str) -> None:
     assert "unfiltered" in (bridge_probe.probe("br0") or "")
 
 
-def test_only_packets_decide(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_probe_result_depends_only_on_real_packets(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "cannot run" in bridge_probe.probe("br0")
     sh("ip link add name br0 type bridge; ip link set dev br0 up")
     sh("echo 1 > /proc/sys/net/bridge/bridge-nf-call-iptables")

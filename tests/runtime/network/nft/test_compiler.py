@@ -63,7 +63,7 @@ def test_preferred_local_backends_are_the_only_ones_if_there_are_any() -> None:
     assert {b.node_id for b in compute_round_robin_cycle(route((0, 1), prefer_local=True), OVERLAY)} == {"n2"}
 
 
-def test_which_policies_and_backends_the_kernel_supports() -> None:
+def test_kernel_support_for_policies_and_backends_is_detected() -> None:
     assert kernel_can_balance(route((1,), strategy="ip-hash"), OVERLAY)
     assert not kernel_can_balance(route((1,), strategy="least-connections"), OVERLAY)
     assert not kernel_can_balance(route((1,), proxy_protocol=True), OVERLAY)

@@ -76,7 +76,7 @@ def _apply(feed: Feed, compiler: RulesetCompiler) -> int:
 
 @pytest.mark.parametrize("restarted", [False, True])
 @pytest.mark.parametrize("published", [False, True])
-def test_a_client_of_a_removed_backend_gets_another(own_network: None, published: bool, restarted: bool) -> None:
+def test_a_client_of_a_removed_backend_is_moved_to_another(own_network: None, published: bool, restarted: bool) -> None:
     """Also if the backend was removed while no daemon ran (`restarted`)."""
     for words in ("link set lo up", "route add 10.245.0.0/16 dev lo", f"address add {_NODE}/32 dev lo"):
         subprocess.run(["ip", *words.split()], check=True)
@@ -123,7 +123,7 @@ def test_a_client_that_sent_before_the_replica_served_reaches_it_by_the_kernel(o
         assert client.recv(64).decode() == _BACKENDS[0]
 
 
-def test_an_attempt_to_reach_a_lost_replica_goes_on_to_another(own_network: None) -> None:
+def test_a_connection_attempt_to_a_lost_replica_moves_to_another(own_network: None) -> None:
     """Its entry would also lead the next connection from the same port to the lost replica."""
     lost, kept = "10.244.1.2", _BACKENDS[0]
     for words in ("link set lo up", "route add 10.244.0.0/15 dev lo", f"address add {kept}/32 dev lo"):
@@ -150,7 +150,7 @@ def test_an_attempt_to_reach_a_lost_replica_goes_on_to_another(own_network: None
             assert client.recv(1) == b"!"
 
 
-def test_a_connection_to_a_spared_address_goes_on_while_its_server_knows_it(own_network: None) -> None:
+def test_a_connection_to_an_exempt_address_stays_open_while_its_server_knows_it(own_network: None) -> None:
     address = _BACKENDS[0]
     for words in ("link set lo up", "route add 10.244.0.0/15 dev lo", f"address add {address}/32 dev lo"):
         subprocess.run(["ip", *words.split()], check=True)

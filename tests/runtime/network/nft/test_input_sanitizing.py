@@ -100,7 +100,7 @@ def test_a_stored_policy_concerns_only_its_containers(wiring, name, protocol, bl
 @given(st.one_of(ZONED, TEXT.filter(bool).map(f"{SERVER}{{}}x".format)))
 @example(f"{SERVER}\n")
 @settings(slow, max_examples=15)
-def test_a_service_with_an_unreadable_endpoint_is_left_out_alone(wiring, address):
+def test_only_the_service_with_an_unreadable_endpoint_is_omitted(wiring, address):
     feed = cluster()
     feed.accepted(c.CreateService(name="out", ports=[ServicePort(53, host_port=5354, protocol="udp")]))
     for given_address, expected in ((SERVER, (SERVER, 53)), (address, None)):
@@ -137,7 +137,7 @@ def test_a_link_local_host_address_may_name_its_interface():
     assert not list(spec("a", ports=[Port(80, 81, host_address="fe80::1%eth0.5")]).problems())
 
 
-def test_the_proxies_admit_nobody_by_a_range_with_a_zone():
+def test_the_proxies_admit_no_client_by_a_range_with_a_zone():
     feed = cluster()
     feed.accepted(c.CreateNetworkPolicy(closing("p", "odd", IngressRule([], [Peer(ip_block="::%x/0")]))))
     backend = Backend(feed.tasks("odd")[0].id, "n1", 53, ODD, 53)

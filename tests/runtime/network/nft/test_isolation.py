@@ -52,7 +52,7 @@ def passes(ruleset: Ruleset, source: str, target: str) -> bool:
 @pytest.mark.slow
 @given(APPS, TENANTS)
 @settings(deadline=None, max_examples=100)
-def test_the_rules_are_those_of_the_definition(
+def test_the_rules_match_the_reference_model(
     apps: Sequence[tuple[str, list[str], bool]], tenants: Mapping[str, Any]
 ) -> None:
     """Also if the apps come one by one, in which case earlier ones without networks become members later."""
@@ -102,7 +102,7 @@ def test_a_restarted_container_changes_elements_only() -> None:
         before = after
 
 
-def test_without_networks_there_are_no_rules_for_them() -> None:
+def test_no_network_rules_exist_without_networks() -> None:
     feed, compiler = cluster(), RulesetCompiler("n1")
     run(feed, "db", "10.244.0.2", namespace="shop")
     ruleset = compiler.update(feed.state, {"shop/db"}, {})

@@ -130,7 +130,7 @@ def arrivals(target: tuple[str, int], candidates: list[tuple[str, int]], count: 
         pytest.param([Port(30_000 - i, 21_000 + i, "udp") for i in range(1300)], id="no two alike"),
     ],
 )
-def test_the_kernel_leads_ports_to_their_backends(own_network: None, ports: list[Port]) -> None:
+def test_the_kernel_routes_ports_to_their_backends(own_network: None, ports: list[Port]) -> None:
     set_up_network()
     feed, compiler = deployed(ports), RulesetCompiler("n1")
     empty = RulesetCompiler("n1").update(overlay_cluster().state, (), {})

@@ -67,7 +67,7 @@ def scene(own_network):
         yield Scene(Wiring([OPEN, MEMBER, NEW, FAR_OPEN, FAR_MEMBER, FAR_NEW, OUTSIDE], stack))
 
 
-def test_a_network_protects_a_container_before_the_cluster_knows_its_address(scene):
+def test_a_network_isolates_a_container_before_the_cluster_knows_its_address(scene):
     task_id = scene.place("db", networks=["back"])
     scene.load()
     assert scene.clients(NEW) == set()
@@ -80,7 +80,7 @@ def test_a_network_protects_a_container_before_the_cluster_knows_its_address(sce
     assert encode_transaction(diff_rulesets(before, scene.compiler.ruleset)), "a start needs the slow nft command"
 
 
-def test_other_nodes_close_the_address_until_they_know_it(scene):
+def test_other_nodes_block_the_address_until_they_know_it(scene):
     task_id = scene.place("db", "n2", networks=["back"])
     scene.load()
     assert scene.clients(FAR_NEW, [OPEN]) == set()
@@ -121,7 +121,7 @@ def test_a_policy_protects_a_container_before_the_cluster_knows_its_address(scen
 
 
 @pytest.mark.parametrize("main", [TaskState.STARTING, TaskState.FAILED], ids=["init containers", "sidecars"])
-def test_networks_hold_while_the_main_container_does_not_run(scene, main):
+def test_network_isolation_applies_while_the_main_container_does_not_run(scene, main):
     task_id = scene.place("db", networks=["back"], internal=True)
     report = c.TaskReport(task_id, TaskStatus(state=main), containers={"_network": running(NEW)})
     scene.feed.accepted(c.ReportTasks(node_id="n1", reports=[report], removed=[]))

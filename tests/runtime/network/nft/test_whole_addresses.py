@@ -37,7 +37,7 @@ def update(compiler, cluster):
 @pytest.mark.slow
 @given(st.lists(st.tuples(st.sampled_from(["deploy", "add", "heal", "retire", "stop", "delete"]), st.integers(0, 5))))
 @settings(deadline=None, max_examples=25)
-def test_rules_that_follow_changes_equal_those_made_anew(steps):
+def test_incrementally_updated_rules_equal_rebuilt_ones(steps):
     cluster, compiler, touched = NamedCluster(), RulesetCompiler("n1"), set()
     cluster.fsm.add_app_change_listener(touched.update)
     for step, number in [("deploy", 0), *steps]:
@@ -72,7 +72,7 @@ def test_stored_stacks_get_their_rules_when_the_cluster_reaches_level_4():
 
 @pytest.mark.lab
 @needs_kernel
-def test_all_ports_lead_to_the_replicas_that_get_traffic(own_network):
+def test_all_ports_route_to_the_replicas_that_get_traffic(own_network):
     cluster, compiler = NamedCluster(), RulesetCompiler("n1")
     (client,) = cluster.deploy("front", HEALTHY, **STACK)
     first, second = cluster.deploy("api", STARTING, STARTING, ports=[Port(53)], **STACK)
@@ -109,7 +109,7 @@ def test_all_ports_lead_to_the_replicas_that_get_traffic(own_network):
 
 @pytest.mark.lab
 @needs_kernel
-def test_networks_tenants_and_policies_hold_for_the_address_as_for_the_replicas(own_network):
+def test_networks_tenants_and_policies_apply_to_the_address_as_to_the_replicas(own_network):
     cluster, compiler = NamedCluster(), RulesetCompiler("n1")
     about = {"owner_id": "u1", "namespaces": ["acme"], "isolation_level": "hard", "created_at_s": 1.0}
     cluster.accepted(c.CreateTenant(Tenant(id="acme", name="acme", updated_at_s=1.0, **about)))

@@ -48,7 +48,7 @@ def test_the_status_of_nodes_that_are_not_probed_stays() -> None:
     assert direct.reachable == {adjacent[0].node_id}
 
 
-def test_all_nodes_take_turns_and_doubtful_ones_come_first() -> None:
+def test_all_nodes_are_probed_in_turn_and_suspected_ones_first() -> None:
     direct, adjacent = DirectProbes(), peers(3 * PROBES_PER_ROUND)
     probed: set[str] = set()
     for _ in range(3):

@@ -554,7 +554,7 @@ async def _make_upgraded_machine(feed: Feed, rules: str) -> Machine:
 
 
 @pytest.mark.parametrize("is_upgraded", [False, True])
-async def test_a_closed_node_stays_closed_whatever_the_policy_becomes(
+async def test_a_node_with_routing_disabled_stays_so_under_any_policy(
     autojump_clock: trio.abc.Clock, is_upgraded: bool
 ) -> None:
     feed = founded()

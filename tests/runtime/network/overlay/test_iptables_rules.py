@@ -62,7 +62,7 @@ def test_routed_connections_are_dropped_before_any_other_rule(saved: str, change
 
 
 @pytest.mark.parametrize("ending", [[], ["-j RETURN"]])
-def test_docker_user_ends_with_the_drop_after_the_admins_rules(ending: list[str]) -> None:
+def test_the_docker_user_chain_ends_with_the_drop_after_the_admins_rules(ending: list[str]) -> None:
     """This jump stays in force when a restarting Docker inserts its rules at the top of FORWARD."""
     tables = FakeTables(_DOCKER if ending else _DOCKER.replace("-A DOCKER-USER -j RETURN\n", ""))
     _settle(tables, plan_of(2))
@@ -86,7 +86,7 @@ def test_other_nodes_are_admitted_at_their_own_addresses() -> None:
     assert f"-s {plan.peers[0].address}/32 -j RETURN" in _list_rules(tables, ROUTED)
 
 
-def test_an_open_node_has_no_closing_rules() -> None:
+def test_an_open_node_has_no_drop_rules() -> None:
     tables = FakeTables(_DOCKER)
     _settle(tables, plan_of(2))
     _settle(tables, plan_of(2), is_open=True)
@@ -94,7 +94,7 @@ def test_an_open_node_has_no_closing_rules() -> None:
     assert CLOSED not in tables.saved
 
 
-def test_docker_user_can_refuse_clients_of_published_ports() -> None:
+def test_the_docker_user_chain_can_reject_clients_of_published_ports() -> None:
     """Also after the reload of a firewall, when Docker inserts its own rules before all others."""
     refused = "-A DOCKER-USER ! -s 192.0.2.0/24 -i eth0 -j DROP"
     tables = FakeTables(_DOCKER.replace("-A DOCKER-USER", f"{refused}\n-A DOCKER-USER"))
@@ -139,7 +139,7 @@ def test_an_open_network_of_docker_28_does_not_undo_the_policy(ipv6, policy, is_
     assert iptables_rules.render_restore_input(tables.saved, plan, "eth0") is None
 
 
-def test_without_docker_user_the_overlay_enters_from_forward() -> None:
+def test_without_the_docker_user_chain_the_overlay_hooks_into_forward() -> None:
     """Docker's nftables back end has no chains in iptables, where ufw may still drop by policy."""
     tables = FakeTables(_DROPPING)
     tables.restore(iptables_rules.render_restore_input(tables.saved, plan_of(2), "eth0") or "")

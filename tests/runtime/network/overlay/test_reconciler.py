@@ -197,7 +197,7 @@ def test_packets_are_rejected_before_the_encrypted_tunnel_exists() -> None:
     assert VXLAN not in kernel.links
 
 
-def test_a_node_without_a_key_is_no_peer() -> None:
+def test_a_node_without_a_key_is_not_a_peer() -> None:
     feed = Feed(network=Network(encryption=Encryption.WIREGUARD))
     feed.accepted(c.AddNode("n1", replace(facts(1), overlay=OverlayMode.VXLAN, overlay_key=OWN_KEY)))
     feed.accepted(c.AddNode("n2", replace(facts(2), overlay=OverlayMode.HOST_GW, overlay_key="key2")))

@@ -55,6 +55,6 @@ _CASES = {
 
 
 @pytest.mark.parametrize(("policy", "rules", "expected"), _CASES.values(), ids=_CASES)
-def test_routing_is_detected(policy: str, rules: str, expected: bool) -> None:
+def test_acceptance_of_routed_packets_is_detected(policy: str, rules: str, expected: bool) -> None:
     saved = f"*filter\n:FORWARD {policy} [0:0]\n{rules}COMMIT\n"
     assert may_accept_routed_packets(saved, plan_of(2)) is expected

@@ -35,7 +35,7 @@ def _rounds(probes: TunnelProbes, plan: OverlayPlan, count: int, *answers: Probe
                 probes.record_response((peer.node_id, length))
 
 
-def test_a_silent_node_is_reported_after_several_rounds_until_it_answers() -> None:
+def test_an_unresponsive_node_is_reported_after_several_rounds_until_it_answers() -> None:
     probes, plan = TunnelProbes(), plan_of(2)
     _rounds(probes, plan, MAX_MISSES)
     assert probes.problems(plan, 1450) == ()
@@ -101,7 +101,9 @@ def test_each_node_is_probed_by_as_many_as_it_probes(numbers: set[int]) -> None:
 
 
 @pytest.mark.parametrize(("answer_s", "is_reported"), [(0.1, True), (2.0, False)])
-async def test_only_a_prompt_daemon_points_to_the_tunnel(autojump_clock, answer_s: float, is_reported: bool) -> None:
+async def test_the_tunnel_is_blamed_only_if_the_daemon_responds_promptly(
+    autojump_clock, answer_s: float, is_reported: bool
+) -> None:
     async def ping(node_id: str) -> None:
         await trio.sleep(answer_s)
 

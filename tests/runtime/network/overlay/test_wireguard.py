@@ -33,7 +33,7 @@ def test_the_string_form_omits_the_private_key() -> None:
     assert "secret" not in f"{_KEY} {_KEY!r}"
 
 
-def test_the_configuration_for_wg() -> None:
+def test_the_wg_configuration_is_rendered() -> None:
     peers = (WireguardPeer("theirs", "[fd00::2]:51842", ("10.244.1.0/24", "fd12::/64"), 25),)
     assert render_configuration(ConfigureWireguard("hivemind-wg", 51842, peers), _KEY) == (
         "[Interface]\nPrivateKey = secret\nListenPort = 51842\n"

@@ -138,7 +138,7 @@ def test_a_sparse_file_needs_little_memory_and_disk(tmp_path: Path, compression:
         assert file.read(4) == b"end\0"
 
 
-def test_files_deleted_or_replaced_by_links_meanwhile_are_left_out(
+def test_files_deleted_or_replaced_by_links_meanwhile_are_omitted(
     tree: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A race: an app deletes files that were just listed, or replaces them with links to files outside the volume."""
@@ -162,7 +162,7 @@ def test_files_deleted_or_replaced_by_links_meanwhile_are_left_out(
     assert sorted(path.name for path in found.rglob("*")) == ["a", "b", "hard", "link", "name with ünicode", "zeros"]
 
 
-def test_a_directory_deleted_meanwhile_makes_no_archive(tree: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_directory_deleted_meanwhile_fails_the_archive(tree: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A race: a user deletes the volume while it is backed up."""
     listed = os.listdir
 
@@ -178,7 +178,9 @@ def test_a_directory_deleted_meanwhile_makes_no_archive(tree: Path, monkeypatch:
             packed(tree, "zstd")
 
 
-def test_a_new_file_with_the_inode_of_a_deleted_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_new_file_that_reuses_a_deleted_inode_is_not_a_hard_link(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A race: an app deletes a file that was just packed, and the next one, with two names, gets its inode."""
     root = tmp_path / "tree"
     (root / "b").mkdir(parents=True)
@@ -250,7 +252,7 @@ def test_an_absolute_name_is_extracted_as_a_relative_one(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize("damage", ["no end", "half a header", "wrong header", "second archive", "disk image"])
-def test_a_damaged_tar_in_a_whole_gzip_file_is_rejected(tmp_path: Path, damage: str) -> None:
+def test_a_damaged_tar_in_a_valid_gzip_file_is_rejected(tmp_path: Path, damage: str) -> None:
     """As from `tar -c . | gzip` when tar was killed. tarfile takes all these for the end of the archive."""
     plain = io.BytesIO()
     with tarfile.open(fileobj=plain, mode="w", format=tarfile.USTAR_FORMAT) as tar:

@@ -19,7 +19,7 @@ def test_the_key_is_that_of_argon2id() -> None:
     assert key_derivation.derive_cached_key(passphrase, salt, *CHEAP) == argon2id.kdf(32, passphrase, salt, *CHEAP)
 
 
-def test_derivations_take_turns_and_a_known_key_does_not_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_derivations_run_one_at_a_time_and_a_cached_key_does_not_wait(monkeypatch: pytest.MonkeyPatch) -> None:
     known, *salts = (os.urandom(16) for _ in range(4))
     running, release, calls, alone = threading.Event(), threading.Event(), [], threading.Lock()
 
@@ -48,9 +48,7 @@ def test_derivations_take_turns_and_a_known_key_does_not_wait(monkeypatch: pytes
     ("end", "reason"),
     [("import os; os.kill(os.getpid(), 9)", "its process was killed"), ("raise MemoryError", "MemoryError")],
 )
-def test_a_failed_derivation_is_an_error_and_is_tried_again(
-    monkeypatch: pytest.MonkeyPatch, end: str, reason: str
-) -> None:
+def test_a_failed_derivation_is_an_error_and_is_retried(monkeypatch: pytest.MonkeyPatch, end: str, reason: str) -> None:
     salt, start = os.urandom(16), key_derivation._CHILD.partition("from nacl")[0]
     first_victim = 'assert open("/proc/self/oom_score_adj").read() == "1000\\n"'
     monkeypatch.setattr(key_derivation, "_CHILD", f"{start}{first_victim}\n{end}")

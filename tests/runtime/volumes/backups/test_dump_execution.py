@@ -127,7 +127,7 @@ async def node(tmp_path: Path, nursery: trio.Nursery, monkeypatch: pytest.Monkey
 
 @pytest.mark.slow
 @pytest.mark.parametrize("more", [{}, {"compression": "gzip", "passphrase_sealed": b"horse"}])
-async def test_a_dump_comes_back_and_the_last_one_before_that_stays(node: Node, more: dict[str, Any]) -> None:
+async def test_a_dump_is_restored_and_the_last_earlier_dump_is_kept(node: Node, more: dict[str, Any]) -> None:
     node.schedule(**more)
     await node.make()
     good = await node.make()
@@ -148,7 +148,7 @@ async def test_a_dump_comes_back_and_the_last_one_before_that_stays(node: Node, 
         ("cat rows; kill -9 $PPID", "status 137"),
     ],
 )
-async def test_a_failed_dump_is_no_backup(node: Node, command: str, error: str) -> None:
+async def test_a_failed_dump_is_not_stored(node: Node, command: str, error: str) -> None:
     node.schedule()
     good = await node.make()
     node.schedule(command)
@@ -158,7 +158,7 @@ async def test_a_failed_dump_is_no_backup(node: Node, command: str, error: str) 
     assert node.list_files() == [good]
 
 
-async def test_a_cancelled_dump_is_no_backup_and_excludes_a_restore_meanwhile(node: Node) -> None:
+async def test_a_cancelled_dump_is_not_stored_and_blocks_a_restore_while_running(node: Node) -> None:
     node.schedule()
     good = await node.make()
     node.schedule("cat rows; touch begun; sleep 600")
@@ -253,7 +253,7 @@ async def test_dumps_and_archives_are_kept_apart(node: Node) -> None:
     assert not (node.folder / "started").exists()
 
 
-async def test_a_later_app_with_more_power_is_not_reached(node: Node) -> None:
+async def test_a_dump_does_not_run_in_an_app_that_has_gained_privileges(node: Node) -> None:
     node.schedule("touch started; cat rows", "touch started", approval=DumpApproval(powers=["cap_add NET_ADMIN"]))
     node.host.world.stop_apps()
     with pytest.raises(DumpFailed, match="no running replica"):
@@ -269,7 +269,7 @@ async def test_a_later_app_with_more_power_is_not_reached(node: Node) -> None:
     assert not (node.folder / "started").exists()
 
 
-async def test_the_commands_of_a_member_stay_off_the_process_engine(node: Node) -> None:
+async def test_commands_of_a_member_do_not_run_on_the_process_engine(node: Node) -> None:
     node.schedule(approval=DumpApproval(confined=True))
     await node.make()
     facts = replace(node.feed.state.nodes["n1"].facts, engine="process")
@@ -307,7 +307,7 @@ class Played:
 
 @pytest.mark.parametrize("size", [1, 262_144 - 5, 262_144, 262_144 + 5])
 @pytest.mark.parametrize("cut", [1, 7, 15])
-async def test_output_is_whole_only_with_its_mark(size: int, cut: int) -> None:
+async def test_output_is_complete_only_with_its_end_marker(size: int, cut: int) -> None:
     """Docker reports success for a command whose last output it has dropped."""
     mark, rows = b"0123456789abcdef", ROWS[:size]
 
@@ -322,7 +322,7 @@ async def test_output_is_whole_only_with_its_mark(size: int, cut: int) -> None:
 
 @pytest.mark.slow
 @given(st.lists(st.binary(max_size=50), max_size=4), st.sampled_from(["zstd", "gzip"]))
-def test_usual_tools_read_a_dump_and_no_part_of_it_is_whole(pieces: list[bytes], compression: Any) -> None:
+def test_standard_tools_read_a_dump_and_a_truncated_dump_is_rejected(pieces: list[bytes], compression: Any) -> None:
     packer = DumpPacker(compression)
     stored = b"".join(packer.pack(piece, is_last=False) for piece in pieces) + packer.pack(b"end", is_last=True)
     zstd = zstandard.ZstdDecompressor().stream_reader(stored, read_across_frames=True)
@@ -332,7 +332,7 @@ def test_usual_tools_read_a_dump_and_no_part_of_it_is_whole(pieces: list[bytes],
             verify_dump_and_get_size(io.BytesIO(stored[:length]))
 
 
-def test_the_dump_of_an_emptied_database_is_not_restored_unasked() -> None:
+def test_the_dump_of_an_emptied_database_is_not_restored_automatically() -> None:
     def stored(number: int, line: str, size: int, kind: str = "redis.dump") -> StoredBackup:
         return StoredBackup(f"v-20270115T080001Z-{number}.{line * 10}.{kind}.zst", size)
 
@@ -390,7 +390,7 @@ def test_the_settings_of_redis_are_found_in_its_command(command: list[str], foun
     assert env == {f"HIVEMIND_REDIS_{name}": value for name, value in found.items()}
 
 
-def test_the_error_of_a_dump_outlasts_the_statement_after_it() -> None:
+def test_a_dump_error_is_not_masked_by_the_next_statement() -> None:
     stderr = StderrTail()
     stderr.add(b"pg_dump: error: query failed: FATAL:  terminating connection\npg_dump: detail: Query was: ")
     stderr.add(b"SELECT a, b\nFROM pg_catalog.pg_class\n" * 200)
@@ -407,7 +407,7 @@ INSERT INTO `notes` VALUES ('\\nCREATE DATABASE `no` DEFINER=`nobody`@`%` TRIGGE
 
 @pytest.mark.slow
 @given(st.integers(1, len(MYSQL)))
-def test_what_a_dump_of_mysql_has_is_found_in_any_pieces(size: int) -> None:
+def test_mysql_dump_contents_are_detected_in_any_chunking(size: int) -> None:
     found = inspect_mysql_dump(MYSQL[at : at + size] for at in range(0, len(MYSQL), size))
     wanted = {"DATABASES": "`my ``shop`", "DEFINERS": "clerk\nroot", "PROGRAMS": "yes"}
     assert found == (len(MYSQL), {f"HIVEMIND_DUMP_{name}": value for name, value in wanted.items()})
@@ -432,7 +432,7 @@ async def test_a_restore_is_undone(node: Node) -> None:
     assert not any(task.wanted for task in node.feed.state.tasks.values()), "its app restarts"
 
 
-async def test_a_restore_that_fails_halfway_brings_the_old_data_back(node: Node) -> None:
+async def test_a_restore_that_fails_halfway_restores_the_old_data(node: Node) -> None:
     name, _ = await load_into_volume(node, "rm today; touch half; exit 1")
     with pytest.raises(DumpFailed, match="was rolled back to its previous data"):
         await node.restore(name)
@@ -440,7 +440,7 @@ async def test_a_restore_that_fails_halfway_brings_the_old_data_back(node: Node)
     assert find_undo_copy(node.feed.state, node.feed.state.volumes["v"]) is None, "no undo leads to the half"
 
 
-async def test_without_room_a_restore_says_so_and_is_refused_only_on_request(node: Node, monkeypatch: Any) -> None:
+async def test_without_space_a_restore_warns_and_is_refused_only_on_request(node: Node, monkeypatch: Any) -> None:
     name, _ = await load_into_volume(node, "rm today; cat > yesterday; [ ! -e fail ]")
     monkeypatch.setattr(disks, "measure_disk", lambda path: disks.DiskSpace(1 << 30, 1 << 20))
     request = RestoreDumpRequest(schedule="s", backup=name, volume="v", app="app-v")
@@ -467,7 +467,7 @@ async def test_the_next_daemon_ends_a_restore_whose_daemon_was_killed(node: Node
     assert await node.host.rows("v") == {"today"}
 
 
-async def test_a_backup_is_verified_and_a_damaged_or_missing_one_is_named(node: Node) -> None:
+async def test_a_backup_is_verified_and_a_damaged_or_missing_one_is_reported(node: Node) -> None:
     with_dump = {"passphrase_sealed": b"horse"}
     for more in (with_dump, {"dump": None}):
         node.schedule(**more)
@@ -492,7 +492,7 @@ async def test_a_backup_that_was_replaced_by_one_of_another_size_is_refused(node
         await node.restore(name)
 
 
-async def test_backups_after_the_state_went_back_do_not_push_out_the_newer_ones(node: Node) -> None:
+async def test_backups_after_a_state_rollback_do_not_evict_newer_ones(node: Node) -> None:
     node.schedule()
     newer = [await node.make() for _ in range(3)][-1]
     run = BackupRun(number=2, node_id="n1", started_at_s=1.9e9)

@@ -116,7 +116,7 @@ def edit(root, noise, action, name, other, at):
 @pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.lists(_EDITS, max_size=5), min_size=2, max_size=5))
-def test_each_backup_of_a_history_is_the_tar_of_its_time(nights):
+def test_each_backup_equals_the_tar_of_its_time(nights):
     with tempfile.TemporaryDirectory() as name:
         root, noise, wanted = Path(name), random.Random(1), []
         chain = Chain(root)
@@ -224,7 +224,7 @@ async def test_a_backup_restores_after_those_before_it_have_expired(nights, s3, 
         assert all(path.read_bytes().startswith(b"hivemind-sealed") for path in nights.data.iterdir())
 
 
-async def test_the_data_of_a_chain_goes_with_its_last_backup(nights, monkeypatch):
+async def test_the_data_of_a_chain_is_deleted_with_its_last_backup(nights, monkeypatch):
     monkeypatch.setattr(incremental_store, "MAX_CHAIN_LENGTH", 3)
     nights.schedule(keep=Retention(count=2))
     assert await nights.list_bases(4) == [1, 1, 1, 4]
@@ -243,7 +243,7 @@ async def test_a_chain_ends_when_its_changes_outweigh_its_full_backup(nights):
 
 
 @pytest.mark.slow
-async def test_nothing_builds_on_what_cannot_be_restored(nights):
+async def test_no_increment_builds_on_an_unrestorable_backup(nights):
     await nights.list_bases(2)
     first = min(nights.data.iterdir())
     first.write_bytes(first.read_bytes().replace(HELD[:50], bytes(50)))

@@ -149,7 +149,7 @@ async def add_schedules(proposer: Shaky, names: str, **options: Any) -> None:
         await proposer.propose(c.CreateBackupSchedule(spec(name, volume=name, **options)))
 
 
-async def test_runs_take_turns_and_one_that_hangs_does_not_stop_all(world: Any, autojump_clock: Any) -> None:
+async def test_runs_are_serialized_and_a_hanging_one_does_not_block_all(world: Any, autojump_clock: Any) -> None:
     feed, played, proposer, _ = world
     await add_schedules(proposer, "abcd")
     for command in (c.TriggerBackup("a"), c.BeginVerification("b"), c.TriggerBackup("c"), c.BeginVerification("d")):
@@ -165,7 +165,7 @@ async def test_runs_take_turns_and_one_that_hangs_does_not_stop_all(world: Any, 
     assert [(row.last or row.last_verification).error for row in rows] == [""] * 4
 
 
-async def test_a_run_that_gets_no_turn_says_so(world: Any, autojump_clock: Any) -> None:
+async def test_a_run_that_gets_no_slot_reports_it(world: Any, autojump_clock: Any) -> None:
     feed, played, proposer, _ = world
     await add_schedules(proposer, "a")
     await add_schedules(proposer, "bc", timeout="1m")

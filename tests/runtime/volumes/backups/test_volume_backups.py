@@ -115,7 +115,7 @@ async def test_the_last_backup_of_earlier_data_stays(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("level", "marks"), [(VOLUME_COPIES - 1, ""), (LEVEL, r"\.\w{6}\.\w+")])
-async def test_to_a_directory_and_back(node: Node, tmp_path: Path, marks: str) -> None:
+async def test_backup_and_restore_with_a_directory_store(node: Node, tmp_path: Path, marks: str) -> None:
     root = tmp_path / "backups"
     schedule = node.scheduled(DirectoryTarget(path=str(root)), keep=Retention(count=2))
     with pytest.raises(StoreError, match="there is no directory"):
@@ -199,7 +199,7 @@ async def test_an_encrypted_backup_needs_its_passphrase(node: Node, tmp_path: Pa
     assert (await node.directory() / "file").read_bytes() == HELD
 
 
-def test_truncated_and_changed_sealed_archives_are_rejected() -> None:
+def test_truncated_and_modified_encrypted_archives_are_rejected() -> None:
     sealer = StreamEncryptor(b"horse")
     sealed = sealer.encrypt(HELD) + sealer.finish()
     assert b"".join(decrypt_chunks(io.BytesIO(sealed[len(MAGIC) :]), b"horse")) == HELD
@@ -224,7 +224,7 @@ def s3() -> Iterator[str]:
 
 
 @pytest.mark.slow
-async def test_to_an_s3_store_and_back(node: Node, s3: str, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_backup_and_restore_with_an_s3_store(node: Node, s3: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Several parts, retention, the remains of a killed daemon, an interrupted upload, and error messages."""
     # All servers of moto in a process have the same buckets.
     target = S3Target(
@@ -274,7 +274,7 @@ async def _clusters(folder: Path, target: Any) -> list[tuple[Node, BackupSchedul
     return found
 
 
-async def test_clusters_that_share_a_directory_leave_each_others_backups(tmp_path: Path) -> None:
+async def test_clusters_that_share_a_directory_keep_each_others_backups(tmp_path: Path) -> None:
     """They also begin in the same second, with the same numbers."""
     (production, its), (drill, other) = await _clusters(tmp_path, DirectoryTarget(path=str(tmp_path)))
     made = [(await production.backups.make(its, run(number))).stored for number in (1, 2, 3, 4)]
@@ -308,7 +308,7 @@ async def _uploads(store: S3Store) -> list[str]:
 
 
 @pytest.mark.slow
-async def test_a_store_that_does_not_answer_is_named(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_store_that_does_not_respond_is_reported(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(s3_store, "ATTEMPTS", 1)
     with refusing_server() as server:
         endpoint = f"http://{server}"
@@ -333,7 +333,7 @@ class _WebServer(BaseHTTPRequestHandler):
 
 
 @pytest.mark.slow
-async def test_a_server_that_is_no_store_has_no_backup(node: Node) -> None:
+async def test_a_server_that_is_not_s3_yields_no_backup(node: Node) -> None:
     with ThreadingHTTPServer(("127.0.0.1", 0), _WebServer) as server:
         thread = threading.Thread(target=server.serve_forever)
         thread.start()
@@ -382,7 +382,7 @@ async def test_many_objects_are_deleted_in_batches_where_the_store_can(
 
 
 @pytest.mark.slow
-async def test_stores_with_stricter_rules_than_moto(
+async def test_stores_with_stricter_rules_than_moto_work(
     node: Node, strict_s3: StrictStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Object Lock requires a checksum on each put and part, Cloudflare's R2 requires parts of equal size, and MinIO
@@ -415,7 +415,7 @@ async def test_stores_with_stricter_rules_than_moto(
 
 
 @pytest.mark.slow
-async def test_the_bucket_is_in_the_host_name_where_the_store_or_the_user_asks_for_it(
+async def test_virtual_host_addressing_is_used_when_the_store_or_the_user_requires_it(
     strict_s3: StrictStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("no_proxy", "*")
@@ -541,7 +541,7 @@ async def test_a_lack_of_memory_for_the_key_is_not_reported_as_damage(
             await read()
 
 
-async def test_downloads_take_turns_and_hold_up_no_restore(node: Node, tmp_path: Path) -> None:
+async def test_downloads_are_serialized_and_do_not_block_a_restore(node: Node, tmp_path: Path) -> None:
     made = await node.backups.make(node.scheduled(DirectoryTarget(path=str(tmp_path))), run(1))
     opened_ones = []
 

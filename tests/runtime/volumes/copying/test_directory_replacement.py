@@ -53,7 +53,7 @@ def test_a_failure_leaves_the_old_contents(volume: Path) -> None:
     assert (names(volume), names(volume.parent)) == (["old"], ["_data"])
 
 
-def test_remains_of_a_crash_are_removed(volume: Path) -> None:
+def test_leftovers_of_a_crash_are_removed(volume: Path) -> None:
     left = volume.parent / ".hivemind-new-dead"
     left.mkdir()
     (left / "half").touch()

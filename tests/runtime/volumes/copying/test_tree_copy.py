@@ -209,7 +209,7 @@ def test_a_write_to_a_dirty_mapped_page_is_copied(parent):
         check_passes(Path(folder), [([], 0, [], False)], [("poke", 0, 0, 0)])
 
 
-def test_only_files_that_were_quiet_are_not_read_again(trees, monkeypatch):
+def test_only_unchanged_files_are_not_read_again(trees, monkeypatch):
     source, target = trees
     descriptor = os.open(source, os.O_RDONLY)
     magic = tree_copy._read_filesystem_magic(descriptor)
@@ -224,7 +224,7 @@ def test_only_files_that_were_quiet_are_not_read_again(trees, monkeypatch):
         assert (target / "file").read_bytes() == expected
 
 
-def test_a_pass_says_that_a_file_has_changed_under_it(trees):
+def test_a_pass_reports_a_file_that_changed_during_the_copy(trees):
     source, target = trees
 
     def append():

@@ -157,7 +157,7 @@ def test_a_renewal_repairs_a_fence_that_someone_has_removed(replica):
     wait_until(lambda: replica.try_paths() == NONE, 60, "the end of the lease")
 
 
-def test_an_open_connection_is_silent_while_fenced_and_then_goes_on(replica):
+def test_an_open_connection_is_silent_while_fenced_and_then_continues(replica):
     server = replica.open(socket.AF_INET, "192.0.2.2", inside=True, kind=socket.SOCK_STREAM)
     server.listen()
     with socket.create_connection(server.getsockname(), 60) as client, server.accept()[0] as served:

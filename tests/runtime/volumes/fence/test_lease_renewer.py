@@ -75,7 +75,7 @@ async def test_the_fence_of_a_replica_leaves_other_apps_alone(autojump_clock):
         assert machine.kernel.find(web).passes()
 
 
-def test_a_holder_gives_up_replaced_data_only_when_no_container_mounts_it():
+def test_a_holder_releases_replaced_data_only_when_no_container_mounts_it():
     plan = FencePlan(make_copied().state, NODE, is_current=True)
     old, new, nothing = frozenset({"hivemind_pool-old"}), plan.fenced, frozenset()
     assert len(new) == 1
@@ -145,7 +145,7 @@ async def test_a_late_lease_pauses_the_traffic_and_is_shown_but_restarts_nothing
 
 
 @pytest.mark.parametrize("seed", range(8))
-async def test_no_packet_passes_later_than_the_leader_reckons(seed, autojump_clock):
+async def test_no_packet_passes_after_the_leaders_lease_deadline(seed, autojump_clock):
     rng, machine = random.Random(seed), make_machine()
 
     async def disturb():
@@ -184,7 +184,9 @@ async def test_a_container_does_not_start_without_a_lease_and_starts_soon_after_
 
 @pytest.mark.slow
 @pytest.mark.parametrize("failover", ["auto", "manual"])
-async def test_no_container_with_copies_starts_before_its_daemon_has_heard_a_leader(failover, autojump_clock):
+async def test_no_container_with_a_replicated_volume_starts_before_its_daemon_has_heard_a_leader(
+    failover, autojump_clock
+):
     machine = make_machine(failover)
     machine.is_cut = True
     async with machine.daemon():
@@ -250,7 +252,7 @@ async def test_the_clients_of_a_replaced_writer_are_reset_while_its_containers_s
 
 
 @pytest.mark.parametrize("policy", [{"copies": 1}, {"failover": "manual"}])
-async def test_a_fence_that_was_turned_off_in_the_absence_of_its_daemon_is_lifted(policy, autojump_clock):
+async def test_a_fence_that_was_turned_off_while_its_daemon_was_down_is_lifted(policy, autojump_clock):
     machine = make_machine()
     async with machine.daemon():
         await trio.sleep(5)
@@ -277,7 +279,7 @@ async def test_an_announced_restart_gets_a_long_lease_which_the_next_daemon_shor
         assert 0 < machine.fence.read().rest_s <= LEASE_S
 
 
-async def test_leases_are_renewed_while_the_engine_is_away(autojump_clock):
+async def test_leases_are_renewed_while_the_engine_is_unreachable(autojump_clock):
     machine = make_machine()
     async with machine.daemon():
         await trio.sleep(5)
@@ -287,7 +289,7 @@ async def test_leases_are_renewed_while_the_engine_is_away(autojump_clock):
 
 
 @pytest.mark.parametrize("cause", ["engine", "kernel"])
-async def test_a_node_that_cannot_fence_says_why_and_runs_the_app(cause, autojump_clock):
+async def test_a_node_that_cannot_fence_reports_why_and_runs_the_app(cause, autojump_clock):
     machine = make_machine()
     machine.kernel.problem = "no way" if cause == "kernel" else ""
     async with machine.daemon(obstacle="no way" if cause == "engine" else ""):
@@ -300,7 +302,7 @@ async def test_a_node_that_cannot_fence_says_why_and_runs_the_app(cause, autojum
         assert bool(machine.fence.volumes) == (cause == "kernel")
 
 
-async def test_containers_with_a_network_stack_of_their_own_are_not_taken_for_fenced(autojump_clock):
+async def test_containers_with_a_network_stack_of_their_own_are_not_considered_fenced(autojump_clock):
     machine = make_machine()
     machine.engine.runtime = "runsc"
     async with machine.daemon():
@@ -334,7 +336,7 @@ def test_the_replica_of_a_lost_writer_gets_a_successor_only_when_the_failover_be
     assert {task.node_id for task in cluster.tasks("db")} == {NODE, None}
 
 
-async def test_a_replica_that_no_fence_holds_starts_only_when_its_group_is_no_longer_armed(autojump_clock):
+async def test_an_unfenced_replica_starts_only_when_its_group_is_no_longer_armed(autojump_clock):
     machine = make_machine()
     async with machine.daemon():
         await trio.sleep(5)
@@ -352,7 +354,7 @@ async def test_a_replica_that_no_fence_holds_starts_only_when_its_group_is_no_lo
 
 
 @pytest.mark.parametrize("policy", [{}, {"pooled": True}])
-async def test_a_node_without_copies_does_nothing(policy, autojump_clock):
+async def test_a_node_without_replicated_volumes_does_nothing(policy, autojump_clock):
     machine = Machine()
     machine.cluster.create(**policy)
     machine.deploy()

@@ -22,7 +22,7 @@ LIST = "cd /app/data; find . | sort | xargs stat -c '%n %F %a %u:%g %h'; md5sum 
 
 
 @pytest.mark.parametrize("is_reachable", [True, False])
-async def test_files_keep_their_owners_and_other_mounts_are_left_out(place, monkeypatch, is_reachable):
+async def test_files_keep_their_owners_and_other_mounts_are_omitted(place, monkeypatch, is_reachable):
     engine, own = place.engine, labels.make_node_ownership_labels(place.cluster_id, NODE)
     for module in () if is_reachable else (container_copy, volume_permissions):
         monkeypatch.setattr(module, "is_reachable", lambda _: False)

@@ -20,7 +20,7 @@ def find(*files, scan=find_layer_data):
     return [(each.kind, each.path, each.folder) for each in scan(changes)]
 
 
-def test_all_that_a_php_site_has_written_is_data_once_it_has_written_a_script():
+def test_everything_a_php_site_wrote_counts_as_data_once_it_wrote_a_script():
     files = ["/app/public/uploads/a.png", "/app/public/pages/about/index.txt", "/app/data/meta/a", "/app/cache/a.php"]
     assert find(*files, scan=find_application_data) == find(*files)
     found = find(*files, "/app/db/local.php", scan=find_application_data)
@@ -94,7 +94,7 @@ def test_an_upload_folder_is_found(file, folder):
         ["/app/uploads/a\nb", "/app/\x1b.db"],
     ],
 )
-def test_what_is_generated_or_temporary_is_no_data(files):
+def test_generated_and_temporary_files_are_not_data(files):
     assert find(*files) == []
 
 

@@ -44,7 +44,7 @@ async def test_a_slow_scan_serves_later_callers_and_is_not_repeated_at_once(nurs
     assert engine.scans == 2
 
 
-async def test_a_long_list_of_changes_is_cut_between_two_entries(monkeypatch):
+async def test_a_long_list_of_changes_is_truncated_between_two_entries(monkeypatch):
     entries = [{"Path": f'/app/,{{"{number}', "Kind": number % 3} for number in range(20)]
     body = json.dumps(entries, separators=(",", ":")).encode()
 

@@ -85,7 +85,7 @@ def running(monkeypatch):
 
 
 @pytest.mark.parametrize("count", [10, pytest.param(200, marks=pytest.mark.soak)])
-async def test_busy_volumes_are_of_one_instant(btrfs_pool, running, count, monkeypatch, record_property):
+async def test_snapshots_of_busy_volumes_are_consistent(btrfs_pool, running, count, monkeypatch, record_property):
     attempts = []
     monkeypatch.setattr(
         snapshot_rounds,
@@ -123,7 +123,7 @@ async def test_a_freeze_ends_with_its_block(tmp_path, monkeypatch):
 
 
 @pytest.mark.slow
-async def test_a_freeze_ends_although_the_daemon_stands_still(tmp_path, monkeypatch):
+async def test_a_freeze_ends_although_the_daemon_hangs(tmp_path, monkeypatch):
     monkeypatch.setattr(freezer, "MAX_FREEZE_S", 0.05)
     switch = tmp_path / "cgroup.freeze"
     os.mkfifo(switch)

@@ -43,7 +43,7 @@ def list_rows(folder):
     return sorted(path.name for path in folder.iterdir())
 
 
-async def test_the_newer_data_of_the_copy_is_kept_with_an_alert(tmp_path, btrfs_pool):
+async def test_the_newer_data_of_a_replica_is_retained_with_an_alert(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
         await go_back(site, a, a, b, tmp_path / "earlier")
@@ -65,7 +65,7 @@ async def test_the_newer_data_of_the_copy_is_kept_with_an_alert(tmp_path, btrfs_
         assert "disk-reverted.a" not in site.world.state.alerts
 
 
-async def test_a_copy_that_cannot_keep_its_newer_data_gets_no_round(tmp_path, btrfs_pool):
+async def test_a_replica_that_cannot_retain_its_newer_data_is_not_synced(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
         await go_back(site, a, a, b, tmp_path / "earlier")
@@ -76,7 +76,7 @@ async def test_a_copy_that_cannot_keep_its_newer_data_gets_no_round(tmp_path, bt
         assert list_rows(b.find_copy()) == ["today", "yesterday"]
 
 
-async def test_a_copy_whose_disk_went_back_catches_up_and_keeps_nothing(tmp_path, btrfs_pool):
+async def test_a_replica_whose_disk_was_rolled_back_catches_up_and_retains_nothing(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
         await go_back(site, b, a, b, tmp_path / "earlier")
@@ -86,7 +86,7 @@ async def test_a_copy_whose_disk_went_back_catches_up_and_keeps_nothing(tmp_path
         assert not site.world.state.kept_copies
 
 
-async def test_a_move_that_a_nested_subvolume_blocks_is_given_up_at_once(tmp_path, btrfs_pool):
+async def test_a_move_that_a_nested_subvolume_blocks_is_abandoned_at_once(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool, patience_s=60) as site:
         a, _ = await site.add("ab")
         (data,) = await site.create(a)

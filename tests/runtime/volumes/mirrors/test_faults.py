@@ -59,7 +59,7 @@ def started(monkeypatch):
     return processes
 
 
-async def test_a_round_that_breaks_off_is_not_reported(tmp_path, btrfs_pool, started, monkeypatch):
+async def test_an_interrupted_sync_is_not_reported(tmp_path, btrfs_pool, started, monkeypatch):
     """Each fault strikes in the second volume, when the first has arrived whole."""
     monkeypatch.setattr(wire, "SLICE_BYTES", MIB)
     async with open_site(tmp_path, btrfs_pool) as site:
@@ -99,7 +99,7 @@ async def test_a_round_that_breaks_off_is_not_reported(tmp_path, btrfs_pool, sta
             assert [len(b.list_snapshots(volume)) for volume in site.volumes] == [1, 1]
 
 
-async def test_a_power_cut_after_any_step_leaves_one_whole_round(tmp_path, btrfs_pool):
+async def test_a_power_cut_after_any_step_leaves_one_complete_sync(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
         folders = await site.create(a, ["data", "uploads"])
@@ -169,7 +169,7 @@ async def test_the_age_covers_stalls_skewed_clocks_and_restarts(tmp_path, btrfs_
         assert (await b.report())["data"].age_s >= least_s
 
 
-async def test_a_stalled_mirror_delays_no_other_and_pins_two_snapshots(tmp_path, btrfs_pool):
+async def test_a_stalled_replica_delays_no_other_and_pins_two_snapshots(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b, slow = await site.add("abc")
         folders = await site.create(a)
@@ -197,7 +197,7 @@ async def test_a_stalled_mirror_delays_no_other_and_pins_two_snapshots(tmp_path,
         assert await read_reported(slow) == expected
 
 
-async def test_a_mirror_grows_its_pool_or_says_that_it_is_full(tmp_path, btrfs_pool, monkeypatch):
+async def test_a_replica_grows_its_pool_or_reports_that_it_is_full(tmp_path, btrfs_pool, monkeypatch):
     monkeypatch.setattr(handover, "COPYING_TIMEOUT_S", 0.1)
     async with open_site(tmp_path, btrfs_pool) as site:
         (a, roomy), (full,) = await site.add("ab"), await site.add("c", FIXED)
@@ -222,7 +222,7 @@ async def test_a_mirror_grows_its_pool_or_says_that_it_is_full(tmp_path, btrfs_p
         assert await read_reported(full) == before
 
 
-async def test_the_snapshots_of_a_dead_mirror_give_way_in_a_full_pool(tmp_path, btrfs_pool, monkeypatch):
+async def test_snapshots_of_a_dead_replica_are_dropped_in_a_full_pool(tmp_path, btrfs_pool, monkeypatch):
     monkeypatch.setattr(sender, "UNREACHABLE_AFTER_S", 0.0)
     async with open_site(tmp_path, btrfs_pool, period_s=0.1) as site:
         a, b = await site.add("ab", FIXED)
@@ -259,7 +259,7 @@ async def test_a_full_copy_follows_if_the_parent_is_useless(tmp_path, btrfs_pool
         assert await read_reported(b) == expected
 
 
-async def test_only_the_writer_of_the_epoch_is_heard(tmp_path, btrfs_pool):
+async def test_only_the_writer_of_the_current_epoch_is_accepted(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b, other = await site.add("abc")
         folders = await site.create(a)
@@ -304,7 +304,7 @@ async def test_a_handover_does_not_leave_the_files_of_a_deploy_behind(tmp_path, 
         assert "a deploy is copying files" in site.group.setback.problem
 
 
-async def test_a_writer_that_keeps_its_volume_reports_no_copy(tmp_path, btrfs_pool, monkeypatch):
+async def test_a_writer_that_keeps_its_volume_reports_no_replica(tmp_path, btrfs_pool, monkeypatch):
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
         await site.create(a)
@@ -322,7 +322,7 @@ async def test_a_writer_that_keeps_its_volume_reports_no_copy(tmp_path, btrfs_po
 
 
 @pytest.mark.parametrize("obstacle", ["image", "stranger"])
-async def test_a_handover_that_would_not_be_whole_is_given_up(tmp_path, btrfs_pool, monkeypatch, obstacle):
+async def test_an_incomplete_handover_is_aborted(tmp_path, btrfs_pool, monkeypatch, obstacle):
     monkeypatch.setattr(handover, "COPYING_TIMEOUT_S" if obstacle == "image" else "STOPPING_TIMEOUT_S", 0.0)
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")

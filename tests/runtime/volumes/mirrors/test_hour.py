@@ -62,7 +62,7 @@ async def measure_span(link, writer, mirror):
 
 @pytest.mark.soak
 @pytest.mark.timeout(SECONDS + 600)
-async def test_time_per_increment_and_disk_use_stay_level(tmp_path, btrfs_pool):
+async def test_time_per_increment_and_disk_use_stay_constant(tmp_path, btrfs_pool):
     stop, spans = threading.Event(), []
     async with open_site(tmp_path, btrfs_pool, period_s=SYNC_INTERVAL_S, patience_s=SECONDS + 300) as site:
         writer, mirror = await site.add("ab")

@@ -77,7 +77,7 @@ async def test_only_unreplicated_files_are_listed_fetched_and_recovered(tmp_path
         assert "(1 file only in this copy, 1 file modified)" in alert.message
 
 
-async def test_a_copy_without_its_snapshot_is_announced_and_never_expires(tmp_path, btrfs_pool):
+async def test_retained_data_without_its_snapshot_is_reported_and_never_expires(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
         await site.create(a)

@@ -12,7 +12,7 @@ THEN = Stamp("boot", 500.0, 1.8e9)
 
 
 @given(until_round_s=SECONDS, age_s=SECONDS, wrong_s=st.integers(-(10**6), 10**6), rate=st.floats(0, 1.001))
-def test_one_right_clock_is_enough(until_round_s, age_s, wrong_s, rate):
+def test_one_correct_clock_is_enough_to_measure_the_lag(until_round_s, age_s, wrong_s, rate):
     """`rate` is that of the writer's clock, which stands still while its machine is paused."""
     since, passed_s = advance_stamp(THEN, until_round_s * rate), until_round_s + age_s
     for boot_error_s, wall_error_s in ((wrong_s, 0), (0, wrong_s)):

@@ -39,7 +39,7 @@ def clone(top, name):
     subprocess.run(["cp", "--reflink=always", top / "dir" / "big", top / name], check=True)
 
 
-async def test_a_mirror_follows_by_increments_and_rests_with_the_volume(tmp_path, btrfs_pool):
+async def test_a_replica_syncs_incrementally_and_idles_with_the_volume(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
         (data,) = await site.create(a)
@@ -82,7 +82,7 @@ async def test_a_mirror_follows_by_increments_and_rests_with_the_volume(tmp_path
         assert (data / "restored").read_text() == "old"
 
 
-async def test_after_a_failover_all_mirrors_go_on_by_increments(tmp_path, btrfs_pool):
+async def test_after_a_failover_all_replicas_continue_incrementally(tmp_path, btrfs_pool):
     """The third node has missed rounds, and all daemons but the new writer's have started again."""
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b, third = await site.add("abc")
@@ -125,7 +125,7 @@ async def test_after_a_failover_all_mirrors_go_on_by_increments(tmp_path, btrfs_
         assert (data / "small").read_text() == "lost"
 
 
-async def test_a_handover_takes_all_writes_along_there_and_back(tmp_path, btrfs_pool):
+async def test_a_handover_keeps_all_writes_in_both_directions(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
         fill((await site.create(a, ["data", "uploads"]))[0])
@@ -154,7 +154,7 @@ async def test_a_handover_takes_all_writes_along_there_and_back(tmp_path, btrfs_
             site.world.start_waiting(new.node_id)
 
 
-async def test_the_former_writer_has_a_copy_although_it_was_off_since_the_handover(tmp_path, btrfs_pool):
+async def test_the_former_writer_has_a_replica_although_it_was_off_since_the_handover(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
         (data,) = await site.create(a)
@@ -175,7 +175,7 @@ async def test_the_former_writer_has_a_copy_although_it_was_off_since_the_handov
         assert (await a.host.mount("data") / "rows").read_text() == "all of them"
 
 
-async def test_a_subvolume_in_a_volume_stops_the_rounds_and_is_named(tmp_path, btrfs_pool):
+async def test_a_nested_subvolume_stops_syncing_and_is_reported(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool, period_s=0.2) as site:
         a, b = await site.add("ab")
         (data,) = await site.create(a)
@@ -208,7 +208,7 @@ async def test_a_copy_without_a_record_is_kept(tmp_path, btrfs_pool):
         assert [path.read_text() for path in b.root.glob("volumes/*/data/row")] == ["only here"]
 
 
-async def test_a_rollback_and_its_undo_reach_the_mirror_as_small_increments(tmp_path, btrfs_pool):
+async def test_a_rollback_and_its_undo_reach_the_replica_as_small_increments(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
         (data,) = await site.create(a)
@@ -242,7 +242,7 @@ async def test_a_rollback_and_its_undo_reach_the_mirror_as_small_increments(tmp_
         assert [copy.reason for copy in site.world.state.kept_copies.values()] == ["replaced"]
 
 
-async def test_the_record_of_a_sync_outlasts_a_failover_and_stays_out_of_backups(tmp_path, btrfs_pool):
+async def test_the_record_of_a_sync_survives_a_failover_and_stays_out_of_backups(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool) as site:
         (a, b), local = await site.add("ab"), tmp_path / "local"
         await site.create(a)

@@ -37,7 +37,9 @@ def volume(**fields: Any) -> Volume:
         ),
     ],
 )
-def test_each_type(made: Volume | None, mount: tuple[str, str], options: dict[str, str] | None) -> None:
+def test_each_volume_type_becomes_the_right_mount(
+    made: Volume | None, mount: tuple[str, str], options: dict[str, str] | None
+) -> None:
     mounted = to_engine_mount(MOUNT, made, "engine-v")
     assert (mounted.kind, mounted.source, mounted.target, mounted.read_only) == (*mount, "/data", False)
     assert needs_engine_volume(made) == (options is not None)
@@ -68,5 +70,5 @@ def test_snapshots_are_mounted_read_only() -> None:
         ({"type": "nfs", "server": "a", "path": "/x", "mount_options": "ro"}, set()),
     ],
 )
-def test_conflicting_fields_are_named(fields: dict[str, Any], problems: set[str]) -> None:
+def test_conflicting_fields_are_reported(fields: dict[str, Any], problems: set[str]) -> None:
     assert {name for name, _ in volume(**fields).problems()} == problems

@@ -19,7 +19,7 @@ def test_only_regular_files_fill_a_directory(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("file_system", "kind"), [("nfs4", "homeless"), ("cifs", "homeless"), ("ext4", "empty")])
-def test_a_network_file_system_has_no_home(tmp_path: Path, file_system: str, kind: str) -> None:
+def test_a_network_file_system_is_not_pinned_to_a_node(tmp_path: Path, file_system: str, kind: str) -> None:
     device = tmp_path.stat().st_dev
     mounts = f"36 35 {os.major(device)}:{os.minor(device)} / /mnt rw - {file_system} nas:/export rw\n"
     assert classify_path(str(tmp_path), mounts) == kind

@@ -76,7 +76,7 @@ def database(name: str = "pg", replicas: int = 1, **mount: Any) -> AppSpec:
 
 
 @pytest.mark.parametrize("successor", ["pg", "other"])
-async def test_delete_and_deploy(
+async def test_a_redeployed_app_waits_for_the_deleted_writer(
     cluster: LocalCluster, engine: WatchedEngine, successor: str, autojump_clock: MockClock
 ) -> None:
     async with running(cluster.agent(engine)):
@@ -96,7 +96,7 @@ async def test_delete_and_deploy(
 
 
 @pytest.mark.parametrize("new_daemon", [False, True])
-async def test_a_lost_node_returns(
+async def test_a_successor_waits_for_the_old_writer_on_a_returning_node(
     cluster: LocalCluster, engine: WatchedEngine, new_daemon: bool, autojump_clock: MockClock
 ) -> None:
     """The cluster has forgotten the old container, and places its successor on the same node, where the data is."""
@@ -133,7 +133,7 @@ async def _lose(cluster: LocalCluster, task_id: str) -> None:
         ("memory", {}, LEVEL),
     ],
 )
-async def test_tasks_that_need_not_wait(
+async def test_tasks_without_a_writer_conflict_do_not_wait(
     cluster: LocalCluster, engine: WatchedEngine, case: str, mount: dict[str, bool], autojump_clock: MockClock
 ) -> None:
     """`start first`: a leader of an older version stops the old task once its successor serves. So the successor must

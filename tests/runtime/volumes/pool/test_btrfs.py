@@ -15,7 +15,7 @@ def show(path):
     return dict(re.findall(r"^\t([\w ]+): \s*(\S+)$", text, re.MULTILINE))
 
 
-async def test_snapshots_keep_their_instant_and_are_described_as_by_the_program(btrfs_pool):
+async def test_snapshots_are_immutable_and_described_like_the_btrfs_tool_does(btrfs_pool):
     root, other = (await btrfs_pool()).root, (await btrfs_pool()).root
     data, frozen = root / "data", root / "frozen"
     btrfs.create_subvolume(data)

@@ -71,7 +71,7 @@ async def await_end(host):
     return find_volume_group(host.world.state, "data").setback
 
 
-async def test_the_volumes_arrive_together_with_the_last_writes_and_the_old_copies_go(host):
+async def test_volumes_move_together_with_the_last_writes_and_the_old_copies_are_deleted(host):
     world, folders = host.world, [await host.mount(name) for name in NAMES]
     last_sync_record.write_sync_record(folders[0], b"base")
     line = host.data.line("data")
@@ -186,7 +186,7 @@ async def test_a_crash_at_a_proposal_loses_no_row(host, monkeypatch, command, is
     assert not os.listdir(host.pool.root / "tmp")
 
 
-async def test_the_new_copies_stay_while_an_unanswered_switch_may_be_committed(host, monkeypatch):
+async def test_the_new_copies_are_kept_while_the_switch_may_have_been_committed(host, monkeypatch):
     world, folders, sent = host.world, [await host.mount(name) for name in NAMES], trio.Event()
     propose, unanswered = world.propose, []
 

@@ -23,7 +23,7 @@ sizes = st.integers(0, 1 << 26).map(lambda mib: mib * MIB)
 
 
 @given(sizes, sizes, sizes, sizes, sizes, st.none() | sizes)
-def test_growth_makes_room_but_never_shrinks_the_file_or_fills_the_disk(size, free, disk_free, used, extra, most):
+def test_growth_frees_space_but_never_shrinks_the_file_or_fills_the_disk(size, free, disk_free, used, extra, most):
     growth, free, disk = GrowthPolicy(max_bytes=most), min(free, size), DiskSpace(size + disk_free + used, disk_free)
     chosen = growth.choose_size(size, disk, free_bytes=free, extra_bytes=extra)
     assert chosen >= size
@@ -33,7 +33,7 @@ def test_growth_makes_room_but_never_shrinks_the_file_or_fills_the_disk(size, fr
     assert free + chosen - size >= extra + growth.headroom_bytes or chosen == growth.find_max_size(size, disk)
 
 
-def test_the_setting_never_leaves_a_pool_behind(tmp_path):
+def test_the_setting_never_abandons_a_pool(tmp_path):
     data, first, second = (tmp_path / name for name in ("data", "first", "second"))
     directory = location.get_pool_directory(data)
     for folder in (directory / "root", first, second):
@@ -96,7 +96,7 @@ async def test_a_running_pool_grows_with_its_data_fills_holes_and_returns_after_
         nursery.cancel_scope.cancel()
 
 
-async def test_no_pool_is_made_on_a_small_disk_over_files_or_for_a_missing_disk(btrfs_pool, tmp_path):
+async def test_no_pool_is_created_on_a_small_disk_over_files_or_for_a_missing_disk(btrfs_pool, tmp_path):
     small, hiding, detached = (
         btrfs_pool.closed(GrowthPolicy(reserve_bytes=1 << 60)),
         btrfs_pool.closed(),
@@ -123,7 +123,7 @@ async def test_a_node_without_a_pool_can_have_one_again_when_the_cause_is_gone(b
     assert not pool.examine().problem
 
 
-async def test_an_existing_pool_opens_without_the_programs_of_btrfs(btrfs_pool, monkeypatch):
+async def test_an_existing_pool_opens_without_btrfs_progs(btrfs_pool, monkeypatch):
     earlier = await btrfs_pool()
     unmount_pool(earlier.directory)
     monkeypatch.setattr(image_file, "MKFS", "removed")
@@ -167,7 +167,7 @@ def test_an_engine_must_see_the_mounts(start, uid, problem, tmp_path, monkeypatc
     assert found.kind == ("" if problem else "file")
 
 
-def test_a_remote_engine_is_a_note_of_doctor_and_a_problem_once_there_is_data(tmp_path):
+def test_doctor_notes_a_remote_engine_and_fails_once_there_is_data(tmp_path):
     found = support.detect_support(tmp_path, "tcp://127.0.0.1:2375")
     note, problem = (
         doctor_findings.evaluate_storage_pool("/data/pool", found, has_data=has_data) for has_data in (False, True)
@@ -176,7 +176,7 @@ def test_a_remote_engine_is_a_note_of_doctor_and_a_problem_once_there_is_data(tm
     assert "reached over the network" in note.text
 
 
-async def test_a_folder_of_btrfs_that_is_mounted_alone_gets_a_file(btrfs_pool, tmp_path):
+async def test_a_separately_mounted_btrfs_folder_gets_a_pool_file(btrfs_pool, tmp_path):
     """`btrfs receive` refuses increments there."""
     folder, mounted = (await btrfs_pool()).root / "volumes", tmp_path / "mounted"
     mounted.mkdir()

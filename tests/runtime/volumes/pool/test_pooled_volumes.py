@@ -76,7 +76,7 @@ async def test_plain_volumes_make_no_pool(world, host):
     assert not host.pool.directory.exists()
 
 
-async def test_data_survives_a_reboot_and_the_loss_of_the_engine_and_goes_only_by_an_order(world, host):
+async def test_data_survives_a_reboot_and_the_loss_of_the_engine_and_is_deleted_only_on_request(world, host):
     create(world)
     await host.write("data", "row")
     subvolume = await host.mount("data")
@@ -160,7 +160,7 @@ async def test_a_volume_follows_its_data_directory_and_is_not_hidden_by_one_of_t
     assert os.listdir(subvolume) == ["row"]
 
 
-async def test_a_copy_from_a_snapshot_is_made_once_has_the_limit_and_is_kept_without_a_record(world, host):
+async def test_a_copy_from_a_snapshot_is_created_once_with_the_limit_and_kept_without_a_record(world, host):
     create(world, size="32Mi")
     await host.write("data", "row")
     source, name = await host.mount("data"), host.provider.new_name("data", pooled=True)
@@ -273,7 +273,7 @@ async def test_quotas_forget_deleted_snapshots_and_end_with_the_last_limit(btrfs
     assert await show() is None
 
 
-async def test_a_limit_costs_no_quotas_until_the_pool_can_reach_it(world, host):
+async def test_a_limit_enables_no_quotas_until_the_pool_can_reach_it(world, host):
     create(world, size="500Mi")
     await host.write("data", "row")
     data = await host.mount("data")

@@ -76,7 +76,7 @@ async def test_snapshots_clones_and_rollbacks_copy_no_data_and_keep_the_limit(ho
     assert rows == [{"monday", "thursday"}, {"monday"}, {"monday", "wednesday"}]
 
 
-async def test_a_backup_is_of_one_instant_and_leaves_no_snapshot(host, tmp_path):
+async def test_a_backup_is_consistent_and_leaves_no_snapshot(host, tmp_path):
     data = await host.mount("data")
     # Larger than what the packer may be ahead of its reader.
     (data / "large").write_bytes(os.urandom(4 * MIB))
@@ -90,7 +90,7 @@ async def test_a_backup_is_of_one_instant_and_leaves_no_snapshot(host, tmp_path)
     assert not os.listdir(host.pool.root / "tmp")
 
 
-async def test_subvolumes_that_a_program_has_made_are_in_backups_and_snapshots(host, tmp_path):
+async def test_subvolumes_that_a_program_has_created_are_in_backups_and_snapshots(host, tmp_path):
     """A snapshot of btrfs has an empty directory in their place."""
     data = await host.mount("data")
     btrfs.create_subvolume(data / "inner")
@@ -117,7 +117,7 @@ async def test_a_move_by_an_archive_ends_in_the_pool_if_the_node_has_one(host, b
         source = target
 
 
-async def test_a_kept_copy_in_the_pool_is_read_and_restored(host, btrfs_pool, tmp_path):
+async def test_retained_data_in_the_pool_is_read_and_restored(host, btrfs_pool, tmp_path):
     world, other = host.world, host.world.join("b", pool=btrfs_pool.closed())
     await other.restore("data", await host.backup("data"))
     await other.write("data", "tuesday")
@@ -182,7 +182,7 @@ async def test_no_container_starts_before_its_snapshot_is_recorded_and_a_crash_l
     assert (len(await host.provider.list_local_volumes()), len(world.state.kept_copies)) == (2, 0)
 
 
-async def test_a_snapshot_that_fails_fails_the_start_until_they_are_turned_off(host, monkeypatch):
+async def test_a_failed_snapshot_fails_the_start_until_snapshots_are_disabled(host, monkeypatch):
     def refuse(source: Path, target: Path, *, read_only: bool) -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
@@ -226,7 +226,7 @@ async def test_a_hook_on_another_node_waits_for_the_snapshot_and_fails_with_it(h
         assert [await host.rows(name) for name in list_snapshots(host)] == [{"monday"}]
 
 
-async def test_a_new_limit_reaches_a_volume_that_was_made_from_a_kept_copy(host):
+async def test_a_new_limit_reaches_a_volume_that_was_created_from_retained_data(host):
     host.bind("data", await host.data.restore("data", pieces_of(await host.backup("data"))))
     (kept,) = host.world.state.kept_copies
     host.world.feed.accepted(c.RestoreKeptCopy(kept, "old"))

@@ -85,7 +85,7 @@ STEPS = st.lists(st.tuples(st.booleans(), NAMES, st.sampled_from(["file", "file"
 @pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(st.lists(STEPS, min_size=1, max_size=3), st.booleans(), st.booleans())
-def test_no_sync_without_overwrite_loses_what_a_container_wrote(rounds, read_only, keeps):
+def test_a_sync_without_overwrite_never_loses_container_writes(rounds, read_only, keeps):
     with tempfile.TemporaryDirectory() as name, pytest.MonkeyPatch.context() as patch:
         patch.setattr(os, "fsync", lambda descriptor: None)
         top = Path(name)
@@ -118,7 +118,7 @@ def test_no_sync_without_overwrite_loses_what_a_container_wrote(rounds, read_onl
             assert read(pair.volume) == read(pair.local)
 
 
-def test_edits_arrive_beside_the_changes_of_containers(tmp_path):
+def test_edits_arrive_alongside_the_changes_of_containers(tmp_path):
     pair = Pair(tmp_path, {"index.html": "one", "state": "seed", "install.php": "x", "run.sh": "x"})
     write(pair.volume, {"state": "orders", "install.php": None, "uploads/a": "photo"})
     (pair.volume / "index.html").chmod(0o640)
@@ -131,7 +131,7 @@ def test_edits_arrive_beside_the_changes_of_containers(tmp_path):
 
 
 @pytest.mark.parametrize(("order", "state"), [("keep", "theirs"), ("overwrite", "mine")])
-def test_one_conflict_stops_all_edits_until_an_order(tmp_path, order, state):
+def test_one_conflict_blocks_all_edits_until_the_user_chooses(tmp_path, order, state):
     pair = Pair(tmp_path, {"code": "one", "state": "seed", "other": "seed"})
     write(pair.volume, {"state": "theirs", "other": "theirs"})
     write(pair.local, {"state": "mine", "code": "two"})
@@ -145,7 +145,7 @@ def test_one_conflict_stops_all_edits_until_an_order(tmp_path, order, state):
 @pytest.mark.parametrize(
     ("read_only", "deleted", "goes"), [(True, "a", True), (True, "abc", False), (False, "a", False)]
 )
-def test_a_clone_without_the_data_deletes_none(tmp_path, read_only, deleted, goes):
+def test_a_clone_without_the_data_files_deletes_no_data(tmp_path, read_only, deleted, goes):
     pair = Pair(tmp_path, dict.fromkeys("abcd", "x"), read_only=read_only)
     write(pair.local, dict.fromkeys(deleted))
     assert pair.sync().left == ([] if goes else list(deleted))
@@ -158,7 +158,7 @@ def test_a_clone_without_the_data_deletes_none(tmp_path, read_only, deleted, goe
     ("read_only", "modified_at_s", "conflicts"),
     [(True, 50, []), (True, 150, ["page"]), (False, 50, ["new", "page"]), (False, 150, ["page"])],
 )
-def test_a_volume_that_an_earlier_version_has_filled(tmp_path, read_only, modified_at_s, conflicts):
+def test_a_volume_filled_by_an_earlier_version_is_synced(tmp_path, read_only, modified_at_s, conflicts):
     pair = Pair(tmp_path, {"page": "one", "same": "x"}, read_only=read_only)
     write_sync_record(pair.volume, None)
     os.utime(pair.volume / "page", (modified_at_s, modified_at_s))
@@ -205,7 +205,7 @@ DIGEST = hashlib.sha256(b"x").hexdigest()
         ({"a": ["socket"]}, b"x", "index.json: Invalid enum value"),
     ],
 )
-def test_a_bad_archive_changes_nothing(tmp_path, entries, contents, message):
+def test_an_invalid_archive_changes_nothing(tmp_path, entries, contents, message):
     (volume := tmp_path / "_data").mkdir()
     archive = pack({"index.json": msgspec.json.encode({"entries": entries}), DIGEST: contents})
     with pytest.raises(ArchiveError, match=message):
