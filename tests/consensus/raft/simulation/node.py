@@ -27,7 +27,7 @@ def _yield_once() -> Generator[None, None, None]:
 
 
 class _Lock:
-    """A lock for coroutines that `SimulatedNode._go_on` runs, without trio."""
+    """A lock for coroutines that `SimulatedNode._resume` runs, without trio."""
 
     def __init__(self) -> None:
         self._held = False
