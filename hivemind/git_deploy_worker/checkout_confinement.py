@@ -75,7 +75,7 @@ class ConfinedCheckout(Struct, frozen=True):
             for i, mount in enumerate(service.get("volumes", ())):
                 place, source = f"services.{name}.volumes[{i}]", Path(mount.get("source") or "/")
                 if mount["type"] == "bind" and source.is_relative_to(HOME):
-                    raise InvalidInput(f"{place}: a deploy from git has no home directory: write the path out")
+                    raise InvalidInput(f"{place}: `~` is not supported in a deploy from git; use an absolute path")
                 if is_local(project, folder, mount) or (mount["type"] == "bind" and source.is_relative_to(self.root)):
                     self.require_inside(place, source)
                     own.add(source)

@@ -157,7 +157,7 @@ def test_the_same_files_are_read_if_the_checkout_has_them(tmp_path):
         ({"compose.yaml": _WEB % "", "in/a": ""}, "shop/in", {}, "expected compose.yaml, Chart.yaml or manifests"),
         ({"compose.yaml": _WEB % "", "in/a": ""}, "shop/in", {"format": "compose"}, "expected compose.yaml in this"),
         ({"compose.yaml": _WEB % "build: 'https://git.invalid/a.git'"}, "shop", {}, "as a submodule"),
-        ({"compose.yaml": _WEB % "volumes: ['~/data:/data']"}, "shop", {}, "no home directory"),
+        ({"compose.yaml": _WEB % "volumes: ['~/data:/data']"}, "shop", {}, "`~` is not supported"),
         ({"compose.yaml": _WEB % "volumes: ['/srv/data:/data']"}, "shop", {}, "sent"),
         ({"a.yaml": "kind: Job", ".gitlab-ci.yml": "image: x"}, "shop", {}, "sent"),
     ],
