@@ -2,7 +2,6 @@
 
 __main__.py                 the entry point of ``python -m hivemind`` and of the ``hivemind`` command
 package_import_priority.py  makes this project's packages take precedence over others with the same names
-deferred_imports.py         speeds up startup by deferring library modules that this program does not need
 config.py                   loads the daemon's settings from flags, environment and file; settings.py: their definitions
 secret_files.py             reads passwords, passphrases and keys from files
 advertise_address.py        detects this machine's advertised address, even during boot

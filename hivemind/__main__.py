@@ -8,10 +8,9 @@ import gc
 def main() -> None:
     # Commands are short-lived and create little garbage, but garbage collection would take a fifth of their run time.
     gc.set_threshold(100_000)
-    from hivemind import deferred_imports, package_import_priority
+    from hivemind import package_import_priority
 
     package_import_priority.install_finder()
-    deferred_imports.import_command_libraries()
     from hivemind.cli.main import main as run
 
     try:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Callable, Iterator, Mapping
+from inspect import cleandoc
 
 import click
 
 from hivemind.cli.lazy_commands import LazyCommands
-from hivemind.deferred_imports import clean_docstring
 
 APPS = "Single apps and containers"
 FILES = "Deploying from files and templates"
@@ -221,7 +221,7 @@ class CommandTable(LazyCommands):
         short = copy.copy(command)
         short.name = name
         short.short_help = command.short_help
-        short.help = f"{clean_docstring(command.help or '')}\n\nShort for `hivemind {full}`."
+        short.help = f"{cleandoc(command.help or '')}\n\nShort for `hivemind {full}`."
         flags = [
             click.Option(flag, is_flag=True, expose_value=False, hidden=True) for flag in _IGNORED_FLAGS.get(name, ())
         ]

@@ -1,16 +1,15 @@
 """Change the kernel's links, addresses, routes, and neighbour and forwarding entries through pyroute2.
 
 All functions block, so run them in a thread. They raise OverlayError, whose message names the change that failed.
+
+pyroute2 is imported on first use, and only by the package's own name. Its modules import each other, so two threads
+that began with different ones would fail.
 """
 
 from __future__ import annotations
 
 import errno
-import importlib.util
 import socket
-import sys
-import threading
-import types
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any, assert_never
@@ -41,39 +40,15 @@ _MAIN_TABLE = 254
 _IFA_F_NODAD = 2
 _LAST_RESORT = 0xF0000000
 _NO_NAMESPACE_ID = 0xFFFFFFFF
-_LOADING = threading.Lock()
 _EXISTS = (errno.EEXIST,)
 _UNSUPPORTED = (errno.EOPNOTSUPP, errno.ENOTSUP)
 _GONE = (errno.ENOENT, errno.ENODEV, errno.ESRCH, errno.EADDRNOTAVAIL)
 
 
-def import_pyroute2() -> None:
-    """Import the necessary part of pyroute2. This must be called before any other import from it.
-
-    The import is delayed until first use, since most processes that import this module never need it. pyroute2's own
-    `__init__` is bypassed because it imports all its modules, which takes twice as long: a second of CPU at daemon
-    startup.
-
-    A lock is held because some modules of pyroute2 import each other, so two threads that imported different ones at
-    the same time would fail.
-    """
-    with _LOADING:
-        if "pyroute2" not in sys.modules:
-            spec = importlib.util.find_spec("pyroute2")
-            assert spec is not None
-            bare = types.ModuleType("pyroute2")
-            bare.__path__ = list(spec.submodule_search_locations or ())
-            bare.__spec__ = spec
-            sys.modules["pyroute2"] = bare
-        import pyroute2.iproute.linux  # noqa: F401
-
-
 @contextmanager
 def _netlink(action: str) -> Iterator[Any]:
     """Yield a netlink connection to the kernel. `action` describes the attempted operation in error messages."""
-    import_pyroute2()
-    from pyroute2.iproute.linux import IPRoute
-    from pyroute2.netlink.exceptions import NetlinkError
+    from pyroute2 import IPRoute, NetlinkError
 
     try:
         with IPRoute() as kernel:
@@ -97,7 +72,7 @@ def _describe_change(change: NetlinkChange) -> str:
 
 
 def _apply_idempotently(kernel: Any, change: NetlinkChange) -> None:
-    from pyroute2.netlink.exceptions import NetlinkError
+    from pyroute2 import NetlinkError
 
     try:
         _apply(kernel, change)
@@ -186,8 +161,7 @@ def _make_route_arguments(kernel: Any, route: Route) -> dict[str, Any]:
 
 def add_wireguard(name: str) -> bool:
     """Add a WireGuard interface. Returns False if the kernel does not support WireGuard."""
-    import_pyroute2()
-    from pyroute2.netlink.exceptions import NetlinkError
+    from pyroute2 import NetlinkError
 
     with _netlink(f"add the WireGuard interface {name}") as kernel:
         try:

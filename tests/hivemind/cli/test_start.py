@@ -32,8 +32,8 @@ SLOW |= {
     "hivemind.client.models",
 }
 SLOW |= {"importlib.metadata"}
-SLOW |= {"h11", "hashlib", "ipaddress", "msgspec.inspect", "platform"}
-FOR_HELP = {"dataclasses", "gettext", "inspect", "shutil", "textwrap", "typing_extensions"}
+SLOW |= {"h11", "hashlib"}
+FOR_HELP = {"dataclasses", "shutil"}
 """Slow, too, but click needs them for help and completion."""
 PRINTS_YAML = ("inspect web", "app info web")
 MOST = 47

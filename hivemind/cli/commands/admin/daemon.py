@@ -11,7 +11,6 @@ from typing import Any
 import click
 
 from hivemind.cli.commands.admin.linux import require_linux
-from hivemind.deferred_imports import import_daemon_libraries
 from hivemind.settings import SETTINGS
 from hivemind.terminal.notes_and_exit_codes import ExitCode
 
@@ -36,7 +35,6 @@ def _add_setting_options(command: Any) -> Any:
 def daemon(config: Path | None, **flags: Any) -> None:
     """Run a node. Without --join or existing state, it creates a new cluster."""
     require_linux()
-    import_daemon_libraries()
     # Imported here, so that other commands do not load the server's libraries.
     from hivemind.config import ConfigError, load
     from hivemind.lifecycle.errors import StartupError
