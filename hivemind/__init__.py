@@ -3,10 +3,6 @@
 __main__.py                 the entry point of ``python -m hivemind`` and of the ``hivemind`` command
 package_import_priority.py  makes this project's packages take precedence over others with the same names
 config.py                   loads the daemon's settings from flags, environment and file; settings.py: their definitions
-secret_files.py             reads passwords, passphrases and keys from files
-advertise_address.py        detects this machine's advertised address, even during boot
-exception_groups.py         extracts the first error from an exception group
-interruptible.py            runs async code so that Ctrl-C cancels it
 
 node/           assembles and runs the components of a node
 machine/        the systemd unit, and the checks of `hivemind doctor`
@@ -25,6 +21,7 @@ orchestrator/   scheduling and reconciliation on the leader
 cloud/          machines at cloud providers
 peer/           mutual TLS connections between nodes
 observability/  logging and metrics; exports/: export to other systems; alerting/: alert notifications
+system/         the machine's address, secret files and Ctrl-C, for the daemon and the commands
 
 cli/                the command line; client/: the Python client
 git_deploy_worker/  the subprocess in which a node deploys a stack from git

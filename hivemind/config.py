@@ -23,9 +23,9 @@ from api.formats.text_files import decode_file
 from consensus.encoding import bounded_yaml
 from consensus.model.node import normalize_host_name
 from consensus.model.overlay_network import Encryption, OverlayMode, range_problem
-from hivemind.advertise_address import own_address
-from hivemind.secret_files import BadSecretFile, read_secret_file
 from hivemind.settings import DEFAULT_PEER_PORT, FIRST_START_SETTINGS, MIN_SECRET_LENGTH, SETTINGS, RateLimits, Setting
+from hivemind.system.advertise_address import own_address
+from hivemind.system.secret_files import BadSecretFile, read_secret_file
 from runtime.ssrf_protection import Network
 
 

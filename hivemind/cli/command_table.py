@@ -54,7 +54,7 @@ COMMAND_LOCATIONS: Mapping[str, Mapping[str, str]] = {
         "pipeline": "commands.apps.pipeline:pipeline",
         "service": "commands.network.service:service",
         "volume": "commands.volumes.volume:volume",
-        "database": "commands.volumes.database:database",
+        "database": "commands.databases.database:database",
         "secret": "commands.config.secret:secret",
         "config-file": "commands.config.config_file:config_file",
         "domain": "commands.network.domain:domain",

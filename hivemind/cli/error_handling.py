@@ -13,7 +13,7 @@ from typing import Any, NoReturn
 import click
 
 from hivemind.client import ApiError, ClientError, ServerUnreachable, UntrustedServer
-from hivemind.exception_groups import first_error
+from hivemind.system.exception_groups import first_error
 from hivemind.terminal.notes_and_exit_codes import ExitCode, suppress_repeated_warnings
 
 LIST_NAMESPACES = "hivemind.list_namespaces"

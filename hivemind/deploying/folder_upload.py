@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
 from hivemind.deploying.older_node_fallbacks import is_initial_sync_unsupported
-from hivemind.exception_groups import first_error
+from hivemind.system.exception_groups import first_error
 from runtime.portable_files import WORK_PREFIX
 from runtime.volumes.archives.archive import (
     CHUNK_BYTES,

@@ -22,7 +22,7 @@ from consensus.model.pipeline import is_valid_git_ref
 from hivemind.deploying.build_context import BuildContext, find_dockerfile, read_build_context
 from hivemind.deploying.errors import DeployError, InvalidInput
 from hivemind.deploying.events import CloneStarted, OutputLine, Report
-from hivemind.interruptible import run_interruptible
+from hivemind.system.interruptible import run_interruptible
 from runtime.pipelines.git_urls import CheckoutFailed, check_url, parse_server
 
 _ARCHIVE = re.compile(r"\.(tar(\.\w+)?|tgz|tbz2?|txz|zip)$")

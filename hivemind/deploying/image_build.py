@@ -13,7 +13,7 @@ from hivemind.client.error_text import is_unknown_parameter
 from hivemind.client.errors import ApiError
 from hivemind.deploying.errors import ImageNotBuilt
 from hivemind.deploying.events import OutputLine, Report
-from hivemind.exception_groups import first_error
+from hivemind.system.exception_groups import first_error
 
 if TYPE_CHECKING:
     from hivemind.client import Client

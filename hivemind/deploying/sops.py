@@ -19,7 +19,7 @@ from msgspec import Struct, field
 
 from consensus.model.secret_references import MIN_SECRET_DIGITS
 from hivemind.deploying.errors import InvalidInput
-from hivemind.secret_files import BadSecretFile, read_secret_file
+from hivemind.system.secret_files import BadSecretFile, read_secret_file
 
 KEY_VARIABLE = "SOPS_AGE_KEY"
 _FILE_VARIABLE = "SOPS_AGE_KEY_FILE"

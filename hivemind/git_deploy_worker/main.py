@@ -22,11 +22,11 @@ from hivemind.client._async.requests import AsyncRequests
 from hivemind.client.answers import RETRYABLE
 from hivemind.client.plain import PlainClient, finished
 from hivemind.deploying.errors import DeployError, ImageNotBuilt, SyncBlocked
-from hivemind.exception_groups import first_error
 from hivemind.git_deploy_worker import sandbox
 from hivemind.git_deploy_worker.checkout_confinement import HOME
 from hivemind.git_deploy_worker.deploy_by_format import deploy_checkout_and_wait
-from hivemind.interruptible import run_interruptible
+from hivemind.system.exception_groups import first_error
+from hivemind.system.interruptible import run_interruptible
 from hivemind.terminal.control_escaping import escape_control_sequences
 from hivemind.terminal.notes_and_exit_codes import ExitCode, suppress_repeated_warnings
 from runtime.pipelines.deploy_process_protocol import (

@@ -20,7 +20,6 @@ import psutil
 import trio
 
 from consensus.model.overlay_network import OPEN_ROUTING_ADVICE, OPEN_ROUTING_PROBLEM, Encryption, OverlayMode
-from hivemind.advertise_address import find_interface_with_address, own_address
 from hivemind.config import DaemonConfig
 from hivemind.machine import daemon_protection_check, doctor_findings, python_check
 from hivemind.machine.doctor_findings import Finding, FindingSeverity, Port
@@ -29,6 +28,7 @@ from hivemind.machine.firewall.inspection import find_command_path
 from hivemind.node.host.lockfile import find_daemon_pid
 from hivemind.peer.join_client import identify_peer
 from hivemind.peer.shared_secret_auth import NO_CLUSTER_ID
+from hivemind.system.advertise_address import find_interface_with_address, own_address
 from runtime.engine.base import EngineInfo
 from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker_api import Docker

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from hivemind.interruptible import run_interruptible
 from hivemind.peer.identity import Identity
+from hivemind.system.interruptible import run_interruptible
 from runtime.addresses.cleanup import get_address_state_folder, remove_all
 from runtime.addresses.keepalived import Keepalived
 from runtime.data_mounts.memory_folder import MemoryFolder

@@ -12,10 +12,10 @@ from importlib.resources import files
 from pathlib import Path
 
 from hivemind.config import ConfigError, DaemonConfig, default_data_dir, load
-from hivemind.interruptible import run_interruptible
 from hivemind.machine.keepalived_control import stop_keepalived
 from hivemind.node.host import stored_engine
 from hivemind.observability.systemd_notify import LEAVING
+from hivemind.system.interruptible import run_interruptible
 from runtime.engine.docker_api import local_engine
 from runtime.network.dns.standby_keeper import get_standby_socket_path, terminate_standby
 

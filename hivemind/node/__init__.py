@@ -4,7 +4,7 @@ components/                builds the daemon's components: long-running tasks th
                            error
 git/                       the node's side of git stacks: inspecting a repository, and deploying a commit
 host/                      the daemon's view of its machine: container engine, hardware, addresses and data directory
-monitors/                  monitors that raise alerts about this node, and its metrics
+monitors/                  monitors that raise alerts about this node
 assembly.py                builds a node's core (Raft, state machine and peer channel), and then its gossip membership
 core.py                    the core services that all components depend on, such as Raft and the state machine
 daemon.py                  runs a node: starts its components in order, and stops them on request or after the node has

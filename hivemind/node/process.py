@@ -22,10 +22,8 @@ from consensus import clock
 from consensus.model.node import NodeFacts
 from consensus.model.overlay_network import OverlayMode
 from consensus.raft import StorageError
-from hivemind.advertise_address import LOOPBACK, await_network
 from hivemind.cluster import known_peers
 from hivemind.config import DaemonConfig, has_identity, list_unknown_env_variables, redact_settings
-from hivemind.exception_groups import first_error
 from hivemind.lifecycle import post_join
 from hivemind.lifecycle.errors import StartupError
 from hivemind.lifecycle.node_identity import obtain_identity
@@ -44,6 +42,8 @@ from hivemind.observability import logging_setup
 from hivemind.observability.loop_lag import LoopLagMonitor
 from hivemind.peer import messages
 from hivemind.peer.identity import Identity
+from hivemind.system.advertise_address import LOOPBACK, await_network
+from hivemind.system.exception_groups import first_error
 from membership import MembershipError
 from runtime import oom_scores
 from runtime.engine.errors import EngineError

@@ -21,7 +21,6 @@ from hivemind.deploying.deploy_status import DeployFailure, FailedReplica, Stack
 from hivemind.deploying.errors import DeployError
 from hivemind.deploying.submission import SubmittedDeploy
 from hivemind.deploying.watch import watch_deploy
-from hivemind.exception_groups import first_error
 from hivemind.progress.app_progress import warn_if_app_with_domain_exited
 from hivemind.progress.connection import OutputConnection
 from hivemind.progress.deploy_steps import DeployStepDisplay
@@ -30,6 +29,7 @@ from hivemind.progress.events import print_event
 from hivemind.progress.next_steps import print_next_steps
 from hivemind.progress.root_cause import print_failure_details, print_next_step
 from hivemind.progress.service_status_lines import lowercase_first_letter, open_service_status_display
+from hivemind.system.exception_groups import first_error
 from hivemind.terminal.notes_and_exit_codes import ExitCode, exit_with_note_on_ctrl_c, print_note, warn
 from hivemind.terminal.status_lines import can_stderr_redraw_lines
 from hivemind.terminal.step_list import show_step_list

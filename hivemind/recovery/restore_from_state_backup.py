@@ -18,7 +18,6 @@ from consensus.raft import offline_tools
 from consensus.replica import snapshot
 from consensus.replica.backup_restore import convert_backup_snapshot
 from consensus.store.state import State
-from hivemind.interruptible import run_interruptible
 from hivemind.lifecycle import post_join
 from hivemind.lifecycle.cluster_init import ClusterInitResult, init_cluster
 from hivemind.lifecycle.post_join import StartFromBackup
@@ -30,6 +29,7 @@ from hivemind.recovery.missing_resources import (
     list_resources_tied_to_old_cluster,
     list_undecryptable_values,
 )
+from hivemind.system.interruptible import run_interruptible
 
 
 class RestoreSummary(Struct, frozen=True, kw_only=True):

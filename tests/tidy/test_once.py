@@ -7,7 +7,7 @@ import pytest
 from tests.tidy.sources import sources
 
 MECHANISMS = {
-    "a file with a secret is read by hivemind/secret_files.py, for flags through `secret_file_option`": (
+    "a file with a secret is read by hivemind/system/secret_files.py, for flags through `secret_file_option`": (
         r"(passphrase|password|secret|token|key_file).{0,60}\.read_(text|bytes)\("
         r'|click\.option\(\s*"--[a-z0-9-]*(passphrase|password|secret|token|key)[a-z-]*-file"',
         {

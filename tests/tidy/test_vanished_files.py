@@ -54,7 +54,7 @@ EXCEPTIONS = {
     "hivemind/installation/program.py:_package_files": "files of the program",
     "hivemind/installation/unpack.py:repack": "files of the program",
     "hivemind/manual/site.py:site": "files of the program",
-    "hivemind/advertise_address.py:_is_physical_interface": (
+    "hivemind/system/advertise_address.py:_is_physical_interface": (
         "it hands links to itself, and only asks whether they exist"
     ),
     "runtime/addresses/connection_forwarding.py:_has_socket": "the kernel's tables stay",

@@ -204,7 +204,7 @@ class Session(Struct, frozen=True):
 
     def run(self, work: Callable[[Client], Awaitable[T]], *, anonymous: bool = False) -> T:
         """Run `work` under trio with a full API client, and return its result."""
-        from hivemind.interruptible import run_interruptible
+        from hivemind.system.interruptible import run_interruptible
 
         async def with_client() -> T:
             async with self.make_client(anonymous=anonymous) as client:

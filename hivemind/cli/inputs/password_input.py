@@ -11,7 +11,7 @@ import warnings
 
 import click
 
-from hivemind.secret_files import BadSecretFile, decode_secret
+from hivemind.system.secret_files import BadSecretFile, decode_secret
 
 password_stdin_option = click.option("--password-stdin", is_flag=True, help="Read the password from standard input.")
 code_option = click.option("--code", help="Two-factor code or recovery code. Prompted for if needed.")

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 import click
 
-from hivemind.secret_files import BadSecretFile
+from hivemind.system.secret_files import BadSecretFile
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -18,7 +18,7 @@ def secret_file_option(
 ) -> Callable[[F], F]:
     """Return a click option that reads a secret file and passes the result as the parameter `name`.
 
-    `read` is one of the functions in `hivemind.secret_files`.
+    `read` is one of the functions in `hivemind.system.secret_files`.
     """
 
     def convert(context: click.Context, parameter: click.Parameter, path: Path | None) -> object:

@@ -410,7 +410,7 @@ def _add_label_column(columns: Mapping[str, str]) -> Mapping[str, str]:
 def _watch_and_reprint_rows(read: Callable[[], Sequence[Row]], write: Callable[[Sequence[Row]], None]) -> None:
     import trio
 
-    from hivemind.interruptible import run_interruptible
+    from hivemind.system.interruptible import run_interruptible
 
     before: Sequence[Row] | None = None
     try:

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from consensus.model.domain_settings import DomainSettings
 from consensus.model.overlay_network import Encryption, OverlayMode
-from hivemind.advertise_address import find_interface_with_address, own_address
 from hivemind.cluster import known_peers
 from hivemind.config import DaemonConfig
 from hivemind.machine.doctor_findings import VRRP, Finding, FindingSeverity, Port
@@ -30,6 +29,7 @@ from hivemind.machine.firewall.findings import (
 )
 from hivemind.machine.firewall.packet_simulation import FieldMatch, Network, PacketField, Table, parse_network
 from hivemind.machine.keepalived_control import is_keepalived_running
+from hivemind.system.advertise_address import find_interface_with_address, own_address
 from runtime.network.overlay import address_ranges, netlink_reader
 from runtime.network.overlay.errors import OverlayError
 from runtime.network.overlay.iptables_rules import CHAIN

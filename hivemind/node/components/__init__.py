@@ -12,6 +12,7 @@ host.py          monitors this machine, and reports its capacity, host paths and
 images.py        images: pulls, builds, scans, the cluster's registry, and cleanup
 installation.py  serves Hivemind to other machines, and upgrades this node from another node
 keys.py          holds the cluster's keys, decrypts secrets with them, and rotates them
+metrics.py       registers the metrics of all of a node's components
 network.py       container networking: published ports, firewall rules, DNS and the overlay
 pipelines.py     runs build-and-deploy pipelines
 proxy.py         the reverse proxy, which serves the domains of apps and of the API

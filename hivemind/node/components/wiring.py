@@ -35,12 +35,12 @@ from hivemind.node.components.host import HostComponents
 from hivemind.node.components.images import ImageComponents
 from hivemind.node.components.installation import InstallationComponents
 from hivemind.node.components.keys import KeyComponents
+from hivemind.node.components.metrics import register_component_metrics
 from hivemind.node.components.network import NetworkComponents
 from hivemind.node.components.pipelines import PipelineComponents
 from hivemind.node.components.proxy import ProxyComponents
 from hivemind.node.components.recovery import RecoveryComponents
 from hivemind.node.core import NodeCore
-from hivemind.node.monitors.metrics_registration import register_component_metrics
 from hivemind.observability.export_metrics import make_export_metrics_source
 from hivemind.observability.floating_ip_metrics import make_floating_ip_metrics_source
 from hivemind.orchestrator.alerts.misplaced_data_alerts import MisplacedDataWatcher

@@ -16,8 +16,8 @@ import trio
 
 from consensus.clock import read_system_time_s
 from consensus.replica.state_machine import StateMachine
-from hivemind.advertise_address import LOOPBACK, find_interface_with_address, own_address
 from hivemind.config import DaemonConfig
+from hivemind.system.advertise_address import LOOPBACK, find_interface_with_address, own_address
 from runtime.supervision.problems import record_problem
 
 log = structlog.get_logger()

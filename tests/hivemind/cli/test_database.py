@@ -13,8 +13,9 @@ import pytest
 from click.testing import CliRunner, Result
 
 from hivemind.cli.commands.apps import update
-from hivemind.cli.commands.volumes import database, losses
+from hivemind.cli.commands.databases import database
 from hivemind.cli.main import cli
+from hivemind.cli.templates import data_loss
 from hivemind.client import Client, SyncClient, plain
 
 
@@ -156,7 +157,7 @@ def test_a_non_interactive_upgrade_warns_about_what_it_drops(server: Server, fla
 def test_an_interactive_upgrade_asks_for_confirmation_after_the_check(
     server: Server, monkeypatch: pytest.MonkeyPatch, flags: str, typed: str, checks: list[bool]
 ) -> None:
-    for module in (database, losses):
+    for module in (database, data_loss):
         monkeypatch.setattr(module, "may_ask", lambda yes: not yes)
     server.warnings = ["Slots are dropped"]
     done = run(f"database upgrade db --image pg:18 {flags}", typed)

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 import hivemind
-from hivemind.interruptible import run_interruptible
+from hivemind.system.interruptible import run_interruptible
 
 
 class Finger:

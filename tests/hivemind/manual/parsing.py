@@ -21,7 +21,9 @@ def lenient() -> Iterator[None]:
         for kind in (click.File, click.Path):
             stack.enter_context(patch.object(kind, "convert", lambda self, value, param, context: value))
         stack.enter_context(patch.object(click.Option, "prompt_for_value", lambda self, context: "answer"))
-        stack.enter_context(patch("hivemind.secret_files._read_limited_bytes", lambda path, limit=None: b"secret"))
+        stack.enter_context(
+            patch("hivemind.system.secret_files._read_limited_bytes", lambda path, limit=None: b"secret")
+        )
         yield
 
 

@@ -6,8 +6,8 @@ from typing import Any
 
 import click
 
-from hivemind.cli.commands.volumes.losses import add_ignored_yes_option, make_deleted_volume_reporter
 from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.templates.data_loss import add_ignored_yes_option, make_deleted_volume_reporter
 from hivemind.cli.templates.list_view import Row
 from hivemind.cli.templates.request_commands import add_list_command, add_request
 from hivemind.client.address import path_part

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.volumes.losses import add_yes_option, confirm_if_interactive, may_ask
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.password_input import ask_password, password_stdin_option, read_password_from_stdin
+from hivemind.cli.templates.data_loss import add_yes_option, confirm_if_interactive, may_ask
 from hivemind.cli.templates.request_commands import MULTIPLE_NAMES, add_list_command, add_request, run_for_each_name
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows_async

@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from hivemind.cli.commands.admin.linux import require_linux
-from hivemind.interruptible import run_interruptible
+from hivemind.system.interruptible import run_interruptible
 from hivemind.terminal.notes_and_exit_codes import ExitCode, warn
 
 

@@ -16,13 +16,13 @@ from hivemind.cli.commands.admin.files import (
     show_missing_resources,
 )
 from hivemind.cli.commands.admin.linux import require_linux
-from hivemind.cli.commands.backups.options import (
+from hivemind.cli.inputs.backup_options import (
     location_options,
     parse_backup_location,
     passphrase_option,
     point_option,
 )
-from hivemind.interruptible import run_interruptible
+from hivemind.system.interruptible import run_interruptible
 from hivemind.terminal.notes_and_exit_codes import warn
 
 if TYPE_CHECKING:

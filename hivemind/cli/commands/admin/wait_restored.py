@@ -10,7 +10,7 @@ import click
 from hivemind.cli.commands.admin.files import make_data_dir_option
 from hivemind.cli.commands.admin.linux import require_linux
 from hivemind.cli.commands.admin.restore import CONFIG_OPTION, resolve_data_dir_and_name
-from hivemind.interruptible import run_interruptible
+from hivemind.system.interruptible import run_interruptible
 
 if TYPE_CHECKING:
     from hivemind.recovery.cluster_restore_progress import ClusterRestoreProgress

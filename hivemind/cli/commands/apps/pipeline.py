@@ -295,7 +295,7 @@ def _show_or_follow_run(session: Session, name: str, answer: dict[str, Any], fol
     if not follow:
         print_in_output_format(session.output, answer)
     elif (stack := _find_stack_to_show_as_steps(session, name)) is not None:
-        from hivemind.cli.commands.stacks.git_runs import follow_stack_run
+        from hivemind.cli.waits.git_runs import follow_stack_run
 
         follow_stack_run(session.with_namespace(stack), stack, answer["run_id"])
     else:

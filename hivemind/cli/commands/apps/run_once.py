@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from hivemind.cli.connection.session import Session
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
-from hivemind.interruptible import list_termination_signals
+from hivemind.system.interruptible import list_termination_signals
 from hivemind.terminal.notes_and_exit_codes import ExitCode
 
 if TYPE_CHECKING:

@@ -8,5 +8,4 @@ restore.py  ``backup restore``, ``undo`` and ``restores``: restore a stack, undo
 clones.py   ``backup verify``, ``stack clone`` and ``stack rollback --with-data``
 export.py   ``backup export``: lists, verifies and extracts backups without a daemon
 prune.py    ``backup prune``: deletes expired recovery points
-options.py  shared flags for a backup location, its passphrase and a recovery point
 """

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.commands.backups import restore
-from hivemind.cli.commands.backups.options import point_option
-from hivemind.cli.commands.volumes.losses import may_ask
 from hivemind.cli.commands.volumes.requests import post_with_long_timeout
 from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.backup_options import point_option
+from hivemind.cli.templates.data_loss import may_ask
 from hivemind.client.address import path_part
 from hivemind.terminal.notes_and_exit_codes import exit_with_note_on_ctrl_c, print_note
 from hivemind.terminal.printing import print_in_output_format

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.backups.options import S3_SCHEME, location_options, parse_backup_location, point_option
+from hivemind.cli.inputs.backup_options import S3_SCHEME, location_options, parse_backup_location, point_option
 from hivemind.cli.inputs.secret_options import secret_file_option
-from hivemind.secret_files import list_passphrase_candidates
+from hivemind.system.secret_files import list_passphrase_candidates
 from hivemind.terminal.control_escaping import EscapingByteWriter
 from hivemind.terminal.notes_and_exit_codes import ExitCode, print_note, warn
 from hivemind.terminal.printing import print_in_output_format
@@ -64,11 +64,11 @@ def export(
     """
     from consensus.model.recovery_point import parse_selector_cutoff
     from hivemind.cli.commands.admin.files import exit_on_file_errors
-    from hivemind.interruptible import run_interruptible
     from hivemind.recovery.export import point_selection
     from hivemind.recovery.export.cluster_check import Findings
     from hivemind.recovery.export.exportable_point import ExportError
     from hivemind.recovery.export.unlocking import PassphraseCandidates
+    from hivemind.system.interruptible import run_interruptible
     from runtime.backups.repository.errors import SALVAGED
 
     if (destination is not None) + lists_files + verify > 1:

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.commands.backups.status import CHECK_COLUMNS, describe_unprotected_data, flatten_repository_check
-from hivemind.cli.commands.volumes.losses import add_yes_option, confirm_if_interactive
 from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.templates.data_loss import add_yes_option, confirm_if_interactive
 from hivemind.client.address import path_part
 from hivemind.terminal.notes_and_exit_codes import warn
 from hivemind.terminal.printing import print_in_output_format

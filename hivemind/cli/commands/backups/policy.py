@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.backups.options import location_options, parse_backup_location, passphrase_option
 from hivemind.cli.commands.backups.status import describe_backup_policy, fetch_backup_policy
-from hivemind.cli.commands.volumes.losses import add_yes_option, confirm_if_interactive
 from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.backup_options import location_options, parse_backup_location, passphrase_option
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.specs.app_spec import pick_given_options
+from hivemind.cli.templates.data_loss import add_yes_option, confirm_if_interactive
 from hivemind.client.address import path_part
 from hivemind.terminal.notes_and_exit_codes import warn
 from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format

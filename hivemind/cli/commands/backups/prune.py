@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.backups.options import location_options, parse_backup_location, passphrase_option
-from hivemind.cli.commands.volumes.losses import add_ignored_yes_option
+from hivemind.cli.inputs.backup_options import location_options, parse_backup_location, passphrase_option
+from hivemind.cli.templates.data_loss import add_ignored_yes_option
 from hivemind.terminal.control_escaping import escape_control_sequences
 from hivemind.terminal.notes_and_exit_codes import print_note
 from hivemind.terminal.printing import print_in_output_format
@@ -37,8 +37,8 @@ def prune(
     from msgspec import to_builtins
 
     from consensus.model.sizes_and_durations import format_size
-    from hivemind.interruptible import run_interruptible
     from hivemind.recovery.repository_pruning import prune_repository
+    from hivemind.system.interruptible import run_interruptible
     from runtime.backups.repository.repository import Repository
     from runtime.stores.store import StoreError
 

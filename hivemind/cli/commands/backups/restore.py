@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.backups.options import (
+from hivemind.cli.commands.volumes.requests import post_with_long_timeout
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.backup_options import (
     location_options,
     parse_backup_location,
     passphrase_option,
     point_option,
 )
-from hivemind.cli.commands.volumes.losses import add_yes_option, confirm_if_interactive, may_ask
-from hivemind.cli.commands.volumes.requests import post_with_long_timeout
-from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.templates.data_loss import add_yes_option, confirm_if_interactive, may_ask
 from hivemind.client.address import path_part
 from hivemind.terminal.notes_and_exit_codes import exit_with_note_on_ctrl_c, print_note, warn
 from hivemind.terminal.printing import print_in_output_format

@@ -7,8 +7,8 @@ from typing import Any
 
 import click
 
-from hivemind.cli.commands.volumes.losses import add_ignored_yes_option
 from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.templates.data_loss import add_ignored_yes_option
 from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.cli.templates.request_commands import MULTIPLE_NAMES, add_request, run_for_each_name
 from hivemind.client.address import path_part

@@ -8,10 +8,10 @@ from typing import Any
 import click
 
 from hivemind.cli.commands.cluster.cloud import parse_key_value_pairs
-from hivemind.cli.commands.volumes.losses import add_ignored_yes_option
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
+from hivemind.cli.templates.data_loss import add_ignored_yes_option
 from hivemind.cli.templates.request_commands import add_list_command, add_request
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import print_in_output_format

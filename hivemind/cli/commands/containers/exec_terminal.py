@@ -13,7 +13,7 @@ import trio
 from hivemind.cli.connection.session import Session
 from hivemind.client import ServerUnreachable
 from hivemind.client.exec import Ended, ExecSession, TerminalSize, open_exec
-from hivemind.interruptible import list_termination_signals, run_interruptible
+from hivemind.system.interruptible import list_termination_signals, run_interruptible
 from hivemind.terminal.raw_streams import configure_terminal, read_input, watch_terminal_size
 
 SIGNAL_EXIT_BASE = 128

@@ -10,7 +10,7 @@ import click
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.client.address import path_part
-from hivemind.interruptible import run_interruptible
+from hivemind.system.interruptible import run_interruptible
 
 if TYPE_CHECKING:
     import trio
@@ -102,7 +102,7 @@ async def _forward_connection(session: Session, name: str, port: int, local: tri
 
     from hivemind.client import ClientError
     from hivemind.client.exec import Ended, open_port
-    from hivemind.exception_groups import first_error
+    from hivemind.system.exception_groups import first_error
 
     try:
         opened = open_port(

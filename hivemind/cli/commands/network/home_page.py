@@ -16,8 +16,8 @@ from consensus.model.http_route import normalize_domain_to_ascii
 from hivemind.cli.connection.session import Session
 from hivemind.client.errors import ClientError
 from hivemind.client.exec import Ended, open_port
-from hivemind.exception_groups import first_error
-from hivemind.interruptible import run_interruptible
+from hivemind.system.exception_groups import first_error
+from hivemind.system.interruptible import run_interruptible
 from hivemind.terminal.notes_and_exit_codes import print_note, warn
 
 _TIMEOUT_S = 5.0

@@ -3,12 +3,10 @@
 apply.py         ``hivemind apply`` and ``hivemind delete``: Kubernetes manifests
 catalog.py       ``hivemind catalog …``: stacks from templates
 deploys.py       ``hivemind stack wait``, ``cancel``, ``history`` and ``rollback``
-databases.py     ``hivemind database add`` and ``rm``
 env.py           ``hivemind env …``: the variables in a stack's settings
 fields.py        ``hivemind set`` and ``unset``: the settings of a stack's service
 git.py           the flags and commands for stacks that are deployed from a git repository
 git_builds.py    finds and waits for the build that precedes a git stack's deploy
-git_runs.py      follows the pipeline run that builds and deploys a git stack
 keep_secrets.py  the ``--keep-secrets`` flag of the commands that roll back a stack
 recover.py       ``hivemind stack recover``: brings back lost volumes and host paths
 previews.py      ``hivemind stack previews …``: preview environments for pull requests

@@ -8,9 +8,9 @@ from typing import Any
 import click
 from msgspec.structs import replace
 
-from hivemind.cli.commands.volumes.losses import add_ignored_yes_option
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.duration_type import DurationType
+from hivemind.cli.templates.data_loss import add_ignored_yes_option
 from hivemind.deploying.manifests import limit_total_document_size, read_documents
 from hivemind.progress.deploy_changes import show_changes, wait_for_changed_apps_and_volumes
 

@@ -17,8 +17,8 @@ from hivemind.cli.commands.stacks.deploys import (
     warn_if_submission_interrupted,
 )
 from hivemind.cli.commands.volumes.backup_schedule import add_target_options, apply_backup_target_flags
-from hivemind.cli.commands.volumes.losses import add_yes_option, confirm_if_interactive, may_ask
 from hivemind.cli.connection.session import Session, pass_session, pass_session_with_name_output
+from hivemind.cli.templates.data_loss import add_yes_option, confirm_if_interactive, may_ask
 from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.cli.templates.request_commands import add_request
 from hivemind.client.address import path_part

@@ -11,14 +11,14 @@ from typing import Any
 import click
 
 from hivemind.cli.commands.backups.clones import roll_back_stack_with_data
-from hivemind.cli.commands.backups.options import point_option
 from hivemind.cli.commands.backups.status import warn_of_unprotected_data
 from hivemind.cli.commands.stacks import git
 from hivemind.cli.commands.stacks.git_builds import fetch_newest_build, wait_for_build
 from hivemind.cli.commands.stacks.keep_secrets import keep_secrets_option, post_rollback
-from hivemind.cli.commands.volumes.losses import add_yes_option
 from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.backup_options import point_option
 from hivemind.cli.inputs.duration_type import DurationType
+from hivemind.cli.templates.data_loss import add_yes_option
 from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.client.address import path_part
 from hivemind.client.errors import ServerUnreachable

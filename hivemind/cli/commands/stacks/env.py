@@ -180,7 +180,7 @@ def set_variables(
 
 def _read_secret_value() -> str:
     from hivemind.cli.inputs.secret_and_config_input import read_secret_value
-    from hivemind.secret_files import BadSecretFile, decode_secret
+    from hivemind.system.secret_files import BadSecretFile, decode_secret
 
     try:
         text = decode_secret(read_secret_value(None, keep_newline=True), "standard input")

@@ -15,13 +15,13 @@ from hivemind.cli.commands.stacks.settings import (
     resolve_target_stack,
     submit_stack_settings_change,
 )
-from hivemind.cli.commands.volumes.losses import add_yes_option, may_ask
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.specs.build_flags import BUILD_FIELDS, BUILT_SERVICE, add_build_options, pop_build_setting_flags
 from hivemind.cli.specs.container_args import ContainerArgsCommand
 from hivemind.cli.specs.patch_flags import make_service_change
 from hivemind.cli.specs.spec_options import add_field_options
 from hivemind.cli.specs.strategy_options import add_strategy_options
+from hivemind.cli.templates.data_loss import add_yes_option, may_ask
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
 from hivemind.terminal.notes_and_exit_codes import print_note, warn

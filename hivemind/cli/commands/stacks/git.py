@@ -11,11 +11,11 @@ import click
 from msgspec.structs import replace
 
 from hivemind.cli.commands.apps.pipeline import create_webhook
-from hivemind.cli.commands.stacks.git_runs import follow_stack_run
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.specs.app_spec import get_mapping_field, pick_given_options
 from hivemind.cli.specs.short_syntax import parse_key_value
+from hivemind.cli.waits.git_runs import follow_stack_run
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
 from hivemind.terminal.notes_and_exit_codes import exit_with_note_on_ctrl_c, print_note, warn

@@ -8,10 +8,10 @@ import click
 from msgspec.structs import replace
 
 from hivemind.cli.commands.access.tenant import add_quota_options, make_quota_fields
-from hivemind.cli.commands.volumes.losses import add_ignored_yes_option
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.specs.app_spec import get_mapping_field, pick_given_options
 from hivemind.cli.specs.short_syntax import parse_key_value
+from hivemind.cli.templates.data_loss import add_ignored_yes_option
 from hivemind.cli.templates.list_view import as_list_command
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows

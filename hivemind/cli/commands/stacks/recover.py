@@ -9,9 +9,9 @@ import click
 
 from consensus.model.sizes_and_durations import format_duration
 from hivemind.cli.commands.backups.restore import detach_option, dry_run_option, follow_restore
-from hivemind.cli.commands.volumes.losses import confirm_if_interactive, may_ask
 from hivemind.cli.commands.volumes.requests import post_with_long_timeout
 from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.templates.data_loss import confirm_if_interactive, may_ask
 from hivemind.client.address import path_part
 from hivemind.client.answers import typed
 from hivemind.deploying.deploy_status import NextStep

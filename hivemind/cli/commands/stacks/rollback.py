@@ -9,10 +9,10 @@ import click
 
 from hivemind.cli.commands.stacks.deploys import await_deploy_if_requested, warn_if_submission_interrupted
 from hivemind.cli.commands.stacks.keep_secrets import keep_secrets_option, post_rollback
-from hivemind.cli.commands.volumes.losses import add_yes_option, may_ask
 from hivemind.cli.compat.translation_rules import strip_kubectl_kind
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.duration_type import DurationType
+from hivemind.cli.templates.data_loss import add_yes_option, may_ask
 from hivemind.client.address import path_part
 from hivemind.client.error_text import is_unknown_path
 from hivemind.client.errors import ApiError

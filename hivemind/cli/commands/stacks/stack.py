@@ -17,12 +17,12 @@ from hivemind.cli.commands.stacks.dockerfile import dockerfile
 from hivemind.cli.commands.stacks.previews import previews
 from hivemind.cli.commands.stacks.recover import recover
 from hivemind.cli.commands.stacks.run import compose_run, run
-from hivemind.cli.commands.volumes.losses import add_ignored_yes_option, make_deleted_volume_reporter
 from hivemind.cli.connection.session import Session, pass_session, pass_session_with_name_output
 from hivemind.cli.inputs.duration_type import DurationType
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.output.mounts import format_mounts
 from hivemind.cli.output.replication import describe_durable_responses
+from hivemind.cli.templates.data_loss import add_ignored_yes_option, make_deleted_volume_reporter
 from hivemind.cli.templates.list_view import as_list_command
 from hivemind.cli.templates.logs import LogSource, add_log_options, print_merged_logs, print_resource_log
 from hivemind.cli.templates.request_commands import run_for_each_name

@@ -1,10 +1,8 @@
-"""Commands for volumes, their backups and databases.
+"""Commands for volumes and their backups.
 
 backup_schedule.py  ``hivemind volume backup-schedule …``
 copies.py           ``hivemind volume update`` and ``volume promote``
-database.py         ``hivemind database …``
 files.py            reads and writes volume backups as local files
-losses.py           shows which data a command would discard, and prompts for confirmation
 kept_copies.py      ``hivemind volume kept …``: retained copies of volume data
 sources.py          ``hivemind volume bind`` and ``separate``
 move.py             ``hivemind volume move``

@@ -8,19 +8,19 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.backups.options import S3_SECRET_OPTION, S3_SERVICE_OPTIONS
-from hivemind.cli.commands.volumes.losses import add_yes_option, confirm_data_loss, may_ask
 from hivemind.cli.commands.volumes.requests import post_with_long_timeout
 from hivemind.cli.connection.namespace_guard import run_with_namespace_guard
 from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.backup_options import S3_SECRET_OPTION, S3_SERVICE_OPTIONS
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.secret_options import secret_file_option
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
 from hivemind.cli.specs.app_spec import merge_into_field, pick_given_options
+from hivemind.cli.templates.data_loss import add_yes_option, confirm_data_loss, may_ask
 from hivemind.cli.templates.request_commands import add_list_command, add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.secret_files import read_secret_file
+from hivemind.system.secret_files import read_secret_file
 from hivemind.terminal.notes_and_exit_codes import warn
 from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
 

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.volumes.losses import add_ignored_yes_option
 from hivemind.cli.commands.volumes.requests import add_backup_file_options, post_with_long_timeout
 from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.templates.data_loss import add_ignored_yes_option
 from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.cli.templates.request_commands import add_list_command, add_request
 from hivemind.cli.waits.waiting_operations import run_request_showing_blockers

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.inputs.secret_options import secret_file_option
-from hivemind.secret_files import read_passphrase
+from hivemind.system.secret_files import read_passphrase
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests

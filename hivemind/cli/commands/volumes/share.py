@@ -6,9 +6,9 @@ from typing import Any
 
 import click
 
-from hivemind.cli.commands.volumes.losses import may_ask
 from hivemind.cli.commands.volumes.requests import post_with_long_timeout
 from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.templates.data_loss import may_ask
 from hivemind.cli.waits.waiting_operations import run_request_showing_blockers
 from hivemind.client.address import path_part
 from hivemind.terminal.control_escaping import escape_control_sequences

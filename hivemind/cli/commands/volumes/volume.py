@@ -15,7 +15,6 @@ from consensus.model.sizes_and_durations import format_duration
 from hivemind.cli.commands.volumes.backup_schedule import backup_schedule
 from hivemind.cli.commands.volumes.copies import add_replication_options, promote, update
 from hivemind.cli.commands.volumes.kept_copies import kept
-from hivemind.cli.commands.volumes.losses import add_yes_option, confirm_data_loss, confirm_if_interactive, may_ask
 from hivemind.cli.commands.volumes.move import move
 from hivemind.cli.commands.volumes.requests import add_backup_file_options, post_with_long_timeout
 from hivemind.cli.commands.volumes.share import share
@@ -25,13 +24,14 @@ from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.secret_options import secret_file_option
 from hivemind.cli.output.replication import add_replication_columns, format_volume_details, list_replication_notes
 from hivemind.cli.specs.short_syntax import parse_key_value
+from hivemind.cli.templates.data_loss import add_yes_option, confirm_data_loss, confirm_if_interactive, may_ask
 from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.cli.templates.request_commands import MULTIPLE_NAMES, add_request, run_for_each_name
 from hivemind.cli.waits.waiting_operations import await_request_showing_blockers, run_request_showing_blockers
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.secret_files import list_passphrase_candidates
+from hivemind.system.secret_files import list_passphrase_candidates
 from hivemind.terminal.human_formats import format_size
 from hivemind.terminal.notes_and_exit_codes import warn
 from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format

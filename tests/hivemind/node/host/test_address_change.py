@@ -10,11 +10,11 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from hivemind.advertise_address import LOOPBACK
 from hivemind.config import ConfigError, DaemonConfig, load
 from hivemind.node.host import address_change
 from hivemind.node.host.address_change import AddressChangeWatcher
 from hivemind.node.restart import DaemonRestarter
+from hivemind.system.advertise_address import LOOPBACK
 
 OLD, NEW, OTHER, FLOATING = "10.0.0.2", "10.0.0.3", "10.0.0.4", "10.0.0.100"
 

@@ -11,7 +11,7 @@ import click
 
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.secret_options import secret_file_option
-from hivemind.secret_files import read_secret_file
+from hivemind.system.secret_files import read_secret_file
 from hivemind.terminal.notes_and_exit_codes import print_note
 
 if TYPE_CHECKING:

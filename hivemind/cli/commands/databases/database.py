@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec.structs import replace
 
-from hivemind.cli.commands.stacks.databases import add, fetch_database_login, password, rm, show_database_login
-from hivemind.cli.commands.volumes.losses import add_yes_option, confirm_data_loss, confirm_if_interactive, may_ask
+from hivemind.cli.commands.databases.added_databases import add, fetch_database_login, password, rm, show_database_login
 from hivemind.cli.commands.volumes.requests import post_with_long_timeout
 from hivemind.cli.connection.namespace_guard import run_with_namespace_guard
 from hivemind.cli.connection.session import Session, pass_session, pass_session_with_name_output
+from hivemind.cli.templates.data_loss import add_yes_option, confirm_data_loss, confirm_if_interactive, may_ask
 from hivemind.cli.templates.list_view import Row
 from hivemind.cli.templates.request_commands import add_list_command
 from hivemind.cli.waits.waiting_operations import run_request_showing_blockers

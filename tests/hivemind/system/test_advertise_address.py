@@ -13,7 +13,7 @@ import subprocess, sys, threading
 from pathlib import Path
 from socket import AF_INET
 import trio
-from hivemind.advertise_address import LOOPBACK, find_physical_address, await_network, own_address
+from hivemind.system.advertise_address import LOOPBACK, find_physical_address, await_network, own_address
 
 def ip(words):
     subprocess.run(["ip", *words.split()], check=True)

@@ -12,7 +12,7 @@ from hivemind import config
 from hivemind.cli.commands.volumes.files import _decrypt_backup, _find_passphrase
 from hivemind.cli.inputs.password_input import read_password_from_stdin
 from hivemind.cli.main import cli
-from hivemind.secret_files import BadSecretFile, list_passphrase_candidates, read_passphrase
+from hivemind.system.secret_files import BadSecretFile, list_passphrase_candidates, read_passphrase
 from runtime.volumes.archives import encryption
 
 SECRET = "correct horse battery staple, grün und lang"
