@@ -70,7 +70,7 @@ def test_a_long_run_of_odd_values_causes_no_fault(tmp_path: Path, figure: Callab
 
 
 def test_an_ordinary_lab_host_does_not_count_as_sealed() -> None:
-    check = "import pathlib, tests.sweep.sealed_host as s; print(s.ways_out(pathlib.Path()))"
+    check = "import pathlib, tests.sweep.sealed_host as s; print(s.list_escape_routes(pathlib.Path()))"
     with Lab(1, engines=False) as lab:
         found = lab.host(1).exec("env", "-C", str(PROJECT), sys.executable, "-c", check)
     for way in ("the link eth0", "the route to default", "the writable mount"):
