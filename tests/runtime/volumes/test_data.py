@@ -390,7 +390,10 @@ class TestQuota:
 
 @pytest.mark.parametrize("user", ["container", "reader"])
 async def test_partial_data_of_an_interrupted_restore_is_never_visible(nodes: tuple[Node, Node], user: str) -> None:
-    """The volume has a quota, so the killed daemon was copying over it. See test_directory_replacement.py."""
+    """The volume has a quota, so the killed daemon was copying over it.
+
+    See tests/runtime/volumes/copying/test_directory_replacement.py.
+    """
     one, _ = nodes
     directory = await one.directory("v")
     (directory / "half").write_text("of the new contents")
