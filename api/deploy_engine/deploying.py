@@ -55,7 +55,7 @@ from api.deploy_engine.settings.secret_rows import find_secret
 from api.deploy_engine.settings.store import plan_settings_update
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.http.errors import Conflict, Overtaken, translate_refusal
+from api.http.errors import Conflict, Overtaken, require_feature_level
 from api.resources.name_resolution import get_read_permission
 from api.specs import secret_and_config_decoding
 from api.specs.anonymous_volume_warnings import warn_of_anonymous_volumes
@@ -75,7 +75,6 @@ from consensus.log.feature_levels import (
 from consensus.model.anonymous_volume import downgrade_anonymous_volumes
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.secret import SecretUnavailable
-from consensus.outcomes import refuse_feature_level
 from consensus.queries.deploys.stack_deploys import find_newest_deploy, find_newest_settings_version
 from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.store.name_resolution import find_or_make_row_key
@@ -98,7 +97,6 @@ async def deploy(
     owner: Owner | None = None,
     prune: bool = False,
     dry_run: bool = False,
-    follows_hooks: bool = False,
     submission: SubmitOptions = UNRECORDED,
     more: Mapping[str, Operation] = {},
 ) -> DeployResult:
@@ -108,7 +106,6 @@ async def deploy(
 
     Args:
         secret_variables: the secret variables of the namespace's stack.
-        follows_hooks: whether Helm hooks, which a dry run skips, may first create things that the objects need.
         submission: the options for submitting a stack deploy.
         more: additional API operations to commit in the same change. Each key is the operation's name in error
             messages.
@@ -129,8 +126,7 @@ async def deploy(
         call, namespace, wanted, seen, owner=owner, prune=prune, dry_run=dry_run, submission=submission
     )
     more = {**_plan_stack_settings_update(call, namespace, wanted), **more}
-    options = {"dry_run": dry_run, "follows_hooks": follows_hooks}
-    done = await commit_plan(call, whole, image_warnings, more, owner=owner, submission=submission, **options)
+    done = await commit_plan(call, whole, image_warnings, more, owner=owner, submission=submission, dry_run=dry_run)
     if not _is_stack_deploy(call, owner) or (previous := provenance.previous) is None:
         return done
     reverts = await trio.to_thread.run_sync(warn_of_manual_changes, whole.state, previous, whole.changes)
@@ -147,30 +143,43 @@ async def commit_plan(
     owner: Owner | None,
     submission: SubmitOptions,
     dry_run: bool,
-    follows_hooks: bool = False,
 ) -> DeployResult:
     """Commit the deploy plan that `prepare_plan` built, or only validate it in a dry run.
 
     `deploy` documents the arguments. Raises `ApiError`.
     """
-    state, namespace, wanted, planned = whole.state, whole.stack, whole.wanted, whole.changes
+    state, planned = whole.state, whole.changes
     if dry_run:
         # First, because a caller may only want to know whether the user has the permissions.
-        await dry_run_plan(call, planned, more, applied=not (follows_hooks or must_queue_deploy(whole, submission)))
+        await dry_run_plan(
+            call, planned, more, applied=not (submission.follows_hooks or must_queue_deploy(whole, submission))
+        )
     await check_planned_host_paths(call, whole, submission.records)
-    of_writers = await trio.to_thread.run_sync(check_writers, state, namespace, planned, wanted.project)
+    of_writers = await trio.to_thread.run_sync(check_writers, state, whole.stack, planned, whole.wanted.project)
     of_layers = await warn_of_layer_data(call, whole) if _is_stack_deploy(call, owner) else []
     if dry_run:
-        fields = await _make_field_differ(call, state, namespace, wanted, planned)
-        objects = await trio.to_thread.run_sync(lambda: [_describe_planned_change(each, fields) for each in planned])
-        done = DeployResult(
-            objects, await check_service_replacements(call, whole, submission) if _is_stack_deploy(call, owner) else []
-        )
-        done.warnings.extend(each.warning for each in planned if each.warning)
+        done = await _describe_dry_run(call, whole, owner, submission)
     elif _is_stack_deploy(call, owner) and state.feature_level >= WHOLE_DEPLOYS:
         done = await submit_deploy(call, whole, submission, more)
     else:
         done = await execute_plan(call, planned, more)
+    warnings = await _list_plan_warnings(call, whole, owner, [*of_writers, *done.warnings, *image_warnings])
+    return replace(done, warnings=[*of_layers, *warnings])
+
+
+async def _describe_dry_run(
+    call: Call, whole: DeployPlan, owner: Owner | None, submission: SubmitOptions
+) -> DeployResult:
+    planned = whole.changes
+    fields = await _make_field_differ(call, whole.state, whole.stack, whole.wanted, planned)
+    objects = await trio.to_thread.run_sync(lambda: [_describe_planned_change(each, fields) for each in planned])
+    warnings = await check_service_replacements(call, whole, submission) if _is_stack_deploy(call, owner) else []
+    return DeployResult(objects, [*warnings, *(each.warning for each in planned if each.warning)])
+
+
+async def _list_plan_warnings(call: Call, whole: DeployPlan, owner: Owner | None, earlier: Sequence[str]) -> list[str]:
+    """Return the warnings about a plan in the order of their display, including those of `earlier` steps."""
+    state, namespace, wanted, planned = whole.state, whole.stack, whole.wanted, whole.changes
     specs = [each.spec for each in planned if each.spec is not None]
     # Networks declared in a file already get a note, and the other services are in their stack's default network.
     ignored = [
@@ -180,7 +189,6 @@ async def commit_plan(
         *warn_of_host_mode_ports(call.state, specs),
         *await warn_of_anonymous_volumes(call, state, wanted.apps.values()),
     ]
-    of_images = [*image_warnings, *call.image_warnings]
     outdated = warn_of_outdated_jobs(
         state, namespace, planned, call.identity.get_allowed_namespaces(get_read_permission("jobs")).holds
     )
@@ -188,8 +196,7 @@ async def commit_plan(
     lost = warn_of_lost_routes(state, namespace, planned) if _is_stack_deploy(call, owner) else ()
     reverts = await trio.to_thread.run_sync(list, lost)
     pauses = describe_pauses(whole) if _is_stack_deploy(call, owner) else ()
-    warnings = [*reverts, *pauses, *map(str, notes), *of_writers, *done.warnings, *of_images, *ignored]
-    return replace(done, warnings=[*of_layers, *warnings])
+    return [*reverts, *pauses, *map(str, notes), *earlier, *call.image_warnings, *ignored]
 
 
 def _plan_stack_settings_update(call: Call, namespace: str, wanted: DesiredObjects) -> dict[str, Operation]:
@@ -211,8 +218,7 @@ def _is_stack_deploy(call: Call, owner: Owner | None) -> bool:
 
 def check_deploy_allowed(call: Call, namespace: str, submission: SubmitOptions = UNRECORDED) -> State:
     """Raise `ApiError` if the cluster or the user cannot deploy. Return the state that rendering starts from."""
-    if call.state.feature_level < NAMES_PER_NAMESPACE:
-        raise translate_refusal(refuse_feature_level(call.state.feature_level, NAMES_PER_NAMESPACE))
+    require_feature_level(call.state.feature_level, NAMES_PER_NAMESPACE)
     # The plan reveals which apps exist, and whether their variables have the given values.
     call.identity.authorise_in_namespace(VIEW_ENV, namespace)
     submission.check(call.state)

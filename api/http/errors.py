@@ -46,7 +46,7 @@ from api.interfaces.next_step import NextStep
 from api.interfaces.upgrade import UpgradeRefused
 from consensus.encoding.expansion_limits import TooLarge
 from consensus.log import errors as consensus_errors
-from consensus.outcomes import Refusal, RefusalCode
+from consensus.outcomes import Refusal, RefusalCode, refuse_feature_level
 from runtime.container_access import (
     ContainerGone,
     EngineRefusal,
@@ -238,6 +238,12 @@ _BY_REFUSAL = {
 def translate_refusal(refusal: Refusal) -> ApiError:
     """Return the error for a command that the cluster refused."""
     return Blocked(refusal.message) if refusal.is_blocked else _BY_REFUSAL[refusal.code](refusal.message)
+
+
+def require_feature_level(level: int, needed: int) -> None:
+    """Raise Conflict if the cluster's feature `level` is below `needed`."""
+    if level < needed:
+        raise translate_refusal(refuse_feature_level(level, needed))
 
 
 def _make_unavailable(error: Exception) -> ApiError:

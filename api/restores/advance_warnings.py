@@ -1,8 +1,4 @@
-"""Warns in advance about problems with a stack restore.
-
-These are a restored stack that would be unable to start, an unreachable node whose containers cannot be stopped, and
-newer data that the restore discards.
-"""
+"""Warns before a restore if the stack could not start, a node is unreachable, or newer data would be discarded."""
 
 from __future__ import annotations
 

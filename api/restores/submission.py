@@ -18,7 +18,13 @@ from api.admission.data_placement import require_allowed_node
 from api.dispatch.backup_repository import use_repository
 from api.dispatch.batch import run_atomically
 from api.dispatch.call import Call
-from api.http.errors import Conflict, NotFound, OtherOwnersPoint, PermissionDenied, translate_refusal
+from api.http.errors import (
+    Conflict,
+    NotFound,
+    OtherOwnersPoint,
+    PermissionDenied,
+    require_feature_level,
+)
 from api.resources.name_resolution import get_read_permission
 from api.restores.contents import collect_namespace_contents
 from api.restores.default_point_checks import explain_unsafe_default_point
@@ -36,7 +42,6 @@ from consensus.model.secret import SecretUnavailable
 from consensus.model.stack_backup_contents import StackContents, decode_contents, encrypt_confidential_fields
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import DeployAuthor
-from consensus.outcomes import refuse_feature_level
 from consensus.queries.backups.backup_images import describe_missing_contents, list_external_images
 from consensus.queries.backups.restores import (
     find_newest_restore,
@@ -80,8 +85,7 @@ def authorise_restore(call: Call, stack: str) -> None:
     """
     for need in (VIEW_ENV, _REPLACE_DATA, get_read_permission("secrets")):
         call.identity.authorise_in_namespace(need, stack)
-    if call.state.feature_level < RESTORES:
-        raise translate_refusal(refuse_feature_level(call.state.feature_level, RESTORES))
+    require_feature_level(call.state.feature_level, RESTORES)
 
 
 async def load_recovery_point(

@@ -7,7 +7,7 @@ from msgspec.structs import asdict
 
 from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_detail_route, make_list_route
-from api.http.errors import InvalidRequest, translate_refusal
+from api.http.errors import InvalidRequest, require_feature_level
 from api.http.responses import Message, Response
 from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
@@ -18,7 +18,6 @@ from api.views.address import FloatingAddressItem, NewAddressBody, make_address_
 from consensus.authorization.access import Access
 from consensus.commands import CreateAddress, DeleteAddress
 from consensus.model.floating_address import FloatingAddress, canonicalize_ip_address
-from consensus.outcomes import refuse_feature_level
 from consensus.store.tables import get_row_table
 
 _SUBJECT = RouteTargetRow("addresses", "address")
@@ -53,8 +52,7 @@ async def create_address(call: Call) -> Response:
     except ValueError as error:
         raise InvalidRequest(f"address: {error}") from None
     state = call.state
-    if state.feature_level < (level := get_row_table(FloatingAddress).level):
-        raise translate_refusal(refuse_feature_level(state.feature_level, level))
+    require_feature_level(state.feature_level, get_row_table(FloatingAddress).level)
     known = state.addresses.get(row.address)
     # For an existing address, let the Raft command decide: a conflict, or the earlier result if the Idempotency-Key is
     # repeated.

@@ -121,40 +121,57 @@ async def deploy(call: Call) -> Response:
     spec = await call.with_resolved_namespace(await call.decode_body(AppSpec))
     await call.raise_for_body_problems(spec.problems())
     updates = call.query.boolean(_UPDATE.name)
-    looks = updates and call.reach.holds(spec.namespace)
-    name = call.resolve_name_to_row_key("apps", qualify_name(spec.namespace, spec.name)) if looks else ""
-    before = call.state.apps.get(name)
-    if looks and before is None:
+    current = _find_app_to_update(call, spec) if updates else None
+    if call.query.boolean(_DRY_RUN.name):
+        spec, warnings = await _prepare_spec(call, spec, current)
+        return await _dry_run_deploy(call, spec, warnings, updates=updates)
+    answer = await (_create_app(call, spec) if current is None else _update_app(call, spec, current))
+    return Response(answer, status=201)
+
+
+def _find_app_to_update(call: Call, spec: AppSpec) -> App | None:
+    """Return the app that `spec` names, if the user can see it. A concurrent creation makes the request start over."""
+    if not call.reach.holds(spec.namespace):
+        return None
+    name = call.resolve_name_to_row_key("apps", qualify_name(spec.namespace, spec.name))
+    if (app := call.state.apps.get(name)) is None:
         call.require_named_row_unchanged("apps", spec.namespace, spec.name)
-    if before is not None and not call.query.boolean(_DRY_RUN.name):
-        call.identity.authorise_in_namespace(_UPDATE_PERMISSION, spec.namespace)
-        done = await update(call, name, spec, before.spec)
-        message, service = "Application update started", strip_namespace(before.service_name)
-        return Response(
-            DeployAnswer(strip_namespace(name), [], service, message, done.warnings, done.deployment_id), status=201
-        )
+    return app
+
+
+async def _prepare_spec(call: Call, spec: AppSpec, current: App | None) -> tuple[AppSpec, list[str]]:
+    """Authorise the spec's secrets and config files. Return it with its images pinned, and the warnings about it."""
     authorise_secret_and_config_use(call, spec)
-    if before is None:
+    if current is None:
         pins = await image_digest_pinning.resolve_digests(
             call, image_digest_pinning.list_unresolved_images(spec), spec.namespace
         )
         spec = pins.pin_spec(spec)
     else:
-        spec, pins = await pin_images_to_digests(call, spec, before.spec)
+        spec, pins = await pin_images_to_digests(call, spec, current.spec)
     warnings = [*pins.warnings, *list_engine_warnings(call, spec)]
     warnings += await warn_of_anonymous_volumes(call, call.state, [spec])
     if call.reach.holds(spec.namespace):
         warnings += warn_of_second_writer(call.state, spec)
-    if call.query.boolean(_DRY_RUN.name):
-        return await _dry_run_deploy(call, spec, warnings, updates=updates)
+    return spec, warnings
+
+
+async def _update_app(call: Call, spec: AppSpec, current: App) -> DeployAnswer:
+    call.identity.authorise_in_namespace(_UPDATE_PERMISSION, spec.namespace)
+    done = await update(call, current.name, spec, current.spec)
+    message, service = "Application update started", strip_namespace(current.service_name)
+    return DeployAnswer(strip_namespace(current.name), [], service, message, done.warnings, done.deployment_id)
+
+
+async def _create_app(call: Call, spec: AppSpec) -> DeployAnswer:
+    spec, warnings = await _prepare_spec(call, spec, None)
     outcome = await call.propose(DeployApp(spec=spec))
     if not isinstance(outcome, Deployed):
         raise InternalError(f"unexpected outcome of a deploy: {type(outcome).__name__}")
     message, warnings = "Application deployed successfully", [*warnings, *call.image_warnings]
-    answer = DeployAnswer(
+    return DeployAnswer(
         strip_namespace(outcome.name), outcome.task_ids, strip_namespace(outcome.service), message, warnings
     )
-    return Response(answer, status=201)
 
 
 async def _dry_run_deploy(call: Call, spec: AppSpec, warnings: list[str], *, updates: bool) -> Response:

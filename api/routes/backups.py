@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from api.dispatch.backup_repository import request_backup_check, use_repository
 from api.dispatch.call import Call, raise_for_problems
-from api.http.errors import Conflict, InvalidRequest, NotFound, translate_refusal
+from api.http.errors import Conflict, InvalidRequest, NotFound, require_feature_level
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import ListEndpointSpec
@@ -28,7 +28,6 @@ from consensus.model.backup_selection import list_exclusion_patterns
 from consensus.model.namespace import NAME_PATTERN, Name, strip_namespace
 from consensus.model.ownership import Person
 from consensus.model.recovery_point import NoSuchPoint, PointRetention, RecoveryPoint
-from consensus.outcomes import refuse_feature_level
 from consensus.queries.backups import stack_backups
 from consensus.queries.backups.host_path_backups import locate_included_host_paths, map_host_paths_to_nodes
 from consensus.queries.backups.restores import find_volume
@@ -175,8 +174,7 @@ def _list_exclusion_and_path_problems(
     new = set(settings.exclude).difference(present.exclude)
     for name in (name for name in settings.excluded_volume_names if list_exclusion_patterns(new, name)):
         volume = find_volume(state, stack, name)
-        if state.feature_level < SELECTED_FILES:
-            raise translate_refusal(refuse_feature_level(state.feature_level, SELECTED_FILES))
+        require_feature_level(state.feature_level, SELECTED_FILES)
         if volume is not None and stack_backups.is_managed(state, volume.name):
             yield "exclude", f"expected no pattern for volume {name}, because its managed database needs all files"
         elif volume is not None and volume.type == "hostpath":
@@ -241,8 +239,7 @@ async def _set_recovery_point_pinned(call: Call, *, is_pinned: bool) -> Response
     if reason := stack_backups.explain_suspended_backups(call.state):
         raise Conflict(reason)
     # A leader of an earlier version would prune the point.
-    if call.state.feature_level < GUARDED_BACKUPS:
-        raise translate_refusal(refuse_feature_level(call.state.feature_level, GUARDED_BACKUPS))
+    require_feature_level(call.state.feature_level, GUARDED_BACKUPS)
     with use_repository(call) as repository:
         points = (await repository.list_points(stack)).points
         own = (each for each in points if call.may_read(stack, each.provenance))

@@ -11,12 +11,11 @@ from api.admission.host_access.privileged_containers import RequestAuthor, autho
 from api.containers import exec_socket
 from api.containers.replica_containers import CONTAINER, resolve_container_name
 from api.dispatch.websocket_routes import SocketCall, SocketRoute
-from api.http.errors import InvalidRequest, NotFound, translate_refusal
+from api.http.errors import InvalidRequest, NotFound, require_feature_level
 from api.http.parameter import Kind, Parameter
 from api.resources.subject import RouteTargetRow
 from consensus.authorization.access import Access
 from consensus.model.task import Task
-from consensus.outcomes import refuse_feature_level
 from runtime.container_access import ExecStream, GatewayError
 from runtime.engine.docker.exec_kill import KILL_TIMEOUT_S, MARKER_VARIABLE, SCRIPT
 
@@ -32,8 +31,8 @@ async def exec_in_container(call: SocketCall) -> None:
     columns = query.integer("columns", least=1, most=exec_socket.MAX_SIZE)
     rows = query.integer("rows", least=1, most=exec_socket.MAX_SIZE)
     user, workdir, env = query.text("user") or "", query.text("workdir") or "", _parse_env_parameter(query.text("env"))
-    if (user or workdir or env) and deps.replica.state.feature_level < _EXEC_SETTINGS_LEVEL:
-        raise translate_refusal(refuse_feature_level(deps.replica.state.feature_level, _EXEC_SETTINGS_LEVEL))
+    if user or workdir or env:
+        require_feature_level(deps.replica.state.feature_level, _EXEC_SETTINGS_LEVEL)
     _record_in_audit_log(call, task, "exec", " ".join(command))
     mark = secrets.token_hex(8) if deps.replica.state.feature_level >= _EXEC_SETTINGS_LEVEL else ""
     env = {**env, MARKER_VARIABLE: mark} if mark else env

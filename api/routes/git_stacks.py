@@ -12,7 +12,7 @@ from msgspec import Meta, Struct
 
 from api.dispatch.batch import Operation, run_atomically
 from api.dispatch.call import Call, raise_for_problems
-from api.http.errors import Conflict, InternalError, InvalidRequest, NotFound, translate_refusal
+from api.http.errors import Conflict, InternalError, InvalidRequest, NotFound, require_feature_level
 from api.http.responses import Message, Response
 from api.resources.name_resolution import get_read_permission
 from api.resources.route import Route
@@ -29,7 +29,7 @@ from consensus.log.feature_levels import GIT_STACKS
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineRunStatus
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
-from consensus.outcomes import RunStarted, refuse_feature_level
+from consensus.outcomes import RunStarted
 from consensus.queries.deploys.git_stacks import find_stack_pipeline, map_rotated_secrets
 from consensus.queries.deploys.stack_deploys import list_deploys
 from consensus.queries.namespace_authorization import make_namespace_lookup
@@ -210,8 +210,7 @@ def _choose_rollback_commit(state: State, pipeline: Pipeline, wanted: str, advic
 
 
 def _require_git_feature_level(state: State) -> None:
-    if state.feature_level < GIT_STACKS:
-        raise translate_refusal(refuse_feature_level(state.feature_level, GIT_STACKS))
+    require_feature_level(state.feature_level, GIT_STACKS)
 
 
 def _require_stack_pipeline(call: Call) -> Pipeline:

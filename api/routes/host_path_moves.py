@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from api.dispatch.call import Call
-from api.http.errors import Conflict, InvalidRequest, NotFound, translate_refusal
+from api.http.errors import Conflict, InvalidRequest, NotFound, require_feature_level
 from api.http.responses import Response
 from api.resources.route import Route
 from api.restores.host_paths import authorise_host_path_restore
@@ -16,7 +16,6 @@ from consensus.model.host_path_home import can_have_home
 from consensus.model.mounts import AbsolutePath, normalize_path
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
-from consensus.outcomes import refuse_feature_level
 from consensus.queries.volumes.copy_records import explain_immovable_host_path, is_node_lost_or_removed
 from consensus.queries.volumes.host_path_homes import format_workloads, list_overlapping_homes
 from consensus.queries.volumes.host_path_moves import (
@@ -58,8 +57,7 @@ async def move_host_path(call: Call) -> Response:
     if not can_have_home(path):
         raise InvalidRequest(f"path: expected a directory or file with data, got the system path {path[:200]!r}")
     require_ready_node(state, body.node)
-    if state.feature_level < HOST_PATH_HOMES:
-        raise translate_refusal(refuse_feature_level(state.feature_level, HOST_PATH_HOMES))
+    require_feature_level(state.feature_level, HOST_PATH_HOMES)
     plan = plan_path_move(state, path, body.node)
     if not (list_overlapping_homes(state, path) or plan.volumes or is_written(state, path)):
         raise NotFound(f"path: expected a host path that an app or job writes to, got {path[:200]!r}")
@@ -74,8 +72,7 @@ async def move_host_path_volume(call: Call, volume: Volume, node_id: str) -> tup
     """Let a hostpath volume use the directory of the same path on another node. Return the message and warnings."""
     state, path = call.state, normalize_path(volume.path or "")
     authorise_host_path_restore(call, "node")
-    if state.feature_level < HOST_PATH_MOVES:
-        raise translate_refusal(refuse_feature_level(state.feature_level, HOST_PATH_MOVES))
+    require_feature_level(state.feature_level, HOST_PATH_MOVES)
     if volume.node_id is not None and not is_node_lost_or_removed(state, volume.node_id):
         raise Conflict(explain_immovable_host_path(volume))
     plan = PathMove(path, node_id, volume.node_id, [], [], {})

@@ -9,14 +9,13 @@ from msgspec.structs import replace
 
 from api.dispatch.call import Call
 from api.dispatch.crud_resource import declare_crud_resource, make_crud_routes
-from api.http.errors import translate_refusal
+from api.http.errors import require_feature_level
 from api.routes import permission_granting
 from consensus.authorization import grants
 from consensus.authorization.access import Access
 from consensus.commands import CreateLoginProvider, DeleteLoginProvider, UpdateLoginProvider
 from consensus.model.login_provider import LoginProvider
 from consensus.model.user import Role
-from consensus.outcomes import refuse_feature_level
 from consensus.store.tables import get_row_table
 
 LOGIN_PROVIDER = replace(
@@ -39,8 +38,7 @@ async def _check_may_configure_provider(call: Call, provider: LoginProvider) -> 
     permission_granting.authorise_permanent_grant(
         call, grants.compute_roles_grant(call.state, [Role.ADMIN]), what="a login provider"
     )
-    if call.state.feature_level < (level := get_row_table(LoginProvider).level):
-        raise translate_refusal(refuse_feature_level(call.state.feature_level, level))
+    require_feature_level(call.state.feature_level, get_row_table(LoginProvider).level)
 
 
 ROUTES = make_crud_routes(

@@ -15,7 +15,13 @@ from msgspec.structs import replace
 
 from api.admission.host_access.privileged_containers import PERMISSION, format_field_path_list
 from api.dispatch.call import Call
-from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied, translate_refusal
+from api.http.errors import (
+    Conflict,
+    InvalidRequest,
+    NotFound,
+    PermissionDenied,
+    require_feature_level,
+)
 from api.http.responses import Response
 from api.resources.listing import ListEndpointSpec
 from api.resources.route import Route
@@ -30,7 +36,6 @@ from consensus.commands import SetOwnership
 from consensus.log.feature_levels import OWNERS
 from consensus.model.namespace import strip_namespace
 from consensus.model.ownership import OWNED_TABLES, AuthorRights, DelegateKind, NodePower, Ownership, Person
-from consensus.outcomes import refuse_feature_level
 from consensus.queries.security import owner_authorization
 from consensus.queries.security.delegates import Delegate, find_delegate, list_delegates
 from consensus.store.state import State
@@ -100,8 +105,7 @@ async def _set_owner(call: Call, kind: DelegateKind, key: str) -> Response:
     state = call.state
     if kind != "export" and key not in getattr(state, OWNED_TABLES[kind]):
         raise NotFound(f"there is no {OWNED_TABLES[kind].removesuffix('s').replace('_', ' ')} {key!r}")
-    if state.feature_level < OWNERS:
-        raise translate_refusal(refuse_feature_level(state.feature_level, OWNERS))
+    require_feature_level(state.feature_level, OWNERS)
     if (delegate := find_delegate(state, kind, key)) is None:
         raise Conflict(
             f"{strip_namespace(key)!r} has no owner, because it has no {_AUTOMATED_FEATURE_BY_KIND.get(kind, 'stack')}"

@@ -29,6 +29,7 @@ from api.http.errors import (
     InvalidRequest,
     NotFound,
     PermissionDenied,
+    require_feature_level,
     translate_refusal,
 )
 from api.http.parameter import Kind, Parameter
@@ -62,7 +63,7 @@ from consensus.model.ownership import AuthorRights, Person
 from consensus.model.pipeline import Pipeline, PipelineSpec, is_valid_git_ref
 from consensus.model.pipeline_run import PipelineRun, is_commit_id
 from consensus.model.ssh import looks_like_ssh_address
-from consensus.outcomes import AnyOutcome, Refusal, RunStarted, refuse_feature_level
+from consensus.outcomes import AnyOutcome, Refusal, RunStarted
 from consensus.queries.deploys.stack_deploys import find_deploy_in_progress
 from consensus.queries.security.owner_authorization import explain_stopped_delegate
 from runtime.container_access import GatewayError, NodeUnreachable
@@ -220,8 +221,8 @@ def _require_run(call: Call) -> PipelineRun:
 def _build_pipeline_spec(call: Call, body: PipelineBody, namespace: str) -> PipelineSpec:
     """Validate the request body and convert it to a pipeline spec. Raises InvalidRequest or PermissionDenied."""
     raise_for_problems(body.problems())
-    if looks_like_ssh_address(body.repository_url) and call.state.feature_level < DEPLOY_KEYS:
-        raise translate_refusal(refuse_feature_level(call.state.feature_level, DEPLOY_KEYS))
+    if looks_like_ssh_address(body.repository_url):
+        require_feature_level(call.state.feature_level, DEPLOY_KEYS)
     if body.secrets and call.identity.access < Access.VIEW:
         # A user who chooses the git server or the commands could use either to read the secrets.
         call.identity.authorise_in_namespace(get_read_permission("secrets"), namespace)

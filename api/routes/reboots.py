@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from api.containers.cluster_upgrades import find_running_upgrade
 from api.dispatch.call import Call, raise_for_problems
-from api.http.errors import Conflict, NotFound, translate_refusal
+from api.http.errors import Conflict, NotFound, require_feature_level
 from api.http.responses import Response
 from api.interfaces.reboots import CHECK_REBOOT
 from api.resources.route import Route
@@ -15,7 +15,6 @@ from consensus.commands import BeginReboot, CancelReboot
 from consensus.log.feature_levels import get_introducing_level
 from consensus.model.node import NodeStatus
 from consensus.model.sizes_and_durations import duration_s
-from consensus.outcomes import refuse_feature_level
 from consensus.queries.operations.reboots import find_running_reboot
 
 
@@ -34,8 +33,7 @@ async def reboot_nodes(call: Call) -> Response:
     """
     body = await call.decode_body(RebootBody)
     raise_for_problems(body.problems())
-    if call.state.feature_level < (level := get_introducing_level(BeginReboot)):
-        raise translate_refusal(refuse_feature_level(call.state.feature_level, level))
+    require_feature_level(call.state.feature_level, get_introducing_level(BeginReboot))
     node_ids = _choose_nodes_to_reboot(call, body)
     order = BeginReboot(tuple(node_ids), body.accept_gap, duration_s(body.timeout))
     if call.is_idempotent_retry and not body.dry_run and (run := find_running_reboot(call.state)) is not None:

@@ -10,7 +10,7 @@ from msgspec.structs import asdict, replace
 
 from api.deploy_engine.commit.execution import DeployedObject, describe_object_change
 from api.dispatch.call import Call, raise_for_problems
-from api.http.errors import Conflict, InvalidRequest, NotFound, translate_refusal
+from api.http.errors import Conflict, InvalidRequest, NotFound, require_feature_level
 from api.http.responses import Response
 from api.resources.listing import ListEndpointSpec
 from api.resources.name_resolution import get_read_permission
@@ -31,7 +31,6 @@ from consensus.model.backup_selection import HostPathChoices, list_host_path_pro
 from consensus.model.namespace import NAME_PATTERN
 from consensus.model.recovery_point import NoSuchPoint, RepositoryAccess, parse_selector_cutoff
 from consensus.model.restore import Restore, RestoreStatus, make_restore_id
-from consensus.outcomes import refuse_feature_level
 from consensus.queries.backups import restore_undo, restores
 from consensus.queries.backups.stack_backups import NO_POLICY, is_covered_by_policy
 from consensus.store.state import State
@@ -130,8 +129,7 @@ async def restore_stack(call: Call) -> Response:
     if body.volumes is not None:
         if body.only_host_paths or body.images or body.pull or body.skip_migrations:
             raise InvalidRequest("volumes: expected none of only_host_paths, images, pull and skip_migrations with it")
-        if call.state.feature_level < PARTIAL_RESTORES:
-            raise translate_refusal(refuse_feature_level(call.state.feature_level, PARTIAL_RESTORES))
+        require_feature_level(call.state.feature_level, PARTIAL_RESTORES)
     if body.repository is None and call.state.backup_policy is None:
         raise Conflict(f"{NO_POLICY}, or read another cluster's backups with --from (`repository` in the API)")
     submission.authorise_restore(call, stack)

@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from api.auth import totp
 from api.dispatch.call import Call
-from api.http.errors import Conflict, PermissionDenied, translate_refusal
+from api.http.errors import Conflict, PermissionDenied, require_feature_level
 from api.http.responses import Message, Response
 from api.resources.route import Route
 from api.resources.subject import RouteTargetRow
@@ -24,7 +24,6 @@ from consensus.authorization.access import Access
 from consensus.commands import BeginSecondFactor, ConfirmSecondFactor, RemoveSecondFactor, ReplaceRecoveryCodes
 from consensus.log.feature_levels import get_introducing_level
 from consensus.model.second_factor import Proof, SecondFactor
-from consensus.outcomes import refuse_feature_level
 from consensus.queries.security.two_factor import find_second_factor
 
 _SHOWN_ONCE = "an earlier request with this Idempotency-Key got the response, which is shown only once"
@@ -71,8 +70,7 @@ class RecoveryCodes(Struct, frozen=True, kw_only=True):
 async def begin_totp(call: Call) -> Response:
     """Create your TOTP secret for two-factor authentication. It takes effect once you confirm it."""
     body, user_id = await call.decode_body(TotpBody), call.identity.user_id
-    if call.state.feature_level < (level := get_introducing_level(BeginSecondFactor)):
-        raise translate_refusal(refuse_feature_level(call.state.feature_level, level))
+    require_feature_level(call.state.feature_level, get_introducing_level(BeginSecondFactor))
     user = call.state.users.get(user_id)
     if user is not None and not user.password_hash:
         raise Conflict("you log in at a provider, so set up two-factor authentication there")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from api.deploy_engine.commit.execution import DeployResult, dry_run_plan
+from api.deploy_engine.commit.execution import dry_run_plan
 from api.deploy_engine.commit.submission import retry_on_stack_change
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, NotFound
@@ -14,7 +14,7 @@ from api.resources.listing import ListEndpointSpec
 from api.resources.route import Route
 from api.routes.stacks import require_visible_stack_apps
 from api.stacks.compose_deploy import StackAnswer
-from api.stacks.rollbacks import prepare_checkpoint_rollback, prepare_rollback_to_deploy, submit_rollback
+from api.stacks.rollbacks import prepare_checkpoint_rollback, run_rollback
 from api.views.stack import LazyStackView, apps_by_stack
 from api.views.stack_deploy import StackDeployDetail, StackDeployItem, make_stack_deploy_detail, make_stack_deploy_item
 from consensus.authorization.access import Access, RequiredPermission
@@ -66,13 +66,12 @@ async def redeploy_stack(call: Call) -> Response:
     body = await call.decode_body(StackRedeployBody) if await call.has_body() else StackRedeployBody()
     stack = _require_deploy(call).stack
     call.identity.authorise_in_namespace(RequiredPermission(Access.OPERATE, "apps:update"), stack)
-
-    async def attempt() -> DeployResult:
-        rollback = await prepare_rollback_to_deploy(call, _require_deploy(call), keep_secrets=body.keep_secrets)
-        return await submit_rollback(call, rollback, body.timeout or 0.0)
-
-    done = await retry_on_stack_change(call, stack, attempt)
-    return Response(StackAnswer(name=stack, message="Stack rollback started", **asdict(done)))
+    rollback = await retry_on_stack_change(
+        call,
+        stack,
+        lambda: run_rollback(call, _require_deploy(call), body.timeout or 0.0, keep_secrets=body.keep_secrets),
+    )
+    return Response(StackAnswer(name=stack, message="Stack rollback started", **asdict(rollback.result)))
 
 
 async def _cancel_deploy(call: Call) -> None:

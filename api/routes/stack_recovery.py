@@ -10,7 +10,7 @@ from msgspec import Meta, Struct
 
 from api.admission.host_access.backup_dump_commands import authorise_backup_schedule_dump, authorise_dump_commands
 from api.dispatch.call import Call
-from api.http.errors import Conflict, NotFound, translate_refusal
+from api.http.errors import Conflict, NotFound, require_feature_level
 from api.http.leader_contact import is_cut_off_from_leader
 from api.http.responses import Response
 from api.interfaces.next_step import NextStep
@@ -34,7 +34,6 @@ from consensus.encoding.timestamp import format_utc
 from consensus.log.feature_levels import PARTIAL_RESTORES
 from consensus.model.node import ConditionKind
 from consensus.model.restore import Restore
-from consensus.outcomes import refuse_feature_level
 from consensus.queries.backups.lost_data import list_lost_data, map_host_path_homes
 from consensus.queries.backups.restores import find_restore_in_progress, find_volume_key
 from consensus.queries.backups.stack_backups import list_data_volumes
@@ -121,8 +120,7 @@ async def recover_stack(call: Call) -> Response:
     if not any(list_keys(state, table, stack) for table in ("apps", "jobs", "volumes")):
         raise NotFound(f"there is no stack {stack!r}; `hivemind backup restore {stack}` restores a deleted one")
     submission.authorise_restore(call, stack)
-    if state.feature_level < PARTIAL_RESTORES:
-        raise translate_refusal(refuse_feature_level(state.feature_level, PARTIAL_RESTORES))
+    require_feature_level(state.feature_level, PARTIAL_RESTORES)
     if (running := find_restore_in_progress(state, stack)) is not None:
         raise Conflict(
             f"restore {running.number} of stack {stack!r} is in progress: `hivemind backup restores {stack}` shows it,"

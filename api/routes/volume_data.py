@@ -18,7 +18,7 @@ from api.admission.data_placement import may_store_namespace_data, require_allow
 from api.dispatch.call import Call
 from api.dispatch.operation_lock import lock_volume
 from api.dispatch.stored_backups import require_readable_backup
-from api.http.errors import Conflict, InvalidRequest, translate_refusal
+from api.http.errors import Conflict, InvalidRequest, require_feature_level
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response, StreamedResponse
 from api.http.streamed_bodies import VolumeArchiveBody
@@ -40,7 +40,6 @@ from consensus.model.namespace import Name, strip_namespace
 from consensus.model.node import NodeStatus
 from consensus.model.operation import OperationStage
 from consensus.model.volume import BEFORE_UPDATE, Volume
-from consensus.outcomes import refuse_feature_level
 from consensus.queries.backups.lost_data import warn_of_unused_sources
 from consensus.queries.backups.undo_copies import describe_retention, supports_undo
 from consensus.queries.mount_sources.folder_shares import find_share_in_progress
@@ -301,8 +300,7 @@ async def sync(call: Call) -> Response:
 async def _sync_initially(call: Call) -> Response:
     if call.query.boolean("dry_run"):
         raise InvalidRequest("parameter 'dry_run': expected false together with 'initial'")
-    if call.state.feature_level < INITIAL_SYNCS:
-        raise translate_refusal(refuse_feature_level(call.state.feature_level, INITIAL_SYNCS))
+    require_feature_level(call.state.feature_level, INITIAL_SYNCS)
     volume = require_local_volume(call)
     if volume.node_id is not None:
         raise Conflict(f"volume {volume.name!r} already has data on node {volume.node_id}: deploy again")

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from api.admission.data_placement import require_allowed_node
 from api.dispatch.call import Call
 from api.dispatch.operation_lock import lock_volume
-from api.http.errors import Conflict, InvalidRequest, translate_refusal
+from api.http.errors import Conflict, InvalidRequest, require_feature_level
 from api.http.responses import Response
 from api.resources.route import Route
 from api.resources.subject import RouteTargetRow
@@ -27,7 +27,6 @@ from consensus.model.ownership import Person
 from consensus.model.task import Task, TaskState
 from consensus.model.volume import Volume
 from consensus.model.volume_copies import copy_id
-from consensus.outcomes import refuse_feature_level
 from consensus.queries.backups.stack_backups import is_excluded
 from consensus.queries.mount_sources.folder_shares import (
     NotShareable,
@@ -104,8 +103,7 @@ async def share_volume(call: Call) -> Response:
     volume = call.require_row_named_in_path(call.state.volumes, "volume_name", "volume")
     authorise_host_path_restore(call, "volume_name")
     body = await call.decode_body(ShareBody) if await call.has_body() else ShareBody()
-    if call.state.feature_level < SOURCE_HOMES:
-        raise translate_refusal(refuse_feature_level(call.state.feature_level, SOURCE_HOMES))
+    require_feature_level(call.state.feature_level, SOURCE_HOMES)
     if body.node is not None and body.node not in call.state.nodes:
         raise InvalidRequest(f"node: there is no node {body.node[:80]!r}")
     await call.confirm_state_current()

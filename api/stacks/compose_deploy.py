@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any
 
@@ -13,7 +13,7 @@ import trio
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from api.deploy_engine.commit.execution import DeployedObject
+from api.deploy_engine.commit.execution import DeployedObject, DeployResult
 from api.deploy_engine.commit.submission import SubmitOptions, find_resumable_deploy, retry_on_stack_change
 from api.deploy_engine.deploying import deploy
 from api.deploy_engine.model.decrypted import DecryptedValues
@@ -50,10 +50,11 @@ from api.views.stack import (
 )
 from consensus.authorization.access import VIEW_ENV
 from consensus.log.feature_levels import PHP_AND_HUGO_BUILDS
+from consensus.model.compose_adoption import Adoption
 from consensus.model.database_variables import omit_database_variables
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_deploy import DeploySource, Timeout
-from consensus.model.stack_rendering import StoredSource
+from consensus.model.stack_rendering import Rendering, StoredSource
 from consensus.model.stack_settings import StackSettings
 from consensus.queries.apps.secret_and_config_usage import list_secret_or_config_mounts
 from consensus.queries.deploys.git_stacks import find_stack_pipeline
@@ -162,13 +163,11 @@ async def deploy_project(
     return await retry_on_stack_change(
         call,
         name,
-        lambda: _attempt_deploy(
-            call, name, body, secret_variables, more, submission, settings, is_rehearsal=is_rehearsal
-        ),
+        lambda: run_deploy(call, name, body, secret_variables, more, submission, settings, is_rehearsal=is_rehearsal),
     )
 
 
-async def _attempt_deploy(
+async def run_deploy(
     call: Call,
     name: str,
     body: StackBody,
@@ -179,89 +178,132 @@ async def _attempt_deploy(
     *,
     is_rehearsal: bool,
 ) -> StackAnswer:
+    """Run one attempt of `deploy_project`: translate the project, check it, and deploy it with its files."""
     from api.stacks.adoption.project_search import warn_about_competing_project
-    from api.stacks.build_settings import warn_if_client_ignored_settings
     from api.stacks.mounts.checking import check_deployed_mounts
-    from api.stacks.mounts.upload_nodes import choose_upload_nodes
 
     if adopting := explain_block_by_adoption(call.state, name):
         raise Conflict(adopting)
     call.identity.authorise_in_namespace(VIEW_ENV, name)
     settings = settings or load_settings_for_next_deploy(call, name)
     secret_variables = list(dict.fromkeys([*settings.secret_variables, *secret_variables]))
+    prune = body.prune is not False
+
     objects, stored = await _translate_deploy_request(call, name, body, settings, secret_variables)
+    objects = _check_translated_objects(call, name, body, objects, settings)
+    objects = replace(objects, starts=True, restarts=_parse_restarts(body), pulls=body.pull, settings=settings)
+    objects, foreign = exempt_other_projects_from_prune(call.state, name, objects, is_asked=body.prune is None)
+    backups = _plan_backup_settings(call, name, body, secret_variables)
+
+    rivals = [] if body.adopt else await warn_about_competing_project(call, name)
+    objects, adoption, plan = await _plan_requested_adoption(call, name, body, objects, prune=prune)
+    is_exempt = plan is not None or is_rehearsal
+    mounts = await check_deployed_mounts(call, name, body.compose, objects, body.mount_facts, is_exempt=is_exempt)
+
+    decrypted, source = await extract_decrypted_values(call, name, body.compose, body.source, body.decrypted)
+    storage = await plan_file_storage(call, name, source, external=_list_external_objects(objects))
+    stored = replace(stored, template=submission.source.template, has_files=storage.has_files)
+    previous = await _load_previous_rendering(call, name, objects, prune=prune)
+    referenced = list_referenced_secret_variables(settings, stored, body.source)
+
+    with _advise_on_foreign_services(name, foreign) as advice, call.allow_old_copies(only_if=is_exempt):
+        done = await deploy(
+            call,
+            name,
+            objects,
+            secret_variables=[*decrypted.items(), *secret_variables],
+            provenance=Provenance(source=stored, referenced=referenced, previous=previous),
+            owner=Owner(LABEL, name),
+            prune=prune,
+            dry_run=body.dry_run,
+            submission=replace(submission, adoption=adoption, records=mounts.records),
+            more={**storage.operations, **backups, **more},
+        )
+    warnings = [*rivals, *done.warnings, *mounts.warnings, *storage.warnings, *advice]
+    return await _describe_deploy(call, name, body, objects, replace(done, warnings=warnings), plan)
+
+
+def _check_translated_objects(
+    call: Call, name: str, body: StackBody, objects: DesiredObjects, settings: StackSettings
+) -> DesiredObjects:
+    """Return `objects` with the warnings and refusals that depend on the cluster. Raises InvalidRequest."""
+    from api.stacks.build_settings import warn_if_client_ignored_settings
+
     if not (objects.workloads or objects.refusals):
         raise InvalidRequest("compose.services: expected at least one service")
     namesakes = warn_about_same_name_volumes(
         call.state, name, objects, call.identity.get_allowed_namespaces(get_read_permission("volumes")).holds
     )
     notes = (
+        *objects.notes,
         *warn_if_isolation_unenforced(call.state, objects.workloads),
         *namesakes,
         *refuse_changed_volume_locations(call.state, name, objects),
         *warn_if_client_ignored_settings(body.source, settings),
     )
-    objects = replace(objects, notes=(*objects.notes, *notes))
+    return replace(objects, notes=notes)
+
+
+def _parse_restarts(body: StackBody) -> frozenset[str]:
     restarts = frozenset(service.lower() for service in body.restart)
     if unknown := sorted(restarts - {service.lower() for service in body.compose.get("services", ())}):
         raise InvalidRequest(f"restart: expected services of the project, got {unknown[0][:80]!r}")
-    objects = replace(objects, starts=True, restarts=restarts, pulls=body.pull, settings=settings)
-    objects, strangers = exempt_other_projects_from_prune(call.state, name, objects, is_asked=body.prune is None)
+    return restarts
+
+
+def _plan_backup_settings(call: Call, name: str, body: StackBody, secret_variables: Variables) -> dict[str, Operation]:
     values = authorize_and_select_secret_values(call, name, body.compose.get(EXTENSION), secret_variables)
     extension = substitute_secret_values({EXTENSION: body.compose.get(EXTENSION)}, values).document
-    backups = build_backup_settings_request(
+    return build_backup_settings_request(
         call.state, name, extension, [key.lower() for key in body.compose.get("volumes") or ()]
     )
-    prune = body.prune is not False
-    rivals = [] if body.adopt else await warn_about_competing_project(call, name)
-    plan: AdoptionPlan | None = None
-    # Skip adoption if the file is refused: the comparison would report side effects of the refusals, with wrong advice.
-    if body.adopt and not objects.refusals:
-        from api.stacks.adoption.planner import describe_plan, plan_adoption
 
-        services = list(body.compose.get("services", ()))
-        objects, adoption = await plan_adoption(call, name, objects, body.adopt_options, services, prune=prune)
-        submission = replace(submission, adoption=adoption)
-        plan = None if adoption is None else describe_plan(name, objects, adoption)
-    is_exempt = plan is not None or is_rehearsal
-    mounts = await check_deployed_mounts(call, name, body.compose, objects, body.mount_facts, is_exempt=is_exempt)
-    submission = replace(submission, records=mounts.records)
-    decrypted, source = await extract_decrypted_values(call, name, body.compose, body.source, body.decrypted)
-    storage = await plan_file_storage(call, name, source, external=_list_external_objects(objects))
+
+async def _plan_requested_adoption(
+    call: Call, name: str, body: StackBody, objects: DesiredObjects, *, prune: bool
+) -> tuple[DesiredObjects, Adoption | None, AdoptionPlan | None]:
+    """Return the objects to deploy and, if a running project is adopted, the adoption and its description."""
+    # Skip adoption if the file is refused: the comparison would report side effects of the refusals, with wrong advice.
+    if not body.adopt or objects.refusals:
+        return objects, None, None
+    from api.stacks.adoption.planner import describe_plan, plan_adoption
+
+    services = list(body.compose.get("services", ()))
+    objects, adoption = await plan_adoption(call, name, objects, body.adopt_options, services, prune=prune)
+    return objects, adoption, None if adoption is None else describe_plan(name, objects, adoption)
+
+
+async def _load_previous_rendering(call: Call, name: str, objects: DesiredObjects, *, prune: bool) -> Rendering:
+    """Return the stack's rendering, with the current variables if services stay that the new files omit."""
     previous = await load_source_and_rendered_specs(call, name)
     if (objects.spared or not prune) and (previous.source.apps | previous.source.jobs).keys() - objects.specs.keys():
-        previous = await reinterpolate_source(call, name, previous)
-    stored = replace(stored, template=submission.source.template, has_files=storage.has_files)
-    provenance = Provenance(
-        source=stored, referenced=list_referenced_secret_variables(settings, stored, body.source), previous=previous
-    )
+        return await reinterpolate_source(call, name, previous)
+    return previous
+
+
+@contextmanager
+def _advise_on_foreign_services(name: str, foreign: Sequence[str]) -> Iterator[list[str]]:
+    """Yield the warning about services that may be another project's, and add it to a Conflict without next steps."""
     advice = (
-        f"stack {name} has services that may be another project's ({', '.join(strangers[:5])}), and they stay: deploy"
+        f"stack {name} has services that may be another project's ({', '.join(foreign[:5])}), and they stay: deploy"
         " with --prune to delete them, or give this project a name of its own"
     )
     try:
-        owner = Owner(LABEL, name)
-        with call.allow_old_copies(only_if=is_exempt):
-            done = await deploy(
-                call,
-                name,
-                objects,
-                secret_variables=[*decrypted.items(), *secret_variables],
-                provenance=provenance,
-                owner=owner,
-                prune=prune,
-                dry_run=body.dry_run,
-                submission=submission,
-                more={**storage.operations, **backups, **more},
-            )
+        yield [advice] if foreign else []
     except* Conflict as errors:
-        if not strangers or to_api_error(errors).next_steps:
+        if not foreign or to_api_error(errors).next_steps:
             raise
         raise Conflict(f"{to_api_error(errors).message}; {advice}") from None
-    warnings = [*mounts.warnings, *storage.warnings, *([advice] if strangers else [])]
-    # This must follow the deploy, which checks that the user may mount host paths.
+
+
+async def _describe_deploy(
+    call: Call, name: str, body: StackBody, objects: DesiredObjects, done: DeployResult, adoption: AdoptionPlan | None
+) -> StackAnswer:
+    """Build the response. This must follow the deploy, which checks that the user may mount host paths."""
+    from api.stacks.mounts.upload_nodes import choose_upload_nodes
+
     host_paths = await find_host_paths(call, objects.workloads)
-    warnings += warn_about_host_paths(call.state, objects.workloads, host_paths)
+    warnings = [*done.warnings, *warn_about_host_paths(call.state, objects.workloads, host_paths)]
     choose = partial(choose_upload_nodes, call.state, name, objects, host_paths.by_node, call.deps.cluster.node_id)
     volume_nodes = await trio.to_thread.run_sync(choose) if body.dry_run and objects.volumes else {}
     if call.identity.run is None and find_stack_pipeline(call.state, name) is not None:
@@ -271,8 +313,8 @@ async def _attempt_deploy(
         )
     message = "Stack deploy started" if body.atomic else "Stack deployed successfully"
     message = "Nothing was changed" if body.dry_run else message
-    done = replace(done, warnings=[*rivals, *done.warnings, *warnings])
-    return StackAnswer(name=name, message=message, adoption=plan, volume_nodes=volume_nodes, **asdict(done))
+    done = replace(done, warnings=warnings)
+    return StackAnswer(name=name, message=message, adoption=adoption, volume_nodes=volume_nodes, **asdict(done))
 
 
 def _list_external_objects(wanted: DesiredObjects) -> set[str]:

@@ -19,7 +19,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.deploy_engine.commit.execution import DeployedObject, DeployResult
-from api.deploy_engine.commit.submission import CHART, retry_on_stack_change
+from api.deploy_engine.commit.submission import CHART, UNRECORDED, retry_on_stack_change
 from api.deploy_engine.deploying import delete, deploy
 from api.deploy_engine.model.decrypted import assign_variable_names
 from api.deploy_engine.model.desired_state import HOOK, OWNER, DeployNote, DesiredObjects, Owner
@@ -217,13 +217,19 @@ class ReleaseChange:
     async def _dry_run_hooks(self, group: Sequence[Hook]) -> DeployResult:
         hooks = self._translate_step_documents([hook.document for hook in group]).add_labels({HOOK: self._event})
         hooks = replace(hooks, repeated=frozenset(hooks.jobs))
-        return await self._deploy_objects(self._call, hooks, dry_run=True, follows_hooks=True)
+        return await self._deploy_objects(
+            self._call, hooks, dry_run=True, submission=replace(UNRECORDED, follows_hooks=True)
+        )
 
     async def _dry_run_objects(self) -> DeployResult:
         plan = partial(
             self._deploy_objects, self._call, dry_run=True, more=self._plan_progress_write(self._make_final_progress())
         )
-        return await plan(self._list_non_hook_objects(), prune=True, follows_hooks=bool(self._hooks_before))
+        return await plan(
+            self._list_non_hook_objects(),
+            prune=True,
+            submission=replace(UNRECORDED, follows_hooks=bool(self._hooks_before)),
+        )
 
     async def run(self) -> None:
         """Run all steps. On failure, set `error` instead of raising."""

@@ -214,84 +214,103 @@ async def _queue_rollback(
 
 
 class DeployRollback(Struct, frozen=True):
-    """A planned rollback to the earlier deploy `row`, including the operations that restore its files."""
+    """A rollback to the earlier deploy `row`: its plan, the settings that it restores, and its result."""
 
     row: StackDeploy
     plan: DeployPlan
     settings: RestoredSettings
-    warnings: list[str]
-    files: Mapping[str, Operation]
     keeps_secrets: bool
+    result: DeployResult
 
 
-async def prepare_rollback_to_deploy(
-    call: Call, row: StackDeploy, *, restores_added: bool = False, keep_secrets: bool = False
+async def run_rollback(
+    call: Call,
+    row: StackDeploy,
+    timeout_s: float,
+    *,
+    restores_added: bool = False,
+    keep_secrets: bool = False,
+    dry_run: bool = False,
 ) -> DeployRollback:
-    """Plan a rollback to a deploy in the stack's history. Raises ApiError.
+    """Roll back to a deploy in the stack's history, as an atomic deploy with the caller's permissions. Raises ApiError.
 
     If `restores_added` is set, services that were added or removed through the stack's settings since that deploy are
     also reverted.
     """
     state, stack = call.state, row.stack
-    call.identity.authorise_in_namespace(VIEW_ENV, stack)
-    if would_leave_only_databases(state, row):
-        raise Conflict(
-            f"deploy {row.number} of stack {stack!r} had only databases, so a rollback to it would delete the other"
-            f" services; `hivemind stack history {stack} --all` lists the later deploys"
-        )
+    _check_rollback_allowed(call, row)
     cap_permissions_at_data_authors(call, stack, row.objects)
+
     objects = keep_started_services(state, stack, mark_newer_objects_deleted(state, stack, row.objects))
     settings = await plan_settings_rollback(
         call, stack, objects, row, restores_added=restores_added, keep_secrets=keep_secrets
     )
     if keep_secrets:
         cap_permissions_at_data_authors(call, stack, settings.objects)
+    plan, warnings = await _plan_restored_objects(call, state, row, settings, keep_secrets=keep_secrets)
+    files = await plan_restore_files(call, stack, row.objects.files_version, keep_secrets=keep_secrets)
+
+    submission = SubmitOptions(atomic=True, timeout_s=timeout_s, source=_make_source(row, keep_secrets=keep_secrets))
+    done = await (_dry_run_rollback if dry_run else submit_deploy)(
+        call, plan, submission, {**files, **settings.operations}
+    )
+    warnings = [*warnings, *done.warnings, *_list_outdated_job_warnings(call, plan)]
+    return DeployRollback(row, plan, settings, keep_secrets, replace(done, warnings=warnings))
+
+
+def _check_rollback_allowed(call: Call, row: StackDeploy) -> None:
+    call.identity.authorise_in_namespace(VIEW_ENV, row.stack)
+    if would_leave_only_databases(call.state, row):
+        raise Conflict(
+            f"deploy {row.number} of stack {row.stack!r} had only databases, so a rollback to it would delete the other"
+            f" services; `hivemind stack history {row.stack} --all` lists the later deploys"
+        )
+
+
+async def _plan_restored_objects(
+    call: Call, state: State, row: StackDeploy, settings: RestoredSettings, *, keep_secrets: bool
+) -> tuple[DeployPlan, list[str]]:
+    """Return the plan that restores the objects in `settings`, and the warnings about it."""
     plan, warnings = await trio.to_thread.run_sync(
         partial(
             plan_rollback,
             state,
-            stack,
+            row.stack,
             settings.objects,
             is_requested=True,
             # Like a deploy, this starts all services of a stopped stack.
-            unsized=set(row.unsized).difference(settings.sized, map_stopped_replica_counts(state, stack)),
+            unsized=set(row.unsized).difference(settings.sized, map_stopped_replica_counts(state, row.stack)),
             secrets=settings.secrets,
             keeps_secrets=keep_secrets,
         )
     )
     if all(each.verb == "none" for each in plan.changes):
         warnings.append(f"no service changes: they already have the images, specs and variables of deploy {row.number}")
-    warnings = [
+    return plan, [
         *await warn_of_layer_data(call, plan),
         *warnings,
         *settings.warnings,
-        *await trio.to_thread.run_sync(list, warn_of_lost_routes(state, stack, plan.changes)),
+        *await trio.to_thread.run_sync(list, warn_of_lost_routes(state, row.stack, plan.changes)),
     ]
-    files = await plan_restore_files(call, stack, row.objects.files_version, keep_secrets=keep_secrets)
-    return DeployRollback(row, plan, settings, warnings, files, keep_secrets)
 
 
-async def submit_rollback(
-    call: Call, rollback: DeployRollback, timeout_s: float, *, dry_run: bool = False
-) -> DeployResult:
-    """Submit a rollback as an atomic deploy with the caller's permissions. Raises ApiError."""
-    row, plan, more = rollback.row, rollback.plan, {**rollback.files, **rollback.settings.operations}
-    source = DeploySource(
+def _make_source(row: StackDeploy, *, keep_secrets: bool) -> DeploySource:
+    return DeploySource(
         kind="rollback",
         restores=row.number,
         commit=row.source.commit,
         template=row.source.template,
-        keeps_secrets=rollback.keeps_secrets,
+        keeps_secrets=keep_secrets,
     )
-    submission = SubmitOptions(atomic=True, timeout_s=timeout_s, source=source)
-    if dry_run:
-        await dry_run_plan(call, plan.changes, more, applied=not must_queue_deploy(plan, submission))
-        done = DeployResult(
-            list(map(describe_object_change, plan.changes)), [each.warning for each in plan.changes if each.warning]
-        )
-    else:
-        done = await submit_deploy(call, plan, submission, more)
-    return replace(done, warnings=[*rollback.warnings, *done.warnings, *_list_outdated_job_warnings(call, plan)])
+
+
+async def _dry_run_rollback(
+    call: Call, plan: DeployPlan, submission: SubmitOptions, more: Mapping[str, Operation]
+) -> DeployResult:
+    await dry_run_plan(call, plan.changes, more, applied=not must_queue_deploy(plan, submission))
+    return DeployResult(
+        list(map(describe_object_change, plan.changes)), [each.warning for each in plan.changes if each.warning]
+    )
 
 
 def _list_outdated_job_warnings(call: Call, plan: DeployPlan) -> list[str]:

@@ -29,7 +29,7 @@ from api.deploy_engine.settings.store import (
 )
 from api.deploy_engine.settings.variable_validation import check_variable_references, uses_newer_variable_fields
 from api.dispatch.call import Call, raise_for_problems
-from api.http.errors import Blocked, Conflict, InvalidRequest, NotFound, translate_refusal
+from api.http.errors import Blocked, Conflict, InvalidRequest, NotFound, require_feature_level
 from api.stacks.compose_deploy import StackAnswer
 from api.stacks.settings.rendering import has_non_database_services, render_settings_change
 from api.stacks.source.rendered_specs import collect_deployed_objects, load_source_and_rendered_specs
@@ -49,82 +49,112 @@ from consensus.model.secret_references import MIN_SECRET_LENGTH
 from consensus.model.stack_deploy import DeploySource
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.stack_settings import SETTINGS_SECRET, ServiceSettings, StackSettings
-from consensus.outcomes import refuse_feature_level
 from consensus.queries.deploys.stack_deploys import find_newest_deploy
 from consensus.queries.operations.operation_conflicts import explain_step_refusal
+from consensus.store.state import State
 
 _MAX_NAMED_CHANGES = 20
 
 
 async def change_settings(call: Call, stack: str, body: StackSettingsChange) -> StackAnswer:
     """Store the changed settings and deploy them. Raises ApiError, in which case nothing was changed."""
-    if call.state.feature_level < STACK_SETTINGS:
-        raise translate_refusal(refuse_feature_level(call.state.feature_level, STACK_SETTINGS))
+    require_feature_level(call.state.feature_level, STACK_SETTINGS)
     if (preview := call.state.previews.get(stack)) is not None and preview.has_namespace:
         raise Conflict(f"stack {stack!r} is a preview, and has no settings of its own; change those of {preview.stack}")
-    done = await retry_on_stack_change(call, stack, lambda: _attempt_settings_change(call, stack, body))
+    done = await retry_on_stack_change(call, stack, lambda: run_settings_change(call, stack, body))
     message = "Settings saved" if done.deploy is None else "Stack deploy started"
     return StackAnswer(name=stack, message="Nothing was changed" if body.dry_run else message, **asdict(done))
 
 
-async def _attempt_settings_change(call: Call, stack: str, body: StackSettingsChange) -> DeployResult:
+async def run_settings_change(call: Call, stack: str, body: StackSettingsChange) -> DeployResult:
+    """Run one attempt of `change_settings`: load the stack, patch its settings, and render, plan and commit."""
     from api.deploy_engine.settings.patch_resolution import resolve_field_edits
-    from api.deploy_engine.settings.patch_validation import check_patches_and_extends
-    from api.stacks.build_settings import list_rebuild_hints, validate_build_settings
+    from api.stacks.build_settings import list_rebuild_hints
 
-    state = call.state
-    if reason := explain_step_refusal(state, OperationStep.SETTINGS_CHANGE, stack):
-        raise Blocked(reason)
-    call.require_named_row_unchanged("secrets", stack, SETTINGS_SECRET)
-    newest = find_newest_deploy(state, stack)
-    submission = SubmitOptions(
-        atomic=True, timeout_s=body.timeout or 0.0, follows=0 if newest is None else newest.number
-    )
-    check_deploy_allowed(call, stack, submission)
+    state, owner = call.state, Owner(LABEL, stack)
+    submission = _check_change_allowed(call, stack, body)
     present = with_images_matching_data(state, stack, load_settings_for_next_deploy(call, stack))
     limit_permissions_to_settings_author(call, stack, present)
     previous = await load_source_and_rendered_specs(call, stack)
     running = await trio.to_thread.run_sync(collect_deployed_objects, state, stack)
+
     _require_removed_settings_exist("variables", body.variables, present.variables)
     body = resolve_field_edits(body, present, previous.source)
-    if any(each.has_field_settings for each in body.services.values()) and state.feature_level < FIELD_SETTINGS:
-        raise translate_refusal(refuse_feature_level(state.feature_level, FIELD_SETTINGS))
-    if uses_newer_variable_fields(body) and state.feature_level < DATABASE_VARIABLES:
-        raise translate_refusal(refuse_feature_level(state.feature_level, DATABASE_VARIABLES))
-    if body.build.list_changed_fields() and state.feature_level < BUILD_SETTINGS:
-        raise translate_refusal(refuse_feature_level(state.feature_level, BUILD_SETTINGS))
-    if (
-        body.build.build_method in ("php", "hugo") or body.build.discard_paths
-    ) and state.feature_level < PHP_AND_HUGO_BUILDS:
-        raise translate_refusal(refuse_feature_level(state.feature_level, PHP_AND_HUGO_BUILDS))
+    _check_feature_levels(state, body)
     if body.changes_nothing:
         return DeployResult([], ["the edit changes no field"])
     raise_for_problems(body.problems())
     body = with_database_defaults(state, stack, body, present, running)
     _check_changes_fit_services(stack, body, present, running, {*previous.apps, *previous.jobs})
     body = await mark_secret_overrides(call, stack, body, present, running)
-    settings = _record_removed_db_images(present, patch_settings(present, body), running)
-    check_patches_and_extends(body, settings, running)
-    check_variable_references(body, present, settings)
-    validate_build_settings(body, settings)
+
+    settings = _patch_and_validate_settings(body, present, running)
     warnings = list(_warn_about_short_secrets(settings, body.variables))
     warnings += list_rebuild_hints(call, stack, body, (present, settings), previous.source)
-    has_services = running.workloads or any(isinstance(each.spec, AppSpec) for each in body.services.values())
-    if not (has_services and body.needs_deploy):
+    warnings += _warn_about_missing_services(stack, body, settings, running)
+    if not (_has_services(body, running) and body.needs_deploy):
         await (dry_run_plan if body.dry_run else execute_plan)(call, [], plan_settings_update(call, stack, settings))
-        warnings += [] if has_services else [f"stack {stack} has no services yet; its first deploy gets the settings"]
         return DeployResult([], warnings)
 
-    if any(each.database for each in body.services.values()) and not has_non_database_services(running, settings):
-        warnings.append(f"stack {stack} has no other services yet; they get the URL at its first deploy")
     wanted, notes = await render_settings_change(call, stack, body, (present, settings), previous, running)
     submission = replace(submission, source=_make_deploy_source(previous.source, body))
-    owner, more = Owner(LABEL, stack), plan_settings_update(call, stack, wanted.settings or settings)
+    more = plan_settings_update(call, stack, wanted.settings or settings)
     plan, of_images = await prepare_plan(
         call, stack, wanted, state, owner=owner, prune=True, dry_run=body.dry_run, submission=submission
     )
     done = await commit_plan(call, plan, of_images, more, owner=owner, submission=submission, dry_run=body.dry_run)
     return replace(done, warnings=[*warnings, *notes, *done.warnings])
+
+
+def _check_change_allowed(call: Call, stack: str, body: StackSettingsChange) -> SubmitOptions:
+    """Raise ApiError if the stack cannot change now. Return options that refuse the deploy if another precedes it."""
+    if reason := explain_step_refusal(call.state, OperationStep.SETTINGS_CHANGE, stack):
+        raise Blocked(reason)
+    newest = find_newest_deploy(call.state, stack)
+    call.require_named_row_unchanged("secrets", stack, SETTINGS_SECRET)
+    submission = SubmitOptions(
+        atomic=True, timeout_s=body.timeout or 0.0, follows=0 if newest is None else newest.number
+    )
+    check_deploy_allowed(call, stack, submission)
+    return submission
+
+
+def _check_feature_levels(state: State, body: StackSettingsChange) -> None:
+    if any(each.has_field_settings for each in body.services.values()):
+        require_feature_level(state.feature_level, FIELD_SETTINGS)
+    if uses_newer_variable_fields(body):
+        require_feature_level(state.feature_level, DATABASE_VARIABLES)
+    if body.build.list_changed_fields():
+        require_feature_level(state.feature_level, BUILD_SETTINGS)
+    if body.build.build_method in ("php", "hugo") or body.build.discard_paths:
+        require_feature_level(state.feature_level, PHP_AND_HUGO_BUILDS)
+
+
+def _patch_and_validate_settings(
+    body: StackSettingsChange, present: StackSettings, running: DesiredObjects
+) -> StackSettings:
+    from api.deploy_engine.settings.patch_validation import check_patches_and_extends
+    from api.stacks.build_settings import validate_build_settings
+
+    settings = _record_removed_db_images(present, patch_settings(present, body), running)
+    check_patches_and_extends(body, settings, running)
+    check_variable_references(body, present, settings)
+    validate_build_settings(body, settings)
+    return settings
+
+
+def _has_services(body: StackSettingsChange, running: DesiredObjects) -> bool:
+    return bool(running.workloads) or any(isinstance(each.spec, AppSpec) for each in body.services.values())
+
+
+def _warn_about_missing_services(
+    stack: str, body: StackSettingsChange, settings: StackSettings, running: DesiredObjects
+) -> Iterator[str]:
+    changes_database = body.needs_deploy and any(each.database for each in body.services.values())
+    if not _has_services(body, running):
+        yield f"stack {stack} has no services yet; its first deploy gets the settings"
+    elif changes_database and not has_non_database_services(running, settings):
+        yield f"stack {stack} has no other services yet; they get the URL at its first deploy"
 
 
 def _record_removed_db_images(

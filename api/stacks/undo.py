@@ -19,7 +19,7 @@ from api.deploy_engine.settings.store import load_own_settings, load_settings_ve
 from api.dispatch.call import Call
 from api.http.errors import Conflict
 from api.stacks.compose_deploy import StackAnswer
-from api.stacks.rollbacks import DeployRollback, prepare_rollback_to_deploy, submit_rollback
+from api.stacks.rollbacks import DeployRollback, run_rollback
 from api.stacks.source.rendered_specs import collect_deployed_objects
 from api.views.stack_history import describe_history_entry, describe_version_origin
 from consensus.apply.manual_changes import list_changed_fields, map_manual_changes
@@ -68,13 +68,14 @@ async def undo_last_stack_change(
         _find_deploy_to_undo_and_previous(call, stack, keep_secrets=keep_secrets) if chosen is None else (None, chosen)
     )
     today = load_own_settings(call, stack)
-    rollback = await prepare_rollback_to_deploy(call, target, restores_added=chosen is None, keep_secrets=keep_secrets)
+    rollback = await run_rollback(
+        call, target, timeout_s, restores_added=chosen is None, keep_secrets=keep_secrets, dry_run=dry_run
+    )
     settings = rollback.settings.settings or today
     planned = rollback.plan.changes
     old = {each.name: each.before for each in planned if isinstance(each.before, WorkloadSpec)}
     new = {each.name: each.after for each in planned if isinstance(each.after, WorkloadSpec)}
     warnings = [*warn_of_unmounted_volumes(state, stack, old, new), *_warn_about_running_builds(state, stack)]
-    done = await submit_rollback(call, rollback, timeout_s, dry_run=dry_run)
     if undone is None:
         undoes, skips = f"Returns to {_format_deploy_title(call, target)}.", []
     else:
@@ -88,7 +89,7 @@ async def undo_last_stack_change(
         changes=list(_describe_rollback_changes(state, target, planned, today, settings)),
         keeps=list(_describe_kept_objects(state, rollback, settings)),
         skips=skips,
-        **asdict(replace(done, warnings=[*done.warnings, *warnings])),
+        **asdict(replace(rollback.result, warnings=[*rollback.result.warnings, *warnings])),
     )
 
 

@@ -46,8 +46,8 @@ from api.http.errors import (
     NotFound,
     Overtaken,
     PermissionDenied,
+    require_feature_level,
     to_api_error,
-    translate_refusal,
 )
 from consensus.apply.stack_change_blockers import StackChangeBlockers, find_blockers
 from consensus.commands import AdvanceStackDeploy, AnyCommand, SetStackCheckpoint
@@ -56,7 +56,6 @@ from consensus.model.compose_adoption import Adoption
 from consensus.model.operation import OperationStage, OperationStep
 from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.model.stack_deploy import DeployMode, DeploySource, StackDeploy, StackDeployStatus
-from consensus.outcomes import refuse_feature_level
 from consensus.queries.deploys.stack_deploys import (
     find_deploy_in_progress,
     find_newest_deploy,
@@ -83,6 +82,7 @@ class SubmitOptions(Struct, frozen=True, kw_only=True):
         is_recorded: whether the change is a deploy in its own right, rather than a step such as a Helm hook.
         is_chart: whether a pipeline run deploys a Helm chart's objects. Such a deploy is atomic, but has no stages and
             cannot be queued, because the hooks that follow it expect the final objects.
+        follows_hooks: whether Helm hooks, which a dry run skips, may first create things that the objects need.
         adoption: the running Compose project that the deploy takes over. The deploy is queued until the data is copied.
         follows: if the desired objects were derived from the running ones, the number of the newest deploy at that
             time.
@@ -96,6 +96,7 @@ class SubmitOptions(Struct, frozen=True, kw_only=True):
     content: object = None
     is_recorded: bool = True
     is_chart: bool = False
+    follows_hooks: bool = False
     adoption: Adoption | None = None
     follows: int | None = None
     records: Sequence[AnyCommand] = ()
@@ -112,8 +113,8 @@ class SubmitOptions(Struct, frozen=True, kw_only=True):
         """Validate the options. Raises `InvalidRequest`, or `Conflict` if a node is too old for an atomic deploy."""
         if self.atomic and self.stage is not None:
             raise InvalidRequest("stage: expected none with `atomic`, for which the cluster applies the stages")
-        if self.atomic and state.feature_level < STACK_DEPLOYS:
-            raise translate_refusal(refuse_feature_level(state.feature_level, STACK_DEPLOYS))
+        if self.atomic:
+            require_feature_level(state.feature_level, STACK_DEPLOYS)
 
 
 UNRECORDED, CHART = SubmitOptions(is_recorded=False), SubmitOptions(is_chart=True)

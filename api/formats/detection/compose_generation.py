@@ -112,12 +112,31 @@ def generate_project(
             " that with `hivemind env set`"
         )
 
+    arguments = [name for name in recipe.arguments if name not in {*secret, *secrets, SECRETS_ARGUMENT}]
+    document = _make_compose_document(recipe, inputs, arguments, passed_on)
+    text = yaml.dump(document, Dumper=_BlockStyleDumper, sort_keys=False, allow_unicode=True, width=10_000)
+    known = {*stack_variables, *urls}
+    known |= {name for name, value in omit_database_variables(variables).items() if REFERENCE.search(value)}
+    has_steps = recipe.method == "dockerfile" or recipe.install_command is not None
+    return GeneratedProject(
+        recipe=recipe,
+        compose=f"{GENERATED_MARKER}: {recipe.summary}\n{format_build_settings_line(settings)}{text}",
+        services=list(document["services"]),
+        port=port if WEB in document["services"] else None,
+        warnings=[*recipe.warnings, *warnings],
+        withheld=sorted(known - {*arguments, *recipe.secrets, *NOT_FOR_BUILDS, "SOPS_AGE_KEY"}) if has_steps else [],
+    )
+
+
+def _make_compose_document(
+    recipe: BuildRecipe, inputs: DetectionInputs, arguments: list[str], passed_on: Collection[str]
+) -> dict[str, Any]:
+    """Return the compose project that builds `recipe` with `arguments`, and has a service for each process."""
     build: dict[str, Any] = {"context": "."}
     if recipe.dockerfile:
         build["dockerfile_inline"] = _escape_dollars(recipe.dockerfile)
     elif recipe.summary == "Containerfile":
         build["dockerfile"] = recipe.summary
-    arguments = [name for name in recipe.arguments if name not in {*secret, *secrets, SECRETS_ARGUMENT}]
     if arguments or recipe.secrets:
         build["args"] = arguments + [f"{SECRETS_ARGUMENT}=1"] * bool(recipe.secrets)
     if recipe.secrets:
@@ -142,18 +161,7 @@ def generate_project(
     document: dict[str, Any] = {"services": services}
     if recipe.secrets:
         document["secrets"] = {name: {"environment": name} for name in recipe.secrets}
-    text = yaml.dump(document, Dumper=_BlockStyleDumper, sort_keys=False, allow_unicode=True, width=10_000)
-    known = {*stack_variables, *urls}
-    known |= {name for name, value in omit_database_variables(variables).items() if REFERENCE.search(value)}
-    has_steps = recipe.method == "dockerfile" or recipe.install_command is not None
-    return GeneratedProject(
-        recipe=recipe,
-        compose=f"{GENERATED_MARKER}: {recipe.summary}\n{format_build_settings_line(settings)}{text}",
-        services=list(services),
-        port=port if WEB in services else None,
-        warnings=[*recipe.warnings, *warnings],
-        withheld=sorted(known - {*arguments, *recipe.secrets, *NOT_FOR_BUILDS, "SOPS_AGE_KEY"}) if has_steps else [],
-    )
+    return document
 
 
 def adapt_env_file(folder: BoundedProjectFolder, settings: StackBuild, data: bytes, *, is_encrypted: bool) -> bytes:

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from api.deploy_engine.model.desired_state import DeployNote, DesiredObjects
 from api.dispatch.call import Call
 from api.formats.compose.aliases import add_dns_aliases_to_apps
-from api.http.errors import Conflict, PermissionDenied, translate_refusal
+from api.http.errors import Conflict, PermissionDenied, require_feature_level, translate_refusal
 from api.specs import image_digest_pinning
 from api.stacks.adoption.broken_connections import list_broken_connection_refusals, warn_about_stopped_neighbours
 from api.stacks.adoption.container_comparison import ContainerAndReplacement, list_differences
@@ -59,8 +59,7 @@ def _authorise_adoption(call: Call) -> None:
             f"adopt: it reads files of a node and stops its containers, so it needs permission"
             f" {call.author.missing_permission_text}"
         )
-    if call.state.feature_level < ADOPTIONS:
-        raise translate_refusal(refuse_feature_level(call.state.feature_level, ADOPTIONS))
+    require_feature_level(call.state.feature_level, ADOPTIONS)
 
 
 async def describe_adoption_inputs(call: Call, stack: str, directory: str, services: Collection[str]) -> AdoptionInputs:

@@ -21,11 +21,11 @@ from api.dispatch.call import Call
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
 from api.formats.compose.translation import ExistingObjects, list_existing_stack_objects, translate_stack
 from api.formats.helm.releases import VIEW_VALUES_PERMISSION
-from api.http.errors import ApiError, Conflict, InvalidRequest, to_api_error, translate_refusal
+from api.http.errors import ApiError, Conflict, InvalidRequest, require_feature_level, to_api_error
 from api.specs.parallel_image_lookup import run_concurrently_for_each
 from api.specs.stored_input_guard import limit_to_author_permissions
 from api.stacks.catalog.adaptation import adapt_template_project
-from api.stacks.catalog.backups import plan_backup_schedules
+from api.stacks.catalog.backups import BackupPlan, plan_backup_schedules
 from api.stacks.catalog.data_mount_checks import map_service_storage, warn_of_data_outside_volumes, warn_of_moved_data
 from api.stacks.catalog.data_protection import (
     describe_failover_data_loss,
@@ -68,7 +68,6 @@ from consensus.log.feature_levels import CATALOG
 from consensus.model.http_route import WILDCARD, normalize_domain_to_ascii, validate_domain
 from consensus.model.namespace import make_valid_name
 from consensus.model.secret_references import REFERENCE
-from consensus.outcomes import refuse_feature_level
 from consensus.queries.deploys.git_stacks import find_stack_pipeline
 from consensus.store.state import State
 from consensus.store.tables import list_keys
@@ -109,8 +108,7 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
     """Install or update a template with the user's permissions, or plan that in a dry run. Raises ApiError."""
     if body.name is not None:
         call.identity.authorise_in_namespace(VIEW_ENV, body.name)
-    if call.state.feature_level < CATALOG:
-        raise translate_refusal(refuse_feature_level(call.state.feature_level, CATALOG))
+    require_feature_level(call.state.feature_level, CATALOG)
     template, stack, record = await _resolve_template(call, body)
     # Check again after each await, because another user may write between two reads.
     _cap_permissions_at_record_authors(call, stack)
@@ -139,64 +137,29 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
 
     images, is_new = ImageMetadataCache(call, stack), not _has_apps_or_volumes(state, stack)
     await images.fetch_missing_metadata(upstream)
+    adapt = partial(adapt_template_project, images=images, body=body, record=record, is_new=is_new)
     with _translate_template_errors(template, BrokenTemplate):
-        record = await trio.to_thread.run_sync(
-            partial(
-                adapt_template_project,
-                state,
-                stack,
-                layout,
-                upstream,
-                images=images,
-                body=body,
-                record=record,
-                is_new=is_new,
-            )
-        )
+        record = await trio.to_thread.run_sync(adapt, state, stack, layout, upstream)
     new = add_template_version_comment(await trio.to_thread.run_sync(layout.write), template.item.id)
-    files, notes, base = (
-        new,
-        list(_warn_of_changed_generated_values(values, record, stored)),
-        record.find_files_version(own),
-    )
-    if own is not None and base is not None:
-        files, conflicts = await trio.to_thread.run_sync(merge_files, base.files, own, new)
-        notes += conflicts
+    notes = list(_warn_of_changed_generated_values(values, record, stored))
+    files, conflicts = await _merge_with_own_files(record, own, new)
     settings = load_settings_for_next_deploy(call, stack)
     # A template value and the stack variable of the same name are one setting, so the newer replaces the other.
     settings = replace(
         settings, variables={key: each for key, each in settings.variables.items() if key not in body.values}
     )
     secret_values = {**values.secret, **dict(settings.secret_variables)}
+    existing = list_existing_stack_objects(state, stack)
     project = await trio.to_thread.run_sync(
-        _parse_project,
-        state,
-        stack,
-        files,
-        list_existing_stack_objects(state, stack),
-        settings.interpolation_variables,
-        secret_values,
+        _parse_project, state, stack, files, existing, settings.interpolation_variables, secret_values
     )
-    # Report only problems that are in both the template and the merged project, not problems that the user has fixed or
-    # introduced.
-    problems = await trio.to_thread.run_sync(list_template_problems, upstream, values, layout.hints)
-    left = set(await trio.to_thread.run_sync(list_template_problems, project.wanted, values, layout.hints))
-    notes += [*layout.warnings, *(each for each in problems if each in left)]
-    await images.fetch_missing_metadata(project.wanted)
-    storage = await trio.to_thread.run_sync(map_service_storage, project.wanted, images.facts)
-    volumes = await trio.to_thread.run_sync(predict_volume_protection, state, stack, project.wanted, storage)
-    backups = plan_backup_schedules(state, stack, volumes, storage, body.backups)
-    notes += await trio.to_thread.run_sync(list, warn_of_moved_data(images.running, project.wanted, images.facts))
-    notes += [
-        *warn_of_data_outside_volumes(project.wanted, storage),
-        *warn_of_old_ports_in_env(project.wanted, body.ports),
-        *backups.warnings,
-    ]
+    notes += [*conflicts, *await _list_remaining_problems(layout, upstream, project.wanted, values)]
+    protection = await _plan_data_protection(state, stack, body, record, project.wanted, images)
     changed = replace(record, template=template.item.id, domain=domain, values=values.plain)
     more = {
         **plan_secret_variables_write(call, stack, values.secret),
         **plan_install_record_write(call, stack, changed.with_generated_files_version(template.revision, new)),
-        **backups.operations,
+        **protection.operations,
     }
     order = StackBody(
         compose=project.read.compose,
@@ -227,20 +190,61 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
         logins=list(_describe_initial_logins(call, project.wanted, known, is_made=own is not None or not body.dry_run)),
         instructions=template.instructions,
         wants=describe_required_host_access(state, stack, project.wanted),
-        protection=[
-            *describe_volume_replicas(volumes, may_get_copies=record.protect is None),
-            *describe_failover_data_loss(project.wanted, volumes),
-            *describe_storage_pool_use(state, volumes),
-            *backups.sentences,
-            *describe_unprotected_paths(project.wanted, storage),
-        ],
+        protection=protection.sentences,
         diff="" if own is None else await trio.to_thread.run_sync(make_unified_diff, own, files),
         objects=done.objects,
-        warnings=[*notes, *project.read.warnings, *done.warnings],
+        warnings=[*notes, *protection.warnings, *project.read.warnings, *done.warnings],
         deferred=done.deferred,
         checkpoint=done.checkpoint,
         deploy=done.deploy,
     )
+
+
+async def _merge_with_own_files(
+    record: InstallRecord, own: ComposeFiles | None, new: ComposeFiles
+) -> tuple[ComposeFiles, list[str]]:
+    """Return the `new` files with the user's edits, and a warning for each conflict."""
+    if own is None or (base := record.find_files_version(own)) is None:
+        return new, []
+    return await trio.to_thread.run_sync(merge_files, base.files, own, new)
+
+
+async def _list_remaining_problems(
+    layout: ProjectDraft, upstream: DesiredObjects, merged: DesiredObjects, values: TemplateValues
+) -> list[str]:
+    """Return the template's problems that the merged project also has, but not those that the user has introduced."""
+    problems = await trio.to_thread.run_sync(list_template_problems, upstream, values, layout.hints)
+    left = set(await trio.to_thread.run_sync(list_template_problems, merged, values, layout.hints))
+    return [*layout.warnings, *(each for each in problems if each in left)]
+
+
+async def _plan_data_protection(
+    state: State,
+    stack: str,
+    body: TemplateInstallBody,
+    record: InstallRecord,
+    wanted: DesiredObjects,
+    images: ImageMetadataCache,
+) -> BackupPlan:
+    """Plan the backups, with sentences and warnings that also cover replication and data outside volumes."""
+    await images.fetch_missing_metadata(wanted)
+    storage = await trio.to_thread.run_sync(map_service_storage, wanted, images.facts)
+    volumes = await trio.to_thread.run_sync(predict_volume_protection, state, stack, wanted, storage)
+    backups = plan_backup_schedules(state, stack, volumes, storage, body.backups)
+    warnings = [
+        *await trio.to_thread.run_sync(list, warn_of_moved_data(images.running, wanted, images.facts)),
+        *warn_of_data_outside_volumes(wanted, storage),
+        *warn_of_old_ports_in_env(wanted, body.ports),
+        *backups.warnings,
+    ]
+    sentences = [
+        *describe_volume_replicas(volumes, may_get_copies=record.protect is None),
+        *describe_failover_data_loss(wanted, volumes),
+        *describe_storage_pool_use(state, volumes),
+        *backups.sentences,
+        *describe_unprotected_paths(wanted, storage),
+    ]
+    return replace(backups, sentences=sentences, warnings=warnings)
 
 
 async def list_template_stacks(call: Call, *, refresh: bool) -> TemplateStacksAnswer:

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from api.deps import Deps
 from api.dispatch.call import Call
-from api.http.errors import ApiError, InvalidRequest, NotFound, translate_refusal
+from api.http.errors import ApiError, InvalidRequest, NotFound, require_feature_level
 from api.stacks.catalog import logo_files
 from api.stacks.catalog.model import CatalogSourceBody, CatalogSourceItem
 from api.stacks.catalog.template_files import MAX_SOURCE_BYTES, PATTERNS, read_templates
@@ -33,7 +33,6 @@ from consensus.model.namespace import DEFAULT, split
 from consensus.model.pipeline import is_valid_git_ref
 from consensus.model.request_origin import Origin
 from consensus.model.secret import SecretUnavailable
-from consensus.outcomes import refuse_feature_level
 from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.store.name_resolution import find_row_key
 from runtime.pipelines.checkout import RefMissing, Repository
@@ -159,8 +158,7 @@ async def read_source_templates(
     The templates are read from `files` if given, and otherwise fetched from the source's Git repository. Raises
     ApiError.
     """
-    if call.state.feature_level < CATALOG:
-        raise translate_refusal(refuse_feature_level(call.state.feature_level, CATALOG))
+    require_feature_level(call.state.feature_level, CATALOG)
     field, commit = "url" if files is None else "template_files", ""
     if files is None:
         try:

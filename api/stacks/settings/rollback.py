@@ -39,10 +39,9 @@ from api.deploy_engine.settings.variable_secrets import (
 )
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.http.errors import translate_refusal
+from api.http.errors import require_feature_level
 from api.specs.secret_comparison import secret_has_value
 from api.stacks.settings.rollback_secrets import keep_current_secrets, warn_of_reverted_secrets
-from api.stacks.source.legacy_stack_import import import_legacy_rollback_target
 from api.stacks.source.rendered_specs import collect_deployed_objects, load_source_and_rendered_specs
 from api.stacks.source.stored_files import load_files
 from api.stacks.source.stored_stack import StoredStackRenderer
@@ -55,7 +54,6 @@ from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy
 from consensus.model.stack_rendering import Rendering, Unapplied
 from consensus.model.stack_settings import SETTINGS_SECRET, StackSettings, Variable
-from consensus.outcomes import refuse_feature_level
 from consensus.queries.deploys.stack_deploys import (
     find_deploy_that_read_secrets,
     find_newest_deploy,
@@ -106,8 +104,8 @@ async def plan_settings_rollback(
     values; `merge_rollback_settings` decides which. `row` is the deploy to roll back to, if known. With
     `keep_secrets`, every secret keeps its current value. Otherwise, a warning names those that do not.
     """
-    if keep_secrets and call.state.feature_level < KEPT_SECRETS:
-        raise translate_refusal(refuse_feature_level(call.state.feature_level, KEPT_SECRETS))
+    if keep_secrets:
+        require_feature_level(call.state.feature_level, KEPT_SECRETS)
     restored = await _restore_settings(
         call, stack, objects, row, restores_added=restores_added, keep_secrets=keep_secrets
     )
@@ -137,7 +135,7 @@ async def _restore_settings(
     today = with_images_matching_data(call.state, stack, load_own_settings(call, stack))
     limit_permissions_to_settings_author(call, stack, earlier, objects.settings_version)
     limit_permissions_to_settings_author(call, stack, today)
-    target = objects.rendering or await import_legacy_rollback_target(call.copy_for_next_command(), stack, objects, row)
+    target = await load_source_and_rendered_specs(call, stack, objects, row)
     settings, kept = merge_rollback_settings(
         earlier, today, target.source, restores_added=restores_added, keep_secrets=keep_secrets
     )

@@ -34,7 +34,8 @@ from consensus.apply.manual_changes import (
     strip_cluster_filled_fields,
     unpin_secret_and_config_versions,
 )
-from consensus.apply.stack_objects import capture_members_after_rollouts
+from consensus.apply.stack_objects import capture_members_after_rollouts, list_stack_members
+from consensus.log.feature_levels import STACK_SETTINGS
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.database_variables import omit_database_variables
 from consensus.model.image_pin import digests_by_image
@@ -53,7 +54,24 @@ W = TypeVar("W", AppSpec, JobSpec)
 _SEARCHED_FIELDS = EXPANDED_FIELDS | {"sidecars", "init_containers"}
 
 
-async def import_legacy_rendering(call: Call, stack: str) -> Rendering:
+async def import_legacy_stack(
+    call: Call, stack: str, target: ReplacedObjects | None, row: StackDeploy | None
+) -> Rendering:
+    """Reconstruct the rendering of a rollback `target`, or else of the running stack. Raises ApiError.
+
+    `row` is the target's deploy, if known. The rendering of a new stack is empty.
+    """
+    # Reading the stored files must not limit the request to their author's permissions.
+    if target is not None:
+        return await _import_rollback_target(call.copy_for_next_command(), stack, target, row)
+    # A preview uses production's settings, so it has no record of the values that they replaced.
+    is_known = call.state.feature_level >= STACK_SETTINGS and stack not in call.state.previews
+    if is_known and any(list_stack_members(call.state, table, stack) for table in ("apps", "jobs")):
+        return await _import_running_stack(call.copy_for_next_command(), stack)
+    return Rendering()
+
+
+async def _import_running_stack(call: Call, stack: str) -> Rendering:
     """Reconstruct the rendering of the running stack. Raises ApiError.
 
     A value in a running spec counts as a manual change only if no deploy since the last successful deploy explains it.
@@ -66,7 +84,7 @@ async def import_legacy_rendering(call: Call, stack: str) -> Rendering:
     else:
         objects, origin = (live, DeploySource()) if current is None else (current.objects, current.source)
         unsized = tuple(objects.apps)
-    source = await import_legacy_source(call, stack, replace(objects, files_version=0), origin, unsized)
+    source = await _import_source(call, stack, replace(objects, files_version=0), origin, unsized)
     stored = StoredStackRenderer(call, stack, source)
     newest = rows[-1].objects.settings_version if rows else objects.settings_version
     rendered = await stored.render_with_fallback(
@@ -190,7 +208,7 @@ def _strip_manual_changes(rendered: W, live: Any, earlier: Collection[W]) -> W:
     return ResolvedDigests(digests_by_image(rendered) | deployed, []).pin_spec(applied)
 
 
-async def import_legacy_rollback_target(
+async def _import_rollback_target(
     call: Call, stack: str, objects: ReplacedObjects, row: StackDeploy | None
 ) -> Rendering:
     """Reconstruct the rendering of a rollback target, which may list only the changed objects. Raises ApiError.
@@ -204,9 +222,7 @@ async def import_legacy_rollback_target(
     if row is None:
         rows = list_deploys(call.state, stack)
         row = next((each for each in reversed(rows[:-1]) if each.status is StackDeployStatus.SUCCEEDED), None)
-    source = await import_legacy_source(
-        call, stack, whole, row.source if row else DeploySource(), row.unsized if row else ()
-    )
+    source = await _import_source(call, stack, whole, row.source if row else DeploySource(), row.unsized if row else ())
     return Rendering(
         source=source,
         apps={name: unpin_secret_and_config_versions(spec) for name, spec in whole.apps.items() if spec is not None},
@@ -214,7 +230,7 @@ async def import_legacy_rollback_target(
     )
 
 
-async def import_legacy_source(
+async def _import_source(
     call: Call, stack: str, objects: ReplacedObjects, origin: DeploySource, unsized: Collection[str]
 ) -> StoredSource:
     """Reconstruct a stack's source from the objects that a deploy or a recovery point saved. Raises ApiError."""

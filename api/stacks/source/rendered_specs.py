@@ -13,29 +13,27 @@ from api.deploy_engine.plan.changes import to_request_spec
 from api.deploy_engine.render.stack import convert_stored_source, render
 from api.deploy_engine.settings.store import load_settings_for_next_deploy
 from api.dispatch.call import Call
-from api.stacks.source.legacy_stack_import import import_legacy_rendering
+from api.stacks.source.legacy_stack_import import import_legacy_stack
 from api.stacks.source.stored_stack import StoredStackRenderer
 from consensus.apply.stack_change_blockers import find_target_spec
 from consensus.apply.stack_objects import list_stack_members
-from consensus.log.feature_levels import STACK_SETTINGS
+from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.model.stack_deploy import StackDeploy
 from consensus.model.stack_rendering import Rendering
 from consensus.model.stack_settings import StackSettings
 from consensus.queries.deploys.stack_rendering import find_rendering
 from consensus.store.state import State
 
 
-async def load_source_and_rendered_specs(call: Call, stack: str) -> Rendering:
-    """Return the stack's source and rendered specs, which are empty for a new stack. Raises ApiError."""
-    if (stored := find_rendering(call.state, stack)) is not None:
-        return stored
-    # A preview uses production's settings, so it has no record of the values that they replaced.
-    is_known = call.state.feature_level >= STACK_SETTINGS and stack not in call.state.previews
-    if not (
-        is_known and (list_stack_members(call.state, "apps", stack) or list_stack_members(call.state, "jobs", stack))
-    ):
-        return Rendering()
-    # Reading the stored files must not limit the request to their author's permissions.
-    return await import_legacy_rendering(call.copy_for_next_command(), stack)
+async def load_source_and_rendered_specs(
+    call: Call, stack: str, target: ReplacedObjects | None = None, row: StackDeploy | None = None
+) -> Rendering:
+    """Return the source and rendered specs of the running stack, or of a rollback `target`. Raises ApiError.
+
+    They are empty for a new stack. `row` is the target's deploy, if known.
+    """
+    stored = find_rendering(call.state, stack) if target is None else target.rendering
+    return stored or await import_legacy_stack(call, stack, target, row)
 
 
 async def reinterpolate_source(call: Call, stack: str, rendering: Rendering) -> Rendering:
