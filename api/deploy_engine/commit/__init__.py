@@ -5,5 +5,4 @@ execution.py          commits a plan atomically
 checkpoints.py        records the state that a stack deploy replaces
 deploy_records.py     the rows that record stack deploys
 generated_secrets.py  lets every deploy write and mount the secrets that Hivemind generates from stack settings
-held_services.py      records that a deploy has skipped a database that is protected from changes
 """

@@ -8,10 +8,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from api.admission.host_access.privileged_containers import RequestAuthor
-from api.deploy_engine.commit.held_services import find_applied_rendering
 from api.deploy_engine.plan.changes import PlannedChange
 from api.deploy_engine.plan.stages import DeployPlan, FirstStage
 from api.deploy_engine.settings.variable_secrets import find_referenced_secrets
+from consensus.apply.manual_changes import list_changed_fields, unpin_secret_and_config_versions
 from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.commands import BeginStackDeploy, SetStackRendering
 from consensus.log.feature_levels import STORED_DECISIONS, STORED_SOURCES
@@ -19,8 +19,10 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.ownership import Person
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import DeployAuthor, DeploySource, ObjectChange, StackDeploy
+from consensus.model.stack_rendering import Rendering, Unapplied
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.deploys.stack_deploys import find_newest_deploy
+from consensus.queries.volumes.data_holds import list_apps_under_data_hold
 from consensus.store.state import State
 
 MEMBER_KINDS = {"app": "apps", "job": "jobs", "network-policy": "policies"}
@@ -79,7 +81,7 @@ def make_begin_deploy_command(
             jobs=objects["jobs"],
             policies=objects["policies"],
             completed=sorted(plan.wanted.completed),
-            rendering=find_applied_rendering(plan) if plan.state.feature_level >= STORED_SOURCES else None,
+            rendering=_find_applied_rendering(plan) if plan.state.feature_level >= STORED_SOURCES else None,
         ),
         previous_version=0 if newest is None else newest.version,
     )
@@ -87,7 +89,7 @@ def make_begin_deploy_command(
 
 def plan_rendering_write(plan: DeployPlan, first: FirstStage | None = None) -> list[SetStackRendering]:
     """Return the command that stores the plan's rendered specs, or only the part that its `first` stage applies."""
-    state, rendering = plan.state, find_applied_rendering(plan)
+    state, rendering = plan.state, _find_applied_rendering(plan)
     if state.feature_level < STORED_SOURCES:
         return []
     if rendering is not None and first is not None:
@@ -132,3 +134,22 @@ def _list_changed_fields(state: State, planned: PlannedChange) -> tuple[str, ...
         before = replace(before, image_digest="", image_architectures=after.image_architectures)
     names = (name for name in after.__struct_fields__ if getattr(before, name) != getattr(after, name))
     return tuple(dict.fromkeys("image" if name in _IMAGE_FIELDS else name for name in names))
+
+
+def _find_applied_rendering(plan: DeployPlan) -> Rendering | None:
+    """Return the plan's rendered specs, with the running spec for each app that is on hold.
+
+    The cluster does not replace the containers of a held database (`consensus.queries.volumes.data_holds`), so its
+    skipped update is marked as pending. Otherwise the held app's faulty spec would count as a manual change, which
+    settings changes preserve and rollbacks restore.
+    """
+    state, rendering = plan.state, plan.wanted.rendering
+    for app in map(state.apps.__getitem__, list_apps_under_data_hold(state)):
+        name = strip_namespace(app.name)
+        if rendering is None or app.spec.namespace != plan.stack or name not in rendering.apps:
+            continue
+        running = unpin_secret_and_config_versions(to_user_facing_spec(state, app.spec, pins=True))
+        if fields := list_changed_fields(running, rendering.apps[name]):
+            unapplied = {*rendering.unapplied, Unapplied(kind="update", service=name, name=", ".join(fields))}
+            rendering = replace(rendering, apps=rendering.apps | {name: running}, unapplied=tuple(sorted(unapplied)))
+    return rendering

@@ -2,5 +2,4 @@
 
 restoring.py           plans the changes
 job_mount_versions.py  the secret and config versions of scheduled jobs in a rollback
-moved_homes.py         makes a rollback follow the folders that were moved on their node
 """

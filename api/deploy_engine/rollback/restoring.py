@@ -20,14 +20,14 @@ from api.deploy_engine.plan.changes import (
 )
 from api.deploy_engine.plan.pauses import describe_pauses, list_resumed_services, select_pauses_for_rollback
 from api.deploy_engine.plan.stages import DeployPlan
-from api.deploy_engine.rollback.moved_homes import follow_moved_homes
 from consensus.apply.manual_changes import list_changed_fields
 from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.apply.stack_change_blockers import find_target_spec
 from consensus.apply.stack_objects import list_stack_members, map_stopped_replica_counts
 from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL, AppSpec
-from consensus.model.mounts import DataMount
+from consensus.model.mount_source import find_relative_path, join_sub_paths
+from consensus.model.mounts import DataMount, VolumeMount
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
@@ -42,6 +42,7 @@ from consensus.queries.deploys.stack_state import (
     has_one_shot_succeeded,
     have_all_replicas_completed,
 )
+from consensus.queries.mount_sources.source_homes import map_homes, map_moved_homes
 from consensus.queries.stacks.migrated_data import has_version_succeeded
 from consensus.queries.stacks.pauses import is_service_stopped
 from consensus.store.state import State
@@ -147,7 +148,7 @@ def plan_rollback(
             warnings.append(f"job {name} is not run again: what it has done, such as a migration, is not rolled back")
             del jobs[name]
     apps = {name: spec and convert_pinned_versions_for_request(state, spec) for name, spec in apps.items()}
-    objects = follow_moved_homes(state, stack, replace(replaced, apps=apps, jobs=jobs))
+    objects = _follow_moved_homes(state, stack, replace(replaced, apps=apps, jobs=jobs))
     objects = replace(objects, jobs=dict(pin_scheduled_jobs(state, stack, objects, keeps_secrets=keeps_secrets)))
     paused = select_pauses_for_rollback(state, stack, is_requested=is_requested, scaled=unsized)
     make_plan = partial(
@@ -316,4 +317,24 @@ def _make_desired_objects(
 ) -> DesiredObjects:
     return DesiredObjects(
         apps=apps, jobs=jobs, policies=policies, volumes={}, secrets={}, configs={}, unsized=frozenset(), notes=()
+    )
+
+
+def _follow_moved_homes(state: State, stack: str, objects: ReplacedObjects) -> ReplacedObjects:
+    """Return `objects` with each mount of a moved folder's former volume changed to its present one."""
+    if not (moves := map_moved_homes(map_homes(state, stack))):
+        return objects
+
+    def follow(mount: VolumeMount) -> VolumeMount:
+        address = join_sub_paths(strip_namespace(mount.name), mount.sub_path or "")
+        for old in sorted(moves, key=len, reverse=True):
+            if (inner := find_relative_path(address, old)) is not None:
+                name, _, sub_path = join_sub_paths(moves[old], inner).partition("/")
+                return replace(mount, name=name, sub_path=sub_path or None)
+        return mount
+
+    return replace(
+        objects,
+        apps={name: spec and spec.map_volume_mounts(follow) for name, spec in objects.apps.items()},
+        jobs={name: spec and spec.map_volume_mounts(follow) for name, spec in objects.jobs.items()},
     )
