@@ -126,7 +126,7 @@ def pytest_configure(config: pytest.Config) -> None:
     if worker := getattr(config, "workerinput", None):
         number = int(worker["workerid"].removeprefix("gw"))
         config.pluginmanager.register(StaggeredCollection(number, worker["workercount"]))
-        waiting.LONGEST_POLL_S = 0.25
+        waiting.MAX_POLL_S = 0.25
     else:
         config.pluginmanager.register(DurationReport(config))
         config.add_cleanup(share_builds())

@@ -93,7 +93,7 @@ class Subject:
                 return len(times_s) == len(signs)
 
             wait_until(has_all, WAIT_S, lambda: f"more than {times_s}", poll_s=_POLL_S)
-        self._site.wait_whole()
+        self._site.wait_all_nodes_ready()
         return times_s
 
 

@@ -20,7 +20,7 @@ from pathlib import Path
 import trio
 
 from scripts.bench.requirements import require_programs, require_root
-from tests.runtime.volumes.mirrors.machines import come_to_rest, count_written, open_site
+from tests.runtime.volumes.mirrors.machines import count_written, open_site, sync_deleted_snapshots
 from tests.support.pools import PoolMaker
 from tests.support.released import LAST_RELEASE, ROOT, unpack_release
 
@@ -46,7 +46,7 @@ async def measure(folder: Path, rounds: int, files: int) -> list[float]:
                         log.write(2 * _LINE)
                     await writer.deliver(replica)
                 for machine in machines:
-                    come_to_rest(machine.root)
+                    sync_deleted_snapshots(machine.root)
                 totals.append([count_written(machine.root) for machine in machines])
     return [(after - before) / rounds for before, after in zip(*totals, strict=True)]
 

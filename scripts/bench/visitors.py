@@ -42,7 +42,7 @@ LARGE_BYTES = 20 << 20
 SLOW_BYTES_PER_S = 5 << 20
 
 
-class Replica(traefik.Quiet):
+class Replica(traefik.QuietHandler):
     disable_nagle_algorithm = True
 
     def do_GET(self) -> None:

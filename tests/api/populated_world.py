@@ -42,7 +42,7 @@ from runtime.volumes.results import UnreplicatedChange
 from tests.api import git_stacks
 from tests.api.conftest import NOW_S, Client, FakeCommand, FakeContainers, open_chunks
 from tests.api.copied_volumes import CopyWorld, mount
-from tests.hivemind.certificates.making import made
+from tests.hivemind.certificates.making import make_certificate
 from tests.support.openid_provider import CLIENT_ID, CLIENT_SECRET
 from tests.support.repositories import PASSPHRASE, back_up
 
@@ -67,7 +67,7 @@ PULL_REQUEST = {
 @cache
 def map_creations(name: str) -> dict[str, dict[str, Any]]:
     """Return the body that creates an object called `name`, by the path that it is posted to."""
-    certificate = made("own", None, f"{name}.example", now_s=NOW_S, days=60)
+    certificate = make_certificate("own", None, f"{name}.example", now_s=NOW_S, days=60)
     machine = {"provider": "demo", "instance_type": "t3.micro"}
     target = {"type": "s3", "bucket": "store", "access_key_id": "id", "secret_access_key": "key"}
     login = {"client_id": CLIENT_ID, "secret": "demo", "dashboard_url": "https://hive.test"}

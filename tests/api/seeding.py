@@ -19,7 +19,7 @@ from consensus.model.secret import DataKey, SealedValue, Secret
 from consensus.model.volume import Volume
 from consensus.model.volume_copies import CopyName, FoundCopy, copy_id
 from tests.api.conftest import NOW_S
-from tests.hivemind.certificates.making import made
+from tests.hivemind.certificates.making import make_certificate
 
 
 class Seeded:
@@ -118,7 +118,7 @@ class Seeded:
 
     @property
     def _pem(self) -> dict[str, str]:
-        own = made("own", None, f"{self.namespace}.example", now_s=NOW_S, days=60)
+        own = make_certificate("own", None, f"{self.namespace}.example", now_s=NOW_S, days=60)
         return {"certificate": own.pem, "key": own.key_pem()}
 
     async def _make_pipelines(self) -> None:

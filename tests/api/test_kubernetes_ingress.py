@@ -13,7 +13,7 @@ from api.deploy_engine.model.desired_state import DesiredObjects
 from api.formats.kubernetes.manifests import translate_manifests
 from consensus.model.http_route import HttpRoute, Redirect
 from tests.api.conftest import NOW_S, World
-from tests.hivemind.certificates.making import made
+from tests.hivemind.certificates.making import make_certificate
 
 NGINX = "nginx.ingress.kubernetes.io/"
 APPS = """
@@ -222,7 +222,7 @@ def test_a_load_balancer_does_not_take_the_http_and_https_ports() -> None:
 
 async def test_tls_secrets_become_certificates(admin: Any, world: World) -> None:
     def objects(*domains: str) -> list[Any]:
-        pem = made("own", None, *domains, now_s=NOW_S, days=60)
+        pem = make_certificate("own", None, *domains, now_s=NOW_S, days=60)
         data = {"tls.crt": pem.pem, "tls.key": pem.key_pem()}
         secret = {
             "apiVersion": "v1",

@@ -82,7 +82,7 @@ EDITED = {"name": "web", "image": "x", "env": ENV}
 EDIT = {"before": EDITED, "after": {**EDITED, "init_containers": [{**SIDE, "name": "first"}]}}
 MANIFEST = {"kind": "Secret", "apiVersion": "v1", "metadata": {"name": "applied"}, "stringData": {"key": SECRET}}
 CHART = {"chart": "nginx", "repo": "https://charts.test", "username": "ann", "password": SECRET}
-PEM = making.made("own", None, "it.test", now_s=NOW_S, days=60)
+PEM = making.make_certificate("own", None, "it.test", now_s=NOW_S, days=60)
 CERTIFICATE = {"certificate": PEM.pem, "key": PEM.key_pem()}
 GOSSIP_KEY = base64.b64encode(SECRET.encode().ljust(32)).decode()
 SECRETS = (SECRET, "random-1", PEM.key_pem().splitlines()[2], GOSSIP_KEY)

@@ -16,16 +16,16 @@ from consensus.replica.acme_challenges import AcmeChallengeResponder
 from hivemind.certificates.challenge_responder import ChallengeResponder
 from hivemind.certificates.decrypted_cache import DecryptedCertificateCache
 from tests.api.conftest import NOW_S, World
-from tests.hivemind.certificates.making import Made, made
+from tests.hivemind.certificates.making import KeyedCertificate, make_certificate
 
 PATH = "/certificates"
 
 
-def own(*domains: str, days: int = 60) -> Made:
-    return made("own", None, *domains, now_s=NOW_S, days=days)
+def own(*domains: str, days: int = 60) -> KeyedCertificate:
+    return make_certificate("own", None, *domains, now_s=NOW_S, days=days)
 
 
-def body(certificate: Made, **more: str) -> dict[str, str]:
+def body(certificate: KeyedCertificate, **more: str) -> dict[str, str]:
     return {"certificate": certificate.pem, "key": certificate.key_pem(), **more}
 
 

@@ -13,7 +13,7 @@ from consensus.queries.apps.awaited_ports import AwaitedPorts
 from runtime.health.port_verdict import PortEvaluator, PortTarget
 from tests.api.conftest import NOW_S, World
 from tests.api.test_scopes import scoped
-from tests.hivemind.certificates.making import made
+from tests.hivemind.certificates.making import make_certificate
 
 ROUTES = [
     {"domain": "shop.example.com"},
@@ -38,7 +38,7 @@ async def test_a_domain_reports_why_it_is_not_served(admin: Any, world: World) -
         ("https://shop.example.com/old", None),
     ]
     assert detail["message"] == "certificate: it is being obtained"
-    own = made("own", None, "shop.example.com", now_s=NOW_S, days=60)
+    own = make_certificate("own", None, "shop.example.com", now_s=NOW_S, days=60)
     await admin.send("POST", "/certificates", {"name": "own", "certificate": own.pem, "key": own.key_pem()})
     certificate = (await admin.get("/domains/shop.example.com"))["certificate"]
     assert (certificate["name"], certificate["status"]) == ("own", "valid")

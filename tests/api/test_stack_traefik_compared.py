@@ -130,7 +130,7 @@ def backends():
     """The address of each service's server."""
 
     def answering_as(name):
-        class Server(traefik.Quiet):
+        class Server(traefik.QuietHandler):
             def do_GET(self):
                 # A request that is not confined to the folder, or that has another user, gets something else.
                 marks = ("confined" * self.path.startswith("/public/"), self.headers.get("X-User"))

@@ -111,7 +111,7 @@ _OF_PREFLIGHTS = ("access-control-allow-", "access-control-max-age")
 _OF_THE_CONNECTION = {"date", "server", "content-length", "content-type", "alt-svc"}
 
 
-class Echo(traefik.Quiet):
+class Echo(traefik.QuietHandler):
     def do_GET(self):
         seen = {name: self.headers.get_all(name) for name in ("Host", "X-Team", "X-User", "Authorization")}
         self.answer(200, Seen=json.dumps([self.path, seen]), **{"X-Own": "app", "X-Frame-Options": "app"})

@@ -53,7 +53,7 @@ class Faults:
             self.platform.run("catalog", "install", str(template), "--durable-responses")
             assert self.platform.get(f"/stacks/{application.name}")["durable_responses"]
 
-    def strike(self, number):
+    def inject_fault(self, number):
         """Cause one fault, end it, and print a line. Returns the lost writes; other trouble goes to `problems`."""
         is_cut, lost = number // 2 % 2 == 0, []
         counts = [len(each.acknowledged) for each in self.applications]
@@ -74,7 +74,7 @@ class Faults:
         """Return a summary once all applications acknowledge writes again."""
         cluster, site = self.cluster, self.site
         site.away.add(victim)
-        repairs.callback(site.wait_whole)
+        repairs.callback(site.wait_all_nodes_ready)
         survivors = sorted(set(cluster.numbers) - {victim})
         for application in self.applications:
             application.visitor.address = cluster.node(self._rng.choice(survivors)).address
@@ -92,7 +92,7 @@ class Faults:
                 cluster.lab.partition([victim], survivors)
                 repairs.callback(cluster.lab.unpartition)
             struck_s = time.monotonic()
-            self._wait_for_copies(lambda copies: copies["writer"] != cluster.node(victim).name)
+            self._wait_for_replicas(lambda copies: copies["writer"] != cluster.node(victim).name)
             self._wait_for_writes()
             took_s = time.monotonic() - began_s
         for name, at_s, duration_s, error in failures[:10]:
@@ -124,28 +124,28 @@ class Faults:
         victim = leader if of_leader else self._rng.choice([each for each in self.cluster.numbers if each != leader])
         node, moved = self.cluster.node(victim).name, False
         for stack, volumes in self._volumes.items():
-            if all(self._read_copies(stack, volume)["writer"] != node for volume in volumes):
+            if all(self._read_replication(stack, volume)["writer"] != node for volume in volumes):
                 self.site.call("POST", f"/volumes/{self._rng.choice(volumes)}/move?namespace={stack}", {"node": node})
                 moved = True
         if moved:
             self._wait_protected()
         return victim
 
-    def _read_copies(self, stack, volume):
+    def _read_replication(self, stack, volume):
         return self.site.call("GET", f"/volumes/{volume}?namespace={stack}")["replication"]
 
-    def _wait_for_copies(self, condition):
+    def _wait_for_replicas(self, condition):
         for place in ((stack, volume) for stack, volumes in self._volumes.items() for volume in volumes):
             wait_until(
-                lambda place=place: condition(self._read_copies(*place)),
+                lambda place=place: condition(self._read_replication(*place)),
                 WAIT_S,
-                lambda place=place: f"{place}: {self._read_copies(*place)}",
+                lambda place=place: f"{place}: {self._read_replication(*place)}",
                 poll_s=1.5,
                 errors=NOT_YET,
             )
 
     def _wait_protected(self):
-        self._wait_for_copies(
+        self._wait_for_replicas(
             lambda copies: copies["auto_failover"] and not copies["move"] and copies["ready"] == copies["wanted"]
         )
         for application in self.applications:
@@ -195,7 +195,7 @@ def test_sqlite_keeps_acknowledged_writes_through_a_power_cut(tmp_path):
     with open_platform(Hivemind, tmp_path, hosts=3) as platform:
         faults = Faults(platform, [ntfy := platform.install(Ntfy)])
         faults.enable_durable_responses()
-        assert faults.strike(0) == []
+        assert faults.inject_fault(0) == []
         assert faults.problems == []
         ntfy.check_data()
 
@@ -208,9 +208,9 @@ def test_acknowledged_writes_are_lost_only_without_the_option(tmp_path):
         gitea.set_up()
         wordpress.run_installer()
         faults = Faults(platform, [gitea, wordpress, ntfy])
-        assert any(faults.strike(number) for number in range(4)), "the control has lost nothing"
+        assert any(faults.inject_fault(number) for number in range(4)), "the control has lost nothing"
         faults.enable_durable_responses()
-        lost = [key for number in range(FAULTS) for key in faults.strike(number)]
+        lost = [key for number in range(FAULTS) for key in faults.inject_fault(number)]
         print("acknowledged:", {each.name: len(each.acknowledged) for each in faults.applications})
         assert lost == faults.list_lost() == []
         assert (faults.problems, faults.unserved) == ([], 0)

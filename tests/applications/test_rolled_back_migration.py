@@ -93,7 +93,7 @@ class Ledger:
         self.check("stop and start")
 
 
-def roll_back_by_hand(ledger):
+def roll_back_manually(ledger):
     assert ledger.push(2) == "succeeded"
     ledger.check("the second revision")
     ledger.run("rollback", STACK)
@@ -111,13 +111,13 @@ def test_a_variable_can_be_set_and_the_stack_started_after_a_rollback(tmp_path, 
     with ExitStack() as resources:
         platform, servers = open_tenant(resources, tmp_path, monkeypatch, [STACK], 1)
         ledger = Ledger(platform, servers[STACK])
-        roll_back_by_hand(ledger)
+        roll_back_manually(ledger)
         ledger.set_variable("LEDGER_KEY", "rotated", "--secret")
         ledger.stop_and_start()
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("roll_back", [roll_back_by_hand, roll_back_automatically], ids=["manual", "automatic"])
+@pytest.mark.parametrize("roll_back", [roll_back_manually, roll_back_automatically], ids=["manual", "automatic"])
 def test_every_operation_works_after_a_rollback_and_no_row_is_lost(roll_back, tmp_path, monkeypatch):
     with ExitStack() as resources:
         platform, servers = open_tenant(resources, tmp_path, monkeypatch, [STACK], 1)

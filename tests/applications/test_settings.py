@@ -20,7 +20,7 @@ from tests.applications.test_export import COMPOSE, ReverseProxy
 from tests.applications.visitor import WAIT_S, Visitor
 from tests.e2e.copied_databases import NOT_YET, Site
 from tests.support import forked
-from tests.support.browser import chromium, load, logged_in, open_tab, watched
+from tests.support.browser import chromium, collect_page_errors, load, logged_in, open_tab
 from tests.support.cluster import clean_environment
 from tests.support.git_server import GitServer
 from tests.support.waiting import wait_until
@@ -345,7 +345,7 @@ def test_data_and_settings_survive_a_push_a_rollback_power_cuts_and_a_disaster(k
             errors = []
             if kind is DashboardOperator:
                 window = logged_in(browser.enter_context(chromium()), platform.cluster, user=(USER, PASSWORD))
-                errors = watched(window)
+                errors = collect_page_errors(window)
                 operator.open(window)
             operator.set_up()
             check("setup", "one")

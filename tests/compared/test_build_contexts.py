@@ -98,7 +98,7 @@ def list_entries(archive: bytes) -> Entries:
     return entries
 
 
-def ask_docker(docker_host: str, folder: Path, dockerfile: str) -> Entries | str:
+def build_with_docker(docker_host: str, folder: Path, dockerfile: str) -> Entries | str:
     """Return Docker's error if it refuses."""
     command = [*UNPRIVILEGED, os.environ[buildx.VARIABLE], "build", "-q", "-f", dockerfile, "-o", "-", "."]
     environment = {"DOCKER_HOST": docker_host, "HOME": str(folder.parent), "PATH": os.environ["PATH"]}
@@ -147,7 +147,7 @@ def test_generated_contexts_match_docker(docker_host: str, tmp_path: Path, seeds
         dockerfile, closed = make_context(seed, folder)
         for path in reversed(closed):
             path.chmod(0)
-        theirs, ours = ask_docker(docker_host, folder, dockerfile), pack_folder(folder, dockerfile)
+        theirs, ours = build_with_docker(docker_host, folder, dockerfile), pack_folder(folder, dockerfile)
         for path in closed:
             path.chmod(0o700)
         if isinstance(theirs, str):

@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.soak, pytest.mark.timeout(1800)]
 FILES = int(os.environ.get("HIVEMIND_ENV_FILES", "5000"))
 SHELL = {"SET": "shell", "EMPTY": ""}
 NAMES = ["A", "B", "SET", "lower", "with.dot", "with-dash", "list[0]", "9LIVES", "ÜBER", "exported"]
-PIECES = [
+FRAGMENTS = [
     *(
         "word",
         "s3cret",
@@ -57,7 +57,7 @@ def make_text(rng: random.Random, depth: int = 0) -> str:
                 rng.choice([":-", "-", ":+", "+"] * 4 + [":?", "?"]),
             )
             return f"${{{name}{operator}{make_text(rng, depth + 1)}}}"
-        return rng.choice(PIECES)
+        return rng.choice(FRAGMENTS)
 
     return "".join(make_piece() for _ in range(rng.choice([0, 1, 1, 2, 3, 5])))
 
@@ -80,7 +80,7 @@ def make_file(seed: int) -> str:
     return rng.choice(["", "", "", "\ufeff"]) + (text.replace("\n", "\r\n") if rng.random() < 0.15 else text)
 
 
-def ask_compose(folder: Path, seeds: list[int]) -> Iterator[tuple[int, dict[str, str] | None]]:
+def parse_with_compose(folder: Path, seeds: list[int]) -> Iterator[tuple[int, dict[str, str] | None]]:
     """Yield each seed with its file's variables; None if compose refuses the file. One refusal fails a whole call."""
     services = {f"s{seed}": {"image": "a", "env_file": f"{seed}.env"} for seed in seeds}
     (folder / "compose.yaml").write_text(json.dumps({"name": "p", "services": services}))
@@ -93,8 +93,8 @@ def ask_compose(folder: Path, seeds: list[int]) -> Iterator[tuple[int, dict[str,
     elif len(seeds) == 1:
         yield seeds[0], None
     else:
-        yield from ask_compose(folder, seeds[::2])
-        yield from ask_compose(folder, seeds[1::2])
+        yield from parse_with_compose(folder, seeds[::2])
+        yield from parse_with_compose(folder, seeds[1::2])
 
 
 def test_generated_env_files_are_parsed_like_compose(tmp_path: Path, figure) -> None:
@@ -108,7 +108,7 @@ def test_generated_env_files_are_parsed_like_compose(tmp_path: Path, figure) -> 
     read = [seed for seed in ours if isinstance(ours[seed], dict)]
     batches = [read[at : at + 50] for at in range(0, len(read), 50)] + [[seed] for seed in sorted(ours.keys() - read)]
     counts, differences = Counter(), []
-    for seed, theirs in (each for batch in batches for each in ask_compose(tmp_path, batch)):
+    for seed, theirs in (each for batch in batches for each in parse_with_compose(tmp_path, batch)):
         own = ours[seed]
         if theirs is None:
             counts["refused by both" if isinstance(own, str) else "refused only by compose"] += 1

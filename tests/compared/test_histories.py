@@ -107,7 +107,7 @@ class HivemindSide(Side):
         return self._cluster.cli(1, "compose", *words, timeout_s=600)
 
 
-def live(compose: Side, hivemind: Side, registries: list[Registry], seed: int) -> tuple[str, str]:
+def run_history(compose: Side, hivemind: Side, registries: list[Registry], seed: int) -> tuple[str, str]:
     """Return how a history has ended, and the story of a difference that nothing has announced."""
     history, story = History(seed), ""
     with ExitStack() as stack:
@@ -151,7 +151,7 @@ def test_histories_end_as_under_docker_compose_or_the_deploy_says_how_they_diffe
                 registries.append(stack.enter_context(Registry(port=REGISTRY_PORT)))
         cluster = stack.enter_context(LabCluster(other, data_dir=make_folder("cluster")))
         sides = ComposeSide(one.host(1), make_folder("compose")), HivemindSide(cluster, make_folder("hivemind"))
-        for ending, fault in pool.map(partial(live, *sides, registries), range(int(FIRST), int(END))):
+        for ending, fault in pool.map(partial(run_history, *sides, registries), range(int(FIRST), int(END))):
             endings[ending] += 1
             faults += [fault] if fault else []
             print(fault or ending, flush=True)

@@ -76,7 +76,7 @@ STEPS = (
 """The files to write, the command, its input, and its last output or its exit code. None: any output."""
 
 
-def take_steps(folder, program, environment):
+def run_steps(folder, program, environment):
     folder.mkdir()
     for edits, words, given, expected in ((FILES, ("config", "-q"), None, None), *STEPS):
         for name, text in edits.items():
@@ -101,10 +101,10 @@ def test_the_run_steps_pass_under_docker_compose(tmp_path):
         pytest.fail("HIVEMIND_TEST_COMPOSE is not set: `scripts/test --soak` sets it where micromamba is installed")
     with Lab(1) as lab:
         words = ["env", "-C", str(tmp_path / "shop"), "DOCKER_HOST=unix:///run/docker.sock", program]
-        take_steps(tmp_path / "shop", lab.host(1).argv(words), None)
+        run_steps(tmp_path / "shop", lab.host(1).argv(words), None)
 
 
 def test_the_run_steps_pass_under_hivemind(tmp_path):
     with Lab(1) as lab, LabCluster(lab, data_dir=tmp_path / "cluster") as cluster:
         program = [sys.executable, "-m", "hivemind", "compose"]
-        take_steps(tmp_path / "shop", program, {**os.environ, **cluster.login_variables(1)})
+        run_steps(tmp_path / "shop", program, {**os.environ, **cluster.login_variables(1)})

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser, BrowserContext, Page
 
-from tests.support.browser import chromium, load, logged_in, watched
+from tests.support.browser import chromium, collect_page_errors, load, logged_in
 from tests.support.cluster import Cluster
 from tests.support.templates import replace_public_sources
 from tests.support.waiting import wait_until
@@ -64,7 +64,7 @@ def windows(cluster: Cluster, browser: Browser) -> Callable[[int], Window]:
     @cache
     def window(node: int) -> Window:
         context = logged_in(browser, cluster, node=node)
-        return context, watched(context)
+        return context, collect_page_errors(context)
 
     return window
 
@@ -90,7 +90,7 @@ def open_page(cluster: Cluster, browser: Browser, windows: Callable[[int], Windo
     ) -> Page:
         if alone or user or settings:
             context = logged_in(browser, cluster, node=node, user=user, **settings)
-            own.append((context, watched(context)))
+            own.append((context, collect_page_errors(context)))
             page = context.new_page()
         else:
             context, errors = windows(node)

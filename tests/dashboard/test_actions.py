@@ -9,7 +9,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from tests.dashboard.conftest import MARKUP
-from tests.support.browser import faults, load, logged_in, open_tab
+from tests.support.browser import list_accessibility_violations, load, logged_in, open_tab
 from tests.support.cluster import Cluster
 from tests.support.images import BUSYBOX_IMAGE
 from tests.support.registry import Registry
@@ -176,7 +176,7 @@ def test_a_failed_deploy_of_a_stack_is_shown_until_it_is_rolled_back(open_page: 
     services.first.click()
     page.wait_for_url("**/stacks/wiki/services/api")
     expect(page.get_by_role("heading", level=1)).to_have_text("wiki")
-    assert not faults(page)
+    assert not list_accessibility_violations(page)
     page.get_by_role("button", name="Delete").click()
     expect(page.get_by_role("note")).to_contain_text("next deploy creates it again")
     page.get_by_role("link", name="its files").click()
@@ -192,7 +192,7 @@ def test_a_failed_deploy_of_a_stack_is_shown_until_it_is_rolled_back(open_page: 
     expect(page.locator("header.page")).to_contain_text("deploy failed")
     shown = page.get_by_role("main").inner_text()
     assert (shown.count("exited with code 3"), shown.count(MARKUP), shown.count("hivemind ")) == (1, 1, 0)
-    assert not faults(page)
+    assert not list_accessibility_violations(page)
 
     open_tab(page, "Settings")
     expect(page.get_by_role("note")).to_contain_text("Deploy #2 was rolled back, and the previous file was restored")

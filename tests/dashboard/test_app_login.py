@@ -7,7 +7,7 @@ from playwright.sync_api import Page, expect
 
 from tests.hivemind.manual.followed import pages
 from tests.hivemind.manual.reader import Reader
-from tests.support.browser import chromium, faults, load
+from tests.support.browser import chromium, list_accessibility_violations, load
 from tests.support.cluster import Cluster
 from tests.support.openid_provider import CLIENT_ID, run_provider
 from tests.support.waiting import wait_until
@@ -50,7 +50,7 @@ def test_members_can_log_in_at_any_node_until_they_lose_the_group_or_log_out(tmp
             load(page, f"{WIKI}?a=1#part")
             log_in(page, "ann", PASSWORD)
             expect(page.get_by_role("alert")).to_contain_text("ann is in no group")
-            assert not faults(page)
+            assert not list_accessibility_violations(page)
 
             set_members("ann")
             page.reload()

@@ -7,7 +7,7 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.dashboard.test_stack_deploys import deploy, read_versions, service
-from tests.support.browser import faults
+from tests.support.browser import list_accessibility_violations
 from tests.support.cluster import Cluster
 
 pytestmark = pytest.mark.browser
@@ -57,7 +57,7 @@ def test_a_stack_is_backed_up_restored_and_the_restore_undone(open_page, cluster
     click(page, "Back up now")
     expect(page.locator("tr.opens", has_text="store")).to_contain_text("succeeded")
     expect(page.locator("tr.opens", has_text="store")).to_contain_text("passed last checked")
-    assert faults(page) == []
+    assert list_accessibility_violations(page) == []
 
     with cluster.client(1) as client:
         client.post("/api/volumes/create", json={"name": "rows", "namespace": "store"}).raise_for_status()
@@ -82,7 +82,7 @@ def test_a_stack_is_backed_up_restored_and_the_restore_undone(open_page, cluster
     expect(main).not_to_contain_text("pinned")
     confirm(page, "Verify")
     expect(main.locator(".facts")).to_contain_text("data verified")
-    assert faults(page) == []
+    assert list_accessibility_violations(page) == []
 
 
 def test_a_missing_volume_is_recovered_from_the_stacks_page(open_page, cluster, tmp_path):
@@ -106,4 +106,4 @@ def test_a_missing_volume_is_recovered_from_the_stacks_page(open_page, cluster, 
     page = open_page("stacks/album")
     confirm(page, "Recover", "of schedule nightly")
     expect(page.get_by_role("main")).to_contain_text("succeeded restore 1")
-    assert faults(page) == []
+    assert list_accessibility_violations(page) == []

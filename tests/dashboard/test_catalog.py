@@ -9,7 +9,7 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.dashboard.conftest import MARKUP
-from tests.support.browser import faults, load
+from tests.support.browser import list_accessibility_violations, load
 from tests.support.cli import command_line
 from tests.support.templates import LOGO, save
 
@@ -36,7 +36,7 @@ def test_a_template_is_found_and_planned_and_its_texts_are_escaped(open_page: An
     expect(page.get_by_text("0.5 s, and reads are not delayed")).to_be_visible()
     expect(page.get_by_text("open without HTTPS: 22223/tcp")).to_be_visible()
     expect(page.get_by_text("Stack who is served at https://who.localhost/.")).to_be_visible()
-    assert not faults(page)
+    assert not list_accessibility_violations(page)
     assert not page.locator("main img, main a[href^=javascript]").count()
     assert hosts <= {cluster.node(1).url.split("/")[2]}
 

@@ -10,7 +10,7 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.dashboard.conftest import MARKUP
-from tests.support.browser import faults, load, logged_in
+from tests.support.browser import list_accessibility_violations, load, logged_in
 from tests.support.cluster import Cluster
 from tests.support.git_server import GitServer
 from tests.support.images import BUSYBOX_IMAGE
@@ -109,12 +109,12 @@ def test_a_missing_variable_is_set_from_the_failure_and_the_next_deploy_can_be_w
         names = ("Fetch succeeded", "Build succeeded", "Migrate failed")
         expect(steps).to_have_text([re.compile(rf"{each}\s+\d.* s") for each in names])
         expect(panel).to_contain_text("Not deployed: web.")
-        assert not faults(page)
+        assert not list_accessibility_violations(page)
 
         panel.get_by_role("button", name="Set SECRET_KEY").click()
         expect(dialog.get_by_role("checkbox", name="Secret")).to_be_checked()
         dialog.get_by_label("SECRET_KEY", exact=True).fill("hold")
-        assert not faults(page)
+        assert not list_accessibility_violations(page)
         dialog.get_by_role("button", name="Save").click()
 
         expect(panel.get_by_role("log")).to_contain_text(f"Applying {MARKUP}", timeout=RUN_MS)
@@ -123,7 +123,7 @@ def test_a_missing_variable_is_set_from_the_failure_and_the_next_deploy_can_be_w
         expect(page.get_by_text("Deploy of shop failed")).to_have_count(0)
         panel.get_by_text("that this deploy may resolve").click()
         expect(panel).to_contain_text("Deploy 1 failed: the migration release failed: exited with code 1.")
-        assert not faults(page)
+        assert not list_accessibility_violations(page)
 
         assert cluster.cli(1, "exec", "release", "-n", "shop", "--", "touch", "/tmp/go").returncode in (0, 137)
         expect(panel).to_contain_text("Deploy succeeded", timeout=RUN_MS)
@@ -132,6 +132,6 @@ def test_a_missing_variable_is_set_from_the_failure_and_the_next_deploy_can_be_w
         assert cluster.cli(1, "pipeline", "trigger", "shop/shop").returncode == 0
         expect(panel.get_by_role("log")).to_contain_text("package 80", timeout=RUN_MS)
         expect(panel.locator("[aria-current=step]")).to_contain_text("Build")
-        assert not faults(page)
+        assert not list_accessibility_violations(page)
         panel.get_by_role("button", name="Cancel build").click()
         expect(panel).not_to_contain_text("Build in progress", timeout=RUN_MS)

@@ -8,7 +8,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from tests.dashboard.conftest import MARKUP
-from tests.support.browser import faults, load, logged_in, open_tab
+from tests.support.browser import list_accessibility_violations, load, logged_in, open_tab
 from tests.support.cluster import Cluster
 from tests.support.git_server import GitServer
 from tests.support.images import BUSYBOX_IMAGE
@@ -83,7 +83,7 @@ def test_a_git_stack_fails_syncs_drifts_and_rolls_back(
             open_tab(page, "Deploys")
             expect(page.locator(".facts").first).to_contain_text(first[:10])
             assert client.get("/api/apps/web?namespace=blog").json()["data"]["env"] == {"TITLE": "Notes"}
-            assert not faults(page)
+            assert not list_accessibility_violations(page)
 
             open_tab(page, "Settings")
             confirm(page, "Detach")

@@ -8,7 +8,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from tests.dashboard.conftest import MARKUP
-from tests.support.browser import faults, load, logged_in, open_tab
+from tests.support.browser import list_accessibility_violations, load, logged_in, open_tab
 from tests.support.images import BUSYBOX_IMAGE
 from tests.support.stack_site import Site, open_site
 
@@ -32,7 +32,7 @@ def page(browser, site) -> Iterator[Page]:
         page = context.new_page()
         load(page, f"{site.cluster.node(1).url}/new")
         yield page
-        assert not faults(page)
+        assert not list_accessibility_violations(page)
 
 
 def click(page: Page, name: str) -> None:

@@ -10,7 +10,7 @@ import pytest
 import yaml
 from playwright.sync_api import Browser, expect
 
-from tests.support.browser import faults, load, logged_in, watched
+from tests.support.browser import collect_page_errors, list_accessibility_violations, load, logged_in
 from tests.support.cluster import Cluster
 from tests.support.images import BUSYBOX_IMAGE
 from tests.support.leaders import wait_all_voting
@@ -167,7 +167,7 @@ def shop(machines: Cluster, name: str, tmp_path: Path) -> Iterator[Shop]:
 def test_a_failure_is_shown_with_its_reason_and_the_next_step(browser: Browser, shop: Shop, name: str) -> None:
     cause, reason, step, app = BREAKS[name]
     with logged_in(browser, shop.cluster) as context:
-        errors, page = watched(context), context.new_page()
+        errors, page = collect_page_errors(context), context.new_page()
         load(page, f"{shop.cluster.node(1).url}/{shop.path}")
         result, whole = page.locator(".rollout"), page.get_by_role("main")
         expect(result).to_contain_text("Deploy succeeded")
@@ -183,7 +183,7 @@ def test_a_failure_is_shown_with_its_reason_and_the_next_step(browser: Browser, 
             expect(page.locator(".alerts")).to_contain_text(step)
         if app == "web":
             expect(result).to_contain_text("The site is serving")
-        assert not faults(page)
+        assert not list_accessibility_violations(page)
 
         if app:
             page.get_by_role("list", name="services").get_by_text(app, exact=True).click()

@@ -12,7 +12,7 @@ from tests.dashboard.busy_site import FAILING_PATH, deploy, make_shop, request_p
 from tests.dashboard.test_layout import MEASURE
 from tests.dashboard.test_pages import TOO_WIDE, settled
 from tests.dashboard.test_specs import load_modules
-from tests.support.browser import faults, open_tab
+from tests.support.browser import list_accessibility_violations, open_tab
 from tests.support.cluster import Cluster
 from tests.support.waiting import wait_until
 
@@ -42,7 +42,12 @@ def cluster(tmp_path_factory):
 
 
 def assert_readable(page):
-    assert not [*faults(page), *page.evaluate(MEASURE), *page.evaluate(TOO_WIDE), *page.evaluate(CROSSED_BOXES)]
+    assert not [
+        *list_accessibility_violations(page),
+        *page.evaluate(MEASURE),
+        *page.evaluate(TOO_WIDE),
+        *page.evaluate(CROSSED_BOXES),
+    ]
 
 
 def test_one_screen_shows_the_health_of_the_site(open_page, cluster):
@@ -164,7 +169,7 @@ def test_the_edit_form_stays_in_the_stack_and_keeps_the_generated_secrets(open_p
         expect(page.get_by_label("Image", exact=True)).to_have_value("busybox")
         expect(page.get_by_role("heading", level=1)).to_have_text("kiosk")
         expect(page.get_by_label("Secrets")).to_have_value("")
-        assert not faults(page)
+        assert not list_accessibility_violations(page)
         page.get_by_label("Memory limit").fill("64M")
         page.get_by_role("button", name="Show the plan").click()
         expect(page.locator(".plan")).not_to_contain_text("secrets")
@@ -201,6 +206,6 @@ def test_the_overview_is_readable_at_each_size(open_page, cluster, size):
             page = open_page(f"stacks/{stack}", viewport={"width": width, "height": 3000}, color_scheme=theme)
             expect(page.locator(".traffic .plot")).to_have_count(3, timeout=SAMPLED_MS)
             settled(page)
-            assert not [*faults(page), *page.evaluate(MEASURE), *page.evaluate(TOO_WIDE)]
+            assert not [*list_accessibility_violations(page), *page.evaluate(MEASURE), *page.evaluate(TOO_WIDE)]
             assert width < 861 or not page.evaluate(CROSSED_BOXES)
             page.close()

@@ -11,7 +11,7 @@ from playwright.sync_api import Page, expect
 
 from hivemind.dashboard import load_static_files
 from tests.dashboard.conftest import MARKUP
-from tests.support.browser import faults, open_from_menu
+from tests.support.browser import list_accessibility_violations, open_from_menu
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.browser
@@ -71,7 +71,9 @@ def test_every_page_fits_the_window_and_has_no_serious_accessibility_fault(
     for path in (*PAGES, f"nodes/{cluster.node(1).name}"):
         visit(page, path or "./")
         # The navigation is the same on all pages.
-        problems += [f"{path}: {fault}" for fault in faults(page, without="#side" if path else "")]
+        problems += [
+            f"{path}: {fault}" for fault in list_accessibility_violations(page, without="#side" if path else "")
+        ]
         problems += [f"{path}: {element}" for element in page.evaluate(TOO_WIDE)]
     assert not problems, "\n".join(problems)
 

@@ -15,7 +15,7 @@ from playwright.sync_api import Browser, Page, expect
 
 from tests.hivemind.manual.followed import pages
 from tests.hivemind.manual.reader import Reader
-from tests.support.browser import faults, load, logged_in
+from tests.support.browser import list_accessibility_violations, load, logged_in
 from tests.support.cluster import Cluster, clean_environment
 from tests.support.gitea import PASSWORD, Gitea
 from tests.support.openid_provider import CLIENT_ID, CLIENT_SECRET, run_provider
@@ -84,7 +84,7 @@ def test_sso_with_gitea_handles_login_group_changes_and_logout(
     load(page, f"{second}/apps?kept=a%26b")
     button = page.get_by_role("link", name="Log in with git")
     expect(button).to_be_visible()
-    assert faults(page) == []
+    assert list_accessibility_violations(page) == []
     button.click()
     page.locator("#user_name").fill("bob")
     page.locator("#password").fill(PASSWORD)

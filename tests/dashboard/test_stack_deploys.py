@@ -11,7 +11,7 @@ from playwright.sync_api import expect
 
 from consensus.outcomes import refuse_feature_level
 from tests.dashboard.conftest import MARKUP
-from tests.support.browser import faults, load, open_tab
+from tests.support.browser import list_accessibility_violations, load, open_tab
 
 pytestmark = pytest.mark.browser
 
@@ -58,7 +58,7 @@ def test_a_stack_survives_a_broken_rename_and_a_cancel_and_rolls_back_to_any_dep
     for text in ("Deploy failed", "Rolled back to the previous deploy", "exited with code 3", MARKUP):
         expect(result).to_contain_text(text)
     assert read_versions(cluster, stack) == {"api": "1", "web": "1"}
-    assert not faults(page)
+    assert not list_accessibility_violations(page)
 
     open_tab(page, "Settings")
     expect(page.get_by_role("note")).to_contain_text("This file is not what is running")
@@ -67,7 +67,7 @@ def test_a_stack_survives_a_broken_rename_and_a_cancel_and_rolls_back_to_any_dep
     deploy(page, api=service(3), web=service(1), slow=service(3, healthcheck=never_ready))
     expect(result).to_contain_text("2 of 3 services done")
     expect(result.locator(".outcome")).to_contain_text("slow")
-    assert not faults(page)
+    assert not list_accessibility_violations(page)
     result.get_by_role("button", name="Cancel deploy").click()
     page.get_by_role("dialog").get_by_role("button", name="Cancel deploy").click()
     expect(result).to_contain_text("Deploy rolled back")
@@ -82,7 +82,7 @@ def test_a_stack_survives_a_broken_rename_and_a_cancel_and_rolls_back_to_any_dep
     rows = page.get_by_role("table", name="deploys").locator("tbody tr")
     results = ["#4.*succeeded.*current.*admin.*delete web", "#3.*rolled back", "#2.*rolled back", "#1.*create api"]
     expect(rows).to_have_text([re.compile(each) for each in results])
-    assert not faults(page)
+    assert not list_accessibility_violations(page)
     page.get_by_role("link", name="#2").click()
     load(page, page.url)
     expect(result).to_contain_text(MARKUP)
@@ -162,7 +162,7 @@ def test_a_rollback_keeps_the_secrets_unless_that_is_deselected(open_page, clust
     assert "leaked" not in dialog.inner_text()
     keep.check()
     expect(dialog).to_contain_text("returns to deploy 2")
-    assert not faults(page)
+    assert not list_accessibility_violations(page)
     dialog.get_by_role("button", name="Roll back").click()
     expect(page.get_by_text(f"Rolling back {stack}")).to_be_visible()
     run("stack", "wait", stack)

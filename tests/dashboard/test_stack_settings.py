@@ -13,7 +13,7 @@ from playwright.sync_api import expect
 from consensus.outcomes import refuse_feature_level
 from tests.dashboard.conftest import MARKUP
 from tests.dashboard.test_pages import visit
-from tests.support.browser import faults, load, open_tab
+from tests.support.browser import list_accessibility_violations, load, open_tab
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.browser
@@ -65,7 +65,7 @@ def test_the_forms_write_settings_that_survive_a_deploy(open_page: Any, cluster:
         expect(page.get_by_role("listitem").filter(has_text="GREETING=")).to_contain_text(["used by web"])
         expect(page.get_by_text("GREETING", exact=True)).to_have_count(1)
         assert not re.search("sk_live_1234|gold-5678", page.content())
-        assert not faults(page)
+        assert not list_accessibility_violations(page)
 
         variables.filter(has_text="STRIPE_KEY").get_by_role("button", name="Edit").click()
         dialog.get_by_label("Value", exact=True).fill("sk_live_4321")
@@ -167,7 +167,7 @@ def test_a_cron_job_is_added_edited_rolled_back_and_deleted(open_page: Any, depl
 
     page.get_by_label("Schedule").fill("@yearly")
     page.get_by_label("Command", exact=True).fill(f"echo '{MARKUP}'")
-    assert not faults(page)
+    assert not list_accessibility_violations(page)
     click("Add")
     spec = deployed_stack("/jobs/cron", after=2)["spec"]
     assert (spec["args"], spec["env"]) == (["echo", MARKUP], {"GREETING": "hello"})
@@ -188,7 +188,7 @@ def test_a_cron_job_is_added_edited_rolled_back_and_deleted(open_page: Any, depl
 
     click("Roll back")
     expect(dialog.locator(".facts")).to_contain_text("cron")
-    assert not faults(page)
+    assert not list_accessibility_violations(page)
     dialog.get_by_role("button", name="Roll back").click()
     assert deployed_stack("/jobs/cron", after=5)["spec"]["timeout"] == "5m"
 
@@ -220,7 +220,7 @@ def test_a_volume_is_added_and_logs_include_the_replaced_container(
     open_tab(page, "Data")
     page.get_by_role("button", name="Add a volume").click()
     page.get_by_label("Directory").fill("/app/uploads")
-    assert not faults(page)
+    assert not list_accessibility_violations(page)
     page.get_by_role("button", name="Add", exact=True).click()
     (mount,) = deployed_stack("/apps/web", after=4)["volumes"]
     assert (mount["name"], mount["mount_path"]) == ("uploads", "/app/uploads")
@@ -283,7 +283,7 @@ def test_a_connected_database_takes_three_clicks(open_page: Any, cluster: Any) -
         expect(dialog).to_contain_text("postgresql://postgres:***@postgres:5432/postgres")
         dialog.get_by_role("button", name="Reveal the URL").click()
         expect(dialog).to_contain_text(client.get("/api/databases/postgres/url?namespace=notes").json()["data"]["url"])
-        assert not faults(page)
+        assert not list_accessibility_violations(page)
         page.keyboard.press("Escape")
 
         open_tab(page, "Variables")
@@ -300,7 +300,7 @@ def test_a_connected_database_takes_three_clicks(open_page: Any, cluster: Any) -
         dialog.get_by_label("Connect all services").uncheck()
         dialog.get_by_label("web", exact=True).check()
         expect(dialog).to_contain_text("database add redis -n notes --service web")
-        assert not faults(page)
+        assert not list_accessibility_violations(page)
         page.keyboard.press("Escape")
         databases.get_by_role("button", name="Remove").click()
         expect(dialog).to_contain_text("postgres-data keeps its data")

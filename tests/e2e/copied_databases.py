@@ -221,9 +221,9 @@ class Site:
     def power_on(self, *numbers: int) -> None:
         for number in numbers:
             self.boot(number)
-        self.wait_whole()
+        self.wait_all_nodes_ready()
 
-    def wait_whole(self) -> None:
+    def wait_all_nodes_ready(self) -> None:
         self.cluster.wait_ready(self.cluster.numbers)
         self.away.clear()
 
@@ -248,9 +248,9 @@ class Load:
         self._beside: tuple[int, str] | None = None
         self._rows_beside = 0
         routes: list[Callable[[], Session]] = [partial(database.connect, node.address) for node in site.cluster.nodes]
-        self.writers = Writers([*routes, self._connect_beside])
+        self.writers = Writers([*routes, self._connect_locally])
 
-    def stand_beside(self) -> int:
+    def start_local_client(self) -> int:
         """Point the client on the writer's own host at its container, and return that host once it has stored rows.
 
         No fault of the network between hosts comes between the two, so only the fence can silence that container.
@@ -302,19 +302,19 @@ class Load:
     def _state(self) -> str:
         return f"{self._site.describe(self.database)}; the clients' last error is {self.writers.last_error}"
 
-    def _connect_beside(self) -> Session:
+    def _connect_locally(self) -> Session:
         if self._beside is None:
             raise ConnectionRefusedError("the client has no host yet")
         number, address = self._beside
         enter_netns(self._site.cluster.lab.switch.netns(number))
-        return _Counted(self.database.connect(address, self.database.container_port), self._count_beside)
+        return _CountingSession(self.database.connect(address, self.database.container_port), self._count_local_row)
 
-    def _count_beside(self) -> None:
+    def _count_local_row(self) -> None:
         self._rows_beside += 1
 
 
 @dataclass(frozen=True)
-class _Counted:
+class _CountingSession:
     session: Session
     note_row: Callable[[], None]
 

@@ -31,7 +31,7 @@ from tests.support.waiting import wait_until
 T = TypeVar("T")
 DOMAIN = "shop.example.com"
 WAIT_S = 90.0
-_PATIENCE_S = 10.0
+_TIMEOUT_S = 10.0
 _PROMPT_S = 1.0
 """A request whose first packet is lost takes at least this long."""
 _STEADY_S = 3.0
@@ -116,7 +116,7 @@ class FloatingSite(Site):
         return self.cluster.lab.switch.netns(number)
 
 
-def fetch(address: str, port: int, path: str = "/hostname", timeout_s: float = _PATIENCE_S) -> str:
+def fetch(address: str, port: int, path: str = "/hostname", timeout_s: float = _TIMEOUT_S) -> str:
     """Return the text of `DOMAIN` by a new connection. Raises OSError, also for a status other than 200."""
     with closing(HTTPConnection(address, port, timeout=timeout_s)) as connection:
         try:
@@ -188,7 +188,7 @@ class Client:
         ]
 
     def _run(self) -> None:
-        with ThreadPoolExecutor(round(2 * _PATIENCE_S / self._interval_s)) as pool:
+        with ThreadPoolExecutor(round(2 * _TIMEOUT_S / self._interval_s)) as pool:
             while not self._stop.wait(self._interval_s):
                 self.requests.append(request := Request(time.monotonic()))
                 pool.submit(self._send, request)

@@ -1,7 +1,7 @@
 """Clusters of machines on which the install script has put this checkout, under a real systemd.
 
 with open_cluster(3, pack_checkout(tmp_path)) as lab:
-    install(lab.machine(1), vary(pack_checkout(tmp_path), tmp_path / "new.tar", NEWER))
+    install(lab.machine(1), write_variant(pack_checkout(tmp_path), tmp_path / "new.tar", NEWER))
     lab.machine(1).shell("hivemind node ls")
 """
 
@@ -31,7 +31,7 @@ NEWER = {"hivemind/__init__.py": "\n# The next version.\n"}
 HIGHER_LEVEL = {"consensus/log/feature_levels.py": "\nLEVEL += 1\n"}
 
 
-def break_on(machine: Machine, fault: str = 'raise RuntimeError("this version is broken")') -> dict[str, str]:
+def make_startup_fault(machine: Machine, fault: str = 'raise RuntimeError("this version is broken")') -> dict[str, str]:
     """Return the change by which a daemon runs the statement `fault` at its start, but only on `machine`."""
     return {"hivemind/node/process.py": f"\nif os.uname().nodename == {machine.name!r}:\n    {fault}\n"}
 
@@ -62,7 +62,7 @@ def _pack(sources: Path, archive: Path) -> Path:
     return archive
 
 
-def vary(archive: Path, target: Path, endings: Mapping[str, str]) -> Path:
+def write_variant(archive: Path, target: Path, endings: Mapping[str, str]) -> Path:
     """Write another version of a program to `target`. `endings` has, by source file, the text to append to it."""
     left = {f"program/{name}": text.encode() for name, text in endings.items()}
     with tarfile.open(archive) as old, tarfile.open(target, "w") as new:

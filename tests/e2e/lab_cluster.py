@@ -236,7 +236,7 @@ class LabCluster(Cluster):
 
         wait_until(gone, timeout_s, f"the end of the last container of {app}", errors=NOT_YET)
 
-    def wait_alike(self, app: str) -> None:
+    def wait_nodes_agree(self, app: str) -> None:
         """Waits until all nodes return the same list of the app's containers."""
 
         def alike() -> bool:
@@ -274,7 +274,7 @@ def _data(answer: httpx2.Response) -> dict[str, Any]:
     return data
 
 
-def changes_of_stored(cluster: LabCluster, number: int, stack: str) -> set[str]:
+def plan_stored_stack(cluster: LabCluster, number: int, stack: str) -> set[str]:
     """What this node would change if it deployed the stack from the files of its last deploy."""
     with cluster.client(number) as client:
         files = client.get(f"/api/stacks/{stack}/file").raise_for_status().json()["data"]

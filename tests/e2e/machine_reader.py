@@ -13,7 +13,12 @@ from tests.support.waiting import wait_until
 
 _PROMPT = re.compile(r"^(?:node-(\d)#|\$) ", re.MULTILINE)
 _NUMBER = re.compile(r"\d{4}-\d\d-\d\dT[\d:]+Z")
-_LOOKS = ("curl http", "hivemind domain ls", "hivemind database ls", "hivemind exec db -n shop -- psql -U postgres -At")
+_POLLED_COMMANDS = (
+    "curl http",
+    "hivemind domain ls",
+    "hivemind database ls",
+    "hivemind exec db -n shop -- psql -U postgres -At",
+)
 """Commands that only read. The pages tell people to wait until they print what is shown."""
 _WAIT_S = 120.0
 
@@ -39,11 +44,11 @@ class MachineReader:
                 self._type(number, command, shown)
 
     def save(self, name: str, text: str) -> None:
-        (self._lab.machine(1).root / self._folders[1].lstrip("/") / name).write_text(self._here(text))
+        (self._lab.machine(1).root / self._folders[1].lstrip("/") / name).write_text(self._substitute(text))
 
     def run(self, number: int, command: str) -> str:
         """Return what a command prints on both streams. Raises LabError if it fails."""
-        script = f"cd {self._folders[number]} && {{ {self._here(command)}\n}} 2>&1 && echo && pwd"
+        script = f"cd {self._folders[number]} && {{ {self._substitute(command)}\n}} 2>&1 && echo && pwd"
         printed, _, self._folders[number] = self._lab.machine(number).shell(script).rpartition("\n")
         return printed
 
@@ -54,7 +59,7 @@ class MachineReader:
             nonlocal printed
             printed = self.run(number, command)
             found = [_normalise(line) for line in printed.splitlines()]
-            starts = (_normalise(self._here(line)).partition("…") for line in shown.splitlines())
+            starts = (_normalise(self._substitute(line)).partition("…") for line in shown.splitlines())
             return all(
                 any(line.startswith(start) if cut else line == start for line in found)
                 for start, cut, _ in starts
@@ -64,13 +69,13 @@ class MachineReader:
         def describe() -> str:
             return f"{command}: expected\n{shown}\ngot\n{printed}"
 
-        if command.startswith(_LOOKS):
+        if command.startswith(_POLLED_COMMANDS):
             wait_until(prints_it, _WAIT_S, describe, errors=(LabError,), poll_s=1.0)
         else:
             assert prints_it(), describe()
         print(f"node-{number}# {command}\n{printed}", flush=True)
 
-    def _here(self, text: str) -> str:
+    def _substitute(self, text: str) -> str:
         pattern = "|".join(map(re.escape, sorted(self.words, key=len, reverse=True)))
         return re.sub(pattern, lambda found: self.words[found[0]], text)
 

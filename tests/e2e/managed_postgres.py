@@ -132,7 +132,7 @@ class Postgres(Database):
     def restore(self, at_s: float, **fields: Any) -> dict[str, Any]:
         return self.call("POST", "/databases/db/restore", {"to": str(at_s), **fields})
 
-    def ask_restored(self, at_s: float, text: str) -> list[str]:
+    def query_restored(self, at_s: float, text: str) -> list[str]:
         """Restore a time beside the database, run a query there, and delete the result."""
         name = self.restore(at_s)["name"]
 
@@ -148,7 +148,7 @@ class Postgres(Database):
     def check_restored(self, at_s: float, acks: Iterable[Ack]) -> None:
         """Check that a restore has each row that was acknowledged by that time, and none that was sent later."""
         began_s, acks = time.monotonic(), list(acks)
-        stored = set(map(int, self.ask_restored(at_s, "SELECT n FROM numbers")))
+        stored = set(map(int, self.query_restored(at_s, "SELECT n FROM numbers")))
         due, later = {ack.number for ack in acks if ack.answered_s <= at_s}, [ack for ack in acks if ack.sent_s > at_s]
         print(f"restored {len(stored)} rows in {time.monotonic() - began_s:.1f} s", flush=True)
         assert due

@@ -74,7 +74,7 @@ class Row:
     def __str__(self) -> str:
         return f"{self.client} -> {self.path} -> {self.server}"
 
-    def is_right(self) -> bool:
+    def matches_expectation(self) -> bool:
         try:
             return self.attempt(_OPEN_WAIT_S if self.is_open else _CLOSED_WAIT_S) == self.is_open
         except _FAILURES:
@@ -84,7 +84,7 @@ class Row:
 def wrong_rows(rows: list[Row]) -> list[Row]:
     """Tries all rows. Closed paths only wait for their timeout, so many of them are tried at a time."""
     with ThreadPoolExecutor(8) as few, ThreadPoolExecutor(64) as many:
-        results = [(few if row.is_open else many).submit(row.is_right) for row in rows]
+        results = [(few if row.is_open else many).submit(row.matches_expectation) for row in rows]
         return [row for row, result in zip(rows, results, strict=True) if not result.result()]
 
 

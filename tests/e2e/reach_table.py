@@ -9,7 +9,7 @@ from typing import Any
 from tests.e2e.lab_cluster import NOT_YET, LabCluster
 from tests.support.waiting import wait_until
 
-_ANSWER = r"printf 'GET /hostname HTTP/1.0\r\n\r\n' | nc -w 2 $1 80 | grep -q '200 OK' && echo $1"
+_PROBE_SCRIPT = r"printf 'GET /hostname HTTP/1.0\r\n\r\n' | nc -w 2 $1 80 | grep -q '200 OK' && echo $1"
 
 
 def containers_by_app(cluster: LabCluster) -> dict[str, dict[str, Any]]:
@@ -44,7 +44,7 @@ def wait_for_table(cluster: LabCluster, reached: Mapping[str, set[str]]) -> None
             "name": {".".join(reversed(server.split("/"))): server for server in servers},
         }
         names = [name for way in ways.values() for name in way]
-        script = f"set -- {' '.join(names)}; while [ $# -gt 0 ]; do ({_ANSWER}) & shift; done; wait"
+        script = f"set -- {' '.join(names)}; while [ $# -gt 0 ]; do ({_PROBE_SCRIPT}) & shift; done; wait"
         answered = set(execute(cluster, containers[client], script).split())
         return {way: {server for name, server in names.items() if name in answered} for way, names in ways.items()}
 

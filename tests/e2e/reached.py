@@ -27,10 +27,10 @@ def deploy_web(cluster: LabCluster, replicas: int) -> list[dict[str, Any]]:
 
 def failures(cluster: LabCluster, containers: Sequence[dict[str, Any]]) -> list[str]:
     """Describes each connection that does not work."""
-    return [*published(cluster, containers), *between(cluster, containers), *by_nodes(cluster, containers)]
+    return [*published(cluster, containers), *between(cluster, containers), *check_from_nodes(cluster, containers)]
 
 
-def answers_at(address: str, port: int, count: int, timeout_s: float = 1.0) -> Counter[str]:
+def count_responses(address: str, port: int, count: int, timeout_s: float = 1.0) -> Counter[str]:
     """Sends requests from outside the cluster, each over a new connection. Counts the answers by container."""
     answered: Counter[str] = Counter()
     for _ in range(count):
@@ -45,12 +45,12 @@ def published(cluster: LabCluster, containers: Sequence[dict[str, Any]]) -> Iter
     nodes = {each["engine_id"][:12]: each["node_id"] for each in containers}
     for number in cluster.numbers:
         node = cluster.node(number)
-        answered = answers_at(node.address, PUBLISHED, _ROUNDS * len(nodes))
+        answered = count_responses(node.address, PUBLISHED, _ROUNDS * len(nodes))
         for name in nodes.keys() - answered.keys():
             yield f"a client of {node.name}:{PUBLISHED} does not reach the container on {nodes[name]}"
 
 
-def by_nodes(cluster: LabCluster, containers: Sequence[dict[str, Any]]) -> Iterator[str]:
+def check_from_nodes(cluster: LabCluster, containers: Sequence[dict[str, Any]]) -> Iterator[str]:
     """Checks connections from programs on the nodes themselves."""
     for node in map(cluster.node, cluster.numbers):
         for server in containers:

@@ -60,7 +60,7 @@ def restart_daemon(site: VisitedSite, number: int) -> Iterator[None]:
 
 
 @contextmanager
-def put_log_back(site: VisitedSite, number: int) -> Iterator[None]:
+def restore_old_log(site: VisitedSite, number: int) -> Iterator[None]:
     """The daemon starts with the log that it had some writes ago, as from a snapshot of its virtual machine."""
     node = site.cluster.node(number)
     log, older = node.data_dir / "raft", node.data_dir.parent / "older-raft"
@@ -113,7 +113,7 @@ def drain(site: VisitedSite, number: int) -> Iterator[None]:
 
 
 @contextmanager
-def take_room(site: VisitedSite, number: int) -> Iterator[None]:
+def reserve_memory(site: VisitedSite, number: int) -> Iterator[None]:
     """Another app reserves so much of the node's memory that the database would not fit beside it."""
     name = site.cluster.node(number).name
     total = site.hosts.call("GET", f"/nodes/{name}")["resources"]["memory_total"]

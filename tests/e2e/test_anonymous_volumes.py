@@ -11,7 +11,7 @@ import pytest
 
 from consensus.log.feature_levels import LEVEL
 from tests.e2e.clusters import Clusters
-from tests.e2e.lab_cluster import NOT_YET, LabCluster, changes_of_stored
+from tests.e2e.lab_cluster import NOT_YET, LabCluster, plan_stored_stack
 from tests.e2e.test_database import Servers
 from tests.lab.lab import Lab
 from tests.support.cli import command_line
@@ -93,7 +93,7 @@ def test_a_stack_keeps_its_data(cluster: LabCluster, tmp_path: Path) -> None:
     assert shop.read() == ("42", "mine")
     shop.deploy(2, "--force-recreate")
     assert shop.read() == ("42", "mine")
-    assert changes_of_stored(cluster, 3, "shop") == {"none"}
+    assert plan_stored_stack(cluster, 3, "shop") == {"none"}
     shop.run("stack", "rm", "shop", "--volumes")
     wait_until(lambda: not any(map(_volumes, cluster.lab.hosts)), 120, "engines without volumes")
 
@@ -214,7 +214,7 @@ def test_containers_of_the_released_version_keep_their_data(lab: Lab, clusters: 
             node.start()
             cluster.wait_ready(cluster.numbers)
         wait_until(lambda: cluster.get(1, "/cluster")["feature_level"] == LEVEL, 60, "the new level", errors=NOT_YET)
-        assert changes_of_stored(cluster, 3, "shop") == {"none"}
+        assert plan_stored_stack(cluster, 3, "shop") == {"none"}
         shop.deploy(2)
         assert shop.read() == ("42", "mine")
         assert sum(len(_volumes(host)) for host in lab.hosts) == 2

@@ -52,7 +52,7 @@ def test_six_replicas_run_two_per_node_and_every_node_reaches_all(cluster: LabCl
     assert done.returncode == 0, done.stdout + done.stderr
 
     assert cluster.spread(2, "web") == {1: 2, 2: 2, 3: 2}
-    cluster.wait_alike("web")
+    cluster.wait_nodes_agree("web")
     containers = cluster.containers(1, "web")
     for container in containers:
         found = inspected(cluster, container)

@@ -51,7 +51,7 @@ def boot(machine: Machine, user_data: str) -> None:
         subprocess.run(machine.argv(command), check=True, stdin=subprocess.DEVNULL)
 
 
-def found(first: Machine, package: Path, url: str) -> str:
+def bootstrap(first: Machine, package: Path, url: str) -> str:
     """Begins a cluster that has a provider at `url`. Returns the admin's password."""
     first.copy(package, "/root")
     first.shell(f"apt-get install -y ./hivemind_{VERSION}_amd64.deb && hivemind admin install-service")
@@ -67,7 +67,7 @@ def test_machines_join_as_nodes_and_are_removed(package: Path, lab: DebianLab, t
     first, second, third = lab.machines
     provider = Servers()
     with served(provider, lab.place.observer) as url, ThreadPoolExecutor() as pool:
-        password = found(first, package, url)
+        password = bootstrap(first, package, url)
         made = first.shell("hivemind cloud create web-1 --provider hz --type cx11 --label disk=ssd -o json")
         assert json.loads(made)["id"] == "50"
         user_data = next(body for name, body in provider.asked if name == "POST /v1/servers")["user_data"]
@@ -111,7 +111,7 @@ def test_a_pool_has_a_machine_while_a_container_needs_it(package: Path, lab: Deb
     first, second, _ = lab.machines
     provider = Servers()
     with served(provider, lab.place.observer) as url:
-        found(first, package, url)
+        bootstrap(first, package, url)
         first.shell("hivemind pool create workers --provider hz --type cx11 --min 0 --max 1")
         affinity = "--node-affinity hivemind.pool=workers"
         first.shell(f"hivemind run -d --name web {affinity} busybox:local httpd -f -p 80 -h /etc")

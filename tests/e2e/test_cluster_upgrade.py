@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from consensus.log.feature_levels import LEVEL
-from tests.e2e.installed import HIGHER_LEVEL, break_on, install, open_cluster, pack_checkout, vary
+from tests.e2e.installed import HIGHER_LEVEL, install, make_startup_fault, open_cluster, pack_checkout, write_variant
 from tests.e2e.installing import typed
 from tests.lab.debian import DebianLab, Machine
 from tests.support.constant_requests import Requests
@@ -62,7 +62,7 @@ def test_no_request_fails_and_a_version_that_does_not_start_leaves_a_working_clu
         source, chief, follower = lab.machines
         deploy_web(lab, tmp_path)
         containers = list_containers(lab)
-        new = vary(old, tmp_path / "new.tar", HIGHER_LEVEL | break_on(follower, FAULT))
+        new = write_variant(old, tmp_path / "new.tar", HIGHER_LEVEL | make_startup_fault(follower, FAULT))
         follower.shell("touch /root/broken")
 
         with expect_no_failed_request(lab, "a version that does not start"):

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.e2e.lab_cluster import NOT_YET, LabCluster
-from tests.e2e.reached import answers_at
+from tests.e2e.reached import count_responses
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.lab
@@ -43,7 +43,9 @@ def test_replicas_with_host_networking_are_reached_everywhere_and_updated(cluste
         (replica,) = (each for each in edge if each["node_id"] == cluster.node(number).name)
         assert (replica["ip_address"], _run(cluster, replica, "echo $IP")) == (address, address)
         wait_until(
-            lambda address=address: set(answers_at(address, 8085, 6)) == names, 60, f"all replicas through {address}"
+            lambda address=address: set(count_responses(address, 8085, 6)) == names,
+            60,
+            f"all replicas through {address}",
         )
     wait_until(
         lambda: {each["health"]["status"] for each in cluster.containers(1, "edge")} == {"healthy"},

@@ -18,7 +18,7 @@ GRACE_S = 120
 """Longer than an engine takes to restart in these tests."""
 ENDS_WELL = ["sh", "-c", "trap 'exit 0' TERM; while :; do sleep 0.1; done"]
 """Exits with status 0 on SIGTERM, as most servers do."""
-AWAY = "engine_unavailable"
+ENGINE_UNAVAILABLE = "engine_unavailable"
 
 
 @pytest.fixture(scope="module")
@@ -41,7 +41,7 @@ def test_replicas_return_with_their_engine_without_counting_a_restart(cluster: L
     before = summaries(cluster, "web") + summaries(cluster, "always")
     node = cluster.node(2)
     node.host.stop_engine()
-    cluster.wait_status(1, 2, AWAY)
+    cluster.wait_status(1, 2, ENGINE_UNAVAILABLE)
 
     def has_alert() -> bool:
         """Both texts follow the errors of the engine, which change while it stops."""
@@ -67,12 +67,12 @@ def test_a_hung_engine_is_detected_and_its_replicas_keep_running(cluster: LabClu
     shown = [(each["id"], "unknown" if each["node_id"] == hung else "running") for each in cluster.deploy(1, "web", 3)]
     host = cluster.node(2).host
     host.pause("engine")
-    cluster.wait_status(1, 2, AWAY)
+    cluster.wait_status(1, 2, ENGINE_UNAVAILABLE)
     assert [(each["id"], each["status"]) for each in cluster.containers(1, "web")] == shown
     # A daemon waits for the engine neither when it stops nor when it starts.
     assert cluster.node(2).sigterm() == 0
     cluster.node(2).start()
-    cluster.wait_status(1, 2, AWAY, timeout_s=45)
+    cluster.wait_status(1, 2, ENGINE_UNAVAILABLE, timeout_s=45)
     host.resume()
     cluster.wait_status(1, 2, "ready")
     cluster.wait_engines_agree(1, "web", 3)
@@ -112,7 +112,7 @@ def test_replicas_return_after_a_reboot_in_which_the_daemon_starts_first(cluster
     node.argv[node.argv.index("--runtime") + 1] = "auto"
     node.start()
     node.argv[:] = arguments
-    cluster.wait_status(1, 2, AWAY)
+    cluster.wait_status(1, 2, ENGINE_UNAVAILABLE)
     assert not Path(node.data_dir, "engine").exists()
     node.host.start_engine()
     cluster.wait_status(1, 2, "ready")

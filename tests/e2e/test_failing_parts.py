@@ -5,7 +5,7 @@ import pytest
 
 from tests.e2e.lab_cluster import NOT_YET, LabCluster
 from tests.support.constant_requests import Requests
-from tests.support.failing_parts import PROGRAM, fail_each_part
+from tests.support.failing_parts import PROGRAM, fail_each_component
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.haproxy]
@@ -49,7 +49,7 @@ def test_each_component_recovers_without_affecting_containers(lab, clusters, tmp
         wait_reached(cluster, "old", 8081)
 
         with Requests(f"http://{node.address}:8081/hostname") as requests:
-            parts = fail_each_part(cluster, 2, node.data_dir)
+            parts = fail_each_component(cluster, 2, node.data_dir)
 
         assert {"dns", "overlay", "packet-rules", "proxy"} <= set(parts)
         assert requests.problems == []

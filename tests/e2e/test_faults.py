@@ -16,7 +16,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.lab
 
-AWAY_S = [pytest.param(0.0, id="until-moved"), pytest.param(60.0, id="60s", marks=pytest.mark.soak)]
+OUTAGE_S = [pytest.param(0.0, id="until-moved"), pytest.param(60.0, id="60s", marks=pytest.mark.soak)]
 """The minimal duration of the fault. It always lasts until the node is lost and its replicas run elsewhere."""
 
 
@@ -54,7 +54,7 @@ def cut_off(cluster: LabCluster, number: int) -> Iterator[None]:
 FAULTS = {"stopped_daemon": stopped_daemon, "frozen_host": frozen_host, "cut_off": cut_off}
 
 
-@pytest.mark.parametrize("away_s", AWAY_S)
+@pytest.mark.parametrize("away_s", OUTAGE_S)
 @pytest.mark.parametrize(
     ("fault", "victim"),
     [
@@ -85,7 +85,7 @@ def test_moved_replicas_run_once_after_the_node_returns(
     cluster.wait_engines_agree(away, "meanwhile", 2)
     after = {each["id"]: each["engine_id"] for each in cluster.containers(away, "web")}
     assert {task_id: after[task_id] for task_id in kept} == {task_id: before[task_id] for task_id in kept}
-    cluster.wait_alike("web")
+    cluster.wait_nodes_agree("web")
     # The returned node accepts writes and gets new replicas.
     cluster.deploy(away, "news", 3)
     assert cluster.spread(others[0], "news")[away] >= 1

@@ -68,11 +68,11 @@ def open_shop(folder: Path, hosts: int) -> Iterator[tuple[FloatingSite, dict[str
         clients = {"domain": Client(site.address4, 80), "port": Client(site.address4, PORT)}
         for client in clients.values():
             stack.enter_context(client)
-        measure_gaps(clients, time.monotonic())
+        measure_downtime(clients, time.monotonic())
         yield site, clients
 
 
-def measure_gaps(clients: dict[str, Client], since_s: float) -> dict[str, float]:
+def measure_downtime(clients: dict[str, Client], since_s: float) -> dict[str, float]:
     return {name: round(client.wait_steady(since_s), 1) for name, client in clients.items()}
 
 
@@ -95,13 +95,13 @@ def test_the_address_fails_over_when_the_holder_loses_power(tmp_path: Path, host
             role = "leader" if leader(site.cluster) is node else "follower"
             since_s = time.monotonic()
             site.cut_power(holder)
-            gaps = measure_gaps(clients, since_s)
+            gaps = measure_downtime(clients, since_s)
             print(f"power cut of host {holder}, the {role}: {gaps}", flush=True)
             gaps_s.append(max(gaps.values()))
             heir, since_s = site.wait_holder(but=holder), time.monotonic()
             site.power_on(holder)
             wait_all_reached(site)
-            measure_gaps(clients, time.monotonic())
+            measure_downtime(clients, time.monotonic())
             assert site.list_holders() == [heir], "a node that returns takes nothing back"
             assert [client.list_errors(since_s) for client in clients.values()] == [[], []]
         summarise(f"{hosts} hosts, power cut", gaps_s)
@@ -116,7 +116,7 @@ def test_a_drain_of_the_holder_fails_no_request(tmp_path: Path, hosts: int) -> N
             holder = site.wait_holder()
             site.set_drained(holder, drained=True)
             site.wait_holder(but=holder)
-            measure_gaps(clients, time.monotonic())
+            measure_downtime(clients, time.monotonic())
             site.set_drained(holder, drained=False)
             wait_all_reached(site)
     requests = [each for client in clients.values() for each in client.requests if each.began_s >= began_s]
@@ -135,13 +135,13 @@ def test_one_holder_remains_after_a_partition(tmp_path: Path, hosts: int) -> Non
             holder = site.wait_holder()
             site.cluster.lab.partition([holder], set(site.cluster.numbers) - {holder})
             wait_until(lambda: len(site.list_holders()) == 2, WAIT_S, "a holder on each side")
-            measure_gaps(clients, time.monotonic())
+            measure_downtime(clients, time.monotonic())
             since_s = time.monotonic()
             site.cluster.lab.unpartition()
             site.wait_holder()
             times_s.append(time.monotonic() - since_s)
-            gaps_s.append(max(measure_gaps(clients, since_s).values()))
-            site.wait_whole()
+            gaps_s.append(max(measure_downtime(clients, since_s).values()))
+            site.wait_all_nodes_ready()
             wait_all_reached(site)
             assert len(site.list_holders()) == 1
         summarise(f"{hosts} hosts, one holder after a partition", times_s)
@@ -199,7 +199,7 @@ def test_a_stack_with_a_database_survives_the_loss_of_each_machine(tmp_path: Pat
                 order = partial(fetch, site.address4, 80, f"/cgi-bin/orders?{stored[-1]}")
                 wait_until(order, WAIT_S, "an order", poll_s=0.5, errors=(OSError,))
                 roles = {
-                    "writer": wait_copied(site),
+                    "writer": wait_replicated(site),
                     "holder": site.wait_holder(),
                     "leader": leader(site.cluster).number,
                 }
@@ -216,7 +216,7 @@ def test_a_stack_with_a_database_survives_the_loss_of_each_machine(tmp_path: Pat
         summarise("a stack with a database, power cut", gaps_s)
 
 
-def wait_copied(site: FloatingSite) -> int:
+def wait_replicated(site: FloatingSite) -> int:
     """Wait until the stack's copy has all that was written so far and could take over. Return the writer's host."""
     since_s = time.monotonic()
 
@@ -287,7 +287,7 @@ def test_all_services_respond_at_the_address_on_each_holder(tmp_path: Path, bind
         position = node.argv.index("--advertise")
         del node.argv[position : position + 2]
         node.start()
-        site.wait_whole()
+        site.wait_all_nodes_ready()
         assert cluster.get(1, f"/nodes/{node.name}", consistent="true")["address"] == node.address
         for address, neighbour in zip(addresses, (cluster.lab.place.gateway, "fd99::1"), strict=True):
             assert site.list_holders(address) == [node.number]

@@ -21,7 +21,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.haproxy, pytest.mark.gitea]
 
-PATIENCE_S = 300.0
+TIMEOUT_S = 300.0
 DOCKERFILE = f"""
 FROM {BUSYBOX_IMAGE}
 COPY page /www/index.html
@@ -103,7 +103,7 @@ class Site:
             run = self.list_runs()[0]
             return run if (run["commit_hash"], run["step"]) == (commit, step) else None
 
-        return wait_until(find, PATIENCE_S, lambda: f"{step}: {self.list_runs()}", errors=NOT_YET)
+        return wait_until(find, TIMEOUT_S, lambda: f"{step}: {self.list_runs()}", errors=NOT_YET)
 
     def wait_for_status(self, commit: str, expected: str, context: str = "") -> dict[str, Any]:
         """Return the status of the commit at Gitea, once it is final."""
@@ -113,7 +113,7 @@ class Site:
             status = statuses.get(f"hivemind/{self.name}{context}")
             return status if status and status["status"] != "pending" else None
 
-        status = wait_until(find, PATIENCE_S, lambda: str(self.get("/cicd/pipelines")), poll_s=2.0)
+        status = wait_until(find, TIMEOUT_S, lambda: str(self.get("/cicd/pipelines")), poll_s=2.0)
         assert status["status"] == expected, status["description"]
         return status
 
@@ -135,7 +135,7 @@ class Site:
             numbers = [node.number for node in self.cluster.nodes if node.is_running()]
             return {self.fetch(number, domain) for number in numbers} == {(200, page)}
 
-        wait_until(is_everywhere, PATIENCE_S, f"{page!r} at {domain}", errors=(OSError, HTTPException), poll_s=1.0)
+        wait_until(is_everywhere, TIMEOUT_S, f"{page!r} at {domain}", errors=(OSError, HTTPException), poll_s=1.0)
 
 
 def test_a_push_is_deployed_and_its_commit_gets_the_status(cluster, server, tmp_path):
@@ -185,7 +185,7 @@ def test_a_renamed_and_broken_service_fails_no_request_and_its_revert_does_not_w
 
     def push_all() -> None:
         push("Broken", {"compose.yaml": renamed.replace("{test: [CMD, test, -f, /www/word], interval: 2s}", mistake)})
-        wait_until(lambda: "front" in list_apps(), PATIENCE_S, "the broken service", poll_s=0.1)
+        wait_until(lambda: "front" in list_apps(), TIMEOUT_S, "the broken service", poll_s=0.1)
         revert, start_s = push("Revert", {"compose.yaml": site.compose}), time.monotonic()
         site.wait_for_status(revert, "success")
         figure(f"from the push of a revert to its status at Gitea: {time.monotonic() - start_s:.0f} s")
@@ -303,7 +303,7 @@ def test_a_pull_request_has_a_preview_until_its_merge(cluster, server, figure):
         rows = [f"{row}" for noun in ("apps", "volumes", "tenants") for row in site.get(f"/{noun}")[noun]]
         return [text for text in (*containers, *volumes, *rows) if name in text]
 
-    wait_until(lambda: not list_remains(), PATIENCE_S, lambda: f"no {list_remains()}", poll_s=2.0)
+    wait_until(lambda: not list_remains(), TIMEOUT_S, lambda: f"no {list_remains()}", poll_s=2.0)
     assert [each["status"] for each in site.get("/stacks/blog/previews")["previews"]] == ["ended"]
     with pytest.raises(ssl.SSLError):
         site.fetch(site.at, domain)

@@ -11,7 +11,7 @@ from urllib.parse import quote
 import httpx2
 import pytest
 
-from tests.e2e.lab_cluster import NOT_YET, LabCluster, changes_of_stored
+from tests.e2e.lab_cluster import NOT_YET, LabCluster, plan_stored_stack
 from tests.support.cli import command_line
 from tests.support.images import BUSYBOX_IMAGE
 from tests.support.waiting import wait_until
@@ -69,7 +69,7 @@ def test_built_images_run_everywhere_and_outlive_a_node(cluster: LabCluster, tmp
     assert run(*deploy).exit_code == 0
     pages("two", 1, 2, 3)
     assert "building" not in run(*deploy).output, "nothing has changed"
-    assert changes_of_stored(cluster, 3, "shop") == {"none"}, "the image stays as it was built"
+    assert plan_stored_stack(cluster, 3, "shop") == {"none"}, "the image stays as it was built"
 
     def held() -> dict[str, Any]:
         images = cluster.get(2, "/images/held")["images"]

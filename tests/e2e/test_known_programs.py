@@ -105,7 +105,9 @@ def test_common_images_work_with_secrets_and_config_updates(cluster: LabCluster,
     assert seen.problems == []
     assert set(seen.answers) == {old, new}
     httpx2.get(f"http://{cluster.node(3).address}:{WEB}/none")
-    wait_until(lambda: {"GET /none", "[error]"} <= _found(done("app", "logs", "web")), 60, "both logs of nginx")
+    wait_until(
+        lambda: {"GET /none", "[error]"} <= _find_log_markers(done("app", "logs", "web")), 60, "both logs of nginx"
+    )
 
     backup = tmp_path / "backup"
     done("admin", "backup", str(backup))
@@ -114,7 +116,7 @@ def test_common_images_work_with_secrets_and_config_updates(cluster: LabCluster,
     assert _files_with(old, folders) == _files_with(new, folders) == []
 
 
-def _found(log: str) -> set[str]:
+def _find_log_markers(log: str) -> set[str]:
     return {text for text in ("GET /none", "[error]") if text in log}
 
 

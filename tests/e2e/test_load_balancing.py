@@ -26,7 +26,7 @@ Cell = tuple[str, str, int]
 """The client's app, whether it is on the server's node ("same") or not ("other"), and the server's port."""
 
 
-def answers_from_outside(cluster: LabCluster, number: int, count: int) -> Counter[str]:
+def count_external_responses(cluster: LabCluster, number: int, count: int) -> Counter[str]:
     """Sends requests to a node's published port. Counts the answers by container."""
     answered: Counter[str] = Counter()
     for _ in range(count):
@@ -37,7 +37,7 @@ def answers_from_outside(cluster: LabCluster, number: int, count: int) -> Counte
     return answered
 
 
-def answers_to(
+def count_responses_to(
     cluster: LabCluster, container: dict[str, Any], address: str, port: int, count: int = 1, *, patience_s: int = 2
 ) -> Counter[str]:
     """Sends requests from a container. Counts the answers by container, without those that took over `patience_s`."""
@@ -59,24 +59,30 @@ def test_every_node_balances_evenly_and_flushed_rules_are_restored(cluster: LabC
         wait_until(lambda n=number: "published_tcp_8080" in _rules(cluster, n), 60, f"rules on node {number}")
         # A replica runs some milliseconds before its server listens.
         wait_until(
-            lambda n=number: answers_from_outside(cluster, n, 18) == even,
+            lambda n=number: count_external_responses(cluster, n, 18) == even,
             60,
             f"even turns at node {number}",
             errors=(OSError,),
         )
     # This includes connections of the container to itself.
     virtual_ip = service["virtual_ip"]
-    wait_until(lambda: answers_to(cluster, web[0], virtual_ip, 80, 18) == even, 60, "even turns at the virtual address")
+    wait_until(
+        lambda: count_responses_to(cluster, web[0], virtual_ip, 80, 18) == even, 60, "even turns at the virtual address"
+    )
 
     with cluster.client(3) as client:
         client.put("/api/services/web", json={"load_balancing_strategy": "least-connections"}).raise_for_status()
     # The kernel does not support this strategy, so connections go through the proxy.
-    wait_until(lambda: answers_to(cluster, web[0], service["virtual_ip"], 80, 12).keys() == names, 60, "proxied turns")
+    wait_until(
+        lambda: count_responses_to(cluster, web[0], service["virtual_ip"], 80, 12).keys() == names, 60, "proxied turns"
+    )
 
     cluster.node(1).host.exec("nft", "flush", "ruleset")
     with cluster.client(3) as client:
         client.put("/api/services/web", json={"load_balancing_strategy": "round-robin"}).raise_for_status()
-    wait_until(lambda: answers_to(cluster, web[0], service["virtual_ip"], 80, 18) == even, 60, "the rules again")
+    wait_until(
+        lambda: count_responses_to(cluster, web[0], service["virtual_ip"], 80, 18) == even, 60, "the rules again"
+    )
     wait_until(lambda: _can_make_networks(cluster, 1), 60, "the engine's own rules again")
 
 
@@ -140,14 +146,16 @@ def _cells(clients: dict[str, list[dict[str, Any]]], server: dict[str, Any]) -> 
     for app, containers in clients.items():
         for container in containers:
             for port in PORTS:
-                yield app, _where(container, server), port
+                yield app, _describe_locality(container, server), port
 
 
-def _where(container: dict[str, Any], server: dict[str, Any]) -> str:
+def _describe_locality(container: dict[str, Any], server: dict[str, Any]) -> str:
     return "same" if container["node_id"] == server["node_id"] else "other"
 
 
-def _reached(cluster: LabCluster, app: str, container: dict[str, Any], server: dict[str, Any]) -> Iterator[Cell]:
+def _list_reachable_ports(
+    cluster: LabCluster, app: str, container: dict[str, Any], server: dict[str, Any]
+) -> Iterator[Cell]:
     """The ports at which `container` gets an answer. Tries all at once, because blocked ones run into a timeout."""
     request, address = r"GET /hostname HTTP/1.0\r\n\r\n", server["ip_address"]
     ask = f"printf '{request}' | nc -w 1 {address} $p | tail -n1 | grep -q . && echo $p"
@@ -155,7 +163,7 @@ def _reached(cluster: LabCluster, app: str, container: dict[str, Any], server: d
     host = cluster.node(cluster.number_of(container["node_id"])).host
     script = f"for p in {ports}; do ({ask}) & done; wait"
     for port in host.docker("exec", container["engine_id"], "sh", "-c", script).split():
-        yield app, _where(container, server), int(port)
+        yield app, _describe_locality(container, server), int(port)
 
 
 def _expect(
@@ -166,7 +174,7 @@ def _expect(
     def table() -> bool:
         with ThreadPoolExecutor() as pool:
             asked = [
-                pool.submit(lambda a=app, c=container: set(_reached(cluster, a, c, server)))
+                pool.submit(lambda a=app, c=container: set(_list_reachable_ports(cluster, a, c, server)))
                 for app, containers in clients.items()
                 for container in containers
             ]
@@ -185,7 +193,10 @@ def _found_on_node(cluster: LabCluster, clients: dict[str, list[dict[str, Any]]]
     """What is known about the way from the containers on the server's node to the server."""
     host = cluster.node(cluster.number_of(server["node_id"])).host
     ask = f"nc -w 5 {server['ip_address']} 80 </dev/null; echo status $?; ip addr; ip neigh"
-    containers = [server, *(each for found in clients.values() for each in found if _where(each, server) == "same")]
+    containers = [
+        server,
+        *(each for found in clients.values() for each in found if _describe_locality(each, server) == "same"),
+    ]
     inside = [f"{each['id']}: {host.docker('exec', each['engine_id'], 'sh', '-c', ask)}" for each in containers]
     commands = (
         "iptables-save -c",

@@ -59,7 +59,7 @@ socketserver.UDPServer(("127.0.53.10", 53), Udp).serve_forever()
 """
 
 
-class LookUps:
+class DnsProber:
     """Sends a look-up every 50 ms by UDP, and one by TCP, and goes through `expected` with them.
 
     Args:
@@ -102,7 +102,7 @@ class LookUps:
         wait_until(lambda: self.problems or all(self._counts[tcp] >= goals[tcp] for tcp in goals), 120, "look-ups")
         assert self.problems == []
 
-    def __enter__(self) -> LookUps:
+    def __enter__(self) -> DnsProber:
         for thread in self._threads:
             thread.start()
         return self
@@ -114,7 +114,7 @@ class LookUps:
 
 
 @contextmanager
-def _deployed(cluster: LabCluster) -> Iterator[LookUps]:
+def _deployed(cluster: LabCluster) -> Iterator[DnsProber]:
     """Runs containers and an upstream resolver on node 1. Yields their look-ups, which work by then."""
     node = cluster.node(1)
     resolv_conf = node.host.folder / "resolv.conf"
@@ -141,7 +141,7 @@ def _deployed(cluster: LabCluster) -> Iterator[LookUps]:
             return all(look_up(pid, name, 5, at=at) == wanted for pid, at, name, wanted in expected if wanted)
 
         wait_until(all_work, 60, "the names", errors=(OSError, DNSException))
-        yield LookUps(expected)
+        yield DnsProber(expected)
     finally:
         resolv_conf.write_text(before)
         upstream.kill()
@@ -184,7 +184,7 @@ def test_names_resolve_through_half_a_minute_of_daemon_downtime(hosts: int, tmp_
     )
 
 
-def _restart_and_kill(cluster: LabCluster, *, down_s: float) -> LookUps:
+def _restart_and_kill(cluster: LabCluster, *, down_s: float) -> DnsProber:
     node = cluster.node(1)
     with _deployed(cluster) as look_ups, look_ups:
         standby = _wait_replaced(node, set())

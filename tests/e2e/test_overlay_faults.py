@@ -26,7 +26,7 @@ _HTTPD = ["httpd", "-f", "-p", "80", "-h", "/etc"]
 _PUBLISHED = 8080
 
 
-def _parts(cluster: LabCluster, number: int = 1) -> dict[int, tuple[str, str]]:
+def _read_overlay_statuses(cluster: LabCluster, number: int = 1) -> dict[int, tuple[str, str]]:
     """Each node's overlay status and its reason, as reported by node `number`."""
     nodes = cluster.get(number, "/overlay")["nodes"]
     return {cluster.number_of(each["node_id"]): (each["overlay_status"], each["overlay_message"]) for each in nodes}
@@ -34,13 +34,13 @@ def _parts(cluster: LabCluster, number: int = 1) -> dict[int, tuple[str, str]]:
 
 def _wait_connected(cluster: LabCluster) -> None:
     def connected() -> bool:
-        return {status for status, _ in _parts(cluster).values()} == {"connected"}
+        return {status for status, _ in _read_overlay_statuses(cluster).values()} == {"connected"}
 
     wait_until(connected, 60, "a connected overlay", errors=NOT_YET)
 
 
 @contextmanager
-def _repeated(action: Callable[[], object], pause_s: float) -> Iterator[list[tuple[float, object]]]:
+def _repeat(action: Callable[[], object], pause_s: float) -> Iterator[list[tuple[float, object]]]:
     """Repeats an action. Yields its results, including exceptions, each with the Unix time at which it began."""
     seen: list[tuple[float, object]] = []
 
@@ -59,9 +59,9 @@ def test_a_blocked_tunnel_is_reported_with_its_nodes_until_it_opens(
     cluster: LabCluster,
 ) -> None:
     _wait_connected(cluster)
-    wait_until(lambda: not _tunnelled(cluster), 15, "no tunnel on one LAN")
+    wait_until(lambda: not _count_tunnel_routes(cluster), 15, "no tunnel on one LAN")
     with _network_that_drops_containers_addresses(cluster):
-        wait_until(lambda: _tunnelled(cluster) == 6, 40, "all in the tunnel")
+        wait_until(lambda: _count_tunnel_routes(cluster) == 6, 40, "all in the tunnel")
         _block_the_tunnel(cluster)
 
 
@@ -70,14 +70,17 @@ def _block_the_tunnel(cluster: LabCluster) -> None:
     cluster.lab.switch.block_udp(VXLAN_PORT, 1, 2)
 
     def reported() -> bool:
-        parts = _parts(cluster, 3)
+        parts = _read_overlay_statuses(cluster, 3)
         return [parts[number][0] for number in cluster.numbers] == ["degraded", "degraded", "connected"]
 
     wait_until(reported, 40, "the two nodes degraded", errors=NOT_YET)
     print(f"\nblocked: reported after {time.monotonic() - blocked_s:.1f} s")
     one, two = cluster.node(1), cluster.node(2)
     question = f"is {VXLAN_PORT}/udp open between {one.address} and {two.address}?"
-    assert _parts(cluster)[1] == ("degraded", f"{two.name} does not respond through the overlay: {question}")
+    assert _read_overlay_statuses(cluster)[1] == (
+        "degraded",
+        f"{two.name} does not respond through the overlay: {question}",
+    )
     opened_s = time.monotonic()
     cluster.lab.unpartition()
     _wait_connected(cluster)
@@ -89,15 +92,15 @@ def test_a_network_that_drops_containers_addresses_is_crossed_by_the_tunnel(clus
     _wait_connected(cluster)
     web = cluster.deploy(1, "web", 3, command=["sh", "-c", "while :; do nc -l -p 81 -e cat; done"])
     by_node = {cluster.number_of(each["node_id"]): each for each in web}
-    wait_until(lambda: not _tunnelled(cluster), 15, "no tunnel on one LAN")
+    wait_until(lambda: not _count_tunnel_routes(cluster), 15, "no tunnel on one LAN")
     with _connection(cluster, by_node[1], by_node[2]) as echoes:
         with _network_that_drops_containers_addresses(cluster):
             began_s, before = time.monotonic(), echoes()
-            wait_until(lambda: _tunnelled(cluster) == 6, 40, "all in the tunnel")
+            wait_until(lambda: _count_tunnel_routes(cluster) == 6, 40, "all in the tunnel")
             print(f"\ndropped: all in the tunnel after {time.monotonic() - began_s:.1f} s")
             wait_until(lambda: echoes() > before + 5, 30, "the same connection in the tunnel")
-            assert {status for status, _ in _parts(cluster).values()} == {"connected"}
-        wait_until(lambda: not _tunnelled(cluster), 15, "no tunnel any more")
+            assert {status for status, _ in _read_overlay_statuses(cluster).values()} == {"connected"}
+        wait_until(lambda: not _count_tunnel_routes(cluster), 15, "no tunnel any more")
         before = echoes()
         wait_until(lambda: echoes() > before + 5, 10, "the same connection without it")
 
@@ -115,7 +118,7 @@ def _network_that_drops_containers_addresses(cluster: LabCluster) -> Iterator[No
             host.exec("iptables", "-t", "raw", "-D", *rule)
 
 
-def _tunnelled(cluster: LabCluster) -> int:
+def _count_tunnel_routes(cluster: LabCluster) -> int:
     """The number of routes between nodes that lead through the tunnel."""
     routes = [cluster.node(number).host.exec("ip", "route") for number in cluster.numbers]
     return len(re.findall("^10.244.*/24 .* dev hivemind-vxlan ", "\n".join(routes), re.MULTILINE))
@@ -140,7 +143,7 @@ def test_addresses_of_a_killed_node_disappear_when_gossip_reports_its_death(clus
         return set(host.exec("dig", f"@{gateway}", "shop.local", "+short", "+tries=1", "+time=2").split())
 
     wait_until(lambda: len(names()) == 6, 15, "all six in the name")
-    with _repeated(request, 0.02) as requests, _repeated(names, 0.01) as answers:
+    with _repeat(request, 0.02) as requests, _repeat(names, 0.01) as answers:
         killed_s = time.time()
         cluster.node(dead).host.kill_host()
         found = re.compile(rf"^(\S+) .*nodes_gone.*{cluster.node(dead).name}", re.MULTILINE)

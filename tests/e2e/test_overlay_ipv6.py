@@ -32,11 +32,11 @@ def _own_cluster(clusters: Clusters) -> Iterator[None]:
 def test_an_ipv6_range_connects_all_containers(cluster: LabCluster) -> None:
     assert cluster.cli(1, "overlay", "extend", "fd12:3456:789a::/48").returncode == 0
     off = "its containers have no IPv6: net.ipv6.conf.all.disable_ipv6 is 1"
-    wait_until(lambda: _parts(cluster) == {("degraded", off)}, 60, "the reason", errors=NOT_YET)
+    wait_until(lambda: _read_overlay_statuses(cluster) == {("degraded", off)}, 60, "the reason", errors=NOT_YET)
     for number in cluster.numbers:
         settings = [f"net.ipv6.conf.{which}.disable_ipv6=0" for which in ("all", "default")]
         cluster.node(number).host.exec("sysctl", "-qw", *settings)
-    wait_until(lambda: _parts(cluster) == {("connected", "")}, 60, "IPv6 on every node", errors=NOT_YET)
+    wait_until(lambda: _read_overlay_statuses(cluster) == {("connected", "")}, 60, "IPv6 on every node", errors=NOT_YET)
 
     web = cluster.deploy(1, "web", 3, service="shop.local", command=_HTTPD, labels={"role": "server"})
     foe = cluster.deploy(1, "foe", 3, labels={"role": "foe"})
@@ -44,7 +44,9 @@ def test_an_ipv6_range_connects_all_containers(cluster: LabCluster) -> None:
         subnet = cluster.get(2, f"/nodes/{each['node_id']}")["network"]["subnet6"]
         assert ipaddress.ip_address(each["ip6_address"]) in ipaddress.ip_network(subnet)
     addresses = {each["ip6_address"] for each in web}
-    wait_until(lambda: _named(cluster, foe[0], "shop.local") >= addresses, 20, "the IPv6 addresses of the name")
+    wait_until(
+        lambda: _resolve_addresses(cluster, foe[0], "shop.local") >= addresses, 20, "the IPv6 addresses of the name"
+    )
     wait_until(lambda: _reach(cluster, [*web, *foe], web) == 18, 30, "each server reached by each container")
 
     assert _reach_on_link(cluster, foe, web) == 3
@@ -56,7 +58,9 @@ def test_an_ipv6_range_connects_all_containers(cluster: LabCluster) -> None:
     assert _reach_on_link(cluster, foe, web) == 0
 
     assert cluster.cli(2, "overlay", "encrypt", "wireguard").returncode == 0
-    wait_until(lambda: _parts(cluster) == {("connected", "")}, 60, "an encrypted overlay", errors=NOT_YET)
+    wait_until(
+        lambda: _read_overlay_statuses(cluster) == {("connected", "")}, 60, "an encrypted overlay", errors=NOT_YET
+    )
     wait_until(
         lambda: (_reach(cluster, web, web), _reach(cluster, foe, web)) == (9, 0), 30, "only friends through the tunnel"
     )
@@ -80,7 +84,7 @@ def _reach_on_link(cluster: LabCluster, clients: list[dict[str, Any]], servers: 
     return reached
 
 
-def _parts(cluster: LabCluster) -> set[tuple[str, str]]:
+def _read_overlay_statuses(cluster: LabCluster) -> set[tuple[str, str]]:
     return {(each["overlay_status"], each["overlay_message"]) for each in cluster.get(1, "/overlay")["nodes"]}
 
 
@@ -89,7 +93,7 @@ def _run(cluster: LabCluster, container: dict[str, Any], command: str) -> str:
     return host.docker("exec", container["engine_id"], "sh", "-c", command, check=False)
 
 
-def _named(cluster: LabCluster, container: dict[str, Any], name: str) -> set[str]:
+def _resolve_addresses(cluster: LabCluster, container: dict[str, Any], name: str) -> set[str]:
     lines = _run(cluster, container, f"nslookup -type=AAAA {name}").splitlines()
     return {line.split()[1] for line in lines if line.startswith("Address: ")}
 

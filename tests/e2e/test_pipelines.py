@@ -51,7 +51,7 @@ PIPELINE: dict[str, Any] = {
 }
 
 
-class Pushes:
+class GitPusher:
     """Pushes to a repository, and sends the requests of a git server to the webhook of the pipeline `web`."""
 
     def __init__(self, cluster: LabCluster, git: GitServer) -> None:
@@ -126,7 +126,7 @@ def test_a_push_leads_to_running_replicas(cluster: LabCluster, git: GitServer, f
         assert refused.exit_code != 0
         assert "repository_url: expected a URL that begins with https://" in refused.output
     cluster.post(1, "/cicd/pipelines", {**PIPELINE, "repository_url": git.url})
-    pushes = Pushes(cluster, git)
+    pushes = GitPusher(cluster, git)
     first, _ = ended(cluster, pushes.send("one"))
     assert first["status"] == "success", first
     published = hivemind("app", "update", "web", "--publish", f"{PORT}:80", "--drain-timeout", STALL)
@@ -157,7 +157,7 @@ def test_a_push_leads_to_running_replicas(cluster: LabCluster, git: GitServer, f
     figure(f"{requests.answers.total()} requests during an update and a rollback, 0 failed")
 
 
-def _begun(cluster: LabCluster, run_id: str, line: str, at: int = 1) -> dict[str, Any]:
+def _wait_for_log_line(cluster: LabCluster, run_id: str, line: str, at: int = 1) -> dict[str, Any]:
     """The run once its log has `line`."""
     place = f"/cicd/pipelines/web/runs/{run_id}"
     wait_until(lambda: line in cluster.get(at, f"{place}/log")["lines"], 90.0, f"{line!r} in the log", errors=NOT_YET)
@@ -185,15 +185,15 @@ def test_a_run_is_deployed_once_although_the_leader_and_the_building_node_are_ki
     """The leader is killed first, then the node with the run, each in the middle of a build."""
     build = {**PIPELINE["build_config"], "build_command": "cp page built; echo begun; sleep 12"}
     cluster.post(1, "/cicd/pipelines", {**PIPELINE, "repository_url": git.url, "build_config": build})
-    pushes = Pushes(cluster, git)
+    pushes = GitPusher(cluster, git)
     first, _ = ended(cluster, pushes.send("one"))
     assert first["status"] == "success", first
     deployed = len(cluster.get(1, "/deployments")["deployments"])
 
     run_id = pushes.send("two")
-    run = _begun(cluster, run_id, "build: begun")
+    run = _wait_for_log_line(cluster, run_id, "build: begun")
     _restart_after_kill(cluster, cluster.leader(1), run)
-    run = _begun(cluster, run_id, "build: begun", 2)
+    run = _wait_for_log_line(cluster, run_id, "build: begun", 2)
     _restart_after_kill(cluster, cluster.number_of(run["node_id"]), run)
     done, _ = ended(cluster, run_id)
     assert (done["status"], done["message"]) == ("success", ""), done
@@ -251,7 +251,7 @@ def test_runs_that_hang_or_fill_the_disk_fail_and_harm_nothing_else(
         with _only_for_builds(cluster, 3):
             hangs = {"test_command": "sleep 600", "timeout_seconds": 2}
             cluster.post(1, "/cicd/pipelines", {**PIPELINE, "repository_url": git.url, "test_config": hangs})
-            pushes = Pushes(cluster, git)
+            pushes = GitPusher(cluster, git)
             failed, _ = ended(cluster, pushes.send("zero"))
             assert failed["status"] == "failed"
             assert failed["message"].startswith("test: not finished within 2 s")

@@ -120,7 +120,7 @@ class Table:
         wrong: list[str] = []
 
         def right() -> bool:
-            wrong[:] = self._wrong(policies)
+            wrong[:] = self._describe_mismatches(policies)
             return not wrong
 
         try:
@@ -140,7 +140,7 @@ class Table:
 
         def watch() -> None:
             while not done.is_set():
-                found = self._wrong(*lists)
+                found = self._describe_mismatches(*lists)
                 wrong.extend(found if len(lists) > 1 else _leaks(found))
                 rounds[0] += 1
 
@@ -165,7 +165,7 @@ class Table:
         """Tries the connection of every cell. Omits clients that end meanwhile."""
         clients, servers = self._containers()
         with ThreadPoolExecutor(len(clients) or 1) as pool:
-            answers = pool.map(lambda each: self._reached(each, servers), clients)
+            answers = pool.map(lambda each: self._list_reachable(each, servers), clients)
             for client, reached in zip(clients, answers, strict=True):
                 if reached is None:
                     continue
@@ -173,7 +173,7 @@ class Table:
                     for port in PORTS:
                         yield client, server, port, (server["ip_address"], port) in reached
 
-    def _reached(self, client: Container, servers: list[Container]) -> set[tuple[str, int]] | None:
+    def _list_reachable(self, client: Container, servers: list[Container]) -> set[tuple[str, int]] | None:
         """The servers and ports that a client reaches; None if it has ended.
 
         Tries all at once, because blocked connections run into a timeout.
@@ -188,7 +188,7 @@ class Table:
         lines.remove("done")
         return {(address, int(port)) for address, port in map(str.split, lines)}
 
-    def _wrong(self, *lists: list[dict[str, Any]]) -> list[str]:
+    def _describe_mismatches(self, *lists: list[dict[str, Any]]) -> list[str]:
         """Describes the cells that do not agree with any of these lists of policies."""
         return [
             _words(client, server, port, reached)

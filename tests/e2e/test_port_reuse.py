@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.e2e.lab_cluster import LabCluster
-from tests.e2e.reached import PUBLISHED, SERVE_HOSTNAME, STALL, answers_at
+from tests.e2e.reached import PUBLISHED, SERVE_HOSTNAME, STALL, count_responses
 from tests.support.cli import command_line
 from tests.support.waiting import wait_until
 
@@ -32,7 +32,7 @@ def test_a_replica_has_no_entries_of_closed_connections_when_it_is_stopped(clust
         parts = ("TIME_WAIT", f" dport={PUBLISHED} ", f" src={replica['ip_address']} ")
         return sum(all(part in entry for part in parts) for entry in entries)
 
-    wait_until(lambda: answers_at(node.address, PUBLISHED, 5) and count_entries() >= 5, 60, "closed connections")
+    wait_until(lambda: count_responses(node.address, PUBLISHED, 5) and count_entries() >= 5, 60, "closed connections")
     scaled = command_line(cluster, 1)("app", "scale", "web", "0", "--detach")
     assert scaled.exit_code == 0, scaled.output
     try:
@@ -49,7 +49,7 @@ def test_no_request_fails_in_updates_although_clients_reuse_few_ports(
 ) -> None:
     cluster.deploy(1, "web", 3, command=list(SERVE_HOSTNAME), ports=_PORTS, drain_timeout=STALL)
     address, stop = cluster.node(3).address, threading.Event()
-    wait_until(lambda: len(answers_at(address, PUBLISHED, 3)) == 3, 60, "responses of all replicas")
+    wait_until(lambda: len(count_responses(address, PUBLISHED, 3)) == 3, 60, "responses of all replicas")
 
     def send_requests(number: int) -> Counter[str]:
         results: Counter[str] = Counter()

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 from tests.e2e.lab_cluster import LabCluster
-from tests.e2e.reached import STALL, answers_at
-from tests.e2e.test_load_balancing import answers_to
+from tests.e2e.reached import STALL, count_responses
+from tests.e2e.test_load_balancing import count_responses_to
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.lab
@@ -47,13 +47,13 @@ def test_services_and_published_ports_lead_to_container_ports(cluster: LabCluste
         for client in web:
             for name in ("web", "web-admin"):
                 for address in (name, services[name]):
-                    if answers_to(cluster, client, address, 80, 6).keys() != names:
+                    if count_responses_to(cluster, client, address, 80, 6).keys() != names:
                         yield f"{address}:80 from {client['node_id']}"
         for node in cluster.nodes:
-            if answers_at(node.address, 8088, 6).keys() != names:
+            if count_responses(node.address, 8088, 6).keys() != names:
                 yield f"{node.address}:8088"
             expected = names if node.address == only else set()
-            if answers_at(node.address, HOST_PORT, 6).keys() != expected:
+            if count_responses(node.address, HOST_PORT, 6).keys() != expected:
                 yield f"{node.address}:{HOST_PORT}"
 
     def all_reached() -> bool:
@@ -83,11 +83,13 @@ def test_an_update_to_another_container_port_loses_no_request(cluster: LabCluste
 
     (client,) = cluster.deploy(1, "client", 1)
     cluster.deploy(1, "web", 3, **body(8080))
-    wait_until(lambda: answers_to(cluster, client, "web", 80).total() == 1, 60, "an answer")
+    wait_until(lambda: count_responses_to(cluster, client, "web", 80).total() == 1, 60, "an answer")
     done = threading.Event()
 
     def ask() -> list[int]:
-        return [answers_to(cluster, client, "web", 80, 50, patience_s=15).total() for _ in iter(done.is_set, True)]
+        return [
+            count_responses_to(cluster, client, "web", 80, 50, patience_s=15).total() for _ in iter(done.is_set, True)
+        ]
 
     with ThreadPoolExecutor() as pool, cluster.client(2) as api:
         asking = pool.submit(ask)

@@ -46,12 +46,12 @@ def site(tmp_path: Path) -> Iterator[Site]:
 
 def start_both(site: Site, node: int = 2, **fields) -> list[Pair]:
     pairs = [start_postgres(site, major, node=node, **fields) for major in MAJORS]
-    gather(site, pairs, node)
+    move_all_to_node(site, pairs, node)
     return pairs
 
 
-def gather(site: Site, pairs: list[Pair], node: int) -> None:
-    faults.gather(site, [load for _, load in pairs], node)
+def move_all_to_node(site: Site, pairs: list[Pair], node: int) -> None:
+    faults.move_all_to_node(site, [load for _, load in pairs], node)
     for database, _ in pairs:
         assert database.wait_synchronous()[0] == node
 
@@ -65,7 +65,7 @@ def settle(pairs: list[Pair], what: str, *, but: int | None = None, **options) -
     return outcomes
 
 
-def delete_kept_copies(pairs: list[Pair]) -> None:
+def delete_retained_data(pairs: list[Pair]) -> None:
     for database, _ in pairs:
         for copy in database.list_kept_copies():
             database.call("DELETE", f"/kept-copies/{copy['id']}")
@@ -77,14 +77,14 @@ def test_power_cuts_cause_a_failover_without_lost_commits(site: Site) -> None:
     for number in range(POWER_CUTS):
         leader, present = cluster.leader(site.door), site.find_container(pairs[0][0])[0]
         writer = leader if number % 2 else next(each for each in (present, *cluster.numbers) if each != leader)
-        gather(site, pairs, writer)
+        move_all_to_node(site, pairs, writer)
         site.cut_power(writer)
         role = "leader" if writer == leader else "follower"
         outcomes = settle(pairs, f"power cut {number + 1} of the {role}", but=writer, died=True)
         assert all(outcome.failover for outcome in outcomes)
         gaps += [outcome.tally.gap_s for outcome in outcomes]
         site.power_on(writer)
-        delete_kept_copies(pairs)
+        delete_retained_data(pairs)
     print(f"{len(gaps)} failovers: commits again after {median(gaps):.1f} s at the median, {max(gaps):.1f} s at most")
 
 
@@ -97,13 +97,13 @@ def test_surviving_writers_are_fenced(site: Site) -> None:
     ]
     for fault in (*kinds, faults.kill_daemon):
         writer = site.cluster.leader(site.door) if fault is faults.partition else site.find_container(pairs[0][0])[0]
-        gather(site, pairs, writer)
+        move_all_to_node(site, pairs, writer)
         site.away.add(writer)
         repair = fault(site, writer)
         for _, load in pairs:
             load.wait_rows(but=writer)
         repair()
-        site.wait_whole()
+        site.wait_all_nodes_ready()
         assert all(outcome.failover for outcome in settle(pairs, fault.__name__))
 
 
@@ -116,7 +116,7 @@ def test_commits_continue_while_daemons_restart(site: Site) -> None:
         node.sigterm()
         load.wait_rows(30)
         node.start()
-        site.wait_whole()
+        site.wait_all_nodes_ready()
         assert database.wait_synchronous() == (writer, confirmer)
         assert load.settle("restart of a daemon").failover is None
     assert site.cluster.node(confirmer).host.pids("pg_receivewal") == receivers != []
@@ -192,7 +192,7 @@ def test_point_in_time_recovery_to_random_times_works_also_in_a_new_cluster(tmp_
         first_s = max(database.list_ranges()[0][0] for database, _ in pairs)
         for number in range(3):
             writer = site.find_container(pairs[0][0])[0]
-            gather(site, pairs, writer)
+            move_all_to_node(site, pairs, writer)
             for database, _ in pairs:
                 # This WAL spans several files.
                 database.ask(f"CREATE TABLE filler{number} AS SELECT generate_series(1, 400000)")
@@ -201,7 +201,7 @@ def test_point_in_time_recovery_to_random_times_works_also_in_a_new_cluster(tmp_
             site.power_on(writer)
             for database, _ in pairs[: number + 1 if number < 2 else 0]:
                 database.call("POST", "/backup-schedules/nightly/run")
-        gather(site, pairs, site.find_container(pairs[0][0])[0] % 3 + 1)
+        move_all_to_node(site, pairs, site.find_container(pairs[0][0])[0] % 3 + 1)
         last_s = time.time()
         times = [(pairs[number % 2], float(draw.randint(int(first_s), int(last_s)))) for number in range(RESTORES)]
         for (database, load), at_s in times[: RESTORES // 2]:
@@ -279,7 +279,7 @@ def test_an_unreachable_target_never_fills_the_volume(site: Site) -> None:
     database.wait_alert("archive-late", is_raised=False)
     with pytest.raises(ApiFailed, match="cannot restore"):
         database.restore(within_s)
-    assert database.ask_restored(time.time(), "SELECT count(*) FROM filler5") == ["400000"]
+    assert database.query_restored(time.time(), "SELECT count(*) FROM filler5") == ["400000"]
 
 
 def test_a_clone_starts_independently_and_a_wrong_image_is_stopped(site: Site) -> None:

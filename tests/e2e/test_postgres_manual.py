@@ -31,7 +31,7 @@ _PSQL = "hivemind exec db -n shop -- psql -U postgres -At -c"
 _FILES = "echo secret > key.txt; echo 'correct horse' > passphrase.txt"
 
 
-class Walk:
+class ManualWalkthrough:
     """Follows the pages in pieces, between which a person would wait."""
 
     def __init__(self, site: Site, home: Path, store: str) -> None:
@@ -68,11 +68,11 @@ class Walk:
 
 
 def test_the_documented_postgres_commands_work(tmp_path: Path) -> None:
-    def check_rows(walk: Walk) -> None:
+    def check_rows(walk: ManualWalkthrough) -> None:
         walk.type(f"[ $({_PSQL} 'SELECT count(*) FROM orders') = 1042 ]")
 
     with open_postgres_site(tmp_path / "lost", 15, 18) as site, serve_s3(site.cluster.lab.place.observer) as store:
-        walk = Walk(site, tmp_path / "home", store)
+        walk = ManualWalkthrough(site, tmp_path / "home", store)
         walk.follow("postgres", "# PostgreSQL", "## Synchronous replication", _FILES)
         walk.wait_synchronous()
         walk.follow("postgres", "## Synchronous replication", "## Disabling")
@@ -92,7 +92,7 @@ def test_the_documented_postgres_commands_work(tmp_path: Path) -> None:
         open_postgres_site(tmp_path / "new", 15, 18) as site,
         serve_s3(site.cluster.lab.place.observer, keeps_objects=True) as store,
     ):
-        walk = Walk(site, tmp_path / "new-home", store)
+        walk = ManualWalkthrough(site, tmp_path / "new-home", store)
         walk.follow("postgres", "The examples use", "```console", _FILES)
         walk.follow("postgres-recovery", "## Disaster recovery")
         check_rows(walk)

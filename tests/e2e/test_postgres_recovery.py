@@ -57,7 +57,7 @@ def open_shop(shop: Shop) -> None:
     shop.type("hivemind volume backup-schedule run dumps -n shop --wait")
 
 
-def take_orders(shop: Shop) -> int:
+def add_wal_only_orders(shop: Shop) -> int:
     """Add orders that only the WAL archive has, and return the number of all."""
     shop.wait_archived()
     count = shop.add_orders(30)
@@ -87,7 +87,7 @@ def test_a_database_is_restored_after_a_node_is_lost(tmp_path: Path) -> None:
         open_shop(shop)
         assert "the WAL archive of schedule nightly restores it" in shop.attempt("hivemind stack survival shop").stdout
 
-        count = take_orders(shop)
+        count = add_wal_only_orders(shop)
         with without_its_node(shop):
             alert = shop.wait_for(lambda: select_restores(" ".join(shop.map_alerts().values())), "the advice")
             advices = [
@@ -104,7 +104,7 @@ def test_a_database_is_restored_after_a_node_is_lost(tmp_path: Path) -> None:
             assert shop.count_orders() == count
 
         # Who takes the path for databases without an archive is told of it, and gets the rest.
-        count = take_orders(shop)
+        count = add_wal_only_orders(shop)
         with without_its_node(shop):
             steps = read_guide("database-dumps", "The running database loads the dump", "Check the data before")
             start = "hivemind start web -n shop"
@@ -116,7 +116,7 @@ def test_a_database_is_restored_after_a_node_is_lost(tmp_path: Path) -> None:
             follow(shop, [*dict.fromkeys(select_restores(printed)), start])
             assert shop.count_orders() == count
 
-        count = take_orders(shop)
+        count = add_wal_only_orders(shop)
         with without_its_node(shop):
             stop, restore = "hivemind stop db -n shop", "hivemind volume backup-schedule restore nightly -n shop"
             printed = follow(shop, [stop, restore])
@@ -161,20 +161,20 @@ def test_a_database_is_restored_after_all_machines_are_lost(tmp_path: Path) -> N
             open_shop(first)
             first.type("hivemind admin backup cluster.backup")
             shutil.copytree(cluster.node(1).data_dir / "identity", first.home / "keys/identity")
-            count = take_orders(first)
+            count = add_wal_only_orders(first)
             wipe(lab)
 
         with restore_state(lab, garage, first, tmp_path / "second") as (shop, command):
             follow(shop, [command])
             assert shop.count_orders() == count
-            count = take_orders(shop)
+            count = add_wal_only_orders(shop)
 
         # The same backup of the state, which knows nothing of the second cluster, and a machine with the old name.
         with restore_state(lab, garage, first, tmp_path / "third", name=cluster.node(1).name) as (shop, _):
             alert = shop.wait_for(lambda: shop.map_alerts().get("volume-missing"), "the advice")
             follow(shop, select_restores(alert)[:1])
             assert shop.count_orders() == count
-            count = take_orders(shop)
+            count = add_wal_only_orders(shop)
 
         with LabCluster(lab, data_dir=tmp_path / "fourth") as cluster:
             shop = Shop(cluster, garage, tmp_path / "home")

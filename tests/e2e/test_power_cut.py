@@ -8,8 +8,8 @@ import pytest
 
 from consensus.raft.commit_index_file import read_commit_mark
 from tests.e2e.lab_cluster import LabCluster
-from tests.e2e.reached import answers_at
-from tests.e2e.test_load_balancing import answers_to
+from tests.e2e.reached import count_responses
+from tests.e2e.test_load_balancing import count_responses_to
 from tests.support.leaders import catch_up, wait_all_voting
 from tests.support.waiting import wait_until
 
@@ -56,8 +56,8 @@ def test_a_single_host_serves_with_its_own_replicas(cluster: LabCluster) -> None
     assert network["IPAddress"] != own["ip_address"]
 
     def all_answered() -> bool:
-        assert answers_at(alone.address, 8088, 9) == {name: 9}, "the published port"
-        assert answers_to(cluster, client, "web", 80, 9) == {name: 9}, "the service's name"
+        assert count_responses(alone.address, 8088, 9) == {name: 9}, "the published port"
+        assert count_responses_to(cluster, client, "web", 80, 9) == {name: 9}, "the service's name"
         return True
 
     wait_until(all_answered, 60, "answers of the own replica alone", errors=(AssertionError,))
@@ -66,4 +66,4 @@ def test_a_single_host_serves_with_its_own_replicas(cluster: LabCluster) -> None
         cluster.restart_host(number)
     cluster.wait_ready(cluster.numbers)
     cluster.wait_engines_agree(2, "web", 3)
-    wait_until(lambda: len(answers_at(alone.address, 8088, 9)) == 3, 60, "answers of all replicas")
+    wait_until(lambda: len(count_responses(alone.address, 8088, 9)) == 3, 60, "answers of all replicas")

@@ -170,7 +170,7 @@ class Node:
         """Returns a number from a cgroup file with lines such as `max 3`."""
         return int(dict(line.split() for line in self.machine.shell(f"cat {file}").splitlines())[name])
 
-    def ask_doctor(self, check: str) -> list[dict[str, str]]:
+    def run_doctor_check(self, check: str) -> list[dict[str, str]]:
         """Returns the findings of one check."""
         findings = json.loads(self.machine.shell("hivemind doctor -o json", check=False))
         print(*findings, sep="\n")
@@ -220,7 +220,7 @@ def test_installation_works_behind_the_firewall(node: Node) -> None:
 
 def test_doctor_sees_the_closed_ports_until_the_commands_of_the_manual_open_them(node: Node) -> None:
     machine = node.machine
-    assert "drops 4483/tcp" in str(node.ask_doctor("firewall"))
+    assert "drops 4483/tcp" in str(node.run_doctor_check("firewall"))
     with pytest.raises(LabError):
         run(["curl", "-sS", "--noproxy", "*", "--connect-timeout", "5", f"http://{machine.address}:4483/api/health"])
 
@@ -228,8 +228,8 @@ def test_doctor_sees_the_closed_ports_until_the_commands_of_the_manual_open_them
     (commands,) = re.findall(rf"```sh\n({node.setup.program} .*?)```", page, re.DOTALL)
     machine.shell("set -e\n" + commands.replace("10.0.0.0/24", f"{machine.address.rpartition('.')[0]}.0/24"))
     # The rules admit only some addresses, and a single machine does not know who will connect.
-    assert all(each["level"] == "ok" or "admit only" in each["text"] for each in node.ask_doctor("firewall"))
-    assert [each["level"] for each in node.ask_doctor("isolation")] == ["ok"]
+    assert all(each["level"] == "ok" or "admit only" in each["text"] for each in node.run_doctor_check("firewall"))
+    assert [each["level"] for each in node.run_doctor_check("isolation")] == ["ok"]
     password = typed(machine, "journalctl -u hivemind | grep password").split()[-1]
     node.hivemind("login", "--password", password)
     typed(machine, "hivemind login", login=f"login --password {password}")

@@ -15,7 +15,7 @@ from tests.applications.visitor import WAIT_S, Visitor
 from tests.e2e.copied_databases import NOT_YET
 from tests.e2e.managed_postgres import open_postgres_site
 from tests.support import forked
-from tests.support.browser import chromium, load, logged_in, open_tab, watched
+from tests.support.browser import chromium, collect_page_errors, load, logged_in, open_tab
 from tests.support.cluster import clean_environment
 from tests.support.gitea import run_gitea
 from tests.support.postgres_images import name_image, why_missing
@@ -93,7 +93,7 @@ class DashboardOperator(Operator):
         self.page.add_init_script(COUNT_CLICKS)
         load(self.page, self.site.cluster.node(self.site.door).url)
 
-    def take_clicks(self):
+    def pop_click_count(self):
         return self.page.evaluate("() => [Number(sessionStorage.clicks), sessionStorage.clear()][0]")
 
     def click(self, name):
@@ -116,14 +116,14 @@ class DashboardOperator(Operator):
         variables.fill("# pasted\n" + "".join(f'{name}="{value}"\n' for name, value in VARIABLES.items()))
         self.click("Deploy")
         self.page.wait_for_url(f"**/stacks/{self.stack}")
-        assert self.take_clicks() <= 5
+        assert self.pop_click_count() <= 5
 
     def add_database(self):
         open_tab(self.page, "Data")
         self.click("Add a database")
         self.confirm("Add")
         expect(self.page.get_by_role("list", name="databases")).to_contain_text("DATABASE_URL in web")
-        assert self.take_clicks() <= 4
+        assert self.pop_click_count() <= 4
 
     def roll_back(self):
         """To the first deploy, which had no database."""
@@ -236,7 +236,7 @@ def test_domain_variables_and_database_survive_a_push_a_rollback_and_a_restore(h
             operators.append(kind(site, stack, repository, visitor))
         browser = resources.enter_context(chromium())
         window = logged_in(browser, site.cluster, user=(USER, PASSWORD))
-        errors = watched(window)
+        errors = collect_page_errors(window)
         operators[0].open(window)
 
         def do(step, release, rows):

@@ -33,7 +33,7 @@ def summary(container: dict[str, Any]) -> tuple[Any, ...]:
 def test_containers_and_state_survive_kill_9_of_all_daemons(cluster: LabCluster) -> None:
     cluster.deploy(1, "web", 6, volumes=[{"name": "kept", "mount_path": "/kept"}])
     cluster.wait_engines_agree(1, "web", 6)
-    cluster.wait_alike("web")
+    cluster.wait_nodes_agree("web")
     engines, listed = runs(cluster, "web"), [summary(each) for each in cluster.containers(1, "web")]
     app = cluster.get(2, "/apps/web")
     for number in cluster.numbers:
@@ -77,7 +77,7 @@ def test_a_container_that_ended_while_no_daemon_ran_is_restarted(cluster: LabClu
 def test_a_daemon_ends_on_sigterm_and_its_containers_stay(cluster: LabCluster, victim: str) -> None:
     cluster.deploy(1, "web", 6)
     cluster.wait_engines_agree(1, "web", 6)
-    cluster.wait_alike("web")
+    cluster.wait_nodes_agree("web")
     leader = cluster.leader(1)
     number = leader if victim == "leader" else next(n for n in cluster.numbers if n != leader)
     other = next(n for n in cluster.numbers if n != number)

@@ -10,7 +10,7 @@ import pytest
 
 from tests.e2e.clusters import Clusters
 from tests.e2e.lab_cluster import LabCluster
-from tests.e2e.reached import answers_at
+from tests.e2e.reached import count_responses
 from tests.integration.test_certificates import wait_served
 from tests.lab.lab import Lab
 from tests.support.waiting import wait_until
@@ -75,6 +75,6 @@ def test_the_network_and_the_domains_work_after_a_restore(cluster: LabCluster, t
     assert all(address.startswith("10.94.") for address in addresses.values()), (addresses, cluster.get(1, "/overlay"))
     assert cluster.get(1, "/services/web")["virtual_ip"].startswith("10.95.")
     assert cluster.get(1, "/overlay")["encryption"] == "wireguard"
-    wait_until(lambda: len(answers_at(first.address, 8088, 9)) == 3, 60, "answers of the replicas on all hosts")
+    wait_until(lambda: len(count_responses(first.address, 8088, 9)) == 3, 60, "answers of the replicas on all hosts")
     assert read_ca() != old_ca
     wait_served(cluster.nodes, DOMAIN, read_ca())

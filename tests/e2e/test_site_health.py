@@ -26,7 +26,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.haproxy, pytest.mark.timeout(1800)]
 
 NGINX_IMAGE, POSTGRES_IMAGE = "nginx:site", "postgres:with-psql"
 """Other tests of the same hosts have other images under the usual names."""
-PATIENCE_S = 240.0
+TIMEOUT_S = 240.0
 HEALTHY_S = float(os.environ.get("HIVEMIND_HEALTHY_S", "300"))
 NGINX = """
 user nginx;
@@ -71,7 +71,7 @@ class Shop:
         self.file = folder / f"{name}.yaml"
 
     def run(self, *words: str) -> str:
-        done = self.cluster.cli(1, "-n", self.name, *words, timeout_s=PATIENCE_S)
+        done = self.cluster.cli(1, "-n", self.name, *words, timeout_s=TIMEOUT_S)
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout + done.stderr
 
@@ -102,14 +102,14 @@ class Shop:
         texts = {"nginx": NGINX.replace("PORT", str(port)), "page": PAGE.replace("$", "$$")}
         configs = {name: {"content": text} for name, text in texts.items()}
         self.file.write_text(yaml.safe_dump({"name": self.name, "services": services, "configs": configs}))
-        return self.cluster.cli(1, "stack", "deploy", "-c", str(self.file), self.name, timeout_s=PATIENCE_S)
+        return self.cluster.cli(1, "stack", "deploy", "-c", str(self.file), self.name, timeout_s=TIMEOUT_S)
 
     def start(self) -> None:
         done = self.deploy()
         assert done.returncode == 0, done.stdout + done.stderr
         if self.has_db:
             create = "create table if not exists visits (at timestamptz)"
-            wait_until(lambda: self.query(create) or True, PATIENCE_S, "PostgreSQL", errors=(AssertionError,), poll_s=1)
+            wait_until(lambda: self.query(create) or True, TIMEOUT_S, "PostgreSQL", errors=(AssertionError,), poll_s=1)
         self.wait_green()
 
     def query(self, statement: str) -> str:
@@ -130,10 +130,10 @@ class Shop:
 
     def wait_green(self) -> None:
         green = "running", "online", len(self.cluster.nodes), []
-        wait_until(lambda: self.read_states() == green, PATIENCE_S, lambda: str(self.read_states()), poll_s=1)
+        wait_until(lambda: self.read_states() == green, TIMEOUT_S, lambda: str(self.read_states()), poll_s=1)
 
 
-class Break(NamedTuple):
+class Outage(NamedTuple):
     """`cause` is in the alert or in the lines that it leads to. `path` is what visitors ask for; "" without any."""
 
     make: Callable[[Shop], object]
@@ -143,24 +143,24 @@ class Break(NamedTuple):
 
 
 BREAKS = {
-    "stopped-db": Break(lambda shop: shop.run("stop", "db"), "db is stopped", has_db=True),
-    "password": Break(lambda shop: shop.query("alter user postgres password 'x'"), "password authentication", True),
-    "dropped": Break(lambda shop: shop.query("drop table visits"), '"visits" does not exist', True, "/"),
-    "read-only": Break(
+    "stopped-db": Outage(lambda shop: shop.run("stop", "db"), "db is stopped", has_db=True),
+    "password": Outage(lambda shop: shop.query("alter user postgres password 'x'"), "password authentication", True),
+    "dropped": Outage(lambda shop: shop.query("drop table visits"), '"visits" does not exist', True, "/"),
+    "read-only": Outage(
         lambda shop: shop.query("alter database postgres set default_transaction_read_only = on"), "read-only", True
     ),
-    "stopped-api": Break(lambda shop: shop.run("stop", "api"), "api is stopped"),
-    "full-disk": Break(lambda shop: shop.shell("rm /spool/last; cat /dev/zero > /spool/x; true"), "No space left"),
-    "slow": Break(lambda shop: shop.shell("echo 6 > /tmp/slow"), "is slow"),
-    "hanging": Break(lambda shop: shop.shell("echo 60 > /tmp/slow"), "no response within"),
-    "one-path": Break(lambda shop: shop.shell("touch /tmp/half"), "the search is broken", path="/search"),
-    "behind-static": Break(
+    "stopped-api": Outage(lambda shop: shop.run("stop", "api"), "api is stopped"),
+    "full-disk": Outage(lambda shop: shop.shell("rm /spool/last; cat /dev/zero > /spool/x; true"), "No space left"),
+    "slow": Outage(lambda shop: shop.shell("echo 6 > /tmp/slow"), "is slow"),
+    "hanging": Outage(lambda shop: shop.shell("echo 60 > /tmp/slow"), "no response within"),
+    "one-path": Outage(lambda shop: shop.shell("touch /tmp/half"), "the search is broken", path="/search"),
+    "behind-static": Outage(
         lambda shop: shop.shell("rm -r /spool/*; mkdir /spool/last"), "cannot write", path="/static"
     ),
 }
 
 
-def watch_break(shop: Shop, kind: Break) -> float:
+def measure_detection(shop: Shop, kind: Outage) -> float:
     """Return the seconds until no state is green."""
     kind.make(shop)
     since_s = time.monotonic()
@@ -171,7 +171,7 @@ def watch_break(shop: Shop, kind: Break) -> float:
         stack, domain, _, alerts = shop.read_states()
         return alerts[0] if alerts and stack != "running" and domain != "online" else ""
 
-    alert = wait_until(find_alert, PATIENCE_S, lambda: f"{shop.name}: {shop.read_states()}", errors=NOT_YET, poll_s=1)
+    alert = wait_until(find_alert, TIMEOUT_S, lambda: f"{shop.name}: {shop.read_states()}", errors=NOT_YET, poll_s=1)
     took_s = time.monotonic() - since_s
     assert kind.cause in alert + shop.run("stack", "logs", shop.name, "--tail", "20"), alert
     if "is slow" not in alert:
@@ -185,7 +185,7 @@ def watch_bad_deploy(shop: Shop, **mistake: Any) -> float:
     since_s, done = time.monotonic(), shop.deploy(**mistake)
     took_s, output = time.monotonic() - since_s, done.stdout + done.stderr
     assert (done.returncode, f"since the update, {shop.domain} fails" in output) == (1, True), output
-    wait_until(lambda: shop.fetch().text == "fine", PATIENCE_S, "the old version")
+    wait_until(lambda: shop.fetch().text == "fine", TIMEOUT_S, "the old version")
     shop.wait_green()
     assert "deploy_failed" in shop.run("stack", "ls")
     return took_s
@@ -201,7 +201,7 @@ def test_every_outage_is_detected(cluster, tmp_path, figure, is_all):
     with ThreadPoolExecutor(3) as pool:
         list(pool.map(Shop.start, shops.values()))
     with ThreadPoolExecutor(len(shops)) as pool:
-        times = {name: pool.submit(watch_break, shops[name], kind) for name, kind in kinds.items()}
+        times = {name: pool.submit(measure_detection, shops[name], kind) for name, kind in kinds.items()}
         times |= {name: pool.submit(watch_bad_deploy, shops[name], **each) for name, each in mistakes.items()}
     figure(f"seconds until each was shown: { ({name: round(each.result()) for name, each in times.items()}) }")
 
@@ -211,7 +211,7 @@ def test_every_outage_is_detected(cluster, tmp_path, figure, is_all):
     shop.run("domain", "page", shop.domain, str(page))
     shop.run("domain", "maintenance", shop.domain, "on")
     for number in cluster.numbers:
-        wait_until(lambda: shop.fetch(number=number).text == "<h1>Bald zurück</h1>", PATIENCE_S, "the page")  # noqa: B023
+        wait_until(lambda: shop.fetch(number=number).text == "<h1>Bald zurück</h1>", TIMEOUT_S, "the page")  # noqa: B023
     assert shop.read_states() == ("running", "maintenance", 0, [])
     shop.run("domain", "maintenance", shop.domain, "off")
     shop.wait_green()

@@ -97,7 +97,7 @@ def check_power_cut(site, number):
             wait_until(lambda: all(outside), 30, lambda: f"errors of the clients that wait outside: {outside}")
             errors_s = [ended[0] for ended in outside]
             if is_writer:
-                site.wait_woken(cut_s)
+                site.wait_idle_clients_reset(cut_s)
                 errors_s.append(site.read("woken"))
     waited = ", ".join(f"{each - lost_s:.1f}" for each in errors_s) or "none"
     return f"commits again after {gap_s:.1f} s; errors of waiting clients, in seconds after the loss: {waited}"
@@ -122,7 +122,7 @@ def check_stopped_daemon(site, number):
     line = check_outage(site, number, site_faults.stop_daemon)
     if is_writer:
         site.wait_repaired()
-        site.wait_woken(began_s)
+        site.wait_idle_clients_reset(began_s)
     return line
 
 
@@ -144,7 +144,7 @@ def check_engine_restart(site, number, *, is_missed=False):
         site.wait_commit(time.time())
     site.wait_repaired()
     if is_writer:
-        site.wait_woken(began_s, but=number)
+        site.wait_idle_clients_reset(began_s, but=number)
     return f"all was well after {time.time() - began_s:.0f} s"
 
 
@@ -152,7 +152,7 @@ def check_full_node(site, _):
     """The copy is on a node without room for the database, so the volume moves on."""
     writer = site.find_node("db")
     (full,) = (each["node_id"] for each in site.read_replication()["copies"] if each["role"] == "copy")
-    with site_faults.take_room(site, site.cluster.number_of(full)):
+    with site_faults.reserve_memory(site, site.cluster.number_of(full)):
         line = check_outage(site, writer, site_faults.cut_cable)
         assert site.cluster.node(site.find_node("db")).name != full
     return line
@@ -184,11 +184,11 @@ def check_override(site, _):
     with ExitStack() as stack:
         for number in set(site.cluster.numbers) - {writer.number}:
             stack.enter_context(site_faults.cut_power(site, number))
-        wait_until(lambda: not site.takes_commits(writer.number), WAIT_S, "the fence")
+        wait_until(lambda: not site.accepts_commits(writer.number), WAIT_S, "the fence")
         assert "hivemind help recovery" in site.cluster.cli(writer.number, "status").stderr
         command = "hivemind admin unfence --data-dir /var/lib/hivemind"
         writer.host.exec(sys.executable, "-m", *command.replace("/var/lib/hivemind", str(writer.data_dir)).split())
-        wait_until(lambda: site.takes_commits(writer.number), WAIT_S, "the database")
+        wait_until(lambda: site.accepts_commits(writer.number), WAIT_S, "the database")
     return "the database has answered without a majority"
 
 
@@ -196,7 +196,7 @@ CASES = {
     "short stall": partial(check_harmless, fault=site_faults.stall, length_s=8),
     "long stall": partial(check_harmless, fault=site_faults.stall, length_s=30),
     "restart": partial(check_harmless, fault=site_faults.restart_daemon),
-    "older log": partial(check_harmless, fault=site_faults.put_log_back),
+    "older log": partial(check_harmless, fault=site_faults.restore_old_log),
     "power": check_power_cut,
     "cable": partial(check_outage, fault=site_faults.cut_cable),
     "stop": check_stopped_daemon,

@@ -7,7 +7,7 @@ from pathlib import Path
 import httpx2
 import pytest
 
-from tests.e2e.lab_cluster import NOT_YET, LabCluster, changes_of_stored
+from tests.e2e.lab_cluster import NOT_YET, LabCluster, plan_stored_stack
 from tests.support.cli import command_line
 from tests.support.waiting import wait_until
 
@@ -77,7 +77,7 @@ def test_a_compose_project_runs_unchanged(cluster: LabCluster, tmp_path: Path) -
     # The volume keeps its changes.
     wait_until(lambda: answer() == "two\ns3cret\nmigrated\nseen\n", 60, "the page with the new file", errors=NOT_YET)
 
-    assert changes_of_stored(cluster, 3, "shop") == {"none", "start"}, "without the secret's file; `migrate` runs again"
+    assert plan_stored_stack(cluster, 3, "shop") == {"none", "start"}, "without the secret's file; `migrate` runs again"
 
     removed = run("stack", "rm", "shop", "--volumes")
     assert removed.exit_code == 0, removed.output

@@ -12,7 +12,7 @@ import pytest
 from consensus.log.feature_levels import LEVEL
 from hivemind.installation.method import FOLDER
 from hivemind.installation.services import BEGIN_SWAP, INSTALLATION
-from tests.e2e.installed import break_on, install, open_cluster, pack_checkout, pack_release, vary
+from tests.e2e.installed import install, make_startup_fault, open_cluster, pack_checkout, pack_release, write_variant
 from tests.lab.commands import LabError
 from tests.support.released import LAST_LEVEL, LAST_RELEASE
 from tests.support.waiting import wait_until
@@ -104,7 +104,9 @@ def test_the_last_node_rolls_back_to_the_release_after_a_late_crash(lab, program
     """Both nodes run the new version for a while. A raised level would shut the release out."""
     first, last = lab.machines
     before = describe(last)
-    crashing = vary(pack_checkout(programs), programs / "crashing.tar", break_on(last, _CRASH_AFTER_JOINING))
+    crashing = write_variant(
+        pack_checkout(programs), programs / "crashing.tar", make_startup_fault(last, _CRASH_AFTER_JOINING)
+    )
     with pytest.raises(LabError, match=r"(?s)a late crash.*to its previous version: the new daemon exited soon"):
         install(last, crashing)
     last.shell("hivemind wait --nodes 2")
@@ -127,7 +129,7 @@ def test_an_upgrade_continues_after_a_power_cut_and_then_the_feature_level_rises
 
 def test_a_node_fetches_a_version_that_does_not_start_and_rolls_back(lab, programs):
     first, last = lab.machines
-    broken = vary(pack_checkout(programs), programs / "broken.tar", break_on(last))
+    broken = write_variant(pack_checkout(programs), programs / "broken.tar", make_startup_fault(last))
     install(first, broken, "--no-rollback")
     source, before, began_s = wait_for_end(first), describe(last), time.monotonic()
     assert source["swap"] is None

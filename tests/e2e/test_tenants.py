@@ -17,7 +17,7 @@ import pytest
 
 from tests.e2e.lab_cluster import LabCluster
 from tests.e2e.reach_table import containers_by_app, execute, wait_for_table
-from tests.e2e.reached import SERVE_HOSTNAME, STALL, answers_at
+from tests.e2e.reached import SERVE_HOSTNAME, STALL, count_responses
 from tests.support.constant_requests import Requests
 from tests.support.waiting import wait_until
 
@@ -61,7 +61,7 @@ def test_tenants_are_isolated_according_to_their_levels(cluster: LabCluster) -> 
     _published_ports_are_open(cluster, containers)
     _builds_reach_no_isolated_tenant(cluster, containers)
     for name in LEVELS:
-        token = _sees_only(cluster, name, containers)
+        token = _check_visibility(cluster, name, containers)
         _executes_only_in(cluster, name, token, containers)
 
 
@@ -69,17 +69,19 @@ def _published_ports_are_open(cluster: LabCluster, containers: dict[str, dict[st
     """For clients outside of the cluster, and for the containers of all tenants."""
     address = cluster.node(2).address
     for port in PORTS.values():
-        wait_until(lambda port=port: answers_at(address, port, 1).total() == 1, 60, f"an answer at port {port}")
+        wait_until(lambda port=port: count_responses(address, port, 1).total() == 1, 60, f"an answer at port {port}")
     places = " ".join(f"{address}:{port}" for port in PORTS.values())
     for app, container in containers.items():
 
         def all_answer(container: dict[str, Any] = container) -> bool:
-            return _answered(execute(cluster, container, ASK_ALL.format(places=places))) == set(places.split())
+            return _parse_reached_addresses(execute(cluster, container, ASK_ALL.format(places=places))) == set(
+                places.split()
+            )
 
         wait_until(all_answer, 60, f"answers of all published ports to {app}")
 
 
-def _answered(output: str) -> set[str]:
+def _parse_reached_addresses(output: str) -> set[str]:
     return set(re.findall(r"yes: ([0-9.:]+)", output))
 
 
@@ -105,11 +107,11 @@ def _builds_reach_no_isolated_tenant(cluster: LabCluster, containers: dict[str, 
             answer = client.post("/api/images/build?image=probe", content=archive.getvalue())
         events = [json.loads(line) for line in answer.text.splitlines()]
         assert events[-1].get("digest"), answer.text
-        reached |= {places[place] for event in events for place in _answered(event.get("log", ""))}
+        reached |= {places[place] for event in events for place in _parse_reached_addresses(event.get("log", ""))}
     assert reached == {"open", "red/web", "default, virtual", "red, virtual", "green, published"}
 
 
-def _sees_only(cluster: LabCluster, tenant: str, containers: dict[str, dict[str, Any]]) -> str:
+def _check_visibility(cluster: LabCluster, tenant: str, containers: dict[str, dict[str, Any]]) -> str:
     """Checks lists, GraphQL, logs, events, files and counts as a member of `tenant`. Returns the member's token."""
     with cluster.client(2) as client:
         client.auth = None

@@ -69,14 +69,14 @@ def _check_transports(cluster: LabCluster, folder: Path) -> list[Row]:
             for link in TRANSPORTS:
                 _switch_to(cluster, link)
                 # The rules of the new apps reach the nodes during the first round.
-                wrong[link] = _settled(rows, may_leak_at_first=not wrong)
+                wrong[link] = _list_persistently_wrong_rows(rows, may_leak_at_first=not wrong)
         finally:
             _switch_to(cluster, _DIRECT)
     assert not any(wrong.values()), "\n".join(f"{link}: {row}" for link, found in wrong.items() for row in found)
     return rows
 
 
-def _settled(rows: list[Row], *, may_leak_at_first: bool) -> list[str]:
+def _list_persistently_wrong_rows(rows: list[Row], *, may_leak_at_first: bool) -> list[str]:
     """The rows that stay wrong. An open path may take a moment: a new tunnel has a handshake and a smaller MTU."""
     wrong = wrong_rows(rows)
     leaks = [] if may_leak_at_first else [row for row in wrong if not row.is_open]

@@ -13,7 +13,7 @@ import httpx
 import pytest
 
 from consensus.log.feature_levels import LEVEL
-from tests.e2e.installed import break_on, install, open_cluster, pack_checkout, pack_release, vary
+from tests.e2e.installed import install, make_startup_fault, open_cluster, pack_checkout, pack_release, write_variant
 from tests.e2e.test_cluster_upgrade import read
 from tests.lab.debian import DebianLab, Machine
 from tests.support.images import write_busybox_archive
@@ -104,8 +104,11 @@ def test_a_version_that_cannot_start_on_the_writer_loses_no_write(tmp_path: Path
     checkout = pack_checkout(tmp_path)
     with open_cluster(3, pack_release(tmp_path, LAST_RELEASE), docker=True, pools=True) as lab:
         first, source, third = lab.machines
-        broken = {name: text + break_on(third, FAULT)[name] for name, text in break_on(source, FAULT).items()}
-        new = vary(checkout, tmp_path / "new.tar", broken)
+        broken = {
+            name: text + make_startup_fault(third, FAULT)[name]
+            for name, text in make_startup_fault(source, FAULT).items()
+        }
+        new = write_variant(checkout, tmp_path / "new.tar", broken)
         deploy_uploads(lab, tmp_path, source)
 
         # No node has the new version yet, so only its installer can prepare the node.

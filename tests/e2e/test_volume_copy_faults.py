@@ -39,11 +39,11 @@ def site(tmp_path: Path) -> Iterator[Site]:
 
 def start_both(site: Site, node: int = 2) -> list[Load]:
     loads = [site.start(database, node=node, copies=2) for database in (site.make_postgres(), site.make_sqlite())]
-    gather(site, loads, node)
+    move_all_to_node(site, loads, node)
     return loads
 
 
-def gather(site: Site, loads: list[Load], node: int) -> None:
+def move_all_to_node(site: Site, loads: list[Load], node: int) -> None:
     """Move all databases to one node, and wait until they are protected there."""
     name = site.cluster.node(node).name
     moved = [load for load in loads if site.wait_protected(load.database)["writer"] != name]
@@ -52,12 +52,12 @@ def gather(site: Site, loads: list[Load], node: int) -> None:
     for load in loads:
         site.wait_protected(load.database, node)
         assert load.wait_rows() == node
-        assert load.stand_beside() == node
+        assert load.start_local_client() == node
     for load in moved:
         assert load.settle("  move").failover is None
 
 
-def find_mirror(site: Site, load: Load) -> int:
+def find_replica_node(site: Site, load: Load) -> int:
     (copy,) = (each for each in site.wait_protected(load.database)["copies"] if each["role"] == "copy")
     return site.cluster.number_of(copy["node_id"])
 
@@ -78,7 +78,7 @@ def test_power_cuts_cause_a_failover_and_an_incremental_resync(site: Site) -> No
         leader, present = cluster.leader(site.door), site.find_container(loads[0].database)[0]
         followers = [each for each in (present, *cluster.numbers) if each != leader]
         writer = leader if number % 2 else followers[0]
-        gather(site, loads, writer)
+        move_all_to_node(site, loads, writer)
         logged = {node.number: len(node.log.read_text()) for node in cluster.nodes}
 
         site.cut_power(writer)
@@ -93,8 +93,8 @@ def test_power_cuts_cause_a_failover_and_an_incremental_resync(site: Site) -> No
 
         site.power_on(writer)
         for load in loads:
-            assert find_mirror(site, load) == writer
-            check_kept_copy(site, load, writer)
+            assert find_replica_node(site, load) == writer
+            check_retained_data(site, load, writer)
         news = "".join(node.log.read_text()[logged[node.number] :] for node in cluster.nodes)
         first_rounds = [
             line for line in news.splitlines() if "copy_current" in line and cluster.node(writer).name in line
@@ -110,7 +110,7 @@ def test_power_cuts_cause_a_failover_and_an_incremental_resync(site: Site) -> No
         print(name, "; ".join(f"{what}: median {median(s):.1f} s, most {max(s):.1f} s" for what, s in figures.items()))
 
 
-def check_kept_copy(site: Site, load: Load, former: int) -> None:
+def check_retained_data(site: Site, load: Load, former: int) -> None:
     """Check that the former writer has reported its data as a kept copy, and delete that."""
 
     def list_reported() -> list[dict]:
@@ -167,11 +167,11 @@ def test_a_surviving_writer_is_fenced(site: Site, fault: Callable[[Site, int], C
     assert site.cluster.node(writer).host.pids("postgres")
 
     repair()
-    site.wait_whole()
+    site.wait_all_nodes_ready()
     for load in loads:
         site.wait_protected(load.database)
         assert load.settle(fault.__name__).failover
-        check_kept_copy(site, load, writer)
+        check_retained_data(site, load, writer)
     assert not site.cluster.node(writer).host.pids("postgres")
 
 
@@ -180,7 +180,7 @@ def test_restarts_of_the_daemon_lose_nothing(site: Site) -> None:
     for what, end in (("restart", node.sigterm), ("crash and restart", node.kill9)):
         end()
         node.start()
-        site.wait_whole()
+        site.wait_all_nodes_ready()
         for load in loads:
             site.wait_protected(load.database)
             load.wait_rows()
@@ -193,8 +193,8 @@ def test_a_partially_synced_replica_is_not_promoted(site: Site) -> None:
     """The receiver dies while a large file arrives, and the writer before it can send that again."""
     cluster, loads = site.cluster, start_both(site)
     for load, end in zip(loads, ("kill9", "power"), strict=True):
-        gather(site, loads, 2)
-        mirror = find_mirror(site, load)
+        move_all_to_node(site, loads, 2)
+        mirror = find_replica_node(site, load)
         counter = site.reach(mirror, Path("/sys/class/net/eth0/statistics/rx_bytes"))
         begun = int(counter.read_text()) + 10 * MB
         cluster.node(2).host.rate(20)
@@ -216,14 +216,14 @@ def test_a_partially_synced_replica_is_not_promoted(site: Site) -> None:
         cluster.wait_ready([1, 3])
         site.away = {2}
         for each in loads:
-            promote_if_asked(site, each, 2)
+            promote_if_required(site, each, 2)
             each.wait_rows(but=2)
             assert each.settle(f"receiver ended by {end}").failover
         assert not (site.find_data(load.database) / "large").exists()
         site.power_on(2)
 
 
-def promote_if_asked(site: Site, load: Load, former: int) -> None:
+def promote_if_required(site: Site, load: Load, former: int) -> None:
     """Wait for the failover, and order it if it waits for a person."""
 
     def is_over() -> bool:
@@ -252,7 +252,7 @@ def test_a_power_cut_loses_only_what_was_not_synced(site: Site) -> None:
     """It shows that the lab's power cut is real for pools, and that a pool without copies keeps its commits."""
     loads = [site.start(database, node=2, pooled=True) for database in (site.make_postgres(), site.make_sqlite())]
     for load in loads:
-        load.stand_beside()
+        load.start_local_client()
         load.wait_rows()
     data = site.find_data(loads[1].database)
     with (data / "file").open("wb", buffering=0) as file:
@@ -271,7 +271,7 @@ def test_full_disks_lose_no_data_and_recover(tmp_path: Path) -> None:
     """A full copy does not stop the app, a full writer loses nothing, and both go on when there is room again."""
     with open_site(tmp_path / "cluster", options=["--pool-max-size", "1Gi"], disk_bytes=3 << 30) as site:
         loads = start_both(site)
-        mirror = find_mirror(site, loads[0])
+        mirror = find_replica_node(site, loads[0])
 
         def is_late() -> bool:
             copies = loads[0].database.read_replication()["copies"]
@@ -279,7 +279,7 @@ def test_full_disks_lose_no_data_and_recover(tmp_path: Path) -> None:
 
         def recover(what: str, ballast: Path) -> None:
             ballast.unlink()
-            site.wait_whole()
+            site.wait_all_nodes_ready()
             for load in loads:
                 site.wait_protected(load.database)
                 load.wait_rows()
@@ -343,7 +343,7 @@ def test_a_database_in_use_becomes_replicated(site: Site) -> None:
         site.wait_protected(load.database, 2)
         load.wait_rows()
         assert load.settle("volume update --copies 2").failover is None
-    gather(site, loads, 2)
+    move_all_to_node(site, loads, 2)
     site.cut_power(2)
     for load in loads:
         load.wait_rows(but=2)

@@ -61,14 +61,16 @@ class Example:
 
 
 @pytest.fixture
-def order(tmp_path: Path) -> Path:
+def reboot_marker(tmp_path: Path) -> Path:
     """The file that a node creates in place of rebooting its machine."""
     return tmp_path / "reboot"
 
 
 @pytest.fixture
-def site(tmp_path: Path, order: Path) -> Iterator[Site]:
-    with open_site(tmp_path / "cluster", options=["--reboot-command", f"touch {order}"], rate_limited=True) as opened:
+def site(tmp_path: Path, reboot_marker: Path) -> Iterator[Site]:
+    with open_site(
+        tmp_path / "cluster", options=["--reboot-command", f"touch {reboot_marker}"], rate_limited=True
+    ) as opened:
         clients = ["psql", "pg_dump", "pg_dumpall", "pg_restore", "pg_isready"]
         for archive in (nginx_archive(), postgres_archive(POSTGRES_IMAGE, clients=clients)):
             for host in opened.cluster.lab.hosts:
@@ -105,12 +107,12 @@ def deploy_shop(site: Site, folder: Path) -> None:
 
 
 @pytest.mark.btrfs
-def test_the_machine_of_a_database_is_rebooted(site: Site, order: Path, tmp_path: Path) -> None:
+def test_the_machine_of_a_database_is_rebooted(site: Site, reboot_marker: Path, tmp_path: Path) -> None:
     def is_copied() -> bool:
         return (read_volume(site).get("replication") or {}).get("ready") == 2
 
     def reboot() -> None:
-        wait_until(order.exists, WAIT_S, "the order to reboot")
+        wait_until(reboot_marker.exists, WAIT_S, "the order to reboot")
         site.cluster.node(3).stop()
         site.cut_power(3)
         site.power_on(3)
@@ -118,7 +120,7 @@ def test_the_machine_of_a_database_is_rebooted(site: Site, order: Path, tmp_path
     deploy_shop(site, tmp_path)
     example = Example(site, "machines", tmp_path, {})
     example.follow(2)
-    assert not order.exists()
+    assert not reboot_marker.exists()
     wait_until(is_copied, WAIT_S, "the copy", poll_s=0.5, errors=NOT_YET)
     run(site, "wait", "db", "-n", "shop")
     with ThreadPoolExecutor(1) as machine:

@@ -135,7 +135,7 @@ class VisitedSite:
     def write(self, method: str, path: str, body: dict[str, Any] | None = None) -> None:
         wait_until(lambda: [self.hosts.call(method, path, body)], WAIT_S, f"{method} {path}", errors=NOT_YET)
 
-    def takes_commits(self, number: int) -> bool:
+    def accepts_commits(self, number: int) -> bool:
         """Return whether the database acknowledges a commit at the published port of a node."""
         try:
             with closing(Connection(self.cluster.node(number).address, 5432, password=_PASSWORD, timeout_s=2)) as one:
@@ -152,7 +152,7 @@ class VisitedSite:
         """Wait until the site is as it was before all faults, which must have ended."""
         while self.later:
             self.later.pop()()
-        self.hosts.wait_whole()
+        self.hosts.wait_all_nodes_ready()
         self.wait_protected()
         wait_until(
             self._is_healthy, WAIT_S, lambda: str([self.hosts.call("GET", path) for path in ("/health", "/alerts")])
@@ -207,7 +207,7 @@ class VisitedSite:
                 lines += [host.exec("grep", "dport=5432", "/proc/net/nf_conntrack", check=False)]
         return "\n".join(lines)
 
-    def wait_woken(self, since_s: float, *, but: int = 0) -> None:
+    def wait_idle_clients_reset(self, since_s: float, *, but: int = 0) -> None:
         """Wait until the API's clients that only wait have had an error since that Unix time."""
         wait_until(lambda: self.read("woken", but=but) >= int(since_s), 30, self.describe_clients, errors=NOT_YET)
 

@@ -42,7 +42,7 @@ class Writer:
             self.slowest_s = max(self.slowest_s, trio.current_time() - began_s)
 
 
-async def one_round(cluster: LogCluster, *, planned: bool) -> tuple[float, int]:
+async def measure_failover(cluster: LogCluster, *, planned: bool) -> tuple[float, int]:
     """The longest pause of the writers at the other nodes, in seconds, and the number of their failed writes."""
     leader = await cluster.leader()
     others = [name for name in cluster.names if name != leader]
@@ -80,7 +80,7 @@ async def main() -> None:
         with tempfile.TemporaryDirectory(prefix="failover-") as folder:
             async with LogCluster(Path(folder), 3, preset=options.preset) as cluster:
                 await cluster.ask(await cluster.leader(), "add_key", "key")
-                rounds = [await one_round(cluster, planned=planned) for _ in range(options.rounds)]
+                rounds = [await measure_failover(cluster, planned=planned) for _ in range(options.rounds)]
         pauses_s = sorted(pause_s for pause_s, _ in rounds)
         kind = "planned restart, slowest write" if planned else "kill -9 to first accepted write"
         print(

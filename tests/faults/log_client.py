@@ -68,11 +68,11 @@ class LogClient:
             stream = await trio.open_tcp_stream(*self._address)
             if self._stream is None:
                 self._stream = stream
-                self._nursery.start_soon(self._talk, stream)
+                self._nursery.start_soon(self._run_connection, stream)
             else:
                 await stream.aclose()
 
-    async def _talk(self, stream: trio.SocketStream) -> None:
+    async def _run_connection(self, stream: trio.SocketStream) -> None:
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._send, stream)

@@ -82,7 +82,7 @@ class LogNode:
         self.fsm = StateMachine()
         settings = RaftConfig.local() if config.get("preset") == "local" else RaftConfig()
         for name, value in config.get("settings", {}).items():
-            settings = _with(settings, name, value)
+            settings = _replace_setting(settings, name, value)
         self.raft = RaftNode(
             node_id=identity.node_id,
             data_dir=data_dir / "raft",
@@ -289,7 +289,7 @@ class _Conflict(RaftError):
     """A refusal by the state machine. Clients distinguish it from refusals by the log by this class name."""
 
 
-def _with(settings: RaftConfig, name: str, value: Any) -> RaftConfig:
+def _replace_setting(settings: RaftConfig, name: str, value: Any) -> RaftConfig:
     return RaftConfig(**({f: getattr(settings, f) for f in settings.__struct_fields__} | {name: value}))
 
 

@@ -19,7 +19,7 @@ from tests.faults.lab_cluster import LAB_FAULTS, LabCluster
 from tests.faults.workload import Workload, check_cluster
 
 SETTINGS = {"snapshot_after_entries": 500, "tail_entries_kept": 100, "segment_bytes": 32 * 1024}
-PATIENCE_S = 120.0
+TIMEOUT_S = 120.0
 """Maximum wait for a leader after a fault. On a busy machine, killed processes may take half a minute to start."""
 FAULTS: tuple[Fault, ...] = (*PROCESS_FAULTS, *LAB_FAULTS, fill_disk)
 
@@ -43,7 +43,7 @@ async def _round(workload: Workload, number: int, fault: Fault, rng: random.Rand
     async with workload.running(clients_per_node=2):
         await trio.sleep(0.5)
         await fault(cluster, rng)
-        await cluster.leader(wait_s=PATIENCE_S)
+        await cluster.leader(wait_s=TIMEOUT_S)
         await trio.sleep(1)
     pause_s = account.longest_pause_s(began_s, trio.current_time())
     await check_cluster(workload)

@@ -62,12 +62,12 @@ def _search_all_orders(operations: list[Operation]) -> bool:
     unknown = [o for o in operations if math.isinf(o.ended_s)]
     for count in range(len(unknown) + 1):
         for some in itertools.combinations(unknown, count):
-            if any(_explains(order) for order in itertools.permutations([*known, *some])):
+            if any(_is_valid_order(order) for order in itertools.permutations([*known, *some])):
                 return True
     return False
 
 
-def _explains(order: tuple[Operation, ...]) -> bool:
+def _is_valid_order(order: tuple[Operation, ...]) -> bool:
     value = None
     for position, operation in enumerate(order):
         if any(later.ended_s < operation.began_s for later in order[position + 1 :]):

@@ -47,18 +47,18 @@ LONG = "x" * 20_000
 MAX_PEAK_BYTES = 120 << 20
 
 
-def doubling(first: str, line: str, count: int = 40) -> str:
+def make_doubling_document(first: str, line: str, count: int = 40) -> str:
     """`line` has {new} and {old} for the numbers of a level and of the one before."""
     return "\n".join([first, *(line.format(new=i + 1, old=i) for i in range(count))]) + "\n"
 
 
 YAML = {
     "aliases of a long text": f"x-a: &a {LONG}\nx-b: &b [{'*a,' * 300}]\nx-c: [{'*b,' * 300}]\n",
-    "aliases of aliases": doubling("x-0: &a0 []", "x-{new}: &a{new} [*a{old}, *a{old}]"),
-    "merge keys": doubling("x-0: &a0 {k: v}", "x-{new}: &a{new} {{<<: [*a{old}, *a{old}]}}"),
+    "aliases of aliases": make_doubling_document("x-0: &a0 []", "x-{new}: &a{new} [*a{old}, *a{old}]"),
+    "merge keys": make_doubling_document("x-0: &a0 {k: v}", "x-{new}: &a{new} {{<<: [*a{old}, *a{old}]}}"),
     "deep lists": "x-a: " + "[" * 200 + "]" * 200,
     "deep blocks": "x-a:\n" + "- " * 200_000 + "a",
-    "depth by aliases": doubling("x-0: &a0 []", "x-{new}: &a{new} [*a{old}]", 900),
+    "depth by aliases": make_doubling_document("x-0: &a0 []", "x-{new}: &a{new} [*a{old}]", 900),
     "a long key": f"? x-{LONG}\n: [a]\n",
 }
 
@@ -164,13 +164,17 @@ def services(body: str, count: int, first: str = "") -> str:
 
 COMPOSE: dict[str, Callable[[], dict]] = {
     "variables": lambda: make_body(services("", 0, f"command: ['{'$A' * 20_000}']"), f"A={LONG}"),
-    "variables of variables": lambda: make_body(services("", 0), doubling("A0=x", "A{new}=$A{old}$A{old}")),
+    "variables of variables": lambda: make_body(
+        services("", 0), make_doubling_document("A0=x", "A{new}=$A{old}$A{old}")
+    ),
     "nested defaults": lambda: make_body(services("", 0, f"command: ['{'${A:-' * 1100}{'}' * 1100}']")),
     "variables that are passed on": lambda: make_body(services("image: i, environment: [A]", 200), f"A={LONG * 10}"),
     "env_file": lambda: make_body(services("image: i, env_file: a.env", 200), a_env=f"A='{LONG}'\n#{LONG * 10}"),
     "ranges of ports": lambda: make_body(services("", 0, f"ports: [{'1-65535,' * 500}]")),
     "extends": lambda: make_body(services("extends: base", 200, f"command: [{LONG * 10}]")),
-    "a chain of extends": lambda: make_body(doubling("services:\n  s0: {}", "  s{new}: {{extends: s{old}}}", 60)),
+    "a chain of extends": lambda: make_body(
+        make_doubling_document("services:\n  s0: {}", "  s{new}: {{extends: s{old}}}", 60)
+    ),
     "include": lambda: make_body(
         "include: [f0.yml]", **{f"f{i}_yml": f"include: [f{i + 1}.yml, f{i + 1}.yml]" for i in range(30)}, f30_yml="{}"
     ),

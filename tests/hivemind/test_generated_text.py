@@ -22,11 +22,11 @@ from hivemind.exports.log_lines import LogChunk, LogOrigin, LogPosition
 from hivemind.terminal.printing import format_yaml
 from runtime.container_access import LogLine
 
-PIECES = [
+FRAGMENTS = [
     *"a1 \t\r\n\0\x1b\x85\u2028\ufeff\"'\\]:#-|&*%ü😀",
     *("=?utf-8?q?", "=0D=0A", "=0A", "?=", "Bcc: x@other.test", "---", "...", "no", "1e3", "x" * 70),
 ]
-TEXT = st.lists(st.sampled_from(PIECES), max_size=8).map("".join)
+TEXT = st.lists(st.sampled_from(FRAGMENTS), max_size=8).map("".join)
 
 
 @pytest.mark.slow

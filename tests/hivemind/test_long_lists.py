@@ -30,7 +30,7 @@ OWN_PACKAGES = ("api.", "consensus.", "hivemind.", "runtime.")
 PATHS = {"app": ("/deploy", "/apps"), "policy": ("/security/network-policies",) * 2, "service": ("/services",) * 2}
 
 
-def work_on_a_node(state: State) -> None:
+def run_node_work(state: State) -> None:
     node = state.nodes["node-1"]
     node = replace(node, subnet="10.244.1.0/24", facts=replace(node.facts, overlay=OverlayMode.VXLAN))
     state = replace(state, nodes=state.nodes.set(node.id, node))
@@ -45,7 +45,7 @@ def work_on_a_node(state: State) -> None:
 
 
 @contextmanager
-def lines_run() -> Iterator[Callable[[], float]]:
+def count_executed_lines() -> Iterator[Callable[[], float]]:
     """Counts the lines of the product that this thread runs."""
     lines = 0
 
@@ -72,7 +72,7 @@ def cpu_used_s() -> Iterator[Callable[[], float]]:
         gc.enable()
 
 
-async def work_of_a_life(field: str, count: int, meter: Callable[[], AbstractContextManager]) -> float:
+async def measure_lifecycle(field: str, count: int, meter: Callable[[], AbstractContextManager]) -> float:
     world = World()
     await world.found()
     admin, noun = Client(world, await world.login()), field.partition(".")[0]
@@ -86,7 +86,7 @@ async def work_of_a_life(field: str, count: int, meter: Callable[[], AbstractCon
             if noun == "app":
                 dry_run(world.fsm.state, world.fsm.state.apps["web"].spec, NodeLoadAndCoordinates(), 0.0, updates=True)
                 await world.run(answer["container_ids"])
-            work_on_a_node(world.fsm.state)
+            run_node_work(world.fsm.state)
             for path in (f"{rows}/web", rows, "/containers", "/services", "/domains", "/volumes"):
                 await admin.get(path)
             if noun == "app":
@@ -103,7 +103,9 @@ async def test_executed_lines_grow_at_most_linearly_with_the_list(field: str, mo
     """Each further 35 items add the same work. A loop over all pairs would add 35 * 35 lines more each time."""
     # Otherwise only the longest bodies are checked for their depth.
     monkeypatch.setattr("api.http.body.MAX_DEPTH", 0)
-    _, first, second, third = [await work_of_a_life(field, count, lines_run) for count in (1, 35, 70, 105)]
+    _, first, second, third = [
+        await measure_lifecycle(field, count, count_executed_lines) for count in (1, 35, 70, 105)
+    ]
     assert (third - second) - (second - first) < 35 * 35 / 2
 
 
@@ -111,7 +113,7 @@ async def test_executed_lines_grow_at_most_linearly_with_the_list(field: str, mo
 @pytest.mark.parametrize("field", FIELDS)
 async def test_cpu_time_grows_at_most_linearly_with_the_list(field: str) -> None:
     """Also finds searches in lists, which run no lines."""
-    _, short_s, long_s = [await work_of_a_life(field, count, cpu_used_s) for count in (1, 1000, 10_000)]
+    _, short_s, long_s = [await measure_lifecycle(field, count, cpu_used_s) for count in (1, 1000, 10_000)]
     assert long_s < 20 * short_s
 
 

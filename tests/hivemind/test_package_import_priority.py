@@ -18,7 +18,7 @@ DAEMON = "import hivemind.node.daemon, consensus.store.state; print(consensus.st
 
 
 @pytest.fixture
-def foreign(tmp_path: Path) -> Path:
+def foreign_modules(tmp_path: Path) -> Path:
     """A folder with a module or a package of each name; importing one fails."""
     for name in NAMES:
         path = tmp_path / f"{name}.py"
@@ -37,17 +37,17 @@ def run(folder: Path, *argv: str | Path) -> str:
     return done.stdout
 
 
-def test_the_client_works_alongside_foreign_modules(foreign: Path) -> None:
-    program = foreign / "program.py"
+def test_the_client_works_alongside_foreign_modules(foreign_modules: Path) -> None:
+    program = foreign_modules / "program.py"
     program.write_text(
         "from hivemind.client import Client, ClientEvent, Page, Response, SyncClient\n"
         "import hivemind.client.exec\n"
         "with SyncClient('http://127.0.0.1:4483') as client: print(client.server)\n"
     )
-    assert run(foreign, sys.executable, program) == "http://127.0.0.1:4483\n"
+    assert run(foreign_modules, sys.executable, program) == "http://127.0.0.1:4483\n"
 
 
-def test_the_command_imports_its_own_packages(foreign: Path) -> None:
-    assert "--data-dir" in run(foreign, sys.executable, "-m", "hivemind", "daemon", "--help")
+def test_the_command_imports_its_own_packages(foreign_modules: Path) -> None:
+    assert "--data-dir" in run(foreign_modules, sys.executable, "-m", "hivemind", "daemon", "--help")
     install_finder = f"from hivemind import package_import_priority as own; own.install_finder(); {DAEMON}"
-    assert run(foreign, sys.executable, "-c", install_finder).strip() == str(ROOT / "consensus/store/state.py")
+    assert run(foreign_modules, sys.executable, "-c", install_finder).strip() == str(ROOT / "consensus/store/state.py")

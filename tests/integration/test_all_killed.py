@@ -18,7 +18,7 @@ from tests.support.waiting import WaitTimeout, wait_until
 SAME = ("id", "node_id", "engine_id", "status", "restart_count", "started_at", "created_at")
 
 
-def shown(cluster: Cluster, number: int, app: str) -> list[dict[str, Any]]:
+def describe_containers(cluster: Cluster, number: int, app: str) -> list[dict[str, Any]]:
     return [{key: item[key] for key in SAME} for item in containers(cluster, number, app)]
 
 
@@ -28,7 +28,7 @@ async def test_the_state_survives_and_running_tasks_are_adopted(three: Cluster) 
     await in_thread(deploy, three, 2, app.body(6))
     mounted = Sleeper("mounted").body(1, volumes=[{"name": "kept", "mount_path": "/data"}])
     await in_thread(deploy, three, 1, mounted)
-    before, pids = shown(three, 2, "adopted"), app.processes()
+    before, pids = describe_containers(three, 2, "adopted"), app.processes()
     assert len(pids) == 6
     assert {item["node_id"] for item in before} == {node.name for node in three.nodes}
     with three.client(1) as client:
@@ -45,7 +45,7 @@ async def test_the_state_survives_and_running_tasks_are_adopted(three: Cluster) 
 
     for node in three.nodes:
         await in_thread(wait_running, three, node.number, "adopted", 6)
-        assert shown(three, node.number, "adopted") == before
+        assert describe_containers(three, node.number, "adopted") == before
         with three.client(node.number) as client:
             volumes = {item["name"] for item in client.get("/api/volumes").json()["data"]["volumes"]}
             assert {"kept", "mine"} <= volumes

@@ -38,7 +38,7 @@ def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Cluster]
         yield made
 
 
-def is_taken_for_a_member(identity: Identity, address: str) -> bool:
+def is_accepted_as_member(identity: Identity, address: str) -> bool:
     """Whether the peer port takes the certificate. In TLS 1.3, its refusal comes after the client's handshake."""
     context = identity.client_context()
     context.verify_mode = ssl.CERT_NONE
@@ -68,7 +68,7 @@ def test_the_ca_is_rotated_under_requests(cluster: Cluster, tmp_path: Path, figu
 
     login = ("login", "--server", urls[0], "--username", "admin", "--password", cluster.admin_password)
     hivemind(*login, "--ca-fingerprint", fingerprint(old_ca))
-    assert all(is_taken_for_a_member(stolen, node.address) for node in cluster.nodes)
+    assert all(is_accepted_as_member(stolen, node.address) for node in cluster.nodes)
     done = threading.Event()
 
     def keep_asking(url: str) -> int:
@@ -91,7 +91,7 @@ def test_the_ca_is_rotated_under_requests(cluster: Cluster, tmp_path: Path, figu
 
     (new_ca,) = {pem for node in cluster.nodes for pem in Identity.load(node.data_dir).ca_pems}
     assert new_ca != old_ca
-    assert not any(is_taken_for_a_member(stolen, node.address) for node in cluster.nodes)
+    assert not any(is_accepted_as_member(stolen, node.address) for node in cluster.nodes)
     assert cluster.join_token().split(".")[1] == fingerprint(new_ca) != old_token.split(".")[1]
 
     assert fingerprint(new_ca) in hivemind("node", "ls").stderr

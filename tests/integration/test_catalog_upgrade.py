@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
-from tests.support.browser import chromium, faults, load, logged_in
+from tests.support.browser import chromium, list_accessibility_violations, load, logged_in
 from tests.support.cli import command_line
 from tests.support.cluster import Cluster
 from tests.support.engine_api import EngineApi
@@ -65,7 +65,7 @@ def test_only_a_request_upgrades_and_a_failed_image_is_not_retried(docker_host: 
                 load(page, f"{cluster.node(1).url}/catalog/installed")
                 page.get_by_role("row").filter(has_text="newer image").get_by_role("button", name="Upgrade").click()
                 expect(page.get_by_role("dialog")).to_contain_text(digests[-1][7:19])
-                assert not faults(page)
+                assert not list_accessibility_violations(page)
                 page.get_by_role("dialog").get_by_role("button", name="Upgrade").click()
                 page.wait_for_url("**/stacks/wiki")
             wait_until(lambda: read_version() == "4 two", 60, "the upgrade from the dashboard", poll_s=2)

@@ -96,7 +96,7 @@ def wait_served(nodes: Sequence[Node], domain: str, root: str) -> x509.Certifica
     return found
 
 
-def lead_to_followers(cluster: Cluster, server: Pebble, domain: str) -> tuple[Node, list[Node]]:
+def point_domain_at_followers(cluster: Cluster, server: Pebble, domain: str) -> tuple[Node, list[Node]]:
     """Lets `domain` have the addresses of all nodes but the leader. Returns the leader and the others."""
     chief = leader(cluster)
     others = [node for node in cluster.nodes if node is not chief]
@@ -110,12 +110,12 @@ def test_a_new_leader_continues_with_the_same_acme_order(three: Cluster, tmp_pat
     with pebble(tmp_path / "pebble", http_port=HTTP_PORT, **slow) as server:
         use(three, server)
         # The server would find an error if it asked a node that is gone.
-        chief, others = lead_to_followers(three, server, "late.example.com")
+        chief, others = point_domain_at_followers(three, server, "late.example.com")
         deploy(three, "late", "late.example.com")
         wait_until(lambda: "POST /chalZ/" in server.log.read_text(), 60, server.log.read_text)
         if leader(three) is not chief:
             # On a busy machine, there can be an election at any time.
-            chief, others = lead_to_followers(three, server, "late.example.com")
+            chief, others = point_domain_at_followers(three, server, "late.example.com")
         chief.kill9()
         wait_served(others, "late.example.com", server.root)
         text = server.log.read_text()

@@ -39,7 +39,7 @@ Asked = tuple[list[str], dict[str, str]]
 
 
 @pytest.fixture(scope="module")
-def asked(three: Cluster) -> Iterator[Asked]:
+def exec_command(three: Cluster) -> Iterator[Asked]:
     """The command line and environment of `container exec`, through a node on which the container does not run."""
     deploy(three, 1, {"name": "box", "image": "x", "command": ["sleep", "600"], "replicas": 1})
     catch_up(three)
@@ -301,18 +301,18 @@ class TestApps:
 
 
 class TestContainerExec:
-    def test_output_and_exit_code_are_those_of_the_command(self, asked: Asked) -> None:
-        assert run_in(asked, "sh", "-c", "echo out; echo err >&2; exit 7") == (7, b"out\n", b"err\n")
+    def test_output_and_exit_code_are_those_of_the_command(self, exec_command: Asked) -> None:
+        assert run_in(exec_command, "sh", "-c", "echo out; echo err >&2; exit 7") == (7, b"out\n", b"err\n")
         # Without -i, the command gets an empty standard input.
-        assert run_in(asked, "cat") == (0, b"", b"")
+        assert run_in(exec_command, "cat") == (0, b"", b"")
 
-    def test_binary_input_is_forwarded_completely(self, asked: Asked) -> None:
+    def test_binary_input_is_forwarded_completely(self, exec_command: Asked) -> None:
         data = bytes(range(256)) * 4096
-        code, out, _ = run_in(asked, "cat", stdin=data)
+        code, out, _ = run_in(exec_command, "cat", stdin=data)
         assert (code, out == data) == (0, True)
 
-    def test_errors_have_the_exit_codes_of_the_cli(self, asked: Asked) -> None:
-        argv, env = asked
+    def test_errors_have_the_exit_codes_of_the_cli(self, exec_command: Asked) -> None:
+        argv, env = exec_command
         # The command line uses the first server that answers.
         with refusing_server() as first:
             servers = f"http://{first},{env['HIVEMIND_SERVER']}"
@@ -322,8 +322,8 @@ class TestContainerExec:
         flagged = subprocess.run(no_terminal, env=env, stdin=subprocess.DEVNULL, capture_output=True)
         assert (flagged.returncode, b"--tty needs a terminal" in flagged.stderr) == (2, True)
 
-    def test_a_terminal_forwards_its_size_and_keys(self, asked: Asked) -> None:
-        argv, env = asked
+    def test_a_terminal_forwards_its_size_and_keys(self, exec_command: Asked) -> None:
+        argv, env = exec_command
         master, slave = pty.openpty()
         resize(slave, 33, 101)
         before = termios.tcgetattr(slave)
@@ -409,10 +409,10 @@ def test_an_app_is_updated_from_a_file_and_info_prints_such_a_file(three: Cluste
     delete(three, 1, "filed")
 
 
-def test_a_one_off_app_is_deleted_when_the_cli_is_terminated(three: Cluster, asked: Asked) -> None:
+def test_a_one_off_app_is_deleted_when_the_cli_is_terminated(three: Cluster, exec_command: Asked) -> None:
     """As CI systems do with jobs that take too long."""
     command = [*PROGRAM, "run", "--rm", "--name", "once", "busybox", "sh", "-c", "echo started; sleep 1000"]
-    with subprocess.Popen(command, env=asked[1], stdout=subprocess.PIPE, text=True) as running:
+    with subprocess.Popen(command, env=exec_command[1], stdout=subprocess.PIPE, text=True) as running:
         assert running.stdout is not None
         line = running.stdout.readline()
         running.terminate()
@@ -421,10 +421,12 @@ def test_a_one_off_app_is_deleted_when_the_cli_is_terminated(three: Cluster, ask
     assert three.cli(1, "app", "info", "once").returncode == 6
 
 
-def test_a_port_of_a_container_is_forwarded_from_a_machine_outside_the_cluster(three: Cluster, asked: Asked) -> None:
+def test_a_port_of_a_container_is_forwarded_from_a_machine_outside_the_cluster(
+    three: Cluster, exec_command: Asked
+) -> None:
     deploy(three, 1, {"name": "who", "image": "hivemind/whoami", "ports": [{"container_port": 80}], "replicas": 1})
     catch_up(three)
-    _, env = asked
+    _, env = exec_command
     command = [*PROGRAM, "port-forward", "deploy/who", ":80"]
     with subprocess.Popen(command, env=env, stdout=subprocess.PIPE, text=True) as forwarding:
         try:

@@ -42,7 +42,7 @@ def volumes(cluster: Cluster, number: int) -> set[str]:
 
 
 @pytest.fixture(scope="module")
-def filled(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def filled_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """A cluster of three voting nodes, each with a snapshot and a log of many segments."""
     folder = tmp_path_factory.mktemp("cluster")
     with Cluster(data_dir=folder, program=PROGRAM, options=["--preset", "local"]) as cluster:
@@ -58,7 +58,7 @@ def filled(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield cluster
 
 
-def outcome(cluster: Cluster, node: Node) -> str:
+def start_and_classify(cluster: Cluster, node: Node) -> str:
     """Starts the node, and returns whether it `serves` or has `ended`."""
     node.start()
 
@@ -70,34 +70,38 @@ def outcome(cluster: Cluster, node: Node) -> str:
     return str(wait_until(decided, 60, f"{node.name} serves or ends", errors=NOT_YET, poll_s=0.2))
 
 
-def wait_level(cluster: Cluster, node: Node, names: set[str]) -> None:
+def wait_caught_up(cluster: Cluster, node: Node, names: set[str]) -> None:
     wait_all_voting(cluster)
     wait_until(lambda: volumes(cluster, node.number) == names, 30, f"{node.name} has everything", poll_s=0.2)
 
 
 @pytest.mark.parametrize("kind", DAMAGES)
-def test_a_node_with_damaged_files_recovers_or_refuses_to_start(filled: Cluster, kind: str, tmp_path: Path) -> None:
-    victim = followers(filled)[0]
+def test_a_node_with_damaged_files_recovers_or_refuses_to_start(
+    filled_cluster: Cluster, kind: str, tmp_path: Path
+) -> None:
+    victim = followers(filled_cluster)[0]
     victim.kill9()
     raft, kept = victim.data_dir / "raft", tmp_path / "kept"
     shutil.copytree(raft, kept)
-    term, chief = load_vote_file(raft / "votes").votes.term, next(n for n in filled.nodes if n is not victim)
-    write(filled, chief.number, f"meanwhile-{kind.replace(' ', '-').replace(chr(39), '')}")
-    names = volumes(filled, leader(filled, [n.number for n in filled.nodes if n is not victim]).number)
+    term, chief = load_vote_file(raft / "votes").votes.term, next(n for n in filled_cluster.nodes if n is not victim)
+    write(filled_cluster, chief.number, f"meanwhile-{kind.replace(' ', '-').replace(chr(39), '')}")
+    names = volumes(
+        filled_cluster, leader(filled_cluster, [n.number for n in filled_cluster.nodes if n is not victim]).number
+    )
     DAMAGES[kind](raft)
     if kind in REPAIRABLE | COVERED:
-        assert outcome(filled, victim) == "serves", victim.log_tail()
+        assert start_and_classify(filled_cluster, victim) == "serves", victim.log_tail()
     else:
         for _ in range(2):
             said_before = victim.log.stat().st_size
-            assert outcome(filled, victim) == "ended", "it must not serve from damaged files"
+            assert start_and_classify(filled_cluster, victim) == "ended", "it must not serve from damaged files"
             assert victim.wait() != 0
             said = victim.log.read_text(errors="replace")[said_before:]
             assert str(victim.data_dir) in said, said[-2000:]
             assert "To recover" in said or "restore it from a backup" in said, said[-2000:]
-        assert volumes(filled, chief.number) >= names, "the others go on"
+        assert volumes(filled_cluster, chief.number) >= names, "the others go on"
         shutil.rmtree(raft)
         shutil.copytree(kept, raft)
-        assert outcome(filled, victim) == "serves", victim.log_tail()
-    wait_level(filled, victim, names)
+        assert start_and_classify(filled_cluster, victim) == "serves", victim.log_tail()
+    wait_caught_up(filled_cluster, victim, names)
     assert load_vote_file(raft / "votes").votes.term >= term, "no vote is forgotten"

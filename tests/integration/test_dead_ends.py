@@ -27,22 +27,22 @@ def read_advice(node):
     return re.findall(r"`([^`]+)`", node.log_tail(1))
 
 
-def adapt(command, node):
+def adapt_command(command, node):
     """Return a command of the manual for the data directory of `node`."""
     return command.replace("/var/lib/hivemind", str(node.data_dir))
 
 
-def carry_out(cluster, command):
+def run_advice(cluster, command):
     program, *words = shlex.split(command)
     done = cluster.cli(1, *words) if program == "hivemind" else subprocess.run([program, *words], capture_output=True)
     assert done.returncode == 0, done.stderr
 
 
 def join_again(cluster, node, advice, *, member):
-    move = adapt("mv /var/lib/hivemind/raft /var/lib/hivemind/raft.old", node)
+    move = adapt_command("mv /var/lib/hivemind/raft /var/lib/hivemind/raft.old", node)
     assert move in advice
     assert "--join MEMBER --token TOKEN" in advice
-    carry_out(cluster, move)
+    run_advice(cluster, move)
     token = cluster.data_dir / "join-token"
     token.write_text(cluster.cli(member.number, "cluster", "token", "create").stdout)
     node.argv += ["--join", f"{member.address}:{PEER_PORT}", "--token-file", str(token)]
@@ -83,9 +83,9 @@ def test_a_cluster_recovers_after_its_certificates_expired_while_it_was_off(clus
         node.argv = node.argv[: node.argv.index("--join")] if "--join" in node.argv else node.argv
         node.start()
     for node in cluster.nodes:
-        command = adapt("hivemind admin renew --from /var/lib/hivemind", node)
+        command = adapt_command("hivemind admin renew --from /var/lib/hivemind", node)
         assert read_advice(node) == [command]
-        carry_out(cluster, command)
+        run_advice(cluster, command)
         node.start()
     cluster.wait_ready([1, 2, 3])
     assert list_written(cluster, 3) == {"first"}
@@ -94,10 +94,10 @@ def test_a_cluster_recovers_after_its_certificates_expired_while_it_was_off(clus
 def test_a_clone_that_replaces_its_original_gets_working_advice(tmp_path):
     with Cluster(nodes=1, data_dir=tmp_path / "cluster") as cluster, open_clone(cluster.node(1), tmp_path) as clone:
         clone.start()
-        command = adapt("hivemind admin readmit --from /var/lib/hivemind", clone)
+        command = adapt_command("hivemind admin readmit --from /var/lib/hivemind", clone)
         assert read_advice(clone) == [command]
         cluster.node(1).sigterm()
-        carry_out(cluster, command)
+        run_advice(cluster, command)
         cluster.nodes[0] = clone
         clone.start()
         cluster.wait_ready([1])
@@ -137,7 +137,7 @@ def test_nodes_that_kept_running_rejoin_after_a_recovery(cluster, tmp_path):
         (seen,) = client.get("/api/events?limit=1&consistent=true").json()["data"]["events"]
     for node in others:
         node.sigstop()
-    carry_out(cluster, f"hivemind admin recover --yes --from {recovered.data_dir}")
+    run_advice(cluster, f"hivemind admin recover --yes --from {recovered.data_dir}")
     recovered.start()
     cluster.wait_ready([1])
     write(cluster, 1, "recovered")
@@ -149,7 +149,7 @@ def test_nodes_that_kept_running_rejoin_after_a_recovery(cluster, tmp_path):
     for node in others:
         advice = read_advice(node)
         (backup,) = (each for each in advice if "admin backup" in each)
-        carry_out(cluster, backup.replace("FILE", str(tmp_path / f"{node.name}.backup")))
+        run_advice(cluster, backup.replace("FILE", str(tmp_path / f"{node.name}.backup")))
         join_again(cluster, node, advice, member=recovered)
     cluster.wait_ready([1, 2, 3])
     assert list_written(cluster, 3) == {"first", "recovered"}

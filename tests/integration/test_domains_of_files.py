@@ -11,7 +11,7 @@ from pathlib import Path
 import httpx2
 import pytest
 
-from tests.hivemind.certificates.making import made
+from tests.hivemind.certificates.making import make_certificate
 from tests.support.cluster import Cluster
 from tests.support.waiting import wait_until
 
@@ -70,7 +70,7 @@ def test_domains_from_compose_files_and_manifests_are_served(three: Cluster, tmp
     deployed = three.cli(1, "stack", "deploy", "-f", str(tmp_path / "compose.yaml"), "blog", timeout_s=60)
     assert deployed.returncode == 0, deployed.stderr
     assert "services.traefik: left out" in deployed.stderr
-    own = made("own", None, "shop.example.com", now_s=time.time())
+    own = make_certificate("own", None, "shop.example.com", now_s=time.time())
     pem = {"CRT": own.pem, "KEY": own.key_pem()}
     text = MANIFESTS
     for word, value in pem.items():

@@ -18,7 +18,7 @@ def save(node: Node) -> None:
     node.start()
 
 
-def put_back(node: Node) -> None:
+def restore_disk(node: Node) -> None:
     node.kill9()
     shutil.rmtree(node.data_dir)
     node.data_dir.with_suffix(".earlier").rename(node.data_dir)
@@ -48,7 +48,7 @@ def test_a_node_with_an_earlier_disk_adopts_the_log_of_the_others(tmp_path: Path
             assert leader(cluster) is node
         create(cluster, 1, "newer")
         catch_up(cluster)
-        put_back(node)
+        restore_disk(node)
         wait_all_voting(cluster)
         alert = f"disk-reverted.{node.name}"
         wait_until(lambda: alert in read(cluster, node.number, "alerts"), 30, "the alert", errors=NOT_YET)
@@ -64,7 +64,7 @@ def test_the_only_voter_does_not_overwrite_the_newer_log_of_the_other_node(tmp_p
         cluster.wait_ready([1, 2])
         create(cluster, 1, "newer")
         catch_up(cluster)
-        put_back(voter)
+        restore_disk(voter)
         alert = f"disk-reverted.{voter.name}"
         wait_until(lambda: alert in read(cluster, 1, "alerts"), 60, "the alert", errors=NOT_YET)
         assert other.wait(60) != 0

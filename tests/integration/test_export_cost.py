@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.docker, pytest.mark.soak]
 CONTAINERS = 300
 MEASURED_S = 30.0
 PORT = 9464
-MOST_TIMES = 4.0
+MAX_RATIO = 4.0
 """Each container writes a line a second, so most of the work is that of the logs."""
 
 
@@ -26,7 +26,9 @@ def _cpu_s(processes: list[psutil.Process]) -> float:
     return sum(sum(process.cpu_times()[:2]) for process in processes)
 
 
-def _shares(daemon: psutil.Process, engine: list[psutil.Process], each_s: Callable[[], None]) -> tuple[float, float]:
+def _measure_cpu_shares(
+    daemon: psutil.Process, engine: list[psutil.Process], each_s: Callable[[], None]
+) -> tuple[float, float]:
     """The shares of a core that the daemon and the engine use for a while."""
     began_s, before = time.monotonic(), (_cpu_s([daemon]), _cpu_s(engine))
     while (passed_s := time.monotonic() - began_s) < MEASURED_S:
@@ -48,7 +50,7 @@ def test_exports_use_few_node_resources(
     daemon, socket = psutil.Process(one.node(1).pid), docker_host.removeprefix("unix://")
     engine = [each for each in psutil.process_iter() if each.name() == "dockerd" and socket in " ".join(each.cmdline())]
     time.sleep(10)  # The work of the start is over.
-    off = _shares(daemon, engine, lambda: None)
+    off = _measure_cpu_shares(daemon, engine, lambda: None)
     with served_target() as target, one.client(1, timeout_s=30) as client:
         for name, settings in (
             ("metrics", {"port": PORT}),
@@ -58,9 +60,9 @@ def test_exports_use_few_node_resources(
             answer = client.post(f"/api/observability/{name}/configure", json=settings)
             assert answer.status_code == 200, answer.text
         metrics = f"http://{one.node(1).address}:{PORT}/metrics"
-        on = _shares(daemon, engine, lambda: httpx2.get(metrics).raise_for_status())
+        on = _measure_cpu_shares(daemon, engine, lambda: httpx2.get(metrics).raise_for_status())
         assert len(target.stored) > CONTAINERS * MEASURED_S / 2
     memory = daemon.memory_info().rss / 2**20
     figure(f"exports of {CONTAINERS} containers: daemon {off[0]:.1%} → {on[0]:.1%} of a core, {memory:.0f} MiB")
     figure(f"exports of {CONTAINERS} containers: engine {off[1]:.1%} → {on[1]:.1%} of a core")
-    assert on[0] < max(0.3, MOST_TIMES * off[0])
+    assert on[0] < max(0.3, MAX_RATIO * off[0])

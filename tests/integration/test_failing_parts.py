@@ -8,7 +8,7 @@ import pytest
 from tests.support.addresses import free_port
 from tests.support.apps import NOT_YET, Sleeper, containers, delete, deploy, wait_running
 from tests.support.cluster import Cluster
-from tests.support.failing_parts import PROGRAM, count_runs, fail_each_part
+from tests.support.failing_parts import PROGRAM, count_runs, fail_each_component
 from tests.support.waiting import wait_until
 
 
@@ -36,7 +36,7 @@ def test_each_component_reports_its_error_and_recovers(cluster):
     node, old_answers = cluster.node(1), publish(cluster, "old")
     before = [(each["id"], each["restart_count"]) for each in containers(cluster, 1, "old")]
 
-    parts = fail_each_part(cluster, 1, node.data_dir)
+    parts = fail_each_component(cluster, 1, node.data_dir)
 
     assert {"agent", "api", "orchestrator", "failure-reports", "log-export", "node-pools"} <= set(parts)
     assert all(re.fullmatch("[a-z-]+", part) for part in parts)

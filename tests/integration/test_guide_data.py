@@ -39,7 +39,7 @@ IN_WEB, UPLOADS = "hivemind exec web -n shop -- sh -c", "/usr/share/nginx/html/u
 WAIT_S = 60
 
 
-class Walk:
+class GuideWalkthrough:
     """Follows pages in pieces, between which a person would wait."""
 
     def __init__(self, cluster: Cluster, home: Path, words: dict[str, str]) -> None:
@@ -70,7 +70,7 @@ class Walk:
 
 
 @pytest.fixture
-def walk(docker_host: str, tmp_path: Path) -> Iterator[Walk]:
+def walk(docker_host: str, tmp_path: Path) -> Iterator[GuideWalkthrough]:
     engine, web = EngineApi(docker_host), f"guide-{secrets.token_hex(4)}:local"
     if not engine.has_image(name_image(15)):
         engine.load_image(make_archive(15))
@@ -84,12 +84,12 @@ def walk(docker_host: str, tmp_path: Path) -> Iterator[Walk]:
     (home := tmp_path / "home").mkdir()
     cluster = Cluster(nodes=1, data_dir=tmp_path / "cluster", runtime="docker", docker_host=docker_host)
     with cluster, serve_s3() as words["https://s3.example.com"]:
-        yield Walk(cluster, home, words)
+        yield GuideWalkthrough(cluster, home, words)
     for image in (web, name_image(15)):
         engine.call("DELETE", f"/images/{image}?force=1")
 
 
-def test_the_data_guides_persist_back_up_and_restore_a_shop(walk: Walk) -> None:
+def test_the_data_guides_persist_back_up_and_restore_a_shop(walk: GuideWalkthrough) -> None:
     """Each page goes on with the project of the one before."""
     (keeping,), (backing,), (emergencies,) = pages(["keeping-data"]), pages(["backing-up"]), pages(["emergencies"])
     walk.follow(keeping, end="## Choosing data")

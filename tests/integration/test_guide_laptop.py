@@ -35,23 +35,25 @@ BYTES = "é\r\n\x1a\0end".encode()
 
 
 @pytest.fixture(scope="module")
-def one(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def single_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with Cluster(nodes=1, data_dir=tmp_path_factory.mktemp("cluster")) as cluster:
         yield cluster
 
 
 @pytest.fixture(scope="module")
-def fingerprint(one: Cluster) -> str:
-    return one.cli(1, "admin", "ca", "--fingerprint", "--data-dir", str(one.node(1).data_dir)).stdout.strip()
+def fingerprint(single_node: Cluster) -> str:
+    return single_node.cli(
+        1, "admin", "ca", "--fingerprint", "--data-dir", str(single_node.node(1).data_dir)
+    ).stdout.strip()
 
 
-def test_the_laptop_guide_works(one: Cluster, fingerprint: str, tmp_path: Path) -> None:
+def test_the_laptop_guide_works(single_node: Cluster, fingerprint: str, tmp_path: Path) -> None:
     words = {
-        "admin ca": f"admin ca --data-dir {one.node(1).data_dir}",
+        "admin ca": f"admin ca --data-dir {single_node.node(1).data_dir}",
         "FINGERPRINT": fingerprint,
-        "https://10.1.0.1:4483": f"https://{one.node(1).address}:4483",
+        "https://10.1.0.1:4483": f"https://{single_node.node(1).address}:4483",
     }
-    Reader(one, tmp_path, words).follow(*pages(["laptop"]))
+    Reader(single_node, tmp_path, words).follow(*pages(["laptop"]))
     saved = json.loads((tmp_path / ".hivemind/contexts.json").read_text())
     assert saved["current"] == "prod"
     assert [name for name, context in saved["contexts"].items() if context["ca"]] == ["prod", "staging"]
@@ -61,7 +63,7 @@ def test_the_laptop_guide_works(one: Cluster, fingerprint: str, tmp_path: Path) 
     "system", [pytest.param(each, marks=() if each == "win32" else pytest.mark.soak) for each in SYSTEMS]
 )
 def test_everyday_commands_work_on_another_operating_system(
-    system: str, one: Cluster, fingerprint: str, tmp_path: Path
+    system: str, single_node: Cluster, fingerprint: str, tmp_path: Path
 ) -> None:
     program = [sys.executable, "-m", "tests.support.other_systems", system]
     options = {"env": {**clean_environment(), "HOME": str(tmp_path), "PYTHONPATH": str(ROOT)}, "cwd": tmp_path}
@@ -71,8 +73,8 @@ def test_everyday_commands_work_on_another_operating_system(
         assert done.returncode == 0, f"{command}: {done.stderr.decode()}"
         return done.stdout
 
-    server = one.node(1).url.replace("http:", "https:")
-    run(f"login --server {server} --ca-fingerprint {fingerprint} --password-stdin", one.admin_password.encode())
+    server = single_node.node(1).url.replace("http:", "https:")
+    run(f"login --server {server} --ca-fingerprint {fingerprint} --password-stdin", single_node.admin_password.encode())
     for name in ("conf/inner/a.conf", "uploads/inner/first"):
         (tmp_path / name).parent.mkdir(parents=True)
         (tmp_path / name).write_bytes(BYTES)

@@ -16,7 +16,7 @@ CPU_PERCENT = 3.0
 LEAK_BYTES_PER_S = 32 * 1024
 INTERVALS = 5
 COUNTING_S = 0.07
-"""The usual CPU time of `_slowness`'s computation."""
+"""The usual CPU time of `_measure_slowdown`'s computation."""
 
 
 @pytest.fixture
@@ -27,7 +27,7 @@ def three(tmp_path):
         yield cluster
 
 
-def _slowness() -> float:
+def _measure_slowdown() -> float:
     """How many times slower than usual this machine computes now, at least 1: its cores may share units and caches."""
     start_s = time.process_time()
     sum(number * number for number in range(1_000_000))
@@ -48,13 +48,13 @@ def test_an_idle_daemon_uses_few_resources(three: Cluster, measured_s: float, fi
     """
     processes = [psutil.Process(node.pid) for node in three.nodes]
     before = [sum(process.cpu_times()[:2]) for process in processes]
-    start_s, slowness = time.monotonic(), _slowness()
+    start_s, slowness = time.monotonic(), _measure_slowdown()
     readings = {process: [_read_private_bytes(process)] for process in processes}
     for _ in range(INTERVALS):
         time.sleep(measured_s / INTERVALS)
         for process in processes:
             readings[process].append(_read_private_bytes(process))
-    slowness = max(slowness, _slowness())
+    slowness = max(slowness, _measure_slowdown())
     took_s = time.monotonic() - start_s
     for node, process, cpu_s in zip(three.nodes, processes, before, strict=True):
         percent = 100 * (sum(process.cpu_times()[:2]) - cpu_s) / took_s

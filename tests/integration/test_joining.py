@@ -61,7 +61,7 @@ def refused(node: Node) -> str:
     return last
 
 
-def logged(node: Node, pattern: str) -> str:
+def wait_for_log_line(node: Node, pattern: str) -> str:
     """Waits for a line of a daemon's log that matches `pattern`, and returns it."""
 
     def find() -> str | None:
@@ -81,7 +81,7 @@ def test_stopping_while_it_waits_for_a_seed_is_clean(member: Cluster, tmp_path: 
     unused = free_addresses(1, (PEER_PORT,))[0]
     node = newcomer(member, tmp_path, newcomers, "--join", unused, "--token", member.join_token())
     node.start()
-    logged(node, "join_retry")
+    wait_for_log_line(node, "join_retry")
     assert node.sigterm() == 0
 
 

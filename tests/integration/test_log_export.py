@@ -81,7 +81,7 @@ def test_no_line_is_lost_or_stored_twice(
             while time.monotonic() < until_s:
                 largest = max(largest, process.memory_info().rss)
                 time.sleep(0.2)
-        wait_until(lambda: _ended(one), seconds + 60, "the container ends")
+        wait_until(lambda: _has_ended(one), seconds + 60, "the container ends")
         took_s = time.monotonic() - began_s
         wait_until(
             lambda: len(target.stored) >= total and len(_lines(target)) >= total,
@@ -155,7 +155,7 @@ def _describe_missing(target: FakeElasticsearch, total: int) -> str:
     return f"{len(missing)} lines: {missing[:5]} to {missing[-5:]}; ids that came twice: {target.doubled[:5]}"
 
 
-def _ended(cluster: Cluster) -> bool:
+def _has_ended(cluster: Cluster) -> bool:
     found: list[dict[str, Any]] = containers(cluster, 1, "busy")
     return bool(found) and found[0]["status"] in ("completed", "stopped", "failed")
 

@@ -208,7 +208,7 @@ def resident_bytes(node: Node) -> int:
     return int(psutil.Process(node.pid).memory_info().rss)
 
 
-async def withstand(
+async def check_cluster_works(
     cluster: Cluster, name: str, work: Callable[[Node], Awaitable[None]], figure: Callable[[str], None]
 ) -> None:
     node = cluster.node(2)
@@ -249,7 +249,7 @@ ATTACKS: dict[str, Attack] = {
 
 @pytest.mark.parametrize("name", list(ATTACKS))
 async def test_malformed_data_affects_no_other_client(three: Cluster, name: str, figure: Callable[[str], None]) -> None:
-    await withstand(three, name, lambda node: ATTACKS[name](three, node), figure)
+    await check_cluster_works(three, name, lambda node: ATTACKS[name](three, node), figure)
 
 
 @pytest.mark.parametrize("port", [API_PORT, PEER_PORT])
@@ -260,7 +260,7 @@ async def test_slow_and_silent_clients_affect_no_other_client(
         async with slow_clients(port, node, 300):
             await trio.sleep(2)  # time for the requests of the other client; more of them follow if there are few
 
-    await withstand(three, f"300 slow clients of port {port}", slowly, figure)
+    await check_cluster_works(three, f"300 slow clients of port {port}", slowly, figure)
 
 
 async def test_the_cluster_works_afterwards(three: Cluster) -> None:

@@ -89,7 +89,7 @@ def find_growth(before: Census, after: Census) -> dict[str, int]:
     return {name: gain for name, gain in gains.items() if name not in BY_CHANCE}
 
 
-def wait_level(node: Node, first: Census, second: Census) -> None:
+def wait_until_stable(node: Node, first: Census, second: Census) -> None:
     """Wait until nothing that grew between the censuses has grown again. What is made at first use grows once."""
     suspects, found = find_growth(first, second), dict[str, int]()
 
@@ -117,7 +117,7 @@ def test_cycles_with_new_names_leave_nothing_behind(
         assert BOUNDED.keys() - censuses[0][0].references.keys() <= {OF_PROCESS_ENGINE}
         run_cycles(cluster, wide_cycle, itertools.islice(numbers, MORE_CYCLES), at_once=MORE_CYCLES)
         for node, first, second in zip(cluster.nodes, *censuses, strict=True):
-            wait_level(node, first, second)
+            wait_until_stable(node, first, second)
 
 
 def measure_least_memory(processes: list[psutil.Process], work: Callable[[], None]) -> list[int]:

@@ -35,7 +35,7 @@ def query(site, statement, database="postgres"):
     return site.run(f'exec shop/db -- psql -At -U postgres -d {database} -c "{statement}"').split()
 
 
-def list_holds(site):
+def list_misplaced_data_alerts(site):
     return [each for each in site.ask("GET", "/alerts")["alerts"] if each["kind"] == "data-outside-volume"]
 
 
@@ -79,7 +79,7 @@ def test_the_advice_saves_the_rows_outside_the_volume(site, kind):
 
     site.upgrade(2)
     site.entry = 2
-    (alert,) = wait_until(lambda: list_holds(site), 60, "the alert in a mixed cluster")
+    (alert,) = wait_until(lambda: list_misplaced_data_alerts(site), 60, "the alert in a mixed cluster")
     assert HELD in site.run("env set DB_USER=third -n shop", fails=True)
     assert HELD in site.run("app restart shop/db", fails=True)
     site.upgrade(3, 1)
@@ -97,7 +97,7 @@ def test_the_advice_saves_the_rows_outside_the_volume(site, kind):
         site.run_in_shell(command)
     site.deploy("shop")
     site.run_in_shell(load)
-    assert not list_holds(site)
+    assert not list_misplaced_data_alerts(site)
 
     def check_rows():
         assert query(site, "SHOW data_directory")[0].startswith(VOLUME)
@@ -123,4 +123,4 @@ def test_a_reference_with_its_original_value_restarts_nothing_and_moves_nothing(
     site.run("wait shop/db")
     assert query(site, "SELECT v FROM t") == ["older"]
     assert site.read_environment("shop/web")["DB_USER"] == "hunter2"
-    assert not list_holds(site)
+    assert not list_misplaced_data_alerts(site)

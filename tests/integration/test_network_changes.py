@@ -22,7 +22,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.needs("root", "nft")
 
-_IMPATIENT = (
+_SHORT_TIMEOUTS = (
     "import runpy; from hivemind.node.host import address_change as module; module.POLL_S = module.SETTLE_S = 0.5;"
     " runpy.run_module('hivemind', run_name='__main__')"
 )
@@ -63,7 +63,7 @@ def open_cluster(folder: Path, nodes: int, daemon: Sequence[str] = PROGRAM) -> I
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SwitchedCluster]:
-    with open_cluster(tmp_path_factory.mktemp("network"), 3, (sys.executable, "-c", _IMPATIENT)) as running:
+    with open_cluster(tmp_path_factory.mktemp("network"), 3, (sys.executable, "-c", _SHORT_TIMEOUTS)) as running:
         wait_all_voting(running)
         yield running
 

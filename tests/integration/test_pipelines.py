@@ -175,7 +175,7 @@ def test_a_push_leads_to_running_replicas(docker_host: str, tmp_path: Path, monk
             assert hivemind("pipeline", "logs", "web").stdout.startswith("clone: https://")
             assert list(differences(by_heading()["List Pipeline Runs"].response, runs, Allowed())) == []
             if why_no_browser() is None:
-                _see_run(cluster, runs["runs"][0]["id"])
+                _check_run_in_dashboard(cluster, runs["runs"][0]["id"])
 
             def results() -> list[str]:
                 return [body["status"] for _, body in receiver.taken if body["end_time"] is not None]
@@ -195,7 +195,7 @@ def test_a_push_leads_to_running_replicas(docker_host: str, tmp_path: Path, monk
             )
 
 
-def _see_run(cluster: Cluster, run_id: str) -> None:
+def _check_run_in_dashboard(cluster: Cluster, run_id: str) -> None:
     """The dashboard shows the steps of a run, and their log."""
     with chromium() as browser:
         page = logged_in(browser, cluster).new_page()

@@ -26,7 +26,7 @@ def test_a_range_beyond_the_limit_on_open_files_is_reported_and_stops_nothing_el
     resource.prlimit(two.node(2).pid, resource.RLIMIT_NOFILE, (1024, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
     stack = RangeStack(two, tmp_path, "udp", FIRST, 1200, "perl")
     stack.deploy("one")
-    stack.wait_answers(2, [FIRST])
+    stack.wait_responding(2, [FIRST])
 
     def conditions() -> str:
         with two.client(2) as client:
@@ -34,5 +34,5 @@ def test_a_range_beyond_the_limit_on_open_files_is_reported_and_stops_nothing_el
 
     wait_until(lambda: "more cannot be opened: too many open files (raise" in conditions(), 60, "the condition")
     resource.prlimit(two.node(2).pid, resource.RLIMIT_NOFILE, resource.prlimit(two.node(1).pid, resource.RLIMIT_NOFILE))
-    stack.wait_answers(2)
+    stack.wait_responding(2)
     wait_until(lambda: "cannot be opened" not in conditions(), 60, "the end of the condition")

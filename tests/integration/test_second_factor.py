@@ -20,14 +20,14 @@ LOGIN = {"username": "ann", "password": "plough nectar violin"}
 
 
 @pytest.fixture
-def one(tmp_path: Path) -> Iterator[Cluster]:
+def single_node(tmp_path: Path) -> Iterator[Cluster]:
     with Cluster(nodes=1, data_dir=tmp_path) as cluster:
         yield cluster
 
 
-def test_the_documented_2fa_commands_work(one: Cluster) -> None:
+def test_the_documented_2fa_commands_work(single_node: Cluster) -> None:
     typed = {"hivemind totp reset USER"}
-    environment = one.login_variables(1) | {"HIVEMIND_USERNAME": None, "HIVEMIND_PASSWORD": None}
+    environment = single_node.login_variables(1) | {"HIVEMIND_USERNAME": None, "HIVEMIND_PASSWORD": None}
 
     def run(command: str, *arguments: str, stdin: str = LOGIN["password"]) -> str:
         typed.add(f"hivemind {command}")
@@ -40,7 +40,7 @@ def test_the_documented_2fa_commands_work(one: Cluster) -> None:
         url = json.loads(run("totp enable", "--password-stdin", "-o", "json"))["otpauth_url"]
         return url, run("totp confirm", compute_code(url, time.time())).split()
 
-    with one.client(1) as admin:
+    with single_node.client(1) as admin:
         admin.post("/api/users", json=LOGIN).raise_for_status()
         url, codes = enable()
         admin.post("/api/cluster/rotate-secrets-key").raise_for_status()

@@ -97,9 +97,9 @@ def test_values_are_on_no_disk_and_survive_a_restart_of_the_machine(cluster: Clu
     disks = [cluster.data_dir]
     if is_docker:
         disks.append(Path(str(cluster.docker_host).removeprefix("unix://")).parent)
-    assert found(VALUE, *disks) == []
+    assert find_leaks(VALUE, *disks) == []
     # A variable is where it was asked for. Docker also stores it on its disk, and a deploy warns of that.
-    stored = [path for path in found(VALUE[::-1], *disks) if not path.startswith("/proc/")]
+    stored = [path for path in find_leaks(VALUE[::-1], *disks) if not path.startswith("/proc/")]
     assert bool(stored) is is_docker
 
     cluster.node(1).kill9()
@@ -116,7 +116,7 @@ def test_values_are_on_no_disk_and_survive_a_restart_of_the_machine(cluster: Clu
     wait_until(lambda: containers(cluster, 1, "db")[0]["restart_count"] == 1, 60, "the restart", errors=NOT_YET)
     wait_until(lambda: containers(cluster, 1, "db")[0]["status"] == "running", 60, "the container")
     assert read(cluster, "cat run/secrets/password; echo $TOKEN") == f"{VALUE}{VALUE[::-1]}\n"
-    assert found(VALUE, *disks) == []
+    assert find_leaks(VALUE, *disks) == []
     for path in ("/apps/db", "/apps/db/history", "/containers", "/deployments", "/security/secrets", "/audit"):
         answer = str(call(cluster, "GET", path))
         assert VALUE not in answer
@@ -134,7 +134,7 @@ def read(cluster: Cluster, script: str) -> str:
     return done.stdout
 
 
-def found(text: str, *folders: Path) -> list[str]:
+def find_leaks(text: str, *folders: Path) -> list[str]:
     """The files below `folders`, and the command lines and environments of this machine, that contain `text`."""
     search = ["grep", "-rlF", "--devices=skip", "--exclude-dir=proc", "--exclude-dir=sys", "--", text]
     files = subprocess.run([*search, *folders], capture_output=True, text=True, check=False).stdout.splitlines()

@@ -58,8 +58,8 @@ def changed(before: Any, now: Any, where: str) -> Iterator[str]:
 def test_a_data_dir_is_read_completely(tmp_path: Path, release: Path) -> None:
     unpack_data_dir(release, tmp_path / NAME)
     with OneNode(tmp_path, program=program(release)) as cluster:
-        assert_whole(cluster, release, OF_THIS_RUN)
-        if "/apps/database" in answers_of(release):
+        assert_state_unchanged(cluster, release, OF_THIS_RUN)
+        if "/apps/database" in load_responses(release):
             # It starts only if its secret can be decrypted.
             wait_until(lambda: _has_read_secret(cluster, release), 60, "the start of the app with a secret")
 
@@ -71,11 +71,11 @@ def test_a_backup_can_start_a_new_cluster(tmp_path: Path, release: Path) -> None
     done = cluster.cli(1, *command, "--key-from", str(unpack_data_dir(release, tmp_path / "keys")))
     assert done.returncode == 0, done.stderr
     with cluster:
-        assert_whole(cluster, release, f"{OF_THIS_RUN}|{NOT_RESTORED}")
+        assert_state_unchanged(cluster, release, f"{OF_THIS_RUN}|{NOT_RESTORED}")
 
 
 def _has_read_secret(cluster: OneNode, release: Path) -> bool:
-    rows = answers_of(release)["/security/secrets"]["secrets"]
+    rows = load_responses(release)["/security/secrets"]["secrets"]
     (before,) = (row for row in rows if (row["namespace"], row["name"]) == ("default", "password"))
     with cluster.client(1) as client:
         return bool(data_of(client.get("/api/security/secrets/password"))["last_accessed"] != before["last_accessed"])
@@ -83,11 +83,11 @@ def _has_read_secret(cluster: OneNode, release: Path) -> bool:
 
 def program(release: Path) -> tuple[str, ...]:
     """The hivemind program with its clock set to the time of the last stored request."""
-    created_at = answers_of(release)["/deployments"]["deployments"][0]["created_at"]
+    created_at = load_responses(release)["/deployments"]["deployments"][0]["created_at"]
     return sys.executable, at_time.__file__, str(datetime.fromisoformat(created_at).timestamp())
 
 
-def answers_of(release: Path) -> dict[str, Any]:
+def load_responses(release: Path) -> dict[str, Any]:
     text = (release / "answers.json").read_text()
     for before, now in REWORDED.items():
         text = text.replace(before, now)
@@ -103,9 +103,9 @@ def _drop_newer_settings(now: dict[str, Any], before: dict[str, Any]) -> None:
         now["pagination"]["total"] -= 1
 
 
-def assert_whole(cluster: OneNode, release: Path, ignored: str) -> None:
+def assert_state_unchanged(cluster: OneNode, release: Path, ignored: str) -> None:
     """Compares all answers, after the replicas run again. `ignored` matches the paths that may differ."""
-    answers = answers_of(release)
+    answers = load_responses(release)
     differences: list[str] = []
 
     def whole() -> bool:

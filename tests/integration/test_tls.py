@@ -33,7 +33,7 @@ CURL_WRONG_PIN = 90
 
 
 @pytest.fixture
-def founder(tmp_path: Path) -> Iterator[Node]:
+def first_node(tmp_path: Path) -> Iterator[Node]:
     """A daemon that is not started yet. Tests add options to its `argv`."""
     (address,) = free_addresses(1, (API_PORT, PEER_PORT))
     node = Node(1, "node-1", address, tmp_path, [sys.executable, "-m", "hivemind", "daemon", "--runtime", "process"])
@@ -48,7 +48,7 @@ def make(folder: Path, ca: ClusterCA, address: str) -> CertificateFiles:
     return files
 
 
-def trusting(*certificates_pem: str) -> ssl.SSLContext:
+def make_trusting_context(*certificates_pem: str) -> ssl.SSLContext:
     return ssl.create_default_context(cadata="\n".join(certificates_pem))
 
 
@@ -65,51 +65,56 @@ def refused(node: Node, context: ssl.SSLContext) -> bool:
     return False
 
 
-def test_replaced_files_apply_to_new_connections_and_invalid_ones_are_ignored(tmp_path: Path, founder: Node) -> None:
+def test_replaced_files_apply_to_new_connections_and_invalid_ones_are_ignored(tmp_path: Path, first_node: Node) -> None:
     """With a CA for clients, these need a certificate. Open connections are not affected by replaced files."""
     now_s = time.time()
     first, second, clients = (ClusterCA.generate(name, now_s=now_s) for name in ("c1", "c2", "clients"))
-    files = make(tmp_path, first, founder.address)
+    files = make(tmp_path, first, first_node.address)
     client_ca, pair = tmp_path / "clients.pem", tmp_path / "client.pem"
     client_ca.write_text(clients.certificate_pem)
     key = generate_private_key_pem()
     pair.write_text(clients.sign_node_csr(make_csr(key, "somebody"), "somebody", now_s=now_s) + key)
-    founder.argv += ["--tls-cert", str(files.certificate), "--tls-key", str(files.key)]
-    founder.argv += ["--tls-client-ca", str(client_ca)]
-    founder.start()
-    old, new = trusting(first.certificate_pem), trusting(second.certificate_pem)
+    first_node.argv += ["--tls-cert", str(files.certificate), "--tls-key", str(files.key)]
+    first_node.argv += ["--tls-client-ca", str(client_ca)]
+    first_node.start()
+    old, new = make_trusting_context(first.certificate_pem), make_trusting_context(second.certificate_pem)
     for context in (old, new):
         context.load_cert_chain(pair)
-    wait_until(lambda: health(founder, old) == 200, 30, "it answers", errors=(httpx2.TransportError,))
-    assert refused(founder, trusting(first.certificate_pem)), "without a certificate"
-    assert refused(founder, new), "by another CA"
-    with httpx2.Client(verify=old, trust_env=False, base_url=f"https://{founder.address}:{API_PORT}") as kept:
+    wait_until(lambda: health(first_node, old) == 200, 30, "it answers", errors=(httpx2.TransportError,))
+    assert refused(first_node, make_trusting_context(first.certificate_pem)), "without a certificate"
+    assert refused(first_node, new), "by another CA"
+    with httpx2.Client(verify=old, trust_env=False, base_url=f"https://{first_node.address}:{API_PORT}") as kept:
         assert kept.get("/api/health").status_code == 200
-        make(tmp_path, second, founder.address)
-        wait_until(lambda: health(founder, new) == 200, 20, "the new one", errors=(httpx2.TransportError,))
-        assert refused(founder, old)
+        make(tmp_path, second, first_node.address)
+        wait_until(lambda: health(first_node, new) == 200, 20, "the new one", errors=(httpx2.TransportError,))
+        assert refused(first_node, old)
         assert kept.get("/api/health").status_code == 200
         broken = tmp_path / "broken"
         broken.write_text("rubbish")
         os.replace(broken, files.certificate)
-        wait_until(lambda: "tls_reload_failed" in founder.log.read_text(), 20, "a log entry about the invalid files")
-        assert health(founder, new) == 200
+        wait_until(lambda: "tls_reload_failed" in first_node.log.read_text(), 20, "a log entry about the invalid files")
+        assert health(first_node, new) == 200
         assert kept.get("/api/health").status_code == 200
 
 
-def test_the_cluster_ca_issues_a_certificate_that_clients_can_verify(tmp_path: Path, founder: Node) -> None:
-    founder.argv += ["--tls", "auto"]
-    founder.start()
-    chain = founder.data_dir / "api-tls/certificate.pem"
+def test_the_cluster_ca_issues_a_certificate_that_clients_can_verify(tmp_path: Path, first_node: Node) -> None:
+    first_node.argv += ["--tls", "auto"]
+    first_node.start()
+    chain = first_node.data_dir / "api-tls/certificate.pem"
     wait_until(chain.exists, 30, "it is made")
-    ca = hivemind("admin", "ca", "--data-dir", str(founder.data_dir))
+    ca = hivemind("admin", "ca", "--data-dir", str(first_node.data_dir))
     assert ca.returncode == 0, ca.stderr
-    wait_until(lambda: health(founder, trusting(ca.stdout)) == 200, 30, "it answers", errors=(httpx2.TransportError,))
-    assert refused(founder, ssl.create_default_context())
+    wait_until(
+        lambda: health(first_node, make_trusting_context(ca.stdout)) == 200,
+        30,
+        "it answers",
+        errors=(httpx2.TransportError,),
+    )
+    assert refused(first_node, ssl.create_default_context())
     with pytest.raises(httpx2.TransportError):
-        httpx2.get(f"{founder.url}/api/health", trust_env=False)
+        httpx2.get(f"{first_node.url}/api/health", trust_env=False)
     (tmp_path / "ca.pem").write_text(ca.stdout)
-    server = {"HIVEMIND_SERVER": f"https://{founder.address}:{API_PORT}"}
+    server = {"HIVEMIND_SERVER": f"https://{first_node.address}:{API_PORT}"}
     trusted = {"SSL_CERT_FILE": str(tmp_path / "ca.pem"), **server}
     assert hivemind("wait", "--nodes", "1", **trusted).returncode == 0
     # Short commands have a client of their own. Without a login, the server refuses them.
@@ -126,30 +131,30 @@ def hivemind(*arguments: str, **environment: str) -> subprocess.CompletedProcess
     return subprocess.run(argv, env=os.environ | environment, capture_output=True, text=True, timeout=60, check=False)
 
 
-def test_the_documented_tls_commands_work(tmp_path: Path, founder: Node) -> None:
+def test_the_documented_tls_commands_work(tmp_path: Path, first_node: Node) -> None:
     password, home = "correct-horse-1", tmp_path / "home"
     home.mkdir()
     # Leftovers are found by the node's name, which other tests must not share.
     name = f"node-{os.urandom(3).hex()}"
-    founder.argv += ["--admin-password", password, "--name", name]
-    founder.start()
+    first_node.argv += ["--admin-password", password, "--name", name]
+    first_node.start()
     unchecked = ssl._create_unverified_context()
-    wait_until(lambda: health(founder, unchecked) == 200, 30, "it answers", errors=(httpx2.TransportError,))
-    own = f"--data-dir {founder.data_dir}"
+    wait_until(lambda: health(first_node, unchecked) == 200, 30, "it answers", errors=(httpx2.TransportError,))
+    own = f"--data-dir {first_node.data_dir}"
     words = {
         "admin ca": f"admin ca {own}",
-        "NODE": founder.address,
+        "NODE": first_node.address,
         "FINGERPRINT": hivemind("admin", "ca", "--fingerprint", *own.split()).stdout.strip(),
     }
-    words |= {f"https://{name}:4483": f"https://{founder.address}:{API_PORT}" for name in ("NODE", "10.0.0.1")}
-    cluster = SimpleNamespace(nodes=[founder], node=lambda number: founder, admin_password=password)
+    words |= {f"https://{name}:4483": f"https://{first_node.address}:{API_PORT}" for name in ("NODE", "10.0.0.1")}
+    cluster = SimpleNamespace(nodes=[first_node], node=lambda number: first_node, admin_password=password)
     # No DNS server knows the domain; test_api_domain.py logs in there.
-    words["https://hive.example.com"] = f"https://{founder.address}:{API_PORT}"
+    words["https://hive.example.com"] = f"https://{first_node.address}:{API_PORT}"
     try:
         Reader(cluster, home, words).follow(*pages(["tls"]))
     finally:
         # The proxy outlives the daemon.
-        founder.stop()
+        first_node.stop()
         end_leftovers(tmp_path, "", [name])
 
 

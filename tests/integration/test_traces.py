@@ -16,7 +16,7 @@ from tests.support.leaders import followers
 from tests.support.waiting import wait_until
 
 
-class Seen(NamedTuple):
+class ReceivedSpan(NamedTuple):
     """A span, and the node that sent it."""
 
     name: str
@@ -30,7 +30,7 @@ class Receiver(ThreadingHTTPServer):
     """Takes spans by OTLP."""
 
     def __init__(self) -> None:
-        self.spans: list[Seen] = []
+        self.spans: list[ReceivedSpan] = []
         super().__init__(("127.0.0.1", 0), _Handler)
 
     @property
@@ -46,7 +46,9 @@ class _Handler(BaseHTTPRequestHandler):
         for sent in ExportTraceServiceRequest.FromString(body).resource_spans:
             node = next(each.value.string_value for each in sent.resource.attributes if each.key == "host.name")
             for span in sent.scope_spans[0].spans:
-                self.server.spans.append(Seen(span.name, node, span.trace_id, span.span_id, span.parent_span_id))
+                self.server.spans.append(
+                    ReceivedSpan(span.name, node, span.trace_id, span.span_id, span.parent_span_id)
+                )
         self.send_response(200)
         self.send_header("Content-Length", "0")
         self.end_headers()
@@ -72,7 +74,7 @@ def test_a_deploy_at_a_follower_is_one_trace(three: Cluster, receiver: Receiver)
         try:
             deploy(three, follower, app.body(3))
 
-            def whole() -> list[Seen]:
+            def whole() -> list[ReceivedSpan]:
                 trace = next((span.trace for span in receiver.spans if span.name == "POST /deploy"), b"")
                 found = [span for span in receiver.spans if span.trace == trace]
                 return found if sum(span.name == "become healthy" for span in found) == 3 else []

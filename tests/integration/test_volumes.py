@@ -70,11 +70,11 @@ def backup_alerts(cluster: Cluster, number: int) -> list[str]:
     return [alert["resource"] for alert in get(cluster, number, "/alerts")["alerts"] if "backup" in alert["id"]]
 
 
-def node_called(cluster: Cluster, name: str) -> Node:
+def find_node(cluster: Cluster, name: str) -> Node:
     return next(node for node in cluster.nodes if node.name == name)
 
 
-def leader_beside(cluster: Cluster, home: str) -> Node:
+def move_leader_away(cluster: Cluster, home: str) -> Node:
     """The leader, which is another node than `home` from now on."""
     if leader(cluster).name == home:
         other = next(node.name for node in cluster.nodes if node.name != home)
@@ -88,7 +88,7 @@ def numbers_in(folder: Path) -> list[int]:
     return sorted(int(match[1]) for match in found if match is not None)
 
 
-def filled(cluster: Cluster, name: str, size: int) -> str:
+def create_filled_volume(cluster: Cluster, name: str, size: int) -> str:
     """Creates a volume with random data in a directory tree, and stops the app that wrote it. Returns the digest of the
     data."""
     body = {"name": f"uses-{name}", "image": "sh", "command": WRITER, "replicas": 1, "stop_grace_period": "1s"}
@@ -123,7 +123,7 @@ def test_backup_and_restore_keep_every_byte(
     three: Cluster, tmp_path: Path, size: int, figure: Callable[[str], None]
 ) -> None:
     name = f"v{size}"
-    before = filled(three, name, size)
+    before = create_filled_volume(three, name, size)
     (tmp_path / "secret").write_text("correct horse")
     plain, sealed = tmp_path / "plain.tar.zst", tmp_path / "sealed"
     assert three.cli(2, "volume", "backup", name, str(plain), timeout_s=240).returncode == 0
@@ -153,7 +153,7 @@ def test_backup_and_restore_keep_every_byte(
 @sizes
 def test_an_interrupted_restore_changes_nothing(three: Cluster, tmp_path: Path, size: int) -> None:
     name = f"broken{size}"
-    before = filled(three, name, size)
+    before = create_filled_volume(three, name, size)
     archive = tmp_path / "archive"
     assert three.cli(1, "volume", "backup", name, str(archive), timeout_s=240).returncode == 0
     data = archive.read_bytes()
@@ -165,18 +165,22 @@ def test_an_interrupted_restore_changes_nothing(three: Cluster, tmp_path: Path, 
             head = f"PUT /api/volumes/{name}/restore HTTP/1.1\r\nHost: x\r\nContent-Length: {len(data)}\r\n"
             client.sendall(f"{head}Authorization: {basic(three)}\r\n\r\n".encode())
             client.sendall(data[: len(data) // 2])
-            wait_until(lambda: _halves(volume) or select.select([client], [], [], 0)[0], 20, "half of it, or an answer")
-            return bool(_halves(volume))
+            wait_until(
+                lambda: _list_partial_restores(volume) or select.select([client], [], [], 0)[0],
+                20,
+                "half of it, or an answer",
+            )
+            return bool(_list_partial_restores(volume))
 
     for node in three.nodes:
         wait_until(lambda node=node: is_half_restored(node), 60, "half of it is there", errors=(OSError,))
-        wait_until(lambda: not _halves(volume), 20, "nothing half restored is left")
+        wait_until(lambda: not _list_partial_restores(volume), 20, "nothing half restored is left")
         assert digest(volume) == before
     assert cli(three, 1, "volume", "restore", name, str(archive))["files"] == 2, "and nothing is locked"
     assert digest(directory_of(three, name)) == before
 
 
-def _halves(volume: Path) -> list[Path]:
+def _list_partial_restores(volume: Path) -> list[Path]:
     """The copies that unfinished restores fill, for a volume that was never restored."""
     return [each for each in volume.parents[1].glob(f"{volume.parent.name[:-16]}*") if each != volume.parent]
 
@@ -186,7 +190,7 @@ def _halves(volume: Path) -> list[Path]:
 def test_a_restore_to_a_full_disk_changes_nothing(three: Cluster, tmp_path: Path, size: int) -> None:
     """A restore needs space for the old and the new data at the same time."""
     name = f"full{size}"
-    before = filled(three, name, size)
+    before = create_filled_volume(three, name, size)
     archive, small = tmp_path / "archive", tmp_path / "small.tar.gz"
     assert three.cli(1, "volume", "backup", name, str(archive), timeout_s=240).returncode == 0
     with tarfile.open(small, "w:gz") as tar:
@@ -196,7 +200,7 @@ def test_a_restore_to_a_full_disk_changes_nothing(three: Cluster, tmp_path: Path
         for number in (1, 2, 3) if size == BAR_BYTES else (2,):
             refused = three.cli(number, "volume", "restore", name, str(archive), timeout_s=240)
             assert (refused.returncode, f"no room on disk for volume '{name}'" in refused.stderr) == (1, True), refused
-            wait_until(lambda: not _halves(volume), 20, "nothing half restored is left")
+            wait_until(lambda: not _list_partial_restores(volume), 20, "nothing half restored is left")
             assert digest(volume) == before
         assert cli(three, 2, "volume", "restore", name, str(small))["files"] == 1, "what fits is restored"
 
@@ -215,7 +219,7 @@ def _on_small_disk(folder: Path, free_bytes: int) -> Iterator[None]:
 
 
 def test_copies_and_moves_keep_the_data(three: Cluster) -> None:
-    before = filled(three, "travels", 1_000_000)
+    before = create_filled_volume(three, "travels", 1_000_000)
     with three.client(1) as client:
         home = client.get("/api/volumes/travels").json()["data"]["node_id"]
     cli(three, 2, "volume", "snapshot", "travels", "monday")
@@ -241,9 +245,9 @@ def test_copies_and_moves_keep_the_data(three: Cluster) -> None:
 
 
 @pytest.fixture
-def kept_volume(three: Cluster) -> Iterator[tuple[str, str]]:
+def volume_with_data(three: Cluster) -> Iterator[tuple[str, str]]:
     """The node of a volume with data, and the digest of the data. At the end, all nodes run."""
-    before = filled(three, "kept", 1_000_000)
+    before = create_filled_volume(three, "kept", 1_000_000)
     yield get(three, 1, "/volumes/kept")["node_id"], before
     for node in three.nodes:
         if not node.is_running():
@@ -252,19 +256,19 @@ def kept_volume(three: Cluster) -> Iterator[tuple[str, str]]:
 
 
 def test_scheduled_backups_continue_after_the_leader_is_killed(
-    three: Cluster, kept_volume: tuple[str, str], tmp_path: Path
+    three: Cluster, volume_with_data: tuple[str, str], tmp_path: Path
 ) -> None:
-    home, before = kept_volume
+    home, before = volume_with_data
     kept, secret = tmp_path / "kept", tmp_path / "secret"
     kept.mkdir()
     secret.write_text("correct horse")
-    asked = node_called(three, home).number
+    asked = find_node(three, home).number
     options = ("--volume", "kept", "--directory", str(kept), "--schedule", "* * * * * *", "--keep-count", "2")
     cli(three, 2, "volume", "backup-schedule", "create", "all", *options)
     folder = kept / "all"
     wait_until(lambda: folder.is_dir() and len(numbers_in(folder)) >= 2, 30, "backups come by themselves")
 
-    leader_beside(three, home).kill9()
+    move_leader_away(three, home).kill9()
     made = numbers_in(folder)[-1]
     wait_until(lambda: numbers_in(folder)[-1] >= made + 2, 60, "and go on under another leader")
     shown = schedule_of(three, asked, "all")
@@ -294,8 +298,8 @@ def test_scheduled_backups_continue_after_the_leader_is_killed(
 @pytest.mark.timeout(600)
 def test_a_backup_is_retried_after_its_node_was_killed(three: Cluster, tmp_path: Path) -> None:
     """With 200 MB, the backup takes long enough to kill the node meanwhile."""
-    before = filled(three, "large", BAR_BYTES)
-    home = node_called(three, get(three, 1, "/volumes/large")["node_id"])
+    before = create_filled_volume(three, "large", BAR_BYTES)
+    home = find_node(three, get(three, 1, "/volumes/large")["node_id"])
     kept = tmp_path / "kept"
     kept.mkdir()
     asked = next(node.number for node in three.nodes if node is not home)

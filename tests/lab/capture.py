@@ -56,9 +56,9 @@ class Capture:
     def find(self, texts: Mapping[str, str]) -> set[str]:
         """The names of the `texts` that some packet contains, as they are or in base64."""
         data = b"".join(file.read_bytes() for file in self._folder.iterdir())
-        return {name for name, text in texts.items() if any(form in data for form in _forms(text.encode()))}
+        return {name for name, text in texts.items() if any(form in data for form in _list_encodings(text.encode()))}
 
 
-def _forms(text: bytes) -> list[bytes]:
+def _list_encodings(text: bytes) -> list[bytes]:
     """`text`, and its base64 at each of the three alignments, without the end that depends on what follows."""
     return [text, *(base64.b64encode(text[skipped:])[:-4] for skipped in range(3))]

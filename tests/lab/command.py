@@ -50,13 +50,13 @@ _OF_NUMBERS = {"loss", "delay", "rate", "cpu"}
 def main(arguments: list[str]) -> int:
     """Returns the exit status: 0 for success, 1 if the command failed, 2 if it is unknown."""
     try:
-        return _perform(arguments)
+        return _run_command(arguments)
     except LabError as error:
         print(f"lab: {error}", file=sys.stderr)
         return 1
 
 
-def _perform(arguments: list[str]) -> int:
+def _run_command(arguments: list[str]) -> int:
     place = place_from_environment()
     match arguments:
         case ["up", count, "--no-engine"]:

@@ -16,7 +16,7 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.lab
 
 
-def _answers(client: Host, address: str, port: int) -> bool:
+def _responds(client: Host, address: str, port: int) -> bool:
     try:
         client.exec("busybox", "nc", "-w", "1", address, str(port), "-e", "/bin/true")
     except LabError:
@@ -36,9 +36,9 @@ def test_the_network_configuration_survives_a_power_failure(firewall: Firewall) 
         for port in (4483, 8000):
             server.popen(["busybox", "httpd", "-f", "-p", f"[::]:{port}", "-h", "/tmp"])
         for address in (server.address, lab.switch.address6(1)):
-            wait_until(partial(_answers, client, address, 4483), 60, "an open port")
-            assert not _answers(client, address, 8000)
+            wait_until(partial(_responds, client, address, 4483), 60, "an open port")
+            assert not _responds(client, address, 8000)
         server.exec("iptables", "-N", "FOREIGN")
         server.reload_firewall()
         assert "FOREIGN" not in server.exec("iptables-save")
-        assert not _answers(client, server.address, 8000)
+        assert not _responds(client, server.address, 8000)

@@ -24,7 +24,7 @@ def lab() -> Iterator[Lab]:
         yield running
 
 
-def answers(address: str, port: int, timeout_s: float = 0.3) -> bool:
+def accepts_connections(address: str, port: int, timeout_s: float = 0.3) -> bool:
     try:
         with socket.create_connection((address, port), timeout_s):
             return True
@@ -36,12 +36,12 @@ def answers(address: str, port: int, timeout_s: float = 0.3) -> bool:
 def served(lab: Lab) -> Iterator[int]:
     """The port of an HTTP server on host 1."""
     server = lab.host(1).popen(["busybox", "httpd", "-f", "-p", "8000", "-h", "/tmp"])
-    wait_until(lambda: answers(lab.host(1).address, 8000), 60)
+    wait_until(lambda: accepts_connections(lab.host(1).address, 8000), 60)
     yield 8000
     server.kill()
 
 
-def reaches(lab: Lab, port: int) -> bool:
+def can_connect(lab: Lab, port: int) -> bool:
     """Whether host 2 can connect to host 1."""
     try:
         lab.host(2).exec("busybox", "nc", "-w", "1", lab.host(1).address, str(port), "-e", "/bin/true")
@@ -60,28 +60,28 @@ def test_each_host_has_its_own_engine(lab: Lab) -> None:
 
 
 def test_a_disconnected_host_is_unreachable_until_it_is_healed(lab: Lab, served: int) -> None:
-    wait_until(lambda: reaches(lab, served), 60)
+    wait_until(lambda: can_connect(lab, served), 60)
     lab.host(2).cut()
-    assert not reaches(lab, served)
+    assert not can_connect(lab, served)
     lab.host(2).heal()
-    wait_until(lambda: reaches(lab, served), 60)
+    wait_until(lambda: can_connect(lab, served), 60)
 
 
 def test_partition_and_packet_loss_begin_and_end(lab: Lab, served: int) -> None:
     lab.partition([1], [2])
-    assert not reaches(lab, served)
+    assert not can_connect(lab, served)
     lab.unpartition()
-    wait_until(lambda: reaches(lab, served), 60)
+    wait_until(lambda: can_connect(lab, served), 60)
     lab.host(1).loss(100)
-    assert not reaches(lab, served)
+    assert not can_connect(lab, served)
     lab.host(1).loss(0)
-    wait_until(lambda: reaches(lab, served), 60)
+    wait_until(lambda: can_connect(lab, served), 60)
 
 
 def test_a_delay_takes_effect(lab: Lab, served: int) -> None:
     lab.host(1).delay(80)
     started_s = time.monotonic()
-    assert answers(lab.host(1).address, served, timeout_s=60)
+    assert accepts_connections(lab.host(1).address, served, timeout_s=60)
     assert time.monotonic() - started_s >= 0.08
     lab.host(1).delay(0)
 

@@ -314,7 +314,7 @@ class FakeEngine:
 
     async def list(self, labels: Mapping[str, str], *, seen: Iterable[ContainerState] = ()) -> Sequence[ContainerState]:
         await self._call("list", "")
-        return [c for c in self.containers.values() if _carries(c.labels, labels)]
+        return [c for c in self.containers.values() if _has_labels(c.labels, labels)]
 
     def events(self, labels: Mapping[str, str]) -> AbstractAsyncContextManager[AsyncIterator[EngineEvent]]:
         return self._events(labels)
@@ -452,7 +452,7 @@ class FakeEngine:
 
     async def list_volumes(self, labels: Mapping[str, str]) -> Sequence[VolumeState]:
         await self._call("list_volumes", "")
-        return [v for v in self.volumes.values() if _carries(v.labels, labels)]
+        return [v for v in self.volumes.values() if _has_labels(v.labels, labels)]
 
     async def remove_volume(self, name: str, *, force: bool = False) -> None:
         await self._call("remove_volume", name)
@@ -525,9 +525,9 @@ class _EventIterator:
                 event = await self._receive.receive()
             except (trio.EndOfChannel, trio.ClosedResourceError) as error:
                 raise EngineUnavailable("the event stream broke") from error
-            if _carries(event.labels, self._labels):
+            if _has_labels(event.labels, self._labels):
                 return event
 
 
-def _carries(labels: Mapping[str, str], wanted: Mapping[str, str]) -> bool:
+def _has_labels(labels: Mapping[str, str], wanted: Mapping[str, str]) -> bool:
     return all(labels.get(key) == value for key, value in wanted.items())

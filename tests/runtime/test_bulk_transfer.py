@@ -16,7 +16,7 @@ DATA = os.urandom(5_000_000)
 
 
 @pytest.fixture
-def ends() -> Iterator[tuple[trio.socket.SocketType, trio.socket.SocketType]]:
+def socket_pair() -> Iterator[tuple[trio.socket.SocketType, trio.socket.SocketType]]:
     left, right = (trio.socket.from_stdlib_socket(end) for end in socket.socketpair())
     with left, right:
         yield left, right
@@ -38,9 +38,9 @@ def _receiving(connection: trio.socket.SocketType, count: int) -> Steps[bytes]:
 
 
 async def test_data_arrives_complete_despite_pauses(
-    ends: tuple[trio.socket.SocketType, trio.socket.SocketType],
+    socket_pair: tuple[trio.socket.SocketType, trio.socket.SocketType],
 ) -> None:
-    left, right = ends
+    left, right = socket_pair
     received = b""
 
     async def receive() -> None:
@@ -56,12 +56,14 @@ async def test_data_arrives_complete_despite_pauses(
     assert received == DATA
 
 
-async def test_idle_and_cancelled_transfers_end(ends: tuple[trio.socket.SocketType, trio.socket.SocketType]) -> None:
+async def test_idle_and_cancelled_transfers_end(
+    socket_pair: tuple[trio.socket.SocketType, trio.socket.SocketType],
+) -> None:
     ended = []
 
     def silent(idle_s: float) -> Steps[None]:
         try:
-            yield SocketWait(ends[0], idle_s=idle_s)
+            yield SocketWait(socket_pair[0], idle_s=idle_s)
         finally:
             ended.append(True)
 
@@ -74,21 +76,21 @@ async def test_idle_and_cancelled_transfers_end(ends: tuple[trio.socket.SocketTy
 
 
 async def test_steps_continue_without_a_connection_that_is_too_slow(
-    ends: tuple[trio.socket.SocketType, trio.socket.SocketType],
+    socket_pair: tuple[trio.socket.SocketType, trio.socket.SocketType],
 ) -> None:
     closed = []
 
     def silent() -> Steps[None]:
         try:
-            yield SocketWait(ends[0])
+            yield SocketWait(socket_pair[0])
         finally:
             closed.append(True)
 
     def steps() -> Steps[bytes]:
         with pytest.raises(trio.TooSlowError):
             yield from with_idle_timeout(silent(), 0.01)
-        yield from with_idle_timeout(_sending(ends[0], b"late"), 60.0)
-        return (yield from with_idle_timeout(_receiving(ends[1], 4), 60.0))
+        yield from with_idle_timeout(_sending(socket_pair[0], b"late"), 60.0)
+        return (yield from with_idle_timeout(_receiving(socket_pair[1], 4), 60.0))
 
     assert await run_transfer_in_threads(steps()) == b"late"
     assert closed == [True]
@@ -104,7 +106,7 @@ async def test_errors_are_raised_unchanged() -> None:
 
 
 async def test_long_transfers_do_not_starve_others(
-    ends: tuple[trio.socket.SocketType, trio.socket.SocketType], monkeypatch: pytest.MonkeyPatch
+    socket_pair: tuple[trio.socket.SocketType, trio.socket.SocketType], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Also those whose connections are always ready."""
     monkeypatch.setattr(bulk_transfer, "_THREADS", trio.CapacityLimiter(1))
@@ -113,10 +115,10 @@ async def test_long_transfers_do_not_starve_others(
 
     def endless() -> Steps[None]:
         while not is_over:
-            yield SocketWait(ends[0], writable=True)
+            yield SocketWait(socket_pair[0], writable=True)
 
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(run_transfer_in_threads, endless())
-            await run_transfer_in_threads(_sending(ends[1], b"x"))
+            await run_transfer_in_threads(_sending(socket_pair[1], b"x"))
             is_over = True

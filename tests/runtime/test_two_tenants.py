@@ -51,7 +51,7 @@ from tests.runtime.network.test_two_tenants import SECRETS, at, features, fields
 from tests.support.images import BUSYBOX_IMAGE
 
 DOOR, PRIVATE = "127.0.0.1:4484", "registry.test/shop/db:1"
-DOOR_LOGIN = RegistryLogin(place=DOOR, username="node", password="door", source="the cluster")
+REGISTRY_LOGIN = RegistryLogin(place=DOOR, username="node", password="door", source="the cluster")
 SHOP_LOGIN = RegistryLogin(place="registry.test", username="shop", password="shop", source="secret 'shop/login'")
 OTHERS = ("shop", "default")
 """The namespaces that must not change: a tenant's, and the one whose rows have bare names as their keys."""
@@ -92,7 +92,7 @@ class Engine(FakeEngine):
     def pull(self, image, login):
         host, _, path = repository(image).partition("/")
         if host.endswith(":4484"):
-            if login != DOOR_LOGIN:
+            if login != REGISTRY_LOGIN:
                 raise RegistryRefused("unauthorized")
             namespace, name = parse_repository_path(path)
             return self.state().find_registry_image(pinned(name, get_digest_from_reference(image)), namespace).digest
@@ -162,7 +162,7 @@ class Node:
         node = {"node_id": "node-1", "caught_up": trio.lowlevel.checkpoint}
         self.keeper = ImageCleaner(engine, logins, fsm, folder=self.folder, local=False, now_s=world.clock, **node)
         source = ClusterImageSource(
-            lambda: self.state, SimpleNamespace(address=DOOR, problem="", login=DOOR_LOGIN), obstacle=""
+            lambda: self.state, SimpleNamespace(address=DOOR, problem="", login=REGISTRY_LOGIN), obstacle=""
         )
         self.pulls = ImagePuller(engine, logins, self.keeper, source, parallel_pulls=3)
         values = SecretAndConfigReader(fsm, world.deps.secret_values)
@@ -248,7 +248,7 @@ class Node:
                     seen[task.app, labels.side_container_name(container.labels[labels.TASK])] = text
         return seen
 
-    def assert_apart(self):
+    def assert_isolated(self):
         """No container that the blog has ever had has got an image, a volume or a file of the others."""
         images, volumes, paths = defaultdict(set), defaultdict(set), defaultdict(set)
         for engine_id, spec in self.engine.specs.items():
@@ -365,7 +365,7 @@ def deploy(name, image="postgres:16", **spec):
 
 
 @pytest.fixture(autouse=True)
-def _no_pause_between_questions(monkeypatch):
+def _no_catch_up_interval(monkeypatch):
     monkeypatch.setattr(state_catch_up, "CHECK_INTERVAL_S", 0.0)
 
 
@@ -388,10 +388,10 @@ def test_no_write_of_a_tenant_changes_what_the_engine_gets_for_others(tmp_path_f
                 if await node.write(*each, names):
                     accepted[each[0], each[1].split("/")[1] if "/" in each[1] else ""] += 1
                 assert node.observe() == before, each
-                node.assert_apart()
+                node.assert_isolated()
             await node.replace_others()
             assert node.observe() == before
-            node.assert_apart()
+            node.assert_isolated()
             accepted["containers"] += sum(task.serving for task in node.tasks(*NAMESPACES)) - 1
 
     @given(st.lists(WRITE, min_size=25, max_size=40))

@@ -83,7 +83,7 @@ def open_from_menu(page: Page, name: str) -> None:
     link.click()
 
 
-def watched(context: BrowserContext) -> list[str]:
+def collect_page_errors(context: BrowserContext) -> list[str]:
     """The errors that pages of `context` report from now on, such as violations of the content security policy."""
     errors: list[str] = []
     context.on("console", lambda message: errors.append(message.text) if message.type == "error" else None)
@@ -91,7 +91,7 @@ def watched(context: BrowserContext) -> list[str]:
     return errors
 
 
-def faults(page: Page, *, without: str = "") -> list[str]:
+def list_accessibility_violations(page: Page, *, without: str = "") -> list[str]:
     """What axe finds serious or critical on the page, with the elements. `without`: a part that is left out."""
 
     def looked() -> dict[str, Any]:

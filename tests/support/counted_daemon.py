@@ -91,7 +91,7 @@ def _shrink_buffers() -> None:
     hivemind.node.assembly.RaftConfig = small  # type: ignore[assignment, attr-defined]
 
 
-def _tune_as_after_weeks(tune: Callable[[], None]) -> None:
+def _tune_heap_as_long_running(tune: Callable[[], None]) -> None:
     """Tune the heap, after Python has rebuilt its table of interned strings.
 
     The table then grows once, by 2 MB. pathlib interns the parts of paths, so that would happen after about a thousand
@@ -102,7 +102,7 @@ def _tune_as_after_weeks(tune: Callable[[], None]) -> None:
     tune()
 
 
-def _count_in_a_copy(*_: object) -> None:
+def _take_census_in_fork(*_: object) -> None:
     if child := os.fork():
         os.waitpid(child, 0)
         return
@@ -130,8 +130,8 @@ if __name__ == "__main__":
     if os.environ.get("GARBAGE") == "kept":
         memory_tuning.tune_garbage_collector = gc.disable
     else:
-        memory_tuning.tune_garbage_collector = partial(_tune_as_after_weeks, memory_tuning.tune_garbage_collector)
+        memory_tuning.tune_garbage_collector = partial(_tune_heap_as_long_running, memory_tuning.tune_garbage_collector)
     if os.environ.get("BUFFERS") == "small":
         _shrink_buffers()
-    signal.signal(signal.SIGUSR1, _count_in_a_copy)
+    signal.signal(signal.SIGUSR1, _take_census_in_fork)
     main()

@@ -17,7 +17,7 @@ from tests.support.event_clients import sse, websocket
 Cycle = Callable[[Cluster, httpx2.AsyncClient, int], Awaitable[None]]
 _IMAGE = "busybox:local"
 _TIMEOUT_S = 300.0
-_LONGEST_PAUSE_S = 2.0
+_MAX_PAUSE_S = 2.0
 
 
 def run_cycles(cluster: Cluster, cycle: Cycle, numbers: Iterable[int], *, at_once: int) -> None:
@@ -162,5 +162,5 @@ async def _until(predicate: Callable[[], Awaitable[Any]], what: str) -> Any:
     while not (value := await predicate()):
         assert trio.current_time() < deadline_s, f"timed out waiting until {what}"
         await trio.sleep(pause_s)
-        pause_s = min(3 * pause_s, _LONGEST_PAUSE_S)
+        pause_s = min(3 * pause_s, _MAX_PAUSE_S)
     return value

@@ -39,7 +39,7 @@ def _edit(find: Find, change: Callable[[bytearray], None]) -> Damage:
     return damage
 
 
-def _cut(find: Find, keep: Callable[[int], int]) -> Damage:
+def _truncate(find: Find, keep: Callable[[int], int]) -> Damage:
     def damage(folder: Path) -> None:
         size = find(folder).stat().st_size
         os.truncate(find(folder), max(0, min(size, keep(size))))
@@ -106,8 +106,8 @@ DAMAGES: dict[str, Damage] = {
     "garbage at the end": _append(LAST, random.Random(1).randbytes(999)),
     "zeros at the end": _append(LAST, bytes(PAGE)),
     "garbage at the end of a middle segment": _append(MIDDLE, random.Random(1).randbytes(99)),
-    "last record torn": _cut(LAST, lambda size: size - 7),
-    "last record missing half": _cut(LAST, lambda size: size - 200),
+    "last record torn": _truncate(LAST, lambda size: size - 7),
+    "last record missing half": _truncate(LAST, lambda size: size - 200),
     "last page zeroed": _edit(LAST, _zero(lambda size: size - PAGE)),
     "middle page zeroed": _edit(MIDDLE, _zero(lambda size: size // 2)),
     "first page zeroed": _edit(FIRST, _zero(lambda size: 0)),
@@ -126,19 +126,19 @@ DAMAGES: dict[str, Damage] = {
     "flipped bit in the snapshot's header": _edit(SNAPSHOT, _flip(lambda data: 10)),
     "flipped bit in the snapshot": _edit(SNAPSHOT, _flip(lambda data: len(data) // 2)),
     "snapshot's middle zeroed": _edit(SNAPSHOT, _zero(lambda size: size // 2)),
-    "first segment cut": _cut(FIRST, lambda size: size // 2),
-    "middle segment cut": _cut(MIDDLE, lambda size: size // 2),
-    "last segment cut": _cut(LAST, lambda size: size // 2),
-    "last segment cut to its header": _cut(LAST, lambda size: HEADER_BYTES),
-    "first segment empty": _cut(FIRST, lambda size: 0),
-    "middle segment empty": _cut(MIDDLE, lambda size: 0),
-    "last segment empty": _cut(LAST, lambda size: 0),
-    "votes cut": _cut(VOTES, lambda size: size - 1),
-    "votes empty": _cut(VOTES, lambda size: 0),
-    "identity empty": _cut(IDENTITY, lambda size: 0),
-    "snapshot cut": _cut(SNAPSHOT, lambda size: size // 2),
-    "snapshot empty": _cut(SNAPSHOT, lambda size: 0),
-    "mark empty": _cut(MARK, lambda size: 0),
+    "first segment cut": _truncate(FIRST, lambda size: size // 2),
+    "middle segment cut": _truncate(MIDDLE, lambda size: size // 2),
+    "last segment cut": _truncate(LAST, lambda size: size // 2),
+    "last segment cut to its header": _truncate(LAST, lambda size: HEADER_BYTES),
+    "first segment empty": _truncate(FIRST, lambda size: 0),
+    "middle segment empty": _truncate(MIDDLE, lambda size: 0),
+    "last segment empty": _truncate(LAST, lambda size: 0),
+    "votes cut": _truncate(VOTES, lambda size: size - 1),
+    "votes empty": _truncate(VOTES, lambda size: 0),
+    "identity empty": _truncate(IDENTITY, lambda size: 0),
+    "snapshot cut": _truncate(SNAPSHOT, lambda size: size // 2),
+    "snapshot empty": _truncate(SNAPSHOT, lambda size: 0),
+    "mark empty": _truncate(MARK, lambda size: 0),
     "first segment missing": _missing(FIRST),
     "first two segments missing": _missing(FIRST, _segment(1)),
     "middle segment missing": _missing(MIDDLE),

@@ -8,7 +8,7 @@ from pathlib import Path
 LEVELS = 1010
 
 
-def nest(directory: Path) -> None:
+def make_nested_directories(directory: Path) -> None:
     """Make LEVELS directories in one another, with a file in the last. pytest cannot remove them: remove them again."""
     folder = os.open(directory, os.O_RDONLY)
     for _ in range(LEVELS):

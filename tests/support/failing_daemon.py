@@ -25,7 +25,7 @@ def _find_folder() -> Path:
     return Path(sys.argv[sys.argv.index("--data-dir") + 1], "parts")
 
 
-async def _take_orders() -> None:
+async def _poll_failure_requests() -> None:
     order = _find_folder() / "fail"
     while True:
         await trio.sleep(0.02)
@@ -34,11 +34,11 @@ async def _take_orders() -> None:
             event.set()
 
 
-async def _run_until_told(self: Supervisor, part: Component, started: trio.Event) -> None:
+async def _run_until_failure_requested(self: Supervisor, part: Component, started: trio.Event) -> None:
     folder = _find_folder()
     if not _orders:
         folder.mkdir(exist_ok=True)
-        trio.lowlevel.spawn_system_task(_take_orders)
+        trio.lowlevel.spawn_system_task(_poll_failure_requests)
     order = _orders[part.name] = trio.Event()
     if (folder / "broken").exists() and part.name in (folder / "broken").read_text().split():
         raise KeyError("a secret that no alert may quote")
@@ -51,6 +51,6 @@ async def _run_until_told(self: Supervisor, part: Component, started: trio.Event
 
 
 if __name__ == "__main__":
-    Supervisor._run = _run_until_told  # type: ignore[method-assign]
+    Supervisor._run = _run_until_failure_requested  # type: ignore[method-assign]
     failures.QUIET_S, restarts.LAST_PAUSE_S, failure_reporter._PAUSE_S = 3.0, 1.0, 0.05
     main()

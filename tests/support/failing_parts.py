@@ -28,7 +28,7 @@ def read_events(cluster: Cluster, number: int, kind: str) -> dict[str, dict[str,
     return {event["data"]["id"]: event["data"] for event in answer.json()["data"]["events"]}
 
 
-def fail_each_part(cluster: Cluster, number: int, data_dir: Path) -> list[str]:
+def fail_each_component(cluster: Cluster, number: int, data_dir: Path) -> list[str]:
     """Fail all parts of a node, wait until each has had an alert and runs again, and return their names.
 
     `data_dir` is the node's, as this process sees it.

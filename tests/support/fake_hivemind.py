@@ -29,7 +29,7 @@ def daemon(arguments: list[str]) -> int:
     task.mkdir(parents=True, exist_ok=True)
     sleep = "import time; time.sleep(60)  # shim"
     shim = subprocess.Popen([sys.executable, "-c", sleep, task], start_new_session=True)
-    with ThreadingHTTPServer((options["--bind"], 4483), partial(Answer, data_dir.parent)) as server:
+    with ThreadingHTTPServer((options["--bind"], 4483), partial(ApiHandler, data_dir.parent)) as server:
         # `shutdown` waits for the loop that the signal interrupts, so it needs another thread.
         signal.signal(signal.SIGTERM, lambda number, frame: Thread(target=server.shutdown).start())
         written = data_dir / "ready.new"
@@ -39,7 +39,7 @@ def daemon(arguments: list[str]) -> int:
     return 0
 
 
-class Answer(BaseHTTPRequestHandler):
+class ApiHandler(BaseHTTPRequestHandler):
     def __init__(self, folder: Path, *request: Any) -> None:
         self.folder = folder
         super().__init__(*request)

@@ -63,7 +63,7 @@ class Server:
             with watcher:
                 watcher.sendall(b"%d\n" % os.getpid())
             self._close()
-            return _become(json.loads(content), descriptors)
+            return _set_up_child(json.loads(content), descriptors)
         for descriptor in descriptors:
             os.close(descriptor)
         self._watchers[pid] = watcher
@@ -84,7 +84,7 @@ class Server:
             each.close()
 
 
-def _become(request: dict[str, object], standard: list[int]) -> list[str]:
+def _set_up_child(request: dict[str, object], standard: list[int]) -> list[str]:
     """Set the standard descriptors, environment, folder and signals of a forked process, as an exec would."""
     _libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
@@ -100,7 +100,7 @@ def _become(request: dict[str, object], standard: list[int]) -> list[str]:
     return argv
 
 
-def _perform(argv: list[str]) -> None:
+def _run_module(argv: list[str]) -> None:
     """Run a module like `python -m`, but exit without the slow cleanup of all imported modules."""
     status = 1
 
@@ -148,4 +148,4 @@ if __name__ == "__main__":
     gc.freeze()
     # Hypothesis asks the collector who refers to trio's random generator, and does not see frozen objects.
     warnings.filterwarnings("ignore", "It looks like `register_random`")
-    _perform(Server().run())
+    _run_module(Server().run())

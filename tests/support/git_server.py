@@ -143,12 +143,12 @@ def _handler(folder: Path, login: str, git: GitServer) -> type[BaseHTTPRequestHa
         """Runs git's program by the rules of CGI (RFC 3875)."""
 
         def do_GET(self) -> None:
-            self._answer(b"")
+            self._respond(b"")
 
         def do_POST(self) -> None:
-            self._answer(self.rfile.read(int(self.headers.get("Content-Length", 0))))
+            self._respond(self.rfile.read(int(self.headers.get("Content-Length", 0))))
 
-        def _answer(self, body: bytes) -> None:
+        def _respond(self, body: bytes) -> None:
             git.logins.append(self.headers.get("Authorization"))
             expected = f"Basic {base64.b64encode(login.encode()).decode()}"
             if login and self.headers.get("Authorization") != expected:
@@ -164,7 +164,7 @@ def _handler(folder: Path, login: str, git: GitServer) -> type[BaseHTTPRequestHa
                 self.end_headers()
                 return
             if "/info/lfs/objects/" in self.path:
-                self._answer_lfs(body)
+                self._respond_lfs(body)
                 return
             path, _, query = self.path.partition("?")
             environment = {
@@ -190,7 +190,7 @@ def _handler(folder: Path, login: str, git: GitServer) -> type[BaseHTTPRequestHa
             self.end_headers()
             self.wfile.write(content)
 
-        def _answer_lfs(self, body: bytes) -> None:
+        def _respond_lfs(self, body: bytes) -> None:
             """Answer by the Batch API and the Basic Transfer API, for all repositories in the folder."""
             stored = {path.name: path for path in folder.glob("*/.git/lfs/objects/*/*/*")}
             if self.path.endswith("/batch"):

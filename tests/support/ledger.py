@@ -24,7 +24,7 @@ from tests.support.waiting import wait_until
 NOWHERE = "place=nowhere"
 """An affinity that no node satisfies. Tasks stay pending, so that the test only exercises the log."""
 UNSURE = (503, 504)
-ANSWERS = (200, 201)
+SUCCESS_STATUSES = (200, 201)
 
 
 @dataclass
@@ -82,7 +82,7 @@ class Writers:
         except httpx2.TransportError as error:
             self.ledger.problems.append(f"{method} {path}: {error!r}")
             return None
-        if answer.status_code in ANSWERS:
+        if answer.status_code in SUCCESS_STATUSES:
             self.ledger.acknowledged_at_s.append(trio.current_time())
         elif answer.status_code in UNSURE:
             self.ledger.problems.append(f"{method} {path}: {answer.status_code} {answer.json()['error']['message']}")

@@ -39,7 +39,7 @@ class Receiver:
         class Handler(BaseHTTPRequestHandler):
             def do_POST(self) -> None:
                 data = self.rfile.read(int(self.headers["Content-Length"]))
-                code = receiver.refusals.pop(0) if receiver.refusals else receiver.judge(self, data)
+                code = receiver.refusals.pop(0) if receiver.refusals else receiver.choose_status(self, data)
                 self.send_response(code)
                 self.send_header("Content-Length", "0")
                 self.end_headers()
@@ -63,7 +63,7 @@ class Receiver:
         self._server.server_close()
 
     @staticmethod
-    def judge(request: BaseHTTPRequestHandler, data: bytes) -> int:
+    def choose_status(request: BaseHTTPRequestHandler, data: bytes) -> int:
         kind = request.path.split("/")[1]
         if kind == "hook":
             return (

@@ -92,7 +92,7 @@ class OpenIdProvider:
 @contextmanager
 def run_provider(now_s: Callable[[], float] = time.time) -> Iterator[OpenIdProvider]:
     class Handler(BaseHTTPRequestHandler):
-        def _answer(self) -> None:
+        def _respond(self) -> None:
             form = dict(parse_qsl(self.rfile.read(int(self.headers.get("Content-Length", 0))).decode()))
             url, location = urlsplit(self.path), ""
             if url.path == "/authorization_endpoint":
@@ -108,7 +108,7 @@ def run_provider(now_s: Callable[[], float] = time.time) -> Iterator[OpenIdProvi
             self.end_headers()
             self.wfile.write(body)
 
-        do_GET = do_POST = _answer
+        do_GET = do_POST = _respond
 
         def log_message(self, format: str, *args: object) -> None:
             pass

@@ -95,7 +95,7 @@ def _refuse_open_files(event: str, arguments: tuple[Any, ...]) -> None:
             raise PermissionError(13, "the file is in use", arguments[0])
 
 
-def pretend(system: str) -> None:
+def emulate_system(system: str) -> None:
     """Change what the project's modules get by later imports, for the rest of this process."""
     given: dict[str, dict[str, Any]] = {"sys": {"platform": system}}
     if system == "win32":
@@ -122,7 +122,7 @@ def pretend(system: str) -> None:
 
 
 if __name__ == "__main__":
-    pretend(sys.argv.pop(1))
+    emulate_system(sys.argv.pop(1))
     from hivemind.__main__ import main
 
     main()

@@ -54,15 +54,15 @@ class Pebble:
         with httpx2.Client(verify=False, trust_env=False) as client:
             return client.get(f"https://{self.address}:{_MANAGEMENT}/roots/0").text
 
-    def ask_dns(self, path: str, **body: object) -> None:
+    def configure_dns(self, path: str, **body: object) -> None:
         """Changes what the DNS server answers. pebble-challtestsrv's documentation has the paths."""
         with httpx2.Client(trust_env=False, verify=False) as client:
             client.post(f"http://{self.address}:{_NAMES}/{path}", json=body).raise_for_status()
 
     def lead(self, domain: str, addresses: Sequence[str]) -> None:
         """Lets `domain` have these addresses."""
-        self.ask_dns("clear-a", host=domain)
-        self.ask_dns("add-a", host=domain, addresses=list(addresses))
+        self.configure_dns("clear-a", host=domain)
+        self.configure_dns("add-a", host=domain, addresses=list(addresses))
 
 
 @contextmanager

@@ -84,7 +84,7 @@ class RangeStack:
         done = self.cluster.cli(1, *arguments)
         assert done.returncode == 0, done.stdout + done.stderr
 
-    def wait_answers(self, number: int, ports: Sequence[int] = ()) -> None:
+    def wait_responding(self, number: int, ports: Sequence[int] = ()) -> None:
         """Waits until the first, a middle and the last port answer through node `number`."""
         for port in ports or self.probed:
             address, expected = self.cluster.node(number).address, f"{self.version} {port + self.shift}"
@@ -121,23 +121,23 @@ class RangeStack:
 
         def deploy(version: str, shift: int = 0) -> None:
             self.deploy(version, shift=shift)
-            self.wait_answers(2)
+            self.wait_responding(2)
 
         def restart() -> None:
             self.cluster.node(2).sigterm()
             self.cluster.node(2).start()
             self.cluster.wait_ready([1, 2])
-            self.wait_answers(2)
+            self.wait_responding(2)
 
         # The command watches a new container for three seconds before it reports success.
         self.version = "one"
         with ThreadPoolExecutor(1) as pool:
             command = pool.submit(timed, "deploy, until the command ends", lambda: self.deploy("one"))
             try:
-                timed("deploy, until another node answers", lambda: self.wait_answers(2))
+                timed("deploy, until another node answers", lambda: self.wait_responding(2))
             finally:
                 command.result()
-        self.wait_answers(1)
+        self.wait_responding(1)
         timed("read the views", self.read_views)
         timed("update", lambda: deploy("two"))
         timed("update to other container ports", lambda: deploy("three", shift=-999))

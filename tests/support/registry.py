@@ -166,12 +166,12 @@ class _Handler(BaseHTTPRequestHandler):
     server: _Server
 
     def do_GET(self) -> None:
-        self._answer()
+        self._respond()
 
     def do_HEAD(self) -> None:
-        self._answer()
+        self._respond()
 
-    def _answer(self) -> None:
+    def _respond(self) -> None:
         registry = self.server.registry
         if not registry.admits(self.headers.get("Authorization")):
             self._refuse(401, "UNAUTHORIZED", "authentication required")

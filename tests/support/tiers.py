@@ -116,7 +116,7 @@ class Tiers:
         for item in items:
             if self._chosen is not None and self.find_tier(item) not in self._chosen:
                 others.append(item)
-            elif (reason := next(self._list_obstacles(item), None)) is not None:
+            elif (reason := next(self._list_skip_reasons(item), None)) is not None:
                 others.append(item)
                 self._not_run.setdefault(reason, []).append(item.nodeid)
             else:
@@ -141,7 +141,7 @@ class Tiers:
         markers = {marker.name for marker in item.iter_markers()}
         return not is_real(item.nodeid) and not markers & {"needs", *self._requirements}
 
-    def _list_obstacles(self, item: pytest.Item) -> Iterator[str]:
+    def _list_skip_reasons(self, item: pytest.Item) -> Iterator[str]:
         for marker in item.iter_markers():
             if marker.name == "needs":
                 yield from filter(None, map(_explain_missing, marker.args))

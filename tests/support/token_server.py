@@ -123,7 +123,7 @@ class _Handler(BaseHTTPRequestHandler):
         form = parse_qs(self.rfile.read(int(self.headers.get("Content-Length", 0))).decode())
         field = {name: values[0] for name, values in form.items()}
         if "client_id" not in field or field.get("grant_type") not in ("password", "refresh_token"):
-            self._answer(400, {"error": "invalid_request"})
+            self._respond(400, {"error": "invalid_request"})
         elif field["grant_type"] == "password":
             self._grant(self._log_in(field.get("username", ""), field.get("password", "")), form, "access_token")
         else:
@@ -134,14 +134,14 @@ class _Handler(BaseHTTPRequestHandler):
 
     def _grant(self, user: str | None, parameters: dict[str, list[str]], *fields: str) -> None:
         if user is None:
-            self._answer(401, {"details": "incorrect username or password"})
+            self._respond(401, {"details": "incorrect username or password"})
         elif parameters.get("service") != [_SERVICE]:
-            self._answer(400, {"details": "unknown service"})
+            self._respond(400, {"details": "unknown service"})
         else:
             token = self.server.grant(user, " ".join(parameters.get("scope", [])).split())
-            self._answer(200, {**dict.fromkeys(fields, token), "expires_in": _LIFETIME_S})
+            self._respond(200, {**dict.fromkeys(fields, token), "expires_in": _LIFETIME_S})
 
-    def _answer(self, status: int, document: dict[str, Any]) -> None:
+    def _respond(self, status: int, document: dict[str, Any]) -> None:
         body = json.dumps(document).encode()
         self.send_response(status)
         self.send_header("Content-Type", "application/json")

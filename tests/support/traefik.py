@@ -21,7 +21,7 @@ def why_no_traefik() -> str | None:
     return f"no Traefik ({VARIABLE} is not set; `scripts/test --soak` installs it where micromamba is)"
 
 
-class Quiet(BaseHTTPRequestHandler):
+class QuietHandler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     wbufsize = -1
 
@@ -44,7 +44,7 @@ class _Server(ThreadingHTTPServer):
 
 
 @contextmanager
-def serving(handler: type[Quiet], address: str = "127.0.0.1", port: int = 0) -> Iterator[int]:
+def serving(handler: type[QuietHandler], address: str = "127.0.0.1", port: int = 0) -> Iterator[int]:
     """Yield the port of a server in a thread."""
     with _Server((address, port), handler) as server:
         thread = threading.Thread(target=server.serve_forever, args=(0.01,))
@@ -74,7 +74,7 @@ def docker_api(containers: Sequence[Mapping[str, Any]]) -> Iterator[list[str]]:
     """Yield the flags with which Traefik reads `containers`, and contacts no other server."""
     by_id = {each["Id"]: each for each in containers}
 
-    class Api(Quiet):
+    class Api(QuietHandler):
         def do_GET(self) -> None:
             found: object
             match self.path.partition("?")[0].split("/")[-2:]:

@@ -10,7 +10,7 @@ import trio
 
 T = TypeVar("T")
 
-LONGEST_POLL_S = 0.05
+MAX_POLL_S = 0.05
 """Parallel runs raise this, because 20 requests per second take a tenth of a core. Benchmarks need the precision."""
 PAUSE_SHARE = 0.0
 """The least pause of `wait_until`, as a share of the time that it has waited. Simulations raise it, because a request
@@ -35,7 +35,7 @@ def wait_until(
     Exceptions in `errors` count as "not yet", such as a refused connection while a daemon starts; others are raised.
     Raises WaitTimeout after `timeout_s`.
 
-    By default the pause grows up to `LONGEST_POLL_S`. Pass `poll_s` to catch a brief state, or if `predicate` checks
+    By default the pause grows up to `MAX_POLL_S`. Pass `poll_s` to catch a brief state, or if `predicate` checks
     an invariant.
     """
     began_s = time.monotonic()
@@ -55,7 +55,7 @@ def wait_until(
             text = what if isinstance(what, str) else what()
             raise WaitTimeout(f"timed out after {timeout_s} s waiting for {text}; last: {last!r}")
         waited_s = time.monotonic() - began_s
-        pause_s = min(max(0.05, waited_s / 8), LONGEST_POLL_S) if poll_s is None else poll_s
+        pause_s = min(max(0.05, waited_s / 8), MAX_POLL_S) if poll_s is None else poll_s
         time.sleep(max(pause_s, PAUSE_SHARE * waited_s))
 
 

@@ -121,7 +121,7 @@ class EngineWatcher:
         while container.is_running and not container.process.is_stopping and not container.is_serving:
             # The process may have ended before its event arrives.
             with suppress(FileNotFoundError, ProcessLookupError):
-                self._look_inside(container)
+                self._inspect_sockets(container)
             await trio.sleep(_POLL_S)
 
     def _read_details(self, container: Container, details: dict[str, Any]) -> None:
@@ -131,7 +131,7 @@ class EngineWatcher:
             if mount["Destination"] == "/var/lib/postgresql":
                 process.volumes["/data"] = (container.node, mount["Source"])
 
-    def _look_inside(self, container: Container) -> None:
+    def _inspect_sockets(self, container: Container) -> None:
         folder = Path(f"/proc/{self._host.init_pid()}/root/proc/{container.process.pid}")
         sockets = [line.split() for line in (folder / "net/tcp").read_text().splitlines()]
         if any(each[1].endswith(f":{PORTS[container.role]:04X}") and each[3] == _LISTENING for each in sockets):

@@ -51,7 +51,7 @@ def handshake(server: ssl.SSLContext, client: ssl.SSLContext, name: str) -> byte
     return certificate
 
 
-def trusting(ca: ClusterCA) -> ssl.SSLContext:
+def make_trusting_context(ca: ClusterCA) -> ssl.SSLContext:
     return ssl.create_default_context(cadata=ca.certificate_pem)
 
 
@@ -61,11 +61,11 @@ def test_clients_that_trust_the_cluster_reach_the_node_by_all_its_names(
 ) -> None:
     tls = ReloadingTlsContext(make(tmp_path, ca), None)
     tls.load()
-    assert handshake(tls.context(), trusting(ca), name)
+    assert handshake(tls.context(), make_trusting_context(ca), name)
     with pytest.raises(ssl.SSLCertVerificationError):
-        handshake(tls.context(), trusting(ca), "elsewhere")
+        handshake(tls.context(), make_trusting_context(ca), "elsewhere")
     with pytest.raises(ssl.SSLCertVerificationError):
-        handshake(tls.context(), trusting(ClusterCA.generate("c2", now_s=NOW.timestamp())), name)
+        handshake(tls.context(), make_trusting_context(ClusterCA.generate("c2", now_s=NOW.timestamp())), name)
 
 
 def test_the_certificate_is_not_valid_for_the_peer_channel(tmp_path: Path, ca: ClusterCA) -> None:
@@ -104,7 +104,7 @@ def test_clients_that_pin_the_ca_get_its_certificate_despite_a_custom_one(tmp_pa
     own.load()
     given.load()
     assert handshake(given.context(), pinned_context(ca.certificate_pem), "any.name")
-    assert handshake(given.context(), trusting(other), "localhost")
+    assert handshake(given.context(), make_trusting_context(other), "localhost")
 
 
 @pytest.mark.parametrize(
@@ -130,16 +130,16 @@ def test_new_certificate_files_apply_to_new_connections_and_invalid_ones_are_ign
     files = make(tmp_path, ca)
     tls = ReloadingTlsContext(files, None)
     tls.load()
-    before = handshake(tls.context(), trusting(ca), "localhost")
+    before = handshake(tls.context(), make_trusting_context(ca), "localhost")
     tls._reload_if_changed()
-    assert handshake(tls.context(), trusting(ca), "localhost") == before
+    assert handshake(tls.context(), make_trusting_context(ca), "localhost") == before
     make(tmp_path, ca)
     tls._reload_if_changed()
-    after = handshake(tls.context(), trusting(ca), "localhost")
+    after = handshake(tls.context(), make_trusting_context(ca), "localhost")
     assert after != before
     files.certificate.write_text("rubbish")
     tls._reload_if_changed()
-    assert handshake(tls.context(), trusting(ca), "localhost") == after
+    assert handshake(tls.context(), make_trusting_context(ca), "localhost") == after
     with pytest.raises(StartupError, match="TLS: expected"):
         ReloadingTlsContext(files, None).load()
 
@@ -149,7 +149,7 @@ def test_a_client_certificate_is_required_when_a_client_ca_is_set(tmp_path: Path
     (tmp_path / "ca.pem").write_text(ca.certificate_pem)
     tls = ReloadingTlsContext(files, tmp_path / "ca.pem")
     tls.load()
-    client = trusting(ca)
+    client = make_trusting_context(ca)
     client.maximum_version = ssl.TLSVersion.TLSv1_2
     with pytest.raises(ssl.SSLError):
         handshake(tls.context(), client, "localhost")

@@ -11,10 +11,12 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import AuthorityInformationAccessOID, NameOID
 
 
-class Made:
+class KeyedCertificate:
     """A certificate with its key. `signed` makes one below it."""
 
-    def __init__(self, name: str, above: Made | None, *domains: str, now_s: float, days: int, aia: str, key: Any):
+    def __init__(
+        self, name: str, above: KeyedCertificate | None, *domains: str, now_s: float, days: int, aia: str, key: Any
+    ):
         self.key = key or ec.generate_private_key(ec.SECP256R1())
         self.name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         begin = datetime.fromtimestamp(now_s, UTC) - timedelta(days=30)
@@ -50,8 +52,14 @@ class Made:
         ).decode()
 
 
-def made(
-    name: str, above: Made | None = None, *domains: str, now_s: float, days: int = 60, aia: str = "", key: Any = None
-) -> Made:
+def make_certificate(
+    name: str,
+    above: KeyedCertificate | None = None,
+    *domains: str,
+    now_s: float,
+    days: int = 60,
+    aia: str = "",
+    key: Any = None,
+) -> KeyedCertificate:
     """`name` is the subject. Without `domains`, it is a CA."""
-    return Made(name, above, *domains, now_s=now_s, days=days, aia=aia, key=key)
+    return KeyedCertificate(name, above, *domains, now_s=now_s, days=days, aia=aia, key=key)

@@ -47,9 +47,9 @@ def dns_hook(server: Pebble, login: str) -> Iterator[str]:
             record = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
             known = self.headers["Authorization"] == f"Basic {base64.b64encode(login.encode()).decode()}"
             if known and self.path == "/dns/present":
-                server.ask_dns("set-txt", host=record["fqdn"], value=record["value"])
+                server.configure_dns("set-txt", host=record["fqdn"], value=record["value"])
             elif known:
-                server.ask_dns("clear-txt", host=record["fqdn"])
+                server.configure_dns("clear-txt", host=record["fqdn"])
             self.send_response(200 if known else 401)
             self.send_header("Content-Length", "0")
             self.end_headers()
@@ -113,7 +113,7 @@ async def test_wildcards_use_dns_challenges_also_with_an_external_account(tmp_pa
 async def test_the_hook_sets_a_delegated_record_at_its_target(tmp_path: Path, records: list[str]) -> None:
     """As lego's `httpreq` does."""
     with pebble(tmp_path / "pebble") as server, dns_hook(server, "bob:pass") as url:
-        server.ask_dns("set-cname", host="_acme-challenge.example.com.", target="shop.proofs.example.net.")
+        server.configure_dns("set-cname", host="_acme-challenge.example.com.", target="shop.proofs.example.net.")
         world = World()
         world.stored["login"] = "bob:pass"
         world.use(server, dns_hook=url, dns_secret="login")
@@ -225,20 +225,20 @@ class LimitedServer:
             def do_GET(self) -> None:
                 base = f"http://127.0.0.1:{server.listener.server_port}"
                 places = {"newNonce": "nonce", "newAccount": "account", "newOrder": "order"}
-                self._answer(200, {name: f"{base}/{path}" for name, path in places.items()})
+                self._respond(200, {name: f"{base}/{path}" for name, path in places.items()})
 
             do_HEAD = do_GET
 
             def do_POST(self) -> None:
                 self.rfile.read(int(self.headers["Content-Length"]))
                 if self.path == "/account":
-                    self._answer(201, {}, Location="http://127.0.0.1/account/1")
+                    self._respond(201, {}, Location="http://127.0.0.1/account/1")
                     return
                 server.orders += 1
                 problem = {"type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many certificates (5)"}
-                self._answer(429, problem, **{"Retry-After": "172800"})
+                self._respond(429, problem, **{"Retry-After": "172800"})
 
-            def _answer(self, status: int, body: Any, **headers: str) -> None:
+            def _respond(self, status: int, body: Any, **headers: str) -> None:
                 data = json.dumps(body).encode()
                 self.send_response(status)
                 for name, value in {"Replay-Nonce": "n", "Content-Length": str(len(data)), **headers}.items():

@@ -28,7 +28,7 @@ OF_CLUSTER = ("elections", "settings set again", "keys lost", "accounts not stor
 FAULTS = OF_SERVER + OF_CLUSTER
 
 
-class Scene(World):
+class Scenario(World):
     def __init__(self, monkeypatch: pytest.MonkeyPatch, lifetime_s: float = 90 * DAY_S) -> None:
         async def run_here(function: Any, *arguments: Any) -> Any:
             """Simulated time would jump while a thread runs."""
@@ -54,13 +54,13 @@ class Scene(World):
         return await super().propose(command)
 
     @asynccontextmanager
-    async def leading(self) -> AsyncIterator[None]:
+    async def run_as_leader(self) -> AsyncIterator[None]:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.make_keeper().run)
+            nursery.start_soon(self.make_controller().run)
             yield
             nursery.cancel_scope.cancel()
 
-    async def suffer(self, faults: Any, days: float) -> None:
+    async def inject_faults(self, faults: Any, days: float) -> None:
         self.ca.faults = set(faults)
         if "keys lost" in faults:
             self.member_key = random.Random(self.clock()).randbytes(32)
@@ -88,16 +88,16 @@ async def test_sixty_days_of_faults_exceed_no_rate_limit_and_the_cluster_recover
     autojump_clock: Any, monkeypatch: Any, faults: Any
 ) -> None:
     """The certificate is due for renewal after 20 days, and expires after 30."""
-    scene = Scene(monkeypatch, 30 * DAY_S)
+    scene = Scenario(monkeypatch, 30 * DAY_S)
     scene.deploy("shop.dev")
     await scene.lead_until(scene.has("shop.dev"))
     await trio.sleep(18 * DAY_S)
     scene.deploy("new.dev")
-    async with scene.leading():
-        await scene.suffer(faults, days=60)
+    async with scene.run_as_leader():
+        await scene.inject_faults(faults, days=60)
         assert not scene.ca.offences
         assert scene.ca.counts["refusals"] <= 2 * 31
-        await scene.suffer((), days=9 if "clock far ahead" in faults else 4)
+        await scene.inject_faults((), days=9 if "clock far ahead" in faults else 4)
     assert not scene.ca.offences
     assert (scene.is_served("shop.dev"), scene.is_served("new.dev")) == (True, True)
 
@@ -106,31 +106,31 @@ async def test_sixty_days_of_faults_exceed_no_rate_limit_and_the_cluster_recover
 @pytest.mark.parametrize("seed", range(10))
 async def test_intermittent_faults_exceed_no_rate_limit(autojump_clock: Any, monkeypatch: Any, seed: int) -> None:
     rng = random.Random(seed)
-    scene = Scene(monkeypatch, rng.choice([160 * HOUR_S, 45 * DAY_S]))
+    scene = Scenario(monkeypatch, rng.choice([160 * HOUR_S, 45 * DAY_S]))
     scene.deploy("shop.dev")
-    async with scene.leading():
+    async with scene.run_as_leader():
         for _ in range(15):
-            await scene.suffer(rng.sample(FAULTS, rng.randint(0, 5)), days=4)
+            await scene.inject_faults(rng.sample(FAULTS, rng.randint(0, 5)), days=4)
     assert not scene.ca.offences
     assert scene.ca.counts["orders"] > 1
 
 
 @pytest.mark.soak
 async def test_many_failing_domains_stay_within_the_accounts_order_limit(autojump_clock: Any, monkeypatch: Any) -> None:
-    scene = Scene(monkeypatch)
+    scene = Scenario(monkeypatch)
     for app in range(6):
         scene.deploy(*(f"n{app}-{number}.dev" for number in range(25)))
-    async with scene.leading():
-        await scene.suffer(["closed"], days=1 / 3)
+    async with scene.run_as_leader():
+        await scene.inject_faults(["closed"], days=1 / 3)
     assert not scene.ca.offences
     assert scene.ca.counts["orders"] > 300
 
 
 async def test_a_one_day_certificate_survives_an_outage(autojump_clock: Any, monkeypatch: Any) -> None:
     """step-ca issues for 24 hours."""
-    scene = Scene(monkeypatch, DAY_S)
+    scene = Scenario(monkeypatch, DAY_S)
     scene.deploy("shop.dev")
-    async with scene.leading():
+    async with scene.run_as_leader():
         await trio.sleep(15.5 * HOUR_S)
         scene.ca.faults = {"down"}
         await trio.sleep(7 * HOUR_S)
@@ -141,21 +141,21 @@ async def test_a_one_day_certificate_survives_an_outage(autojump_clock: Any, mon
 
 
 async def test_a_challenge_that_was_already_validated_is_not_a_failure(autojump_clock: Any, monkeypatch: Any) -> None:
-    scene = Scene(monkeypatch)
+    scene = Scenario(monkeypatch)
     scene.ca.faults = {"checked already"}
     scene.deploy("shop.dev")
-    async with scene.leading():
+    async with scene.run_as_leader():
         await trio.sleep(30)
     assert scene.is_served("shop.dev")
 
 
 async def test_a_renewal_suggestion_from_the_server_is_followed(autojump_clock: Any, monkeypatch: Any) -> None:
-    scene = Scene(monkeypatch)
+    scene = Scenario(monkeypatch)
     scene.deploy("shop.dev")
-    async with scene.leading():
-        await scene.suffer((), days=2)
+    async with scene.run_as_leader():
+        await scene.inject_faults((), days=2)
         (first,) = scene.ca.issued
-        await scene.suffer(["revokes"], days=1 / 3)
+        await scene.inject_faults(["revokes"], days=1 / 3)
     assert [order["body"].get("replaces") for order in scene.ca.orders] == [None, first]
 
 
@@ -163,7 +163,7 @@ async def test_a_renewal_suggestion_from_the_server_is_followed(autojump_clock: 
 async def test_a_pending_challenge_shows_its_error_and_is_retried(
     autojump_clock: Any, monkeypatch: Any, server: str
 ) -> None:
-    scene = Scene(monkeypatch)
+    scene = Scenario(monkeypatch)
     scene.ca.faults = {"closed", server}
     scene.deploy("shop.dev")
     await scene.lead_until(scene.failure("shop.dev"), seconds=HOUR_S)
@@ -174,10 +174,10 @@ async def test_a_pending_challenge_shows_its_error_and_is_retried(
 
 
 async def test_a_date_in_retry_after_applies_to_all_domains(autojump_clock: Any, monkeypatch: Any) -> None:
-    scene = Scene(monkeypatch)
+    scene = Scenario(monkeypatch)
     scene.ca.faults = {"busy"}
     scene.deploy("a.dev")
-    async with scene.leading():
+    async with scene.run_as_leader():
         await trio.sleep(600)
         scene.deploy("b.dev")
         await trio.sleep(HOUR_S)
@@ -188,7 +188,7 @@ async def test_a_date_in_retry_after_applies_to_all_domains(autojump_clock: Any,
 
 
 async def test_a_lost_response_does_not_cause_a_second_certificate(autojump_clock: Any, monkeypatch: Any) -> None:
-    scene = Scene(monkeypatch)
+    scene = Scenario(monkeypatch)
     scene.ca.faults = {"loses answers"}
     scene.deploy("shop.dev")
     await scene.lead_until(scene.has("shop.dev"))
@@ -196,10 +196,10 @@ async def test_a_lost_response_does_not_cause_a_second_certificate(autojump_cloc
 
 
 async def test_a_deactivated_account_is_replaced_but_not_repeatedly(autojump_clock: Any, monkeypatch: Any) -> None:
-    scene = Scene(monkeypatch)
+    scene = Scenario(monkeypatch)
     scene.ca.faults = {"deactivates"}
     scene.deploy("a.dev", "b.dev", "c.dev")
-    async with scene.leading():
+    async with scene.run_as_leader():
         await trio.sleep(0.9 * HOUR_S)
     assert scene.ca.counts["accounts"] == 2
 
@@ -208,7 +208,7 @@ async def test_a_slow_plan_does_not_repeat_an_order_that_has_ended_meanwhile(
     autojump_clock: Any, monkeypatch: Any
 ) -> None:
     """The plan is made from a state with the order under way, and is ready only after the certificate."""
-    scene = Scene(monkeypatch)
+    scene = Scenario(monkeypatch)
 
     async def run_slowly(function: Any, *arguments: Any) -> Any:
         if function is not controller.plan_certificates:
@@ -219,13 +219,13 @@ async def test_a_slow_plan_does_not_repeat_an_order_that_has_ended_meanwhile(
 
     monkeypatch.setattr(trio.to_thread, "run_sync", run_slowly)
     scene.deploy("shop.dev")
-    async with scene.leading():
+    async with scene.run_as_leader():
         await trio.sleep(HOUR_S)
     assert scene.ca.counts["certificates"] == 1
 
 
 async def test_orders_use_a_profile_that_the_server_offers(autojump_clock: Any, monkeypatch: Any) -> None:
-    scene = Scene(monkeypatch)
+    scene = Scenario(monkeypatch)
     scene.change(acme_profile="short")
     scene.deploy("shop.dev")
     await scene.lead_until(scene.failure("shop.dev"))

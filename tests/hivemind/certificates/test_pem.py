@@ -10,18 +10,18 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
 
 from hivemind.certificates import pem
-from tests.hivemind.certificates.making import Made, made
+from tests.hivemind.certificates.making import KeyedCertificate, make_certificate
 
 NOW_S = 1_750_000_000.0
-ROOT = made("root", now_s=NOW_S)
-MIDDLE = made("middle", ROOT, now_s=NOW_S)
-TWIN = made("middle", ROOT, now_s=NOW_S)
-OTHER = made("other", ROOT, "other.example.com", now_s=NOW_S)
+ROOT = make_certificate("root", now_s=NOW_S)
+MIDDLE = make_certificate("middle", ROOT, now_s=NOW_S)
+TWIN = make_certificate("middle", ROOT, now_s=NOW_S)
+OTHER = make_certificate("other", ROOT, "other.example.com", now_s=NOW_S)
 AIA = "http://ca.example.com/middle.der"
 
 
-def leaf(*domains: str, **options: Any) -> Made:
-    return made("leaf", MIDDLE, *(domains or ("shop.example.com",)), now_s=NOW_S, **options)
+def leaf(*domains: str, **options: Any) -> KeyedCertificate:
+    return make_certificate("leaf", MIDDLE, *(domains or ("shop.example.com",)), now_s=NOW_S, **options)
 
 
 LEAF = leaf("Shop.example.com", "*.shop.example.com", aia=AIA)
@@ -73,7 +73,7 @@ def test_expired_certificates_and_keys_unsupported_by_browsers_are_rejected() ->
 
 def test_a_certificate_of_a_private_root_needs_no_intermediate() -> None:
     assert "'root', which issued it" in pem.parse_chain_and_key(OTHER.pem, OTHER.key_pem(), NOW_S).remark
-    own = made("own", None, "a.example.com", now_s=NOW_S)
+    own = make_certificate("own", None, "a.example.com", now_s=NOW_S)
     assert "self-signed" in pem.parse_chain_and_key(own.pem, own.key_pem(), NOW_S).remark
 
 

@@ -71,7 +71,7 @@ class World:
         values = {f"domains.{key}": value for key, value in settings.items()}
         assert self.feed(c.ChangeSettings(values), time_s=self.clock()) == Done()
 
-    def make_keeper(self, pace: OrderTiming | None = None) -> CertificateController:
+    def make_controller(self, pace: OrderTiming | None = None) -> CertificateController:
         return CertificateController(
             self.feed.fsm,
             self,
@@ -86,7 +86,7 @@ class World:
     async def lead_until(
         self, done: Callable[[], object], pace: OrderTiming | None = None, seconds: float = 60
     ) -> None:
-        keeper = self.make_keeper(pace)
+        keeper = self.make_controller(pace)
         with trio.fail_after(seconds):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(keeper.run)

@@ -12,11 +12,11 @@ from cryptography.hazmat.primitives.serialization import pkcs12
 
 from hivemind.certificates import pem
 from hivemind.cli.commands.network import certificate_files
-from tests.hivemind.certificates.making import made
+from tests.hivemind.certificates.making import make_certificate
 
 NOW_S = 1_750_000_000.0
-CA = made("ca", now_s=NOW_S)
-LEAF = made("leaf", CA, "shop.example.com", now_s=NOW_S)
+CA = make_certificate("ca", now_s=NOW_S)
+LEAF = make_certificate("leaf", CA, "shop.example.com", now_s=NOW_S)
 _DER, _PKCS8 = serialization.Encoding.DER, serialization.PrivateFormat.PKCS8
 
 

@@ -56,34 +56,44 @@ class Api:
         if path == "/volumes":
             offset = int(request.url.params["offset"])
             pages = {"next_offset": offset + 1 if offset < 2 else None}
-            return _good({"volumes": VOLUMES[offset : offset + 1], "total": 3, "pagination": pages})
+            return _success_response({"volumes": VOLUMES[offset : offset + 1], "total": 3, "pagination": pages})
         if path == "/deploy":
             assert request.url.params.get("dry_run") == "true"
             planned = {"node_id": "n1", "message": "score 0.50", "score": {"total": 0.5}}
-            return _good({"app_id": "web", "placements": [planned], "preempted": ["low.1.0"], "message": "1 of 1"})
+            return _success_response(
+                {"app_id": "web", "placements": [planned], "preempted": ["low.1.0"], "message": "1 of 1"}
+            )
         if path == "/deployments":
-            return _good({"id": "deployment-1", "app_name": "web", "message": "Deployment created successfully"})
+            return _success_response(
+                {"id": "deployment-1", "app_name": "web", "message": "Deployment created successfully"}
+            )
         if path == "/apps/web/history":
             spec = {"name": "web", "image": "web:1", "image_digest": DIGEST}
             entry = {"number": 1, "image": "web:1", "image_digest": DIGEST, "current": True, "reason": "deployed"}
-            return _good({"revisions": [entry | {"created_at": "2025-06-01T12:00:00Z", "spec": spec}]})
+            return _success_response({"revisions": [entry | {"created_at": "2025-06-01T12:00:00Z", "spec": spec}]})
         if path == "/apps/web" and request.method == "PUT":
-            return _good({"name": "web", "deployment_id": "d1", "message": "Done", "warnings": ["it is not pinned"]})
+            return _success_response(
+                {"name": "web", "deployment_id": "d1", "message": "Done", "warnings": ["it is not pinned"]}
+            )
         if path == "/apps/web":
-            return _good({"name": "web", "replicas": 2})
+            return _success_response({"name": "web", "replicas": 2})
         if path == "/jobs/report":
-            return _good({"name": "report", "spec": JOB, "message": "Job updated successfully"})
+            return _success_response({"name": "report", "spec": JOB, "message": "Job updated successfully"})
         if path == "/volumes/create":
-            return _good({"name": json.loads(request.content)["name"], "message": "Volume created successfully"})
+            return _success_response(
+                {"name": json.loads(request.content)["name"], "message": "Volume created successfully"}
+            )
         if path == "/health":
             nodes = {"status": "healthy", "total": 1, "healthy": 1, "unhealthy": 0}
             alerts = {"critical": 1, "warning": 0, "info": 0}
-            return _good({"status": "healthy", "leader": "n1", "components": {"nodes": nodes}, "alerts": alerts})
+            return _success_response(
+                {"status": "healthy", "leader": "n1", "components": {"nodes": nodes}, "alerts": alerts}
+            )
         error = {"code": "resource_not_found", "message": "no such resource"}
         return httpx2.Response(404, json={"success": False, "error": error})
 
 
-def _good(data: Any) -> httpx2.Response:
+def _success_response(data: Any) -> httpx2.Response:
     return httpx2.Response(200, json={"success": True, "data": data})
 
 

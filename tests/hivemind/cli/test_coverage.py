@@ -41,7 +41,7 @@ BUILT_PATHS = {
 """Paths that the client builds with a function."""
 
 
-def requested(path: str) -> bool:
+def is_requested(path: str) -> bool:
     """Whether a command requests `path`. The names of its variables may differ."""
     wanted = re.compile(re.sub(r"\\\{\w+\\\}", r"\\{[^}]+\\}", re.escape(path)) + r"""["'?]""")
     text = SOURCES
@@ -52,12 +52,12 @@ def requested(path: str) -> bool:
 
 @pytest.mark.parametrize("route", all_routes(), ids=lambda route: route.name)
 def test_each_operation_has_a_command_or_a_reason(route: Route) -> None:
-    assert requested(route.path) or WITHOUT_COMMAND.get(route.name)
+    assert is_requested(route.path) or WITHOUT_COMMAND.get(route.name)
 
 
 def test_each_container_stream_endpoint_has_a_command() -> None:
     for socket in SOCKETS:
-        assert requested(socket.path), socket.path
+        assert is_requested(socket.path), socket.path
 
 
 def flags(command: click.Command, path: str = "hivemind") -> Iterator[tuple[str, str]]:

@@ -75,7 +75,7 @@ DEEP_CASES = {
 """Those that no field names, so that only the confinement finds them."""
 
 
-class Sent(Exception):
+class RequestAttempted(Exception):
     """The files were read, and a change was about to be sent."""
 
 
@@ -83,7 +83,7 @@ def resolve_mounts(path, body):
     return msgspec.to_builtins(ResolvedMounts(resolve_homes(msgspec.convert(body, ProjectFacts), {})))
 
 
-class Offline(Session, frozen=True):
+class OfflineSession(Session, frozen=True):
     def ask(self, work, **_):
         if "fetch_all_rows" in work.__qualname__:
             return []
@@ -91,10 +91,10 @@ class Offline(Session, frozen=True):
             return {"variables": {}}
         if ".resolve." in work.__qualname__:
             return work(SimpleNamespace(post=resolve_mounts))
-        raise Sent
+        raise RequestAttempted
 
 
-def lay_out(top: Path, cases) -> Path:
+def write_tree(top: Path, cases) -> Path:
     outside, root = top / "outside", top / "checkout"
     outside.mkdir()
     for name, text in OUTSIDE.items():
@@ -116,10 +116,10 @@ def try_deploy(root: Path, case: str, **config) -> str:
     config = PipelineStack(path=case, **config)
     request = DeployRequest(stack="shop", config=config, checkout=str(root), scratch="", variables={}, port=0, token="")
     try:
-        deploy_checkout_and_wait(Offline("", None, "table"), request)
+        deploy_checkout_and_wait(OfflineSession("", None, "table"), request)
     except (DeployError, OSError) as error:
         return str(error)
-    except Sent:
+    except RequestAttempted:
         return "sent"
     raise AssertionError("the deploy ended without a request")
 
@@ -131,12 +131,12 @@ def _keep_directory(monkeypatch, tmp_path):
 
 
 def test_no_path_in_a_file_escapes_the_checkout(tmp_path):
-    root = lay_out(tmp_path, CASES)
+    root = write_tree(tmp_path, CASES)
     assert {case: said for case in CASES if ESCAPES_CHECKOUT_MESSAGE not in (said := try_deploy(root, case))} == {}
 
 
 def test_the_same_files_are_read_if_the_checkout_has_them(tmp_path):
-    lay_out(tmp_path, CASES)
+    write_tree(tmp_path, CASES)
     assert {
         case: said for case in CASES if ESCAPES_CHECKOUT_MESSAGE in (said := try_deploy(tmp_path, f"checkout/{case}"))
     } == {}
@@ -163,7 +163,7 @@ def test_the_same_files_are_read_if_the_checkout_has_them(tmp_path):
     ],
 )
 def test_folder_contents_are_validated(tmp_path, files, path, config, expected):
-    assert expected in try_deploy(lay_out(tmp_path, {"shop": files}), path, **config)
+    assert expected in try_deploy(write_tree(tmp_path, {"shop": files}), path, **config)
 
 
 def test_folders_of_an_included_sibling_project_are_not_host_paths(tmp_path):
@@ -174,7 +174,7 @@ def test_folders_of_an_included_sibling_project_are_not_host_paths(tmp_path):
         "shop": {"compose.yaml": "include: [../db/compose.yaml]"},
         "db": {"compose.yaml": _WEB % "volumes: ['./rows:/r']"},
     }
-    root = lay_out(tmp_path, files)
+    root = write_tree(tmp_path, files)
     project = ConfinedCheckout(root).confine_project_paths(load([root / "shop/compose.yaml"]), root / "shop")
     (mount,) = embed_local_files(project, root / "shop").document["services"]["web"]["volumes"]
     assert (mount["type"], mount["source"]) == ("volume", "db.rows")
@@ -194,7 +194,7 @@ def test_folders_of_an_included_sibling_project_are_not_host_paths(tmp_path):
     ],
 )
 def test_the_format_is_detected_from_the_files(tmp_path, files, named, expected):
-    folder = lay_out(tmp_path, {"shop": files}) / "shop"
+    folder = write_tree(tmp_path, {"shop": files}) / "shop"
     assert detect_format(BoundedProjectFolder(folder), [folder / name for name in named]) == expected
 
 
@@ -247,7 +247,7 @@ print(json.dumps(said))
 
 @pytest.mark.slow
 def test_confinement_also_covers_fields_that_are_not_validated(tmp_path):
-    lay_out(tmp_path, DEEP_CASES)
+    write_tree(tmp_path, DEEP_CASES)
     (tmp_path / "scratch").mkdir()
     command = [sys.executable, "-B", "-c", _CONFINED, str(tmp_path)]
     done = subprocess.run(command, cwd=Path(__file__).parents[3], capture_output=True, text=True, check=False)

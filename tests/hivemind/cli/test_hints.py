@@ -12,7 +12,7 @@ import pytest
 
 from hivemind.cli.error_handling import rewrite_api_hints_for_cli
 from hivemind.cli.main import cli
-from tests.hivemind.manual.parsing import lenient, refusal
+from tests.hivemind.manual.parsing import find_usage_error, lenient
 from tests.hivemind.manual.shell import ROOT
 from tests.tidy.sources import PACKAGES, read_texts
 
@@ -83,7 +83,7 @@ def test_each_suggested_command_and_flag_exists():
         for file, hint in sorted({*list_hints(), *others}):
             # A flag whose name ends in a value cannot be checked here.
             words = shlex.split(re.sub(r"<.*?>", " X ", re.sub(r"--[\w-]*-<.*?>", "", hint)))
-            problem = refusal(words) or ""
+            problem = find_usage_error(words) or ""
             if re.search(r"No such (option|command)", problem) and not re.search("'[A-Z]+'", problem):
                 wrong.append(f"{file}: {hint}: {problem}")
     assert not wrong, "\n".join(wrong)

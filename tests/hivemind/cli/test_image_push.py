@@ -16,7 +16,7 @@ from hivemind.client import Basic
 from runtime.registry.messages import LOOPBACK_HEADER
 
 LOGIN = Basic("ann", "secret")
-ANSWER = b'{"success": true, "data": {}}'
+RESPONSE_BODY = b'{"success": true, "data": {}}'
 
 
 class Node(BaseHTTPRequestHandler):
@@ -27,9 +27,9 @@ class Node(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         self.send_response(200)
         self.send_header(LOOPBACK_HEADER, self.place)
-        self.send_header("Content-Length", str(len(ANSWER)))
+        self.send_header("Content-Length", str(len(RESPONSE_BODY)))
         self.end_headers()
-        self.wfile.write(ANSWER)
+        self.wfile.write(RESPONSE_BODY)
 
     def log_message(self, *_: object) -> None:
         return
@@ -58,4 +58,4 @@ def test_requests_are_proxied_to_a_remote_node(servers: str) -> None:
     with _open_registry(Session(servers, None, "table"), LOGIN) as login:
         direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         with direct.open(f"http://{login.place}/v2/", timeout=60) as answer:
-            assert answer.read() == ANSWER
+            assert answer.read() == RESPONSE_BODY

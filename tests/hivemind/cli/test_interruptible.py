@@ -13,7 +13,7 @@ import hivemind
 from hivemind.system.interruptible import run_interruptible
 
 
-class Finger:
+class CtrlCInjector:
     """Presses Ctrl-C after `lines` lines of trio have run within it."""
 
     def __init__(self, lines):
@@ -69,7 +69,7 @@ def test_ctrl_c_while_a_task_starts_ends_the_command(begin):
                 raise KeyboardInterrupt
 
     for lines in itertools.count():
-        finger = Finger(lines)
+        finger = CtrlCInjector(lines)
         with pytest.raises(BaseExceptionGroup) as raised:
             run_interruptible(work, finger)
         assert raised.value.split(KeyboardInterrupt)[1] is None, finger.place

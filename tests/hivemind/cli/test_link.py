@@ -30,7 +30,7 @@ def hivemind(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
 
 
 @pytest.fixture
-def far(monkeypatch: pytest.MonkeyPatch) -> None:
+def remote_servers(monkeypatch: pytest.MonkeyPatch) -> None:
     """The servers count as other machines."""
     monkeypatch.setattr("hivemind.cli.connection.connection_target._is_loopback", lambda server: False)
 
@@ -45,7 +45,7 @@ def login(url: str, *more: str) -> tuple[str, ...]:
     return ("login", "--server", url, "--password", "x", *more)
 
 
-def test_a_login_with_http_pins_and_uses_tls(hivemind: Any, node: Server, far: None) -> None:
+def test_a_login_with_http_pins_and_uses_tls(hivemind: Any, node: Server, remote_servers: None) -> None:
     done = hivemind(*login(node.url))
     assert (CA.fingerprint in done.stderr, node.secure_url in done.stdout) == (True, True)
     assert hivemind(*login(node.url)).stderr == ""
@@ -56,7 +56,7 @@ def test_a_login_with_http_pins_and_uses_tls(hivemind: Any, node: Server, far: N
 
 @pytest.mark.parametrize("becomes", ["plain", "another cluster"])
 def test_no_request_is_sent_to_a_pinned_server_whose_certificate_changed(
-    hivemind: Any, node: Server, far: None, tmp_path: Path, becomes: str
+    hivemind: Any, node: Server, remote_servers: None, tmp_path: Path, becomes: str
 ) -> None:
     hivemind(*login(node.url))
     node.tls = None if becomes == "plain" else server_context(tmp_path, OTHER)
@@ -67,7 +67,7 @@ def test_no_request_is_sent_to_a_pinned_server_whose_certificate_changed(
     assert node.requests == ["https"]
 
 
-def test_a_fingerprint_replaces_the_pin(hivemind: Any, node: Server, far: None, tmp_path: Path) -> None:
+def test_a_fingerprint_replaces_the_pin(hivemind: Any, node: Server, remote_servers: None, tmp_path: Path) -> None:
     hivemind(*login(node.url))
     node.tls = server_context(tmp_path, OTHER)
     assert hivemind(*login(node.url, "--ca-fingerprint", "abc")).exit_code == ExitCode.USAGE
@@ -97,7 +97,7 @@ def test_an_unknown_https_server_needs_confirmation_or_a_fingerprint(
     assert hivemind(*STATUS).exit_code == 0
 
 
-def test_a_released_node_works_with_a_warning(hivemind: Any, far: None) -> None:
+def test_a_released_node_works_with_a_warning(hivemind: Any, remote_servers: None) -> None:
     with serving(None) as plain:
         for command in (login(plain.url), STATUS):
             done = hivemind(*command)
@@ -106,7 +106,7 @@ def test_a_released_node_works_with_a_warning(hivemind: Any, far: None) -> None:
 
 
 def test_a_released_login_is_pinned_once_its_node_speaks_tls(
-    hivemind: Any, node: Server, far: None, tmp_path: Path
+    hivemind: Any, node: Server, remote_servers: None, tmp_path: Path
 ) -> None:
     (tmp_path / ".hivemind").mkdir()
     (tmp_path / ".hivemind/token").write_text("old\n")
@@ -118,13 +118,13 @@ def test_a_released_login_is_pinned_once_its_node_speaks_tls(
     assert node.requests == ["https"]
 
 
-def test_a_script_without_the_ca_is_told_how_to_specify_it(hivemind: Any, node: Server, far: None) -> None:
+def test_a_script_without_the_ca_is_told_how_to_specify_it(hivemind: Any, node: Server, remote_servers: None) -> None:
     done = hivemind(*STATUS, HIVEMIND_SERVER=node.url.replace("http:", "https:"), HIVEMIND_TOKEN="key")
     assert (done.exit_code, node.requests) == (ExitCode.CONNECTION, [])
     assert "set HIVEMIND_CA_FINGERPRINT to" in done.stderr
 
 
-def test_scripts_without_a_login_use_tls(hivemind: Any, node: Server, far: None, tmp_path: Path) -> None:
+def test_scripts_without_a_login_use_tls(hivemind: Any, node: Server, remote_servers: None, tmp_path: Path) -> None:
     script = {"HIVEMIND_SERVER": node.url, "HIVEMIND_TOKEN": "key"}
     assert hivemind(*STATUS, **script).stderr == ""
     assert hivemind(*STATUS, **script, HIVEMIND_CA_FINGERPRINT=CA.fingerprint).exit_code == 0
@@ -147,7 +147,7 @@ def test_wait_follows_a_restored_cluster_only_on_loopback(
     hivemind: Any, node: Server, tmp_path: Path, request: pytest.FixtureRequest, is_local: bool
 ) -> None:
     if not is_local:
-        request.getfixturevalue("far")
+        request.getfixturevalue("remote_servers")
     hivemind(*login(node.url))
     node.tls = server_context(tmp_path, OTHER)
     assert hivemind("wait", "--timeout", "60" if is_local else "1").exit_code == (0 if is_local else ExitCode.GENERAL)

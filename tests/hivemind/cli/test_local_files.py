@@ -18,7 +18,7 @@ from hivemind.cli.commands.volumes.files import download_backup
 from hivemind.client import Client
 from runtime.volumes.archives.archive import read_archive
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
-from tests.hivemind.cli.test_tar_stream import opened
+from tests.hivemind.cli.test_tar_stream import open_archive
 from tests.runtime.volumes.archives.test_archive import packed
 
 __all__ = ["bridge", "hivemind", "world"]
@@ -71,7 +71,7 @@ def test_a_failed_download_keeps_the_earlier_file(tmp_path: Path) -> None:
     target = tmp_path / "target"
     target.mkdir()
     (target / "dump").write_text("earlier")
-    archive, root = opened([b"".join(tar_stream.pack(tmp_path / "new", "dump"))[:30_000]])
+    archive, root = open_archive([b"".join(tar_stream.pack(tmp_path / "new", "dump"))[:30_000]])
     with pytest.raises(tarfile.ReadError):
         tar_stream.unpack(archive, root, "dump", target)
     assert [path.read_bytes() for path in target.iterdir()] == [b"earlier"]

@@ -145,7 +145,7 @@ def named_commands() -> Iterator[str]:
     yield "deployment create"
 
 
-def list_ways() -> Iterator[Any]:
+def list_option_forms() -> Iterator[Any]:
     """All commands share the three forms of the option, so CI tries one of them for each command."""
     for number, command in enumerate(named_commands()):
         yield command, "word"
@@ -154,7 +154,7 @@ def list_ways() -> Iterator[Any]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("command", "how"), list(list_ways()))
+@pytest.mark.parametrize(("command", "how"), list(list_option_forms()))
 async def test_a_command_targets_the_resource_in_its_namespace(
     world: Any, bridge: Bridge, hivemind: Hivemind, command: str, how: str, tmp_path: Path, monkeypatch: Any
 ) -> None:

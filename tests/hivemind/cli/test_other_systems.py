@@ -94,12 +94,12 @@ def find_file(module: str) -> Path | None:
     return next(filter(Path.exists, (path / "__init__.py", path.with_suffix(".py"))), None) if is_own else None
 
 
-def ends(statements: list[ast.stmt], system: str) -> bool:
+def exits_early_on(statements: list[ast.stmt], system: str) -> bool:
     """Return whether `system` does not get past one of the statements."""
     return any(
         isinstance(each, ast.Return | ast.Raise)
         or (isinstance(each, ast.Expr) and getattr(getattr(each.value, "func", None), "id", "") == "require_linux")
-        or (isinstance(each, ast.If) and evaluate(each.test, system) is True and ends(each.body, system))
+        or (isinstance(each, ast.If) and evaluate(each.test, system) is True and exits_early_on(each.body, system))
         for each in statements
     )
 
@@ -119,7 +119,7 @@ def walk(nodes: Iterable[ast.AST], system: str, skipped: Iterable[str] = ()) -> 
         for field in fields.values():
             inner = field if isinstance(field, list) else [field]
             yield from walk((each for each in inner if isinstance(each, ast.AST)), system, skipped)
-        if isinstance(node, ast.stmt) and ends([node], system):
+        if isinstance(node, ast.stmt) and exits_early_on([node], system):
             return
 
 
@@ -212,8 +212,8 @@ def test_the_check_detects_unavailable_apis(code: str, on_macos: list[str], on_w
 @pytest.mark.parametrize("system", SYSTEMS)
 def test_each_module_and_the_help_of_each_command_load(system: str, tmp_path: Path) -> None:
     program = f"""
-from tests.support.other_systems import pretend
-pretend({system!r})
+from tests.support.other_systems import emulate_system
+emulate_system({system!r})
 import click, importlib, sys
 for module in sys.stdin.read().split():
     importlib.import_module(module)

@@ -13,7 +13,7 @@ import pytest
 from hivemind.cli.commands.access import single_sign_on
 from hivemind.cli.commands.access.single_sign_on import can_open_browser, run_sso_login
 
-ANSWER = "provider=company&code=c%2Bde&state=ours"
+CALLBACK_QUERY = "provider=company&code=c%2Bde&state=ours"
 FINISH = {"provider": "company", "flow": "sealed", "code": "c+de", "state": "ours", "iss": None}
 
 
@@ -39,7 +39,7 @@ class FakeSession:
 def test_the_callback_port_accepts_only_its_own_login(monkeypatch: pytest.MonkeyPatch) -> None:
     def browse(url: str) -> None:
         with httpx2.Client(trust_env=False, verify=False) as browser:
-            for path in ("favicon.ico", "?provider=company&code=other&state=other", f"?{ANSWER}"):
+            for path in ("favicon.ico", "?provider=company&code=other&state=other", f"?{CALLBACK_QUERY}"):
                 browser.get(url + path)
 
     monkeypatch.setattr(webbrowser, "open", browse)
@@ -54,7 +54,7 @@ def test_the_wait_for_the_browser_times_out(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 def test_a_code_can_be_pasted(monkeypatch: pytest.MonkeyPatch) -> None:
-    texts = iter((f" {ANSWER} ", "code=c", "state=ours&error=access_denied"))
+    texts = iter((f" {CALLBACK_QUERY} ", "code=c", "state=ours&error=access_denied"))
     monkeypatch.setattr(click, "prompt", lambda *arguments, **options: next(texts))
     assert run_sso_login(FakeSession("company", "other"), "company", has_browser=False) == FINISH
     for expected in ("expected the full text", "rejected the login: 'access_denied'"):

@@ -26,7 +26,7 @@ from runtime.volumes.sync.folder_sync import load_last_sync_entries, sync_folder
 from runtime.volumes.sync.last_sync_record import write_sync_record
 
 
-class Stored(Struct):
+class StoredResponse(Struct):
     data: dict[str, Any]
 
 
@@ -43,7 +43,7 @@ class FakeClient:
     async def post(self, path: str, body: dict[str, Any]) -> None:
         self.requests.append((path, body["name"]))
 
-    async def upload(self, path: str, pieces: AsyncIterator[bytes], **params: Any) -> Stored:
+    async def upload(self, path: str, pieces: AsyncIterator[bytes], **params: Any) -> StoredResponse:
         if self.full:
             raise ValueError("the disk is full")
         if self.refusal is not None and params.get("initial"):
@@ -51,9 +51,9 @@ class FakeClient:
         self.archives[path] = b"".join([piece async for piece in pieces])
         report = {"copied": [], "removed": [], "conflicts": [], "left": [], "complete": True, "up_to_date": False}
         if path.endswith("/sync") and not params.get("initial"):
-            return Stored(report)
+            return StoredResponse(report)
         self.nodes.append(params.get("node"))
-        return Stored({**report, "node_id": params.get("node", f"n{len(self.nodes)}")})
+        return StoredResponse({**report, "node_id": params.get("node", f"n{len(self.nodes)}")})
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ import pytest
 from hivemind.cli.commands.containers import tar_stream
 
 
-def opened(pieces: Iterable[bytes]) -> tuple[tarfile.TarFile, tarfile.TarInfo]:
+def open_archive(pieces: Iterable[bytes]) -> tuple[tarfile.TarFile, tarfile.TarInfo]:
     archive = tarfile.open(fileobj=io.BytesIO(b"".join(pieces)), mode="r|")  # noqa: SIM115
     root = archive.next()
     assert root is not None
@@ -49,9 +49,9 @@ def test_a_directory_keeps_its_files_modes_and_links(source: Path, tmp_path: Pat
     target.mkdir()
     (target / "copy").mkdir()
     (target / "copy/link").write_text("was here before")
-    archive, root = opened(tar_stream.pack(source, "source"))
+    archive, root = open_archive(tar_stream.pack(source, "source"))
     # As between two containers: the archive is renamed without touching a disk.
-    archive, root = opened(tar_stream.repack_with_renamed_root(archive, root, "between"))
+    archive, root = open_archive(tar_stream.repack_with_renamed_root(archive, root, "between"))
     tar_stream.unpack(archive, root, name, target)
     made = target / name
     assert {key: value for key, value in tree(made).items() if not key.startswith("copy/")} == tree(source)
@@ -63,12 +63,12 @@ def test_a_directory_keeps_its_files_modes_and_links(source: Path, tmp_path: Pat
 
 def test_a_single_file_and_a_followed_link_are_archived(source: Path, tmp_path: Path) -> None:
     for follow, expected in ((False, "a"), (True, b"x" * 700_000)):
-        archive, root = opened(tar_stream.pack(source / "link", "c", follow=follow))
+        archive, root = open_archive(tar_stream.pack(source / "link", "c", follow=follow))
         tar_stream.unpack(archive, root, "c", tmp_path)
         assert tree(tmp_path)["c"] == expected
 
 
-def hostile(*members: tuple[str, bytes, str]) -> Iterable[bytes]:
+def make_malicious_archive(*members: tuple[str, bytes, str]) -> Iterable[bytes]:
     """An archive as only a container that is up to no good sends it."""
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w") as archive:
@@ -91,7 +91,7 @@ def hostile(*members: tuple[str, bytes, str]) -> Iterable[bytes]:
 def test_nothing_is_written_outside_of_the_target(tmp_path: Path, members: list[tuple[str, bytes, str]]) -> None:
     target = tmp_path / "target"
     target.mkdir()
-    archive, root = opened(hostile(*members))
+    archive, root = open_archive(make_malicious_archive(*members))
     with pytest.raises(tar_stream.Unsafe):
         tar_stream.unpack(archive, root, "d", target)
     assert [path.name for path in tmp_path.iterdir()] == ["target"]

@@ -362,7 +362,7 @@ def _calls() -> Iterator[tuple[str, inspect.Signature]]:
             yield name, inspect.signature(function)
 
 
-def _asked_by(name: str, signature: inspect.Signature) -> str:
+def _get_requested_operation(name: str, signature: inspect.Signature) -> str:
     """The operation that a method asks for, with its arguments' names as the path's variables."""
     servers = Servers(bad(418))
     arguments: list[Any] = [
@@ -385,7 +385,7 @@ def _complete(answer: Any) -> None:
 
 @pytest.mark.slow
 def test_every_operation_of_the_api_has_a_method() -> None:
-    asked = {re.sub(r"var-\w+", "{}", _asked_by(name, signature)) for name, signature in _calls()}
+    asked = {re.sub(r"var-\w+", "{}", _get_requested_operation(name, signature)) for name, signature in _calls()}
     routes = {route.name for route in all_routes() if not route.path.startswith(TO_COME)}
     names = {re.sub(r"\{\w+\}", "{}", name) for name in routes - WITHOUT_METHOD - FOR_PROMETHEUS}
     assert not names - asked, "hivemind/client/_async/methods.py needs a method (then run scripts/sync_client.py)"

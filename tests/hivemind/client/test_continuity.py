@@ -22,7 +22,7 @@ def respond(status=200, *, index=5, leader="a", headers=None):
     return httpx2.Response(status, json={"success": status == 200, "data": index}, headers=headers)
 
 
-class Scripted(SyncClient):
+class ScriptedServer(SyncClient):
     """Gets `outcomes` in turn, and the last one for ever. Pauses take no time."""
 
     def __init__(self, *outcomes, hosts="a", **options):
@@ -42,21 +42,25 @@ class Scripted(SyncClient):
 
 @pytest.mark.parametrize("status", [200, 401, 404, 503])
 def test_an_up_to_date_node_is_preferred(status):
-    client = Scripted(respond(status, leader=""), REFUSED, respond(index=9), hosts="abc")
+    client = ScriptedServer(respond(status, leader=""), REFUSED, respond(index=9), hosts="abc")
     assert (client.get("/apps"), client.server) == (9, "http://c")
 
 
 def test_stale_reads_remain_available():
     remarks = []
-    assert Scripted(respond(leader=""), hosts="ab", continuity=Continuity(remarks.append)).request("GET", "/apps").stale
+    assert (
+        ScriptedServer(respond(leader=""), hosts="ab", continuity=Continuity(remarks.append))
+        .request("GET", "/apps")
+        .stale
+    )
     assert remarks == ["warning: http://a has no leader, so its state may be stale"]
     with pytest.raises(ApiError) as missing:
-        Scripted(respond(404, leader=""), hosts="ab").get("/apps/web")
+        ScriptedServer(respond(404, leader=""), hosts="ab").get("/apps/web")
     assert missing.value.stale
 
 
 def test_a_stale_node_cannot_refuse_a_write_that_may_have_succeeded():
-    assert Scripted(httpx2.ReadError("reset"), respond(404, leader=""), respond()).delete("/apps/web") == 5
+    assert ScriptedServer(httpx2.ReadError("reset"), respond(404, leader=""), respond()).delete("/apps/web") == 5
 
 
 @pytest.mark.parametrize(
@@ -73,12 +77,12 @@ def test_a_stale_node_cannot_refuse_a_write_that_may_have_succeeded():
 )
 def test_a_command_waits_and_prints_one_notice(setback):
     remarks = []
-    client = Scripted(respond(), *[setback] * 20, respond(index=9), continuity=Continuity(remarks.append))
+    client = ScriptedServer(respond(), *[setback] * 20, respond(index=9), continuity=Continuity(remarks.append))
     assert ([client.get("/apps"), client.get("/apps")], len(remarks)) == ([5, 9], 1)
 
 
 def test_a_command_times_out_and_does_not_wait_twice():
-    client = Scripted(respond(), REFUSED, continuity=Continuity(print))
+    client = ScriptedServer(respond(), REFUSED, continuity=Continuity(print))
     client.get("/apps")
     for _ in range(2):
         with pytest.raises(ServerUnreachable):
@@ -89,16 +93,16 @@ def test_a_command_times_out_and_does_not_wait_twice():
 def test_a_lockout_is_not_retried():
     locked = respond(429, headers={"Retry-After": "60", "X-RateLimit-Remaining": "90"})
     with pytest.raises(ApiError):
-        Scripted(locked, respond(), continuity=Continuity(print)).post("/auth/login")
+        ScriptedServer(locked, respond(), continuity=Continuity(print)).post("/auth/login")
 
 
 def test_a_command_moves_to_a_saved_node_and_stays_there():
     continuity = Continuity(print, lambda: ["http://b"])
-    client = Scripted(respond(), REFUSED, respond(), continuity=continuity)
+    client = ScriptedServer(respond(), REFUSED, respond(), continuity=continuity)
     client.get("/apps")
     client.post("/scale")
     assert client.sent[1].headers["Idempotency-Key"] == client.sent[-1].headers["Idempotency-Key"]
-    assert Scripted(respond(), continuity=continuity).server == "http://b"
+    assert ScriptedServer(respond(), continuity=continuity).server == "http://b"
 
 
 def test_every_command_gets_its_clients_from_the_session():
@@ -136,7 +140,7 @@ def test_a_log_is_resumed_wherever_it_breaks():
             frame(4, b'{"cursor":{}}'), *BATCHES[json.loads(request.headers["X-Hivemind-Log-Cursor"])[""] :]
         )
 
-    whole, client = b"".join(BATCHES), Scripted(hosts="ab")
+    whole, client = b"".join(BATCHES), ScriptedServer(hosts="ab")
     for cut in range(len(whole) + 1):
         client.outcomes = [send_log(BEGIN, whole[:cut]), resume]
         with client.follow_logs("c") as lines:
@@ -144,6 +148,6 @@ def test_a_log_is_resumed_wherever_it_breaks():
 
 
 def test_an_older_node_does_not_repeat_a_log():
-    client = Scripted(send_log(BEGIN, BATCHES[0]), send_log(frame(1, b"one\n")))
+    client = ScriptedServer(send_log(BEGIN, BATCHES[0]), send_log(frame(1, b"one\n")))
     with pytest.raises(UnexpectedAnswer, match="too old"), client.follow_logs("c") as lines:
         list(lines)

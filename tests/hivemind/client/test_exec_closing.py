@@ -43,7 +43,7 @@ def test_a_ping_that_crosses_the_close_frame_is_not_an_error():
     assert trio.run(leave_early) == "left"
 
 
-LONGEST_S = 60
+MAX_DURATION_S = 60
 FRAMES = [b"\x82\x03\x01hi", b'\x81\x0f{"exit_code":0}', b"\x88\x02\x03\xe8"]
 """The output of a short command, its end, and the Close frame."""
 
@@ -64,7 +64,7 @@ async def run_short_command(frames, hangs_up):
     async with trio.open_nursery() as nursery:
         (listener,) = await nursery.start(partial(trio.serve_tcp, serve, 0, host="127.0.0.1"))
         url = f"http://127.0.0.1:{listener.socket.getsockname()[1]}"
-        with trio.fail_after(LONGEST_S):
+        with trio.fail_after(MAX_DURATION_S):
             async with open_exec([url], None, "web-1", ["echo", "hi"]) as session:
                 await session.send_eof()
                 received = [await session.receive(), await session.receive()]
@@ -89,7 +89,7 @@ async def ask_busy_server():
     async with trio.open_nursery() as nursery:
         (listener,) = await nursery.start(partial(trio.serve_tcp, serve, 0, host="127.0.0.1"))
         url = f"http://127.0.0.1:{listener.socket.getsockname()[1]}"
-        with trio.fail_after(LONGEST_S), pytest.raises(ServerUnreachable, match="has not responded in time"):
+        with trio.fail_after(MAX_DURATION_S), pytest.raises(ServerUnreachable, match="has not responded in time"):
             async with open_exec([url], None, "web-1", ["sh"]):
                 await trio.sleep_forever()
         nursery.cancel_scope.cancel()

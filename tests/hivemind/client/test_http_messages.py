@@ -24,7 +24,7 @@ CHUNKED = HEAD + b"Transfer-Encoding: chunked\r\n\r\n"
 
 
 @st.composite
-def answers(draw) -> bytes:
+def responses(draw) -> bytes:
     parts = draw(st.lists(st.binary(min_size=1, max_size=20), max_size=3))
     lines = [draw(st.sampled_from([b"HTTP/1.1 200 OK", b"HTTP/1.0 404 Not Found", b"HTTP/1.1 204", b"HTTP/1.1 304 "]))]
     lines += draw(st.lists(FIELDS, max_size=3))
@@ -77,7 +77,7 @@ def attempt(function, *args):
 
 @pytest.mark.slow
 @settings(max_examples=300, derandomize=True, deadline=None)
-@given(answers(), st.sampled_from(["GET", "HEAD"]), st.integers(1, 60), st.integers(0, 40))
+@given(responses(), st.sampled_from(["GET", "HEAD"]), st.integers(1, 60), st.integers(0, 40))
 def test_complete_and_truncated_responses_are_parsed_like_h11(data: bytes, method: str, size: int, cut: int) -> None:
     assert read(data, method, size) == read_with_h11(data, method)
     data = data[: max(0, len(data) - cut)]

@@ -65,27 +65,27 @@ def by_port(servers: Sequence[str]) -> None:
     trio.run(run)
 
 
-def of_peer_channel(folder: Path) -> ssl.SSLContext:
+def make_peer_channel_context(folder: Path) -> ssl.SSLContext:
     key, context = generate_private_key_pem(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     (folder / "peer.pem").write_text(CA.sign_node_csr(make_csr(key, "node-1"), "node-1", now_s=time.time()) + key)
     context.load_cert_chain(folder / "peer.pem")
     return context
 
 
-STRANGERS: dict[str, Callable[[Path], ssl.SSLContext | None]] = {
+UNTRUSTED_SERVERS: dict[str, Callable[[Path], ssl.SSLContext | None]] = {
     "no TLS": lambda folder: None,
     "another cluster": lambda folder: server_context(folder, make_ca("c1")),
     "an app whose domain is the node's address": lambda folder: server_context(folder, CA, ("127.0.0.1",)),
-    "the peer channel": of_peer_channel,
+    "the peer channel": make_peer_channel_context,
 }
 
 
-@pytest.mark.parametrize("stranger", STRANGERS)
+@pytest.mark.parametrize("stranger", UNTRUSTED_SERVERS)
 @pytest.mark.parametrize("ask", [by_plain, by_sync, by_async, by_events, by_exec, by_port])
 def test_no_request_reaches_a_server_with_another_certificate(
     tmp_path: Path, ask: Callable[..., object], stranger: str
 ) -> None:
-    with serving(STRANGERS[stranger](tmp_path)) as server:
+    with serving(UNTRUSTED_SERVERS[stranger](tmp_path)) as server:
         with pytest.raises(UntrustedServer):
             ask([server.url])
         assert server.requests == []

@@ -86,12 +86,12 @@ def _read(connection: socket.socket) -> bytes:
     return data
 
 
-def of_plain(work: Callable[[Any], Any], *servers: str, **settings: Any) -> Any:
+def run_with_plain_client(work: Callable[[Any], Any], *servers: str, **settings: Any) -> Any:
     with PlainClient(*servers, **settings) as client:
         return finished(work(client))
 
 
-def of_client(work: Callable[[Any], Any], *servers: str, **settings: Any) -> Any:
+def run_with_async_client(work: Callable[[Any], Any], *servers: str, **settings: Any) -> Any:
     async def main() -> Any:
         async with Client(*servers, **settings) as client:
             return await work(client)
@@ -143,7 +143,7 @@ CASES: dict[str, tuple[Callable[[Any], Any], tuple[bytes, ...]]] = {
 def test_plain_and_httpx_clients_behave_the_same(case: str) -> None:
     work, answers = CASES[case]
     results = []
-    for run in (of_client, of_plain):
+    for run in (run_with_async_client, run_with_plain_client):
         server = Server(*answers)
         try:
             found = run(work, server.url, namespace="shop")
@@ -157,12 +157,12 @@ def test_requests_fail_over_from_an_unreachable_server() -> None:
     server = Server(answer())
     with refusing_server() as gone:
         url = f"http://{gone}"
-        assert of_plain(text, url, server.url) == GOOD.decode()
+        assert run_with_plain_client(text, url, server.url) == GOOD.decode()
         with pytest.raises(ServerUnreachable, match=f"{url}: all attempts to connect to .* failed"):
-            of_plain(text, url)
+            run_with_plain_client(text, url)
 
 
-@pytest.mark.parametrize("run", [of_client, of_plain])
+@pytest.mark.parametrize("run", [run_with_async_client, run_with_plain_client])
 def test_a_server_with_tls_closes_the_connection(run: Callable[..., Any]) -> None:
     with pytest.raises(ServerUnreachable, match=r"without sending a response\. Does it use TLS\?"):
         run(output, Server(BROKEN).url, retry_for_s=0)

@@ -66,7 +66,7 @@ def served(server: Server, host: str) -> Iterator[str]:
     class Handler(BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
 
-        def _answer(self) -> None:
+        def _respond(self) -> None:
             content = self.rfile.read(int(self.headers.get("Content-Length", 0)))
             answer = server(httpx2.Request(self.command, URL + self.path, headers=dict(self.headers), content=content))
             self.send_response(answer.status_code)
@@ -74,7 +74,7 @@ def served(server: Server, host: str) -> Iterator[str]:
             self.end_headers()
             self.wfile.write(answer.content)
 
-        do_GET = do_PUT = do_POST = do_DELETE = _answer
+        do_GET = do_PUT = do_POST = do_DELETE = _respond
 
         def log_message(self, *arguments: Any) -> None:
             pass
@@ -89,6 +89,6 @@ def served(server: Server, host: str) -> Iterator[str]:
             thread.join()
 
 
-def order(**more: Any) -> InstanceRequest:
+def make_instance_request(**more: Any) -> InstanceRequest:
     fields = {"name": "m1", "cluster": "c1", "operation": OPERATION, "instance_type": "small", **more}
     return InstanceRequest(**{"user_data": "#cloud-config\n", "script": "#!/bin/sh\n", **fields})

@@ -55,7 +55,7 @@ async def account(moto: str) -> AsyncIterator[Account]:
         yield Account(client, moto)
 
 
-def order(**more: object) -> InstanceRequest:
+def make_aws_request(**more: object) -> InstanceRequest:
     fields = {"name": "m1", "cluster": "c1", "operation": OPERATION, "instance_type": "t3.micro", **more}
     return InstanceRequest(**{"image": DEBIAN, "user_data": "#cloud-config\n", "tags": {"Team": "web"}, **fields})
 
@@ -63,7 +63,7 @@ def order(**more: object) -> InstanceRequest:
 @pytest.mark.slow
 async def test_an_elastic_ip_moves_between_instances(account: Account) -> None:
     driver = account.driver
-    first, second = [await driver.create(order(name=name, operation=name)) for name in ("m1", "m2")]
+    first, second = [await driver.create(make_aws_request(name=name, operation=name)) for name in ("m1", "m2")]
     with pytest.raises(CloudMissing, match=r"no Elastic IP 203.0.113.7 in eu-west-1"):
         await driver.find_address("203.0.113.7")
     for text in ("203.0.113.7", "203.0.113.8"):
@@ -87,7 +87,7 @@ async def test_a_machine_is_created_and_deleted(account: Account) -> None:
     driver = account.driver
     await driver.check()
     (subnet, *_) = await driver.networks()
-    made = await driver.create(order(network=subnet.id, disk_size_gb=20))
+    made = await driver.create(make_aws_request(network=subnet.id, disk_size_gb=20))
     asked = account.sent[-1]
     assert asked["Action"] == "RunInstances"
     assert asked["ClientToken"] == OPERATION
@@ -129,7 +129,7 @@ async def test_a_machine_behind_an_internet_gateway_gets_a_public_address(accoun
         routed = own if table == "own" else routed
     await make(account, "CreateRoute", RouteTableId=routed, DestinationCidrBlock="0.0.0.0/0", GatewayId=gateway)
 
-    made = await account.driver.create(order(network=subnet, firewalls=[group]))
+    made = await account.driver.create(make_aws_request(network=subnet, firewalls=[group]))
     asked = account.sent[-1]
     assert made.private_ip.startswith("10.1.0.")
     assert bool(made.public_ip) == (table != "without a gateway")
@@ -143,7 +143,7 @@ async def test_a_machine_behind_an_internet_gateway_gets_a_public_address(accoun
 @pytest.mark.slow
 async def test_a_dry_run_finds_invalid_settings(account: Account) -> None:
     (subnet, *_) = await account.driver.networks()
-    await account.driver.perform_dry_run(order(image="", network=subnet.id, zone=subnet.zone))
+    await account.driver.perform_dry_run(make_aws_request(image="", network=subnet.id, zone=subnet.zone))
     for change, expected in (
         ({"image": "", "instance_type": "t4g.micro"}, "image: required, because AWS has no Debian for 't4g.micro'"),
         ({"instance_type": "t4g.micro"}, "is for amd64, but 't4g.micro' has arm64"),
@@ -155,7 +155,7 @@ async def test_a_dry_run_finds_invalid_settings(account: Account) -> None:
         ({"zone": "eu-west-1z", "network": subnet.id}, f"zone: expected '{subnet.zone}'"),
     ):
         with pytest.raises(CloudRefusal, match=expected):
-            await account.driver.perform_dry_run(order(**change))
+            await account.driver.perform_dry_run(make_aws_request(**change))
 
 
 async def test_lists_include_all_pages() -> None:
@@ -175,12 +175,12 @@ async def test_lists_include_all_pages() -> None:
 async def test_errors_contain_the_providers_message(account: Account) -> None:
     driver = account.driver
     with pytest.raises(CloudRefusal, match="InvalidInstanceType"):
-        await driver.create(order(image="", instance_type="t9.huge"))
+        await driver.create(make_aws_request(image="", instance_type="t9.huge"))
     with pytest.raises(CloudMissing, match=r"InvalidSubnetID\.NotFound"):
-        await driver.create(order(network="subnet-none"))
+        await driver.create(make_aws_request(network="subnet-none"))
     with pytest.raises(CloudRefusal, match="one key"):
-        await driver.create(order(ssh_keys=["a", "b"]))
-    await driver.perform_dry_run(order())
+        await driver.create(make_aws_request(ssh_keys=["a", "b"]))
+    await driver.perform_dry_run(make_aws_request())
     assert account.sent[-1]["DryRun"] == "true"
     assert await driver.instances() == []
 
@@ -212,7 +212,7 @@ async def test_a_creation_is_sent_once(status: int, code: str, kind: type[Except
 
     async with httpx2.AsyncClient(transport=httpx2.MockTransport(serve)) as client:
         with pytest.raises(kind, match=f"AWS: {code}: words") as raised:
-            await Account(client, "http://ec2.test").driver.create(order())
+            await Account(client, "http://ec2.test").driver.create(make_aws_request())
     assert sent == ["DescribeImages", "RunInstances"]
     assert getattr(raised.value, "refused", True) is (code != "InternalError")
 
@@ -254,7 +254,7 @@ async def test_the_newest_debian_for_the_architecture_is_used_and_disks_are_dele
         return httpx2.Response(200, text=f'<A xmlns="http://ec2.amazonaws.com/doc/">{sets[form["Action"]]}</A>')
 
     async with httpx2.AsyncClient(transport=httpx2.MockTransport(serve)) as client:
-        asked = order(image="", instance_type="t4g.micro", role="nodes")
+        asked = make_aws_request(image="", instance_type="t4g.micro", role="nodes")
         await Account(client, "http://ec2.test").driver.create(asked)
     assert (sent[1]["Filter.1.Value.1"], sent[2]["ImageId"]) == ("debian-*-arm64-*", "ami-3")
     assert sent[2]["IamInstanceProfile.Name"] == "nodes"

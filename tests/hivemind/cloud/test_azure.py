@@ -16,7 +16,7 @@ from api.interfaces.cloud_types import CloudRefusal
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud.azure import Azure, parse_fault
 from hivemind.cloud.driver import BrokenMachine
-from tests.hivemind.cloud.servers import OPERATION, URL, Server, order
+from tests.hivemind.cloud.servers import OPERATION, URL, Server, make_instance_request
 
 GROUP = "/subscriptions/s/resourceGroups/g"
 COMPUTE, NETWORK = f"{GROUP}/providers/Microsoft.Compute", f"{GROUP}/providers/Microsoft.Network"
@@ -24,7 +24,7 @@ SUBNET = f"{NETWORK}/virtualNetworks/v/subnets/default"
 OFFERS = "/subscriptions/s/providers/Microsoft.Compute/locations/eastus/publishers/Debian/artifacttypes/vmimage/offers"
 
 
-class Manager(Server):
+class FakeResourceManager(Server):
     """`releases`: those of Debian. `reads_subscription`: whether the login has a role beyond the resource group."""
 
     def __init__(self, releases: Sequence[int] = (12, 13)) -> None:
@@ -123,12 +123,12 @@ class Manager(Server):
 
 
 @pytest.fixture
-def server() -> Manager:
-    return Manager()
+def server() -> FakeResourceManager:
+    return FakeResourceManager()
 
 
 @pytest.fixture
-async def driver(server: Manager) -> AsyncIterator[Azure]:
+async def driver(server: FakeResourceManager) -> AsyncIterator[Azure]:
     async def subscription() -> str:
         return "s"
 
@@ -139,10 +139,10 @@ async def driver(server: Manager) -> AsyncIterator[Azure]:
 
 @pytest.mark.slow
 async def test_a_machine_is_created_and_deleted(
-    server: Manager, driver: Azure, autojump_clock: trio.testing.MockClock
+    server: FakeResourceManager, driver: Azure, autojump_clock: trio.testing.MockClock
 ) -> None:
     await driver.check()
-    made = await driver.create(order(disk_size_gb=40, zone="1", role="/identities/nodes"))
+    made = await driver.create(make_instance_request(disk_size_gb=40, zone="1", role="/identities/nodes"))
     assert made.id == "uuid"
     properties = server.machines["m1"]["properties"]
     assert list(server.machines["m1"]["identity"]["userAssignedIdentities"]) == ["/identities/nodes"]
@@ -159,7 +159,7 @@ async def test_a_machine_is_created_and_deleted(
     await driver.start(found)
     await driver.delete(found)
     with pytest.raises(CloudRefusal, match=r"The resource exists \(PreconditionFailed\)"):
-        await driver.create(order())
+        await driver.create(make_instance_request())
 
 
 async def test_machine_types_and_networks_are_listed(driver: Azure) -> None:
@@ -172,26 +172,26 @@ async def test_machine_types_and_networks_are_listed(driver: Azure) -> None:
 
 
 async def test_the_image_matches_the_machine_size(
-    server: Manager, driver: Azure, autojump_clock: trio.testing.MockClock
+    server: FakeResourceManager, driver: Azure, autojump_clock: trio.testing.MockClock
 ) -> None:
     server.offers["debian-14"] = ["14-gen2"]
     for size, sku in (("small", "13-arm64"), ("old", "13"), ("new", "14-gen2")):
-        await driver.create(order(name=size, instance_type=size, ssh_keys=["ssh-rsa AAAA"]))
+        await driver.create(make_instance_request(name=size, instance_type=size, ssh_keys=["ssh-rsa AAAA"]))
         assert server.machines[size]["properties"]["storageProfile"]["imageReference"]["sku"] == sku
 
 
 @pytest.mark.slow
 async def test_a_role_in_the_group_alone_is_refused_but_finds_its_machines(
-    server: Manager, driver: Azure, autojump_clock: trio.testing.MockClock
+    server: FakeResourceManager, driver: Azure, autojump_clock: trio.testing.MockClock
 ) -> None:
     server.reads_subscription = False
     with pytest.raises(CloudRefusal, match=r"AuthorizationFailed.*need the role Reader in the subscription"):
         await driver.check()
-    made = await driver.create(order(image="Debian:debian-13:13-arm64:latest"))
+    made = await driver.create(make_instance_request(image="Debian:debian-13:13-arm64:latest"))
     assert [(each.id, each.state) for each in await driver.instances(OPERATION)] == [(made.id, "unknown")]
 
 
-async def test_a_second_security_group_is_refused(server: Manager) -> None:
+async def test_a_second_security_group_is_refused(server: FakeResourceManager) -> None:
     provider = CloudProvider(
         name="a", provider_type="azure", region="r", project="s/g", firewalls=["a", "b"], endpoint=URL
     )
@@ -202,7 +202,9 @@ async def test_a_second_security_group_is_refused(server: Manager) -> None:
 
 @pytest.mark.slow
 async def test_a_dry_run_finds_invalid_settings(driver: Azure) -> None:
-    await driver.perform_dry_run(order(zone="1", network=SUBNET, firewalls=[f"{NETWORK}/networkSecurityGroups/nodes"]))
+    await driver.perform_dry_run(
+        make_instance_request(zone="1", network=SUBNET, firewalls=[f"{NETWORK}/networkSecurityGroups/nodes"])
+    )
     for change, expected in (
         ({"zone": "2"}, "zone: 2 has no 'small'; it is in: 1"),
         ({"image": "Debian:debian-8:8:latest"}, "image: Azure has no 'Debian:debian-8:8:latest'"),
@@ -211,7 +213,7 @@ async def test_a_dry_run_finds_invalid_settings(driver: Azure) -> None:
         ({"network": f"{SUBNET}2"}, "network: Azure has no"),
     ):
         with pytest.raises(CloudRefusal, match=expected):
-            await driver.perform_dry_run(order(**change))
+            await driver.perform_dry_run(make_instance_request(**change))
 
 
 def machine(state: str, code: str = "", message: str = "") -> dict[str, Any]:
@@ -230,11 +232,11 @@ def machine(state: str, code: str = "", message: str = "") -> dict[str, Any]:
 
 @pytest.mark.slow
 async def test_errors_contain_azures_message(
-    server: Manager, driver: Azure, autojump_clock: trio.testing.MockClock
+    server: FakeResourceManager, driver: Azure, autojump_clock: trio.testing.MockClock
 ) -> None:
     words = "Operation could not be completed as it results in exceeding approved Total Regional Cores quota."
     error = {"code": "OperationNotAllowed", "message": words}
-    asked = order(network=SUBNET, image="Debian:debian-12:12:latest")
+    asked = make_instance_request(network=SUBNET, image="Debian:debian-12:12:latest")
     server.next = [httpx2.Response(409, json={"error": error})]
     with pytest.raises(CloudRefusal, match="exceeding approved Total Regional Cores quota"):
         await driver.create(asked)
@@ -249,4 +251,4 @@ async def test_errors_contain_azures_message(
     assert raised.value.instance.id == "uuid", "Azure keeps the failed machine"
 
     with pytest.raises(CloudRefusal, match="instance_type: 'huge' is not available in eastus"):
-        await driver.perform_dry_run(order(instance_type="huge"))
+        await driver.perform_dry_run(make_instance_request(instance_type="huge"))

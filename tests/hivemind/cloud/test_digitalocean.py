@@ -18,7 +18,7 @@ from jsonschema import Draft202012Validator
 from api.interfaces.cloud_types import CloudAway, CloudRefusal
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud.digitalocean import DigitalOcean, parse_fault
-from tests.hivemind.cloud.servers import OPERATION, URL, Server, order
+from tests.hivemind.cloud.servers import OPERATION, URL, Server, make_instance_request
 
 DOCUMENT: dict[str, Any] = json.loads(Path(__file__).with_name("digitalocean.json").read_text())
 DROPLET = DOCUMENT["GET /v2/droplets"]["example"]["droplets"][0]
@@ -114,7 +114,7 @@ async def driver(server: Droplets) -> AsyncIterator[DigitalOcean]:
 
 async def test_a_machine_is_created_and_deleted(server: Droplets, driver: DigitalOcean) -> None:
     await driver.check()
-    made = await driver.create(order(tags={"Environment": "Production"}, ssh_keys=["5"], network="v1"))
+    made = await driver.create(make_instance_request(tags={"Environment": "Production"}, ssh_keys=["5"], network="v1"))
     assert server.asked[-1][1]["image"] == "debian-13-x64"
     (found,) = await driver.instances(OPERATION)
     assert (found.id, found.cluster, found.tags) == (made.id, "c1", {"Environment": "Production"})
@@ -128,7 +128,7 @@ async def test_a_machine_is_created_and_deleted(server: Droplets, driver: Digita
 
 
 async def test_droplets_with_gpus_are_found(driver: DigitalOcean) -> None:
-    made = await driver.create(order(instance_type="gpu-h100x1-80gb"))
+    made = await driver.create(make_instance_request(instance_type="gpu-h100x1-80gb"))
     assert await driver.instances(OPERATION) == [made]
     assert await driver.instances("another") == []
     assert [droplet.id for droplet in await driver.instances()] == ["1", "2", made.id]
@@ -157,9 +157,9 @@ async def test_machine_types_networks_and_keys_are_listed(driver: DigitalOcean) 
     ],
 )
 async def test_a_dry_run_finds_invalid_settings(driver: DigitalOcean, change: dict[str, Any], expected: str) -> None:
-    await driver.perform_dry_run(order(instance_type="s-1"))
+    await driver.perform_dry_run(make_instance_request(instance_type="s-1"))
     with pytest.raises(CloudRefusal, match=expected):
-        await driver.perform_dry_run(order(**{"instance_type": "s-1", **change}))
+        await driver.perform_dry_run(make_instance_request(**{"instance_type": "s-1", **change}))
 
 
 async def test_rate_limits_are_respected(
@@ -174,7 +174,7 @@ async def test_rate_limits_are_respected(
 
     server.next = [httpx2.Response(429, json=slow, headers={"Retry-After": "1000"})]
     with pytest.raises(CloudAway, match="API Rate limit exceeded") as raised:
-        await driver.create(order(image="13"))
+        await driver.create(make_instance_request(image="13"))
     assert (raised.value.refused, raised.value.retry_after_s) == (True, 1000)
     count = len(server.asked)
     with pytest.raises(CloudAway, match="asks for a pause"):
@@ -191,4 +191,4 @@ async def test_rate_limits_are_respected(
     words = "creating this/these droplet(s) will exceed your droplet limit"
     server.next = [httpx2.Response(422, json={"id": "unprocessable_entity", "message": words})]
     with pytest.raises(CloudRefusal, match="will exceed your droplet limit"):
-        await driver.create(order(image="13"))
+        await driver.create(make_instance_request(image="13"))

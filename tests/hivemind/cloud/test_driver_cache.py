@@ -16,13 +16,13 @@ from api.interfaces.cloud_types import CloudAway, CloudError, CloudRefusal
 from consensus.model.cloud_provider import CloudProvider, ProviderType
 from hivemind.cloud import azure, digitalocean, gcp, hetzner
 from hivemind.cloud.driver import Driver
-from tests.hivemind.cloud.servers import URL, Server, order
-from tests.hivemind.cloud.test_azure import Manager
+from tests.hivemind.cloud.servers import URL, Server, make_instance_request
+from tests.hivemind.cloud.test_azure import FakeResourceManager
 from tests.hivemind.cloud.test_digitalocean import REGION, Droplets
 from tests.hivemind.cloud.test_gcp import Zones
 from tests.hivemind.cloud.test_hetzner import Servers
 
-SERVERS = {"azure": Manager, "digitalocean": Droplets, "gcp": Zones, "hetzner": Servers}
+SERVERS = {"azure": FakeResourceManager, "digitalocean": Droplets, "gcp": Zones, "hetzner": Servers}
 TYPES = {"azure": "small", "digitalocean": "s-1", "gcp": "small", "hetzner": "cx11"}
 pytestmark = pytest.mark.parametrize("kind", sorted(set(get_args(ProviderType)) - {"aws"}))
 
@@ -39,7 +39,7 @@ async def open_driver(kind: Any, server: Server) -> AsyncIterator[Driver]:
         yield make(CloudProvider(name="c", provider_type=kind, region=region, project=project, endpoint=URL), api)
 
 
-def list_orders(server: Server) -> list[Any]:
+def list_write_requests(server: Server) -> list[Any]:
     return [body for name, body in server.asked if not name.startswith("GET ")]
 
 
@@ -49,10 +49,10 @@ async def test_the_default_image_is_the_newest_debian(
 ) -> None:
     server = SERVERS[kind](releases)
     async with open_driver(kind, server) as driver:
-        await driver.perform_dry_run(order(instance_type=TYPES[kind]))
-        assert list_orders(server) == []
-        await driver.create(order(instance_type=TYPES[kind]))
-    (body,) = list_orders(server)
+        await driver.perform_dry_run(make_instance_request(instance_type=TYPES[kind]))
+        assert list_write_requests(server) == []
+        await driver.create(make_instance_request(instance_type=TYPES[kind]))
+    (body,) = list_write_requests(server)
     if kind == "hetzner":
         (body,) = (image for image in server.images if image["id"] == body["image"])
     assert f"debian-{max(releases)}" in json.dumps(body)
@@ -63,15 +63,15 @@ async def test_without_a_debian_nothing_is_created(kind: str) -> None:
     async with open_driver(kind, server) as driver:
         for step in (driver.perform_dry_run, driver.create):
             with pytest.raises(CloudRefusal, match=r"image: required, because \w+ has no Debian for"):
-                await step(order(instance_type=TYPES[kind]))
-    assert list_orders(server) == []
+                await step(make_instance_request(instance_type=TYPES[kind]))
+    assert list_write_requests(server) == []
 
 
 @pytest.mark.parametrize("field", ["instance_type", "zone", "image", "network", "ssh_keys", "firewalls"])
 async def test_a_dry_run_names_the_field_whose_value_the_provider_lacks(kind: str, field: str) -> None:
     # These are free text: tags, and the public keys themselves.
     is_free = (kind, field) in {("digitalocean", "firewalls"), ("gcp", "firewalls"), ("gcp", "ssh_keys")}
-    asked = order(**{"instance_type": TYPES[kind], field: ["404"] if field.endswith("s") else "404"})
+    asked = make_instance_request(**{"instance_type": TYPES[kind], field: ["404"] if field.endswith("s") else "404"})
     async with open_driver(kind, SERVERS[kind]()) as driver:
         if is_free:
             await driver.perform_dry_run(asked)
@@ -80,7 +80,7 @@ async def test_a_dry_run_names_the_field_whose_value_the_provider_lacks(kind: st
             await driver.perform_dry_run(asked)
 
 
-class Failing(Server):
+class FailingServer(Server):
     """Passes `good` requests to `inner`, and answers all later ones with `status`."""
 
     def __init__(self, inner: Server, good: int, status: int) -> None:
@@ -98,11 +98,13 @@ async def test_an_error_never_reports_an_existing_machine_as_missing(
     """After a refusal the leader would forget the machine, and after a request without effect order another."""
     for good in count():
         server = SERVERS[kind]()
-        async with open_driver(kind, Failing(server, good, status)) as driver:
+        async with open_driver(kind, FailingServer(server, good, status)) as driver:
             try:
-                await driver.create(order(instance_type=TYPES[kind], image={"azure": "/image"}.get(kind, "13")))
+                await driver.create(
+                    make_instance_request(instance_type=TYPES[kind], image={"azure": "/image"}.get(kind, "13"))
+                )
                 break
             except CloudError as error:
                 may_exist = isinstance(error, CloudAway) and not error.refused
-        assert may_exist == bool(list_orders(server)), f"after {good} requests"
+        assert may_exist == bool(list_write_requests(server)), f"after {good} requests"
     assert good > 0

@@ -15,7 +15,7 @@ import trio.testing
 from api.interfaces.cloud_types import CloudRefusal
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud.gcp import GcpDriver, parse_fault
-from tests.hivemind.cloud.servers import OPERATION, URL, Server, order
+from tests.hivemind.cloud.servers import OPERATION, URL, Server, make_instance_request
 
 BASE = "https://www.googleapis.com/compute/v1/projects/p"
 ZONES = [f"{BASE}/zones/europe-west1-{letter}" for letter in ("ai1a", "b", "c", "d")]
@@ -69,7 +69,7 @@ class Zones(Server):
                 f"GET {PATH}/regions/([^/]+)": region,
                 f"GET {PATH}/aggregated/instances": all_of_them,
                 f"POST {PATH}/zones/([^/]+)/instances": self._create,
-                f"GET {PATH}/zones/([^/]+)/operations/op-1": self._look,
+                f"GET {PATH}/zones/([^/]+)/operations/op-1": self._poll_operation,
                 f"GET {PATH}/zones/([^/]+)/instances/([^/]+)": lambda request, match: self.instances[match[2]],
                 f"GET {PATH}/zones/([^/]+)/machineTypes": types,
                 f"GET {PATH}/zones/([^/]+)/machineTypes/([^/]+)": kind,
@@ -94,7 +94,7 @@ class Zones(Server):
         }
         return {"name": "op-1", "status": "RUNNING"}
 
-    def _look(self, request: httpx2.Request, match: re.Match[str]) -> dict[str, Any]:
+    def _poll_operation(self, request: httpx2.Request, match: re.Match[str]) -> dict[str, Any]:
         return {"name": "op-1", "status": "DONE", **({"error": {"errors": self.errors}} if self.errors else {})}
 
 
@@ -117,7 +117,9 @@ async def test_a_machine_is_created_and_deleted(
     server: Zones, driver: GcpDriver, autojump_clock: trio.testing.MockClock
 ) -> None:
     await driver.check()
-    made = await driver.create(order(disk_size_gb=20, network="default", firewalls=["hivemind"], role="nodes@p"))
+    made = await driver.create(
+        make_instance_request(disk_size_gb=20, network="default", firewalls=["hivemind"], role="nodes@p")
+    )
     body = next(body for name, body in server.asked if name.endswith("/instances"))
     assert body["disks"][0]["initializeParams"]["diskSizeGb"] == "20"
     assert body["disks"][0]["autoDelete"]
@@ -145,7 +147,7 @@ async def test_newer_series_have_other_disks_and_images(
     server: Zones, driver: GcpDriver, autojump_clock: trio.testing.MockClock
 ) -> None:
     for kind in ("small", "n4a-small"):
-        await driver.create(order(name=kind, instance_type=kind))
+        await driver.create(make_instance_request(name=kind, instance_type=kind))
     disks = [body["disks"][0]["initializeParams"] for name, body in server.asked if name.endswith("/instances")]
     assert [(disk["diskType"].rpartition("/")[2], disk["sourceImage"].rpartition("/")[2]) for disk in disks] == [
         ("pd-balanced", "debian-13"),
@@ -157,7 +159,10 @@ async def test_the_chosen_zone_offers_the_machine_type(
     driver: GcpDriver, autojump_clock: trio.testing.MockClock
 ) -> None:
     for kind, expected in (("n4a-small", "c"), ("small", "bcd")):
-        made = [await driver.create(order(instance_type=kind, operation=str(UUID(int=number)))) for number in range(6)]
+        made = [
+            await driver.create(make_instance_request(instance_type=kind, operation=str(UUID(int=number))))
+            for number in range(6)
+        ]
         assert {each.zone for each in made} == {f"europe-west1-{letter}" for letter in expected}
 
 
@@ -166,11 +171,11 @@ async def test_quota_errors_are_read_from_the_operation(
 ) -> None:
     server.errors = [{"code": "QUOTA_EXCEEDED", "message": "Quota 'CPUS' exceeded.  Limit: 24.0"}]
     with pytest.raises(CloudRefusal, match=r"Quota 'CPUS' exceeded.  Limit: 24.0 \(QUOTA_EXCEEDED\)"):
-        await driver.create(order())
+        await driver.create(make_instance_request())
 
 
 async def test_invalid_settings_are_reported(driver: GcpDriver) -> None:
-    await driver.perform_dry_run(order())
+    await driver.perform_dry_run(make_instance_request())
     for change, expected in (
         ({"zone": "us-east1-b"}, "zone: europe-west1 has no 'us-east1-b'"),
         ({"tags": {"Environment": "x"}}, "tags: Google takes lowercase letters"),
@@ -182,4 +187,4 @@ async def test_invalid_settings_are_reported(driver: GcpDriver) -> None:
         ({"disk_size_gb": 9}, "disk_size_gb: the image needs a disk of 10 GB, got 9 GB"),
     ):
         with pytest.raises(CloudRefusal, match=expected):
-            await driver.perform_dry_run(order(**change))
+            await driver.perform_dry_run(make_instance_request(**change))

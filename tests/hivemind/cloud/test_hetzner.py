@@ -17,7 +17,7 @@ from api.interfaces.cloud_types import CloudAway, CloudRefusal
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud.driver import BrokenMachine
 from hivemind.cloud.hetzner import Hetzner, parse_fault
-from tests.hivemind.cloud.servers import OPERATION, URL, Server, order
+from tests.hivemind.cloud.servers import OPERATION, URL, Server, make_instance_request
 
 TYPE = {
     "id": 1,
@@ -100,7 +100,7 @@ class Servers(Server):
                 "GET /v1/pricing": lambda request, match: {"pricing": {"currency": "EUR"}},
                 "POST /v1/servers": self._create,
                 r"GET /v1/(image|network|firewall)s/(\d+)": one,
-                r"GET /v1/actions/(\d+)": self._look,
+                r"GET /v1/actions/(\d+)": self._poll_action,
                 r"DELETE /v1/servers/(\d+)": self._delete,
                 r"POST /v1/servers/(\d+)/actions/(poweron|shutdown)": lambda request, match: {"action": {"id": 1}},
             }
@@ -124,7 +124,7 @@ class Servers(Server):
         self._actions.append({"id": len(self._actions), "command": command, "status": "running", "error": None})
         return self._actions[-1]
 
-    def _look(self, request: httpx2.Request, match: re.Match[str]) -> dict[str, Any]:
+    def _poll_action(self, request: httpx2.Request, match: re.Match[str]) -> dict[str, Any]:
         action = self._actions[int(match[1])]
         failed = {"status": "error", "error": {"code": "action_failed", "message": "Action failed"}}
         return {"action": {**action, **(failed if action["command"] == self.failing else {"status": "success"})}}
@@ -149,7 +149,7 @@ async def driver(server: Servers) -> AsyncIterator[Hetzner]:
 async def test_a_machine_is_created_and_deleted(server: Servers, driver: Hetzner) -> None:
     await driver.check()
     made = await driver.create(
-        order(instance_type="cax11", network="4711", ssh_keys=["2323", "My key"], firewalls=["7"])
+        make_instance_request(instance_type="cax11", network="4711", ssh_keys=["2323", "My key"], firewalls=["7"])
     )
     body = dict(server.asked)["POST /v1/servers"]
     assert (body["ssh_keys"], body["networks"], body["firewalls"]) == ([2323, "My key"], [4711], [{"firewall": 7}])
@@ -168,7 +168,7 @@ async def test_a_machine_is_created_and_deleted(server: Servers, driver: Hetzner
 async def test_a_creation_can_fail_after_its_response(server: Servers, driver: Hetzner, command: str) -> None:
     server.failing = command
     with pytest.raises(BrokenMachine, match=rf"{command} failed: Action failed \(action_failed\)") as raised:
-        await driver.create(order(instance_type="cx11", network="4711"))
+        await driver.create(make_instance_request(instance_type="cx11", network="4711"))
     assert raised.value.instance.id == "50"
 
 
@@ -196,9 +196,9 @@ async def test_machine_types_and_networks_are_listed(driver: Hetzner) -> None:
     ],
 )
 async def test_a_dry_run_finds_invalid_settings(driver: Hetzner, change: dict[str, Any], expected: str) -> None:
-    await driver.perform_dry_run(order(instance_type="cx11"))
+    await driver.perform_dry_run(make_instance_request(instance_type="cx11"))
     with pytest.raises(CloudRefusal, match=expected):
-        await driver.perform_dry_run(order(**{"instance_type": "cx11", **change}))
+        await driver.perform_dry_run(make_instance_request(**{"instance_type": "cx11", **change}))
 
 
 def error(status: int, code: str, **headers: str) -> httpx2.Response:
@@ -214,12 +214,12 @@ async def test_conflicts_are_retried_and_limit_errors_are_not(
     assert len(await driver.instances()) == 2
     server.next = [error(403, "resource_limit_exceeded")]
     with pytest.raises(CloudRefusal, match=r"words \(resource_limit_exceeded\)"):
-        await driver.create(order(image="1"))
+        await driver.create(make_instance_request(image="1"))
     server.next = [error(409, "conflict")]
     with pytest.raises(CloudAway) as raised:
-        await driver.create(order(image="1"))
+        await driver.create(make_instance_request(image="1"))
     assert raised.value.refused, "the server was not created"
     server.next = [httpx2.ReadTimeout("")]
     with pytest.raises(CloudAway) as raised:
-        await driver.create(order(image="1"))
+        await driver.create(make_instance_request(image="1"))
     assert not raised.value.refused, "the server may exist"

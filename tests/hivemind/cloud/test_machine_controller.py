@@ -107,7 +107,7 @@ class World:
         await self.propose(c.RemoveNode(node_id, force=True))
         return True
 
-    def order(self, name: str = "m1", operation: str = "op1", **more: Any) -> None:
+    def request_machine(self, name: str = "m1", operation: str = "op1", **more: Any) -> None:
         fields = {"operation": operation, "key": b"key", "now_s": self.now_s(), "scheme": "http", **more}
         self.feed.accepted(make_create_machine_command(self.feed.state, name, SPEC, **fields))
 
@@ -139,7 +139,7 @@ class World:
 
 async def test_a_machine_is_created_and_joins(autojump_clock: trio.testing.MockClock) -> None:
     world = World()
-    await world.lead(60, world.order)
+    await world.lead(60, world.request_machine)
     assert (world.fsm().phase, world.fsm().instance_id) == (MachinePhase.CREATED, "i-0")
     (_, _, order) = world.made[0]
     assert "export HIVEMIND_JOIN_TOKEN='hm1.ca.op1'" in order.script
@@ -161,7 +161,7 @@ async def test_a_lost_response_creates_no_second_machine(
     """A provider's list may lack a new machine for some seconds, and the next leader knows nothing of the first."""
     world = World(late_s)
     world.answers = [(CloudAway("no answer"), True)]
-    await world.lead(1.5 if leaders == 2 else 300, world.order)
+    await world.lead(1.5 if leaders == 2 else 300, world.request_machine)
     assert len(world.made) == 1
     await world.lead(300)
     assert len(world.made) == 1
@@ -174,7 +174,7 @@ async def test_a_request_without_effect_is_retried(autojump_clock: trio.testing.
         (CloudAway("slow down", retry_after_s=40, refused=True), False),
         (CloudAway("no answer"), False),
     ]
-    await world.lead(300, world.order)
+    await world.lead(300, world.request_machine)
     assert len(world.made) == 1
     assert world.asked[1] - world.asked[0] >= 40
 
@@ -182,7 +182,7 @@ async def test_a_request_without_effect_is_retried(autojump_clock: trio.testing.
 async def test_a_machine_is_not_created_when_its_token_expires_soon(autojump_clock: trio.testing.MockClock) -> None:
     world = World()
     world.answers = [(CloudAway("maintenance", refused=True), False)] * 100
-    await world.lead(JOIN_WITHIN_S, world.order)
+    await world.lead(JOIN_WITHIN_S, world.request_machine)
     tries = len(world.asked)
     assert (world.fsm().phase, world.fsm().message) == (
         MachinePhase.FAILED,
@@ -196,7 +196,7 @@ async def test_a_machine_is_not_created_when_its_token_expires_soon(autojump_clo
 async def test_a_quota_error_is_reported_and_never_retried(autojump_clock: trio.testing.MockClock) -> None:
     world = World()
     world.answers = [(CloudRefusal("AWS: VcpuLimitExceeded: your limit of 5"), False)]
-    await world.lead(300, world.order)
+    await world.lead(300, world.request_machine)
     assert len(world.asked) == 1
     assert (world.fsm().phase, world.fsm().message) == (
         MachinePhase.FAILED,
@@ -212,7 +212,7 @@ async def test_a_quota_error_is_reported_and_never_retried(autojump_clock: trio.
 
 async def test_a_machine_that_never_joins_is_reported_and_deleted(autojump_clock: trio.testing.MockClock) -> None:
     world = World()
-    await world.lead(JOIN_WITHIN_S + 120, world.order)
+    await world.lead(JOIN_WITHIN_S + 120, world.request_machine)
     assert list(world.deleted) == ["i-0"]
     assert world.deleted["i-0"] >= JOIN_WITHIN_S
     (alert,) = world.feed.state.alerts.values()
@@ -248,7 +248,7 @@ async def test_the_reason_for_a_missing_node_matches_the_reported_progress(
     no_cause: str,
 ) -> None:
     world = World()
-    await world.lead(10, world.order)
+    await world.lead(10, world.request_machine)
     at, instance, order = world.made[0]
     world.made[0] = (at, replace(instance, **listed), order)
     report(world, reported, "no pip" if reported is MachineJoinStage.INSTALL_FAILED else "")
@@ -271,7 +271,7 @@ async def test_a_broken_machine_is_deleted_and_a_failed_deletion_is_shown(
 ) -> None:
     world = World()
     world.is_broken, world.refusal = True, CloudRefusal("it is protected")
-    await world.lead(3600, world.order)
+    await world.lead(3600, world.request_machine)
     assert (world.fsm().phase, world.fsm().instance_id) == (MachinePhase.DELETING, "i-0")
     (alert,) = world.feed.state.alerts.values()
     assert alert.message.endswith("still billed: start_server failed. Not deleted yet: it is protected")
@@ -284,7 +284,7 @@ async def test_a_broken_machine_is_deleted_and_a_failed_deletion_is_shown(
 async def test_a_machine_is_forgotten_only_when_it_is_gone(autojump_clock: trio.testing.MockClock) -> None:
     """The provider accepts the deletion, which then fails."""
     world = World()
-    await world.lead(10, world.order)
+    await world.lead(10, world.request_machine)
     world.feed.accepted(c.DeleteCloudMachine(name="m1"))
     await world.lead(8)
     assert world.deleted.pop("i-0")
@@ -296,7 +296,7 @@ async def test_a_machine_is_forgotten_only_when_it_is_gone(autojump_clock: trio.
 
 async def test_a_machine_that_has_lost_its_tags_is_deleted(autojump_clock: trio.testing.MockClock) -> None:
     world = World()
-    await world.lead(10, world.order)
+    await world.lead(10, world.request_machine)
     at, instance, order = world.made[0]
     bare = replace(instance, cluster="", operation="")
     world.made = [(at, replace(bare, id="namesake"), order), (at, bare, order)]
@@ -308,7 +308,7 @@ async def test_a_machine_that_has_lost_its_tags_is_deleted(autojump_clock: trio.
 
 async def test_a_node_is_drained_before_its_machine_is_deleted(autojump_clock: trio.testing.MockClock) -> None:
     world = World()
-    await world.lead(10, world.order)
+    await world.lead(10, world.request_machine)
     joining = world.fsm().joining
     assert joining is not None
     world.feed.accepted(
@@ -333,7 +333,7 @@ async def test_a_node_is_drained_before_its_machine_is_deleted(autojump_clock: t
 async def test_only_machines_of_this_cluster_are_deleted(autojump_clock: trio.testing.MockClock) -> None:
     """Another cluster's machine may have the same operation after a backup was restored."""
     world = World()
-    await world.lead(10, world.order)
+    await world.lead(10, world.request_machine)
     at, instance, order = world.made[0]
     world.made[0] = (at, replace(instance, cluster="another"), order)
     world.feed.accepted(c.DeleteCloudMachine(name="m1"))
@@ -344,7 +344,7 @@ async def test_only_machines_of_this_cluster_are_deleted(autojump_clock: trio.te
 
 async def _joined(world: World) -> None:
     """Machine m1 is node n9."""
-    await world.lead(10, world.order)
+    await world.lead(10, world.request_machine)
     joining = world.fsm().joining
     assert joining is not None
     world.feed.accepted(

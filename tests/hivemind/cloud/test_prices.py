@@ -134,7 +134,7 @@ async def test_azure_prices_are_parsed() -> None:
     assert found == {"Standard_F2s": Price(0.119, "USD"), "Standard_F4s": Price(0.25, "USD")}
 
 
-class Shop:
+class FakePriceApi:
     """Answers after `takes_s` with `prices`, or with an unreadable answer."""
 
     def __init__(self, nursery: trio.Nursery) -> None:
@@ -157,7 +157,7 @@ class Shop:
 
 
 async def test_prices_are_cached_for_a_day(autojump_clock: trio.testing.MockClock, nursery: trio.Nursery) -> None:
-    shop = Shop(nursery)
+    shop = FakePriceApi(nursery)
     for _ in range(2):
         offered = await shop.offered()
         assert [(kind.hourly_price, kind.currency) for kind in offered.types] == [(0.1, "USD"), (None, "")]
@@ -177,7 +177,7 @@ async def test_prices_are_cached_for_a_day(autojump_clock: trio.testing.MockCloc
 async def test_an_unresponsive_price_list_delays_only_the_first_response(
     autojump_clock: trio.testing.MockClock, nursery: trio.Nursery
 ) -> None:
-    shop = Shop(nursery)
+    shop = FakePriceApi(nursery)
     shop.takes_s = 1e9
     for _ in range(20):
         offered = await shop.offered()

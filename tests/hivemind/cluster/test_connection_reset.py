@@ -14,7 +14,7 @@ from consensus.model.task import NETWORK_HOLDER, TaskState
 from hivemind.cluster.connection_reset import ConnectionResetter, reset_old_writer_connections
 from runtime.tasks.status_transitions import mark_interrupted
 from tests.consensus.making import running, spec
-from tests.hivemind.orchestrator.test_volume_groups import make_copied
+from tests.hivemind.orchestrator.test_volume_groups import make_replicated
 
 OLD, OLD6 = "10.0.1.2", "fd00::2"
 
@@ -42,7 +42,7 @@ class Daemon:
 
 
 def make_serving(**policy):
-    cluster = make_copied(**policy)
+    cluster = make_replicated(**policy)
     cluster.report(replace(running(), ip_address=OLD, ip6_address=OLD6), cluster.tasks("db")[0].id)
     return cluster
 
@@ -54,7 +54,7 @@ def promote(cluster):
     assert cluster.group.writer == "n2"
 
 
-def bring_back(cluster):
+def restore_node(cluster):
     cluster.set_status("n1", NodeStatus.READY)
 
 
@@ -64,7 +64,7 @@ def regroup(cluster):
     assert cluster.group.id != before
 
 
-STEPS = [lambda cluster: cluster.lose_writer(), promote, bring_back, regroup]
+STEPS = [lambda cluster: cluster.lose_writer(), promote, restore_node, regroup]
 
 
 @pytest.mark.parametrize("failover", ["auto", "manual"])
@@ -109,7 +109,7 @@ async def test_a_failover_that_was_cancelled_while_the_daemon_was_down_resets_no
     cluster.lose_writer()
     daemon = Daemon(nursery, cluster, caught_up.wait)
     await trio.sleep(30)
-    bring_back(cluster)
+    restore_node(cluster)
     cluster.accepted(c.CancelFailover(cluster.group.id, cluster.group.failover.id))
     caught_up.set()
     await trio.sleep(30)

@@ -77,7 +77,7 @@ class Gossip:
         await trio.sleep(2 * POLL_S)
 
 
-def mirrored(
+def make_routing_view(
     fsm: StateMachine, reports: dict[str, c.TaskReport], has_leader: trio.Event, gossip: Gossip | None = None
 ) -> RoutingStateView:
     known = gossip or Gossip()
@@ -89,7 +89,7 @@ def mirrored(
 
 async def test_with_a_leader_routing_uses_the_replicated_state(autojump_clock, nursery) -> None:
     (feed, reports), has_leader, touched = two_nodes(), trio.Event(), set()
-    traffic = mirrored(feed.fsm, reports, has_leader)
+    traffic = make_routing_view(feed.fsm, reports, has_leader)
     traffic.add_app_change_listener(touched.update)
     has_leader.set()
     nursery.start_soon(traffic.run)
@@ -100,7 +100,7 @@ async def test_with_a_leader_routing_uses_the_replicated_state(autojump_clock, n
 
 async def test_local_observations_apply_until_the_leader_has_them(autojump_clock, nursery) -> None:
     (feed, reports), has_leader = two_nodes(), trio.Event()
-    traffic = mirrored(feed.fsm, reports, has_leader)
+    traffic = make_routing_view(feed.fsm, reports, has_leader)
     nursery.start_soon(traffic.run)
     await traffic.watch.wait_past_index(traffic.watch.index)
     assert (trio.current_time() >= 60, endpoints(traffic.state)) == (True, {"10.0.1.9", "10.0.2.3"})
@@ -124,7 +124,7 @@ async def start_watching(nursery: trio.Nursery, *, floats: bool = True) -> tuple
     if floats:
         feed.accepted(c.CreateAddress(FloatingAddress(address="192.168.1.50")))
     has_leader.set()
-    traffic = mirrored(feed.fsm, {}, has_leader, gossip)
+    traffic = make_routing_view(feed.fsm, {}, has_leader, gossip)
     nursery.start_soon(traffic.run)
     await gossip.tell(MemberState.ALIVE)
     return feed, gossip, traffic

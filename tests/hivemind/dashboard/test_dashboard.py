@@ -59,7 +59,7 @@ def test_the_page_contains_nothing_that_its_csp_forbids() -> None:
     )
 
 
-def asked(text: str) -> list[tuple[str, str]]:
+def list_requests(text: str) -> list[tuple[str, str]]:
     """The methods and paths of the requests in a script. Values in paths are replaced by `x`; one after a word is a
     query."""
     calls = re.findall(r"\b(get|post|put|patch|del|useLive|useRows|download)\(\s*([`\"])(/.*?)\2", text, re.DOTALL)
@@ -72,7 +72,7 @@ def asked(text: str) -> list[tuple[str, str]]:
 
 @pytest.mark.parametrize("path", SCRIPTS)
 def test_every_requested_endpoint_exists_in_the_api(path: str) -> None:
-    for method, target in asked(SCRIPTS[path]):
+    for method, target in list_requests(SCRIPTS[path]):
         assert ROUTES.find(method, urlsplit(target).path), f"{method} {target}"
     for operation in re.findall(r'"((?:GET|POST|PUT|PATCH|DELETE|WS) /[^"]*)"', SCRIPTS[path]):
         assert operation in OPERATIONS

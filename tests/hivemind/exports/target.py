@@ -41,7 +41,7 @@ class FakeElasticsearch:
         body = b"".join([piece async for piece in request.body])
         await trio.sleep(self.pause_s)
         if self.answer is not None:
-            return _answer(*self.answer)
+            return _make_response(*self.answer)
         assert (request.method, request.path) == ("POST", "/_bulk")
         self.requests += 1
         self.authorization = request.headers.get("authorization", "")
@@ -57,10 +57,10 @@ class FakeElasticsearch:
                 self.stored[name] = document["message"]
             items.append({"create": {"status": 409 if known else 201}})
         failed = any(item["create"]["status"] == 409 for item in items)
-        return _answer(200, json.dumps({"errors": failed, "items": items}).encode())
+        return _make_response(200, json.dumps({"errors": failed, "items": items}).encode())
 
 
-def _answer(status: int, body: bytes) -> RegistryResponse:
+def _make_response(status: int, body: bytes) -> RegistryResponse:
     return RegistryResponse(status=status, headers={"Content-Length": str(len(body))}, body=body)
 
 

@@ -57,14 +57,14 @@ class Site:
         return [number for _, number in self.documents]
 
 
-async def found(level: int = LEVEL) -> Site:
+async def bootstrap(level: int = LEVEL) -> Site:
     site = Site()
     await site.proposer.propose(c.FoundCluster(replace(CLUSTER, feature_level=level), ADMIN))
     return site
 
 
 async def test_each_leader_continues_where_the_last_one_stopped(autojump_clock: MockClock) -> None:
-    site = await found()
+    site = await bootstrap()
     await site.note(2, BEGIN_S - 1)
     await site.note(600)
     assert await site.lead() == list(range(3, 603))
@@ -83,7 +83,7 @@ async def test_pruned_records_are_counted_as_dropped(
     monkeypatch: pytest.MonkeyPatch, autojump_clock: MockClock
 ) -> None:
     monkeypatch.setattr("consensus.apply.draft.MAX_AUDIT_RECORDS", 10)
-    site = await found()
+    site = await bootstrap()
     await site.note(1)
     await site.lead()
     await site.note(13)
@@ -91,6 +91,6 @@ async def test_pruned_records_are_counted_as_dropped(
 
 
 async def test_nothing_is_sent_while_the_position_cannot_be_stored(autojump_clock: MockClock) -> None:
-    site = await found(3)
+    site = await bootstrap(3)
     await site.note(1)
     assert await site.lead() == []

@@ -64,7 +64,7 @@ def _export(feed: Feed, logs: FakeLogs, own: DaemonLogBuffer, folder: Path) -> L
     )
 
 
-async def _arrived(target: FakeElasticsearch, *messages: str) -> None:
+async def _wait_for_messages(target: FakeElasticsearch, *messages: str) -> None:
     async def there() -> bool:
         return set(messages) <= set(target.messages)
 
@@ -84,14 +84,14 @@ async def test_lines_of_containers_and_of_the_daemon_arrive_once(
         assert export.status().state == "off"
         feed.accepted(c.ChangeSettings({"logging.endpoint": target.url, "logging.secret": "es"}))
         logs.write(task, LogLine("stdout", 1e9, b"one"), LogLine("stderr", 1e9, b"two"))
-        await _arrived(target, "one", "two")
+        await _wait_for_messages(target, "one", "two")
         assert target.authorization == "Basic ZWxhc3RpYzpwYXNz"
         assert "before the export" not in target.messages
 
         event = {"event": "node_lost", "node": "n2", "timestamp": "now", "level": "warning"}
         assert own(None, "warning", event) == event
         own(None, "debug", {"event": "detail", "level": "debug"})
-        await _arrived(target, '{"event": "node_lost", "node": "n2", "level": "warning"}')
+        await _wait_for_messages(target, '{"event": "node_lost", "node": "n2", "level": "warning"}')
 
         # The container ends, and runs again.
         logs.end(task)
@@ -99,10 +99,10 @@ async def test_lines_of_containers_and_of_the_daemon_arrive_once(
         logs.start(task)
         logs.write(task, LogLine("stdout", 1e9 + 1, b"three"))
         feed.report(running(restart_count=1), task)
-        await _arrived(target, "three")
+        await _wait_for_messages(target, "three")
         assert export.status().state == "working"
         assert await export.send_test_item() == ""
-        await _arrived(target, "This is a test of Hivemind's log export.")
+        await _wait_for_messages(target, "This is a test of Hivemind's log export.")
         nursery.cancel_scope.cancel()
 
     # After a restart of the daemon, it goes on where it was.
@@ -110,7 +110,7 @@ async def test_lines_of_containers_and_of_the_daemon_arrive_once(
     again = _export(feed, logs, own, tmp_path)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(again.run)
-        await _arrived(target, "four")
+        await _wait_for_messages(target, "four")
         feed.accepted(c.ChangeSettings({"logging.endpoint": None}))
 
         async def forgotten() -> bool:
@@ -144,7 +144,7 @@ async def test_the_status_shows_why_a_target_accepts_nothing(
         feed.accepted(c.ChangeSettings({"logging.secret": ""}))
         assert await export.send_test_item() == f"{target.url} responded with 401: missing authentication credentials"
         target.answer = None
-        await _arrived(target, "one")
+        await _wait_for_messages(target, "one")
         nursery.cancel_scope.cancel()
 
 
@@ -169,7 +169,7 @@ async def test_a_stored_endpoint_with_an_invalid_url_fails_until_it_is_corrected
         await wait_until_async(fails, 10)
         assert f"{endpoint} is not a valid URL" in export.status().message
         feed.accepted(c.ChangeSettings({"logging.endpoint": target.url}))
-        await _arrived(target, "one")
+        await _wait_for_messages(target, "one")
         nursery.cancel_scope.cancel()
 
 

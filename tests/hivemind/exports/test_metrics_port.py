@@ -20,7 +20,7 @@ def _render(groups: Collection[str]) -> bytes:
     return " ".join(groups).encode()
 
 
-async def _reached(served: MetricsServer, text: str) -> None:
+async def _wait_for_status(served: MetricsServer, text: str) -> None:
     """Returns when the status contains `text`."""
 
     async def there() -> bool:
@@ -40,7 +40,7 @@ async def test_the_port_follows_the_settings(feed: Feed, nursery: trio.Nursery) 
     nursery.start_soon(served.run)
     assert served.status().state == "off"
     feed.accepted(c.ChangeSettings({"metrics.port": port, "metrics.path": "/numbers"}))
-    await _reached(served, "working")
+    await _wait_for_status(served, "working")
     async with httpx2.AsyncClient(trust_env=False) as client:
         answer = await client.get(f"http://127.0.0.1:{port}/numbers")
         assert (answer.status_code, answer.text) == (200, "node container health network scheduler")
@@ -50,12 +50,12 @@ async def test_the_port_follows_the_settings(feed: Feed, nursery: trio.Nursery) 
     assert served.status().sent == 1
 
     feed.accepted(c.ChangeSettings({"metrics.collectors": "node,health", "metrics.path": None}))
-    await _reached(served, "path /metrics")
+    await _wait_for_status(served, "path /metrics")
     async with httpx2.AsyncClient(trust_env=False) as client:
         assert (await client.get(f"http://127.0.0.1:{port}/metrics")).text == "node health"
 
     feed.accepted(c.ChangeSettings({"metrics.port": 0}))
-    await _reached(served, "off")
+    await _wait_for_status(served, "off")
     (listener,) = await trio.open_tcp_listeners(port, host="127.0.0.1")
     await listener.aclose()
 
@@ -68,7 +68,7 @@ async def test_a_taken_port_is_reported_and_opened_when_it_is_free(
     served = MetricsServer(feed.fsm, _render, bind="127.0.0.1")
     nursery.start_soon(served.run)
     feed.accepted(c.ChangeSettings({"metrics.port": port}))
-    await _reached(served, "address already in use")
+    await _wait_for_status(served, "address already in use")
     assert served.status().state == "failing"
     await other.aclose()
-    await _reached(served, "working")
+    await _wait_for_status(served, "working")

@@ -43,7 +43,7 @@ class Tasks:
         return None
 
 
-class SlowCourier:
+class SlowDelivery:
     """Takes one part, and others only when `has_room` is set."""
 
     def __init__(self) -> None:
@@ -66,7 +66,7 @@ class SlowCourier:
 
 @pytest.mark.slow
 async def test_remaining_lines_are_read_after_a_container_is_removed(tmp_path: Path) -> None:
-    engine, tasks, courier, kept = Engine(), Tasks(), SlowCourier(), RetainedLogs(tmp_path / "kept")
+    engine, tasks, courier, kept = Engine(), Tasks(), SlowDelivery(), RetainedLogs(tmp_path / "kept")
     engine.containers["c1"] = container("running")
     engine.path = tmp_path / "00000001.log"
     engine.path.write_bytes(b"".join(map(encode_log_record, LINES)))

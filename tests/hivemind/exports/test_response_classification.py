@@ -26,7 +26,7 @@ from hivemind.exports.response_classification import PROTOBUF, summarize_error_r
 from runtime.container_access import LogLine
 
 WAIT, DROP, SPLIT, SENT = "wait", "drop", "split", "sent"
-PIECES = [b"\x08", b"\x12", b"\x02", b"\xff", b"\x1b", b"\n", b"a", b'"', b'{"error":', b"}", b"\\ud800", b"<title>"]
+FRAGMENTS = [b"\x08", b"\x12", b"\x02", b"\xff", b"\x1b", b"\n", b"a", b'"', b'{"error":', b"}", b"\\ud800", b"<title>"]
 TARGETS = (ElasticsearchTarget, LokiTarget, OtlpTarget)
 
 
@@ -44,15 +44,15 @@ class Http:
         return answer
 
 
-def _part(container: str, *texts: str) -> LogChunk:
+def _make_chunk(container: str, *texts: str) -> LogChunk:
     lines = [LogLine("stdout", 1e9 + number, text.encode()) for number, text in enumerate(texts)]
     return LogChunk(LogOrigin(node="n", container=container, id=container), START, lines)
 
 
-async def _judge(target: Any, answer: httpx2.Response) -> tuple[str, str]:
+async def _classify(target: Any, answer: httpx2.Response) -> tuple[str, str]:
     """What becomes of two lines that get `answer`, and the reason."""
     try:
-        refused = await target(Http(lambda body: answer), "logs").send([_part("web", "a", "b")])
+        refused = await target(Http(lambda body: answer), "logs").send([_make_chunk("web", "a", "b")])
     except TargetAway as error:
         return WAIT, str(error)
     except TargetRefuses as error:
@@ -64,7 +64,7 @@ async def _judge(target: Any, answer: httpx2.Response) -> tuple[str, str]:
     ("target", "final"), [(ElasticsearchTarget, set()), (LokiTarget, {400, 422}), (OtlpTarget, {400, 422, 500})]
 )
 async def test_only_statuses_that_reject_the_lines_drop_them(target: Any, final: set[int]) -> None:
-    found = {status: await _judge(target, httpx2.Response(status, text="why")) for status in range(300, 600)}
+    found = {status: await _classify(target, httpx2.Response(status, text="why")) for status in range(300, 600)}
     expected = dict.fromkeys(found, WAIT) | dict.fromkeys(final, DROP) | {413: SPLIT}
     assert {status: fate for status, (fate, _) in found.items()} == expected
     assert all(reason.endswith(f"responded with {status}: why") for status, (_, reason) in found.items())
@@ -88,7 +88,7 @@ async def test_only_statuses_that_reject_the_lines_drop_them(target: Any, final:
 async def test_responses_of_servers_and_proxies_are_classified(
     target: Any, status: int, body: Any, fate: str, reason: str
 ) -> None:
-    found, text = await _judge(target, httpx2.Response(status, **body))
+    found, text = await _classify(target, httpx2.Response(status, **body))
     assert found == fate
     assert text.endswith(reason)
 
@@ -96,14 +96,14 @@ async def test_responses_of_servers_and_proxies_are_classified(
 async def test_the_collector_gives_its_reason_in_protobuf() -> None:
     body = b"\x08\x0d\x12\x19Permanent error: bad line"  # google.rpc.Status with the code INTERNAL
     answer = httpx2.Response(500, headers={"content-type": PROTOBUF}, content=body)
-    assert await _judge(OtlpTarget, answer) == (
+    assert await _classify(OtlpTarget, answer) == (
         DROP,
         "http://logs.test responded with 500: Permanent error: bad line",
     )
 
 
 @given(
-    st.lists(st.sampled_from(PIECES), max_size=6).map(b"".join),
+    st.lists(st.sampled_from(FRAGMENTS), max_size=6).map(b"".join),
     st.sampled_from([PROTOBUF, "text/html", "application/json"]),
 )
 def test_every_reason_is_a_printable_line(body: bytes, kind: str) -> None:
@@ -137,14 +137,14 @@ def test_every_reason_is_a_printable_line(body: bytes, kind: str) -> None:
 async def test_elasticsearch_bulk_items_are_classified(status: int, kind: str, reason: str, fate: str) -> None:
     items = [{"create": {"status": status, "error": {"type": kind, "reason": reason}}}] * 2
     expected = "" if fate == SENT else f"http://logs.test: {kind}: {reason}"
-    assert await _judge(ElasticsearchTarget, httpx2.Response(200, json={"errors": True, "items": items})) == (
+    assert await _classify(ElasticsearchTarget, httpx2.Response(200, json={"errors": True, "items": items})) == (
         fate,
         expected,
     )
 
 
 async def test_json_from_another_server_is_not_an_elasticsearch_success() -> None:
-    assert (await _judge(ElasticsearchTarget, httpx2.Response(200, json={"status": "ok"})))[0] == WAIT
+    assert (await _classify(ElasticsearchTarget, httpx2.Response(200, json={"status": "ok"})))[0] == WAIT
 
 
 class FakeLoki:
@@ -215,7 +215,7 @@ async def _deliver(loki: FakeLoki, parts: list[LogChunk]) -> RetryingDelivery:
     ],
 )
 async def test_only_the_lines_that_loki_refuses_count_as_dropped(logs: dict[str, str]) -> None:
-    loki, parts = FakeLoki(), [_part(name, *text.split()) for name, text in logs.items()]
+    loki, parts = FakeLoki(), [_make_chunk(name, *text.split()) for name, text in logs.items()]
     delivery = await _deliver(loki, parts)
     lines = sum(len(part.lines) for part in parts)
     assert (delivery.sent, delivery.dropped) == (len(loki.stored), lines - len(loki.stored))
@@ -225,14 +225,14 @@ async def test_only_the_lines_that_loki_refuses_count_as_dropped(logs: dict[str,
 async def test_a_rate_limit_while_counting_rejected_lines_blocks_nothing() -> None:
     loki = FakeLoki()
     http: Any = Http(lambda body: httpx2.Response(429) if loki.stored else loki(body))
-    refused = await LokiTarget(http, "logs").send([_part("web", "behind", "a"), _part("db", "a")])
+    refused = await LokiTarget(http, "logs").send([_make_chunk("web", "behind", "a"), _make_chunk("db", "a")])
     assert refused.count == 3, "what is not confirmed does not count as sent"
 
 
 async def test_a_batch_above_the_burst_size_of_loki_is_split() -> None:
     loki = FakeLoki(burst_bytes=100)
-    delivery = await _deliver(loki, [_part("web", *["x" * 30] * 20)])
+    delivery = await _deliver(loki, [_make_chunk("web", *["x" * 30] * 20)])
     assert (delivery.sent, delivery.dropped, len(loki.stored)) == (20, 0, 20)
     http: Any = Http(loki)
     with pytest.raises(TargetAway, match="rate limit"):
-        await LokiTarget(http, "logs").send([_part("web", "x" * 200)])
+        await LokiTarget(http, "logs").send([_make_chunk("web", "x" * 200)])

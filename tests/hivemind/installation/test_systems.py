@@ -101,7 +101,7 @@ FAULTS = {
 }
 
 
-def spoil(machine, path, text):
+def inject_fault(machine, path, text):
     if path.startswith("bin/"):
         machine.add_program(path.removeprefix("bin/"), text)
     else:
@@ -111,7 +111,7 @@ def spoil(machine, path, text):
 @pytest.mark.parametrize("message", FAULTS)
 def test_a_fault_is_named_before_anything_changes(message, tmp_path):
     machine = Machine(tmp_path, "Debian 12")
-    spoil(machine, *FAULTS[message])
+    inject_fault(machine, *FAULTS[message])
     done = machine.run("--found")
     assert (done.returncode, message in done.stderr) == (1, True), done.stderr
     assert machine.list_changes() == []
@@ -138,7 +138,7 @@ def test_a_system_without_the_packages_gets_the_whole_list(system, messages, tmp
 @pytest.mark.parametrize("is_member", [False, True])
 def test_faults_are_only_warnings_for_members_and_with_skipped_checks(is_member, tmp_path):
     machine = Machine(tmp_path, "Debian 12")
-    spoil(machine, "var/snap/docker/current", "")
+    inject_fault(machine, "var/snap/docker/current", "")
     if is_member:
         machine.write(UNIT, "")
     assert "warning: expected Docker from" in succeed(machine, "--found", *([] if is_member else ["--skip-checks"]))

@@ -15,7 +15,7 @@ from hivemind.lifecycle.leaving import DRAIN_TIMEOUT_S, LeaveHandler
 from hivemind.lifecycle.shutdown_handover import ShutdownHandover
 from hivemind.lifecycle.writer_handover import WriterHandover
 from runtime.peers.errors import PeerRefusal
-from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_copied
+from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_replicated
 
 
 def make_proposer(cluster):
@@ -62,7 +62,7 @@ def make_leaving(cluster, node_id="n1"):
 
 @pytest.mark.parametrize("replicas", [0, 1])
 async def test_a_node_leaves_only_when_its_volume_has_moved_and_is_fully_replicated_again(autojump_clock, replicas):
-    cluster = make_copied(app={"replicas": replicas})
+    cluster = make_replicated(app={"replicas": replicas})
     leaving = make_leaving(cluster)
     await leaving.serve("", None)
     async with running(leaving.run) as left:
@@ -79,14 +79,14 @@ async def test_a_node_leaves_only_when_its_volume_has_moved_and_is_fully_replica
 @pytest.mark.parametrize(("nodes", "waits"), [(2, False), (3, True)])
 async def test_a_volume_replica_waits_for_its_replacement_if_one_is_possible(autojump_clock, nodes, waits):
     """The leader has not chosen the replacement yet."""
-    leaving = make_leaving(make_copied(nodes), "n2")
+    leaving = make_leaving(make_replicated(nodes), "n2")
     await leaving.serve("", None)
     async with running(leaving.run) as left:
         assert await is_over(left, 3 * DRAIN_TIMEOUT_S) is not waits
 
 
 async def test_the_last_volume_replica_stays_until_a_user_activates_its_node(autojump_clock):
-    cluster = make_copied()
+    cluster = make_replicated()
     cluster.lose_writer()
     leaving = make_leaving(cluster, "n2")
     await leaving.serve("", None)
@@ -121,7 +121,7 @@ def make_shutdown(cluster, *, is_stopping=True, has_leader=True, is_replaced=Fal
 
 
 async def test_a_shutdown_waits_for_the_handover_and_tries_the_next_replica(autojump_clock):
-    cluster = make_copied(copies=3)
+    cluster = make_replicated(copies=3)
     async with running(make_shutdown(cluster).hand_over) as done:
         first = cluster.group.handover
         assert (first.to, first.reason) == ("n2", "shutdown")
@@ -136,7 +136,7 @@ async def test_a_shutdown_waits_for_the_handover_and_tries_the_next_replica(auto
 
 
 async def test_a_restart_of_the_daemon_moves_nothing(autojump_clock):
-    cluster = make_copied()
+    cluster = make_replicated()
     before = cluster.fsm.index
     await make_shutdown(cluster, is_stopping=False).hand_over()
     await make_shutdown(Cluster(), is_stopping=None).hand_over()
@@ -145,7 +145,7 @@ async def test_a_restart_of_the_daemon_moves_nothing(autojump_clock):
 
 @pytest.mark.parametrize(("failover", "moves"), [("auto", True), ("manual", False)])
 async def test_a_restart_into_another_version_moves_what_could_fail_over(autojump_clock, failover, moves):
-    cluster = make_copied(failover=failover)
+    cluster = make_replicated(failover=failover)
     async with running(make_shutdown(cluster, is_stopping=False, is_replaced=True).hand_over) as done:
         assert (cluster.group.handover is not None, done.is_set()) == (moves, not moves)
 
@@ -157,7 +157,7 @@ def make_upgrade_handover(cluster):
 
 @pytest.mark.parametrize("is_users", [False, True])
 async def test_a_cancelled_upgrade_cancels_only_its_own_move(autojump_clock, is_users):
-    cluster, limit = make_copied(), trio.move_on_after(900)
+    cluster, limit = make_replicated(), trio.move_on_after(900)
     if is_users:
         cluster.accepted(c.BeginHandover("data", "n2"))
     async with running(lambda: make_upgrade_handover(cluster).hand_over([cluster.group], limit)) as done:
@@ -168,7 +168,7 @@ async def test_a_cancelled_upgrade_cancels_only_its_own_move(autojump_clock, is_
 
 
 async def test_only_a_shutdown_overrides_min_available(autojump_clock):
-    cluster = make_copied(app={"min_available": 1})
+    cluster = make_replicated(app={"min_available": 1})
     problems = await make_upgrade_handover(cluster).hand_over([cluster.group], trio.move_on_after(900))
     assert ("min_available" in problems["data"], cluster.group.handover) == (True, None)
     async with running(make_shutdown(cluster).hand_over):
@@ -176,7 +176,7 @@ async def test_only_a_shutdown_overrides_min_available(autojump_clock):
 
 
 async def test_a_shutdown_does_not_wait_for_a_full_sync(autojump_clock):
-    cluster = make_copied()
+    cluster = make_replicated()
     cluster.accepted(c.ReportMirror(cluster.group.id, cluster.group.epoch, "n2", current=False))
     before = cluster.fsm.index
     await make_shutdown(cluster).hand_over()
@@ -188,7 +188,7 @@ async def test_a_shutdown_does_not_wait_for_a_full_sync(autojump_clock):
     [("longer", shutdown_handover.MAX_HANDOVER_S), ("no leader", shutdown_handover.LEADERLESS_S), ("stopping, too", 1)],
 )
 async def test_a_shutdown_stops_waiting_in_time(autojump_clock, cause, limit_s):
-    cluster = make_copied()
+    cluster = make_replicated()
     async with running(make_shutdown(cluster, has_leader=cause != "no leader").hand_over) as done:
         if cause == "stopping, too":
             cluster.set_status("n2", NodeStatus.RESTARTING)

@@ -15,7 +15,7 @@ from tests.support.addresses import free_addresses
 from tests.support.cluster import API_PORT, PEER_PORT, PROGRAM, clean_environment
 
 
-def examine(folder: Path, **settings: str) -> tuple[int, dict[str, list[dict[str, str]]]]:
+def run_doctor(folder: Path, **settings: str) -> tuple[int, dict[str, list[dict[str, str]]]]:
     """The exit code, and the findings by their check."""
     environment = clean_environment() | {f"HIVEMIND_{name.upper()}": value for name, value in settings.items()}
     done = forked.run_text([*PROGRAM, "doctor", "-o", "json"], environment | {"HIVEMIND_DATA_DIR": str(folder)})
@@ -31,7 +31,7 @@ def test_a_taken_port_and_a_missing_engine_are_problems(tmp_path: Path) -> None:
     engine = f"unix://{tmp_path}/no-engine.sock"
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as taken:
         taken.bind((address, PEER_PORT))
-        code, found = examine(tmp_path, bind=address, docker_host=engine, join=f"{address},{other}")
+        code, found = run_doctor(tmp_path, bind=address, docker_host=engine, join=f"{address},{other}")
     assert code == 1
     (port,), (docker,), (seed,) = found["ports"], found["engine"], found["join"]
     assert port["level"] == docker["level"] == "problem"
@@ -47,6 +47,6 @@ def test_a_running_daemon_is_detected_by_its_lock(tmp_path: Path) -> None:
     assert find_daemon_pid(tmp_path) is None
     with locked(tmp_path):
         assert find_daemon_pid(tmp_path) == os.getpid()
-        _, found = examine(tmp_path, runtime="process", bind="127.0.0.1")
+        _, found = run_doctor(tmp_path, runtime="process", bind="127.0.0.1")
         assert "the daemon runs" in found["ports"][0]["text"]
     assert find_daemon_pid(tmp_path) is None

@@ -55,7 +55,7 @@ def add_link(link="eth0", address=NODE):
     )
 
 
-def examine(*, advertise=NODE, join=(), has_overlay=True, data_dir=Path("unused")):
+def check_firewall(*, advertise=NODE, join=(), has_overlay=True, data_dir=Path("unused")):
     config = DaemonConfig(data_dir=data_dir, advertise=advertise, join=tuple((host, 7946) for host in join))
     return inspection.check_firewall(config, has_overlay=has_overlay)
 
@@ -70,7 +70,7 @@ def no_proxy(monkeypatch):
 
 
 @pytest.fixture
-def arrives():
+def passes_firewall():
     """A function that sends a first packet to the node's link eth0, and returns whether it passed the firewall.
 
     On one CPU the kernel handles packets in order, so a packet's fate is decided when a later one has arrived.
@@ -136,9 +136,9 @@ def compare(arrives, ports, context=""):
 
 
 @pytest.mark.parametrize("name", sorted(path.name for path in RULESETS.iterdir()))
-def test_verdicts_on_real_firewalls_are_definite_and_correct(arrives, name):
+def test_verdicts_on_real_firewalls_are_definite_and_correct(passes_firewall, name):
     load(name)
-    verdicts = compare(arrives, (22, 53, 80, 137, 443, 2222, 4483, 4789, 7946, 8080, 51843))
+    verdicts = compare(passes_firewall, (22, 53, 80, 137, 443, 2222, 4483, 4789, 7946, 8080, 51843))
     assert set(verdicts) == ({"open"} if name in ("ufw-off.rules", "ufw-open.rules6") else {"open", "closed"})
 
 
@@ -197,12 +197,12 @@ def generate_iptables(chance):
 
 @pytest.mark.parametrize("rounds", [12, pytest.param(300, marks=pytest.mark.soak)])
 @pytest.mark.parametrize("generate", [generate_nft, generate_iptables])
-def test_verdicts_on_random_rules_never_contradict_the_kernel(arrives, generate, rounds):
+def test_verdicts_on_random_rules_never_contradict_the_kernel(passes_firewall, generate, rounds):
     verdicts = []
     for seed in range(rounds):
         loader, rules = generate(random.Random(seed))
         sh(f"nft flush ruleset; iptables-legacy -F; iptables-legacy -P INPUT ACCEPT; {loader}", rules)
-        verdicts += compare(arrives, (80, 81, 443), f"{loader}\n{rules}")
+        verdicts += compare(passes_firewall, (80, 81, 443), f"{loader}\n{rules}")
     assert min(verdicts.count("open"), verdicts.count("closed")) > verdicts.count("doubt")
 
 
@@ -215,7 +215,7 @@ def test_firewalld_is_closed_although_its_policy_accepts():
     load("firewalld-closed.nft")
     opening = "`firewall-cmd --permanent --zone=public {} && firewall-cmd --reload`".format
     rule = "--add-rich-rule='rule family=ipv4 source address=ADDRESS port port={} protocol={} accept'".format
-    assert summarise(examine(join=[NEIGHBOUR])) == [
+    assert summarise(check_firewall(join=[NEIGHBOUR])) == [
         (
             "problem",
             f"firewalld drops 7946/tcp, 7946/udp, 4789/udp from other nodes ({NEIGHBOUR}) on eth0",
@@ -238,18 +238,18 @@ def test_firewalld_is_closed_although_its_policy_accepts():
 def test_open_ports_are_not_enough_for_firewalld():
     add_link()
     load("firewalld-ports.nft")
-    assert [(level, advice) for level, _, advice in summarise(examine())] == [("problem", TRUST)]
-    assert not summarise(examine(has_overlay=False))
+    assert [(level, advice) for level, _, advice in summarise(check_firewall())] == [("problem", TRUST)]
+    assert not summarise(check_firewall(has_overlay=False))
     sh("nft flush ruleset")
     load("firewalld-trusted.nft")
-    (finding,) = examine()
+    (finding,) = check_firewall()
     assert finding.text == "this machine's rules accept 7946/tcp, 7946/udp, 4789/udp, 4483/tcp, 80/tcp, 443/tcp"
 
 
 def test_ports_count_only_in_the_zone_of_the_link():
     add_link("eth1")
     load("firewalld-trusted.nft")
-    found = summarise(examine(join=[NEIGHBOUR]))
+    found = summarise(check_firewall(join=[NEIGHBOUR]))
     assert [level for level, _, _ in found] == ["problem", "problem", "note"]
     for (_, _, advice), option in zip(found, ("--add-rich-rule", "--add-rich-rule", "--add-port"), strict=True):
         assert f"--zone=internal {option}" in advice
@@ -260,7 +260,7 @@ def test_the_overlay_has_the_ranges_and_the_tunnel_of_the_running_daemon():
     load("firewalld-trusted.nft")
     sh("iptables -N HIVEMIND-OVERLAY; iptables -A HIVEMIND-OVERLAY -s 10.99.0.0/16 -j ACCEPT")
     sh("ip link add hivemind-wg type bridge")
-    port, trust = (advice for _, _, advice in summarise(examine(join=[NEIGHBOUR])))
+    port, trust = (advice for _, _, advice in summarise(check_firewall(join=[NEIGHBOUR])))
     assert "port=51842 protocol=udp " in port
     assert trust == TRUST.replace("244", "99")
 
@@ -269,13 +269,13 @@ def test_ufw_needs_ports_only(monkeypatch):
     add_link()
     load("ufw-closed.rules")
     allow = "ufw allow from ADDRESS to any port {} proto {}".format
-    assert [(level, advice) for level, _, advice in summarise(examine(join=[NEIGHBOUR]))] == [
+    assert [(level, advice) for level, _, advice in summarise(check_firewall(join=[NEIGHBOUR]))] == [
         ("problem", f"{EACH}`{allow(7946, 'tcp')} && {allow(7946, 'udp')} && {allow(4789, 'udp')}`"),
         ("problem", f"{EACH}`{allow(4483, 'tcp')}`"),
         ("note", "`ufw allow 80/tcp && ufw allow 443/tcp`"),
     ]
     monkeypatch.setattr(inspection, "_find_proxy_ports", lambda: [8443])
-    assert summarise(examine())[-1][::2] == ("problem", "`ufw allow 8443/tcp`")
+    assert summarise(check_firewall())[-1][::2] == ("problem", "`ufw allow 8443/tcp`")
 
 
 def test_closed_ports_become_a_problem_when_another_machine_has_joined(tmp_path):
@@ -283,17 +283,17 @@ def test_closed_ports_become_a_problem_when_another_machine_has_joined(tmp_path)
     load("ufw-closed.rules")
     for members, level in (([NODE], "note"), ([NODE, NEIGHBOUR], "problem")):
         (tmp_path / known_peers.FILE).write_bytes(msgspec.msgpack.encode([(each, each, 7946) for each in members]))
-        assert [each[0] for each in summarise(examine(data_dir=tmp_path))] == [level, level, "note"]
+        assert [each[0] for each in summarise(check_firewall(data_dir=tmp_path))] == [level, level, "note"]
 
 
 def test_rules_for_some_senders_are_judged_by_the_nodes_to_join():
     add_link()
     load("ufw-open.rules")
-    assert [text for _, text, _ in summarise(examine(has_overlay=False))] == [
+    assert [text for _, text, _ in summarise(check_firewall(has_overlay=False))] == [
         "cannot tell whether other nodes reach 7946/tcp, 7946/udp: the rules admit only 192.0.2.0/24"
     ]
-    assert not summarise(examine(join=[NEIGHBOUR], has_overlay=False))
-    assert [text for _, text, _ in summarise(examine(join=[NEIGHBOUR, STRANGER], has_overlay=False))] == [
+    assert not summarise(check_firewall(join=[NEIGHBOUR], has_overlay=False))
+    assert [text for _, text, _ in summarise(check_firewall(join=[NEIGHBOUR, STRANGER], has_overlay=False))] == [
         f"ufw drops 7946/tcp, 7946/udp from other nodes ({STRANGER}) on eth0"
     ]
 
@@ -302,8 +302,8 @@ def test_nodes_arrive_by_the_link_of_the_advertised_address():
     add_link()
     load("ufw-open.rules")
     sh("ip link add tailscale0 type bridge; ip address add 100.64.0.7/32 dev tailscale0")
-    assert not summarise(examine(advertise="100.64.0.7"))
-    assert "4789/udp from other nodes on eth0" in summarise(examine(advertise="203.0.113.7"))[0][1], "behind NAT"
+    assert not summarise(check_firewall(advertise="100.64.0.7"))
+    assert "4789/udp from other nodes on eth0" in summarise(check_firewall(advertise="203.0.113.7"))[0][1], "behind NAT"
 
 
 @pytest.mark.parametrize(
@@ -316,31 +316,33 @@ def test_nodes_arrive_by_the_link_of_the_advertised_address():
         "nft 'add table inet f; add chain inet f out { type filter hook forward priority 0; policy drop; }'",
     ],
 )
-def test_the_advised_commands_open_other_firewalls_but_no_private_port_to_the_public(arrives, closing):
+def test_the_advised_commands_open_other_firewalls_but_no_private_port_to_the_public(passes_firewall, closing):
     sh(closing)
     private = (("udp", 4789), ("tcp", 7946), ("tcp", 4483))
-    before = [arrives(STRANGER, *port) for port in private]
-    found = summarise(examine(join=[NEIGHBOUR]))
+    before = [passes_firewall(STRANGER, *port) for port in private]
+    found = summarise(check_firewall(join=[NEIGHBOUR]))
     assert "problem" in [level for level, _, _ in found]
     for _, _, advice in found:
         sh(advice.split("`")[1].replace("ADDRESS", NEIGHBOUR))
     doubt = f"cannot tell whether clients of the API reach 4483/tcp: the rules admit only {NEIGHBOUR}"
-    assert [text for _, text, _ in summarise(examine(join=[NEIGHBOUR]))] == ([] if before[-1] else [doubt])
-    assert all(arrives(NEIGHBOUR, *port) for port in private)
-    assert [arrives(STRANGER, *port) for port in private] == before
-    assert arrives(STRANGER, "tcp", 443)
+    assert [text for _, text, _ in summarise(check_firewall(join=[NEIGHBOUR]))] == ([] if before[-1] else [doubt])
+    assert all(passes_firewall(NEIGHBOUR, *port) for port in private)
+    assert [passes_firewall(STRANGER, *port) for port in private] == before
+    assert passes_firewall(STRANGER, "tcp", 443)
 
 
 def test_an_unknown_rule_condition_is_reported():
     add_link()
     sh("iptables -A INPUT -p tcp --dport 4483 -m mark --mark 7 -j DROP")
     text = "cannot tell whether clients of the API reach 4483/tcp: it depends on `--mark 0x7` in the chain INPUT"
-    assert [each[:2] for each in summarise(examine())] == [("note", text)]
+    assert [each[:2] for each in summarise(check_firewall())] == [("note", text)]
 
 
 def test_unreadable_rules_are_not_reported_as_open(monkeypatch):
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
-    assert summarise(examine()) == [("note", "cannot tell which ports are open: only root can read the rules", "")]
+    assert summarise(check_firewall()) == [
+        ("note", "cannot tell which ports are open: only root can read the rules", "")
+    ]
 
 
 @pytest.mark.parametrize(
@@ -354,11 +356,11 @@ def test_unreadable_rules_are_not_reported_as_open(monkeypatch):
 def test_vrrp_is_traced_while_the_node_runs_keepalived(closing, monkeypatch):
     add_link()
     sh(closing)
-    assert "VRRP" not in str(examine())
+    assert "VRRP" not in str(check_firewall())
     monkeypatch.setattr(inspection, "is_keepalived_running", lambda _: True)
-    [advice] = [advice for _, text, advice in summarise(examine()) if "drops VRRP from other holders" in text]
+    [advice] = [advice for _, text, advice in summarise(check_firewall()) if "drops VRRP from other holders" in text]
     sh(advice.split("`")[1].replace("ADDRESS", NEIGHBOUR))
-    assert "VRRP" not in str(summarise(examine(join=[NEIGHBOUR])))
+    assert "VRRP" not in str(summarise(check_firewall(join=[NEIGHBOUR])))
 
 
 @pytest.mark.parametrize(
@@ -372,4 +374,4 @@ def test_vrrp_advice_uses_the_firewalls_own_syntax(ruleset, command, monkeypatch
     add_link()
     load(ruleset)
     monkeypatch.setattr(inspection, "is_keepalived_running", lambda _: True)
-    assert [command in advice for _, text, advice in summarise(examine()) if "VRRP" in text] == [True]
+    assert [command in advice for _, text, advice in summarise(check_firewall()) if "VRRP" in text] == [True]

@@ -7,7 +7,7 @@ import pytest
 from consensus import commands as c
 from hivemind.machine import systemd_service, upgrade_restart
 from hivemind.machine.systemd_service import ServiceError
-from tests.hivemind.orchestrator.test_volume_groups import make_copied
+from tests.hivemind.orchestrator.test_volume_groups import make_replicated
 
 
 class Machine:
@@ -47,7 +47,7 @@ def data_dir(tmp_path):
 def test_only_an_upgrade_stops_a_writer_that_can_fail_over(
     data_dir, monkeypatch, failover, is_on_trial, is_other_version
 ):
-    cluster = make_copied(failover=failover)
+    cluster = make_replicated(failover=failover)
     machine = Machine(monkeypatch, cluster, is_on_trial=is_on_trial, is_other_version=is_other_version)
     upgrade_restart.stop_writer_for_upgrade(data_dir)
     assert machine.is_stopped == (failover == "auto" and (is_on_trial or is_other_version))
@@ -56,7 +56,7 @@ def test_only_an_upgrade_stops_a_writer_that_can_fail_over(
 
 @pytest.mark.parametrize("has_replica", [False, True])
 def test_a_trial_is_refused_if_the_volume_stays(data_dir, monkeypatch, has_replica):
-    cluster = make_copied()
+    cluster = make_replicated()
     cluster.accepted(c.ReportMirror(cluster.group.id, cluster.group.epoch, "n2", current=has_replica))
     machine = Machine(monkeypatch, cluster, hands_over=False)
     with pytest.raises(ServiceError, match="volume default/data cannot move off node n1"):
@@ -65,13 +65,13 @@ def test_a_trial_is_refused_if_the_volume_stays(data_dir, monkeypatch, has_repli
 
 
 def test_without_a_trial_there_is_no_refusal(data_dir, monkeypatch):
-    machine = Machine(monkeypatch, make_copied(), is_on_trial=False, hands_over=False)
+    machine = Machine(monkeypatch, make_replicated(), is_on_trial=False, hands_over=False)
     upgrade_restart.stop_writer_for_upgrade(data_dir)
     assert machine.is_stopped
 
 
 def test_a_daemon_whose_state_cannot_be_read_is_stopped(data_dir, monkeypatch):
-    machine = Machine(monkeypatch, make_copied())
+    machine = Machine(monkeypatch, make_replicated())
     machine.is_readable = False
     upgrade_restart.stop_writer_for_upgrade(data_dir)
     assert machine.cluster.group.writer == "n2"

@@ -89,19 +89,19 @@ def _web(images: Mapping[str, str]) -> Iterator[str]:
     files = {
         "/charts/index.yaml": json.dumps({"entries": {name: [_ENTRY] for name in ("wordpress", "nginx")}}).encode(),
         "/charts/wordpress.tgz": _archive(images),
-        "/deployment.yaml": _with(images, _DEPLOYMENT).encode(),
+        "/deployment.yaml": _replace_nginx_image(images, _DEPLOYMENT).encode(),
     }
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
-            self._answer(200 if self.path in files else 404, files.get(self.path, b""))
+            self._respond(200 if self.path in files else 404, files.get(self.path, b""))
 
         def do_POST(self) -> None:
             body = self.rfile.read(int(self.headers["Content-Length"]))
             created = [{"create": {"status": 201}} for _ in body.splitlines()[::2]] if self.path == "/_bulk" else []
-            self._answer(200, json.dumps({"errors": False, "items": created}).encode())
+            self._respond(200, json.dumps({"errors": False, "items": created}).encode())
 
-        def _answer(self, status: int, body: bytes) -> None:
+        def _respond(self, status: int, body: bytes) -> None:
             self.send_response(status)
             self.send_header("Content-Length", str(len(body)))
             self.end_headers()
@@ -120,14 +120,14 @@ def _archive(images: Mapping[str, str]) -> bytes:
     data = io.BytesIO()
     with tarfile.open(fileobj=data, mode="w:gz") as tar:
         for name, text in _CHART.items():
-            content = _with(images, text).encode()
+            content = _replace_nginx_image(images, text).encode()
             entry = tarfile.TarInfo(f"wordpress/{name}")
             entry.size = len(content)
             tar.addfile(entry, io.BytesIO(content))
     return data.getvalue()
 
 
-def _with(images: Mapping[str, str], text: str) -> str:
+def _replace_nginx_image(images: Mapping[str, str], text: str) -> str:
     return text.replace("image: nginx", f"image: {images['nginx']}")
 
 

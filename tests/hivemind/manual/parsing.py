@@ -41,7 +41,7 @@ def parse(words: Sequence[str]) -> None:
         context = command.make_context(name, rest, parent=context)
 
 
-def refusal(words: Sequence[str]) -> str | None:
+def find_usage_error(words: Sequence[str]) -> str | None:
     try:
         parse(words)
     except (click.exceptions.Exit, click.exceptions.NoArgsIsHelpError):
@@ -67,11 +67,13 @@ def commands_in_text(page: Path) -> list[str]:
         return []
     with lenient():
         codes = dict.fromkeys(" ".join(code.split()) for _, code in spans(page))
-        return [code for code in codes if code not in _blocks() and _is_whole(code)]
+        return [code for code in codes if code not in _blocks() and _is_complete_command(code)]
 
 
-def _is_whole(code: str) -> bool:
-    return code.startswith("hivemind ") and all(refusal(words[1:]) is None for words in simple_commands(code) if words)
+def _is_complete_command(code: str) -> bool:
+    return code.startswith("hivemind ") and all(
+        find_usage_error(words[1:]) is None for words in simple_commands(code) if words
+    )
 
 
 @cache

@@ -86,16 +86,16 @@ class Reader:
         self._folder = self._home
         self._save_files(page)
         if given:
-            done = self._run(f"set -e; {self._here(given)}")
+            done = self._run(f"set -e; {self._substitute(given)}")
             assert done.returncode == 0, f"before {page.name}: {done.stdout}{done.stderr}"
         for block in blocks(page):
             if block.language == "python":
                 self._run_python(block)
             for command, shown in typed(block.text, "$") if block.language == "console" else ():
                 self._type(f"{page.name}:{block.line}", command, shown, replaced=page.stem == "command-reference")
-        left = [_filled_in(command) for command in commands_in_text(page) if not command.startswith(ON_HOSTS)]
+        left = [_fill_placeholders(command) for command in commands_in_text(page) if not command.startswith(ON_HOSTS)]
         if any(" web" in command for command in left):
-            self._run(self._here("hivemind run --name web nginx"))  # If the page has deleted it.
+            self._run(self._substitute("hivemind run --name web nginx"))  # If the page has deleted it.
         for command in left:
             self._type(page.name, command)
 
@@ -106,7 +106,7 @@ class Reader:
         """
         if command.startswith(self._untyped):
             return
-        here = self._here(command.partition("  #")[0].strip())
+        here = self._substitute(command.partition("  #")[0].strip())
         if here.startswith("hivemind address create 192.168."):
             return  # This machine may be in that LAN. The lab's reader has an address of its own for it.
         hosts = [
@@ -142,10 +142,10 @@ class Reader:
 
     def _save_files(self, page: Path) -> None:
         for name, text in files(page):
-            (self._folder / name).write_text(self._here(text))
+            (self._folder / name).write_text(self._substitute(text))
 
     def _run_python(self, block: Block) -> None:
-        program = self._here(block.text).replace('"…"', repr(self._cluster.admin_password))
+        program = self._substitute(block.text).replace('"…"', repr(self._cluster.admin_password))
         done = subprocess.run(
             [sys.executable, "-c", program], cwd=self._folder, env=self._environment, capture_output=True, text=True
         )
@@ -156,12 +156,12 @@ class Reader:
         lines = {_pattern(line): line for line in printed.splitlines()}
         for line in shown.splitlines():
             if "…" not in line and line:
-                found = lines.get(_pattern(self._here(line)))
+                found = lines.get(_pattern(self._substitute(line)))
                 assert found is not None, f"{where}: expected {line!r}, got:\n{printed}"
                 there, here = (_ID.findall(text) for text in (line, found))
                 self._ids |= dict(zip(there, here, strict=True))
 
-    def _here(self, text: str) -> str:
+    def _substitute(self, text: str) -> str:
         """`text` with the names and addresses of this cluster, and the words of the reader."""
         for node in self._cluster.nodes:
             text = re.sub(rf"\b(?:127|10)\.0\.0\.{node.number}:", f"{node.address}:", text)
@@ -211,7 +211,7 @@ class Reader:
             return subprocess.CompletedProcess(command, 0 if goes_on else 1, read.read().decode(), "")
 
 
-def _filled_in(command: str) -> str:
+def _fill_placeholders(command: str) -> str:
     for there, here in PLACEHOLDERS.items():
         command = command.replace(there, here)
     return command

@@ -14,7 +14,7 @@ import pytest
 from hivemind.cli.main import cli
 from tests.e2e.installing import VERSION
 from tests.hivemind.manual.followed import DOCKER, ELSEWHERE, GUIDE, MACHINES, NOT_TYPED, ON_HOSTS, PROCESS, pages
-from tests.hivemind.manual.parsing import commands_in_text, lenient, of_blocks, refusal
+from tests.hivemind.manual.parsing import commands_in_text, find_usage_error, lenient, of_blocks
 from tests.hivemind.manual.shell import PAGES, ROOT, simple_commands, spans
 
 
@@ -29,7 +29,7 @@ def test_commands_in_code_blocks_are_valid(page: Path) -> None:
     wrong = []
     for line, command in of_blocks(page):
         for words in filter(None, simple_commands(command)):
-            if words[0] == "hivemind" and (reason := refusal(words[1:])) is not None:
+            if words[0] == "hivemind" and (reason := find_usage_error(words[1:])) is not None:
                 wrong.append(f"{page.name}:{line}: {command}: {reason}")
             elif words[0].startswith("./scripts/"):
                 assert (ROOT / words[0]).exists(), f"{page.name}:{line}: {words[0]}"
@@ -78,7 +78,7 @@ def test_inline_commands_are_valid(page: Path) -> None:
     for line, code in spans(page):
         for words in filter(None, simple_commands(code)) if is_command(code) else ():
             words = words[words[0] == "hivemind" :]
-            reason = refusal(words)
+            reason = find_usage_error(words)
             if reason is not None and "Missing" not in reason and "requires an argument" not in reason:
                 wrong.append(f"{page.name}:{line}: {code}: {reason}")
     assert not wrong, "\n".join(wrong)
@@ -113,7 +113,7 @@ def test_inline_flags_exist() -> None:
     assert not wrong, "\n".join(wrong)
 
 
-def habits() -> Iterator[str]:
+def list_compatible_commands() -> Iterator[str]:
     """The commands of other tools that work the same here, as the tables say."""
     for line in (ROOT / "hivemind/docs/reference/commands.md").read_text().splitlines():
         typed, _, here = line.strip("| ").partition(" | ")
@@ -121,6 +121,6 @@ def habits() -> Iterator[str]:
             yield from re.findall(r"`(?:docker|kubectl|nomad) ([^`]+)`", typed)
 
 
-@pytest.mark.parametrize("command", list(habits()))
+@pytest.mark.parametrize("command", list(list_compatible_commands()))
 def test_commands_of_other_tools_in_the_manual_are_accepted(command: str) -> None:
-    assert refusal(shlex.split(command)) is None
+    assert find_usage_error(shlex.split(command)) is None

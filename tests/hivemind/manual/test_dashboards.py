@@ -21,16 +21,16 @@ def test_the_grafana_dashboards_use_only_valid_settings(name: str) -> None:
     given = json.loads(site()[f"/docs/grafana-{name}.json"].body)
     assert given["panels"]
     written = json.loads(JSONEncoder().encode(Dashboard.from_json(given)))
-    assert list(_lost(given, written)) == []
+    assert list(_list_dropped_settings(given, written)) == []
 
 
-def _lost(given: Any, written: Any, path: str = "") -> Iterator[str]:
+def _list_dropped_settings(given: Any, written: Any, path: str = "") -> Iterator[str]:
     """The settings that the library dropped, because Grafana has none of this name there. It adds all defaults."""
     if isinstance(given, dict) and isinstance(written, dict):
         for name, value in given.items():
-            yield from _lost(value, written.get(name), f"{path}/{name}")
+            yield from _list_dropped_settings(value, written.get(name), f"{path}/{name}")
     elif isinstance(given, list) and isinstance(written, list) and len(given) == len(written):
         for number, (one, other) in enumerate(zip(given, written, strict=True)):
-            yield from _lost(one, other, f"{path}/{number}")
+            yield from _list_dropped_settings(one, other, f"{path}/{number}")
     elif given != written:
         yield path

@@ -66,7 +66,7 @@ async def test_each_example_file_is_valid(block: Block, hivemind: Hivemind, tmp_
         file.write_text(f"name: web\nimage: web\n{block.text}")
     value = tmp_path / "value"
     value.write_text("value")
-    for kind, name in used(documents):
+    for kind, name in list_used_secrets_and_configs(documents):
         await hivemind(kind, "create", name, str(value))
     if "services" in documents[0]:
         (tmp_path / "nginx.conf").write_text("events {}")
@@ -88,7 +88,7 @@ async def test_each_example_file_is_valid(block: Block, hivemind: Hivemind, tmp_
         assert f"\n{result.output.strip()}\n" in TEXTS[block.page], result.output
 
 
-def used(content: Any) -> Iterator[tuple[str, str]]:
+def list_used_secrets_and_configs(content: Any) -> Iterator[tuple[str, str]]:
     """The secrets and config files that an app, a receiver of alerts or the steps of a pipeline use."""
     for document in (part for whole in content for part in (whole, *whole.get("steps", ()))):
         if "provider_type" in document or "issuer" in document:

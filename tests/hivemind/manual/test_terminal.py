@@ -10,7 +10,7 @@ from hivemind.manual.pages import load_pages
 from hivemind.terminal.notes_and_exit_codes import ExitCode
 
 
-def shown(*words: str) -> tuple[int, str]:
+def run_help(*words: str) -> tuple[int, str]:
     result = CliRunner().invoke(cli, ["help", *words], env={"COLUMNS": "80"})
     return result.exit_code, result.output
 
@@ -18,7 +18,7 @@ def shown(*words: str) -> tuple[int, str]:
 @pytest.mark.parametrize("page", load_pages(), ids=lambda page: page.topic)
 def test_pages_fit_80_columns(page: object) -> None:
     """Code is not folded, and neither are words in it."""
-    code, text = shown("--manual", page.topic)
+    code, text = run_help("--manual", page.topic)
     wide = [
         line for line in text.splitlines() if len(line) > 80 and not line.startswith("    ") and " " in line.strip("`")
     ]
@@ -27,18 +27,18 @@ def test_pages_fit_80_columns(page: object) -> None:
 
 
 def test_help_shows_topics_and_commands() -> None:
-    code, text = shown()
+    code, text = run_help()
     assert code == 0
     assert all(page.topic in text for page in load_pages())
-    assert "Usage: hivemind app scale" in shown("app", "scale")[1]
-    assert "Usage: hivemind volume " in shown("volume")[1]
-    assert "`hivemind help --manual helm`" in shown("helm")[1]
-    assert shown("disk", "space") == shown("disk-space")
+    assert "Usage: hivemind app scale" in run_help("app", "scale")[1]
+    assert "Usage: hivemind volume " in run_help("volume")[1]
+    assert "`hivemind help --manual helm`" in run_help("helm")[1]
+    assert run_help("disk", "space") == run_help("disk-space")
 
 
 @pytest.mark.parametrize(
     ("typed", "hint"), [("volums", "volumes"), ("WireGuard", "overlay"), ("upgrade", "upgrading"), ("sclae", "scale")]
 )
 def test_a_misspelled_topic_gets_a_suggestion(typed: str, hint: str) -> None:
-    code, text = shown(typed)
+    code, text = run_help(typed)
     assert (code, f"`hivemind help {hint}`" in text) == (ExitCode.USAGE, True), text

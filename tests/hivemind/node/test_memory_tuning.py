@@ -19,7 +19,7 @@ class Cycle:
 """
 
 
-def printed(program: str) -> str:
+def run_script(program: str) -> str:
     done = subprocess.run([sys.executable, "-c", PRELUDE + program], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     return done.stdout.strip()
@@ -36,7 +36,7 @@ del old
 rows = [[] for _ in range(10_000)]
 print(alive())
 """
-    assert printed(program) == "None"
+    assert run_script(program) == "None"
 
 
 def test_no_collection_visits_all_rows_of_a_large_state() -> None:
@@ -53,7 +53,7 @@ memory_tuning.tune_garbage_collector()
 rows = [[] for _ in range(200_000)]
 print(max(visited) / memory_tuning.MAX_COLLECTION_S)
 """
-    assert 1 < float(printed(program)) < 1.5
+    assert 1 < float(run_script(program)) < 1.5
 
 
 FAILING_THREAD = """
@@ -86,11 +86,11 @@ times_limit * memory_tuning.MAX_COLLECTION_S).__next__)
 
 
 def test_the_error_of_a_thread_does_not_keep_the_frames_of_its_callers() -> None:
-    assert printed(FAILING_THREAD + "trio.run(main, 1.5)").split() == ["waits", "freed"]
+    assert run_script(FAILING_THREAD + "trio.run(main, 1.5)").split() == ["waits", "freed"]
 
 
 def test_the_error_of_a_thread_does_not_let_collections_grow_without_a_limit() -> None:
-    assert printed(FAILING_THREAD + "trio.run(main, 2.5)").split()[0] == "excluded"
+    assert run_script(FAILING_THREAD + "trio.run(main, 2.5)").split()[0] == "excluded"
 
 
 def test_collections_do_not_disturb_a_thread_that_fills_a_tuple() -> None:
@@ -116,7 +116,7 @@ done.set()
 thread.join()
 print(len(errors))
 """
-    assert printed(program) == "0"
+    assert run_script(program) == "0"
 
 
 def test_free_pages_within_the_heap_go_back_to_the_system() -> None:
@@ -137,4 +137,4 @@ async def main():
 
 trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
 """
-    assert printed(program) == "True"
+    assert run_script(program) == "True"

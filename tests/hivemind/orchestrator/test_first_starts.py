@@ -27,7 +27,7 @@ from hivemind.orchestrator.reconciler_stages import ReconcilerStages
 from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
 from hivemind.orchestrator.volumes.group_planning import plan_volume_groups
 from tests.consensus.making import Feed, running, spec
-from tests.hivemind.reboots.test_stages import begin, look
+from tests.hivemind.reboots.test_stages import begin, decide
 
 NOT_READY = {
     "assigned": TaskStatus(state=TaskState.ASSIGNED),
@@ -229,7 +229,7 @@ MOVES = {
 }
 
 
-def provoke(move, status, **settings):
+def trigger_move(move, status, **settings):
     """Return the cluster after the cause of a move, and the id of the replica that the move is to stop."""
     cause, policy, fields = MOVES[move]
     cluster = Cluster(**settings)
@@ -259,7 +259,7 @@ def is_stopped(cluster, task_id):
 
 @pytest.mark.parametrize(("move", "status"), list(product(MOVES, NOT_READY)))
 def test_a_move_waits_until_the_replica_has_been_ready(move, status):
-    cluster, task_id = provoke(move, NOT_READY[status])
+    cluster, task_id = trigger_move(move, NOT_READY[status])
     assert not is_stopped(cluster, task_id)
     cluster.report(running(), task_id)
     assert is_stopped(cluster, task_id)
@@ -267,12 +267,12 @@ def test_a_move_waits_until_the_replica_has_been_ready(move, status):
 
 @pytest.mark.parametrize("move", MOVES)
 def test_a_replica_that_has_failed_delays_no_move(move):
-    assert is_stopped(*provoke(move, TaskStatus(state=TaskState.FAILED, exit_code=1)))
+    assert is_stopped(*trigger_move(move, TaskStatus(state=TaskState.FAILED, exit_code=1)))
 
 
 @pytest.mark.parametrize("move", ["drain", "pool move"])
 def test_entries_keep_their_effect_below_level_7(move):
-    assert is_stopped(*provoke(move, NOT_READY["starting"], level=6))
+    assert is_stopped(*trigger_move(move, NOT_READY["starting"], level=6))
 
 
 @pytest.mark.parametrize(
@@ -310,7 +310,7 @@ def test_a_replica_without_data_delays_no_drain():
     ("move", "status"), list(product(["drain", "drain of a replicated volume"], ["starting", "unhealthy"]))
 )
 def test_a_drain_says_what_it_waits_for(move, status):
-    cluster, task_id = provoke(move, NOT_READY[status])
+    cluster, task_id = trigger_move(move, NOT_READY[status])
     state = cluster.state
     (remaining,) = measure_drain_progress(state, state.nodes[state.tasks[task_id].node_id]).remaining
     assert "db-1 has never been ready and may be initializing its data; `hivemind stop db" in remaining.message
@@ -334,7 +334,7 @@ def test_an_update_repairs_a_replica_for_which_a_move_waits():
 
 
 def test_a_shutdown_hands_the_volume_over_anyway():
-    cluster, _ = provoke("pool move", running())
+    cluster, _ = trigger_move("pool move", running())
     cluster.finish_moves()
     (task,) = cluster.tasks("db")
     assert cluster.state.is_task_initializing_data(task)
@@ -351,7 +351,7 @@ def test_a_reboot_waits_although_downtime_is_accepted(status):
     (task,) = cluster.tasks("db")
     cluster.report(NOT_READY[status], task.id)
     begin(cluster, accept_gap=True)
-    assert "has never been ready" in str(look(cluster))
+    assert "has never been ready" in str(decide(cluster))
     cluster.report(running(), task.id)
     cluster.settle()
-    assert isinstance(look(cluster), c.AdvanceReboot)
+    assert isinstance(decide(cluster), c.AdvanceReboot)

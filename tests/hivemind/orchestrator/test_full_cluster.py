@@ -22,7 +22,9 @@ from tests.hivemind.orchestrator.test_reconcilers import cluster, place_all, ser
 ROUNDS = 60
 
 
-def _full(strategy: Strategy, app: AppSpec, nodes: int = 2, failing: int | None = None, **changed: Any) -> Feed:
+def _start_update_on_full_nodes(
+    strategy: Strategy, app: AppSpec, nodes: int = 2, failing: int | None = None, **changed: Any
+) -> Feed:
     """An update has begun on nodes that are full with two replicas each. `failing`: the index of one that fails."""
     feed = cluster(nodes)
     feed.accepted(c.DeployApp(app))
@@ -33,7 +35,7 @@ def _full(strategy: Strategy, app: AppSpec, nodes: int = 2, failing: int | None 
     return feed
 
 
-def _walk(feed: Feed) -> tuple[str, set[int]]:
+def _run_update(feed: Feed) -> tuple[str, set[int]]:
     """Run many rounds before the deadline of the update. Returns its outcome, and the numbers of serving replicas."""
     serving: set[int] = set()
     for _ in range(ROUNDS):
@@ -60,19 +62,21 @@ def _walk(feed: Feed) -> tuple[str, set[int]]:
 )
 def test_old_replicas_make_room_within_max_unavailable(strategy: RollingUpdate, least: int) -> None:
     """The update once waited for the unplaced successor until the deadline, although a replica could be missing."""
-    status, serving = _walk(_full(strategy, spec("web", 4, cpu=3)))
+    status, serving = _run_update(_start_update_on_full_nodes(strategy, spec("web", 4, cpu=3)))
     assert status == DeploymentStatus.COMPLETED
     assert min(serving) == least
 
 
 def test_the_only_replica_makes_room_if_it_may_be_missing() -> None:
-    status, serving = _walk(_full(RollingUpdate(max_unavailable=1, max_surge=1), spec("web", 1, cpu=4), nodes=1))
+    status, serving = _run_update(
+        _start_update_on_full_nodes(RollingUpdate(max_unavailable=1, max_surge=1), spec("web", 1, cpu=4), nodes=1)
+    )
     assert (status, serving) == (DeploymentStatus.COMPLETED, {0, 1})
 
 
 def test_no_replica_makes_room_if_none_may_be_missing() -> None:
     for app in (spec("web", 4, cpu=3), spec("web", 4, cpu=3, min_available=4)):
-        status, serving = _walk(_full(RollingUpdate(max_unavailable=0, max_surge=1), app))
+        status, serving = _run_update(_start_update_on_full_nodes(RollingUpdate(max_unavailable=0, max_surge=1), app))
         assert (status, serving) == (DeploymentStatus.IN_PROGRESS, {4})
 
 
@@ -95,7 +99,7 @@ def test_no_replica_makes_room_if_none_may_be_missing() -> None:
 def test_the_deployment_says_at_once_what_it_waits_for(
     strategy: RollingUpdate | BlueGreen, app: dict[str, Any], reason: str
 ) -> None:
-    feed = _full(strategy, spec("web", 4, cpu=3, **app))
+    feed = _start_update_on_full_nodes(strategy, spec("web", 4, cpu=3, **app))
     feed.accepted(*replicas.plan(feed.state, ["web"]), *rolling_replacement.plan(feed.state, ["web"]))
     place_all(feed)
     (deployment,) = feed.state.deployments.values()
@@ -111,8 +115,8 @@ def test_the_deployment_says_at_once_what_it_waits_for(
 def test_no_old_replica_stops_for_one_that_waits_for_another_app() -> None:
     """The old replica was once stopped although its room did not help the successor."""
     strategy = RollingUpdate(max_unavailable=1, max_surge=4)
-    feed = _full(strategy, spec("web", 4, cpu=3), depends_on=[Dependency(app="db")])
-    assert _walk(feed) == (DeploymentStatus.IN_PROGRESS, {4})
+    feed = _start_update_on_full_nodes(strategy, spec("web", 4, cpu=3), depends_on=[Dependency(app="db")])
+    assert _run_update(feed) == (DeploymentStatus.IN_PROGRESS, {4})
     (deployment,) = feed.state.deployments.values()
     message = deployment_message(feed.state, feed.state.apps["web"], deployment, 1000.0 + feed.fsm.index)
     assert "waits for db, which does not exist; awaited until " in message
@@ -125,12 +129,12 @@ def test_no_old_replica_stops_if_less_important_tasks_make_room() -> None:
     serve_all(feed)
     strategy = RollingUpdate(max_unavailable=1, max_surge=2)
     feed.accepted(c.CreateDeployment("web", Change(image="new"), strategy, execute=True))
-    status, serving = _walk(feed)
+    status, serving = _run_update(feed)
     assert (status, min(serving)) == (DeploymentStatus.COMPLETED, 2)
 
 
 def test_old_replicas_that_do_not_serve_make_room_for_the_update() -> None:
-    feed = _full(RollingUpdate(max_surge=1), spec("web", 4, cpu=3), failing=2)
+    feed = _start_update_on_full_nodes(RollingUpdate(max_surge=1), spec("web", 4, cpu=3), failing=2)
     feed.accepted(*rolling_replacement.plan(feed.state, ["web"]))
     place_all(feed)
     failing = feed.tasks()[2]
@@ -141,10 +145,10 @@ def test_old_replicas_that_do_not_serve_make_room_for_the_update() -> None:
 def test_an_update_that_completes_without_capacity_leaves_no_old_replica() -> None:
     """The app once ran both revisions until there was room."""
     strategy = RollingUpdate(max_surge=1, on_failure="continue", progress_deadline="10s", monitor=0)
-    feed = _full(strategy, spec("web", 4, cpu=3))
+    feed = _start_update_on_full_nodes(strategy, spec("web", 4, cpu=3))
     for _ in range(20):
         feed.accepted(*deployment_transitions.plan_transitions(feed.state, 1000.0 + feed.fsm.index + 20))
-        _walk(feed)
+        _run_update(feed)
     (deployment,) = feed.state.deployments.values()
     assert deployment.status is DeploymentStatus.COMPLETED
     assert {feed.state.resolve_task_spec(task).image for task in feed.tasks()} == {"new"}

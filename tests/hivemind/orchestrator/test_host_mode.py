@@ -29,7 +29,7 @@ def _start(ports: list[Port], **more) -> Feed:
     return feed
 
 
-def _list_answering(feed: Feed) -> list[str]:
+def _list_serving_nodes(feed: Feed) -> list[str]:
     return sorted({str(task.node_id) for task in feed.tasks("web") if feed.state.takes_traffic(task)})
 
 
@@ -47,7 +47,7 @@ def test_the_same_nodes_serve_throughout_a_restart_or_an_update(strategy, of_ser
     for step in range(1, 20):
         rounds(feed, "web", 1, apart=False)
         feed.accepted(*deployment_transitions.plan_transitions(feed.state, 1000.0 * step))
-        assert _list_answering(feed) == NODES
+        assert _list_serving_nodes(feed) == NODES
     assert not old & {task.id for task in feed.tasks("web") if feed.state.takes_traffic(task)}
 
 

@@ -26,7 +26,7 @@ def deploy_with_directory(site: Site, stack: str, path: str, *more: VolumeMount,
     site.run(c.CreateVolume(volume), deploy("web", namespace=stack, volumes=[VolumeMount("files", "/files"), *more]))
 
 
-def get_refusal(site: Site, command: c.AnyCommand) -> str:
+def get_rejection_message(site: Site, command: c.AnyCommand) -> str:
     homes, volumes = site.state.host_path_homes, site.state.volumes
     outcome = site(command)
     assert isinstance(outcome, Refusal)
@@ -38,7 +38,7 @@ def test_a_path_moves_once_its_users_are_stopped() -> None:
     site, names = Site(), ("web", "b/player", "backup")
     site.start_on("n3", deploy("web", "/srv/media"), deploy("player", "/srv/media/films", namespace="b"))
     site.run(deploy("backup", "/srv:ro"))
-    refusal = get_refusal(site, c.MoveHostPath("/srv/media", "n1"))
+    refusal = get_rejection_message(site, c.MoveHostPath("/srv/media", "n1"))
     assert "`hivemind stop player -n b`" in refusal
     site.run(*map(c.StopApp, names))
     site.run(c.MoveHostPath("/srv/media/", "n1"), *map(c.StartApp, names))
@@ -102,7 +102,7 @@ def test_a_volume_does_not_move_away_from_its_apps_other_volumes() -> None:
     site.accepted(c.CreateVolume(Volume(name="data", namespace="a", node_id="n2", created_at_s=1.0)))
     deploy_with_directory(site, "a", "/media", DATA)
     site.lose("n3")
-    assert "its volume data is on node n2" in get_refusal(site, c.BindVolume("a/files", "n3", "n1"))
+    assert "its volume data is on node n2" in get_rejection_message(site, c.BindVolume("a/files", "n3", "n1"))
     site.run(c.BindVolume("a/files", "n3", "n2"))
     assert site.nodes_of("a/web") == ["n2"]
 
@@ -128,7 +128,7 @@ def test_a_restore_on_another_node_repins_the_path(is_lost: bool, others: str) -
 def test_a_path_moves_before_the_affinity_of_its_stopped_app_changes() -> None:
     site = Site()
     site.run(deploy("web", "/media", node_affinity="node.id == n3"))
-    assert "its node affinity or tenant excludes node n1" in get_refusal(site, c.MoveHostPath("/media", "n1"))
+    assert "its node affinity or tenant excludes node n1" in get_rejection_message(site, c.MoveHostPath("/media", "n1"))
     site.run(c.StopApp("web"))
     (warning,) = list_move_warnings(site.state, plan_path_move(site.state, "/media", "n1"))
     assert warning == "default/web cannot start until its node affinity allows node n1"

@@ -30,7 +30,7 @@ def autojump_clock() -> trio.testing.MockClock:
     return trio.testing.MockClock(autojump_threshold=0)
 
 
-class Door:
+class RecordingProposer:
     """A proposer that records commands, and fails or hangs on demand."""
 
     def __init__(self, feed: Feed) -> None:
@@ -84,7 +84,7 @@ class Stage:
     def __init__(self, nodes: int) -> None:
         self.feed = Feed()
         self.names = self.feed.add_nodes(nodes)
-        self.door = Door(self.feed)
+        self.door = RecordingProposer(self.feed)
         self.raft = Raft()
         self.raft.voters = ("n1",)
         self.gossip = Gossip()
@@ -115,7 +115,7 @@ class Stage:
 
 
 @asynccontextmanager
-async def opened(nodes: int = 3) -> AsyncIterator[Stage]:
+async def run_orchestrator(nodes: int = 3) -> AsyncIterator[Stage]:
     stage = Stage(nodes)
     deps = OrchestratorDeps(
         self_id="n1",
@@ -139,7 +139,7 @@ async def test_the_leader_plans_only_after_its_replica_has_caught_up(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     """With an old state it would place tasks that its predecessor has placed already."""
-    async with opened() as stage:
+    async with run_orchestrator() as stage:
         stage.feed.accepted(c.DeployApp(spec("web", 3)))
         await trio.sleep(60)
         assert not stage.door.proposed
@@ -154,7 +154,7 @@ async def test_the_leader_plans_only_after_its_replica_has_caught_up(
 
 
 async def test_changes_at_the_same_time_share_a_plan(autojump_clock: trio.testing.MockClock) -> None:
-    async with opened() as stage:
+    async with run_orchestrator() as stage:
         stage.lead()
         await trio.sleep(1)
         for number in range(10):
@@ -167,7 +167,7 @@ async def test_changes_at_the_same_time_share_a_plan(autojump_clock: trio.testin
 
 
 async def test_a_deposed_leaders_round_is_cancelled(autojump_clock: trio.testing.MockClock) -> None:
-    async with opened() as stage:
+    async with run_orchestrator() as stage:
         stage.lead()
         await trio.sleep(1)
         stage.door.delay_s = 5.0
@@ -187,7 +187,7 @@ async def test_a_deposed_leaders_round_is_cancelled(autojump_clock: trio.testing
 
 @pytest.mark.parametrize("error", [Unavailable("no leader"), OutcomeUnknown("who knows")])
 async def test_a_failed_proposal_is_replanned(error: Exception, autojump_clock: trio.testing.MockClock) -> None:
-    async with opened() as stage:
+    async with run_orchestrator() as stage:
         stage.door.errors = [error, error]
         stage.feed.accepted(c.DeployApp(spec("web", 3)), c.CreateTasks("web", [4]))
         stage.lead()
@@ -198,7 +198,7 @@ async def test_a_failed_proposal_is_replanned(error: Exception, autojump_clock: 
 
 @pytest.mark.slow
 async def test_an_idle_leader_does_nothing(autojump_clock: trio.testing.MockClock) -> None:
-    async with opened() as stage:
+    async with run_orchestrator() as stage:
         stage.feed.accepted(c.DeployApp(spec("web", 3)))
         stage.lead()
         await trio.sleep(20)
@@ -212,7 +212,7 @@ async def test_an_idle_leader_does_nothing(autojump_clock: trio.testing.MockCloc
 
 
 async def test_a_suspected_node_that_answers_pings_stays_ready(autojump_clock: trio.testing.MockClock) -> None:
-    async with opened(4) as stage:
+    async with run_orchestrator(4) as stage:
         stage.lead()
         await trio.sleep(20)
         before = len(stage.door.proposed)
@@ -228,7 +228,7 @@ async def test_a_suspected_node_that_answers_pings_stays_ready(autojump_clock: t
 
 
 async def test_a_node_whose_channel_hangs_is_lost_in_two_seconds(autojump_clock: trio.testing.MockClock) -> None:
-    async with opened(4) as stage:
+    async with run_orchestrator(4) as stage:
         stage.lead()
         await trio.sleep(20)
         stage.ping_hangs = True
@@ -247,7 +247,7 @@ async def test_entries_in_a_stable_cluster_skip_the_liveness_check_and_hide_no_c
             stage.feed.accepted(c.DeployApp(spec(f"app{stage.feed.fsm.index}", 0)))
             await trio.sleep(0.05)
 
-    async with opened(4) as stage:
+    async with run_orchestrator(4) as stage:
         stage.lead()
         await trio.sleep(20)
         looks, views = list[None](), stage.gossip.get_member_views
@@ -269,7 +269,7 @@ async def test_entries_in_a_stable_cluster_skip_the_liveness_check_and_hide_no_c
 
 
 async def test_a_rejected_voter_change_is_retried(autojump_clock: trio.testing.MockClock) -> None:
-    async with opened(3) as stage:
+    async with run_orchestrator(3) as stage:
         stage.raft.refusals = 2
         stage.lead()
         await trio.sleep(10)
@@ -279,7 +279,7 @@ async def test_a_rejected_voter_change_is_retried(autojump_clock: trio.testing.M
 
 async def test_a_rejected_plan_is_retried_after_a_delay(autojump_clock: trio.testing.MockClock) -> None:
     """Without `retry_pause_s`, a plan that is always refused would fill the log."""
-    async with opened(3) as stage:
+    async with run_orchestrator(3) as stage:
         stage.lead()
         await trio.sleep(20)
         refused = c.ScaleApp("none", 1)
@@ -304,7 +304,7 @@ class _Refusing(Feed):
 @pytest.mark.slow
 async def test_a_large_batch_is_planned_in_a_thread_without_blocking_the_loop() -> None:
     """Uses the real clock, because an autojump clock advances while a thread runs."""
-    async with opened(50) as stage:
+    async with run_orchestrator(50) as stage:
         stage.lead()
         await trio.testing.wait_all_tasks_blocked()
         stage.feed.accepted(c.DeployApp(spec("web", 4000)))

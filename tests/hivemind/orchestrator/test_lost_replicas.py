@@ -15,7 +15,7 @@ from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
 from hivemind.orchestrator.volumes.failover import describe_blocked_failover
 from tests.consensus.making import running, spec
-from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_copied
+from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_replicated
 
 TIED = {
     "volume": {"volumes": [VolumeMount("data", "/data")]},
@@ -76,7 +76,7 @@ def test_a_node_that_returns_before_the_successor_serves_keeps_its_container():
 
 
 def test_users_are_warned_that_the_app_would_not_fit_and_the_volume_moves_to_a_node_with_capacity():
-    cluster = make_copied(app={"cpu": 5.0})
+    cluster = make_replicated(app={"cpu": 5.0})
     (mirror,) = cluster.group.mirror_ids
     (spare,) = cluster.state.nodes.keys() - {"n1", mirror}
     for node_id in (mirror, spare):
@@ -93,7 +93,7 @@ def test_users_are_warned_that_the_app_would_not_fit_and_the_volume_moves_to_a_n
 
 
 def test_without_a_complete_replica_the_alert_points_to_the_retained_data():
-    cluster = make_copied()
+    cluster = make_replicated()
     (mirror,) = cluster.group.mirror_ids
     cluster.lose_writer()
     cluster.finish(cluster.choose(**{mirror: LEASE_S + 2}))

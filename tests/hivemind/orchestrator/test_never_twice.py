@@ -25,11 +25,11 @@ def _deployed(replicas: int = 2, nodes: int = 3, **more: Any) -> Feed:
     return feed
 
 
-def _lose(feed: Feed, node_id: str) -> None:
+def _mark_lost(feed: Feed, node_id: str) -> None:
     feed.accepted(c.SetNodeStatus(node_id, NodeStatus.READY, NodeStatus.LOST))
 
 
-def _return(feed: Feed, node_id: str) -> None:
+def _mark_ready(feed: Feed, node_id: str) -> None:
     feed.accepted(c.SetNodeStatus(node_id, NodeStatus.LOST, NodeStatus.READY))
 
 
@@ -69,7 +69,7 @@ def _deploy(feed: Feed, strategy: Strategy) -> Deployment:
     return next(iter(feed.state.deployments.values()))
 
 
-def _one_of(feed: Feed, node_id: str) -> Task:
+def _find_task_on(feed: Feed, node_id: str) -> Task:
     return next(task for task in feed.tasks("db") if task.node_id == node_id)
 
 
@@ -130,12 +130,12 @@ def test_a_rollout_waits_for_a_lost_node(strategy: Strategy) -> None:
     """The successor once began while the old replica may still have been running there."""
     feed = _deployed()
     gone = str(feed.tasks("db")[0].node_id)
-    _lose(feed, gone)
+    _mark_lost(feed, gone)
     deployment = _deploy(feed, strategy)
     _rounds(feed)
     assert feed.state.deployments[deployment.id].status is DeploymentStatus.IN_PROGRESS
-    assert _one_of(feed, gone).slot in {task.slot for task in feed.tasks("db")}
-    _return(feed, gone)
+    assert _find_task_on(feed, gone).slot in {task.slot for task in feed.tasks("db")}
+    _mark_ready(feed, gone)
     _rounds(feed)
     assert feed.state.deployments[deployment.id].status is DeploymentStatus.COMPLETED
     assert _images(feed) == ["new", "new"]
@@ -144,7 +144,7 @@ def test_a_rollout_waits_for_a_lost_node(strategy: Strategy) -> None:
 def test_a_rollout_fails_if_the_node_does_not_return() -> None:
     feed = _deployed()
     gone = str(feed.tasks("db")[0].node_id)
-    _lose(feed, gone)
+    _mark_lost(feed, gone)
     deployment = _deploy(feed, Simple(progress_deadline="5m"))
     _rounds(feed)
     _rounds(feed, after_s=400)
@@ -162,7 +162,7 @@ def test_a_rollout_fails_if_the_node_does_not_return() -> None:
 def test_scaling_uses_no_slot_whose_replica_may_still_run() -> None:
     feed = _deployed(3)
     gone = str(feed.tasks("db")[-1].node_id)
-    _lose(feed, gone)
+    _mark_lost(feed, gone)
     feed.accepted(c.ScaleApp("db", 2), c.ScaleApp("db", 3))
     _rounds(feed)
     assert len(_images(feed)) == 3

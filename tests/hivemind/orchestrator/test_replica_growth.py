@@ -25,19 +25,19 @@ GIB = 1 << 30
 admin = conftest.admin
 
 
-class Growing(CopyWorld):
+class GrowthScenario(CopyWorld):
     """Each volume has 1 GiB."""
 
     def __init__(self):
         super().__init__()
         self.room = {"node-2": 10 * GIB, "node-3": 20 * GIB}
-        self.nodes.handlers |= {USAGE: self._measure, POOL_CAPACITY: self._read_room}
+        self.nodes.handlers |= {USAGE: self._measure, POOL_CAPACITY: self._read_free_space}
         self.growth = AutomaticMirrorController(self.fsm, self.proposer, None, self.nodes)
 
     async def _measure(self, node_id, name):
         return VolumeContents(GIB, 1)
 
-    async def _read_room(self, node_id, request):
+    async def _read_free_space(self, node_id, request):
         return self.room[node_id]
 
     async def create(self, admin, key, **body):
@@ -67,7 +67,7 @@ class Growing(CopyWorld):
 
 @pytest.fixture
 async def world():
-    return await Growing().start(1)
+    return await GrowthScenario().start(1)
 
 
 async def test_only_a_default_replica_count_grows(world, admin):

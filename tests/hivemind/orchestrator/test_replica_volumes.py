@@ -43,7 +43,7 @@ def settle(feed: Feed) -> None:
                 _work(feed, task)
 
 
-def homes(feed: Feed) -> dict[str, str | None]:
+def map_volume_nodes(feed: Feed) -> dict[str, str | None]:
     """Volume → node. Each replica runs on the node of its own volume."""
     volumes = {name: volume.node_id for name, volume in feed.state.volumes.items()}
     for task in feed.tasks("db"):
@@ -59,20 +59,20 @@ def test_a_replica_finds_its_volume_again() -> None:
     feed = cluster()
     feed.accepted(c.DeployApp(spec("db", 3, volumes=[MOUNT])))
     settle(feed)
-    before = homes(feed)
+    before = map_volume_nodes(feed)
     assert sorted(before.items()) == [("data-1", "n1"), ("data-2", "n2"), ("data-3", "n3")]
 
     feed.accepted(c.CreateDeployment("db", Change(image="db:2"), RollingUpdate(), execute=True))
     settle(feed)
     assert [feed.state.resolve_task_spec(task).image for task in feed.tasks("db") if task.serving] == ["db:2"] * 3
-    assert homes(feed) == before
+    assert map_volume_nodes(feed) == before
 
     feed.accepted(c.ScaleApp("db", 1))
     settle(feed)
     assert [task.slot for task in feed.tasks("db")] == [1]
     feed.accepted(c.ScaleApp("db", 3))
     settle(feed)
-    assert homes(feed) == before
+    assert map_volume_nodes(feed) == before
 
     node = feed.state.nodes["n2"]
     feed.accepted(c.SetNodeStatus("n2", NodeStatus.READY, NodeStatus.LOST))
@@ -82,16 +82,16 @@ def test_a_replica_finds_its_volume_again() -> None:
     assert waiting.placement_message.startswith("the data of volume data-2 is on node n2, which is down: ")
     feed.accepted(c.StartNode("n2", boot_id="n2-2", facts=node.facts))
     settle(feed)
-    assert homes(feed) == before
+    assert map_volume_nodes(feed) == before
     assert [task.id for task in feed.tasks("db") if task.slot == 2] == [lost.id]
 
     feed.accepted(c.DeleteApp("db"))
     settle(feed)
-    assert homes(feed) == before, "only users delete volumes"
+    assert map_volume_nodes(feed) == before, "only users delete volumes"
     feed.accepted(c.DeployApp(spec("db", 3, volumes=[MOUNT])))
     settle(feed)
     assert all(task.serving for task in feed.tasks("db"))
-    assert homes(feed) == before
+    assert map_volume_nodes(feed) == before
 
 
 def test_a_volume_of_another_origin_is_not_reused() -> None:

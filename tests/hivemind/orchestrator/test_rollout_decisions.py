@@ -28,7 +28,7 @@ from tests.hivemind.orchestrator.test_reconcilers import cluster, serve_all
 INF = float("inf")
 
 
-def _began(strategy: Strategy, app: AppSpec, nodes: int = 3, **change: object) -> Feed:
+def _start_rollout(strategy: Strategy, app: AppSpec, nodes: int = 3, **change: object) -> Feed:
     feed = cluster(nodes)
     feed.accepted(c.DeployApp(app))
     serve_all(feed)
@@ -52,18 +52,18 @@ def _now_s(feed: Feed) -> float:
     return 1000.0 + feed.fsm.index
 
 
-def _decided(feed: Feed, wall_s: float) -> list[DeploymentAction]:
+def _list_moves(feed: Feed, wall_s: float) -> list[DeploymentAction]:
     found = deployment_transitions.plan_transitions(feed.state, wall_s)
     return [command.move for command in found if isinstance(command, c.AdvanceDeployment)]
 
 
 def test_a_step_waits_for_its_interval_unless_a_user_promotes() -> None:
     """A manual promotion once restarted the interval."""
-    feed = _began(Canary(percentage=25, interval="10m"), spec("web", 4))
+    feed = _start_rollout(Canary(percentage=25, interval="10m"), spec("web", 4))
     _settle(feed)
-    assert _decided(feed, _now_s(feed) + 60) == []
+    assert _list_moves(feed, _now_s(feed) + 60) == []
     feed.accepted(c.PromoteDeployment(_deployment(feed).id))
-    assert _decided(feed, _now_s(feed) + 1) == [DeploymentAction.STEP]
+    assert _list_moves(feed, _now_s(feed) + 1) == [DeploymentAction.STEP]
 
 
 def test_a_deployment_in_place_fails_only_by_replicas_that_it_adds() -> None:
@@ -75,7 +75,7 @@ def test_a_deployment_in_place_fails_only_by_replicas_that_it_adds() -> None:
     feed.report(running(restart_count=1), first.id)
     feed.report(running(health=Health.UNHEALTHY), second.id)
     feed.accepted(c.CreateDeployment("web", Change(spec=spec("web", 5)), execute=True))
-    assert _decided(feed, _now_s(feed) + 60) == []
+    assert _list_moves(feed, _now_s(feed) + 60) == []
     feed.accepted(*replicas.plan(feed.state, ["web"]))
     serve_all(feed)
     new = feed.tasks()[-1]
@@ -84,24 +84,24 @@ def test_a_deployment_in_place_fails_only_by_replicas_that_it_adds() -> None:
     assert isinstance(failed, c.AdvanceDeployment)
     assert (failed.move, failed.message) == (DeploymentAction.FAIL, "1 of 5 new replicas fail: unhealthy")
     feed.report(running(), new.id)
-    assert _decided(feed, _now_s(feed) + 60) == [DeploymentAction.COMPLETE]
+    assert _list_moves(feed, _now_s(feed) + 60) == [DeploymentAction.COMPLETE]
 
 
 def test_a_replica_on_a_lost_node_does_not_count_as_serving() -> None:
     """Its last report said that it serves, so the old replicas were once stopped and none served."""
-    feed = _began(RollingUpdate(max_surge=2), spec("web", 2, reschedule_after="10m"), nodes=2)
+    feed = _start_rollout(RollingUpdate(max_surge=2), spec("web", 2, reschedule_after="10m"), nodes=2)
     feed.accepted(*rolling_replacement.plan(feed.state, ["web"]))
     serve_all(feed)
     new = [task for task in feed.tasks() if feed.state.resolve_task_spec(task).image == "new"]
     for node_id in {str(task.node_id) for task in new}:
         feed.accepted(c.SetNodeStatus(node_id, NodeStatus.READY, NodeStatus.LOST))
     assert rolling_replacement.plan(feed.state, ["web"]) == []
-    assert _decided(feed, _now_s(feed) + 60) == []
+    assert _list_moves(feed, _now_s(feed) + 60) == []
 
 
 def test_a_clock_that_is_far_ahead_does_not_delay_a_deployment() -> None:
     """The leader once waited until its own clock had reached the time of the other node's clock."""
-    feed = _began(RollingUpdate(max_surge="100%", monitor=0, min_healthy="1s"), spec("web", 2))
+    feed = _start_rollout(RollingUpdate(max_surge="100%", monitor=0, min_healthy="1s"), spec("web", 2))
     _settle(feed)
     made_s = max(task.created_at_s for task in feed.tasks())
     for ahead_s, expected in ((300.0, [DeploymentAction.PROMOTE]), (1.0, [])):
@@ -109,12 +109,12 @@ def test_a_clock_that_is_far_ahead_does_not_delay_a_deployment() -> None:
             for health in (Health.UNHEALTHY, Health.HEALTHY):
                 report = c.TaskReport(task.id, running(health=health))
                 feed(c.ReportTasks(str(task.node_id), [report]), time_s=made_s + 2.0 + ahead_s)
-        assert _decided(feed, made_s + 2.0) == expected, ahead_s
+        assert _list_moves(feed, made_s + 2.0) == expected, ahead_s
 
 
 def test_the_standby_set_takes_over_at_once_only_if_it_serves() -> None:
     """A standby set that had crashed once got all requests."""
-    feed = _began(BlueGreen(keep_old="1h"), spec("web", 2))
+    feed = _start_rollout(BlueGreen(keep_old="1h"), spec("web", 2))
     _settle(feed)
     for _ in range(2):
         feed.accepted(*deployment_transitions.plan_transitions(feed.state, _now_s(feed) + 60))
@@ -131,7 +131,7 @@ def test_the_standby_set_takes_over_at_once_only_if_it_serves() -> None:
 
 def test_a_variant_without_replicas_does_not_win() -> None:
     variants = [Variant(image="a", percentage=50), Variant(image="b", percentage=50)]
-    feed = _began(ABTesting(variants=variants, duration=0), spec("web", 2))
+    feed = _start_rollout(ABTesting(variants=variants, duration=0), spec("web", 2))
     feed.accepted(c.ScaleApp("web", 1))
     _settle(feed)
     (task,) = feed.tasks()
@@ -153,18 +153,18 @@ def test_no_move_happens_before_the_announced_time(seed: int, steps: int) -> Non
     for _ in range(20):
         commands, due_at_s = deployment_transitions.plan_transitions_and_deadline(feed.state, wall_s)
         assert commands == deployment_transitions.plan_transitions(feed.state, wall_s)
-        assert (due_at_s == wall_s) == bool(_for_now(feed, wall_s)), (due_at_s, wall_s)
+        assert (due_at_s == wall_s) == bool(_list_timed_moves(feed, wall_s)), (due_at_s, wall_s)
         if due_at_s in (wall_s, INF):
             break
-        assert not _for_now(feed, (wall_s + due_at_s) / 2)
+        assert not _list_timed_moves(feed, (wall_s + due_at_s) / 2)
         wall_s = due_at_s
     if due_at_s == INF:
-        assert not _for_now(feed, wall_s + 1e6)
+        assert not _list_timed_moves(feed, wall_s + 1e6)
 
 
 def test_a_round_makes_one_decision_per_rollout(monkeypatch: pytest.MonkeyPatch) -> None:
     """It once decided twice, for the move and for the next deadline, and changes in between made the two differ."""
-    feed = _began(Canary(percentage=25, interval="10m"), spec("web", 4))
+    feed = _start_rollout(Canary(percentage=25, interval="10m"), spec("web", 4))
     _settle(feed)
     judged: list[str] = []
     decide = deployment_transitions._decide_app_deployment_command
@@ -185,7 +185,7 @@ def test_a_round_makes_one_decision_per_rollout(monkeypatch: pytest.MonkeyPatch)
     assert plans.due_at_s == deployment_transitions.plan_transitions_and_deadline(feed.state, _now_s(feed))[1]
 
 
-def _for_now(feed: Feed, wall_s: float) -> list[deployment_transitions.Command]:
+def _list_timed_moves(feed: Feed, wall_s: float) -> list[deployment_transitions.Command]:
     """The moves without ForgetRuns, which does not depend on time."""
     return [
         command

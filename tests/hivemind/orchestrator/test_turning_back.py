@@ -11,7 +11,7 @@ from tests.consensus.making import Feed, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, place_all, serve_all
 
 
-def _turned_back(*, drained: bool = False) -> Feed:
+def _start_rollback(*, drained: bool = False) -> Feed:
     """An app with two replicas whose update has just failed."""
     feed = cluster(2)
     feed.accepted(c.DeployApp(spec("web", 2)))
@@ -26,7 +26,7 @@ def _turned_back(*, drained: bool = False) -> Feed:
 
 
 def test_a_rollback_is_complete_when_the_old_replicas_serve() -> None:
-    feed = _turned_back()
+    feed = _start_rollback()
     (command,) = deployment_transitions.plan_transitions(feed.state, 1000.0)
     assert isinstance(command, c.AdvanceDeployment)
     assert (command.move, command.message) == (DeploymentAction.ROLLED_BACK, "2 of 2 fail")
@@ -34,7 +34,7 @@ def test_a_rollback_is_complete_when_the_old_replicas_serve() -> None:
 
 def test_a_rollback_does_not_wait_for_old_replicas_that_fail() -> None:
     """Until the progress deadline (10 minutes), the app once refused the update that would have repaired it."""
-    feed = _turned_back()
+    feed = _start_rollback()
     feed.report(TaskStatus(state=TaskState.FAILED, message="exited with code 1"), feed.tasks()[0].id)
     (command,) = deployment_transitions.plan_transitions(feed.state, 1000.0)
     assert isinstance(command, c.AdvanceDeployment)
@@ -43,7 +43,7 @@ def test_a_rollback_does_not_wait_for_old_replicas_that_fail() -> None:
 
 
 def test_a_rollback_does_not_wait_for_a_blocked_drain() -> None:
-    feed = _turned_back(drained=True)
+    feed = _start_rollback(drained=True)
     feed.accepted(*rolling_replacement.plan(feed.state, ["web"]))
     place_all(feed)
     assert any(task.is_unschedulable for task in feed.tasks())

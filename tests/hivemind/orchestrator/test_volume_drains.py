@@ -15,7 +15,7 @@ from consensus.queries.volumes.volume_groups import find_volume_group
 from hivemind.cloud.pools.scale_down import ScaleDownSimulation, describe_data_at_risk, explain_why_node_is_kept
 from hivemind.orchestrator.apps import rolling_replacement
 from tests.consensus.making import spec
-from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_copied
+from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_replicated
 
 
 def drain(cluster, node_id="n1", *, enable=True):
@@ -30,18 +30,18 @@ def read_drain(cluster, node_id="n1"):
     return [(each.app or each.volume, each.message, each.blocked, each.pinned) for each in progress.remaining]
 
 
-def list_places(cluster):
+def list_placements(cluster):
     return sorted((task.app, task.node_id, task.serving) for task in cluster.state.tasks.values())
 
 
 @pytest.mark.parametrize("app", [{}, {"keep_lost": True}, {"min_available": 0}])
 def test_a_replica_serves_without_a_successor_until_the_move_stops_it(app):
-    cluster = make_copied(app=app)
+    cluster = make_replicated(app=app)
     drain(cluster)
-    assert list_places(cluster) == [("db", "n1", True)]
+    assert list_placements(cluster) == [("db", "n1", True)]
     assert read_drain(cluster) == [("db", "volume data moves to node n2: the latest changes are being copied", 0, 0)]
     cluster.hand_over()
-    assert list_places(cluster) == [("db", "n2", True)]
+    assert list_placements(cluster) == [("db", "n2", True)]
     assert read_drain(cluster) == []
     assert [hold.message for hold in list_mirror_blockers(cluster.state, "n1")] == [
         "the replica of volume data stays until the one on node n3 is complete"
@@ -51,7 +51,7 @@ def test_a_replica_serves_without_a_successor_until_the_move_stops_it(app):
 
 
 def test_a_drain_waits_for_the_volume_of_a_stopped_app():
-    cluster = make_copied(app={"replicas": 0})
+    cluster = make_replicated(app={"replicas": 0})
     drain(cluster)
     assert [name for name, *_ in read_drain(cluster)] == ["data"]
     cluster.hand_over()
@@ -69,11 +69,11 @@ def test_an_unreplicated_volume_is_not_moved():
     cluster.accepted(c.BeginHandover("data", "n3"))
     assert read_drain(cluster) == [("db", "volume data moves to node n3: all its data is being copied", 0, 0)]
     cluster.hand_over()
-    assert list_places(cluster) == [("db", "n3", True)]
+    assert list_placements(cluster) == [("db", "n3", True)]
 
 
 def test_a_drain_reports_why_no_move_starts_and_can_target_a_node_without_a_replica():
-    cluster = make_copied(app={"cpu": 4})
+    cluster = make_replicated(app={"cpu": 4})
     cluster.deploy("big", volumes=(), replicas=2, cpu=4)
     on_n3 = next(task for task in cluster.state.tasks.values() if task.node_id == "n3")
     drain(cluster)
@@ -81,14 +81,14 @@ def test_a_drain_reports_why_no_move_starts_and_can_target_a_node_without_a_repl
     assert message.startswith("volume data stays for now: db cannot run on node n2: ")
     assert blocked
     assert not pinned
-    assert ("db", "n1", True) in list_places(cluster)
+    assert ("db", "n1", True) in list_placements(cluster)
     cluster.accepted(c.RemoveTasks([on_n3.id]), c.ScaleApp("big", 1))
     cluster.settle()
     assert cluster.group.handover.to == "n3"
 
 
 def test_a_drain_that_is_repeated_does_not_wait_for_the_end_of_the_first():
-    cluster = make_copied()
+    cluster = make_replicated()
     drain(cluster)
     drain(cluster, enable=False)
     assert (cluster.group.handover, cluster.group.setback) == (None, None)
@@ -133,7 +133,7 @@ def test_a_not_yet_replicated_volume_blocks_the_drain():
 
 
 def test_a_node_with_the_only_data_is_removed_only_by_force():
-    cluster = make_copied(app={"replicas": 0})
+    cluster = make_replicated(app={"replicas": 0})
     assert "still writes volume 'data'" in cluster(c.RemoveNode("n1")).message
     cluster.lose_writer()
     assert "may be the newest data of volume data" in cluster(c.RemoveNode("n2")).message
@@ -149,19 +149,19 @@ def test_a_scale_in_removes_a_node_only_if_as_many_complete_replicas_remain(node
     def explain(cluster, leaving=()):
         return explain_why_node_is_kept(cluster.state, cluster.state.nodes[node_id], leaving)
 
-    cluster = make_copied()
+    cluster = make_replicated()
     assert explain(cluster) == ""
     rest = ScaleDownSimulation(cluster.state, {}, cluster.wall_s)
     assert rest.try_remove_node(node_id)
     assert not any(rest.try_remove_node(other) for other in cluster.state.nodes if other != node_id)
     assert explain(cluster, ["n3"]) == "no other node can take its replica of volume data"
-    assert explain(make_copied(copies=3)) == "no other node can take its replica of volume data"
+    assert explain(make_replicated(copies=3)) == "no other node can take its replica of volume data"
     cluster.accepted(c.ReportMirror(cluster.group.id, cluster.group.epoch, "n2", current=False))
     assert explain(cluster) == "the replicas of volume data are incomplete, or are being moved"
 
 
 def test_a_scale_in_keeps_a_writer_whose_app_fits_nowhere_else_or_that_is_lost():
-    cluster = make_copied(app={"cpu": 4})
+    cluster = make_replicated(app={"cpu": 4})
     cluster.deploy("big", volumes=(), replicas=2, cpu=4)
     assert not ScaleDownSimulation(cluster.state, {}, cluster.wall_s).try_remove_node("n1")
     cluster.set_status("n1", NodeStatus.LOST)

@@ -15,8 +15,8 @@ from hivemind.orchestrator.volumes.failover import choose_mirror_to_promote
 from hivemind.orchestrator.volumes.writer_leases import WriterLeases
 from runtime.volumes.mirrors.services import MirrorStatus
 from tests.consensus.making import spec
-from tests.hivemind.orchestrator.test_volume_drains import drain, list_places, read_drain
-from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_copied
+from tests.hivemind.orchestrator.test_volume_drains import drain, list_placements, read_drain
+from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_replicated
 
 
 class OneGroup(Cluster):
@@ -65,7 +65,7 @@ def test_a_replica_waits_for_the_copy_of_its_anonymous_volume(is_removed):
     cluster.finish(cluster.choose(**{mirror: 12}))
     cluster.settle()
     cluster.claim()
-    assert list_places(cluster) == [("db", mirror, True)]
+    assert list_placements(cluster) == [("db", mirror, True)]
     assert sorted(cluster.state.volumes) == volumes
 
 
@@ -77,7 +77,7 @@ def test_a_replica_that_claims_its_anonymous_volume_late_does_not_block_the_move
     stop_for_handover(cluster)
     cluster.claim()
     cluster.settle()
-    assert list_places(cluster) == [("db", None, False)]
+    assert list_placements(cluster) == [("db", None, False)]
 
 
 # -- global apps
@@ -96,7 +96,7 @@ def test_the_default_policy_does_not_replicate_the_data_of_a_global_app(volumes)
 
 
 def test_the_data_of_one_node_of_a_global_app_replaces_that_of_another_only_on_request():
-    cluster = make_copied()
+    cluster = make_replicated()
     deploy_globally(cluster, ["data"])
     cluster.accepted(c.ClaimCopy("data", "n2", ""))
     cluster.settle()
@@ -116,7 +116,7 @@ def test_the_data_of_one_node_of_a_global_app_replaces_that_of_another_only_on_r
 
 
 def test_data_that_a_replica_gets_after_the_writer_is_lost_blocks_the_failover():
-    cluster = make_copied()
+    cluster = make_replicated()
     cluster.lose_writer()
     choice = cluster.choose(n2=12)
     cluster.accepted(c.DeployApp(spec("agent", mode="global", volumes=[VolumeMount("data", "/v")])))
@@ -139,7 +139,7 @@ def test_an_app_that_needs_a_directory_of_its_node_does_not_fail_over_automatica
 
 
 def test_merged_groups_keep_their_replicas_until_one_has_all_volumes():
-    cluster = make_copied()
+    cluster = make_replicated()
     cluster.create("uploads", copies=2)
     cluster.deploy("web", ["uploads"])
     other = find_volume_group(cluster.state, "uploads")
@@ -152,7 +152,7 @@ def test_merged_groups_keep_their_replicas_until_one_has_all_volumes():
 
 
 def test_a_volume_that_no_replica_has_yet_can_be_abandoned_to_promote_the_others():
-    cluster = make_copied()
+    cluster = make_replicated()
     cluster.deploy("worker", ["data", "uploads"])
     cluster.lose_writer()
     cluster.settle()
@@ -168,11 +168,11 @@ def test_a_volume_that_no_replica_has_yet_can_be_abandoned_to_promote_the_others
     cluster.accepted(c.ResetVolume("uploads"), c.PromoteCopy("data"))
     cluster.finish(choose())
     cluster.settle()
-    assert list_places(cluster) == [("db", "n2", True), ("worker", "n2", True)]
+    assert list_placements(cluster) == [("db", "n2", True), ("worker", "n2", True)]
 
 
 def test_an_automatic_snapshot_leaves_its_group_when_its_node_is_removed():
-    cluster = make_copied()
+    cluster = make_replicated()
     cluster.accepted(c.CreateDeployment(app="db", change=Change(image="db:2"), execute=True))
     [due] = cluster.state.update_snapshots["data"].snapshots
     cluster.accepted(c.RecordUpdateSnapshot("data", due.name, "n1", "hivemind_pool-before"))
@@ -191,7 +191,7 @@ def test_an_automatic_snapshot_leaves_its_group_when_its_node_is_removed():
 
 
 def test_a_placement_from_before_a_move_does_not_start_the_app_on_an_empty_volume():
-    cluster = make_copied(app={"replicas": 0})
+    cluster = make_replicated(app={"replicas": 0})
     cluster.accepted(c.BeginHandover("data", "n2"))
     cluster.hand_over()
     cluster.accepted(c.ScaleApp("db", 1))
@@ -203,7 +203,7 @@ def test_a_placement_from_before_a_move_does_not_start_the_app_on_an_empty_volum
 
 @pytest.mark.parametrize("nodes", [2, 3])
 def test_the_app_starts_again_on_its_drained_node_if_the_target_is_lost_at_the_last_moment(nodes):
-    cluster = make_copied(nodes)
+    cluster = make_replicated(nodes)
     drain(cluster)
     stop_for_handover(cluster)
     cluster.settle()
@@ -223,4 +223,4 @@ def test_the_app_starts_again_on_its_node_in_maintenance_if_its_move_is_abandone
     cluster.settle()
     cluster.accepted(c.CancelHandover("data", cluster.group.handover.since_s, "no room"))
     cluster.settle()
-    assert list_places(cluster) == [("db", "n1", True)]
+    assert list_placements(cluster) == [("db", "n1", True)]

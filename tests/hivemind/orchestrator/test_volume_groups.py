@@ -146,7 +146,7 @@ class Cluster(Feed):
         )
 
 
-def make_copied(nodes=3, copies=2, zones="", app=None, **policy):
+def make_replicated(nodes=3, copies=2, zones="", app=None, **policy):
     cluster = Cluster(nodes, zones)
     cluster.create(copies=copies, **policy)
     cluster.deploy(**(app or {}))
@@ -174,7 +174,7 @@ def test_the_default_of_the_cluster_applies_to_new_volumes_only():
 
 
 def test_volumes_that_are_mounted_together_share_a_group_and_keep_their_keys():
-    cluster = make_copied()
+    cluster = make_replicated()
     key = cluster.group.keys["data"]
     cluster.deploy("worker", ["data", "uploads"])
     assert cluster.group.volumes == ["data", "uploads"]
@@ -190,7 +190,7 @@ def test_volumes_that_are_mounted_together_share_a_group_and_keep_their_keys():
 
 
 def test_replicas_are_spread_over_zones():
-    assert make_copied(5, copies=3, zones="aabbc").group.mirror_ids == ["n3", "n5"]
+    assert make_replicated(5, copies=3, zones="aabbc").group.mirror_ids == ["n3", "n5"]
 
 
 def test_data_stays_off_the_nodes_that_its_app_must_avoid():
@@ -226,7 +226,7 @@ def test_the_groups_of_a_stack_share_one_alert_about_a_node_that_is_down():
 @pytest.mark.parametrize("lost", ["n1", "n2"])
 def test_a_stack_with_durable_responses_gets_one_alert_during_and_after_a_failover(lost):
     routes = [HttpRoute(domain="db.example.com", durable_responses=True)]
-    cluster = make_copied(app={"ports": [Port(80)], "routes": routes})
+    cluster = make_replicated(app={"ports": [Port(80)], "routes": routes})
     other = Volume(name="other", node_id="n3", created_at_s=1.0)
     cluster.accepted(c.CreateVolume(other, policy=VolumePolicy(volume="", copies=3)))
     cluster.settle()
@@ -251,7 +251,7 @@ def test_a_stack_with_durable_responses_gets_one_alert_during_and_after_a_failov
 
 
 def test_a_lost_replica_is_replaced_after_a_while_and_dropped_when_its_successor_is_complete():
-    cluster = make_copied()
+    cluster = make_replicated()
     cluster.set_status("n2", NodeStatus.LOST)
     assert cluster.group.mirror_ids == ["n2"]
     assert "node n2 is down" in cluster.plan.shortages["data"]
@@ -272,7 +272,7 @@ def test_a_lost_replica_is_replaced_after_a_while_and_dropped_when_its_successor
     ids=lambda command: type(command).__name__,
 )
 def test_no_replica_is_discarded_while_the_writer_is_lost(command):
-    cluster = make_copied()
+    cluster = make_replicated()
     group = cluster.group
     cluster.set_status("n1", NodeStatus.LOST)
     cluster.accepted(c.RescheduleTasks([task.id for task in cluster.tasks("db")]), command)
@@ -284,7 +284,7 @@ def test_no_replica_is_discarded_while_the_writer_is_lost(command):
 
 
 def test_deleting_a_volume_discards_its_replicas_and_its_policy():
-    cluster = make_copied()
+    cluster = make_replicated()
     cluster.accepted(c.DeleteVolume("data", force=True))
     assert sorted(order.node_id for order in cluster.state.mirror_discards.values()) == ["n1", "n2"]
     assert not cluster.state.volume_groups
@@ -301,7 +301,7 @@ def test_deleting_a_volume_discards_its_replicas_and_its_policy():
     ],
 )
 def test_a_group_without_a_fence_fails_over_only_on_request(more, reason):
-    cluster = make_copied(**more)
+    cluster = make_replicated(**more)
     assert cluster.group.fence == "off"
     cluster.lose_writer()
     assert reason in cluster.choose(n2=12)
@@ -310,7 +310,7 @@ def test_a_group_without_a_fence_fails_over_only_on_request(more, reason):
 
 
 def test_a_late_report_does_not_arm_a_later_fence():
-    cluster = make_copied()
+    cluster = make_replicated()
     late = c.ReportFence(cluster.group.id, cluster.group.epoch)
     for failover in ("manual", "auto"):
         cluster.accepted(c.SetVolumePolicy(VolumePolicy(volume="data", copies=2, failover=failover)))
@@ -323,7 +323,7 @@ def test_a_late_report_does_not_arm_a_later_fence():
 
 
 def test_a_drain_moves_the_app_only_after_its_data():
-    cluster = make_copied()
+    cluster = make_replicated()
     cluster.accepted(c.SetMaintenance("n1", enable=True, drain=True))
     cluster.settle()
     group = cluster.group
@@ -359,7 +359,7 @@ def test_an_unreplicated_pool_volume_moves_and_leaves_nothing_behind():
 
 
 def test_a_move_to_a_node_without_capacity_is_abandoned_before_the_app_stops():
-    cluster = make_copied(app={"memory": "6Gi"})
+    cluster = make_replicated(app={"memory": "6Gi"})
     cluster.deploy("other", [], memory="6Gi", node_affinity="node.id=n3")
     [task] = cluster.tasks("db")
     cluster.accepted(c.BeginHandover("data", "n3"))
@@ -369,7 +369,7 @@ def test_a_move_to_a_node_without_capacity_is_abandoned_before_the_app_stops():
 
 
 def test_the_app_starts_again_if_the_target_is_lost_at_the_last_moment():
-    cluster = make_copied()
+    cluster = make_replicated()
     cluster.accepted(c.BeginHandover("data", "n2"))
     group = cluster.group
     cluster.accepted(c.StopForHandover(group.id, group.epoch, group.handover.since_s))
@@ -399,7 +399,7 @@ def test_a_volume_with_data_moves_into_the_pool_when_it_becomes_replicated():
 
 
 def test_the_newest_replica_is_promoted_and_the_old_data_is_retained():
-    cluster = make_copied(copies=3)
+    cluster = make_replicated(copies=3)
     old = find_live_copy(cluster.state, "data", "n1").engine_name
     cluster.lose_writer()
     choice = cluster.choose(n2=14, n3=12)
@@ -415,13 +415,13 @@ def test_the_newest_replica_is_promoted_and_the_old_data_is_retained():
 
 @pytest.mark.parametrize("errors_s", [{}, {"n2": 7200}, {"n2": 3e7}, {"n3": -7200}, {"n3": -3e7}])
 def test_the_newest_replica_is_promoted_regardless_of_the_writers_clock(errors_s):
-    cluster = make_copied(copies=3)
+    cluster = make_replicated(copies=3)
     cluster.lose_writer()
     assert cluster.choose(errors_s, n2=14, n3=12).promotion.node_id == "n3"
 
 
 def test_a_replica_that_lags_more_than_max_loss_needs_a_manual_promotion():
-    cluster = make_copied(max_loss_s=30)
+    cluster = make_replicated(max_loss_s=30)
     cluster.lose_writer()
     assert isinstance(cluster.choose(n2=40), ChosenMirror)
     assert "above max_loss (30 s)" in cluster.choose(n2=41)
@@ -467,7 +467,7 @@ def report_damage(cluster, node_id):
 
 
 def test_a_damaged_replica_is_promoted_only_on_request_and_if_none_is_intact():
-    cluster = make_copied(copies=3)
+    cluster = make_replicated(copies=3)
     report_damage(cluster, "n2")
     cluster.lose_writer()
     for age_s in (12, 13):
@@ -479,7 +479,7 @@ def test_a_damaged_replica_is_promoted_only_on_request_and_if_none_is_intact():
 
 
 def test_a_drain_prefers_an_intact_replica():
-    cluster = make_copied(copies=3)
+    cluster = make_replicated(copies=3)
     report_damage(cluster, "n2")
     assert list_handover_target_nodes(
         cluster.state, cluster.group, CoMountedVolumesCache(cluster.state).make_host_evaluator(["data"])
@@ -490,7 +490,7 @@ def test_a_drain_prefers_an_intact_replica():
 
 
 def test_reducing_replicas_never_leaves_only_the_damaged_one():
-    cluster = make_copied(copies=3)
+    cluster = make_replicated(copies=3)
     report_damage(cluster, "n2")
     cluster.accepted(c.SetVolumePolicy(VolumePolicy(volume="data", copies=2)))
     cluster.settle()
@@ -498,7 +498,7 @@ def test_reducing_replicas_never_leaves_only_the_damaged_one():
 
 
 def test_a_promotion_request_that_cannot_be_executed_expires():
-    cluster = make_copied()
+    cluster = make_replicated()
     cluster.lose_writer()
     cluster.accepted(c.PromoteCopy("data"))
     group = cluster.group
@@ -508,7 +508,7 @@ def test_a_promotion_request_that_cannot_be_executed_expires():
 
 
 def test_an_app_with_reschedule_after_delays_the_failover_for_that_time():
-    cluster = make_copied(app={"reschedule_after": "10m"})
+    cluster = make_replicated(app={"reschedule_after": "10m"})
     cluster.lose_writer()
     assert "reschedule_after" in cluster.choose(n2=12)
     cluster.later_s = 600
@@ -516,7 +516,7 @@ def test_an_app_with_reschedule_after_delays_the_failover_for_that_time():
 
 
 def test_a_fenced_stateful_set_replica_with_keep_lost_fails_over():
-    cluster = make_copied(app={"keep_lost": True})
+    cluster = make_replicated(app={"keep_lost": True})
     cluster.lose_writer()
     cluster.finish(cluster.choose(n2=12))
     cluster.settle()
@@ -524,7 +524,7 @@ def test_a_fenced_stateful_set_replica_with_keep_lost_fails_over():
 
 
 def test_an_app_that_also_writes_to_nfs_blocks_the_failover():
-    cluster = make_copied()
+    cluster = make_replicated()
     cluster.accepted(c.CreateVolume(Volume(name="far", type="nfs", server="nas", path="/far", created_at_s=1.0)))
     cluster.deploy("worker", ["data", "far"])
     cluster.lose_writer()
@@ -532,7 +532,7 @@ def test_an_app_that_also_writes_to_nfs_blocks_the_failover():
 
 
 def test_a_writer_that_returns_in_time_keeps_its_volume():
-    cluster = make_copied()
+    cluster = make_replicated()
     cluster.lose_writer()
     choice = cluster.choose(n2=12)
     cluster.set_status("n1", NodeStatus.READY)
@@ -541,7 +541,7 @@ def test_a_writer_that_returns_in_time_keeps_its_volume():
 
 
 def test_leases_go_only_to_the_current_data_of_a_writer_that_is_not_being_replaced():
-    cluster = make_copied()
+    cluster = make_replicated()
     name, leases = find_live_copy(cluster.state, "data", "n1").engine_name, WriterLeases(0.0)
     assert leases.grant(cluster.state, "n1", {name: "data", "earlier": "data"}, 5.0) == {name: LEASE_S}
     assert leases.grant(cluster.state, "n2", {name: "data"}, 6.0) == {}
@@ -551,7 +551,7 @@ def test_leases_go_only_to_the_current_data_of_a_writer_that_is_not_being_replac
 
 
 def test_a_long_lease_survives_a_new_leader_a_new_group_and_a_late_report():
-    cluster = make_copied()
+    cluster = make_replicated()
     late = c.ReportFence(cluster.group.id, cluster.group.epoch)
     cluster.accepted(c.ExtendLease("n1", 70.0), late)
     cluster.deploy("worker", ["data", "uploads"])
@@ -562,7 +562,7 @@ def test_a_long_lease_survives_a_new_leader_a_new_group_and_a_late_report():
 
 
 def test_an_outdated_placement_command_changes_nothing():
-    cluster = make_copied()
+    cluster = make_replicated()
     assert isinstance(cluster(c.ArrangeGroups("n1", {}, (GroupPlan(("data",), ("n3",)),))), Refusal)
     assert isinstance(cluster(c.ArrangeGroups("n2", {cluster.group.id: cluster.group.epoch}, ())), Refusal)
 
@@ -645,7 +645,7 @@ def check_records(before, state):
 def test_records_stay_consistent_and_plans_converge_after_any_commands(seeds):
     done = Counter()
     for seed in seeds:
-        rng, cluster, late = random.Random(seed), make_copied(4), []
+        rng, cluster, late = random.Random(seed), make_replicated(4), []
         for _ in range(80):
             groups = [group for _, group in sorted(cluster.state.volume_groups.items())]
             if groups and rng.random() < 0.6:

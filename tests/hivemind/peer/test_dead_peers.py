@@ -9,7 +9,7 @@ from hivemind.peer import dead_peers
 from hivemind.peer.dead_peers import DeadPeerDetector
 
 
-async def _fill(stream: trio.SocketStream) -> None:
+async def _send_until_broken(stream: trio.SocketStream) -> None:
     """Send until the connection breaks."""
     while True:
         await stream.send_all(bytes(1 << 20))
@@ -32,9 +32,9 @@ async def test_a_stream_to_a_lost_machine_ends_and_one_to_a_slow_reader_continue
         with machines.monitor_stream(paused), machines.monitor_stream(lost):
             nursery.start_soon(machines.run)
             with trio.fail_after(20), pytest.raises(trio.BrokenResourceError):
-                await _fill(lost)
+                await _send_until_broken(lost)
             with trio.move_on_after(0.5):
-                await _fill(paused)
+                await _send_until_broken(paused)
             assert real(paused) == 0
         nursery.cancel_scope.cancel()
     for stream in (paused, lost, *others, listener):

@@ -27,13 +27,13 @@ async def echo(peer: str, body: Any) -> Any:
 async def served(cluster: Any, config: PeerConfig = QUICK) -> tuple[Any, Any]:
     a, b = cluster.channel("a"), cluster.channel("b", config=config)
     b.serve("echo", echo)
-    b.listen(Silent())
+    b.listen(NullObserver())
     await cluster.start(a, b)
     assert await a.call("b", "echo", 1, timeout_s=5) == 1
     return a, b
 
 
-class Silent:
+class NullObserver:
     def on_message(self, node_id: str, body: Any) -> None: ...
     def up(self, node_id: str) -> None: ...
     def down(self, node_id: str) -> None: ...

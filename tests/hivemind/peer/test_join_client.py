@@ -36,7 +36,7 @@ SECRET = bytes(range(20))
 DAY_S = 86_400
 
 
-class Door:
+class FakeJoinHandler:
     """A simplified version of the daemon's join handler."""
 
     def __init__(self, ca: ClusterCA) -> None:
@@ -52,15 +52,15 @@ class Door:
         return {"certificate_pem": certificate, "greeting": body["body"]["hello"]}
 
 
-async def start(cluster: Any, **kwargs: Any) -> tuple[Any, Door]:
+async def start(cluster: Any, **kwargs: Any) -> tuple[Any, FakeJoinHandler]:
     channel = cluster.channel("seed", **kwargs)
-    door = Door(cluster.ca)
+    door = FakeJoinHandler(cluster.ca)
     channel.register_join_handler(door.join)
     await cluster.start(channel)
     return channel, door
 
 
-async def ask(channel: Any, token: Any, timeout_s: float = 5) -> Any:
+async def send_join_request(channel: Any, token: Any, timeout_s: float = 5) -> Any:
     csr = make_csr(generate_private_key_pem(), "new")
     return await request_join(
         channel.address, token, node_id="new", csr_pem=csr, body={"hello": 1}, timeout_s=timeout_s
@@ -69,7 +69,7 @@ async def ask(channel: Any, token: Any, timeout_s: float = 5) -> Any:
 
 async def test_a_joining_node_gets_its_certificate(cluster: Any) -> None:
     channel, door = await start(cluster)
-    answer = await ask(channel, make_token(cluster.ca.fingerprint, SECRET))
+    answer = await send_join_request(channel, make_token(cluster.ca.fingerprint, SECRET))
     assert answer["greeting"] == 1
     assert certificate_name(load_certificate(answer["certificate_pem"])).node_id == "new"
     assert door.requests[0][0].startswith("127.")
@@ -78,7 +78,7 @@ async def test_a_joining_node_gets_its_certificate(cluster: Any) -> None:
 async def test_a_wrong_secret_is_refused_with_the_seeds_message(cluster: Any, logs: Any) -> None:
     channel, _ = await start(cluster)
     with pytest.raises(PeerRefusal, match="not valid any more") as caught:
-        await ask(channel, make_token(cluster.ca.fingerprint, bytes(20)))
+        await send_join_request(channel, make_token(cluster.ca.fingerprint, bytes(20)))
     assert caught.value.code == "wrong_token"
     assert any("join rejected" in str(entry.get("reason")) for entry in logs)
 
@@ -87,7 +87,7 @@ async def test_the_secret_is_not_sent_to_another_cluster(cluster: Any, logs: Any
     channel, door = await start(cluster)
     other = ClusterCA.generate("alpha", now_s=time.time())
     with pytest.raises(PeerUntrusted, match="does not have the token's fingerprint"):
-        await ask(channel, make_token(other.fingerprint, SECRET))
+        await send_join_request(channel, make_token(other.fingerprint, SECRET))
     await eventually(lambda: any("the joiner refused us" in str(entry.get("reason")) for entry in logs))
     assert door.requests == []
 
@@ -99,7 +99,7 @@ async def test_a_seed_that_shows_a_ca_which_did_not_sign_it_is_not_trusted(clust
     impostor = msgspec.structs.replace(identity, ca_pems=(cluster.ca.certificate_pem,))
     channel, door = await start(cluster, identity=impostor)
     with pytest.raises(PeerUntrusted, match="not issued by this cluster's CA"):
-        await ask(channel, make_token(cluster.ca.fingerprint, SECRET))
+        await send_join_request(channel, make_token(cluster.ca.fingerprint, SECRET))
     assert door.requests == []
 
 
@@ -107,7 +107,7 @@ async def test_a_seed_with_an_expired_certificate_is_not_trusted(cluster: Any) -
     expired = cluster.identity("seed", age_s=864_000, lifetime_s=86_400)
     channel, door = await start(cluster, identity=expired)
     with pytest.raises(PeerUntrusted, match="expired"):
-        await ask(channel, make_token(cluster.ca.fingerprint, SECRET))
+        await send_join_request(channel, make_token(cluster.ca.fingerprint, SECRET))
     assert door.requests == []
 
 
@@ -117,7 +117,7 @@ async def test_unreachable_seeds_raise_an_error(cluster: Any) -> None:
     address = channel.address
     await channel.aclose()
     with pytest.raises(PeerUnreachable, match="cannot connect"):
-        await ask(channel, token)
+        await send_join_request(channel, token)
     (hole,) = await trio.open_tcp_listeners(0, host=address[0])
     async with hole:
         with pytest.raises(PeerTimeout) as caught:
@@ -129,7 +129,7 @@ async def test_a_node_without_a_certificate_can_only_join(cluster: Any) -> None:
     channel = cluster.channel("seed", config=PeerConfig())
     await cluster.start(channel)
     with pytest.raises(PeerUnreachable, match="does not accept join requests yet"):
-        await ask(channel, make_token(cluster.ca.fingerprint, SECRET))
+        await send_join_request(channel, make_token(cluster.ca.fingerprint, SECRET))
 
 
 async def test_a_node_can_be_identified_without_a_token(cluster: Any, logs: Any) -> None:

@@ -15,7 +15,7 @@ from hivemind.peer.join_token import make_token
 HERE, SECRET = Path("/data"), bytes(20)
 
 
-def met(authority: Any, *others: tuple[str, str]) -> dict[str, UnverifiedPeer]:
+def map_by_address(authority: Any, *others: tuple[str, str]) -> dict[str, UnverifiedPeer]:
     certificate = authority.identity("any").certificate
     found = [UnverifiedPeer(*other, certificate, (f"10.0.0.{number}", 7946)) for number, other in enumerate(others, 1)]
     return {f"{each.address[0]}:7946": each for each in found}
@@ -27,13 +27,13 @@ def met(authority: Any, *others: tuple[str, str]) -> dict[str, UnverifiedPeer]:
 def test_a_member_starts_although_others_are_down(authority: Any, others: list[tuple[str, str]]) -> None:
     token = str(make_token(authority.ca.fingerprint, SECRET))
     for given in (None, "no token", token):
-        check_node_is_in_named_cluster(authority.identity("a"), met(authority, *others), given, HERE)
+        check_node_is_in_named_cluster(authority.identity("a"), map_by_address(authority, *others), given, HERE)
 
 
 def test_the_answer_of_a_live_member_overrides_the_token(authority: Any) -> None:
     """The token may be from before a restore, which creates a new CA."""
     stale = str(make_token(ClusterCA.generate("old", now_s=0).fingerprint, SECRET))
-    check_node_is_in_named_cluster(authority.identity("a"), met(authority, ("b", "alpha")), stale, HERE)
+    check_node_is_in_named_cluster(authority.identity("a"), map_by_address(authority, ("b", "alpha")), stale, HERE)
     with pytest.raises(NotAMember, match="the join token belongs to another cluster, but node 'a' in /data"):
         check_node_is_in_named_cluster(authority.identity("a"), {}, stale, HERE)
 
@@ -51,4 +51,4 @@ def test_the_answer_of_a_live_member_overrides_the_token(authority: Any) -> None
 def test_a_non_member_exits_with_advice(authority: Any, others: list[tuple[str, str]], words: str) -> None:
     token = str(make_token(authority.ca.fingerprint, SECRET))
     with pytest.raises(NotAMember, match=words):
-        check_node_is_in_named_cluster(authority.identity("a"), met(authority, *others), token, HERE)
+        check_node_is_in_named_cluster(authority.identity("a"), map_by_address(authority, *others), token, HERE)

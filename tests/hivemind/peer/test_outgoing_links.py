@@ -173,7 +173,7 @@ async def test_a_removed_node_is_rejected_once_its_link_is_closed(cluster: Any, 
     assert ("it was removed" in a.removal_notices.reason, b.list_incoming_links()) == (True, set())
 
 
-class Wire:
+class FakeConnection:
     """A dialler and its connection in one. Records when pings are sent."""
 
     has_unsent = False
@@ -184,7 +184,7 @@ class Wire:
         self.dials = 0
         self._pongs = trio.Semaphore(0)
 
-    async def dial(self, node_id: str, purpose: str) -> Wire:
+    async def dial(self, node_id: str, purpose: str) -> FakeConnection:
         self.dials += 1
         return self
 
@@ -209,17 +209,19 @@ class Wire:
 
 
 @pytest.fixture
-async def wired(nursery):
-    """A link that is up, and its Wire."""
-    wire = Wire()
+async def connected_link(nursery):
+    """A link that is up, and its FakeConnection."""
+    wire = FakeConnection()
     link = OutgoingLink("b", cast(Dialler, wire), HandlerRegistry(), PeerConfig(), Counters(), random.Random(1))
     nursery.start_soon(link.run)
     await trio.testing.wait_all_tasks_blocked()
     return link, wire
 
 
-async def test_a_link_is_only_pinged_after_an_interval_without_messages_and_then_more_slowly(wired, autojump_clock):
-    (link, wire), config = wired, PeerConfig()
+async def test_a_link_is_only_pinged_after_an_interval_without_messages_and_then_more_slowly(
+    connected_link, autojump_clock
+):
+    (link, wire), config = connected_link, PeerConfig()
     for _ in range(2):
         wire.pings_s.clear()
         for _ in range(40):
@@ -234,8 +236,8 @@ async def test_a_link_is_only_pinged_after_an_interval_without_messages_and_then
     assert config.unused_ping_interval_s + config.link_silence_s < 4 * config.link_silence_s, "the peer's limit"
 
 
-async def test_a_peer_that_closes_each_connection_is_dialled_at_a_steady_rate(wired, autojump_clock):
-    link, wire = wired
+async def test_a_peer_that_closes_each_connection_is_dialled_at_a_steady_rate(connected_link, autojump_clock):
+    link, wire = connected_link
     wire.receive = trio.lowlevel.checkpoint
     assert link.send({})
     await trio.sleep(20.5 * PeerConfig().redial_min_s)
@@ -244,8 +246,8 @@ async def test_a_peer_that_closes_each_connection_is_dialled_at_a_steady_rate(wi
 
 @pytest.mark.parametrize("idle_s", [0.1, 1, 2.5, 3, 7, 30])
 @pytest.mark.parametrize("is_used", [True, False])
-async def test_a_message_restores_the_short_timeout_of_an_unused_link(wired, autojump_clock, idle_s, is_used):
-    (link, wire), config = wired, PeerConfig()
+async def test_a_message_restores_the_short_timeout_of_an_unused_link(connected_link, autojump_clock, idle_s, is_used):
+    (link, wire), config = connected_link, PeerConfig()
     await trio.sleep(idle_s)
     wire.answers = False
     if is_used:

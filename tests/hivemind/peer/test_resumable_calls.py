@@ -17,7 +17,7 @@ from runtime.peers.errors import PeerRefusal, PeerUnreachable
 CONFIG = PeerConfig(redial_min_s=0.001, resume_s=600)
 
 
-class Work:
+class RemoteOperation:
     """An operation that node a calls at node b."""
 
     def __init__(self, cluster, config=CONFIG):
@@ -47,14 +47,14 @@ class Work:
 
 @pytest.fixture
 async def work(cluster):
-    made = Work(cluster)
+    made = RemoteOperation(cluster)
     await cluster.start(made.a, made.b)
     # A daemon that has only just started cannot rule out that its predecessor got a request.
     made.b._resumable._complete_since_s -= 60
     return made
 
 
-def lose(monkeypatch, *kinds):
+def drop_messages(monkeypatch, *kinds):
     """End a connection instead of delivering the next message of each kind, in turn. Returns those still to lose."""
     receive, remaining = Connection.receive_batch, list(kinds)
 
@@ -72,14 +72,14 @@ def lose(monkeypatch, *kinds):
 @pytest.mark.parametrize("first", [Request, Response])
 @pytest.mark.parametrize("later", [(), (Request,), (Response,), (Response, Response)])
 async def test_a_call_runs_once_whichever_messages_are_lost(work, monkeypatch, first, later):
-    remaining = lose(monkeypatch, first, *later)
+    remaining = drop_messages(monkeypatch, first, *later)
     work.may_end.set()
     assert (await work.call(), work.runs, remaining) == ("done", 1, [])
 
 
 async def test_a_call_whose_result_has_expired_is_not_repeated(work, monkeypatch):
     monkeypatch.setattr(resumable_calls, "_MAX_RESULTS", 0)
-    lose(monkeypatch, Response)
+    drop_messages(monkeypatch, Response)
     work.may_end.set()
     await work.expect_failure()
     assert work.runs == 1
@@ -87,7 +87,7 @@ async def test_a_call_whose_result_has_expired_is_not_repeated(work, monkeypatch
 
 async def test_an_older_version_is_not_called_twice(work, monkeypatch):
     monkeypatch.setattr(ResumableCalls, "serve", lambda self, peer, sent: self._services.call(peer, sent.service, None))
-    lose(monkeypatch, Response)
+    drop_messages(monkeypatch, Response)
     work.may_end.set()
     await work.expect_failure()
     assert work.runs == 1
@@ -98,7 +98,7 @@ async def test_a_restarted_daemon_is_not_called_again(work, cluster):
         nursery.start_soon(work.expect_failure)
         await work.began.wait()
         del cluster.addresses["b"]
-        restarted = Work(cluster)
+        restarted = RemoteOperation(cluster)
         await cluster.start(restarted.b)
         await work.b.aclose()
     assert restarted.runs == 0
@@ -129,7 +129,7 @@ async def test_a_handler_ends_with_its_caller_before_the_grace_period(work, end)
 
 
 async def test_a_handler_ends_if_its_caller_is_unreachable(cluster):
-    work = Work(cluster, PeerConfig(resume_s=0.01))
+    work = RemoteOperation(cluster, PeerConfig(resume_s=0.01))
     await cluster.start(work.a, work.b)
     del cluster.addresses["a"]
     with trio.fail_after(30):

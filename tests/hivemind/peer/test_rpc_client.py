@@ -264,7 +264,7 @@ async def test_idle_connections_are_closed_and_dialled_again(cluster: Any, event
     assert b.metrics().accepted == 2
 
 
-class Steps(trio.abc.Instrument):
+class TaskStepCounter(trio.abc.Instrument):
     """Counts the steps of the tasks that carry calls."""
 
     def __init__(self) -> None:
@@ -280,7 +280,7 @@ async def test_a_connection_without_calls_wakes_no_task(cluster: Any) -> None:
     a, b = cluster.channel("a", config=PeerConfig(ping_interval_s=0.02)), cluster.channel("b")
     b.serve("echo", echo)
     await cluster.start(a, b)
-    steps = Steps()
+    steps = TaskStepCounter()
     trio.lowlevel.add_instrument(steps)
     await a.call("b", "echo", 1, timeout_s=5)
     await trio.sleep(0.1)

@@ -14,7 +14,7 @@ from hivemind.peer.tls_stream import TlsStream
 
 
 @pytest.fixture
-async def ends(cluster: Any) -> AsyncIterator[tuple[TlsStream, TlsStream]]:
+async def stream_pair(cluster: Any) -> AsyncIterator[tuple[TlsStream, TlsStream]]:
     """A client and a server after their handshake."""
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
     async with listener:
@@ -38,8 +38,8 @@ async def read(stream: TlsStream, count: int) -> bytes:
     return bytes(data)
 
 
-async def test_a_message_is_sent_without_yielding_to_the_event_loop(ends: tuple[TlsStream, TlsStream]) -> None:
-    client, server = ends
+async def test_a_message_is_sent_without_yielding_to_the_event_loop(stream_pair: tuple[TlsStream, TlsStream]) -> None:
+    client, server = stream_pair
     assert client.try_send_without_waiting(b"one")
     assert client.try_send_without_waiting(b"two")
     assert not client.has_unsent
@@ -48,8 +48,10 @@ async def test_a_message_is_sent_without_yielding_to_the_event_loop(ends: tuple[
     assert await read(client, 4) == b"back"
 
 
-async def test_data_that_does_not_fit_the_send_buffer_is_sent_later_in_order(ends: tuple[TlsStream, TlsStream]) -> None:
-    client, server = ends
+async def test_data_that_does_not_fit_the_send_buffer_is_sent_later_in_order(
+    stream_pair: tuple[TlsStream, TlsStream],
+) -> None:
+    client, server = stream_pair
     sent = b""
     for number in range(100_000):
         piece = b"%08d" % number * 1000
@@ -68,8 +70,10 @@ async def test_data_that_does_not_fit_the_send_buffer_is_sent_later_in_order(end
 
 
 @pytest.mark.slow
-async def test_a_long_message_that_is_cancelled_half_sent_is_sent_whole(ends: tuple[TlsStream, TlsStream]) -> None:
-    client, server = ends
+async def test_a_long_message_that_is_cancelled_half_sent_is_sent_whole(
+    stream_pair: tuple[TlsStream, TlsStream],
+) -> None:
+    client, server = stream_pair
     long = b"%07d\n" * 2_000_000 % tuple(range(2_000_000))
     with trio.move_on_after(0.2) as scope:
         await client.send_all(long)
@@ -79,8 +83,8 @@ async def test_a_long_message_that_is_cancelled_half_sent_is_sent_whole(ends: tu
         assert await read(server, len(long) + 4) == long + b"last"
 
 
-async def test_the_rest_of_a_long_message_is_read_at_once(ends: tuple[TlsStream, TlsStream]) -> None:
-    client, server = ends
+async def test_the_rest_of_a_long_message_is_read_at_once(stream_pair: tuple[TlsStream, TlsStream]) -> None:
+    client, server = stream_pair
     sent = b"%07d\n" * 100_000 % tuple(range(100_000))
     received = b""
     reads = 0
@@ -104,8 +108,8 @@ async def test_the_rest_of_a_long_message_is_read_at_once(ends: tuple[TlsStream,
     assert await read(server, 5) == b"small"
 
 
-async def test_the_end_of_the_connection_is_the_end_of_the_data(ends: tuple[TlsStream, TlsStream]) -> None:
-    client, server = ends
+async def test_the_end_of_the_connection_is_the_end_of_the_data(stream_pair: tuple[TlsStream, TlsStream]) -> None:
+    client, server = stream_pair
     client.try_send_without_waiting(b"bye")
     await client.aclose()
     assert await read(server, 3) == b"bye"
@@ -114,16 +118,16 @@ async def test_the_end_of_the_connection_is_the_end_of_the_data(ends: tuple[TlsS
         client.try_send_without_waiting(b"x")
 
 
-async def test_invalid_data_breaks_the_stream(ends: tuple[TlsStream, TlsStream]) -> None:
-    client, server = ends
+async def test_invalid_data_breaks_the_stream(stream_pair: tuple[TlsStream, TlsStream]) -> None:
+    client, server = stream_pair
     await client.transport_stream.send_all(b"\x17\x03\x03\x00\x20" + bytes(32))
     with pytest.raises(trio.BrokenResourceError) as caught:
         await server.receive_some()
     assert isinstance(caught.value.__cause__, ssl.SSLError)
 
 
-async def test_closing_ends_a_pending_read(ends: tuple[TlsStream, TlsStream]) -> None:
-    client, _ = ends
+async def test_closing_ends_a_pending_read(stream_pair: tuple[TlsStream, TlsStream]) -> None:
+    client, _ = stream_pair
     async with trio.open_nursery() as nursery:
 
         async def wait() -> None:

@@ -19,13 +19,13 @@ from runtime.container_access import NodeUnreachable
 from tests.consensus.apply import overlaps
 from tests.consensus.making import running
 from tests.hivemind.orchestrator.test_volume_drains import drain
-from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_copied
+from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_replicated
 
 ALL = ("n1", "n2", "n3")
 ADDRESS = "203.0.113.50"
 
 
-def look(cluster, *, boot="first", ordered_by="", **changes):
+def decide(cluster, *, boot="first", ordered_by="", **changes):
     """Return the leader's decision about n1."""
     machine = MachineStatus(boot=boot, daemon=cluster.state.nodes["n1"].boot_id, ordered_by=ordered_by)
     seen = RebootObservation(leader_id="n2", voters=ALL, up=frozenset(ALL), machine=machine)
@@ -33,7 +33,7 @@ def look(cluster, *, boot="first", ordered_by="", **changes):
 
 
 def advance(cluster, **seen):
-    decision = look(cluster, **seen)
+    decision = decide(cluster, **seen)
     assert isinstance(decision, c.AdvanceReboot), decision
     cluster.accepted(decision)
 
@@ -44,7 +44,7 @@ def begin(cluster, *, accept_gap=False):
     return cluster
 
 
-def list_gaps(state, node_id, voters, up):
+def list_downtime(state, node_id, voters, up):
     return downtime.predict_downtime(state, node_id, voters, up, {})
 
 
@@ -53,29 +53,29 @@ def test_quorum_loss_is_predicted_exactly_if_the_other_live_voters_are_not_major
     for voters in (ALL, (*ALL, "n4"), (*ALL, "n4", "n5")):
         for count in range(len(voters)):
             for others in combinations(voters[1:], count):
-                found = list_gaps(state, "n1", voters, {"n1", *others})
+                found = list_downtime(state, "n1", voters, {"n1", *others})
                 assert bool(found) == (2 * count <= len(voters)), (voters, others)
-    assert list_gaps(state, "n1", ["n2"], {"n1"}) == []
-    assert list_gaps(state, "n1", ["n1"], {"n1", "n2"}) == [], "the drain passes the vote on"
-    assert list_gaps(state, "n1", ["n1"], {"n1"})
+    assert list_downtime(state, "n1", ["n2"], {"n1"}) == []
+    assert list_downtime(state, "n1", ["n1"], {"n1", "n2"}) == [], "the drain passes the vote on"
+    assert list_downtime(state, "n1", ["n1"], {"n1"})
 
 
 def test_a_volume_causes_downtime_unless_a_complete_replica_can_take_over():
-    assert list_gaps(make_copied().state, "n1", ALL, ALL) == []
+    assert list_downtime(make_replicated().state, "n1", ALL, ALL) == []
 
     lone = Cluster()
     lone.create(pooled=True)
     lone.deploy()
-    (gap,) = list_gaps(lone.state, "n1", ALL, ALL)
+    (gap,) = list_downtime(lone.state, "n1", ALL, ALL)
     assert gap.startswith("app db would stop: its volume data has no replica")
-    assert list_gaps(lone.state, "n2", ALL, ALL) == []
+    assert list_downtime(lone.state, "n2", ALL, ALL) == []
 
-    assert "min_available" in list_gaps(make_copied(app={"min_available": 1}).state, "n1", ALL, ALL)[0]
+    assert "min_available" in list_downtime(make_replicated(app={"min_available": 1}).state, "n1", ALL, ALL)[0]
 
-    crowded = make_copied(app={"cpu": 4})
+    crowded = make_replicated(app={"cpu": 4})
     crowded.deploy("big", volumes=(), replicas=2, cpu=4)
-    assert "no other node can take its volume data" in list_gaps(crowded.state, "n1", ALL, ALL)[0]
-    assert "app big would have only 1 of 2 replicas" in list_gaps(crowded.state, "n2", ALL, ALL)[0]
+    assert "no other node can take its volume data" in list_downtime(crowded.state, "n1", ALL, ALL)[0]
+    assert "app big would have only 1 of 2 replicas" in list_downtime(crowded.state, "n2", ALL, ALL)[0]
 
 
 def place_address(*, held, fit):
@@ -90,7 +90,7 @@ def test_an_address_that_no_other_node_can_take_causes_downtime():
         False,
     ]
     begin(cluster, accept_gap=True)
-    assert ADDRESS in look(cluster, addresses=place_address(held="n1", fit="n2")).message
+    assert ADDRESS in decide(cluster, addresses=place_address(held="n1", fit="n2")).message
     advance(cluster, addresses=place_address(held="n1", fit=""))
 
 
@@ -98,10 +98,10 @@ def test_an_address_leaves_before_the_reboot_and_may_return_before_the_next():
     cluster = Cluster()
     cluster.accepted(c.BeginReboot(("n1", "n2"), False, 60.0))
     advance(cluster, addresses=place_address(held="n1", fit="n1 n2"))
-    assert "still holds" in look(cluster, addresses=place_address(held="n1", fit="")).message
+    assert "still holds" in decide(cluster, addresses=place_address(held="n1", fit="")).message
     advance(cluster, addresses=place_address(held="n2", fit="n2"))
     advance(cluster, boot="second")
-    assert "not ready to hold" in look(cluster, addresses=place_address(held="n2", fit="n2")).message
+    assert "not ready to hold" in decide(cluster, addresses=place_address(held="n2", fit="n2")).message
     advance(cluster, addresses=place_address(held="n2", fit="n1 n2"))
 
 
@@ -119,18 +119,18 @@ async def test_an_unresponsive_node_may_hold_an_address_and_one_with_a_problem_c
 
 @pytest.mark.parametrize("accept_gap", [False, True])
 def test_a_machine_reboots_after_its_volume_has_moved_and_the_next_after_the_replica_is_in_sync(accept_gap):
-    cluster = begin(make_copied(), accept_gap=accept_gap)
+    cluster = begin(make_replicated(), accept_gap=accept_gap)
     drain(cluster)
-    assert "volume data moves to node n2" in look(cluster).message
+    assert "volume data moves to node n2" in decide(cluster).message
     cluster.hand_over()
-    assert look(cluster, leader_id="n1").message == "the node is still the leader"
+    assert decide(cluster, leader_id="n1").message == "the node is still the leader"
     advance(cluster)
-    assert look(cluster) == SendRebootRequest()
-    assert isinstance(look(cluster, ordered_by=find_latest_reboot(cluster.state).id), c.DelayReboot)
-    assert look(cluster, machine=None).message == "the machine is not back"
+    assert decide(cluster) == SendRebootRequest()
+    assert isinstance(decide(cluster, ordered_by=find_latest_reboot(cluster.state).id), c.DelayReboot)
+    assert decide(cluster, machine=None).message == "the machine is not back"
     advance(cluster, boot="second")
     assert not cluster.state.nodes["n1"].maintenance
-    assert look(cluster).message == "volume data has 1 of 2 copies"
+    assert decide(cluster).message == "volume data has 1 of 2 copies"
     cluster.complete()
     advance(cluster, boot="second")
     assert find_latest_reboot(cluster.state).step.node_id == "n2"
@@ -138,10 +138,10 @@ def test_a_machine_reboots_after_its_volume_has_moved_and_the_next_after_the_rep
 
 def test_quorum_loss_after_the_check_delays_the_reboot_request():
     cluster, up = begin(Cluster()), frozenset({"n1", "n2"})
-    assert "quorum" in look(cluster, up=up).message
+    assert "quorum" in decide(cluster, up=up).message
     advance(cluster)
-    assert "quorum" in look(cluster, up=up).message
-    cluster.accepted(look(cluster, up=up, is_overdue=True))
+    assert "quorum" in decide(cluster, up=up).message
+    cluster.accepted(decide(cluster, up=up, is_overdue=True))
     assert (find_latest_reboot(cluster.state).status, cluster.state.nodes["n1"].maintenance) == ("failed", False)
 
 
@@ -152,7 +152,7 @@ def test_a_status_from_before_the_reboot_does_not_count_as_recovered():
     begin(cluster, accept_gap=True)
     advance(cluster)
     advance(cluster, boot="second")
-    assert look(cluster).message == "app db has 0 of 1 replicas"
+    assert decide(cluster).message == "app db has 0 of 1 replicas"
     cluster.report(replace(running(), started_at_s=5000.0), cluster.tasks("db")[0].id)
     advance(cluster)
 
@@ -166,7 +166,7 @@ def test_no_reboot_request_follows_a_cancel_or_an_activation(stages, order):
     run = find_latest_reboot(cluster.state)
     cluster.accepted(order)
     if find_latest_reboot(cluster.state).status == "running":
-        cluster.accepted(look(cluster))
+        cluster.accepted(decide(cluster))
     assert (find_latest_reboot(cluster.state).status, cluster.state.nodes["n1"].maintenance) == ("cancelled", False)
     assert isinstance(cluster(c.AdvanceReboot(RebootPosition(run.id, "n1", run.step.stage))), Refusal)
 
@@ -175,7 +175,7 @@ def test_the_next_reboot_waits_for_a_node_that_is_down_again_even_if_downtime_is
     cluster = begin(Cluster(), accept_gap=True)
     advance(cluster)
     advance(cluster, boot="second")
-    assert look(cluster, machine=None, up=frozenset({"n2", "n3"})).message == "the node is not ready again"
+    assert decide(cluster, machine=None, up=frozenset({"n2", "n3"})).message == "the node is not ready again"
     advance(cluster, boot="second")
 
 
@@ -183,7 +183,7 @@ def test_a_reboot_does_not_drain_a_node_that_a_restore_needs():
     site = overlaps.make_cluster()
     overlaps.fetch(site)
     site.accepted(c.BeginReboot(("n1",), True, 60.0))
-    assert look(site).message == "waiting for restore 1 of stack default (`hivemind backup undo default` ends it)"
+    assert decide(site).message == "waiting for restore 1 of stack default (`hivemind backup undo default` ends it)"
 
 
 @pytest.mark.parametrize("accept_gap", [False, True])
@@ -195,5 +195,5 @@ def test_a_hung_migration_on_the_node_is_interrupted_only_at_the_timeout_and_if_
     overlaps.start_task(site, overlaps.add_migration(site), "n1")
     site.accepted(c.BeginReboot(("n1",), accept_gap, 60.0))
     site.accepted(c.AdvanceReboot(RebootPosition(find_latest_reboot(site.state).id, "n1", "checking")))
-    assert "`hivemind stop migrate -n default` ends it" in look(site).message
-    assert isinstance(look(site, is_overdue=True), c.AdvanceReboot if accept_gap else c.EndReboot)
+    assert "`hivemind stop migrate -n default` ends it" in decide(site).message
+    assert isinstance(decide(site, is_overdue=True), c.AdvanceReboot if accept_gap else c.EndReboot)

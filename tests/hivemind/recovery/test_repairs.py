@@ -34,16 +34,16 @@ from tests.support.poisoned_daemon import deploy_or_raise
 SECRET = "hunter2-in-a-variable"
 
 
-def logged(number: int, command: c.AnyCommand, needs: int = 1) -> list[bytes]:
+def encode_entry(number: int, command: c.AnyCommand, needs: int = 1) -> list[bytes]:
     return encode(Entry(id=CommandId("test", number), time_s=100.0 + number, command=command, level=needs))
 
 
 def deployed(number: int, name: str, **env: str) -> list[bytes]:
-    return logged(number, c.DeployApp(spec(name, env=env)))
+    return encode_entry(number, c.DeployApp(spec(name, env=env)))
 
 
 POISONED = deployed(3, "poison", PASSWORD=SECRET)
-HEALTHY = [*logged(1, c.FoundCluster(CLUSTER, ADMIN)), *deployed(2, "before")]
+HEALTHY = [*encode_entry(1, c.FoundCluster(CLUSTER, ADMIN)), *deployed(2, "before")]
 LOG = [*HEALTHY, *POISONED, *deployed(4, "between"), *POISONED, *deployed(5, "after")]
 """The first command has index 2. The poisoned one is at 4, and its proposer repeated it at 6."""
 
@@ -96,7 +96,7 @@ def test_inspect_backup_and_recover_report_the_failing_entry_and_continue(tmp_pa
 
 def test_a_recovery_starts_a_new_epoch_once_and_keeps_the_state(tmp_path: Path) -> None:
     node, epochs = (
-        make_node(tmp_path, [*HEALTHY, *logged(3, c.RaiseFeatureLevel(feature_levels.LEVEL))]),
+        make_node(tmp_path, [*HEALTHY, *encode_entry(3, c.RaiseFeatureLevel(feature_levels.LEVEL))]),
         [CLUSTER.epoch],
     )
     events = replay(node / "raft").events.freeze()
@@ -126,7 +126,7 @@ def test_skipping_an_entry_skips_its_duplicates_and_nothing_else(tmp_path: Path)
 
 def test_an_entry_that_cannot_be_decoded_is_named_and_skipped(tmp_path: Path) -> None:
     """Released versions wrote such entries for some requests."""
-    broken = logged(3, c.AssignNamespace(tenant_id="shop", namespace="No Name"))
+    broken = encode_entry(3, c.AssignNamespace(tenant_id="shop", namespace="No Name"))
     node = make_node(tmp_path, [*HEALTHY, *broken, *broken, *deployed(4, "after")])
     assert "cannot apply entry 4 (AssignNamespace): Expected `str` matching" in run("inspect", node).stderr
     assert run("skip-entry", 4, "--from", node).exit_code == 0
@@ -165,7 +165,7 @@ def test_a_refused_repair_changes_nothing(tmp_path: Path, words: tuple[object, .
 
 
 def test_an_entry_of_a_newer_version_is_neither_skipped_nor_left_out(tmp_path: Path) -> None:
-    node = make_node(tmp_path / "n1", [*HEALTHY, *logged(3, c.DeleteApp("before"), feature_levels.LEVEL + 1)])
+    node = make_node(tmp_path / "n1", [*HEALTHY, *encode_entry(3, c.DeleteApp("before"), feature_levels.LEVEL + 1)])
     for words in (("skip-entry", 4), ("backup", tmp_path / "backup"), ("recover", "--yes")):
         done = run(*words, "--from", node)
         assert (done.exit_code, "upgrade this node" in done.stderr) == (1, True), done.output

@@ -28,7 +28,9 @@ def program(digest: str, *, at_s: float | None = None, **fields: Any) -> Install
     )
 
 
-def survey(status: NodeStatus = NodeStatus.READY, **installations: Installation | None) -> plan.ClusterInventory:
+def make_inventory(
+    status: NodeStatus = NodeStatus.READY, **installations: Installation | None
+) -> plan.ClusterInventory:
     nodes = {name: Node(id=name, facts=FACTS, status=status, status_since_s=0, joined_at_s=0) for name in installations}
     return plan.ClusterInventory(
         state=State(cluster=CLUSTER, nodes=Map(nodes)),
@@ -60,22 +62,22 @@ def survey(status: NodeStatus = NodeStatus.READY, **installations: Installation 
 )
 def test_the_newest_version_is_chosen_whichever_node_is_asked(newer: Installation, older: Installation | None) -> None:
     for (new, old), asked in itertools.product(("ab", "ba"), "ab"):
-        assert plan.choose_newest_version_node(survey(**{new: newer, old: older}), asked) == new
+        assert plan.choose_newest_version_node(make_inventory(**{new: newer, old: older}), asked) == new
 
 
 def test_a_version_is_dated_by_its_first_installation() -> None:
-    found = survey(a=program("old", at_s=1), b=program("new", at_s=2), c=program("old", at_s=3))
+    found = make_inventory(a=program("old", at_s=1), b=program("new", at_s=2), c=program("old", at_s=3))
     assert [plan.choose_newest_version_node(found, asked) for asked in "abc"] == ["b"] * 3
 
 
 def test_versions_that_cannot_be_ordered_are_rejected() -> None:
     with pytest.raises(UpgradeRefused, match="--from"):
-        plan.choose_newest_version_node(survey(a=program("one"), b=program("other")), "a")
+        plan.choose_newest_version_node(make_inventory(a=program("one"), b=program("other")), "a")
 
 
 @pytest.mark.parametrize("status", NodeStatus)
 def test_only_ready_nodes_and_former_ones_allow_a_restart(status: NodeStatus) -> None:
-    absences = list(plan.list_restart_blockers(survey(status, a=program("old"))))
+    absences = list(plan.list_restart_blockers(make_inventory(status, a=program("old"))))
     assert bool(absences) == (status not in (NodeStatus.READY, NodeStatus.LEFT))
 
 
@@ -83,7 +85,7 @@ def test_only_ready_nodes_and_former_ones_allow_a_restart(status: NodeStatus) ->
 def test_no_daemon_restarts_during_a_reboot(status, absences: list[str]) -> None:
     step = NodeRebootProgress(node_id="a", since_s=0)
     run = RebootRun(id="1", node_ids=("a",), timeout_s=1, step=step, status=status, started_at_s=0)
-    found = survey(a=program("old"))
+    found = make_inventory(a=program("old"))
     assert (
         list(plan.list_restart_blockers(replace(found, state=replace(found.state, reboots=Map({"1": run})))))
         == absences
@@ -91,12 +93,12 @@ def test_no_daemon_restarts_during_a_reboot(status, absences: list[str]) -> None
 
 
 def test_non_voters_upgrade_first_and_the_leader_last() -> None:
-    assert plan.order_nodes_for_upgrade("abcd", survey()) == ["d", "b", "c", "a"]
+    assert plan.order_nodes_for_upgrade("abcd", make_inventory()) == ["d", "b", "c", "a"]
 
 
 @pytest.mark.parametrize("method", Method)
 def test_a_node_that_cannot_upgrade_gets_a_reason_and_its_command(method: Method) -> None:
-    found = survey(a=program("old", method=method, obstacle="no systemd"))
+    found = make_inventory(a=program("old", method=method, obstacle="no systemd"))
     (node,) = plan.plan_node_upgrades(found, program("new"), make_install_command(FACTS, "sha256//a+b="))
     assert (node.status, bool(node.message)) == ("manual", True)
     assert (
@@ -113,6 +115,6 @@ def test_a_node_that_cannot_upgrade_gets_a_reason_and_its_command(method: Method
 
 
 def test_the_restart_of_the_only_voter_is_announced() -> None:
-    found = replace(survey(a=program("old"), b=program("new")), voters=("a",))
+    found = replace(make_inventory(a=program("old"), b=program("new")), voters=("a",))
     (warning,) = plan.list_leader_outage_warnings(found, plan.plan_node_upgrades(found, program("new"), ""))
     assert "node a restarts" in warning

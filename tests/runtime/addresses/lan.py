@@ -37,7 +37,7 @@ from tests.runtime.peer_net import FakeChannel, PeerNet
 
 V4, V6 = "198.18.0.50", "2001:db8::50"
 PORT = 8080
-_PATIENCE_S = 40
+_TIMEOUT_S = 40
 _NAMESPACE = contextvars.ContextVar("namespace")
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -75,14 +75,14 @@ class _Channel(FakeChannel):
 
 
 async def until(condition, what):
-    with trio.move_on_after(_PATIENCE_S):
+    with trio.move_on_after(_TIMEOUT_S):
         while not (result := condition()):  # noqa: ASYNC110 - the kernel's state
             await trio.sleep(0.05)
         return result
     raise AssertionError(f"expected {what}")
 
 
-class StandInProxy:
+class FakeProxy:
     """A process with HAProxy's name."""
 
     def __init__(self, folder):
@@ -117,7 +117,7 @@ class Host:
         self.folder = Path(f"/dev/shm/hivemind-test-{os.getpid()}-addresses-{name}")
         self.keepalived = Keepalived(self.folder)
         (lan.folder / name).mkdir()
-        self.proxy = StandInProxy(lan.folder / name)
+        self.proxy = FakeProxy(lan.folder / name)
         self.holder = self._daemon = None
         self._stopped = trio.Event()
         lan.sh(
@@ -177,7 +177,7 @@ class Host:
             group = os.getpgid(int((self.folder / "parent.pid").read_text()))
             os.killpg(group, signal.SIGKILL)
 
-    async def ask_status(self):
+    async def fetch_status(self):
         with self.inside():
             return await self._lan.peers.channel(self.name).nodes.call(self.name, ADDRESS_STATUS, None)
 
@@ -247,15 +247,15 @@ class Lan:
 
         return await until(find, f"one holder of {address}")
 
-    async def wait_until_fit(self, *addresses):
-        with trio.fail_after(_PATIENCE_S):
+    async def wait_until_eligible(self, *addresses):
+        with trio.fail_after(_TIMEOUT_S):
             for host, address in itertools.product(self.nodes, addresses):
-                while (await host.ask_status())[address].problem:  # noqa: ASYNC110 - the kernel's state
+                while (await host.fetch_status())[address].problem:  # noqa: ASYNC110 - the kernel's state
                     await trio.sleep(0.05)
 
-    async def hear_adverts(self, host, count):
+    async def wait_for_adverts(self, host, count):
         """Return when `count` further adverts have reached `host`. After four, it would have claimed an address."""
-        with host.inside(), trio.fail_after(_PATIENCE_S), trio.socket.socket(type=socket.SOCK_RAW, proto=112) as wire:
+        with host.inside(), trio.fail_after(_TIMEOUT_S), trio.socket.socket(type=socket.SOCK_RAW, proto=112) as wire:
             for _ in range(count):
                 await wire.recv(128)
 
@@ -265,21 +265,21 @@ class Lan:
 
     async def ask(self, address):
         """Return the name of the host that answers a new connection."""
-        with trio.fail_after(_PATIENCE_S):
+        with trio.fail_after(_TIMEOUT_S):
             async with await self.connect(address) as stream:
-                return await ask_name(stream)
+                return await request_name(stream)
 
     @asynccontextmanager
-    async def asking(self, address):
+    async def keep_requesting(self, address):
         """Make new connections all the time, each with a slow request. Yields the counts of answers. None may fail."""
         answers, is_done = Counter(), trio.Event()
 
         async def repeat():
             while not is_done.is_set():
-                with trio.fail_after(_PATIENCE_S):
+                with trio.fail_after(_TIMEOUT_S):
                     async with await self.connect(address) as stream:
                         await trio.sleep(0.02)
-                        answers[await ask_name(stream)] += 1
+                        answers[await request_name(stream)] += 1
 
         async with trio.open_nursery() as nursery:
             for _ in range(4):
@@ -288,8 +288,8 @@ class Lan:
             is_done.set()
 
 
-async def ask_name(stream):
-    with trio.fail_after(_PATIENCE_S):
+async def request_name(stream):
+    with trio.fail_after(_TIMEOUT_S):
         await stream.send_all(b"?")
         return (await stream.receive_some()).decode()
 

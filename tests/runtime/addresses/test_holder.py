@@ -20,7 +20,7 @@ from runtime.addresses.keepalived_config import ADVERT_S
 from runtime.addresses.rpcs import ADDRESS_PROBE, AddressStatus, ProbeRequest
 from runtime.addresses.vrrp_sources import VrrpSource
 from runtime.data_mounts.memory_folder import MemoryFolder
-from tests.runtime.addresses.lan import PORT, V4, V6, ask_name, open_lan, until
+from tests.runtime.addresses.lan import PORT, V4, V6, open_lan, request_name, until
 from tests.runtime.network.conftest import own_network  # noqa: F401
 
 pytestmark = [pytest.mark.lab, pytest.mark.keepalived]
@@ -28,23 +28,23 @@ soak = pytest.mark.soak
 
 
 @pytest.fixture
-def lan_of(own_network, tmp_path, monkeypatch):  # noqa: F811
+def make_lan(own_network, tmp_path, monkeypatch):  # noqa: F811
     return partial(open_lan, tmp_path, monkeypatch)
 
 
-async def test_an_address_is_held_fails_over_and_is_deleted(lan_of):
-    async with lan_of(3) as lan:
+async def test_an_address_is_held_fails_over_and_is_deleted(make_lan):
+    async with make_lan(3) as lan:
         await lan.create(V4, V6)
         for address in (V4, V6):
             first = await lan.wait_for_holder(address)
             assert await lan.ask(address) == first.name
-            assert (await first.ask_status())[address] == AddressStatus(held=True, interface="eth0")
+            assert (await first.fetch_status())[address] == AddressStatus(held=True, interface="eth0")
         for address in (V4, V6):
             first = await lan.wait_for_holder(address)
             lan.sh(f"ip link set {first.name} down")
             second = await lan.wait_for_holder(address, but=[first])
             assert await lan.ask(address) == second.name
-            assert (await first.ask_status())[address].problem == "the link of eth0 is down"
+            assert (await first.fetch_status())[address].problem == "the link of eth0 is down"
             lan.sh(f"ip link set {first.name} up")
 
         for address in (V4, V6):
@@ -54,14 +54,14 @@ async def test_an_address_is_held_fails_over_and_is_deleted(lan_of):
 
 
 @pytest.mark.parametrize("address", [V4, pytest.param(V6, marks=soak)])
-async def test_a_drain_breaks_no_connection(lan_of, address):
-    async with lan_of(3) as lan:
+async def test_a_drain_breaks_no_connection(make_lan, address):
+    async with make_lan(3) as lan:
         await lan.create(address)
-        await lan.wait_until_fit(address)
+        await lan.wait_until_eligible(address)
         first = await lan.wait_for_holder(address)
         async with await lan.connect(address) as lasting:
-            assert await ask_name(lasting) == first.name
-            async with lan.asking(address) as answers:
+            assert await request_name(lasting) == first.name
+            async with lan.keep_requesting(address) as answers:
                 await until(lambda: answers[first.name] > 10, "answers")
                 await lan.drain(first)
                 second = await lan.wait_for_holder(address, but=[first])
@@ -69,7 +69,7 @@ async def test_a_drain_breaks_no_connection(lan_of, address):
             # Both sides ask for each other's hardware address again, and the former holder must not claim the address.
             for host in (lan.client, first):
                 host.sh("ip neighbour flush all")
-                assert await ask_name(lasting) == first.name
+                assert await request_name(lasting) == first.name
                 assert await lan.ask(address) == second.name
         assert first.proxy.keep_alives_ended == 1
         await until(lambda: all(each.ip != address for each in first.list_addresses()), "the end of the handover")
@@ -77,31 +77,31 @@ async def test_a_drain_breaks_no_connection(lan_of, address):
 
 
 @soak
-async def test_connections_to_containers_outlast_the_lease(lan_of, monkeypatch):
+async def test_connections_to_containers_outlast_the_lease(make_lan, monkeypatch):
     """A published port has no socket on the node, only an entry of connection tracking."""
     monkeypatch.setattr("runtime.addresses.connection_forwarding.LEASE_S", 3)
     monkeypatch.setattr("runtime.addresses.handover._RENEW_S", 0.5)
-    async with lan_of(2) as lan:
+    async with make_lan(2) as lan:
         for host in lan.nodes:
             rule = f"ip daddr {V4} tcp dport {PORT} dnat to {host.address}"
             host.sh(f"nft 'table ip ports {{ chain arriving {{ type nat hook prerouting priority -110; {rule}; }}; }}'")
         await lan.create(V4)
-        await lan.wait_until_fit(V4)
+        await lan.wait_until_eligible(V4)
         first = await lan.wait_for_holder(V4)
         async with await lan.connect(V4) as lasting:
             await lan.drain(first)
             await lan.wait_for_holder(V4, but=[first])
-            await lan.hear_adverts(first, 15)
-            assert await ask_name(lasting) == first.name
+            await lan.wait_for_adverts(first, 15)
+            assert await request_name(lasting) == first.name
 
 
 @soak
-async def test_draining_nodes_in_turn_or_all_at_once_leaves_one_holder(lan_of):
-    async with lan_of(2) as lan:
+async def test_draining_nodes_in_turn_or_all_at_once_leaves_one_holder(make_lan):
+    async with make_lan(2) as lan:
         await lan.create(V4)
-        await lan.wait_until_fit(V4)
+        await lan.wait_until_eligible(V4)
         holder = await lan.wait_for_holder(V4)
-        async with lan.asking(V4) as answers:
+        async with lan.keep_requesting(V4) as answers:
             for _ in range(4):
                 await lan.drain(former := holder)
                 holder = await lan.wait_for_holder(V4, but=[former])
@@ -110,27 +110,27 @@ async def test_draining_nodes_in_turn_or_all_at_once_leaves_one_holder(lan_of):
                 await until(lambda: answers[holder.name] > enough, "answers of the successor")  # noqa: B023
             await lan.drain(former)
             await lan.drain(holder)
-            await lan.hear_adverts(former, 8)
+            await lan.wait_for_adverts(former, 8)
             assert await lan.wait_for_holder(V4) is holder
         await lan.drain(former, enable=False)
         await lan.wait_for_holder(V4, but=[holder])
 
 
 @soak
-async def test_new_nodes_new_addresses_and_restarts_of_the_daemon_move_nothing(lan_of):
+async def test_new_nodes_new_addresses_and_restarts_of_the_daemon_move_nothing(make_lan):
     """The newcomers have higher addresses, so they would win an election. One advertises another network."""
-    async with lan_of(1) as lan:
+    async with make_lan(1) as lan:
         await lan.create(V4, V6)
         (first,) = lan.nodes
         await until(lambda: first.holds(V4) and first.holds(V6), "the only node to hold both")
         pid = (first.folder / "vrrp.pid").read_text()
-        async with lan.asking(V4) as answers:
-            await lan.hear_adverts(await lan.add_node(), 5)
-            await lan.hear_adverts(await lan.add_node(advertised="198.51.100.3"), 5)
+        async with lan.keep_requesting(V4) as answers:
+            await lan.wait_for_adverts(await lan.add_node(), 5)
+            await lan.wait_for_adverts(await lan.add_node(advertised="198.51.100.3"), 5)
             await first.stop_daemon()
-            await lan.hear_adverts(lan.nodes[1], 5)
+            await lan.wait_for_adverts(lan.nodes[1], 5)
             first.start_daemon()
-            await lan.hear_adverts(lan.nodes[2], 5)
+            await lan.wait_for_adverts(lan.nodes[2], 5)
             assert [host.count_elections() for host in lan.nodes] == [2, 0, 0]
             await lan.create("198.18.0.51")
             await lan.wait_for_holder("198.18.0.51")
@@ -139,41 +139,41 @@ async def test_new_nodes_new_addresses_and_restarts_of_the_daemon_move_nothing(l
 
 
 @soak
-async def test_a_partition_ends_with_one_holder_that_clients_know(lan_of):
-    async with lan_of(2) as lan:
+async def test_a_partition_ends_with_one_holder_that_clients_know(make_lan):
+    async with make_lan(2) as lan:
         await lan.create(V4, V6)
-        await lan.wait_until_fit(V4, V6)
+        await lan.wait_until_eligible(V4, V6)
         await until(lambda: all(len(host.holder._gateways._misses) == 2 for host in lan.nodes), "answers of routers")
         for cut_off in lan.nodes:
             lan.sh(f"ip link set {cut_off.name} master apart")
             await until(lambda: all(host.holds(V4) and host.holds(V6) for host in lan.nodes), "two holders")
             weight = cut_off.folder / "weight_198_18_0_50"
             await until(lambda weight=weight: int(weight.read_text()) < 0, "a lost router")
-            assert "router" in (await cut_off.ask_status())[V4].problem
+            assert "router" in (await cut_off.fetch_status())[V4].problem
             lan.sh(f"ip link set {cut_off.name} master lan")
             for address in (V4, V6):
                 holder = await lan.wait_for_holder(address)
                 assert await lan.ask(address) == holder.name
-            await lan.wait_until_fit(V4, V6)
+            await lan.wait_until_eligible(V4, V6)
 
 
 @soak
-async def test_a_node_that_cannot_serve_releases_the_address_without_any_daemon(lan_of, monkeypatch):
-    async with lan_of(2) as lan:
+async def test_a_node_that_cannot_serve_releases_the_address_without_any_daemon(make_lan, monkeypatch):
+    async with make_lan(2) as lan:
         fsm = lan.cluster.fsm
         domain = Setting(key=API_DOMAIN, value="api.example.com", set_at_s=0.0)
         fsm.state = replace(fsm.state, settings=fsm.state.settings.set(API_DOMAIN, domain))
         for host in lan.nodes:
             host.proxy.start()
         await lan.create(V4)
-        await lan.wait_until_fit(V4)
+        await lan.wait_until_eligible(V4)
         first = await lan.wait_for_holder(V4)
         for host in lan.nodes:
             await host.stop_daemon()
         first.proxy.stop()
         second = await lan.wait_for_holder(V4, but=[first])
         second.proxy.stop()
-        await lan.hear_adverts(first, 8)
+        await lan.wait_for_adverts(first, 8)
         assert second.holds(V4)
 
         for host in lan.nodes:
@@ -181,16 +181,16 @@ async def test_a_node_that_cannot_serve_releases_the_address_without_any_daemon(
         monkeypatch.setattr(holder_module, "DAEMON_LEASE_S", 3.0)
         for host in lan.nodes:
             host.start_daemon()
-        await lan.hear_adverts(first, 8)
+        await lan.wait_for_adverts(first, 8)
         await second.stop_daemon()
         await lan.wait_for_holder(V4, but=[second])
 
 
 @soak
-async def test_orphaned_addresses_are_removed(lan_of):
-    async with lan_of(2) as lan:
+async def test_orphaned_addresses_are_removed(make_lan):
+    async with make_lan(2) as lan:
         await lan.create(V4)
-        await lan.wait_until_fit(V4)
+        await lan.wait_until_eligible(V4)
         first = await lan.wait_for_holder(V4)
         await first.stop_daemon()
         first.kill_keepalived()
@@ -210,12 +210,12 @@ async def test_orphaned_addresses_are_removed(lan_of):
 
 
 @soak
-async def test_a_node_that_leaves_hands_over_and_keeps_nothing(lan_of):
-    async with lan_of(2) as lan:
+async def test_a_node_that_leaves_hands_over_and_keeps_nothing(make_lan):
+    async with make_lan(2) as lan:
         await lan.create(V4)
-        await lan.wait_until_fit(V4)
+        await lan.wait_until_eligible(V4)
         first = await lan.wait_for_holder(V4)
-        async with lan.asking(V4) as answers:
+        async with lan.keep_requesting(V4) as answers:
             await until(lambda: answers, "answers")
             with first.inside():
                 await first.holder.remove()
@@ -226,50 +226,50 @@ async def test_a_node_that_leaves_hands_over_and_keeps_nothing(lan_of):
 
 
 @soak
-async def test_only_nodes_with_the_label_take_part(lan_of):
-    async with lan_of(1) as lan:
+async def test_only_nodes_with_the_label_take_part(make_lan):
+    async with make_lan(1) as lan:
         edge = await lan.add_node(labels={"edge": "yes"})
         await lan.create(V4, node_selector={"edge": "yes"})
         assert await lan.wait_for_holder(V4) is edge
         assert not lan.nodes[0].folder.exists()
-        assert await lan.nodes[0].ask_status() == {}
+        assert await lan.nodes[0].fetch_status() == {}
 
 
 @soak
 @pytest.mark.parametrize(("own", "bits", "other"), [(V4, 24, V6), (V4, 32, V6), (V6, 128, V4)])
-async def test_a_machine_keeps_an_address_of_its_own(lan_of, own, bits, other):
+async def test_a_machine_keeps_an_address_of_its_own(make_lan, own, bits, other):
     """DHCPv6 gives out single addresses, and so may a keepalived of the machine's owner."""
-    async with lan_of(0) as lan:
+    async with make_lan(0) as lan:
         await lan.create(V4, V6)
         host = await lan.add_node()
         host.sh(f"ip address add {own}/{bits} dev eth0")
         await lan.wait_for_holder(other)
-        assert "an address of its own" in (await host.ask_status())[own].problem
+        assert "an address of its own" in (await host.fetch_status())[own].problem
         with host.inside():
             await host.holder.remove()
         assert (host.holds(own), host.holds(other)) == (True, False)
 
 
 @soak
-async def test_a_node_that_is_removed_while_its_daemon_is_down_does_not_claim_the_address(lan_of):
-    async with lan_of(1) as lan:
+async def test_a_node_that_is_removed_while_its_daemon_is_down_does_not_claim_the_address(make_lan):
+    async with make_lan(1) as lan:
         await lan.create(V4)
         holder = await lan.wait_for_holder(V4)
-        await lan.hear_adverts(removed := await lan.add_node(), 5)
-        await lan.wait_until_fit(V4)
+        await lan.wait_for_adverts(removed := await lan.add_node(), 5)
+        await lan.wait_until_eligible(V4)
         await removed.stop_daemon()
         fsm = lan.cluster.fsm
         fsm.state = replace(fsm.state, nodes=fsm.state.nodes.delete(removed.name))
         await until(lambda: removed.name not in holder.holder._told, "the holder to notice")
         with trio.move_on_after(20 * ADVERT_S):
-            await lan.hear_adverts(removed, 10)
+            await lan.wait_for_adverts(removed, 10)
         assert (holder.holds(V4), removed.count_elections()) == (True, 0)
 
 
 @soak
 @pytest.mark.parametrize("is_killed", [False, True])
-async def test_an_uninstallation_ends_keepalived(lan_of, is_killed):
-    async with lan_of(1) as lan:
+async def test_an_uninstallation_ends_keepalived(make_lan, is_killed):
+    async with make_lan(1) as lan:
         await lan.create(V4, V6)
         await lan.wait_for_holder(V4)
         host = await lan.wait_for_holder(V6)
@@ -282,25 +282,25 @@ async def test_an_uninstallation_ends_keepalived(lan_of, is_killed):
 
 
 @soak
-async def test_a_holder_that_loses_its_label_hands_over(lan_of):
-    async with lan_of(2) as lan:
+async def test_a_holder_that_loses_its_label_hands_over(make_lan):
+    async with make_lan(2) as lan:
         for host in lan.nodes:
             await lan.cluster.do(LabelNode(host.name, {"edge": "yes"}))
         await lan.create(V4, node_selector={"edge": "yes"})
-        await lan.wait_until_fit(V4)
+        await lan.wait_until_eligible(V4)
         first = await lan.wait_for_holder(V4)
         async with await lan.connect(V4) as lasting:
             await lan.cluster.do(LabelNode(first.name, {}))
             second = await lan.wait_for_holder(V4, but=[first])
             await until(lambda: not first.keepalived.is_running(), "the end of keepalived")
-            assert (await ask_name(lasting), await lan.ask(V4)) == (first.name, second.name)
+            assert (await request_name(lasting), await lan.ask(V4)) == (first.name, second.name)
         await until(lambda: not first.folder.exists(), "no files")
 
 
 @soak
-async def test_a_former_holder_whose_daemon_dies_loses_the_address_automatically(lan_of, monkeypatch):
+async def test_a_former_holder_whose_daemon_dies_loses_the_address_automatically(make_lan, monkeypatch):
     monkeypatch.setattr("runtime.addresses.connection_forwarding.LEASE_S", 2)
-    async with lan_of(1) as lan:
+    async with make_lan(1) as lan:
         (host,) = lan.nodes
         with host.inside():
             await connection_forwarding.keep_on_loopback(V4, VrrpSource("eth0", host.address))
@@ -311,8 +311,8 @@ async def test_a_former_holder_whose_daemon_dies_loses_the_address_automatically
 
 
 @soak
-async def test_a_lone_candidate_sends_no_adverts(lan_of):
-    async with lan_of(1) as lan:
+async def test_a_lone_candidate_sends_no_adverts(make_lan):
+    async with make_lan(1) as lan:
         lan.sh(
             "nft 'table bridge tap { counter adverts {}; chain arriving {"
             " type filter hook prerouting priority 0; meta l4proto 112 counter name adverts; }; }'"
@@ -325,19 +325,19 @@ async def test_a_lone_candidate_sends_no_adverts(lan_of):
 
 
 @soak
-async def test_another_keepalived_with_the_same_router_id_is_left_alone(lan_of, tmp_path):
+async def test_another_keepalived_with_the_same_router_id_is_left_alone(make_lan, tmp_path):
     """It uses multicast and a higher priority, on a node's own machine."""
     other, config = "198.18.0.99", "vrrp_instance own {\n interface eth0\n virtual_router_id 50\n priority 200\n"
     (folder := tmp_path / "own").mkdir()
     own = keepalived.Keepalived(folder)
-    async with lan_of(2) as lan:
+    async with make_lan(2) as lan:
         host = lan.nodes[0]
         try:
             with host.inside():
                 await own.start_or_reload(f"{config} virtual_ipaddress {{\n {other}\n }}\n}}\n")
             await lan.create(V4)
             assert lan.cluster.fsm.state.addresses[V4].router_id == 50
-            await lan.wait_until_fit(V4)
+            await lan.wait_until_eligible(V4)
             assert await lan.wait_for_holder(other) is host
             await lan.drain(first := await lan.wait_for_holder(V4))
             await lan.wait_for_holder(V4, but=[first])
@@ -349,9 +349,9 @@ async def test_another_keepalived_with_the_same_router_id_is_left_alone(lan_of, 
             await own.stop()
 
 
-async def test_a_node_without_keepalived_or_a_subnet_reports_it(lan_of, monkeypatch):
+async def test_a_node_without_keepalived_or_a_subnet_reports_it(make_lan, monkeypatch):
     monkeypatch.setattr(keepalived.shutil, "which", lambda name, path: None)
-    async with lan_of(1) as lan:
+    async with make_lan(1) as lan:
         (host,) = lan.nodes
         nodes = lan.peers.channel(host.name).nodes
         with host.inside():
@@ -360,6 +360,6 @@ async def test_a_node_without_keepalived_or_a_subnet_reports_it(lan_of, monkeypa
         assert "keepalived is not installed" in result.problem
         await lan.create(V4, "198.51.100.50")
         await until(lambda: host.holder._problem, "a problem")
-        status = await host.ask_status()
+        status = await host.fetch_status()
         assert "keepalived is not installed" in status[V4].problem
         assert "no interface with a subnet" in status["198.51.100.50"].problem

@@ -27,7 +27,7 @@ PRIVATE, USUAL = "sha256:private", {"web:latest": "sha256:usual"}
 LOANS = {"web:latest": PRIVATE, "fresh:1": PRIVATE}
 
 
-class Names:
+class FakeImageEngine:
     """An engine with images, and without a registry. `changed` is called before and after each change of a name."""
 
     def __init__(self, ids, changed=lambda: None):
@@ -117,7 +117,7 @@ async def test_others_keep_their_image_while_a_build_borrows_its_tag(docker_host
 
 async def test_a_tag_is_borrowed_only_after_pending_calls_that_use_it():
     """A container's creation has decided on the plain name, and reaches the engine after the build has begun."""
-    names, lent, done = TemporaryImageTags(Names(USUAL)), trio.Event(), trio.Event()
+    names, lent, done = TemporaryImageTags(FakeImageEngine(USUAL)), trio.Event(), trio.Event()
 
     async def build():
         async with names.override_tags({"web:latest": PRIVATE}):
@@ -148,7 +148,7 @@ async def assert_usual_images(engine, names):
     assert (await pulls.ensure(ImageRequest("web:latest", "blog", "always"), print)).image_id == USUAL["web:latest"]
     with pytest.raises(ImageNotFound):
         await pulls.ensure(ImageRequest("fresh:1", "blog"), print)
-    assert engine.ids == Names(USUAL).ids
+    assert engine.ids == FakeImageEngine(USUAL).ids
 
 
 async def test_tags_are_restored_if_the_daemon_is_killed_at_any_point_of_a_build(tmp_path):
@@ -156,9 +156,9 @@ async def test_tags_are_restored_if_the_daemon_is_killed_at_any_point_of_a_build
 
     def keep_remains():
         for asks in ("container", "build", "nothing"):
-            remains.append((asks, Names(engine.ids), shutil.copytree(folder, tmp_path / str(len(remains)))))
+            remains.append((asks, FakeImageEngine(engine.ids), shutil.copytree(folder, tmp_path / str(len(remains)))))
 
-    engine, folder = Names(USUAL, keep_remains), tmp_path / "daemon"
+    engine, folder = FakeImageEngine(USUAL, keep_remains), tmp_path / "daemon"
     folder.mkdir()
     async with TemporaryImageTags(engine, folder).override_tags(LOANS):
         assert LOANS.items() <= engine.ids.items()
@@ -169,11 +169,11 @@ async def test_tags_are_restored_if_the_daemon_is_killed_at_any_point_of_a_build
             await assert_usual_images(left, names)
         elif asks == "build":
             async with names.override_tags({}):
-                assert left.ids == Names(USUAL).ids
+                assert left.ids == FakeImageEngine(USUAL).ids
         else:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(names.run)
-                while left.ids != Names(USUAL).ids:
+                while left.ids != FakeImageEngine(USUAL).ids:
                     await trio.lowlevel.checkpoint()
                 nursery.cancel_scope.cancel()
 
@@ -182,7 +182,7 @@ async def test_tags_stay_protected_if_the_engine_fails_at_the_end_of_a_build(tmp
     def fail():
         raise EngineUnavailable("connection refused")
 
-    engine = Names(USUAL)
+    engine = FakeImageEngine(USUAL)
     names = TemporaryImageTags(engine, tmp_path)
     with pytest.raises(EngineUnavailable):
         async with names.override_tags(LOANS):
@@ -192,15 +192,15 @@ async def test_tags_stay_protected_if_the_engine_fails_at_the_end_of_a_build(tmp
 
 
 async def test_a_tag_that_a_user_has_reassigned_is_kept(tmp_path):
-    engine = Names(USUAL)
+    engine = FakeImageEngine(USUAL)
     async with TemporaryImageTags(engine, tmp_path).override_tags(LOANS):
         engine.ids["fresh:1"] = USUAL["web:latest"]
     assert engine.ids["fresh:1"] == USUAL["web:latest"]
 
 
 async def test_no_tag_is_borrowed_unless_it_is_recorded(tmp_path):
-    engine = Names(USUAL)
+    engine = FakeImageEngine(USUAL)
     with pytest.raises(EngineError, match="cannot be recorded"):
         async with TemporaryImageTags(engine, tmp_path / "missing").override_tags(LOANS):
             pass
-    assert engine.ids == Names(USUAL).ids
+    assert engine.ids == FakeImageEngine(USUAL).ids

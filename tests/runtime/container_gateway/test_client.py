@@ -19,7 +19,7 @@ from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import LocalCluster
 from tests.runtime.peer_net import PeerNet
 
-VITALS = [NodeResourceSample(timestamp_s=1.0, cpu_percent=3.5), NodeResourceSample(timestamp_s=2.0, cpu_percent=4.5)]
+SAMPLES = [NodeResourceSample(timestamp_s=1.0, cpu_percent=3.5), NodeResourceSample(timestamp_s=2.0, cpu_percent=4.5)]
 
 
 class Pair:
@@ -54,7 +54,7 @@ async def pair() -> AsyncIterator[Pair]:
         for node_id in ("n1", "n2"):
             channel = net.channel(node_id)
             # Node n2 has no containers, so all its answers come from n1.
-            local = LocalContainerHandlers(agent, engine if node_id == "n1" else FakeEngine(), lambda: VITALS)
+            local = LocalContainerHandlers(agent, engine if node_id == "n1" else FakeEngine(), lambda: SAMPLES)
             it.gateways[node_id] = ContainerGateway(channel.nodes, local)
         yield it
         nursery.cancel_scope.cancel()
@@ -70,7 +70,7 @@ async def test_any_node_serves_requests_for_the_container(node_id: str) -> None:
         report = await gateway.health(it.task)
         assert report.health is Health.NONE
         assert len(report.history) == 1
-        assert await it.net.channel(node_id).nodes.call("n1", NODE_HISTORY, None) == VITALS
+        assert await it.net.channel(node_id).nodes.call("n1", NODE_HISTORY, None) == SAMPLES
         async with gateway.logs(it.task) as lines:
             assert [line async for found in lines for line in found] == it.engine.log_lines
         assert await it.lines(node_id, tail=1) == [b"two \xff"]

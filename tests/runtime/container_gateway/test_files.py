@@ -21,7 +21,7 @@ class Local:
     async def read_files(self, request: FileRequest) -> AsyncIterator[AsyncIterator[bytes]]:
         if request.path == "/missing":
             raise FileMissing("/missing: no such file or directory")
-        yield Pieces(100, breaks=request.path == "/broken")
+        yield Chunks(100, breaks=request.path == "/broken")
 
     async def write_files(self, request: FileRequest, pieces: AsyncIterator[bytes]) -> None:
         if request.path == "/missing":
@@ -29,7 +29,7 @@ class Local:
         self.written = b"".join([piece async for piece in pieces])
 
 
-class Pieces(AsyncIterator[bytes]):
+class Chunks(AsyncIterator[bytes]):
     def __init__(self, number: int, *, breaks: bool = False) -> None:
         self._left = number
         self._breaks = breaks
@@ -59,7 +59,7 @@ async def test_archives_of_any_length_arrive_whole() -> None:
         peers = net.channel("n2").nodes
         async with peers.call_streaming("n1", READ_FILES, FileRequest("t1", "/data")) as archive:
             assert sum([len(piece) async for piece in archive]) == 5_000_000
-        await peers.call_streaming("n1", WRITE_FILES, FileRequest("t1", "/data"), Pieces(100))
+        await peers.call_streaming("n1", WRITE_FILES, FileRequest("t1", "/data"), Chunks(100))
         assert len(local.written) == 5_000_000
 
 
@@ -80,4 +80,4 @@ async def test_a_rejection_includes_its_reason(node_id: str, error: type[Gateway
             async with peers.call_streaming(node_id, READ_FILES, request):
                 pass
         with pytest.raises(error):
-            await peers.call_streaming(node_id, WRITE_FILES, request, Pieces(3))
+            await peers.call_streaming(node_id, WRITE_FILES, request, Chunks(3))

@@ -6,16 +6,16 @@ from runtime.databases import wal_archive as archive_module
 from runtime.databases.archive_verification import verify_archive
 from runtime.stores.store import StoreError
 from runtime.volumes.results import ArchiveRefused
-from tests.runtime.databases.test_wal_archiver import LINE, SEGMENT, SYSTEM, Scene, open_archive
+from tests.runtime.databases.test_wal_archiver import LINE, SEGMENT, SYSTEM, Scenario, open_archive
 
 pytestmark = pytest.mark.slow
 OBJECTS = 14
 
 
 @pytest.fixture
-def scene(tmp_path, monkeypatch):
+def scenario(tmp_path, monkeypatch):
     monkeypatch.setattr(archive_module, "_SEGMENT_SIZES", [SEGMENT])
-    return Scene(tmp_path / "target")
+    return Scenario(tmp_path / "target")
 
 
 async def fill(scene):
@@ -41,7 +41,7 @@ async def verify(scene, archiver=None):
     return ""
 
 
-async def list_offered(scene):
+async def list_restorable_times(scene):
     """Return the offered times, each of which must have a chain whose objects are all whole."""
     archive, offered = open_archive(scene.root), set()
     catalog, history = await archive.read_catalog(), await archive.name_history(LINE, SYSTEM)
@@ -65,77 +65,77 @@ async def list_offered(scene):
     ("fault", "is_running"),
     [("damaged", True), pytest.param("damaged", False, marks=pytest.mark.soak), ("deleted", True)],
 )
-async def test_each_listed_time_can_be_restored_afterwards(scene, number, fault, is_running):
-    async with scene.archiving() as archiver:
-        paths = await fill(scene)
+async def test_each_listed_time_can_be_restored_afterwards(scenario, number, fault, is_running):
+    async with scenario.archiving() as archiver:
+        paths = await fill(scenario)
         assert len(paths) <= OBJECTS
-        before, path = await list_offered(scene), paths[number % len(paths)]
+        before, path = await list_restorable_times(scenario), paths[number % len(paths)]
         path.write_bytes(b"x" * 64) if fault == "damaged" else path.unlink()
-        scene.orders = 0
-        problem = await verify(scene, archiver if is_running else None)
-        lost = before - await list_offered(scene)
+        scenario.orders = 0
+        problem = await verify(scenario, archiver if is_running else None)
+        lost = before - await list_restorable_times(scenario)
         # A deleted backup looks like one that has expired.
         assert problem or not lost or (fault, path.parent.name) == ("deleted", "nightly")
         if problem and is_running:
             await archiver.flush()
-            assert scene.gaps
-            assert scene.orders
-            await scene.back_up()
-            at_s = await scene.send(10)
-            assert await verify(scene, archiver) == ""
-            assert at_s in await list_offered(scene)
+            assert scenario.gaps
+            assert scenario.orders
+            await scenario.back_up()
+            at_s = await scenario.send(10)
+            assert await verify(scenario, archiver) == ""
+            assert at_s in await list_restorable_times(scenario)
 
 
-async def test_a_complete_archive_passes(scene):
-    async with scene.archiving() as archiver:
-        paths = await fill(scene)
-        assert await verify(scene, archiver) == ""
+async def test_a_complete_archive_passes(scenario):
+    async with scenario.archiving() as archiver:
+        paths = await fill(scenario)
+        assert await verify(scenario, archiver) == ""
     assert all(path.exists() for path in paths)
-    assert (scene.gaps, list(scene.root.rglob("*.damaged"))) == ([], [])
+    assert (scenario.gaps, list(scenario.root.rglob("*.damaged"))) == ([], [])
 
 
 @pytest.mark.parametrize(("place", "fails_again"), [(2, False), (-2, True)])
-async def test_a_gap_is_found_without_an_archiver_and_counts_until_a_base_backup_follows(scene, place, fails_again):
-    async with scene.archiving():
-        await fill(scene)
-    scene.list_chunks()[place].unlink()
-    assert "WAL is missing after" in await verify(scene)
-    assert bool(await verify(scene)) == fails_again
+async def test_a_gap_is_found_without_an_archiver_and_counts_until_a_base_backup_follows(scenario, place, fails_again):
+    async with scenario.archiving():
+        await fill(scenario)
+    scenario.list_chunks()[place].unlink()
+    assert "WAL is missing after" in await verify(scenario)
+    assert bool(await verify(scenario)) == fails_again
 
 
-async def test_a_repaired_object_is_valid_again(scene):
-    async with scene.archiving():
-        await fill(scene)
-    before, path = await list_offered(scene), scene.list_chunks()[2]
+async def test_a_repaired_object_is_valid_again(scenario):
+    async with scenario.archiving():
+        await fill(scenario)
+    before, path = await list_restorable_times(scenario), scenario.list_chunks()[2]
     whole = path.read_bytes()
     path.write_bytes(whole[:-9])
-    assert f"{path.name} is damaged" in await verify(scene)
-    assert await list_offered(scene) < before
+    assert f"{path.name} is damaged" in await verify(scenario)
+    assert await list_restorable_times(scenario) < before
     path.write_bytes(whole)
-    assert await verify(scene) == ""
-    assert await list_offered(scene) == before
+    assert await verify(scenario) == ""
+    assert await list_restorable_times(scenario) == before
 
 
-async def test_wal_of_the_current_segment_is_sent_again(scene):
+async def test_wal_of_the_current_segment_is_sent_again(scenario):
     """A new base backup alone would not help: it needs its whole first segment."""
-    async with scene.archiving() as archiver:
-        await scene.back_up()
-        at_s, path = await scene.send(10), scene.list_chunks()[-1]
-        await scene.send(10)
+    async with scenario.archiving() as archiver:
+        await scenario.back_up()
+        at_s, path = await scenario.send(10), scenario.list_chunks()[-1]
+        await scenario.send(10)
         path.write_bytes(b"")
-        assert await verify(scene, archiver)
+        assert await verify(scenario, archiver)
         await archiver.flush()
         assert archiver.status.until_s
-    assert await scene.can_restore(at_s)
+    assert await scenario.can_restore(at_s)
 
 
-async def test_damage_markers_expire_with_their_objects(scene):
-    async with scene.archiving() as archiver:
-        await fill(scene)
-        path = scene.list_chunks()[0]
+async def test_damage_markers_expire_with_their_objects(scenario):
+    async with scenario.archiving() as archiver:
+        await fill(scenario)
+        path = scenario.list_chunks()[0]
         path.write_bytes(b"")
-        assert await verify(scene, archiver)
-        for backup in scene.backups:
+        assert await verify(scenario, archiver)
+        for backup in scenario.backups:
             backup.unlink()
-        await scene.back_up()
-    assert (path.exists(), list(scene.root.rglob("*.damaged"))) == (False, [])
+        await scenario.back_up()
+    assert (path.exists(), list(scenario.root.rglob("*.damaged"))) == (False, [])

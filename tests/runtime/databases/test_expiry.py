@@ -28,7 +28,7 @@ from tests.support.garage import BUCKET, serve_garage, why_no_garage
 
 WEEK = int(7 * 86400 / ARCHIVE_PERIOD_S)
 """The objects of a week."""
-MOST_LAG_S = 60
+MAX_LAG_S = 60
 HISTORY = History(OWNER, LINE, SYSTEM)
 
 
@@ -97,7 +97,7 @@ async def test_the_archive_stays_current_while_a_week_expires(autojump_clock, mo
         return len(bucket.objects["wal"].keys() & old)
 
     lag_s, took_s, gaps = await expire_week(partial(SlowStore, bucket), count_old)
-    assert (lag_s < MOST_LAG_S, gaps) == (True, [])
+    assert (lag_s < MAX_LAG_S, gaps) == (True, [])
     assert (took_s > WEEK * LATENCY_S) != has_batches
 
 
@@ -126,5 +126,5 @@ def test_a_week_expires_in_batches_on_a_real_server(tmp_path):
         lag_s, took_s, gaps = trio.run(expire_week, open_store, count_old)
     batches = requests.count("DeleteObjects")
     print(f"{len(old)} objects expired in {batches} requests and {took_s:.0f} s; the lag was at most {lag_s:.0f} s")
-    assert (lag_s < MOST_LAG_S, gaps) == (True, [])
+    assert (lag_s < MAX_LAG_S, gaps) == (True, [])
     assert (batches, requests.count("DeleteObject")) == (len(old) // 1000 + 1, 0)

@@ -32,7 +32,7 @@ FACTS = BaseFacts(
 )
 
 
-class Parts:
+class FakeNodeComponents:
     """The backups, the volumes and the workbench of a node. A whole backup is empty."""
 
     migrations = ()
@@ -78,7 +78,7 @@ class Parts:
 
 class Site:
     async def start(self, root, *schedules):
-        self.world, self.parts = await CopyWorld().start(), Parts(root)
+        self.world, self.parts = await CopyWorld().start(), FakeNodeComponents(root)
         await self.world.fill("data", pooled=True)
         await self.world.deploy("db", replicas=1, image="postgres:15", database="postgres", volumes=mount("data"))
         self.line = self.world.fsm.state.live_copies["data@node-1"].line
@@ -116,7 +116,7 @@ class Site:
 
 
 @pytest.fixture(autouse=True)
-def quick_keys(monkeypatch):
+def fast_key_derivation(monkeypatch):
     monkeypatch.setattr(encryption, "OPERATIONS", 1)
     monkeypatch.setattr(encryption, "MEMORY_BYTES", 8192)
 

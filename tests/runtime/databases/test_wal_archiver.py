@@ -76,7 +76,7 @@ class FakeServer:
         return bytes(self.wal[begin : begin + SEGMENT][start : start + size])
 
 
-class Scene:
+class Scenario:
     def __init__(self, root):
         self.root, self.server, self.archiver = root, FakeServer(), None
         self.gaps, self.orders, self.renewals, self.backups = [], 0, 0, []
@@ -150,144 +150,144 @@ class Scene:
 
 
 @pytest.fixture
-def scene(tmp_path):
-    return Scene(tmp_path / "target")
+def scenario(tmp_path):
+    return Scenario(tmp_path / "target")
 
 
-async def test_restore_times_are_available_from_the_first_base_backup(scene):
-    async with scene.archiving() as archiver:
-        early_s = await scene.send(100)
-        assert scene.orders
+async def test_restore_times_are_available_from_the_first_base_backup(scenario):
+    async with scenario.archiving() as archiver:
+        early_s = await scenario.send(100)
+        assert scenario.orders
         assert archiver.status.until_s is None
-        await scene.back_up()
-        scene.orders, at_s = 0, await scene.send(3 * SEGMENT)
-        assert (archiver.status.until_s, archiver.status.pending_bytes, scene.orders) == (at_s, 0, 0)
-    assert [await scene.can_restore(each) for each in (early_s, at_s, at_s + 1)] == [False, True, False]
-    assert (scene.server.slot, scene.gaps) == (len(scene.server.wal), [])
+        await scenario.back_up()
+        scenario.orders, at_s = 0, await scenario.send(3 * SEGMENT)
+        assert (archiver.status.until_s, archiver.status.pending_bytes, scenario.orders) == (at_s, 0, 0)
+    assert [await scenario.can_restore(each) for each in (early_s, at_s, at_s + 1)] == [False, True, False]
+    assert (scenario.server.slot, scenario.gaps) == (len(scenario.server.wal), [])
 
 
-async def test_an_idle_server_is_up_to_date_without_new_objects(scene, monkeypatch):
+async def test_an_idle_server_is_up_to_date_without_new_objects(scenario, monkeypatch):
     monkeypatch.setattr(archiver_module, "_POLL_S", 0.001)
     monkeypatch.setattr(archiver_module, "ARCHIVE_PERIOD_S", 0.0)
-    async with scene.archiving() as archiver:
-        await scene.back_up()
-        chunks, until_s = scene.list_chunks(), archiver.status.until_s
+    async with scenario.archiving() as archiver:
+        await scenario.back_up()
+        chunks, until_s = scenario.list_chunks(), archiver.status.until_s
         with trio.fail_after(10):
             while archiver.status.until_s < until_s + 5:  # noqa: ASYNC110
                 await trio.sleep(0.001)
-            assert scene.list_chunks() == chunks
-            scene.server.commit(10)
-            while scene.server.slot < len(scene.server.wal):  # noqa: ASYNC110
+            assert scenario.list_chunks() == chunks
+            scenario.server.commit(10)
+            while scenario.server.slot < len(scenario.server.wal):  # noqa: ASYNC110
                 await trio.sleep(0.001)
-        assert len(scene.list_chunks()) == len(chunks) + 1
+        assert len(scenario.list_chunks()) == len(chunks) + 1
 
 
-async def test_wal_waits_for_an_unreachable_target(scene):
-    async with scene.archiving() as archiver:
-        await scene.back_up()
+async def test_wal_waits_for_an_unreachable_target(scenario):
+    async with scenario.archiving() as archiver:
+        await scenario.back_up()
         until_s = archiver.status.until_s
-        async with scene.without_target():
-            at_s = await scene.send(3 * SEGMENT)
+        async with scenario.without_target():
+            at_s = await scenario.send(3 * SEGMENT)
             assert archiver.status.problem
             assert archiver.status.until_s == until_s
             assert archiver.status.pending_bytes >= 3 * SEGMENT
         await archiver.flush()
         assert not archiver.status.problem
-    assert await scene.can_restore(at_s)
-    assert not scene.gaps
+    assert await scenario.can_restore(at_s)
+    assert not scenario.gaps
 
 
-async def test_excess_pending_wal_is_dropped_and_a_new_base_backup_closes_the_gap(scene):
-    async with scene.archiving(most_pending_bytes=2 * SEGMENT) as archiver:
-        await scene.back_up()
-        before_s = await scene.send(10)
-        async with scene.without_target():
-            lost_s = await scene.send(3 * SEGMENT)
-            assert scene.server.slot is None
-        scene.orders = 0
+async def test_excess_pending_wal_is_dropped_and_a_new_base_backup_closes_the_gap(scenario):
+    async with scenario.archiving(most_pending_bytes=2 * SEGMENT) as archiver:
+        await scenario.back_up()
+        before_s = await scenario.send(10)
+        async with scenario.without_target():
+            lost_s = await scenario.send(3 * SEGMENT)
+            assert scenario.server.slot is None
+        scenario.orders = 0
         await archiver.flush()
-        assert (archiver.status.until_s, bool(scene.orders)) == (None, True)
-        await scene.back_up()
-        after_s = await scene.send(10)
-    [gap] = scene.gaps
+        assert (archiver.status.until_s, bool(scenario.orders)) == (None, True)
+        await scenario.back_up()
+        after_s = await scenario.send(10)
+    [gap] = scenario.gaps
     assert "no longer had WAL" in gap
-    assert [await scene.can_restore(each) for each in (before_s, lost_s, after_s)] == [True, False, True]
+    assert [await scenario.can_restore(each) for each in (before_s, lost_s, after_s)] == [True, False, True]
 
 
-async def test_a_deleted_object_is_reported_once(scene):
-    async with scene.archiving():
-        await scene.back_up()
-        lost_s = await scene.send(2 * SEGMENT)
-        deleted = scene.list_chunks()[-1]
-        await scene.send(2 * SEGMENT)
+async def test_a_deleted_object_is_reported_once(scenario):
+    async with scenario.archiving():
+        await scenario.back_up()
+        lost_s = await scenario.send(2 * SEGMENT)
+        deleted = scenario.list_chunks()[-1]
+        await scenario.send(2 * SEGMENT)
         deleted.unlink()
-        await scene.back_up()
-        await scene.back_up()
-    assert scene.gaps == ["WAL was deleted from the target, so the recovery window may have gaps"]
-    assert not await scene.can_restore(lost_s)
+        await scenario.back_up()
+        await scenario.back_up()
+    assert scenario.gaps == ["WAL was deleted from the target, so the recovery window may have gaps"]
+    assert not await scenario.can_restore(lost_s)
 
 
-async def test_damage_that_another_node_has_marked_leaves_the_cached_listing_on_request(scene):
-    async with scene.archiving() as archiver:
-        await scene.back_up()
-        await scene.send(2 * SEGMENT)
-        damaged = parse_entry(scene.list_chunks()[-1].name)
-        await scene.send(2 * SEGMENT)
-        await open_archive(scene.root).mark_damaged(damaged)
+async def test_damage_that_another_node_has_marked_leaves_the_cached_listing_on_request(scenario):
+    async with scenario.archiving() as archiver:
+        await scenario.back_up()
+        await scenario.send(2 * SEGMENT)
+        damaged = parse_entry(scenario.list_chunks()[-1].name)
+        await scenario.send(2 * SEGMENT)
+        await open_archive(scenario.root).mark_damaged(damaged)
         archiver.request_review()
         with trio.fail_after(60):
-            while not scene.gaps:  # noqa: ASYNC110
+            while not scenario.gaps:  # noqa: ASYNC110
                 await trio.sleep(0.01)
         assert damaged not in archiver.history_and_catalog[1]
 
 
-async def test_a_new_base_backup_is_requested_when_all_are_deleted(scene):
-    async with scene.archiving() as archiver:
-        await scene.back_up()
-        scene.orders = 0
-        scene.backups[0].unlink()
+async def test_a_new_base_backup_is_requested_when_all_are_deleted(scenario):
+    async with scenario.archiving() as archiver:
+        await scenario.back_up()
+        scenario.orders = 0
+        scenario.backups[0].unlink()
         await archiver.review()
         await archiver.flush()
-        assert (archiver.status.until_s, bool(scene.orders), len(scene.gaps)) == (None, True, 1)
+        assert (archiver.status.until_s, bool(scenario.orders), len(scenario.gaps)) == (None, True, 1)
 
 
-async def test_wal_expires_with_its_base_backup_without_causing_a_gap(scene):
-    async with scene.archiving():
-        await scene.back_up()
-        old_s, first = await scene.send(3 * SEGMENT), scene.list_chunks()[0]
-        scene.backups[0].unlink()
-        await scene.back_up()
-        new_s = await scene.send(10)
-        await scene.back_up()
-    assert (first.exists(), scene.gaps) == (False, [])
-    assert [await scene.can_restore(each) for each in (old_s, new_s)] == [False, True]
+async def test_wal_expires_with_its_base_backup_without_causing_a_gap(scenario):
+    async with scenario.archiving():
+        await scenario.back_up()
+        old_s, first = await scenario.send(3 * SEGMENT), scenario.list_chunks()[0]
+        scenario.backups[0].unlink()
+        await scenario.back_up()
+        new_s = await scenario.send(10)
+        await scenario.back_up()
+    assert (first.exists(), scenario.gaps) == (False, [])
+    assert [await scenario.can_restore(each) for each in (old_s, new_s)] == [False, True]
 
 
 @pytest.mark.parametrize("lacking_bytes", [0, 20, 2 * SEGMENT])
-async def test_the_next_writer_continues_without_a_new_base_backup(scene, lacking_bytes):
+async def test_the_next_writer_continues_without_a_new_base_backup(scenario, lacking_bytes):
     """The lost writer has archived commits that its successor lacks."""
-    server = scene.server
-    async with scene.archiving():
-        await scene.back_up()
-        before_s, slot = await scene.send(2 * SEGMENT), server.slot
-        await scene.send(3 * SEGMENT)
+    server = scenario.server
+    async with scenario.archiving():
+        await scenario.back_up()
+        before_s, slot = await scenario.send(2 * SEGMENT), server.slot
+        await scenario.send(3 * SEGMENT)
     del server.wal[len(server.wal) - lacking_bytes :]
-    server.slot, scene.orders = slot, 0
+    server.slot, scenario.orders = slot, 0
     server.timelines.append(Timeline(2, 1, len(server.wal)))
-    async with scene.archiving():
-        after_s = await scene.send(3 * SEGMENT)
-    assert (scene.gaps, scene.orders, scene.renewals) == ([], 0, 0)
-    assert all([await scene.can_restore(at_s) for at_s in range(int(before_s), int(after_s) + 1)])
+    async with scenario.archiving():
+        after_s = await scenario.send(3 * SEGMENT)
+    assert (scenario.gaps, scenario.orders, scenario.renewals) == ([], 0, 0)
+    assert all([await scenario.can_restore(at_s) for at_s in range(int(before_s), int(after_s) + 1)])
 
 
-async def test_rolled_back_data_does_not_overwrite_its_archive(scene):
-    async with scene.archiving():
-        await scene.send(3 * SEGMENT)
-    chunks, scene.server = scene.list_chunks(), FakeServer()
-    async with scene.archiving() as archiver:
+async def test_rolled_back_data_does_not_overwrite_its_archive(scenario):
+    async with scenario.archiving():
+        await scenario.send(3 * SEGMENT)
+    chunks, scenario.server = scenario.list_chunks(), FakeServer()
+    async with scenario.archiving() as archiver:
         assert "was reverted" in archiver.status.problem
-    assert scene.renewals
-    assert scene.list_chunks() == chunks
+    assert scenario.renewals
+    assert scenario.list_chunks() == chunks
 
 
 # -- objects
@@ -321,18 +321,18 @@ async def test_a_damaged_object_is_refused(tmp_path, passphrase, damage):
 
 
 @pytest.mark.parametrize("meanwhile", ["the target fails", "the daemon restarts"])
-async def test_a_deleted_object_is_reported_after_an_interruption(scene, meanwhile):
-    async with scene.archiving() as archiver:
-        await scene.back_up()
-        await scene.send(2 * SEGMENT)
-        deleted = scene.list_chunks()[-1]
-        await scene.send(2 * SEGMENT)
+async def test_a_deleted_object_is_reported_after_an_interruption(scenario, meanwhile):
+    async with scenario.archiving() as archiver:
+        await scenario.back_up()
+        await scenario.send(2 * SEGMENT)
+        deleted = scenario.list_chunks()[-1]
+        await scenario.send(2 * SEGMENT)
         deleted.unlink()
         if meanwhile == "the target fails":
-            async with scene.without_target():
-                await scene.send(10)
+            async with scenario.without_target():
+                await scenario.send(10)
             await archiver.flush()
     if meanwhile == "the daemon restarts":
-        async with scene.archiving() as archiver:
+        async with scenario.archiving() as archiver:
             await archiver.flush()
-    assert scene.gaps == ["WAL was deleted from the target, so the recovery window may have gaps"]
+    assert scenario.gaps == ["WAL was deleted from the target, so the recovery window may have gaps"]

@@ -34,7 +34,7 @@ class Writer:
     sent: int = 0
 
 
-class Past:
+class ArchiveHistory:
     """The objects that a series of steps leaves in a target. `contents` has the commits of each chunk and base."""
 
     def __init__(self, steps):
@@ -92,14 +92,14 @@ class Past:
         return [wal[at] for at in sorted(wal) if wal[at] <= at_s]
 
 
-def list_offered(catalog):
+def list_restorable_times(catalog):
     spans = (chain.restorable_range_s for chain in catalog.list_chains(HISTORY) if chain.until_ms)
     return {at_s for first, last in spans for at_s in range(first, last + 1)}
 
 
 _STEPS = st.sampled_from(["commit", "commit", "send", "send", "back_up", "fail_over", "send_stale"])
 pasts = st.lists(st.tuples(_STEPS, st.integers(1, 7)), min_size=5, max_size=25).map(
-    lambda steps: Past([("commit", 1), *steps])
+    lambda steps: ArchiveHistory([("commit", 1), *steps])
 )
 
 
@@ -110,7 +110,7 @@ def test_each_listed_time_is_restored_to_exactly_its_commits(past, data):
     lost = data.draw(st.sets(st.sampled_from(chunks), max_size=2))
     numbers = [number for number in past.numbers if data.draw(st.integers(0, 3))]
     catalog = make_catalog(past.contents.keys() - lost, numbers)
-    offered = list_offered(catalog)
+    offered = list_restorable_times(catalog)
     for at_s in range(past.now_s + 2):
         chain = catalog.find_chain(HISTORY, at_s)
         assert (chain is not None) == (at_s in offered)
@@ -129,7 +129,7 @@ def test_a_complete_archive_covers_all_times_since_its_first_base_backup(past):
     ]
     first_s = min((base.at_ms // 1000 for base in bases), default=past.now_s)
     catalog = make_catalog(past.contents, past.numbers)
-    assert list_offered(catalog) == set(range(first_s, past.now_s))
+    assert list_restorable_times(catalog) == set(range(first_s, past.now_s))
     assert not bases or not catalog.list_gaps(HISTORY)
 
 
@@ -146,7 +146,7 @@ def test_expiry_keeps_the_full_time_range_of_a_retained_base_backup(past, data):
 
 
 def test_commits_that_only_a_lost_writer_has_archived_are_not_restored():
-    past = Past([("commit", 1), ("back_up", 0), ("commit", 4), ("send", 7), ("fail_over", 2)])
+    past = ArchiveHistory([("commit", 1), ("back_up", 0), ("commit", 4), ("send", 7), ("fail_over", 2)])
     chain = make_catalog(past.contents, past.numbers).find_chain(HISTORY, 5)
     assert past.restore(chain, 5) == [1, 2, 3, 4]
 

@@ -43,7 +43,7 @@ def loopback() -> str:
     return f"127.{random.randint(1, 254)}.{random.randint(1, 254)}.{random.randint(2, 254)}"
 
 
-class Bench(Struct, frozen=True):
+class EngineHarness(Struct, frozen=True):
     """An engine, and specs for containers of this test, which its cleanup removes."""
 
     engine: Engine
@@ -65,7 +65,7 @@ class Bench(Struct, frozen=True):
 
 
 @pytest.fixture(params=["process", pytest.param("docker", marks=pytest.mark.docker)])
-async def bench(request: pytest.FixtureRequest, tmp_path: Path, loopback: str) -> AsyncIterator[Bench]:
+async def bench(request: pytest.FixtureRequest, tmp_path: Path, loopback: str) -> AsyncIterator[EngineHarness]:
     """Each engine in turn. The containers of the test are removed at its end."""
     labels = {"hivemind.test": f"t{random.randrange(10**9)}"}
     if request.param == "docker":
@@ -78,7 +78,7 @@ async def bench(request: pytest.FixtureRequest, tmp_path: Path, loopback: str) -
         def open_engine() -> Engine:
             return ProcessEngine(tmp_path / "engine", address=loopback)
 
-    bench = Bench(open_engine(), open_engine, labels)
+    bench = EngineHarness(open_engine(), open_engine, labels)
     yield bench
     await bench.engine.aclose()
     engine = open_engine()

@@ -26,7 +26,7 @@ from runtime.engine.errors import (
 )
 from tests.support.addresses import refusing_server
 
-_PATIENCE_S = 60
+_TIMEOUT_S = 60
 
 
 @pytest.fixture(autouse=True)
@@ -44,7 +44,7 @@ async def run_to_end(engine: Engine, spec: Any) -> ContainerState:
 
 
 async def next_action(events: AsyncIterator[EngineEvent], action: str) -> EngineEvent:
-    with trio.fail_after(_PATIENCE_S):
+    with trio.fail_after(_TIMEOUT_S):
         async for event in events:
             if event.action == action:
                 return event
@@ -126,7 +126,7 @@ async def test_a_command_that_times_out_is_killed_with_its_children(bench: Any) 
     with pytest.raises(TimeoutError):
         await bench.engine.exec(engine_id, ["sh", "-c", "sleep 4321 & sleep 4321"], timeout_s=1)
     script = "cat /proc/[0-9]*/cmdline 2>/dev/null | tr '\\0' ' ' | grep -o 'sleep 432[1]' | wc -l"
-    left = await bench.engine.exec(engine_id, ["sh", "-c", script], timeout_s=_PATIENCE_S)
+    left = await bench.engine.exec(engine_id, ["sh", "-c", script], timeout_s=_TIMEOUT_S)
     assert left.output == b"0\n"
 
 
@@ -191,7 +191,7 @@ async def test_logs_support_tail_since_and_until(bench: Any) -> None:
             lines += await anext(batches)
         # The engine sets the times when it reads the lines, which can be later than they were written.
         await trio.sleep(0.5)
-        await bench.engine.exec(engine_id, ["touch", "./go"], timeout_s=_PATIENCE_S)
+        await bench.engine.exec(engine_id, ["touch", "./go"], timeout_s=_TIMEOUT_S)
         async for found in batches:
             lines += found
     lines = await read_logs(bench.engine, engine_id)
@@ -214,7 +214,7 @@ async def test_logs_support_tail_since_and_until(bench: Any) -> None:
 async def test_logs_follow_until_the_end(bench: Any) -> None:
     engine_id = await bench.engine.create(bench.spec("for i in 1 2 3; do echo $i; sleep 0.2; done"))
     await bench.engine.start(engine_id)
-    with trio.fail_after(_PATIENCE_S):
+    with trio.fail_after(_TIMEOUT_S):
         lines = await read_logs(bench.engine, engine_id, follow=True)
     assert [line.text for line in lines] == [b"1", b"2", b"3"]
 
@@ -260,16 +260,16 @@ async def test_the_cpu_limit_is_enforced(bench: Any) -> None:
 async def test_exec_returns_output_and_exit_code(bench: Any) -> None:
     engine_id = await bench.engine.create(bench.spec(env={"COLOUR": "blue"}))
     with pytest.raises(ContainerNotRunning):
-        await bench.engine.exec(engine_id, ["true"], timeout_s=_PATIENCE_S)
+        await bench.engine.exec(engine_id, ["true"], timeout_s=_TIMEOUT_S)
     await bench.engine.start(engine_id)
     script = "echo $COLOUR $SHAPE; echo oops >&2; exit 3"
-    result = await bench.engine.exec(engine_id, ["sh", "-c", script], timeout_s=_PATIENCE_S, env={"SHAPE": "round"})
+    result = await bench.engine.exec(engine_id, ["sh", "-c", script], timeout_s=_TIMEOUT_S, env={"SHAPE": "round"})
     assert result.exit_code == 3
     assert sorted(result.output.splitlines()) == [b"blue round", b"oops"]
-    many = await bench.engine.exec(engine_id, ["sh", "-c", "yes | head -c 1000000"], timeout_s=_PATIENCE_S)
+    many = await bench.engine.exec(engine_id, ["sh", "-c", "yes | head -c 1000000"], timeout_s=_TIMEOUT_S)
     assert (many.exit_code, len(many.output)) == (0, 64 * 1024)
-    assert (await bench.engine.exec(engine_id, ["no-such-program"], timeout_s=_PATIENCE_S)).exit_code in (126, 127)
-    assert (await bench.engine.exec(engine_id, ["echo", "a\0b"], timeout_s=_PATIENCE_S)).exit_code != 0
+    assert (await bench.engine.exec(engine_id, ["no-such-program"], timeout_s=_TIMEOUT_S)).exit_code in (126, 127)
+    assert (await bench.engine.exec(engine_id, ["echo", "a\0b"], timeout_s=_TIMEOUT_S)).exit_code != 0
     with pytest.raises(TimeoutError):
         await bench.engine.exec(engine_id, ["sleep", "100"], timeout_s=0.3)
 
@@ -293,7 +293,7 @@ async def test_exec_stream_with_a_directory_and_a_user(bench: Any) -> None:
     # As a number, because the image has no such name.
     settings = {"workdir": "/work", "user": str(os.geteuid())}
     output, script = b"", ["sh", "-c", "basename $(pwd); id -u"]
-    with trio.fail_after(_PATIENCE_S):
+    with trio.fail_after(_TIMEOUT_S):
         while output != f"work\n{os.geteuid()}\n".encode():
             output = b""
             # The directory does not exist at once.
@@ -387,7 +387,7 @@ async def test_a_listing_includes_changes_since_the_seen_states(bench: Any) -> N
 
 async def test_lifecycle_events_are_emitted(bench: Any) -> None:
     async with bench.engine.events(bench.labels) as events:
-        with trio.fail_after(_PATIENCE_S):
+        with trio.fail_after(_TIMEOUT_S):
             other = await bench.engine.create(bench.spec(labels={"hivemind.other": bench.labels["hivemind.test"]}))
             await bench.engine.remove(other)
             engine_id = await bench.engine.create(bench.spec("exit 9"))
@@ -398,7 +398,7 @@ async def test_lifecycle_events_are_emitted(bench: Any) -> None:
     assert {event.engine_id for event in seen} == {engine_id}
     assert seen[2].exit_code == 9
     assert bench.labels.items() <= seen[2].labels.items()
-    assert abs(seen[0].timestamp_s - seen[3].timestamp_s) < _PATIENCE_S
+    assert abs(seen[0].timestamp_s - seen[3].timestamp_s) < _TIMEOUT_S
 
 
 async def test_a_duplicate_name_is_rejected(bench: Any) -> None:
@@ -476,7 +476,7 @@ async def test_exceeding_the_memory_limit_kills_the_container(bench: Any) -> Non
         engine_id = await bench.engine.create(spec)
         await bench.engine.start(engine_id)
         actions: list[str] = []
-        with trio.fail_after(_PATIENCE_S):
+        with trio.fail_after(_TIMEOUT_S):
             while not {"oom", "die"} <= {*actions}:
                 actions.append((await anext(events)).action)
     state = await bench.engine.inspect(engine_id)
@@ -524,7 +524,7 @@ async def test_a_port_is_reached(bench: Any) -> None:
 
 async def http_get(address: str, port: int) -> bytes:
     """Try until a server listens."""
-    with trio.fail_after(_PATIENCE_S):
+    with trio.fail_after(_TIMEOUT_S):
         while True:
             try:
                 stream = await trio.open_tcp_stream(address, port)

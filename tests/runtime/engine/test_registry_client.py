@@ -124,7 +124,7 @@ async def count_requests():
     return len(registry.requests)
 
 
-def disturb(registry, step, answers):
+def inject_responses(registry, step, answers):
     """Return a handler that gives `answers` to the requests from number `step` on, and otherwise asks `registry`."""
     numbers, left = count(), list(answers)
     return lambda request: left.pop(0) if next(numbers) >= step and left else registry(request)
@@ -137,7 +137,7 @@ async def test_no_redirect_takes_credentials_to_another_server(login):
     headers = ('Basic realm="x"', 'Bearer realm="https://other.test/elsewhere/token"')
     reached = 0
     for step, other, header in product(range(await count_requests()), others, headers):
-        usual, seen = disturb(fill(public=True), step, [redirect(f"{other}/elsewhere")]), []
+        usual, seen = inject_responses(fill(public=True), step, [redirect(f"{other}/elsewhere")]), []
 
         def handle(request, usual=usual, seen=seen, header=header):
             if "/elsewhere" not in request.url.path:
@@ -201,7 +201,7 @@ async def test_only_blobs_may_come_without_tls():
 async def test_each_request_is_retried_after_retry_after(status, headers, pause_s, autojump_clock):
     for step in range(await count_requests()):
         start_s, busy = trio.current_time(), fail(status, "TOOMANYREQUESTS", "Rate exceeded", headers)
-        assert await pull(connect(disturb(fill(), step, [busy]), *LOGIN)) == b"layer"
+        assert await pull(connect(inject_responses(fill(), step, [busy]), *LOGIN)) == b"layer"
         assert trio.current_time() - start_s == pause_s
 
 
@@ -240,7 +240,7 @@ async def test_faulty_responses_to_any_request_are_errors_without_secrets(autoju
     failed = 0
     for step, fault in product(range(await count_requests()), faults):
         try:
-            layer = await pull(connect(disturb(fill(), step, [httpx2.Response(**fault)]), *LOGIN))
+            layer = await pull(connect(inject_responses(fill(), step, [httpx2.Response(**fault)]), *LOGIN))
         except RegistryError as error:
             text, failed = str(error), failed + 1
         else:

@@ -27,12 +27,12 @@ PLAN = ProbePlan(TARGET, ProbeRules(interval_s=10.0, timeout_s=1.0, unhealthy_th
 ACTION = ResolvedLifecycleAction(TARGET, 5.0)
 
 
-def _checkup(since: HealthVerdict | None = None, **checks: Any) -> HealthAggregator:
+def _make_aggregator(since: HealthVerdict | None = None, **checks: Any) -> HealthAggregator:
     plans = ContainerChecks(**checks)
     return HealthAggregator(plans, since=since or make_initial_verdict(plans), now_s=0.0)
 
 
-def _give(checkup: HealthAggregator, name: CheckName, *problems: str) -> list[HealthVerdict]:
+def _record_results(checkup: HealthAggregator, name: CheckName, *problems: str) -> list[HealthVerdict]:
     return [checkup.record_probe_result(name, problem, float(n)) for n, problem in enumerate(problems)]
 
 
@@ -41,8 +41,8 @@ def _health(verdicts: list[HealthVerdict]) -> list[Health]:
 
 
 def test_one_check_controls_both_traffic_and_restarts() -> None:
-    checkup = _checkup(health=PLAN)
-    verdicts = _give(checkup, "health_check", "", "a", "b", "c", "d", "")
+    checkup = _make_aggregator(health=PLAN)
+    verdicts = _record_results(checkup, "health_check", "", "a", "b", "c", "d", "")
     assert _health(verdicts) == [
         *(Health.HEALTHY, Health.DEGRADED, Health.DEGRADED, Health.UNHEALTHY, Health.UNHEALTHY, Health.HEALTHY)
     ]
@@ -52,14 +52,16 @@ def test_one_check_controls_both_traffic_and_restarts() -> None:
 
 @pytest.mark.parametrize("separator", ["\n", "\r", "\r\n", "\n\n  "])
 def test_a_verdict_has_the_last_line_of_the_output_and_the_history_has_all(separator: str) -> None:
-    checkup = _checkup(health=PLAN)
+    checkup = _make_aggregator(health=PLAN)
     problem = separator.join(["exit code 7: % Total", "0 --:--:--", "curl: (7) Failed to connect"])
-    assert _give(checkup, "health_check", "", problem)[1].message == "exit code 7: curl: (7) Failed to connect"
+    assert (
+        _record_results(checkup, "health_check", "", problem)[1].message == "exit code 7: curl: (7) Failed to connect"
+    )
     assert checkup.report().history[0].message == problem
 
 
 def test_the_newest_results_are_kept() -> None:
-    checkup = _checkup(health=PLAN)
+    checkup = _make_aggregator(health=PLAN)
     assert checkup.report().last_check_s is None
     for n in range(HISTORY_LENGTH + 10):
         checkup.record_probe_result("health_check", "no", 100.0 + n)
@@ -70,31 +72,31 @@ def test_the_newest_results_are_kept() -> None:
 
 
 def test_a_readiness_check_only_removes_traffic() -> None:
-    checkup = _checkup(health=PLAN, readiness=PLAN)
+    checkup = _make_aggregator(health=PLAN, readiness=PLAN)
     assert checkup.due == ("health_check", "readiness_check")
-    assert _health(_give(checkup, "health_check", "")) == [Health.STARTING]
-    assert set(_health(_give(checkup, "readiness_check", *["no"] * 100))) == {Health.STARTING}
-    assert _health(_give(checkup, "readiness_check", "", "x", "x", "x")) == [
+    assert _health(_record_results(checkup, "health_check", "")) == [Health.STARTING]
+    assert set(_health(_record_results(checkup, "readiness_check", *["no"] * 100))) == {Health.STARTING}
+    assert _health(_record_results(checkup, "readiness_check", "", "x", "x", "x")) == [
         *(Health.HEALTHY, Health.DEGRADED, Health.DEGRADED, Health.UNREADY)
     ]
     assert checkup.verdict.message == "readiness_check: x"
-    assert _health(_give(checkup, "health_check", "y", "y")) == [Health.UNREADY] * 2
-    assert _give(checkup, "health_check", "y") == [
+    assert _health(_record_results(checkup, "health_check", "y", "y")) == [Health.UNREADY] * 2
+    assert _record_results(checkup, "health_check", "y") == [
         make_check_verdict(Health.UNHEALTHY, "health_check", "health_check: y")
     ]
-    assert _give(checkup, "health_check", "") == [
+    assert _record_results(checkup, "health_check", "") == [
         make_check_verdict(Health.UNREADY, "readiness_check", "readiness_check: x")
     ]
-    assert _give(checkup, "readiness_check", "") == [HealthVerdict(Health.HEALTHY)]
-    assert _give(checkup, "health_check", "z") == [
+    assert _record_results(checkup, "readiness_check", "") == [HealthVerdict(Health.HEALTHY)]
+    assert _record_results(checkup, "health_check", "z") == [
         make_check_verdict(Health.DEGRADED, "health_check", "health_check: z")
     ]
 
 
 def test_a_container_that_does_not_get_ready_reports_few_of_its_failures() -> None:
     """All are in the history, but each change of the verdict is an entry in the log of the whole cluster."""
-    checkup = _checkup(readiness=PLAN)
-    verdicts = _give(checkup, "readiness_check", *map(str, range(1, 501)))
+    checkup = _make_aggregator(readiness=PLAN)
+    verdicts = _record_results(checkup, "readiness_check", *map(str, range(1, 501)))
     changes = [new.message for old, new in pairwise(verdicts) if new != old]
     assert changes == [f"readiness_check: {n}" for n in (2, 3, 4, 5, 6, 304)]
     assert checkup.report().history[0].message == "readiness_check: 500"
@@ -116,30 +118,32 @@ def test_a_container_that_does_not_get_ready_reports_few_of_its_failures() -> No
 def test_the_verdict_has_the_newest_persistent_failure(
     name: CheckName, checks: dict[str, ProbePlan], has_passed: bool, earlier: list[str]
 ) -> None:
-    verdicts = _give(_checkup(**checks), name, *[""] * has_passed, *earlier, "status 400", "status 400")
+    verdicts = _record_results(
+        _make_aggregator(**checks), name, *[""] * has_passed, *earlier, "status 400", "status 400"
+    )
     assert verdicts[-1].message.endswith("status 400")
 
 
 @pytest.mark.parametrize("repeats", [1, 2, 7])
 def test_a_reason_that_keeps_changing_is_reported_rarely(repeats: int) -> None:
     hour = [f"failed at {n // repeats}" for n in range(3600)]
-    verdicts = _give(_checkup(health=PLAN), "health_check", *hour)
+    verdicts = _record_results(_make_aggregator(health=PLAN), "health_check", *hour)
     assert 12 <= sum(new != old for old, new in pairwise(verdicts)) <= 21
 
 
 def test_other_checks_wait_for_the_startup_check() -> None:
-    checkup = _checkup(startup=PLAN, health=PLAN, readiness=PLAN)
+    checkup = _make_aggregator(startup=PLAN, health=PLAN, readiness=PLAN)
     assert checkup.due == ("startup_check",)
     assert checkup.pause_s("startup_check", 0.0) > 0
-    assert _health(_give(checkup, "startup_check", "no", "no", "")) == [Health.STARTING] * 3
+    assert _health(_record_results(checkup, "startup_check", "no", "no", "")) == [Health.STARTING] * 3
     assert checkup.due == ("health_check", "readiness_check")
     assert checkup.pause_s("readiness_check", 3.0) == 0
-    assert _health(_give(checkup, "readiness_check", "")) == [Health.HEALTHY]
+    assert _health(_record_results(checkup, "readiness_check", "")) == [Health.HEALTHY]
 
 
 def test_too_many_failures_of_the_startup_check_are_unhealthy() -> None:
     """Three failures at intervals of 10 s take 20 s. Probes are more frequent, but the container has this time."""
-    checkup = _checkup(startup=PLAN)
+    checkup = _make_aggregator(startup=PLAN)
     assert checkup.record_probe_result("startup_check", "a", 1.0) == HealthVerdict(Health.STARTING)
     pauses = []
     for at_s in (1.0, 3.0, 7.0, 12.0, 17.0):
@@ -149,23 +153,23 @@ def test_too_many_failures_of_the_startup_check_are_unhealthy() -> None:
     assert checkup.record_probe_result("startup_check", "c", 21.0) == make_check_verdict(
         Health.UNHEALTHY, "startup_check", "startup_check: c"
     )
-    slow = _checkup(startup=PLAN)
+    slow = _make_aggregator(startup=PLAN)
     assert _health([slow.record_probe_result("startup_check", "timeout", at_s) for at_s in (25.0, 50.0, 75.0)]) == [
         *(Health.STARTING, Health.STARTING, Health.UNHEALTHY)
     ]
-    checkup = _checkup(startup=PLAN)
-    assert _give(checkup, "startup_check", "") == [HealthVerdict(Health.HEALTHY)]
+    checkup = _make_aggregator(startup=PLAN)
+    assert _record_results(checkup, "startup_check", "") == [HealthVerdict(Health.HEALTHY)]
     assert checkup.due == ()
 
 
 def test_nothing_is_checked_before_post_start_has_succeeded() -> None:
-    checkup = _checkup(post_start=ACTION, health=PLAN)
+    checkup = _make_aggregator(post_start=ACTION, health=PLAN)
     assert checkup.verdict == make_check_verdict(Health.STARTING, "post_start", "post_start is running")
     assert (checkup.awaits_post_start, checkup.due) == (True, ())
     assert checkup.record_post_start("", 1.0) == HealthVerdict(Health.STARTING)
     assert (checkup.awaits_post_start, checkup.due) == (False, ("health_check",))
-    assert _checkup(post_start=ACTION).record_post_start("", 1.0) == HealthVerdict(Health.HEALTHY)
-    failed = _checkup(post_start=ACTION).record_post_start("exit code 3", 1.0)
+    assert _make_aggregator(post_start=ACTION).record_post_start("", 1.0) == HealthVerdict(Health.HEALTHY)
+    failed = _make_aggregator(post_start=ACTION).record_post_start("exit code 3", 1.0)
     assert failed == make_check_verdict(Health.UNHEALTHY, "post_start", "post_start: exit code 3")
     assert failed.awaits_post_start
 
@@ -186,44 +190,47 @@ def test_a_restarted_daemon_continues_with_the_check_that_was_due(
     health: Health, message: str, post_start: bool, due: tuple[str, ...]
 ) -> None:
     since = restore_verdict_from_status(TaskStatus(health=health, message=message))
-    checkup = _checkup(since, post_start=ACTION, startup=PLAN, health=PLAN, readiness=PLAN)
+    checkup = _make_aggregator(since, post_start=ACTION, startup=PLAN, health=PLAN, readiness=PLAN)
     assert checkup.verdict.health is health
     assert (checkup.awaits_post_start, checkup.due) == (post_start, due)
 
 
 def test_a_restarted_daemon_keeps_the_health_until_a_check_changes_it() -> None:
-    checkup = _checkup(
+    checkup = _make_aggregator(
         restore_verdict_from_status(TaskStatus(health=Health.UNREADY, message="readiness_check: no")),
         health=PLAN,
         readiness=PLAN,
     )
-    assert _give(checkup, "health_check", "") == [
+    assert _record_results(checkup, "health_check", "") == [
         make_check_verdict(Health.UNREADY, "readiness_check", "readiness_check: no")
     ]
-    assert _give(checkup, "readiness_check", "no", "") == [
+    assert _record_results(checkup, "readiness_check", "no", "") == [
         make_check_verdict(Health.UNREADY, "readiness_check", "readiness_check: no"),
         HealthVerdict(Health.HEALTHY),
     ]
     # Whether an unhealthy container is ready must be found out first.
-    checkup = _checkup(
+    checkup = _make_aggregator(
         restore_verdict_from_status(TaskStatus(health=Health.UNHEALTHY, message="health_check: no")),
         health=PLAN,
         readiness=PLAN,
     )
-    assert _health(_give(checkup, "health_check", "")) == [Health.STARTING]
+    assert _health(_record_results(checkup, "health_check", "")) == [Health.STARTING]
 
 
 def test_a_recovery_of_any_length_is_never_unhealthy() -> None:
     plan = defer_restart_until_first_pass(PLAN)
-    checkup = _checkup(health=plan)
+    checkup = _make_aggregator(health=plan)
     seen = {at_s: checkup.record_probe_result("health_check", "recovering", at_s).health for at_s in range(0, 7200, 10)}
     assert {health for at_s, health in seen.items() if at_s < READY_WITHIN_S} == {Health.STARTING}
     assert set(seen.values()) == {Health.STARTING, Health.UNREADY}
     assert checkup.verdict.message == "its health check has not passed yet: recovering"
 
     # A new daemon takes the container over.
-    checkup = _checkup(checkup.verdict, health=plan)
+    checkup = _make_aggregator(checkup.verdict, health=plan)
     assert Health.UNHEALTHY not in {
         checkup.record_probe_result("health_check", "no", at_s).health for at_s in range(0, 7200, 10)
     }
-    assert _health(_give(checkup, "health_check", "", "a", "b", "c"))[::3] == [Health.HEALTHY, Health.UNHEALTHY]
+    assert _health(_record_results(checkup, "health_check", "", "a", "b", "c"))[::3] == [
+        Health.HEALTHY,
+        Health.UNHEALTHY,
+    ]

@@ -25,7 +25,7 @@ from runtime.health.sockets import inspect_sockets
 ADDRESS = "10.244.1.2"
 
 
-def judge_for(seconds, sockets, *, tcp=(8080,), udp=(), is_routed=False, serves=False, cores=0.0, port_map=None):
+def evaluate_for(seconds, sockets, *, tcp=(8080,), udp=(), is_routed=False, serves=False, cores=0.0, port_map=None):
     """Return the verdict after a sighting of `sockets`, such as ``tcp 0.0.0.0 80``, in each second."""
     ports = AwaitedPorts(replica="web-1", tcp=frozenset(tcp), udp=frozenset(udp), is_routed=is_routed)
     judge = PortEvaluator(PortTarget(ports, ADDRESS, port_map or {}), serves=serves, age_s=0, now_s=0)
@@ -46,12 +46,12 @@ def judge_for(seconds, sockets, *, tcp=(8080,), udp=(), is_routed=False, serves=
     ],
 )
 def test_a_wrong_port_error_lists_the_listening_ports(sockets, others, listening):
-    assert judge_for(10, sockets) == HealthVerdict(
+    assert evaluate_for(10, sockets) == HealthVerdict(
         Health.STARTING,
         f"nothing listens on 8080 in web-1 yet; it listens on {others}",
         (TaskFinding(FindingKind.SLOW_START, ((8080, 8080),), listening),),
     )
-    assert judge_for(21, sockets) == HealthVerdict(
+    assert evaluate_for(21, sockets) == HealthVerdict(
         Health.UNREADY,
         f"nothing listens on 8080 in web-1; it listens on {others}",
         (TaskFinding(FindingKind.WRONG_PORT, ((8080, 8080),), listening),),
@@ -59,34 +59,34 @@ def test_a_wrong_port_error_lists_the_listening_ports(sockets, others, listening
 
 
 def test_a_process_that_ignores_its_given_port_is_reported():
-    verdict = judge_for(21, ["tcp 0.0.0.0 8080"], port_map={8080: 41000})
+    verdict = evaluate_for(21, ["tcp 0.0.0.0 8080"], port_map={8080: 41000})
     assert verdict.message.endswith("8080 of the node instead of $HIVEMIND_PORT_8080")
 
 
 @pytest.mark.parametrize(("sockets", "cores"), [([], 0.0), (["tcp 0.0.0.0 9300"], 0.5)], ids=["silent", "busy"])
 def test_a_slow_start_is_not_a_wrong_port(sockets, cores):
-    verdict = judge_for(300, sockets, cores=cores)
+    verdict = evaluate_for(300, sockets, cores=cores)
     assert (verdict.health, verdict.findings[0].kind) == (Health.STARTING, FindingKind.SLOW_START)
-    assert judge_for(600, sockets, cores=cores).health is Health.UNREADY
+    assert evaluate_for(600, sockets, cores=cores).health is Health.UNREADY
 
 
 def test_a_program_without_ports_is_reported_after_some_seconds_and_never_has_a_wrong_port():
-    assert judge_for(5, []).message == "nothing listens on 8080 in web-1 yet"
-    assert judge_for(11, []).message == "nothing listens on 8080 in web-1 yet; it listens on no TCP port"
-    assert judge_for(600, []).findings[0].kind is FindingKind.CLOSED_PORT
+    assert evaluate_for(5, []).message == "nothing listens on 8080 in web-1 yet"
+    assert evaluate_for(11, []).message == "nothing listens on 8080 in web-1 yet; it listens on no TCP port"
+    assert evaluate_for(600, []).findings[0].kind is FindingKind.CLOSED_PORT
 
 
 def test_one_published_port_is_enough_but_each_route_needs_its_port():
-    assert judge_for(0, ["tcp :: 40500"], tcp=range(40_000, 50_000)) == PORTS_OPEN_VERDICT
-    assert judge_for(0, ["udp 0.0.0.0 53"], udp=[53]) == PORTS_OPEN_VERDICT
-    assert judge_for(0, [f"tcp {ADDRESS} 80", "tcp :: 81"], tcp=[80, 81], is_routed=True) == PORTS_OPEN_VERDICT
-    verdict = judge_for(21, ["tcp :: 80"], tcp=[80, 81], is_routed=True)
+    assert evaluate_for(0, ["tcp :: 40500"], tcp=range(40_000, 50_000)) == PORTS_OPEN_VERDICT
+    assert evaluate_for(0, ["udp 0.0.0.0 53"], udp=[53]) == PORTS_OPEN_VERDICT
+    assert evaluate_for(0, [f"tcp {ADDRESS} 80", "tcp :: 81"], tcp=[80, 81], is_routed=True) == PORTS_OPEN_VERDICT
+    verdict = evaluate_for(21, ["tcp :: 80"], tcp=[80, 81], is_routed=True)
     assert verdict.message == "nothing listens on 81 in web-1; it listens on 80"
 
 
 def test_a_replica_that_serves_keeps_its_requests():
-    assert judge_for(10, ["tcp :: 80"], serves=True) == PORTS_OPEN_VERDICT
-    assert judge_for(21, ["tcp :: 80"], serves=True).health is Health.DEGRADED
+    assert evaluate_for(10, ["tcp :: 80"], serves=True) == PORTS_OPEN_VERDICT
+    assert evaluate_for(21, ["tcp :: 80"], serves=True).health is Health.DEGRADED
 
 
 @pytest.mark.slow
@@ -96,7 +96,7 @@ def test_a_replica_that_serves_keeps_its_requests():
     st.sampled_from([5, 11, 21, 600]),
 )
 def test_older_nodes_read_the_same_finding_from_the_message(ports, sockets, seconds):
-    verdict = judge_for(seconds, sockets, tcp=ports)
+    verdict = evaluate_for(seconds, sockets, tcp=ports)
     assert parse_task_findings(verdict.message) == verdict.findings
 
 
@@ -104,7 +104,7 @@ def test_older_nodes_read_the_same_finding_from_the_message(ports, sockets, seco
 @given(st.sets(st.integers(1, 60), min_size=1), st.integers(1, 60))
 @example(set(range(1, 19, 2)), 17)
 def test_every_closed_port_is_known_however_many_there_are(ports, port):
-    verdict = judge_for(21, ["tcp :: 80"], tcp=ports)
+    verdict = evaluate_for(21, ["tcp :: 80"], tcp=ports)
     assert TaskStatus(message=verdict.message, findings=verdict.findings).is_port_closed(port) is (port in ports)
 
 

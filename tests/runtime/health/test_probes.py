@@ -197,7 +197,7 @@ async def test_a_grpc_health_service_is_probed(service: str, message: str) -> No
                 elif isinstance(event, DataReceived):
                     body += event.data
                 elif isinstance(event, StreamEnded):
-                    _answer(connection, event.stream_id, body)
+                    _respond(connection, event.stream_id, body)
             await stream.send_all(connection.data_to_send())
 
     async with trio.open_nursery() as nursery:
@@ -208,7 +208,7 @@ async def test_a_grpc_health_service_is_probed(service: str, message: str) -> No
         nursery.cancel_scope.cancel()
 
 
-def _answer(connection: H2Connection, stream_id: int, body: bytes) -> None:
+def _respond(connection: H2Connection, stream_id: int, body: bytes) -> None:
     """As gRPC servers do: errors have their code in the headers, and no body."""
     assert int.from_bytes(body[1:5], "big") == len(body) - 5
     service = body[7:].decode()

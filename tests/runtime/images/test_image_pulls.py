@@ -54,7 +54,7 @@ async def test_tags_of_one_digest_are_one_pull(autojump_clock: trio.testing.Mock
     assert pulls.resolved(f"web@{digest}", "default") is not None
 
 
-class Source:
+class FakePullSource:
     """The cluster holds `web:1` for namespace `shop`."""
 
     def name(self, image: str, namespace: str) -> str | None:
@@ -68,7 +68,7 @@ class Source:
 
 async def test_images_of_the_cluster_have_another_tag_on_the_engine() -> None:
     engine = FakeEngine()
-    pulls = ImagePuller(engine, source=Source(), parallel_pulls=1)
+    pulls = ImagePuller(engine, source=FakePullSource(), parallel_pulls=1)
     found = await pulls.ensure(ImageRequest("web:1", "shop"), lambda _: None)
     assert found.image_id == "sha256:127.0.0.1:4484/shop/web:1"
     assert (pulls.resolved("web:1", "shop"), pulls.resolved("web:1", "default")) == (found, None)

@@ -115,7 +115,7 @@ async def test_a_node_responds_to_a_peer_while_all_its_pulls_wait_for_that_peer(
         assert (await node.ensure()).pulled
 
 
-class Held:
+class FakePullSource:
     NAME = f"127.0.0.1:4484/shop/web@sha256:{'3' * 64}"
 
     def name(self, image, namespace):
@@ -126,7 +126,7 @@ class Held:
 
 
 async def test_an_image_of_the_built_in_registry_comes_from_a_peer_too():
-    node = Node(errors.ImagePullFailed("status: 503"), Held())
+    node = Node(errors.ImagePullFailed("status: 503"), FakePullSource())
     found = await node.ensure("web:1")
     assert node.pulls.name_on_engine("web:1", "shop") in node.images
     assert node.pulls.resolved("web:1", "shop") == found

@@ -15,7 +15,7 @@ _BEGAN_S = 1000.0
 _TEXT = b"x" * 1000
 
 
-class Written(AsyncIterator[LogLines]):
+class FakeLogStream(AsyncIterator[LogLines]):
     """Batches of lines, and then the end, a failure, or silence."""
 
     def __init__(self, batches: Sequence[LogLines], failure: Exception | None = None, *, silent: bool = False) -> None:
@@ -40,13 +40,13 @@ def batches(count: int, timestamp_s: float = _BEGAN_S) -> list[LogLines]:
 
 
 async def test_a_line_after_silence_arrives_at_once(autojump_clock: trio.testing.MockClock) -> None:
-    async with read_ahead(Written(batches(1), silent=True), lambda: _BEGAN_S) as lines:
+    async with read_ahead(FakeLogStream(batches(1), silent=True), lambda: _BEGAN_S) as lines:
         assert len(await anext(lines)) == 10
         assert trio.current_time() == 0
 
 
 async def test_lines_that_a_slow_reader_misses_are_counted(autojump_clock: trio.testing.MockClock) -> None:
-    async with read_ahead(Written(batches(100)), lambda: _BEGAN_S, LogBuffer(max_bytes=100_000)) as lines:
+    async with read_ahead(FakeLogStream(batches(100)), lambda: _BEGAN_S, LogBuffer(max_bytes=100_000)) as lines:
         await trio.sleep(10)
         first, *rest = [line async for found in lines for line in found]
     assert first.stream == "stderr"
@@ -56,7 +56,7 @@ async def test_lines_that_a_slow_reader_misses_are_counted(autojump_clock: trio.
 
 async def test_no_line_written_before_the_request_is_missing(autojump_clock: trio.testing.MockClock) -> None:
     """The engine keeps these lines until they are read."""
-    written = Written(batches(100, _BEGAN_S - 1))
+    written = FakeLogStream(batches(100, _BEGAN_S - 1))
     async with read_ahead(written, lambda: _BEGAN_S, LogBuffer(max_bytes=100_000)) as lines:
         await trio.sleep(10)
         assert written.left
@@ -65,7 +65,7 @@ async def test_no_line_written_before_the_request_is_missing(autojump_clock: tri
 
 async def test_a_failure_comes_after_the_lines_before_it() -> None:
     with pytest.raises(EngineUnavailable, match="gone"):
-        async with read_ahead(Written(batches(2), EngineUnavailable("gone")), lambda: _BEGAN_S) as lines:
+        async with read_ahead(FakeLogStream(batches(2), EngineUnavailable("gone")), lambda: _BEGAN_S) as lines:
             assert sum([len(found) async for found in lines if len(found) < 20]) <= 20
 
 

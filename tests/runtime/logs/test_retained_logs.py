@@ -103,7 +103,7 @@ class LocalFiles(FakeEngine):
         return LogFiles(json_files(self.folder), "json")
 
 
-def former(container_id: str, app: str = "web", namespace: str = "default") -> FormerContainer:
+def make_former_container(container_id: str, app: str = "web", namespace: str = "default") -> FormerContainer:
     task = Task(id=container_id, app=app, slot=1, revision=1, generation=1, created_at_s=1.0, node_id="n1")
     return FormerContainer(task=task, namespace=namespace)
 
@@ -120,7 +120,7 @@ async def test_every_removed_container_leaves_its_log_if_the_log_files_are_local
     (engine.folder / "c1-json.log.1").write_bytes(rows[1])
     (engine.folder / "c1-json.log").write_bytes(rows[2])
     kept = RetainedLogs(tmp_path / "kept")
-    await kept.retain_log(engine, "c1", former("web.1.aa"))
+    await kept.retain_log(engine, "c1", make_former_container("web.1.aa"))
     shutil.rmtree(engine.folder)
     for again in (kept, RetainedLogs(tmp_path / "kept")):
         found = [
@@ -139,9 +139,9 @@ async def test_logs_of_failed_tasks_outlast_those_of_others(tmp_path: Path) -> N
     engine = LocalFiles(tmp_path / "engine")
     (engine.folder / "c1-json.log").write_bytes(b"")
     kept = RetainedLogs(tmp_path / "kept")
-    await kept.retain_log(engine, "c1", former("web.1.failed"), failed="web.1.failed")
+    await kept.retain_log(engine, "c1", make_former_container("web.1.failed"), failed="web.1.failed")
     for number in range(MAX_LOGS):
-        await kept.retain_log(engine, "c1", former(f"web.{number}.aa"))
+        await kept.retain_log(engine, "c1", make_former_container(f"web.{number}.aa"))
     assert [kept.has_log(name) for name in ("web.1.failed", "web.0.aa", "web.1.aa")] == [True, False, True]
 
 
@@ -177,7 +177,7 @@ def test_only_tasks_that_failed_or_did_not_serve_leave_a_log(change: dict[str, H
     bench = Bench()
     bench.running()
     bench.task = replace(bench.task, desired_state=DesiredState.REMOVED, status=replace(bench.status, **change))
-    bench.desire()
+    bench.assign()
     bench.give(OperationSucceeded(bench.only(StopContainer).number))
     removal = bench.only(Remove)
     assert removal.failed == failed

@@ -24,7 +24,7 @@ def balancer(
     return made
 
 
-def firsts(made: Balancer, count: int, *, now_s: float = 0.0, client: str = "") -> Counter[str]:
+def list_first_choices(made: Balancer, count: int, *, now_s: float = 0.0, client: str = "") -> Counter[str]:
     picked: Counter[str] = Counter()
     for n in range(count):
         order = made.rank_backends(client or f"10.0.{n // 250}.{n % 250}", now_s)
@@ -39,7 +39,7 @@ def test_round_robin_differs_by_one_at_most(endpoints: int, first: int) -> None:
     made = Balancer(random.Random(1), first=first)
     backends = tuple(Backend(f"t{n}", "n1", 80, "127.0.0.1", 80) for n in range(endpoints))
     made.set_route(Route("s", BalancingPolicy(), backends, (1,) * endpoints))
-    counts = firsts(made, 100)
+    counts = list_first_choices(made, 100)
     assert max(counts.values()) - min(counts.get(b.task_id, 0) for b in backends) <= 1
 
 
@@ -48,13 +48,13 @@ def test_round_robin_differs_by_one_at_most(endpoints: int, first: int) -> None:
 def test_weights_are_exact_after_each_round(weights: list[int]) -> None:
     backends = tuple(Backend(f"t{n}", "n1", 80, "127.0.0.1", 80) for n in range(len(weights)))
     made = balancer(backends=backends, weights=tuple(weights), strategy="weighted-round-robin")
-    counts = firsts(made, 3 * sum(weights))
+    counts = list_first_choices(made, 3 * sum(weights))
     assert counts == {f"t{n}": 3 * weight for n, weight in enumerate(weights) if weight}
 
 
 @pytest.mark.parametrize("strategy", ["random", "ip-hash"])
 def test_random_and_hashed_choices_follow_the_weights(strategy: str) -> None:
-    counts = firsts(balancer(weights=(1, 3, 0), strategy=strategy), 4000)
+    counts = list_first_choices(balancer(weights=(1, 3, 0), strategy=strategy), 4000)
     assert counts["t2"] == 0
     assert 850 < counts["t0"] < 1150
 
@@ -73,7 +73,7 @@ def test_least_connections_counts_open_connections() -> None:
     made = balancer(strategy="least-connections")
     with made.track_connection(BACKENDS[0]), made.track_connection(BACKENDS[1]), made.track_connection(BACKENDS[1]):
         assert [b.task_id for b in made.rank_backends("c", 0.0)] == ["t2", "t0", "t1"]
-    assert set(firsts(made, 9).values()) == {3}
+    assert set(list_first_choices(made, 9).values()) == {3}
 
 
 def test_session_affinity_lasts_until_its_timeout_or_a_failure() -> None:
@@ -100,10 +100,10 @@ def test_a_failed_backend_is_the_last_candidate_for_a_while() -> None:
     made = balancer()
     made.record_failure(BACKENDS[1], 10.0)
     assert all(made.rank_backends("c", 10.0 + n / 10)[-1] is BACKENDS[1] for n in range(6))
-    assert set(firsts(made, 9, now_s=10.0 + AVOID_S)) == {"t0", "t1", "t2"}
+    assert set(list_first_choices(made, 9, now_s=10.0 + AVOID_S)) == {"t0", "t1", "t2"}
     made.record_failure(BACKENDS[0], 20.0)
     made.record_success(BACKENDS[0], "c", 20.0)
-    assert set(firsts(made, 9, now_s=20.0)) == {"t0", "t1", "t2"}
+    assert set(list_first_choices(made, 9, now_s=20.0)) == {"t0", "t1", "t2"}
 
 
 def test_the_circuit_stays_open_longer_after_each_further_failure() -> None:

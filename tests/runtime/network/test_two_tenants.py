@@ -172,7 +172,7 @@ WRITE = st.one_of(
 )
 
 
-class Scene:
+class Scenario:
     """A cluster in which the shop runs, and the owner of the blog has taken all namespaces that it may."""
 
     async def set_up(self, shop_level, blog_level):
@@ -318,7 +318,7 @@ def test_no_write_of_a_tenant_changes_another_tenant(wiring, levels):
     accepted = Counter()
 
     async def check(writes):
-        scene, compiler, touched = await Scene().set_up(*levels), RulesetCompiler("node-1"), set()
+        scene, compiler, touched = await Scenario().set_up(*levels), RulesetCompiler("node-1"), set()
         scene.world.fsm.add_app_change_listener(touched.update)
         compiler.update(scene.state, (), {})
         wiring.load(compiler, whole=True)

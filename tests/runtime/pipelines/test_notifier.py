@@ -90,7 +90,7 @@ def _feed(receiver: Receiver, kind: Any) -> Feed:
     return feed
 
 
-def _begun(feed: Feed) -> str:
+def _start_run(feed: Feed) -> str:
     outcome = feed.accepted(c.TriggerPipeline("web"))
     assert isinstance(outcome, RunStarted)
     feed.accepted(
@@ -109,7 +109,7 @@ async def test_the_start_and_end_of_a_run_are_sent_once(receiver: Receiver, kind
         for node_id in ("n1", "n2"):
             nursery.start_soon(_notifier(feed, node_id, logs, 0.01).run)
         await trio.testing.wait_all_tasks_blocked()
-        run_id = _begun(feed)
+        run_id = _start_run(feed)
         await _until(receiver, 2)
         feed.accepted(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST))
         feed.accepted(c.EndPipelineRun(run_id=run_id, attempt=1, reason="test: exit code 1\nlines"))
@@ -139,7 +139,7 @@ async def test_a_rejected_notification_is_in_the_run_log(receiver: Receiver, tmp
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_notifier(feed, "n1", logs, 9.0).run)
         await trio.testing.wait_all_tasks_blocked()
-        run_id = _begun(feed)
+        run_id = _start_run(feed)
 
         async def lines() -> list[str]:
             found = (await logs.read(run_id, 0)).lines
@@ -161,7 +161,7 @@ async def test_retry_after_is_respected(receiver: Receiver, tmp_path: Path, monk
                 raise NotTaken("status 403", temporary=True, retry_after_s=0.2)
 
     monkeypatch.setattr(NoticePoster, "post", post)
-    _begun(feed)
+    _start_run(feed)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_notifier(feed, "n1", RunLogs(tmp_path), 0.0).run)
         while feed.state.pipeline_notices:
@@ -176,7 +176,7 @@ async def test_pending_notifications_survive_a_daemon_restart(receiver: Receiver
     receiver.refusals = [503, 503]
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_notifier(feed, "n1", logs, 900.0).run)
-        _begun(feed)
+        _start_run(feed)
 
         async def refused() -> bool:
             return not receiver.refusals

@@ -87,7 +87,7 @@ def test_a_run_without_a_known_commit_is_waited_for() -> None:
     assert poller.build_start_run_command(feed.state, pipeline, Commit(NEW)) is not None
 
 
-class _Applying:
+class _ApplyingProposer:
     """Applies what is proposed."""
 
     def __init__(self, feed: Feed) -> None:
@@ -107,7 +107,7 @@ async def test_poll_error_does_not_stop_the_daemon(tmp_path: Path, monkeypatch: 
     spec = PipelineSpec(repository_url="https://git..invalid/ann/web", poll_interval="1m")
     feed.accepted(c.CreatePipeline(Pipeline(name="web", spec=spec)))
     tools: Any = SimpleNamespace(node_id="n1", folder=tmp_path / "runs", urls=UserUrlGuard())
-    made = poller.PipelinePoller(feed.fsm, tools, cast("Any", _Applying(feed)), trio.lowlevel.checkpoint)
+    made = poller.PipelinePoller(feed.fsm, tools, cast("Any", _ApplyingProposer(feed)), trio.lowlevel.checkpoint)
     with record_failures() as errors:
         await made.poll_repository(feed.state.pipelines["web"])
     assert {unit: type(error) for unit, error in errors.items()} == {"pipeline web": UnicodeError}
@@ -125,7 +125,7 @@ async def test_only_commits_that_change_the_paths_are_built(tmp_path: Path, monk
         urls = UserUrlGuard([ip_network("127.0.0.0/8")])
         tools: Any = SimpleNamespace(node_id="n1", folder=tmp_path / "data" / "runs", urls=urls)
         tools.folder.parent.mkdir()
-        made = poller.PipelinePoller(feed.fsm, tools, cast("Any", _Applying(feed)), trio.lowlevel.checkpoint)
+        made = poller.PipelinePoller(feed.fsm, tools, cast("Any", _ApplyingProposer(feed)), trio.lowlevel.checkpoint)
         built = []
         for files in ({"src/a": "1"}, {"src/a.txt": "1", "b": "1"}, {"b": "2"}, {"src/a": "2"}):
             commit = git.push("Change", files)
@@ -161,7 +161,7 @@ async def test_a_requested_poll_finds_files_that_a_force_push_dropped(
         forced = git.push("Describe", {"README": "1"})
         urls = UserUrlGuard([ip_network("127.0.0.0/8")])
         tools: Any = SimpleNamespace(node_id="n1", folder=tmp_path / "runs", urls=urls)
-        made = poller.PipelinePoller(feed.fsm, tools, cast("Any", _Applying(feed)), trio.lowlevel.checkpoint)
+        made = poller.PipelinePoller(feed.fsm, tools, cast("Any", _ApplyingProposer(feed)), trio.lowlevel.checkpoint)
         look, decided = made.poll_repository, []
 
         async def look_then_trust(pipeline: Pipeline) -> bool:
@@ -190,7 +190,7 @@ async def test_a_poll_does_not_replace_the_run_of_a_newer_push(tmp_path: Path, m
 
     monkeypatch.setattr("runtime.pipelines.checkout.Repository.newest", newest)
     tools: Any = SimpleNamespace(node_id="n1", folder=tmp_path / "runs", urls=UserUrlGuard())
-    made = poller.PipelinePoller(feed.fsm, tools, cast("Any", _Applying(feed)), trio.lowlevel.checkpoint)
+    made = poller.PipelinePoller(feed.fsm, tools, cast("Any", _ApplyingProposer(feed)), trio.lowlevel.checkpoint)
     assert not await made.poll_repository(feed.state.pipelines["web-1"])
     assert feed.state.pipelines["web-1"].newest == NEW
 
@@ -207,7 +207,7 @@ async def test_a_stack_polls_as_a_webhook_fallback_and_reports_when_it_cannot(tm
         feed.accepted(c.WatchStackFiles("blog/blog", ("common.env",), True))
         urls = UserUrlGuard([ip_network("127.0.0.0/8")])
         tools: Any = SimpleNamespace(node_id="n1", folder=tmp_path / "runs", urls=urls)
-        made = poller.PipelinePoller(feed.fsm, tools, cast("Any", _Applying(feed)), trio.lowlevel.checkpoint)
+        made = poller.PipelinePoller(feed.fsm, tools, cast("Any", _ApplyingProposer(feed)), trio.lowlevel.checkpoint)
 
         async def look() -> Pipeline:
             (pipeline,) = poller.list_pipelines_polled_by(feed.state, "n1")

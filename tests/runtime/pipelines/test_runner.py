@@ -18,14 +18,14 @@ from runtime.pipelines.runner import PipelineRunner
 from tests.consensus.making import Feed
 
 
-async def _nothing(*_: Any, **__: Any) -> None:
+async def _do_nothing(*_: Any, **__: Any) -> None:
     await trio.lowlevel.checkpoint()
 
 
 class _Workspaces:
     """An engine that is away at first. `names` are the workspaces on it."""
 
-    caches = SimpleNamespace(delete=_nothing)
+    caches = SimpleNamespace(delete=_do_nothing)
 
     def __init__(self, *names: str) -> None:
         self.names = set(names)
@@ -57,12 +57,12 @@ async def test_leftovers_on_an_engine_are_deleted_when_it_responds(autojump_cloc
         node_id="n1",
         folder=tmp_path / "runs",
         memory=SimpleNamespace(remove=lambda: None, close=lambda: None),
-        logs=SimpleNamespace(keep_only=_nothing, begin=goes_on),
+        logs=SimpleNamespace(keep_only=_do_nothing, begin=goes_on),
         workspaces=engine,
     )
     notifier: Any = SimpleNamespace(run=trio.sleep_forever)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(PipelineRunner(feed.fsm, tools, notifier, _nothing, stacks=None).run)
+        nursery.start_soon(PipelineRunner(feed.fsm, tools, notifier, _do_nothing, stacks=None).run)
         await engine.tidied.wait()
         assert engine.names == {own}, "the attempt goes on"
         engine.tidied = trio.Event()

@@ -135,7 +135,7 @@ def _listens(address: str) -> bool:
     return True
 
 
-def ask(
+def send_request(
     address: str,
     path: str = "/",
     host: str = HOST,
@@ -161,7 +161,7 @@ def ask(
 )
 def test_replicas_get_the_address_of_the_client(address: str, client: str, given: str, seen: str) -> None:
     """Only a trusted proxy may name another one."""
-    got: Mapping[str, str] = ask(address, client=client, x_forwarded_for=given, x_real_ip="10.8.8.8").json()
+    got: Mapping[str, str] = send_request(address, client=client, x_forwarded_for=given, x_real_ip="10.8.8.8").json()
     assert got["x-forwarded-for"] == seen
     assert got["x-real-ip"] == seen.split(", ")[-2 if "," in seen else 0]
     assert (got["x-forwarded-proto"], got["x-forwarded-host"], got["host"]) == ("http", HOST, HOST)
@@ -194,7 +194,7 @@ def test_no_spelling_of_a_path_avoids_its_rules(address: str, path: str, status:
 
 def test_basic_auth_checks_the_password(address: str) -> None:
     def status(password: str) -> int:
-        return ask(
+        return send_request(
             address, "/staff", authorization=f"Basic {b64encode(f'ann:{password}'.encode()).decode()}"
         ).status_code
 
@@ -202,29 +202,29 @@ def test_basic_auth_checks_the_password(address: str) -> None:
 
 
 def test_path_body_and_redirect_rules_apply(address: str) -> None:
-    got = ask(address, "/api/v1?q=1").json()
+    got = send_request(address, "/api/v1?q=1").json()
     assert (got["path"], got["x-forwarded-prefix"]) == ("/v1?q=1", "/api")
-    assert ask(address, "/api").json()["path"] == "/"
-    assert ask(address, "/api", body=b"0123456789").status_code == 200
-    assert ask(address, "/api", body=b"0123456789a").status_code == 413
-    moved = ask(address, "/cart?id=7", "old.example.com")
+    assert send_request(address, "/api").json()["path"] == "/"
+    assert send_request(address, "/api", body=b"0123456789").status_code == 200
+    assert send_request(address, "/api", body=b"0123456789a").status_code == 413
+    moved = send_request(address, "/cart?id=7", "old.example.com")
     assert (moved.status_code, moved.headers["location"]) == (308, "https://new.example.com/shop/cart?id=7")
-    moved = ask(address, "/?id=7", "old.example.com")
+    moved = send_request(address, "/?id=7", "old.example.com")
     assert moved.headers["location"] == "https://new.example.com/50%25'off?id=7"
     for path, status, place in (
         ("/sale/shoes?id=7", 301, "https://new.example.com/%25'$x?a=1&b=%20#c"),
         ("/closed/shoes?id=7", 302, "https://new.example.com"),
         ("/moved/shoes?id=7", 307, "https://new.example.com/moved/shoes?id=7"),
     ):
-        moved = ask(address, path)
+        moved = send_request(address, path)
         assert (moved.status_code, moved.headers["location"]) == (status, place)
     # A client that names no port has come through a load balancer.
     for port, other in (("", ""), (f":{HTTP}", f":{HTTPS}")):
-        moved = ask(address, "/cart?id=7", f"Secure.Example.com.{port}")
+        moved = send_request(address, "/cart?id=7", f"Secure.Example.com.{port}")
         assert (moved.status_code, moved.headers["location"]) == (308, f"https://secure.example.com{other}/cart?id=7")
-    assert ask(address, "/", "a.example.org").status_code == 200
-    assert ask(address, "/", "b.a.example.org").status_code == 404
-    assert ask(address, "/", "unknown.example.com").status_code == 404
+    assert send_request(address, "/", "a.example.org").status_code == 200
+    assert send_request(address, "/", "b.a.example.org").status_code == 404
+    assert send_request(address, "/", "unknown.example.com").status_code == 404
 
 
 @pytest.mark.parametrize(("size", "status"), [(0, 200), (10, 200), (11, 413), (1_000_000, 413)])
@@ -238,11 +238,11 @@ def test_requests_without_a_length_have_a_limit(address: str, size: int, status:
 
 
 def test_a_cookie_keeps_a_client_at_its_replica(address: str) -> None:
-    assert len({ask(address, "/other").json()["port"] for _ in range(6)}) == 2
-    first = ask(address, "/sticky")
+    assert len({send_request(address, "/other").json()["port"] for _ in range(6)}) == 2
+    first = send_request(address, "/sticky")
     cookie = first.headers["set-cookie"].partition(";")[0]
     assert cookie.startswith(STICKY_COOKIE)
-    later = [ask(address, "/sticky", cookie=cookie) for _ in range(6)]
+    later = [send_request(address, "/sticky", cookie=cookie) for _ in range(6)]
     assert {each.json()["port"] for each in later} == {first.json()["port"]}
     assert "set-cookie" not in later[0].headers
 
@@ -294,4 +294,7 @@ def test_two_sticky_apps_share_a_domain(address):
 
 
 def test_the_sticky_cookie_of_earlier_versions_still_counts(address):
-    assert len({ask(address, "/sticky", cookie=f"{STICKY_COOKIE}=web.1.0a").json()["port"] for _ in range(4)}) == 1
+    assert (
+        len({send_request(address, "/sticky", cookie=f"{STICKY_COOKIE}=web.1.0a").json()["port"] for _ in range(4)})
+        == 1
+    )

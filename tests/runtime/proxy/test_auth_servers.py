@@ -33,7 +33,7 @@ UNKNOWN = "reach no service"
 NO_ROUTE = "has a route to"
 
 
-def guarded(url, path="/", **fields):
+def make_protected_app(url, path="/", **fields):
     route = HttpRoute(domain=SHOP, path=path, tls="off", login=RouteLogin(forward=ForwardAuth(url=url)))
     return AppSpec(name="web", image="i", ports=[Port(80)], routes=[route], **fields)
 
@@ -52,13 +52,13 @@ async def find(url, server=None, *, app=None, before=(), address="10.244.0.3"):
     for command in (AddNode(NODE, facts), StartNode(NODE, "b1", facts), *before):
         await cluster.do(command)
     await run(cluster, AppSpec(**{"name": "sso", "namespace": "shop", "image": "i", **(server or {})}), address)
-    key = await run(cluster, guarded(url, namespace="shop", **(app or {})), "10.244.0.2")
+    key = await run(cluster, make_protected_app(url, namespace="shop", **(app or {})), "10.244.0.2")
     (target,) = build_app_targets(cluster.fsm.state, cluster.fsm.state.apps[key])
     assert not (target.verifier.problem and target.verifier.backends)
     return target.verifier.problem or ([each.port for each in target.verifier.backends], target.verifier.target)
 
 
-def routed(**route):
+def make_route_fields(**route):
     return {"ports": [Port(4180)], "routes": [HttpRoute(**{"domain": "auth.example.com", **route})]}
 
 
@@ -67,7 +67,7 @@ def tenant(namespace):
     return CreateTenant(Tenant(id=namespace, name=namespace, namespaces=[namespace], **about))
 
 
-def closing(namespace, direction):
+def make_deny_policy(namespace, direction):
     return CreateNetworkPolicy(NetworkPolicy(name="closed", namespace=namespace, policy_types=[direction]))
 
 
@@ -79,9 +79,9 @@ def closing(namespace, direction):
         ("http://sso.auth.svc.cluster.local", {"namespace": "auth", "ports": [Port(90, service_port=80)]}, 90, ""),
         ("http://login:1", {"aliases": ["login"]}, 1, ""),
         ("http://sso:9091", {"network_mode": "host", "ports": [Port(9091)]}, 9091, ""),
-        ("https://auth.example.com/v?a", routed(), 4180, "/v?a"),
-        ("https://auth.example.com/a/v?a", routed(path="/a", strip_path=True), 4180, "/v?a"),
-        ("https://$host/oauth2/auth", routed(domain=SHOP, path="/oauth2"), 4180, "/oauth2/auth"),
+        ("https://auth.example.com/v?a", make_route_fields(), 4180, "/v?a"),
+        ("https://auth.example.com/a/v?a", make_route_fields(path="/a", strip_path=True), 4180, "/v?a"),
+        ("https://$host/oauth2/auth", make_route_fields(domain=SHOP, path="/oauth2"), 4180, "/oauth2/auth"),
     ],
 )
 async def test_a_url_names_a_service_or_a_domain(url, server, port, path):
@@ -100,18 +100,23 @@ async def test_a_shared_network_reaches_an_auth_server_in_another_namespace():
         ("http://sso.auth:9091", {"namespace": "auth", "networks": ["inner"]}, {}, UNKNOWN),
         ("http://sso.auth:9091", {"namespace": "auth"}, {"before": [tenant("auth")]}, UNKNOWN),
         ("http://sso.auth:9091", {"namespace": "auth"}, {"before": [tenant("shop")]}, UNKNOWN),
-        ("http://sso.auth:9091", {"namespace": "auth"}, {"before": [closing("auth", "ingress")]}, BARRED),
-        ("http://sso.auth:9091", {"namespace": "auth"}, {"before": [closing("shop", "egress")]}, BARRED),
-        ("https://auth.example.com", {"namespace": "auth", "networks": ["inner"], **routed()}, {}, BARRED),
-        ("https://auth.example.com", {"namespace": "auth", **routed()}, {"before": [tenant("auth")]}, NO_ROUTE),
-        ("https://auth.example.com", routed(allow_from=("10.0.0.0/8",)), {}, NO_ROUTE),
-        ("https://elsewhere.example.com", routed(), {}, NO_ROUTE),
+        ("http://sso.auth:9091", {"namespace": "auth"}, {"before": [make_deny_policy("auth", "ingress")]}, BARRED),
+        ("http://sso.auth:9091", {"namespace": "auth"}, {"before": [make_deny_policy("shop", "egress")]}, BARRED),
+        ("https://auth.example.com", {"namespace": "auth", "networks": ["inner"], **make_route_fields()}, {}, BARRED),
+        (
+            "https://auth.example.com",
+            {"namespace": "auth", **make_route_fields()},
+            {"before": [tenant("auth")]},
+            NO_ROUTE,
+        ),
+        ("https://auth.example.com", make_route_fields(allow_from=("10.0.0.0/8",)), {}, NO_ROUTE),
+        ("https://elsewhere.example.com", make_route_fields(), {}, NO_ROUTE),
         # No app that may answer 200 to everything stands in for a missing server.
-        ("https://auth.example.com/v", routed(domain="*.example.com"), {}, NO_ROUTE),
-        ("https://$host/oauth2/auth", routed(domain=SHOP), {"app": {"path": "/admin"}}, NO_ROUTE),
+        ("https://auth.example.com/v", make_route_fields(domain="*.example.com"), {}, NO_ROUTE),
+        ("https://$host/oauth2/auth", make_route_fields(domain=SHOP), {"app": {"path": "/admin"}}, NO_ROUTE),
         ("https://$host/oauth2/auth", {}, {}, NO_ROUTE),
         # A domain cannot take the place of a service that is gone.
-        ("http://login.auth/v", routed(domain="login.auth"), {}, UNKNOWN),
+        ("http://login.auth/v", make_route_fields(domain="login.auth"), {}, UNKNOWN),
         # The other ports of a node are not the app's.
         ("http://sso:4483", {"network_mode": "host", "ports": [Port(9091)]}, {}, "has no port 4483"),
         ("http://sso:4483", {}, {"address": "127.0.0.1"}, "has no port 4483"),
@@ -125,13 +130,13 @@ async def test_the_table_follows_the_server_and_nothing_else():
     cluster = LocalCluster()
     await cluster.add_node()
     table = Table(cluster)
-    await run(cluster, guarded("http://sso:9091"), "10.244.0.2")
+    await run(cluster, make_protected_app("http://sso:9091"), "10.244.0.2")
     assert table.update()
     await run(cluster, AppSpec(name="sso", image="i"), "10.244.0.3")
     assert table.update()
     await run(cluster, AppSpec(name="other", image="i"), "10.244.0.4")
     assert not table.update()
-    await cluster.do(closing("default", "ingress"))
+    await cluster.do(make_deny_policy("default", "ingress"))
     assert table.update()
 
 
@@ -153,7 +158,7 @@ async def test_nodes_follow_the_servers_replicas_also_on_other_nodes(tmp_path):
         return any(UNKNOWN in each for each in list_problems())
 
     async with proxies(tmp_path) as net:
-        (web,) = await net.deploy(guarded("http://sso/verify"))
+        (web,) = await net.deploy(make_protected_app("http://sso/verify"))
         await net.running(web, await net.container("web"))
         await wait_status(503)
         await wait_until_async(reports_unknown, 60)

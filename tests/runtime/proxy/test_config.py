@@ -71,7 +71,7 @@ def compiled(
     )
 
 
-def words(line: str) -> list[str]:
+def split_haproxy_words(line: str) -> list[str]:
     """The words of a line as HAProxy reads them (configuration manual, §2.2)."""
     found, word, quote, position = [], None, "", 0
     while position < len(line):
@@ -102,7 +102,7 @@ def words(line: str) -> list[str]:
 @pytest.mark.slow
 @given(_PRINTABLE, _PRINTABLE)
 def test_user_text_is_quoted_as_one_token(first: str, second: str) -> None:
-    assert words(f"a {quote_word(first)} {quote_word(second)} b") == ["a", first, second, "b"]
+    assert split_haproxy_words(f"a {quote_word(first)} {quote_word(second)} b") == ["a", first, second, "b"]
 
 
 @pytest.mark.slow
@@ -126,7 +126,7 @@ def test_users_and_paths_add_no_lines(name: str, path: str) -> None:
         config = compiled(plain, access={plain.name: BasicAuthAccess((User(name, _HASH),))})
         maps = (content for file, content in config.files.items() if not file.endswith((".lua", ".html")))
         assert sum(content.count("\n") for content in maps) == (5 if path == "/" else 10)
-        return [words(line.strip())[0] for line in config.text.removesuffix("\n").split("\n")]
+        return [split_haproxy_words(line.strip())[0] for line in config.text.removesuffix("\n").split("\n")]
 
     assert lines(name, path) == lines("ann", "/" if path == "/" else "/plain")
 

@@ -228,7 +228,7 @@ class Load:
     def end(self) -> None:
         self._goes_on = False
 
-    async def answered_by(self, *names: str) -> None:
+    async def wait_served_by(self, *names: str) -> None:
         """Returns when each of these containers has answered more than 20 requests."""
         with trio.fail_after(60):
             while min(self.answers[name] for name in names) <= 20:  # noqa: ASYNC110
@@ -298,7 +298,7 @@ async def test_no_request_fails_while_everything_changes(tmp_path: Path) -> None
         await net.running(first, ports["a"])
         await net.answers("n1", "a", "b")
         for each in loads:
-            await each.answered_by("a", "b")
+            await each.wait_served_by("a", "b")
         master, _ = await net.reloads("n1")
         net.stop("n1")
         await trio.sleep(0.3)
@@ -326,16 +326,16 @@ async def test_a_certificate_is_renewed_under_load(tmp_path: Path) -> None:
         requests = Load(f"https://{net.addresses['n1']}:{net.ports.https_port}/")
         load.start_soon(requests.run)
         reloads = await net.reloads("n1")
-        before = await _served(net)
+        before = await _fetch_served_certificate(net)
         for _ in range(3):
             renewed = self_signed(SHOP)
             await _issue(net, renewed)
             with trio.fail_after(60):
-                while await _served(net) != ssl.PEM_cert_to_DER_cert(renewed.chain):  # noqa: ASYNC110
+                while await _fetch_served_certificate(net) != ssl.PEM_cert_to_DER_cert(renewed.chain):  # noqa: ASYNC110
                     await trio.sleep(0.02)
-        assert before != await _served(net)
+        assert before != await _fetch_served_certificate(net)
         assert await net.reloads("n1") == reloads
-        await requests.answered_by("a")
+        await requests.wait_served_by("a")
         requests.end()
     assert requests.problems == []
 
@@ -364,7 +364,7 @@ async def test_a_new_haproxy_version_takes_over(tmp_path: Path, monkeypatch: pyt
         assert await net.reloads("n1") == (master, reloads + 1)
         assert not net.haproxy("n1").is_outdated()
         await net.answers("n1", "a")
-        await requests.answered_by("a")
+        await requests.wait_served_by("a")
         requests.end()
     assert requests.problems == []
 
@@ -387,7 +387,7 @@ async def _issue(net: Proxies, bundle: PemBundle, domain: str = SHOP) -> None:
     await net.cluster.do(StartNode(node_id="n2", boot_id="b", facts=fsm.state.nodes["n2"].facts))
 
 
-async def _served(net: Proxies) -> bytes:
+async def _fetch_served_certificate(net: Proxies) -> bytes:
     """The certificate that a new connection gets."""
     plain = await trio.open_tcp_stream(net.addresses["n1"], net.ports.https_port)
     async with trio.SSLStream(plain, ANY_CERTIFICATE, server_hostname=SHOP, https_compatible=True) as stream:
@@ -503,10 +503,10 @@ async def test_no_request_fails_while_a_domain_moves_to_another_app(tmp_path: Pa
         await net.answers("n1", "old")
         load = Load(f"http://{net.addresses['n1']}:{net.ports.http_port}/")
         nursery.start_soon(load.run)
-        await load.answered_by("old")
+        await load.wait_served_by("old")
         front = replace(web(), name="front", replicas=1)
         await net.cluster.do(Batch([DeleteApp("web"), CreateDeployment("front", Change(spec=front), execute=True)]))
-        await load.answered_by("new")
+        await load.wait_served_by("new")
         load.end()
     assert load.problems == []
 

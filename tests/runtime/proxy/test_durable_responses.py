@@ -34,7 +34,7 @@ LATE_ENDS = {
 }
 
 
-class Shop:
+class DurableApp:
     """Confirms writes while `verdict` is true, fails them while it is false, and keeps them waiting for None."""
 
     def __init__(self, net):
@@ -70,7 +70,7 @@ class Shop:
         self.net.nursery.start_soon(client.run, ["curl", "-qsikN", "--noproxy", "*", "-X", method, *options, *target])
         return client, await self._arrived.receive()
 
-    async def wait_asked(self):
+    async def wait_for_held_response(self):
         """Return when a response waits, and the proxy has since served a read, so that it could have sent the write."""
         await until(lambda: self.waiting)
         assert (await self.net.get("n1")).text == "a"
@@ -101,7 +101,7 @@ async def until(condition):
 @asynccontextmanager
 async def open_shop(folder):
     async with proxies(folder) as net:
-        shop = Shop(net)
+        shop = DurableApp(net)
         listeners = await net.nursery.start(partial(trio.serve_tcp, shop.serve, 0, host=net.container_address))
         await _issue(net, self_signed(SHOP))
         route = HttpRoute(domain=SHOP, keep_http=True, durable_responses=True)
@@ -130,7 +130,7 @@ async def test_no_success_response_is_sent_before_replication_is_confirmed(tmp_p
                 await app.send_all(response)
                 if b"close" in response:
                     await app.aclose()
-                await shop.wait_asked()
+                await shop.wait_for_held_response()
                 assert not client.output, method
                 await shop.decide(verdict, client)
                 assert (client.status, client.output.split()[1]) == (0, response.split()[1] if verdict else b"502")
@@ -145,7 +145,7 @@ async def test_no_success_response_is_sent_before_replication_is_confirmed(tmp_p
                     await until(lambda client=client: b"\r\n\r\nfir" in client.output)
                     shop.verdict = None
                     await app.send_all(end)
-                    await shop.wait_asked()
+                    await shop.wait_for_held_response()
                     assert (client.status, b"done" in client.output) == (None, False), (path, name)
                     await shop.decide(verdict, client)
                     assert (client.status == 0) == verdict, (path, name)
@@ -198,12 +198,12 @@ async def test_a_held_response_survives_a_daemon_restart_and_reports_its_age(tmp
         began_s = time.perf_counter()
         await trio.sleep(0.2)
         await app.send_all(WHOLE)
-        await shop.wait_asked()
+        await shop.wait_for_held_response()
         shop.net.stop("n1")
         await until(lambda: not shop.waiting)
         passed_s = time.perf_counter() - began_s
         shop.net.run("n1")
-        await shop.wait_asked()
+        await shop.wait_for_held_response()
         assert not client.output
         await shop.decide(True, client)
         assert client.output.endswith(b"done")
@@ -215,7 +215,7 @@ async def test_the_waiting_responses_of_a_namespace_are_limited(tmp_path, monkey
     async with open_shop(tmp_path) as shop:
         first, app = await shop.write()
         await app.send_all(WHOLE)
-        await shop.wait_asked()
+        await shop.wait_for_held_response()
         second, app = await shop.write()
         await app.send_all(WHOLE)
         await until(lambda: second.status is not None)

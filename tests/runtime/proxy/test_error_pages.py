@@ -40,7 +40,7 @@ class Replica(BaseHTTPRequestHandler):
 
 
 @pytest.fixture(scope="module")
-def ask(tmp_path_factory):
+def send_request(tmp_path_factory):
     folder, bundle = tmp_path_factory.mktemp("proxy"), self_signed("secure.test")
     (folder / "own.pem").write_text(bundle.chain + bundle.key)
     with traefik.serving(Replica) as port:
@@ -76,20 +76,20 @@ def ask(tmp_path_factory):
     ],
     ids=lambda value: value[:20],
 )
-def test_error_pages_are_not_cacheable(ask, host, text):
-    answer = ask(host)
+def test_error_pages_are_not_cacheable(send_request, host, text):
+    answer = send_request(host)
     assert (answer.status_code, text in answer.text) == (503, True)
     assert (answer.headers["content-type"], answer.headers["cache-control"]) == ("text/html; charset=utf-8", "no-store")
     assert ("retry-after" in answer.headers) == ("closed" in host)
 
 
-def test_the_errors_of_a_replica_pass_unchanged(ask):
-    assert ask("up.test", "/503/application/json").text == TEXT
+def test_the_errors_of_a_replica_pass_unchanged(send_request):
+    assert send_request("up.test", "/503/application/json").text == TEXT
 
 
-def test_text_is_compressed_for_routes_and_clients_that_want_it(ask):
+def test_text_is_compressed_for_routes_and_clients_that_want_it(send_request):
     def find_encoding(*arguments, **options):
-        answer = ask(*arguments, **options)
+        answer = send_request(*arguments, **options)
         assert answer.text == TEXT
         return answer.headers.get("content-encoding")
 
@@ -100,27 +100,27 @@ def test_text_is_compressed_for_routes_and_clients_that_want_it(ask):
     assert find_encoding("plain.test") is None
 
 
-def test_hsts_is_sent_only_over_https(ask):
+def test_hsts_is_sent_only_over_https(send_request):
     answers = [
-        ask("secure.test", tls=True),
-        ask("secure.test", client=FRONT, x_forwarded_proto="https"),
-        ask("secure.test"),
-        ask("plain.test", client=FRONT, x_forwarded_proto="https"),
+        send_request("secure.test", tls=True),
+        send_request("secure.test", client=FRONT, x_forwarded_proto="https"),
+        send_request("secure.test"),
+        send_request("plain.test", client=FRONT, x_forwarded_proto="https"),
     ]
     seen = [(each.status_code, each.headers.get("strict-transport-security")) for each in answers]
     assert seen == [(200, "max-age=15552000"), (200, "max-age=15552000"), (308, None), (200, None)]
 
 
-def test_a_challenge_that_the_proxy_in_front_has_redirected_does_not_reach_the_app(ask):
+def test_a_challenge_that_the_proxy_in_front_has_redirected_does_not_reach_the_app(send_request):
     """It goes to the node's API, which does not run here."""
-    assert ask("secure.test", f"{CHALLENGES}token", tls=True, client=FRONT).status_code == 503
+    assert send_request("secure.test", f"{CHALLENGES}token", tls=True, client=FRONT).status_code == 503
 
 
-def test_only_the_node_itself_keeps_a_request_out_of_the_log(ask):
+def test_only_the_node_itself_keeps_a_request_out_of_the_log(send_request):
     def read_log():
-        return "".join(file.read_text() for file in ask.folder.glob("*log"))
+        return "".join(file.read_text() for file in send_request.folder.glob("*log"))
 
     for client, kind in (("127.0.0.1", "genuine"), ("127.0.0.8", "forged")):
-        ask("plain.test", f"/200/text/{kind}", client=client, **{QUIET_HEADER: "1"})
+        send_request("plain.test", f"/200/text/{kind}", client=client, **{QUIET_HEADER: "1"})
     wait_until(lambda: "forged" in read_log(), 30, "the line of the later request")
     assert "genuine" not in read_log()

@@ -19,12 +19,12 @@ from tests.runtime.proxy.test_config import compiled, target
 from tests.runtime.proxy.test_guards import proxy
 from tests.support.addresses import free_port
 from tests.support.certificates import self_signed
-from tests.support.traefik import Quiet, serving
+from tests.support.traefik import QuietHandler, serving
 
 pytestmark = pytest.mark.haproxy
 URL = "http://sso:9091/verify?a=%22"
 END = "\r\nConnection: close\r\n\r\n"
-ANSWERS = {
+RESPONSES = {
     "ok": f"200 OK\r\nRemote-User: ann\r\nX-Auth-Group: a\r\nX-Auth-Group: b\r\nOther: 1\r\nSet-Cookie: s=1; Path=/\r\n"
     f"Set-Cookie: t=2\r\nContent-Length: 2{END}ok",
     "anonymous": f"204 No Content{END}",
@@ -56,20 +56,20 @@ SETTINGS = {
 }
 
 
-class AuthServer(Quiet):
+class AuthServer(QuietHandler):
     """Notes each question in `asked`, as its method, path and headers."""
 
     asked = []  # noqa: RUF012
 
     def do_GET(self):
         self.asked.append((self.command, self.path, list_headers(self.headers)))
-        self.wfile.write(f"HTTP/1.1 {ANSWERS[self.headers.get('answer', 'unknown')]}".encode())
+        self.wfile.write(f"HTTP/1.1 {RESPONSES[self.headers.get('answer', 'unknown')]}".encode())
         self.close_connection = True
 
     do_POST = do_GET
 
 
-class App(Quiet):
+class App(QuietHandler):
     """Answers with the request."""
 
     def do_GET(self):
@@ -84,7 +84,7 @@ def list_headers(message):
     return {name.lower(): message.get_all(name) for name in message}
 
 
-def guarded(name, app_port, ports, *, route=None, **auth):
+def make_protected_target(name, app_port, ports, *, route=None, **auth):
     login = RouteLogin(forward=ForwardAuth(**{"url": URL, **auth}))
     backends = tuple(Backend(f"sso.{i}.0a", "n1", 9091, "127.0.0.1", port) for i, port in enumerate(ports))
     own = target(name, ports=(app_port,), domain=f"{name}.test", login=login, **(route or {}))
@@ -104,15 +104,17 @@ def site(tmp_path_factory):
     with ExitStack() as stack:
         app, auth, closed = stack.enter_context(serving(App)), stack.enter_context(serving(AuthServer)), free_port()
         targets = [
-            *(guarded(name, app, [auth], **settings) for name, settings in SETTINGS.items()),
-            guarded("none", app, []),
-            guarded("down", app, [closed]),
-            guarded("half", app, [closed, auth]),
-            guarded("own", app, [auth], url="https://$host/oauth2/auth", route={"path": "/a", "strip_path": True}),
-            guarded("parts", app, [auth], route={"path": "/admin"}),
+            *(make_protected_target(name, app, [auth], **settings) for name, settings in SETTINGS.items()),
+            make_protected_target("none", app, []),
+            make_protected_target("down", app, [closed]),
+            make_protected_target("half", app, [closed, auth]),
+            make_protected_target(
+                "own", app, [auth], url="https://$host/oauth2/auth", route={"path": "/a", "strip_path": True}
+            ),
+            make_protected_target("parts", app, [auth], route={"path": "/admin"}),
             target("parts", ports=(app,), domain="parts.test"),
         ]
-        secure = guarded("secure", app, [auth], route={"tls": "auto", "max_body": "1M"}, cookies=("*",))
+        secure = make_protected_target("secure", app, [auth], route={"tls": "auto", "max_body": "1M"}, cookies=("*",))
         folder, bundle = tmp_path_factory.mktemp("site"), self_signed("secure.test")
         (folder / "own.pem").write_text(bundle.chain + bundle.key)
         yield stack.enter_context(proxy(folder, [*targets, secure], served={secure.name: "own.pem"})), HTTP
@@ -120,7 +122,7 @@ def site(tmp_path_factory):
 
 @pytest.mark.parametrize("host", SETTINGS)
 def test_only_2xx_lets_a_request_pass(site, host):
-    passed = {answer for answer in ANSWERS if "backend" in send(site, host, answer)[1]}
+    passed = {answer for answer in RESPONSES if "backend" in send(site, host, answer)[1]}
     assert passed == {"ok", "anonymous", "long"}
 
 

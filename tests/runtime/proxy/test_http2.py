@@ -44,7 +44,7 @@ GRPC = [("content-type", "application/grpc")]
 SLOW_BYTES_PER_S = 16 * MIB
 
 
-class Replica(traefik.Quiet):
+class Replica(traefik.QuietHandler):
     def do_GET(self):
         self.wfile.write(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")
 

@@ -117,7 +117,7 @@ def site(tmp_path_factory):
             yield address
 
 
-def ask(address, url, headers=(), method="GET", port=HTTPS):
+def send_request(address, url, headers=(), method="GET", port=HTTPS):
     parts = urlsplit(url)
     with httpx2.Client(verify=ANY_CERTIFICATE, trust_env=False, timeout=60) as client:
         return client.request(
@@ -134,7 +134,7 @@ def read_cookie(answer):
 
 def begin(address, url, user=ANN, *, age_s=0.0):
     """Returns the URL with the code, and the browser's cookie."""
-    answer = ask(address, url, PAGE)
+    answer = send_request(address, url, PAGE)
     ticket = verify_ticket(answer.headers["location"].partition("?ticket=")[2], key=KEY, now_s=time.time())
     times = {"expires_at_s": time.time() + 3600, "now_s": time.time() - age_s}
     back = make_return_url(ticket, user, token_id="t1", key=KEY, random=secrets.token_hex(16), **times)
@@ -163,15 +163,15 @@ def seen(answer, name):
     ],
 )
 def test_a_browser_returns_to_its_url_with_a_session(site, url):
-    first = ask(site, url, PAGE)
+    first = send_request(site, url, PAGE)
     port = f":{HTTPS}" if urlsplit(url).port else ""
     assert first.headers["location"].startswith(f"https://hive.test{port}/enter?ticket=")
-    answer = ask(site, *begin(site, url))
+    answer = send_request(site, *begin(site, url))
     assert (answer.status_code, answer.headers["location"], answer.headers["cache-control"]) == (302, url, "no-store")
     cookie, state = answer.headers.get_list("set-cookie")
     assert cookie.endswith("; Path=/; Secure; HttpOnly; SameSite=Lax")
     assert state.startswith(f"{STATE_COOKIE}=; Max-Age=0")
-    page = ask(site, url, {"cookie": read_cookie(answer)})
+    page = send_request(site, url, {"cookie": read_cookie(answer)})
     assert (seen(page, "remote-user"), seen(page, "cookie")) == (["ann@example.com"], [])
 
 
@@ -182,7 +182,7 @@ def test_the_client_cannot_choose_the_port_and_a_long_url_returns_to_the_route(s
 
 def test_a_code_works_once_within_a_minute_in_its_browser_and_domain(site):
     def logs_in(url, headers):
-        answer = ask(site, url, {**PAGE, **headers})
+        answer = send_request(site, url, {**PAGE, **headers})
         assert answer.status_code in (302, 400), "no code reaches the app"
         return SESSION_COOKIE in answer.headers.get("set-cookie", "")
 
@@ -199,16 +199,16 @@ def test_a_code_works_once_within_a_minute_in_its_browser_and_domain(site):
 
 
 def test_no_code_exchange_causes_a_redirect_loop_and_tabs_are_independent(site):
-    assert ask(site, begin(site, "https://wiki.test/")[0]).status_code == 400
-    assert ask(site, *begin(site, "https://blog.test/admin", BOB)).status_code == 403
+    assert send_request(site, begin(site, "https://wiki.test/")[0]).status_code == 400
+    assert send_request(site, *begin(site, "https://blog.test/admin", BOB)).status_code == 403
     url, own = begin(site, "https://wiki.test/a")
-    assert read_cookie(ask(site, "https://wiki.test/b", {**PAGE, **own})) == own["cookie"]
-    assert ask(site, url, session()).headers["location"] == "https://wiki.test/a"
+    assert read_cookie(send_request(site, "https://wiki.test/b", {**PAGE, **own})) == own["cookie"]
+    assert send_request(site, url, session()).headers["location"] == "https://wiki.test/a"
 
 
 def test_only_a_current_member_with_a_signed_session_of_this_domain_passes(site):
     good = session()["cookie"]
-    assert ask(site, "https://wiki.test/", {"cookie": good}).status_code == 200
+    assert send_request(site, "https://wiki.test/", {"cookie": good}).status_code == 200
     wrong = [
         {},
         session("blog.test"),
@@ -224,31 +224,33 @@ def test_only_a_current_member_with_a_signed_session_of_this_domain_passes(site)
         {"cookie": good + "0"},
         {"remote-user": "bob"},
     ]
-    assert [ask(site, "https://wiki.test/", each).status_code for each in wrong] == [401] * len(wrong)
-    assert ask(site, "https://wiki.test/", PAGE, "POST").status_code == 401
-    assert ask(site, "https://blog.test/admin", session("blog.test", BOB)).status_code == 401
-    assert ask(site, "https://blog.test/far", session("blog.test")).status_code == 403
+    assert [send_request(site, "https://wiki.test/", each).status_code for each in wrong] == [401] * len(wrong)
+    assert send_request(site, "https://wiki.test/", PAGE, "POST").status_code == 401
+    assert send_request(site, "https://blog.test/admin", session("blog.test", BOB)).status_code == 401
+    assert send_request(site, "https://blog.test/far", session("blog.test")).status_code == 403
 
 
 def test_apps_get_the_identity_from_the_proxy_alone_and_never_its_cookies(site):
     claimed = dict.fromkeys(("Remote-User", "remote_user", "Remote.Groups", "Remote-Groups", "Remote-Email"), "root")
     for user, groups in ((ANN, "staff,ops"), (BOB, "staff")):
-        answer = ask(site, "https://wiki.test/", {**claimed, **session(user=user)})
+        answer = send_request(site, "https://wiki.test/", {**claimed, **session(user=user)})
         assert (seen(answer, "remote-groups"), "root" in answer.text) == ([groups], False)
-    assert "root" not in ask(site, "https://blog.test/", claimed).raise_for_status().text
-    assert seen(ask(site, "https://other.test/", claimed), "remote-user") == ["root"]
+    assert "root" not in send_request(site, "https://blog.test/", claimed).raise_for_status().text
+    assert seen(send_request(site, "https://other.test/", claimed), "remote-user") == ["root"]
     for host in ("wiki.test", "blog.test"):
         own, state = session(host)["cookie"], f"{STATE_COOKIE}=1"
         for cookies in (f"a=1; {own}; b=2", f"{own}; a=1; b=2; {state}", f"{state}; a=1; b=2; {own}"):
-            assert seen(ask(site, f"https://{host}/", {"cookie": cookies}), "cookie") == ["a=1; b=2"]
+            assert seen(send_request(site, f"https://{host}/", {"cookie": cookies}), "cookie") == ["a=1; b=2"]
 
 
 def test_plain_http_and_redirects_reveal_nothing(site):
     for host in ("wiki.test", "old.test"):
         answer = httpx2.get(f"http://{site}:{HTTP}/", headers={"host": host, **session(host)}, trust_env=False)
         assert (answer.status_code, answer.headers["location"]) == (308, f"https://{host}/")
-    assert ask(site, "https://old.test/").status_code == 401
-    assert ask(site, "https://old.test/", session("old.test")).headers["location"] == "https://wiki.test/hidden/"
+    assert send_request(site, "https://old.test/").status_code == 401
+    assert (
+        send_request(site, "https://old.test/", session("old.test")).headers["location"] == "https://wiki.test/hidden/"
+    )
 
 
 @contextmanager
@@ -282,7 +284,10 @@ def test_websockets_and_writes_need_a_session_and_a_page_of_the_same_domain(site
         ("POST", "same-site", 403),
         ("GET", "same-site", 200),
     ):
-        assert ask(site, "https://wiki.test/", {**session(), "sec-fetch-site": source}, method).status_code == expected
+        assert (
+            send_request(site, "https://wiki.test/", {**session(), "sec-fetch-site": source}, method).status_code
+            == expected
+        )
 
 
 @settings(max_examples=60, deadline=None, phases=[Phase.generate])
@@ -325,7 +330,7 @@ async def test_access_ends_without_a_reload_also_for_open_websockets(tmp_path, m
 
         async def wait_status(name, expected):
             def has_status():
-                return ask(address, "https://wiki.test/", cookies[name], port=port).status_code == expected
+                return send_request(address, "https://wiki.test/", cookies[name], port=port).status_code == expected
 
             await wait(has_status, f"status {expected} for {name}")
 
@@ -387,6 +392,8 @@ async def test_access_ends_without_a_reload_also_for_open_websockets(tmp_path, m
             await do(DeleteUser(user_id="leaves"))
 
             def is_closed():
-                return "cannot be checked" in ask(address, "https://wiki.test/", cookies["stays"], port=port).text
+                return (
+                    "cannot be checked" in send_request(address, "https://wiki.test/", cookies["stays"], port=port).text
+                )
 
             await wait(is_closed, "the answer without a domain of the dashboard")

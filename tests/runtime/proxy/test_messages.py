@@ -41,7 +41,7 @@ TIMEOUTS = {"/patient": NO_TIMEOUT, "/hasty": "1s"}
 ABANDONED = queue.Queue()
 
 
-class Replica(traefik.Quiet):
+class Replica(traefik.QuietHandler):
     wbufsize = 0
 
     def do_GET(self):

@@ -12,7 +12,7 @@ from runtime.proxy.prober import TIMEOUT_S
 from runtime.proxy.route_health import BUCKET_S, RECHECK_S, ProbeResult, RouteHealthTracker
 
 
-def live(duration_s, *, rate, of_visitors, of_probe, seed=0):
+def simulate_traffic(duration_s, *, rate, of_visitors, of_probe, seed=0):
     """Yield the time and the verdict each second. `of_visitors` is their share of errors by the second."""
     rng, watch, probe, probed_s = random.Random(seed), RouteHealthTracker(), None, 0
     for now_s in range(duration_s):
@@ -30,7 +30,7 @@ def live(duration_s, *, rate, of_visitors, of_probe, seed=0):
         yield now_s, watch.verdict
 
 
-def list_lasting(verdicts):
+def list_persistent_failures(verdicts):
     return [at_s for at_s, verdict in verdicts if verdict is not None and verdict.is_lasting]
 
 
@@ -44,11 +44,19 @@ def test_an_hour_with_one_percent_of_errors_and_a_fail_over_raises_no_alert(rate
     def of_probe(at_s, rng):
         return 500 if rng.random() < share(at_s) else 200, 0.01
 
-    assert list_lasting(live(3600, rate=rate, of_visitors=share, of_probe=of_probe, seed=seed)) == []
+    assert (
+        list_persistent_failures(simulate_traffic(3600, rate=rate, of_visitors=share, of_probe=of_probe, seed=seed))
+        == []
+    )
 
 
 def test_a_crawler_at_a_broken_link_of_a_quiet_site_raises_no_alert():
-    assert list_lasting(live(3600, rate=0.05, of_visitors=lambda _: 1.0, of_probe=lambda *_: (200, 0.01))) == []
+    assert (
+        list_persistent_failures(
+            simulate_traffic(3600, rate=0.05, of_visitors=lambda _: 1.0, of_probe=lambda *_: (200, 0.01))
+        )
+        == []
+    )
 
 
 @pytest.mark.parametrize(
@@ -68,14 +76,14 @@ def test_an_outage_is_detected_within_a_minute_and_resolves_after_the_repair(rat
         return broken_s <= at_s < 400
 
     verdicts = list(
-        live(
+        simulate_traffic(
             600,
             rate=rate,
             of_visitors=lambda at_s: share * is_broken(at_s),
             of_probe=lambda at_s, _: answer if is_broken(at_s) else (200, 0.01),
         )
     )
-    lasting = list_lasting(verdicts)
+    lasting = list_persistent_failures(verdicts)
     assert (lasting[0] - broken_s < 55, 399 <= lasting[-1] <= 430) == (True, True), lasting
     # Each change of the words would be an entry of the log.
     assert len({verdict for at_s, verdict in verdicts if lasting[0] + BUCKET_S < at_s < 390}) == 1

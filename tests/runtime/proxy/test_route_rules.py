@@ -15,7 +15,7 @@ from runtime.proxy.htpasswd import parse_users
 from tests.runtime.proxy.test_answers import _USERS, HTTP
 from tests.runtime.proxy.test_config import compiled, target
 from tests.runtime.proxy.test_guards import proxy
-from tests.support.traefik import Quiet, serving
+from tests.support.traefik import QuietHandler, serving
 from tests.support.waiting import wait_until
 
 ODD = "50% 'off' \"now\" #1 %[src] ${HOME} \\ if FALSE"
@@ -56,7 +56,7 @@ def make_target(name, fields, ports=(8080,)):
     return target(ports=ports, **msgspec.structs.asdict(route))
 
 
-class Echo(Quiet):
+class Echo(QuietHandler):
     def do_GET(self):
         seen = {"path": self.path, **{name.lower(): value for name, value in self.headers.items()}}
         self.answer(200, json.dumps(seen).encode(), **{"X-Own": "app", "Vary": "Accept"})

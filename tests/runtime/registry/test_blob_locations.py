@@ -9,18 +9,18 @@ from consensus.store.persistent_map import Map
 from runtime.registry.blob_locations import BlobHolders
 
 
-class Counted(list[str]):
+class ScanCounter(list[str]):
     """Counts how often it is read as a whole."""
 
     reads = 0
 
     def __iter__(self) -> Iterator[str]:
-        Counted.reads += 1
+        ScanCounter.reads += 1
         return super().__iter__()
 
 
 def _row(name: str, *holders: str, namespace: str = "shop") -> ClusterImage:
-    version = ImageVersion(digest=name, size_bytes=1, blobs=Counted([name, "base"]), holders=list(holders))
+    version = ImageVersion(digest=name, size_bytes=1, blobs=ScanCounter([name, "base"]), holders=list(holders))
     return ClusterImage(id=f"{namespace}/{name}", namespace=namespace, name=name, versions=[version])
 
 
@@ -43,8 +43,8 @@ def test_a_push_reads_only_its_own_image() -> None:
     state = Map({row.id: row for row in (_row(f"i{number}", "n1") for number in range(100))})
     holders = BlobHolders(lambda: state)
     holders.find_holders("i1", "shop")
-    Counted.reads = 0
+    ScanCounter.reads = 0
     state = state.set("shop/i1", _row("i1", "n2"))
     assert holders.find_holders("i1", "shop") == {"n2"}
     assert holders.find_holders("i2", "shop") == {"n1"}
-    assert Counted.reads <= 1
+    assert ScanCounter.reads <= 1

@@ -38,12 +38,12 @@ class Nodes:
         second = partial(self.net.channel("here").open_stream, "there", WRITE_SERVICE, None)
         return IncomingBlob(self.here.begin(), second)
 
-    async def files_there(self) -> list[Path]:
+    async def list_remote_files(self) -> list[Path]:
         await wait_until_async(self._is_quiet, 60, "the end of all streams")
         return [path for path in (self.there.path(compute_digest(b"")).parents[1]).rglob("*") if path.is_file()]
 
 
-async def _pieces(data: bytes) -> AsyncIterator[bytes]:
+async def _chunks(data: bytes) -> AsyncIterator[bytes]:
     for start in range(0, len(data), 70_001):
         yield data[start : start + 70_001]
 
@@ -52,8 +52,8 @@ async def test_an_upload_is_stored_on_both_nodes(tmp_path: Path) -> None:
     async with trio.open_nursery() as nursery:
         nodes = Nodes(tmp_path, nursery)
         blob = nodes.begin()
-        await blob.write(_pieces(DATA[:CHUNK_BYTES]))
-        await blob.write(_pieces(DATA[CHUNK_BYTES:]))
+        await blob.write(_chunks(DATA[:CHUNK_BYTES]))
+        await blob.write(_chunks(DATA[CHUNK_BYTES:]))
         assert blob.size == len(DATA)
         await blob.commit(compute_digest(DATA))
         assert nodes.here.read(compute_digest(DATA)) == nodes.there.read(compute_digest(DATA)) == DATA
@@ -63,14 +63,14 @@ async def test_a_wrong_digest_is_refused_and_an_unfinished_upload_leaves_nothing
     async with trio.open_nursery() as nursery:
         nodes = Nodes(tmp_path, nursery)
         blob = nodes.begin()
-        await blob.write(_pieces(DATA))
+        await blob.write(_chunks(DATA))
         with pytest.raises(WrongDigest):
             await blob.commit(compute_digest(b"other"))
         await blob.discard()
         unfinished = nodes.begin()
-        await unfinished.write(_pieces(DATA))
+        await unfinished.write(_chunks(DATA))
         await unfinished.discard()
-        assert await nodes.files_there() == []
+        assert await nodes.list_remote_files() == []
 
 
 async def test_without_a_second_node_the_blob_is_stored_locally(tmp_path: Path) -> None:
@@ -78,10 +78,10 @@ async def test_without_a_second_node_the_blob_is_stored_locally(tmp_path: Path) 
         nodes = Nodes(tmp_path, nursery)
         nodes.net.unreachable.add("there")
         blob = nodes.begin()
-        await blob.write(_pieces(DATA))
+        await blob.write(_chunks(DATA))
         await blob.commit(compute_digest(DATA))
         assert nodes.here.read(compute_digest(DATA)) == DATA
-        assert await nodes.files_there() == []
+        assert await nodes.list_remote_files() == []
 
 
 async def test_a_failing_second_node_is_dropped(tmp_path: Path) -> None:
@@ -93,7 +93,7 @@ async def test_a_failing_second_node_is_dropped(tmp_path: Path) -> None:
 
         nodes.net.channel("there").serve_stream(WRITE_SERVICE, fail)
         blob = nodes.begin()
-        await blob.write(_pieces(DATA))
+        await blob.write(_chunks(DATA))
         await blob.commit(compute_digest(DATA))
         assert nodes.here.read(compute_digest(DATA)) == DATA
 
@@ -105,7 +105,7 @@ async def test_an_upload_continues_without_a_second_node_that_hangs(
     blobs = BlobStore(tmp_path, lambda: 0.0)
     blob = IncomingBlob(blobs.begin(), frozen_stream)
     with trio.fail_after(60):
-        await blob.write(_pieces(DATA))
+        await blob.write(_chunks(DATA))
         await blob.commit(compute_digest(DATA))
     assert blobs.read(compute_digest(DATA)) == DATA
 
@@ -125,7 +125,7 @@ async def test_an_upload_ends_without_the_answer_of_a_second_node_that_hangs(
         nodes.net.channel("there").serve_stream(WRITE_SERVICE, freeze)
         blob = nodes.begin()
         with trio.fail_after(60):
-            await blob.write(_pieces(DATA))
+            await blob.write(_chunks(DATA))
             await blob.commit(compute_digest(DATA))
         assert nodes.here.read(compute_digest(DATA)) == DATA
         nursery.cancel_scope.cancel()

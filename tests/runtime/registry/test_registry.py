@@ -27,7 +27,7 @@ pytestmark = pytest.mark.docker
 PORT = 4484
 
 
-class Outside:
+class EngineView:
     """What the engine of a node sees of its registry."""
 
     def __init__(self, registry: RegistryNode, address: str, fsm: StateMachine) -> None:
@@ -35,11 +35,11 @@ class Outside:
         self.source = ClusterImageSource(lambda: fsm.state, self.door, obstacle="")
 
 
-async def _start(cluster: Registries, nursery: trio.Nursery) -> dict[str, Outside]:
+async def _start(cluster: Registries, nursery: trio.Nursery) -> dict[str, EngineView]:
     addresses = free_addresses(len(cluster.nodes), (PORT,))
     outside = {}
     for (name, registry), address in zip(cluster.nodes.items(), addresses, strict=True):
-        outside[name] = Outside(registry, address, cluster.fsm)
+        outside[name] = EngineView(registry, address, cluster.fsm)
         await cluster.join(name, address=address)
         await nursery.start(outside[name].door.run)
     return outside

@@ -49,7 +49,7 @@ LOGIN = RegistryLogin(place="127.0.0.1", username="node", password="", source=""
 pytestmark = [pytest.mark.docker, pytest.mark.trivy]
 
 
-class Bench:
+class Harness:
     """The scans of a node whose engine has both images of `debian_images`."""
 
     def __init__(self, folder: Path, docker_host: str) -> None:
@@ -88,12 +88,12 @@ def data_dir(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-async def bench(data_dir: Path, docker_host: str) -> AsyncIterator[Bench]:
+async def harness(data_dir: Path, docker_host: str) -> AsyncIterator[Harness]:
     api = EngineApi(docker_host)
     for name in (VULNERABLE, FIXED):
         if not api.has_image(name):
             api.load_image(debian_archive(name))
-    made = Bench(data_dir / "trivy", docker_host)
+    made = Harness(data_dir / "trivy", docker_host)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(made.scans.run)
         yield made
@@ -101,35 +101,35 @@ async def bench(data_dir: Path, docker_host: str) -> AsyncIterator[Bench]:
     await made.engine.aclose()
 
 
-async def test_debian_updates_change_the_findings(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    bench.write_database()
-    report = await bench.scan(VULNERABLE)
+async def test_debian_updates_change_the_findings(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+    harness.write_database()
+    report = await harness.scan(VULNERABLE)
     assert [(one.id, one.severity, one.package, one.version, one.fixed_version) for one in report.vulnerabilities] == [
         ("CVE-2025-4802", Severity.HIGH, "libc6", "2.36-9+deb12u9", "2.36-9+deb12u11"),
         ("CVE-2025-0395", Severity.MEDIUM, "libc6", "2.36-9+deb12u9", "2.36-9+deb12u10"),
         ("CVE-2023-45853", Severity.LOW, "zlib1g", "1:1.2.13.dfsg-1", ""),
     ]
     assert (report.scan.system, report.scan.packages, report.warnings) == ("debian 12.11", 2, [])
-    assert [one.id for one in (await bench.scan(FIXED)).vulnerabilities] == ["CVE-2023-45853"]
-    assert {scan.image for scan in bench.cluster.fsm.state.image_scans.values()} == {VULNERABLE, FIXED}
+    assert [one.id for one in (await harness.scan(FIXED)).vulnerabilities] == ["CVE-2023-45853"]
+    assert {scan.image for scan in harness.cluster.fsm.state.image_scans.values()} == {VULNERABLE, FIXED}
 
     # The image is read once. A newer database is matched with the same packages.
     monkeypatch.setattr(scanning, "READ_TIMEOUT_S", 0.0)
-    bench.write_database(NOW_S + 60, CVE_2026_0861=Advisory("critical", fixed="2.36-9+deb12u14"))
-    assert (await bench.scan(FIXED)).vulnerabilities[0].id == "CVE-2026-0861"
-    assert not list(bench.trivy.folder.glob("work-*"))
+    harness.write_database(NOW_S + 60, CVE_2026_0861=Advisory("critical", fixed="2.36-9+deb12u14"))
+    assert (await harness.scan(FIXED)).vulnerabilities[0].id == "CVE-2026-0861"
+    assert not list(harness.trivy.folder.glob("work-*"))
 
 
 @pytest.fixture
-def spring(bench: Bench, docker_host: str, monkeypatch: pytest.MonkeyPatch) -> Bench:
+def spring(harness: Harness, docker_host: str, monkeypatch: pytest.MonkeyPatch) -> Harness:
     """The engine also has a Spring application, whose vulnerabilities the database knows."""
     EngineApi(docker_host).load_image(java_images.spring_archive())
-    write_trivy_db(bench.trivy.folder, java_images.ADVISORIES, updated=datetime.fromtimestamp(NOW_S, UTC))
+    write_trivy_db(harness.trivy.folder, java_images.ADVISORIES, updated=datetime.fromtimestamp(NOW_S, UTC))
     monkeypatch.setattr(JavaDatabase, "_needed_bytes", 0)
-    return bench
+    return harness
 
 
-async def test_java_archives_are_identified_or_reported(spring: Bench, tmp_path: Path, monkeypatch) -> None:
+async def test_java_archives_are_identified_or_reported(spring: Harness, tmp_path: Path, monkeypatch) -> None:
     with Registry() as registry:
         now_s = NOW_S
         spring.scans._java = JavaDatabase(spring.trivy, f"{registry.host}/trivy-java-db:1", now_s=lambda: now_s)
@@ -165,7 +165,7 @@ async def test_java_archives_are_identified_or_reported(spring: Bench, tmp_path:
     assert (await spring.scan(SPRING_APP)).warnings == report.warnings
 
 
-async def test_a_java_database_copied_to_another_disk_works_during_an_upgrade(spring: Bench, monkeypatch) -> None:
+async def test_a_java_database_copied_to_another_disk_works_during_an_upgrade(spring: Harness, monkeypatch) -> None:
     def refuse(*_: object) -> None:
         raise OSError(errno.EXDEV, "Invalid cross-device link")
 
@@ -210,47 +210,49 @@ async def test_no_run_has_trivys_own_limit_of_five_minutes(data_dir: Path) -> No
                     await run()
 
 
-async def test_running_images_are_scanned_again_after_an_update_of_the_database(bench: Bench) -> None:
-    fsm = bench.cluster.fsm
-    running = RunningImageScanner(bench.scans, bench.database, fsm, node_id=NODE, caught_up=bench.cluster.caught_up)
-    bench.write_database()
-    await bench.scan(FIXED)
-    await bench.cluster.do(DeployApp(AppSpec(name="web", image=FIXED)))
+async def test_running_images_are_scanned_again_after_an_update_of_the_database(harness: Harness) -> None:
+    fsm = harness.cluster.fsm
+    running = RunningImageScanner(
+        harness.scans, harness.database, fsm, node_id=NODE, caught_up=harness.cluster.caught_up
+    )
+    harness.write_database()
+    await harness.scan(FIXED)
+    await harness.cluster.do(DeployApp(AppSpec(name="web", image=FIXED)))
     await running.scan_due_images()
     (scan,) = fsm.state.image_scans.values()
     assert scan.later == []
-    bench.write_database(NOW_S + 60, CVE_2026_0861=Advisory("critical", fixed="2.36-9+deb12u14"))
+    harness.write_database(NOW_S + 60, CVE_2026_0861=Advisory("critical", fixed="2.36-9+deb12u14"))
     await running.scan_due_images()
     (scan,) = fsm.state.image_scans.values()
     assert scan.later == ["CVE-2026-0861"]
 
 
-async def test_the_response_reports_what_is_missing(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_response_reports_what_is_missing(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(ScannerMissing, match=r"there is no vulnerability database; .* copy trivy.db and metadata.json"):
-        await bench.scan(VULNERABLE)
-    bench.write_database(NOW_S - 12 * 86400)
-    assert (await bench.scan(VULNERABLE)).warnings == ["the vulnerability database is 12 days old"]
-    bench.trivy._offline = None
+        await harness.scan(VULNERABLE)
+    harness.write_database(NOW_S - 12 * 86400)
+    assert (await harness.scan(VULNERABLE)).warnings == ["the vulnerability database is 12 days old"]
+    harness.trivy._offline = None
     monkeypatch.setenv("PATH", "")
-    warnings = (await bench.scan("busybox:local")).warnings
+    warnings = (await harness.scan("busybox:local")).warnings
     assert warnings[1] == "Trivy could use the network of its node: the program unshare of util-linux is missing"
     assert warnings[2].startswith("no packages were recognised")
 
 
-async def test_an_image_that_no_registry_has_is_reported(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_image_that_no_registry_has_is_reported(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     async def ensure(request: ImageRequest, on_progress: object) -> ImageRef:
         raise ImageNotFound(f"{request.image} is in no registry")
 
-    bench.write_database()
-    monkeypatch.setattr(bench.scans._pulls, "ensure", ensure)
+    harness.write_database()
+    monkeypatch.setattr(harness.scans._pulls, "ensure", ensure)
     with pytest.raises(ImageNotScanned, match="image web:none: web:none is in no registry"):
-        await bench.scan("web:none")
-    bench.trivy._program = "no-such-trivy"
+        await harness.scan("web:none")
+    harness.trivy._program = "no-such-trivy"
     with pytest.raises(ScannerMissing, match=r"install Trivy \(https://trivy.dev\)"):
-        await bench.scan(VULNERABLE)
+        await harness.scan(VULNERABLE)
 
 
-async def test_the_copy_that_the_cluster_holds_is_scanned(bench: Bench) -> None:
+async def test_the_copy_that_the_cluster_holds_is_scanned(harness: Harness) -> None:
     """Under the name that it has on the engine, where `web:1` does not exist."""
 
     class Held:
@@ -261,28 +263,28 @@ async def test_the_copy_that_the_cluster_holds_is_scanned(bench: Bench) -> None:
             name = self.name(image, namespace)
             return None if name is None else PullSource(name, LOGIN)
 
-    bench.write_database()
-    bench.scans._pulls = ImagePuller(bench.engine, source=Held(), parallel_pulls=1)
+    harness.write_database()
+    harness.scans._pulls = ImagePuller(harness.engine, source=Held(), parallel_pulls=1)
     request = ScanRequest(image="web:1", namespace="shop")
-    assert (await bench.scans.offer(request)).image_id
-    assert not (await bench.scans.offer(replace(request, namespace="default"))).image_id
-    report = await bench.scans.scan(request)
+    assert (await harness.scans.offer(request)).image_id
+    assert not (await harness.scans.offer(replace(request, namespace="default"))).image_id
+    report = await harness.scans.scan(request)
     assert (report.scan.image, report.vulnerabilities[0].id) == ("web:1", "CVE-2025-4802")
 
 
-async def test_trivy_runs_unprivileged_and_with_a_timeout(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    bench.write_database()
+async def test_trivy_runs_unprivileged_and_with_a_timeout(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+    harness.write_database()
     program = Path(tempfile.mkdtemp()) / "trivy"
     program.parent.chmod(0o755)
     links = "$(tail -n +3 /proc/net/dev | cut -d: -f1 | xargs)"
     program.write_text(f"#!/bin/sh\necho user $(id -u), $(ulimit -v) KB, {links} >&2; touch here || exit 2; exit 1\n")
     program.chmod(0o755)
-    monkeypatch.setattr(bench.trivy, "_program", str(program))
+    monkeypatch.setattr(harness.trivy, "_program", str(program))
     user = 65534 if os.geteuid() == 0 else os.geteuid()
     with pytest.raises(ImageNotScanned, match=f"Trivy failed: user {user}, {MEMORY_LIMIT_KB} KB, lo$"):
-        await bench.scan(VULNERABLE)
+        await harness.scan(VULNERABLE)
     program.write_text("#!/bin/sh\nexec sleep 100\n")
     monkeypatch.setattr(scanning, "READ_TIMEOUT_S", 0.2)
     with pytest.raises(ImageNotScanned, match=r"longer than 0.2 s"):
-        await bench.scan(VULNERABLE)
+        await harness.scan(VULNERABLE)
     shutil.rmtree(program.parent)

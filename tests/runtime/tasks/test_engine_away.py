@@ -24,11 +24,11 @@ from runtime.tasks.lifecycle_inputs import (
     TaskAssigned,
     TimerFired,
 )
-from tests.runtime.tasks.test_transitions import SPEC, Bench, container, died
+from tests.runtime.tasks.test_transitions import SPEC, Bench, container, exited_container
 
 ON_FAILURE = AppSpec(name="web", image="busybox:local", restart=RestartPolicy(policy="on-failure", max_attempts=5))
 NEVER = AppSpec(name="web", image="busybox:local", restart=RestartPolicy(policy="no"))
-STOPPED = died(0, interrupted=True)
+STOPPED = exited_container(0, interrupted=True)
 
 
 @pytest.mark.parametrize("spec", [SPEC, ON_FAILURE, NEVER])
@@ -42,7 +42,7 @@ def test_a_container_stopped_with_its_engine_continues_its_run(spec: AppSpec, ex
         Health.UNKNOWN,
         INTERRUPTED,
     )
-    bench.give(ContainerListed(died(exit_code, interrupted=True)))
+    bench.give(ContainerListed(exited_container(exit_code, interrupted=True)))
     bench.none(StartContainer, InspectContainer)
     bench.give(EngineReachable())
     start = bench.only(StartContainer)
@@ -128,7 +128,7 @@ def test_a_reported_exit_stays_one_after_an_engine_restart() -> None:
     bench = Bench(ON_FAILURE)
     bench.running()
     bench.give(ContainerEvent("c1", "die"))
-    bench.give(OperationSucceeded(bench.only(InspectContainer).number, container=died(0)))
+    bench.give(OperationSucceeded(bench.only(InspectContainer).number, container=exited_container(0)))
     assert (bench.status.state, bench.status.final) == (TaskState.COMPLETED, True)
     bench.give(EngineUnreachable("refused"), ContainerListed(STOPPED), EngineReachable())
     assert bench.status.final
@@ -141,7 +141,7 @@ def test_an_engine_that_does_not_respond_consumes_no_restart() -> None:
     bench = Bench(ON_FAILURE)
     bench.running()
     bench.give(ContainerEvent("c1", "die"))
-    bench.give(OperationSucceeded(bench.only(InspectContainer).number, container=died(1)))
+    bench.give(OperationSucceeded(bench.only(InspectContainer).number, container=exited_container(1)))
     for _ in range(20):
         bench.now_s += 100
         bench.give(TimerFired())
@@ -150,14 +150,18 @@ def test_an_engine_that_does_not_respond_consumes_no_restart() -> None:
     # If the container did start, however briefly, that is a run.
     bench.now_s += 100
     bench.give(TimerFired())
-    bench.give(OperationSucceeded(bench.only(StartContainer).number, container=replace(died(1), started_at_s=200.0)))
+    bench.give(
+        OperationSucceeded(
+            bench.only(StartContainer).number, container=replace(exited_container(1), started_at_s=200.0)
+        )
+    )
     assert (bench.status.state, bench.status.restart_count) == (TaskState.FAILED, 1)
 
 
 def test_operations_wait_for_the_engine_and_then_start_at_once() -> None:
     bench = Bench()
     bench.give(AllowedActions(start=True, remove=True), EngineUnreachable("refused"), ContainerListed(None))
-    bench.desire()
+    bench.assign()
     bench.none(EnsureImage, CreateContainer)
     assert bench.status.state is TaskState.ASSIGNED
     bench.give(EngineUnreachable("refused"))

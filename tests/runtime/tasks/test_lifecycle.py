@@ -23,7 +23,7 @@ from runtime.tasks.lifecycle_inputs import (
     TaskAssigned,
     TimerFired,
 )
-from tests.runtime.tasks.test_transitions import TASK, Bench, container, died
+from tests.runtime.tasks.test_transitions import TASK, Bench, container, exited_container
 
 CHECK = HealthCheck(command=["true"])
 DONE = LifecycleAction(command=["bye", "now"])
@@ -40,7 +40,7 @@ def _bench(**fields: Any) -> Bench:
 def _stopped(bench: Bench, started_at_s: float = 200.0) -> None:
     """The outstanding stop succeeds, and the container's exit is inspected."""
     bench.give(OperationSucceeded(bench.only(StopContainer).number))
-    bench.give(OperationSucceeded(bench.lifecycle.operations, died(143)))
+    bench.give(OperationSucceeded(bench.lifecycle.operations, exited_container(143)))
 
 
 def test_an_unready_replica_gets_no_requests_and_keeps_running() -> None:
@@ -118,7 +118,7 @@ def test_pre_stop_runs_after_the_drain() -> None:
     bench = _bench(pre_stop=DONE, drain_timeout="5s", stop_grace_period="20s")
     bench.running()
     bench.task = replace(bench.task, desired_state=DesiredState.REMOVED)
-    bench.desire()
+    bench.assign()
     bench.none(StopContainer)
     bench.later()
     action = ResolvedLifecycleAction(CommandTarget("c1", ("bye", "now")), 20.0)

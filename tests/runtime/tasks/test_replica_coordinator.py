@@ -41,7 +41,7 @@ async def running(agent: Agent) -> AsyncIterator[None]:
         nursery.cancel_scope.cancel()
 
 
-class Bench:
+class Harness:
     """One replica on an engine in memory. Init containers end with code 0 after a second, unless they `fail`."""
 
     def __init__(self) -> None:
@@ -92,171 +92,173 @@ def autojump_clock(monkeypatch: pytest.MonkeyPatch) -> MockClock:
 
 
 @pytest.fixture
-def bench() -> Bench:
-    return Bench()
+def harness() -> Harness:
+    return Harness()
 
 
-async def test_containers_start_in_order_and_stop_in_reverse(bench: Bench, autojump_clock: MockClock) -> None:
-    async with bench.agent():
-        await bench.deploy()
+async def test_containers_start_in_order_and_stop_in_reverse(harness: Harness, autojump_clock: MockClock) -> None:
+    async with harness.agent():
+        await harness.deploy()
         await trio.sleep(1.5)
-        assert bench.task.status.state is TaskState.STARTING
-        assert bench.task.status.message.startswith("init container ")
+        assert harness.task.status.state is TaskState.STARTING
+        assert harness.task.status.message.startswith("init container ")
         await trio.sleep(10)
-        assert bench.seen == UP
-        assert bench.done("start") == list(UP)
-        assert bench.task.serving
-        assert {name: status.state for name, status in bench.task.containers.items()} == {
+        assert harness.seen == UP
+        assert harness.done("start") == list(UP)
+        assert harness.task.serving
+        assert {name: status.state for name, status in harness.task.containers.items()} == {
             "fetch": TaskState.COMPLETED,
             "migrate": TaskState.COMPLETED,
             "proxy": TaskState.RUNNING,
             "metrics": TaskState.RUNNING,
         }
-        holder = bench.by_image(HOLDER_IMAGE).engine_id
-        assert {one.network_of for one in bench.engine.containers.values()} == {None, holder}
-        await bench.cluster.do(DeleteApp("web"))
+        holder = harness.by_image(HOLDER_IMAGE).engine_id
+        assert {one.network_of for one in harness.engine.containers.values()} == {None, holder}
+        await harness.cluster.do(DeleteApp("web"))
         await trio.sleep(10)
-        assert bench.done("stop") == ["web:1", "metrics:1", "proxy:1", HOLDER_IMAGE]
-        assert not bench.engine.containers
-        assert bench.task_id not in bench.cluster.fsm.state.tasks
+        assert harness.done("stop") == ["web:1", "metrics:1", "proxy:1", HOLDER_IMAGE]
+        assert not harness.engine.containers
+        assert harness.task_id not in harness.cluster.fsm.state.tasks
 
 
 @pytest.mark.parametrize("image", ["web:1", "proxy:1", "metrics:1"])
-async def test_each_container_is_restarted_alone(bench: Bench, autojump_clock: MockClock, image: str) -> None:
-    async with bench.agent():
-        await bench.deploy()
+async def test_each_container_is_restarted_alone(harness: Harness, autojump_clock: MockClock, image: str) -> None:
+    async with harness.agent():
+        await harness.deploy()
         await trio.sleep(10)
-        before = len(bench.done("start"))
-        bench.engine.die(bench.by_image(image).engine_id)
+        before = len(harness.done("start"))
+        harness.engine.die(harness.by_image(image).engine_id)
         await trio.sleep(0.06)
-        assert not bench.task.serving
+        assert not harness.task.serving
         await trio.sleep(5)
-        assert bench.done("start")[before:] == [image]
-        assert bench.task.serving
-        assert bench.task.failing
+        assert harness.done("start")[before:] == [image]
+        assert harness.task.serving
+        assert harness.task.failing
 
 
-async def test_the_end_of_the_network_restarts_all_in_order(bench: Bench, autojump_clock: MockClock) -> None:
-    async with bench.agent():
-        await bench.deploy()
+async def test_the_end_of_the_network_restarts_all_in_order(harness: Harness, autojump_clock: MockClock) -> None:
+    async with harness.agent():
+        await harness.deploy()
         await trio.sleep(10)
-        bench.engine.die(bench.by_image(HOLDER_IMAGE).engine_id)
+        harness.engine.die(harness.by_image(HOLDER_IMAGE).engine_id)
         await trio.sleep(20)
-        assert bench.seen == UP
-        assert bench.done("start") == [*UP, *UP]
-        assert bench.task.serving
+        assert harness.seen == UP
+        assert harness.done("start") == [*UP, *UP]
+        assert harness.task.serving
 
 
 async def test_a_removed_network_holder_is_replaced_and_the_others_join_the_new_one(
-    bench: Bench, autojump_clock: MockClock
+    harness: Harness, autojump_clock: MockClock
 ) -> None:
-    async with bench.agent():
-        await bench.deploy()
+    async with harness.agent():
+        await harness.deploy()
         await trio.sleep(10)
-        await bench.engine.remove(bench.by_image(HOLDER_IMAGE).engine_id, force=True)
+        await harness.engine.remove(harness.by_image(HOLDER_IMAGE).engine_id, force=True)
         await trio.sleep(30)
-        assert bench.seen == UP
-        holder = bench.by_image(HOLDER_IMAGE).engine_id
-        assert {one.network_of for one in bench.engine.containers.values()} == {None, holder}
-        assert bench.task.serving
+        assert harness.seen == UP
+        holder = harness.by_image(HOLDER_IMAGE).engine_id
+        assert {one.network_of for one in harness.engine.containers.values()} == {None, holder}
+        assert harness.task.serving
 
 
 async def test_a_new_daemon_adopts_all_containers_and_completes_a_partial_replica(
-    bench: Bench, autojump_clock: MockClock
+    harness: Harness, autojump_clock: MockClock
 ) -> None:
-    async with bench.agent():
-        await bench.deploy()
+    async with harness.agent():
+        await harness.deploy()
         await trio.sleep(10)
-    started, proposed = bench.done("start"), len(bench.cluster.proposed)
-    async with bench.agent():
+    started, proposed = harness.done("start"), len(harness.cluster.proposed)
+    async with harness.agent():
         await trio.sleep(60)
-        assert bench.done("start") == started
-        assert len(bench.cluster.proposed) == proposed
-        assert bench.task.serving
-    await bench.engine.remove(bench.by_image("proxy:1").engine_id, force=True)
-    async with bench.agent():
+        assert harness.done("start") == started
+        assert len(harness.cluster.proposed) == proposed
+        assert harness.task.serving
+    await harness.engine.remove(harness.by_image("proxy:1").engine_id, force=True)
+    async with harness.agent():
         await trio.sleep(60)
-        assert bench.done("start") == [*started, "proxy:1"]
-        assert bench.seen == UP
-        assert bench.task.serving
+        assert harness.done("start") == [*started, "proxy:1"]
+        assert harness.seen == UP
+        assert harness.task.serving
 
 
 async def test_nothing_is_left_of_an_app_that_was_deleted_without_the_daemon(
-    bench: Bench, autojump_clock: MockClock
+    harness: Harness, autojump_clock: MockClock
 ) -> None:
-    async with bench.agent():
-        await bench.deploy()
+    async with harness.agent():
+        await harness.deploy()
         await trio.sleep(10)
-    await bench.cluster.do(DeleteApp("web"))
-    async with bench.agent():
+    await harness.cluster.do(DeleteApp("web"))
+    async with harness.agent():
         await trio.sleep(60)
-        assert not bench.engine.containers
+        assert not harness.engine.containers
 
 
-async def test_a_failed_init_container_is_retried_and_seen(bench: Bench, autojump_clock: MockClock) -> None:
-    bench.fail = {"migrate:1"}
-    async with bench.agent():
-        await bench.deploy()
+async def test_a_failed_init_container_is_retried_and_seen(harness: Harness, autojump_clock: MockClock) -> None:
+    harness.fail = {"migrate:1"}
+    async with harness.agent():
+        await harness.deploy()
         await trio.sleep(20)
-        assert bench.task.status.state is TaskState.STARTING
-        assert bench.task.status.message == "init container migrate: exited with code 1"
-        assert bench.task.containers["migrate"].restart_count > 1
-        assert bench.task.failing
-        assert "web:1" not in bench.seen
-        bench.fail = set()
+        assert harness.task.status.state is TaskState.STARTING
+        assert harness.task.status.message == "init container migrate: exited with code 1"
+        assert harness.task.containers["migrate"].restart_count > 1
+        assert harness.task.failing
+        assert "web:1" not in harness.seen
+        harness.fail = set()
         await trio.sleep(100)
-        assert bench.task.serving
+        assert harness.task.serving
 
 
 @pytest.mark.parametrize("policy", [RestartPolicy(policy="no"), RestartPolicy(max_attempts=2)])
 async def test_an_init_container_that_fails_permanently_fails_the_replica(
-    bench: Bench, autojump_clock: MockClock, policy: RestartPolicy
+    harness: Harness, autojump_clock: MockClock, policy: RestartPolicy
 ) -> None:
-    bench.fail = {"migrate:1"}
-    async with bench.agent():
-        await bench.deploy(AppSpec(name="web", image="web:1", init_containers=INITS, sidecars=SIDECARS, restart=policy))
+    harness.fail = {"migrate:1"}
+    async with harness.agent():
+        await harness.deploy(
+            AppSpec(name="web", image="web:1", init_containers=INITS, sidecars=SIDECARS, restart=policy)
+        )
         await trio.sleep(60)
-        assert (bench.task.status.state, bench.task.status.final) == (TaskState.FAILED, True)
-        assert bench.task.status.message.startswith("init container migrate: exited with code 1")
-        assert "running" not in bench.seen.values()
+        assert (harness.task.status.state, harness.task.status.final) == (TaskState.FAILED, True)
+        assert harness.task.status.message.startswith("init container migrate: exited with code 1")
+        assert "running" not in harness.seen.values()
 
 
-async def test_sidecars_end_with_the_main_container(bench: Bench, autojump_clock: MockClock) -> None:
-    async with bench.agent():
-        await bench.deploy(AppSpec(name="web", image="web:1", sidecars=SIDECARS, restart=RestartPolicy(policy="no")))
+async def test_sidecars_end_with_the_main_container(harness: Harness, autojump_clock: MockClock) -> None:
+    async with harness.agent():
+        await harness.deploy(AppSpec(name="web", image="web:1", sidecars=SIDECARS, restart=RestartPolicy(policy="no")))
         await trio.sleep(10)
-        bench.engine.die(bench.by_image("web:1").engine_id, 0)
+        harness.engine.die(harness.by_image("web:1").engine_id, 0)
         await trio.sleep(10)
-        assert bench.seen == dict.fromkeys((HOLDER_IMAGE, "proxy:1", "metrics:1", "web:1"), "exited")
-        assert bench.task.status.state is TaskState.COMPLETED
+        assert harness.seen == dict.fromkeys((HOLDER_IMAGE, "proxy:1", "metrics:1", "web:1"), "exited")
+        assert harness.task.status.state is TaskState.COMPLETED
 
 
-async def test_an_unhealthy_sidecar_makes_the_replica_unhealthy(bench: Bench, autojump_clock: MockClock) -> None:
+async def test_an_unhealthy_sidecar_makes_the_replica_unhealthy(harness: Harness, autojump_clock: MockClock) -> None:
     check = HealthCheck(command="true", interval="1s", retries=1)
     sidecar = SideContainer(name="proxy", image="proxy:1", health_check=check)
-    async with bench.agent():
-        await bench.deploy(AppSpec(name="web", image="web:1", sidecars=[sidecar], restart=RestartPolicy(policy="no")))
+    async with harness.agent():
+        await harness.deploy(AppSpec(name="web", image="web:1", sidecars=[sidecar], restart=RestartPolicy(policy="no")))
         await trio.sleep(10)
-        assert bench.task.health is Health.NONE, "the main container has no check"
-        assert bench.task.serving
-        proposed = len(bench.cluster.proposed)
+        assert harness.task.health is Health.NONE, "the main container has no check"
+        assert harness.task.serving
+        proposed = len(harness.cluster.proposed)
         await trio.sleep(60)
-        assert len(bench.cluster.proposed) == proposed
-        bench.engine.exec_exit_code = 1
+        assert len(harness.cluster.proposed) == proposed
+        harness.engine.exec_exit_code = 1
         await trio.sleep(3)
-        assert bench.task.health is Health.UNHEALTHY
-        assert not bench.task.serving
-        assert bench.task.message == "proxy: exit code 1: words"
+        assert harness.task.health is Health.UNHEALTHY
+        assert not harness.task.serving
+        assert harness.task.message == "proxy: exit code 1: words"
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 async def test_after_any_failures_all_run_again_in_one_network(
-    bench: Bench, autojump_clock: MockClock, seed: int
+    harness: Harness, autojump_clock: MockClock, seed: int
 ) -> None:
     """Containers end or are removed, the engine and the daemon stop, in any order and at any time."""
     rng = random.Random(seed)
-    engine = bench.engine
+    engine = harness.engine
 
     async def break_something() -> None:
         containers = list(engine.containers.values())
@@ -275,61 +277,61 @@ async def test_after_any_failures_all_run_again_in_one_network(
             case _ if victim is not None and victim.status == "running":
                 engine.die(victim.engine_id, rng.randrange(2))
 
-    await bench.deploy()
+    await harness.deploy()
     for _ in range(3):
-        async with bench.agent():
+        async with harness.agent():
             for _ in range(rng.randrange(1, 5)):
                 await trio.sleep(rng.random() * 8)
                 await break_something()
-    async with bench.agent():
+    async with harness.agent():
         await trio.sleep(300)
         # An init container that was removed after its end is not missed.
-        assert {**dict.fromkeys(("fetch:1", "migrate:1"), "exited"), **bench.seen} == UP
-        assert bench.task.serving, bench.task
-        network = bench.by_image(HOLDER_IMAGE)
+        assert {**dict.fromkeys(("fetch:1", "migrate:1"), "exited"), **harness.seen} == UP
+        assert harness.task.serving, harness.task
+        network = harness.by_image(HOLDER_IMAGE)
         assert {one.network_of for one in engine.containers.values()} == {None, network.engine_id}
         running = [one for one in engine.containers.values() if one.status == "running"]
         assert all((one.started_at_s or 0) >= (network.started_at_s or 0) for one in running)
-        await bench.cluster.do(DeleteApp("web"))
+        await harness.cluster.do(DeleteApp("web"))
         await trio.sleep(60)
         assert not engine.containers
 
 
 async def test_an_init_container_waits_for_the_replica_that_still_writes_to_its_volume(
-    bench: Bench, autojump_clock: MockClock
+    harness: Harness, autojump_clock: MockClock
 ) -> None:
     """The successor reports that it waits, so that the leader stops the old replica."""
     data = [VolumeMount("data", "/data")]
     init = replace(INITS[0], volumes=data)
-    async with bench.agent():
-        await bench.cluster.add_node()
+    async with harness.agent():
+        await harness.cluster.add_node()
         spec = AppSpec(name="web", image="web:1", volumes=data, init_containers=[init])
-        (bench.task_id,) = await bench.cluster.deploy(spec)
+        (harness.task_id,) = await harness.cluster.deploy(spec)
         await trio.sleep(10)
-        assert bench.task.serving
-        await bench.cluster.do(RestartApp("web"))
-        await bench.cluster.replace(bench.task_id, retire=False)
+        assert harness.task.serving
+        await harness.cluster.do(RestartApp("web"))
+        await harness.cluster.replace(harness.task_id, retire=False)
         await trio.sleep(10)
-        (after,) = (task for task in bench.cluster.fsm.state.list_app_tasks("web") if task.id != bench.task_id)
-        assert waits_only_for_task_to_stop(after, bench.task)
-        assert bench.task.serving
-        await bench.cluster.do(RemoveTasks([bench.task_id]))
+        (after,) = (task for task in harness.cluster.fsm.state.list_app_tasks("web") if task.id != harness.task_id)
+        assert waits_only_for_task_to_stop(after, harness.task)
+        assert harness.task.serving
+        await harness.cluster.do(RemoveTasks([harness.task_id]))
         await trio.sleep(20)
-        assert bench.cluster.task(after.id).serving
+        assert harness.cluster.task(after.id).serving
 
 
 async def test_the_cluster_knows_the_address_while_only_other_containers_run(
-    bench: Bench, autojump_clock: MockClock
+    harness: Harness, autojump_clock: MockClock
 ) -> None:
     """Packet rules and names need it for init containers, and for the sidecars of a main container that has exited."""
-    async with bench.agent():
-        await bench.deploy()
+    async with harness.agent():
+        await harness.deploy()
         await trio.sleep(0.3)
-        address = bench.by_image(HOLDER_IMAGE).address
+        address = harness.by_image(HOLDER_IMAGE).address
         assert address is not None
-        assert bench.seen["fetch:1"] == "running"
-        assert (bench.task.addresses[0], bench.task.serving) == (address, False)
+        assert harness.seen["fetch:1"] == "running"
+        assert (harness.task.addresses[0], harness.task.serving) == (address, False)
         await trio.sleep(10)
-        bench.engine.die(bench.by_image("web:1").engine_id)
+        harness.engine.die(harness.by_image("web:1").engine_id)
         await trio.sleep(0.06)
-        assert (bench.task.status.state.terminal, bench.task.addresses[0]) == (True, address)
+        assert (harness.task.status.state.terminal, harness.task.addresses[0]) == (True, address)

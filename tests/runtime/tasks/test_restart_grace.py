@@ -17,7 +17,7 @@ from runtime.health.tracker import HealthTracker
 from runtime.tasks.lifecycle_effects import StopContainer
 from runtime.tasks.lifecycle_inputs import AllowedActions, ContainerListed, HealthProbed, TaskAssigned, TimerFired
 from runtime.tasks.restart_grace import GRACE_S
-from tests.runtime.tasks.test_task_health import _dies, _runs_again
+from tests.runtime.tasks.test_task_health import _exit_container, _runs_again
 from tests.runtime.tasks.test_transitions import CHECK, CHECKED, SPEC, TASK, Bench, container
 
 COMPOSE = replace(CHECKED, labels={STACK_LABEL: "shop"})
@@ -108,7 +108,7 @@ def test_a_restarted_daemon_neither_skips_the_grace_period_nor_waits_forever():
 def test_an_exit_is_clean_with_code_0_after_a_steady_run(exit_code, ran_s, health):
     bench, is_clean = start(COMPOSE), (exit_code, ran_s, health) == (0, 15.0, Health.HEALTHY)
     bench.give(HealthProbed(0, health))
-    _dies(bench, exit_code, ran_s)
+    _exit_container(bench, exit_code, ran_s)
     ended = bench.status
     _runs_again(bench, 200.0)
     for status in (ended, bench.status):
@@ -116,5 +116,5 @@ def test_an_exit_is_clean_with_code_0_after_a_steady_run(exit_code, ran_s, healt
         assert (task.is_restarting_cleanly, task.failing) == (is_clean, not is_clean)
         starting = TaskStatus(state=TaskState.RUNNING, health=Health.STARTING)
         assert not replace(TASK, status=starting, containers={"side": status}).is_restarting_cleanly
-    _dies(bench, 1)
+    _exit_container(bench, 1)
     assert replace(TASK, status=bench.status).failing

@@ -28,7 +28,7 @@ from runtime.tasks.lifecycle_inputs import (
     TaskAssigned,
     TimerFired,
 )
-from tests.runtime.tasks.test_transitions import TASK, WITH_LIVENESS, Bench, container, died
+from tests.runtime.tasks.test_transitions import TASK, WITH_LIVENESS, Bench, container, exited_container
 
 SERVICE_CHECK = ServiceCheck(protocol="tcp", interval="1s")
 
@@ -37,11 +37,11 @@ def _bench(restart: RestartPolicy, check: HealthCheck | None = None) -> Bench:
     return Bench(AppSpec(name="web", image="busybox:local", restart=restart, health_check=check))
 
 
-def _dies(bench: Bench, exit_code: int, ran_s: float = 1.0) -> None:
+def _exit_container(bench: Bench, exit_code: int, ran_s: float = 1.0) -> None:
     """The running container exits, and the machine inspects it."""
     bench.give(ContainerEvent("c1", "die"))
     number = bench.lifecycle.operations
-    bench.give(OperationSucceeded(number, died(exit_code, ran_s=ran_s)))
+    bench.give(OperationSucceeded(number, exited_container(exit_code, ran_s=ran_s)))
 
 
 def _runs_again(bench: Bench, started_at_s: float) -> None:
@@ -64,7 +64,7 @@ def _runs_again(bench: Bench, started_at_s: float) -> None:
 def test_the_policy_decides_about_restarts(policy: str, exit_code: int, final: bool) -> None:
     bench = _bench(RestartPolicy(policy=policy))  # type: ignore[arg-type]
     bench.running()
-    _dies(bench, exit_code)
+    _exit_container(bench, exit_code)
     assert bench.status.final is final
     assert bench.status.state is (TaskState.FAILED if exit_code else TaskState.COMPLETED)
     if final:
@@ -79,7 +79,7 @@ def test_the_policy_decides_about_restarts(policy: str, exit_code: int, final: b
 def test_a_final_exit_stays_final_after_a_daemon_restart() -> None:
     status = TaskStatus(state=TaskState.COMPLETED, engine_id="c1", exit_code=0, final=True)
     bench = Bench(AppSpec(name="web", image="i", restart=RestartPolicy(policy="on-failure")), status)
-    bench.give(AllowedActions(True, True), TaskAssigned(bench.task, bench.spec), ContainerListed(died(0)))
+    bench.give(AllowedActions(True, True), TaskAssigned(bench.task, bench.spec), ContainerListed(exited_container(0)))
     bench.none(StartContainer)
     assert bench.status == status
 
@@ -87,7 +87,7 @@ def test_a_final_exit_stays_final_after_a_daemon_restart() -> None:
 def test_a_manually_started_container_is_a_new_run() -> None:
     bench = _bench(RestartPolicy(policy="no"))
     bench.running()
-    _dies(bench, 0)
+    _exit_container(bench, 0)
     bench.give(ContainerListed(container(started_at_s=300.0)))
     assert (bench.status.state, bench.status.restart_count, bench.status.final) == (TaskState.RUNNING, 1, False)
 
@@ -97,7 +97,7 @@ def test_backoff_doubles_and_is_reset_by_a_long_run() -> None:
     bench.running()
     pauses = []
     for run in range(5):
-        _dies(bench, 1, ran_s=60.0 if run == 4 else 1.0)
+        _exit_container(bench, 1, ran_s=60.0 if run == 4 else 1.0)
         pauses.append(bench.only(RetryAt).at_s - bench.now_s)
         _runs_again(bench, 200.0 + run)
     assert pauses == pytest.approx([1.0, 2.0, 3.0, 3.0, 1.0])
@@ -107,9 +107,9 @@ def test_after_its_last_attempt_a_task_is_final_with_the_reason() -> None:
     bench = _bench(RestartPolicy(max_attempts=2))
     bench.running()
     for run in range(2):
-        _dies(bench, 7)
+        _exit_container(bench, 7)
         _runs_again(bench, 200.0 + run)
-    _dies(bench, 7)
+    _exit_container(bench, 7)
     assert bench.status.final
     assert bench.status.message == "exited with code 7; given up after 2 restarts"
 
@@ -118,15 +118,15 @@ def test_only_restarts_within_the_window_count() -> None:
     bench = _bench(RestartPolicy(max_attempts=2, window="1m", backoff="1s", max_backoff="1s"))
     bench.running()
     for run in range(6):
-        _dies(bench, 7)
+        _exit_container(bench, 7)
         assert not bench.status.final
         _runs_again(bench, 200.0 + run)
         bench.now_s += 35.0
     for run in range(2):
         bench.now_s += 100.0 if run == 0 else 0.0
-        _dies(bench, 7)
+        _exit_container(bench, 7)
         _runs_again(bench, 300.0 + run)
-    _dies(bench, 7)
+    _exit_container(bench, 7)
     assert bench.status.message == "exited with code 7; given up after 2 restarts within 60 s"
 
 
@@ -149,7 +149,7 @@ def test_an_unhealthy_container_is_stopped_with_grace_and_started_again() -> Non
     bench.give(HealthProbed(0, Health.UNHEALTHY, "exit code 1"))
     assert bench.only(StopContainer).grace_s == 10.0
     bench.give(OperationSucceeded(bench.only(StopContainer).number))
-    bench.give(OperationSucceeded(bench.lifecycle.operations, died(143)))
+    bench.give(OperationSucceeded(bench.lifecycle.operations, exited_container(143)))
     assert bench.status.state is TaskState.FAILED
     assert bench.status.health is Health.FAILED
     assert bench.status.message == "unhealthy: exit code 1"

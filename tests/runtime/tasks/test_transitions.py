@@ -89,7 +89,7 @@ def container(status: Any = "running", **more: Any) -> ContainerState:
     return ContainerState(status=status, **{**values, **more})
 
 
-def died(exit_code: int = 1, ran_s: float = 1.0, **more: Any) -> ContainerState:
+def exited_container(exit_code: int = 1, ran_s: float = 1.0, **more: Any) -> ContainerState:
     return container("exited", exit_code=exit_code, finished_at_s=100.0 + ran_s, **more)
 
 
@@ -107,7 +107,7 @@ class Bench:
         self.effects = [effect for item in items for effect in self.lifecycle.handle(item, self.now_s)]
         return self.effects
 
-    def desire(self) -> list[Effect]:
+    def assign(self) -> list[Effect]:
         return self.give(TaskAssigned(self.task, self.spec))
 
     def only(self, kind: type[E]) -> E:
@@ -153,7 +153,7 @@ def test_a_new_task_is_pulled_created_started_and_reported() -> None:
 
 def test_nothing_starts_before_the_first_listing_and_permission() -> None:
     bench = Bench()
-    bench.desire()
+    bench.assign()
     bench.none(Operation)  # type: ignore[arg-type]
     bench.give(AllowedActions(True, True))
     assert bench.effects == []
@@ -202,7 +202,7 @@ def test_start_times_of_other_versions_are_equal_within_rounding() -> None:
 def test_an_exit_while_the_daemon_was_down_is_reported_and_restarted_when_permitted() -> None:
     status = TaskStatus(state=TaskState.RUNNING, engine_id="c1", started_at_s=100.0)
     bench = Bench(status=status)
-    bench.give(TaskAssigned(bench.task, SPEC), ContainerListed(died(137)))
+    bench.give(TaskAssigned(bench.task, SPEC), ContainerListed(exited_container(137)))
     assert (bench.status.state, bench.status.exit_code) == (TaskState.FAILED, 137)
     bench.later()
     bench.none(StartContainer, ReportStatus)
@@ -216,7 +216,7 @@ def test_an_exit_is_reported_and_the_same_container_restarted(exit_code: int, st
     bench = Bench()
     bench.running()
     bench.give(ContainerEvent("c1", "die"))
-    bench.give(OperationSucceeded(bench.only(InspectContainer).number, died(exit_code)))
+    bench.give(OperationSucceeded(bench.only(InspectContainer).number, exited_container(exit_code)))
     assert bench.status.state is state
     assert bench.status.message == f"exited with code {exit_code}"
     assert bench.status.health is (Health.FAILED if exit_code else Health.UNKNOWN)
@@ -234,14 +234,14 @@ def test_an_exit_before_the_first_inspection_counts_as_a_run() -> None:
     bench.give(AllowedActions(True, True), TaskAssigned(TASK, SPEC), ContainerListed(None))
     bench.give(OperationSucceeded(bench.only(EnsureImage).number, image_id="i"))
     bench.give(OperationSucceeded(bench.only(CreateContainer).number, container("created")))
-    bench.give(OperationSucceeded(bench.only(StartContainer).number, died(7)))
+    bench.give(OperationSucceeded(bench.only(StartContainer).number, exited_container(7)))
     assert (bench.status.state, bench.status.exit_code) == (TaskState.FAILED, 7)
-    assert bench.status.started_at_s == died(7).started_at_s
+    assert bench.status.started_at_s == exited_container(7).started_at_s
 
 
 def _crash(bench: Bench, ran_s: float = 0.01) -> float:
     bench.give(ContainerEvent("c1", "die"))
-    bench.give(OperationSucceeded(bench.only(InspectContainer).number, died(ran_s=ran_s)))
+    bench.give(OperationSucceeded(bench.only(InspectContainer).number, exited_container(ran_s=ran_s)))
     pause_s = bench.only(RetryAt).at_s - bench.now_s
     bench.later()
     bench.give(OperationSucceeded(bench.only(StartContainer).number, container(started_at_s=bench.now_s)))
@@ -320,7 +320,7 @@ def test_a_retired_task_is_stopped_removed_and_reported() -> None:
     bench = Bench()
     bench.running()
     bench.task = replace(bench.task, desired_state=DesiredState.REMOVED)
-    bench.desire()
+    bench.assign()
     assert bench.only(StopContainer) == StopContainer(bench.lifecycle.operations, "c1", 3.0)
     assert bench.status.state is TaskState.STOPPING
     bench.give(ContainerEvent("c1", "die"))
@@ -329,7 +329,7 @@ def test_a_retired_task_is_stopped_removed_and_reported() -> None:
     assert bench.status.state is TaskState.STOPPED
     bench.give(OperationSucceeded(bench.only(Remove).number))
     assert bench.effects == [ReportRemoved()]
-    bench.desire()
+    bench.assign()
     assert bench.effects == []
     bench.give(TaskUnassigned())
     assert bench.effects == [Forget()]
@@ -343,7 +343,7 @@ def test_a_serving_task_with_ports_drains_before_it_is_stopped(is_forgotten: boo
         bench.give(TaskUnassigned())
     else:
         bench.task = replace(bench.task, desired_state=DesiredState.REMOVED)
-        bench.desire()
+        bench.assign()
     bench.none(StopContainer)
     assert bench.only(RetryAt).at_s == bench.now_s + 5
     bench.now_s += 4.9
@@ -358,8 +358,8 @@ def test_a_draining_task_that_ends_is_removed_at_once() -> None:
     bench = Bench(AppSpec(name="web", image="busybox:local", drain_timeout="5s"))
     bench.running()
     bench.task = replace(bench.task, desired_state=DesiredState.REMOVED)
-    bench.desire()
-    bench.give(ContainerListed(died(0)))
+    bench.assign()
+    bench.give(ContainerListed(exited_container(0)))
     bench.only(Remove)
 
 
@@ -397,7 +397,7 @@ def test_removal_does_not_wait_for_the_restart_backoff() -> None:
     bench = Bench()
     bench.running()
     bench.give(ContainerEvent("c1", "die"))
-    bench.give(OperationSucceeded(bench.only(InspectContainer).number, died()))
+    bench.give(OperationSucceeded(bench.only(InspectContainer).number, exited_container()))
     bench.give(TaskUnassigned())
     bench.only(Remove)
 
@@ -406,7 +406,7 @@ def test_a_failed_pull_is_retried_at_once_when_credentials_change() -> None:
     """And with the policy and the namespace of the spec."""
     bench = Bench(replace(SPEC, pull_policy="always", namespace="shop"))
     bench.give(AllowedActions(start=True, remove=True), ContainerListed(None))
-    bench.desire()
+    bench.assign()
     pull = bench.only(EnsureImage)
     assert (pull.pull_policy, pull.namespace) == ("always", "shop")
     for _ in range(3):
@@ -483,7 +483,9 @@ def test_a_replayed_log_changes_neither_runs_nor_health() -> None:
     assert bench.status == now
 
 
-_STATES = st.sampled_from([None, container("created", started_at_s=None), container(), died(0), died(2)])
+_STATES = st.sampled_from(
+    [None, container("created", started_at_s=None), container(), exited_container(0), exited_container(2)]
+)
 _RETIRED = replace(TASK, desired_state=DesiredState.REMOVED)
 _INPUTS = st.one_of(
     st.sampled_from(
@@ -582,18 +584,18 @@ class TestAttempts:
             bench = self.bench()
             bench.running()
             bench.give(ContainerEvent("c1", "die"))
-            bench.give(OperationSucceeded(bench.only(InspectContainer).number, died(exit_code)))
+            bench.give(OperationSucceeded(bench.only(InspectContainer).number, exited_container(exit_code)))
             assert bench.only(ReportStatus).status.state is state
             assert bench.only(ReportStatus).status.exit_code == exit_code
             bench.now_s += 100
-            bench.give(TimerFired(), ContainerListed(died(exit_code)))
+            bench.give(TimerFired(), ContainerListed(exited_container(exit_code)))
             bench.none(StartContainer, CreateContainer, Remove)
 
     def test_an_attempt_that_ran_is_not_started_again_by_a_new_daemon(self) -> None:
         for reported in (TaskState.ASSIGNED, TaskState.PREPARING, TaskState.STARTING, TaskState.RUNNING):
             bench = self.bench()
             bench.task = replace(bench.task, status=TaskStatus(state=reported))
-            bench.give(AllowedActions(True, True), TaskAssigned(bench.task, SPEC), ContainerListed(died(0)))
+            bench.give(AllowedActions(True, True), TaskAssigned(bench.task, SPEC), ContainerListed(exited_container(0)))
             bench.none(StartContainer, CreateContainer)
             assert bench.lifecycle.status.state is TaskState.COMPLETED, reported
 
@@ -617,11 +619,11 @@ class TestAttempts:
         bench = self.bench()
         bench.running()
         bench.task = replace(bench.task, desired_state=DesiredState.STOPPED)
-        bench.desire()
+        bench.assign()
         bench.give(OperationSucceeded(bench.only(StopContainer).number))
         assert bench.lifecycle.status.state is TaskState.STOPPED
         bench.none(Remove, ReportRemoved)
         bench.task = replace(bench.task, desired_state=DesiredState.REMOVED)
-        bench.desire()
+        bench.assign()
         bench.give(OperationSucceeded(bench.only(Remove).number))
         bench.only(ReportRemoved)

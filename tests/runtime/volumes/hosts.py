@@ -181,7 +181,7 @@ class Host:
     async def receive(self, volume: str, archive: bytes, *, moved: bool = False) -> c.BindVolume | None:
         """The first half of a restore or a move. Returns the command that the API would propose then."""
         before = self.world.state.volumes[volume].node_id
-        done = await self.data.restore(volume, pieces_of(archive))
+        done = await self.data.restore(volume, as_chunks(archive))
         if before == self.node_id and not done.engine_name:
             return None
         return c.BindVolume(volume, before, self.node_id, done.engine_name, moved=moved and bool(done.engine_name))
@@ -199,13 +199,13 @@ class Host:
             each.content: (folder / path).read_bytes() for path, each in index.entries.items() if each.kind == "file"
         }
         archive = pack({"index.json": msgspec.json.encode(index), **files})
-        return await self.data.sync(volume, pieces_of(archive.read()), dry_run=False)
+        return await self.data.sync(volume, as_chunks(archive.read()), dry_run=False)
 
     async def undo_sync(self, volume: str) -> None:
         """Revert the files of the newest partial copy, as the API does."""
         copy = find_undo_copy(self.world.state, self.world.state.volumes[volume])
         holder = self.world.hosts[copy.node_id]
-        await self.data.undo_sync(volume, pieces_of(await holder.backup(volume, kept=copy.engine_name)))
+        await self.data.undo_sync(volume, as_chunks(await holder.backup(volume, kept=copy.engine_name)))
         self.world.feed.accepted(c.DeleteKeptCopy(copy.id))
 
     async def restore(self, volume: str, archive: bytes, *, moved: bool = False) -> None:
@@ -232,5 +232,5 @@ def copies_on(disk: Path) -> dict[str, frozenset[str]]:
     return {data.parent.name: frozenset(row.name for row in data.iterdir()) for data in disk.glob("volumes/[!.]*/data")}
 
 
-async def pieces_of(archive: bytes) -> AsyncIterator[bytes]:
+async def as_chunks(archive: bytes) -> AsyncIterator[bytes]:
     yield archive

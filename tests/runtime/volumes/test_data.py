@@ -52,7 +52,7 @@ from tests.consensus.making import CLUSTER
 from tests.runtime.peer_net import PeerNet
 from tests.runtime.volumes.hosts import World
 from tests.runtime.volumes.sync.test_folder_sync import write
-from tests.support.deep_tree import nest
+from tests.support.deep_tree import make_nested_directories
 from tests.support.waiting import wait_until_async
 
 
@@ -98,7 +98,7 @@ async def backed_up(gateway: VolumeGateway, node_id: str, compression: Any = "zs
         return [piece async for piece in pieces]
 
 
-async def at_rest(node: Node) -> None:
+async def wait_until_idle(node: Node) -> None:
     """Returns when the node has noticed that its clients have left."""
 
     async def idle() -> bool:
@@ -108,7 +108,7 @@ async def at_rest(node: Node) -> None:
     await wait_until_async(idle, 30, "the end of all restores")
 
 
-async def pieces_of(pieces: list[bytes], *, then: Exception | None = None) -> AsyncIterator[bytes]:
+async def as_chunks(pieces: list[bytes], *, then: Exception | None = None) -> AsyncIterator[bytes]:
     for piece in pieces:
         yield piece
     if then is not None:
@@ -123,7 +123,7 @@ async def test_backup_and_restore_through_another_node(nodes: tuple[Node, Node],
     directory = await one.directory("v")
     (directory / "file").write_text("changed")
     (directory / "more").touch()
-    found = await two.gateway.restore("n1", "v", pieces_of(archive))
+    found = await two.gateway.restore("n1", "v", as_chunks(archive))
     assert (found.size_bytes, found.files) == (900_000, 1)
     one.host.bind("v", found)
     directory = await one.directory("v")
@@ -141,20 +141,20 @@ async def test_an_interrupted_restore_changes_nothing(nodes: tuple[Node, Node], 
     archive = await backed_up(one.gateway, "n1")
     gateway = nodes[through].gateway
     with pytest.raises(ArchiveRefused):
-        await gateway.restore("n1", "v", pieces_of(archive[:1]))
+        await gateway.restore("n1", "v", as_chunks(archive[:1]))
     with pytest.raises(trio.BrokenResourceError):
-        await gateway.restore("n1", "v", pieces_of(archive[:1], then=trio.BrokenResourceError("the client left")))
-    await at_rest(one)
+        await gateway.restore("n1", "v", as_chunks(archive[:1], then=trio.BrokenResourceError("the client left")))
+    await wait_until_idle(one)
     with trio.move_on_after(0.2):
         send, receive = trio.open_memory_channel[bytes](1)
         await send.send(archive[0])
         await gateway.restore("n1", "v", receive)
-    await at_rest(one)
+    await wait_until_idle(one)
     directory = await one.directory("v")
     assert [path.name for path in directory.iterdir()] == ["file"]
     assert (directory / "file").read_bytes() == held
     assert [path.name for path in directory.parent.iterdir() if path.name.startswith(".hivemind")] == []
-    assert (await gateway.restore("n1", "v", pieces_of(archive))).files == 1, "and it is not locked"
+    assert (await gateway.restore("n1", "v", as_chunks(archive))).files == 1, "and it is not locked"
 
 
 @pytest.mark.parametrize("through", [0, 1])
@@ -170,7 +170,7 @@ async def test_a_full_disk_is_reported_and_changes_nothing(
 
     monkeypatch.setattr(data_module, "read_archive_with_migrations", full)
     with pytest.raises(VolumeStorageFull, match="no room on disk for volume 'v'"):
-        await nodes[through].gateway.restore("n1", "v", pieces_of(archive))
+        await nodes[through].gateway.restore("n1", "v", as_chunks(archive))
     assert (await one.directory("v") / "file").read_bytes() == held
 
 
@@ -193,10 +193,10 @@ async def test_an_interrupted_backup_gives_the_reason(
 async def test_a_tree_deeper_than_the_recursion_limit_is_handled(nodes: tuple[Node, Node]) -> None:
     one = nodes[0]
     await filled(one)
-    nest(await one.directory("v"))
+    make_nested_directories(await one.directory("v"))
     try:
         archive = await backed_up(one.gateway, "n1")
-        assert (await one.gateway.restore("n1", "v", pieces_of(archive))).files == 2
+        assert (await one.gateway.restore("n1", "v", as_chunks(archive))).files == 2
         assert (await one.nodes.call("n1", USAGE, "v")).files == 2
     finally:
         # pytest cannot remove such a tree, and would fail in later runs, too. The kept copy has one as well.
@@ -227,7 +227,7 @@ async def test_no_container_starts_on_the_old_node_during_a_move(
 
     monkeypatch.setattr(two.data, "restore", checked)
     assert arrived_file(two, await one.nodes.call("n2", FETCH, FetchVolumeRequest("v", "n1"))) == held
-    await at_rest(one)
+    await wait_until_idle(one)
     with one.provider.uses.guard_container_start(["v"]):
         pass
 
@@ -288,7 +288,7 @@ async def test_an_archive_without_its_directory_keeps_the_owner(nodes: tuple[Nod
     archive = io.BytesIO()
     with tarfile.open(fileobj=archive, mode="w:gz") as tar:
         tar.addfile(tarfile.TarInfo("file"))
-    await one.gateway.restore("n1", "v", pieces_of([archive.getvalue()]))
+    await one.gateway.restore("n1", "v", as_chunks([archive.getvalue()]))
     after = (await one.directory("v")).stat()
     assert (after.st_mode, after.st_uid, after.st_gid) == (before.st_mode, before.st_uid, before.st_gid)
 
@@ -311,7 +311,7 @@ async def test_a_restore_waits_for_an_operation_that_is_about_to_end(nodes: tupl
     archive, results = await backed_up(two.gateway, "n1"), list[ArrivedData]()
 
     async def restore() -> None:
-        results.append(await one.data.restore("v", pieces_of(archive)))
+        results.append(await one.data.restore("v", as_chunks(archive)))
 
     async with trio.open_nursery() as nursery, getattr(one.data, holder)("v"):
         nursery.start_soon(restore)
@@ -328,7 +328,7 @@ async def test_operations_on_a_volume_exclude_each_other(
     await filled(one)
     async with one.gateway.backup("n1", "v", "zstd"):
         with pytest.raises(VolumeBusy):
-            await two.gateway.restore("n1", "v", pieces_of([b""]))
+            await two.gateway.restore("n1", "v", as_chunks([b""]))
 
 
 async def test_concurrent_backups_and_a_deleted_volume_are_handled(nodes: tuple[Node, Node]) -> None:
@@ -346,13 +346,13 @@ async def test_concurrent_backups_and_a_deleted_volume_are_handled(nodes: tuple[
     assert len(one.host.copies()) == 1
     with pytest.raises(VolumeNotHere):
         await one.nodes.call("n1", USAGE, "v")
-    assert arrived_file(one, await one.gateway.restore("n1", "v", pieces_of(archive))) == held
+    assert arrived_file(one, await one.gateway.restore("n1", "v", as_chunks(archive))) == held
 
 
 async def test_a_failed_restore_on_another_node_leaves_no_copy(nodes: tuple[Node, Node]) -> None:
     one, two = nodes
     with pytest.raises(ArchiveRefused):
-        await one.gateway.restore("n2", "v", pieces_of([b"no archive"]))
+        await one.gateway.restore("n2", "v", as_chunks([b"no archive"]))
     assert two.host.copies() == {}
 
 

@@ -37,7 +37,7 @@ def write(root, path, contents=b"new", *, version="", in_place=False, keep=lambd
 
 
 @pytest.fixture(scope="module")
-def trapped(tmp_path_factory):
+def volume_with_links(tmp_path_factory):
     """A volume with links of all kinds to the folder `outside`."""
     base = tmp_path_factory.mktemp("trapped")
     (outside := base / "outside").mkdir()
@@ -53,16 +53,16 @@ def trapped(tmp_path_factory):
 
 
 @given(st.lists(st.sampled_from(NAMES), max_size=5).map("/".join), st.booleans())
-def test_no_path_leads_out_of_the_volume(trapped, path, in_place):
-    root, refusals = trapped / "volume", (PathMissing, PathRefused)
+def test_no_path_leads_out_of_the_volume(volume_with_links, path, in_place):
+    root, refusals = volume_with_links / "volume", (PathMissing, PathRefused)
     with suppress(*refusals):
         assert "file" in [each.name for each in list_directory(root, path).entries]
     with suppress(*refusals), open_file(root, path) as file:
         assert file.read() in (b"own", b"new")
     with suppress(*refusals):
         write(root, path, in_place=in_place)
-    assert sorted(os.listdir(trapped)) == ["outside", "volume"]
-    assert {each.name: each.read_text() for each in (trapped / "outside").iterdir()} == {"secret": "SECRET"}
+    assert sorted(os.listdir(volume_with_links)) == ["outside", "volume"]
+    assert {each.name: each.read_text() for each in (volume_with_links / "outside").iterdir()} == {"secret": "SECRET"}
 
 
 def test_a_listing_has_directories_first_and_odd_names(tmp_path, monkeypatch):

@@ -34,7 +34,7 @@ def skip_flushes(monkeypatch):
     monkeypatch.setattr(os, "fsync", lambda descriptor: None)
 
 
-class Scene:
+class Scenario:
     def __init__(self, root, folder, uploaded=()):
         self.root, self.folder, self.attempts = root, root / "folder", count()
         write(self.folder, folder)
@@ -53,7 +53,7 @@ class Scene:
 
 def test_live_files_win_and_deleted_uploads_do_not_return(tmp_path):
     uploaded = {"same": "1", "edited": "1", "written": "1", "queue/done": "1"}
-    scene = Scene(tmp_path, uploaded | {"edited": "user", "undeployed": "user"}, uploaded)
+    scene = Scenario(tmp_path, uploaded | {"edited": "user", "undeployed": "user"}, uploaded)
     inodes = [(scene.folder / name).stat().st_ino for name in ("", "same")]
     live = {"same": "1", "edited": "1", "written": "2", "new/file": "2"}
     assert scene.merge(live) == (
@@ -65,14 +65,14 @@ def test_live_files_win_and_deleted_uploads_do_not_return(tmp_path):
 
 
 def test_only_mounted_parts_are_merged(tmp_path):
-    scene = Scene(tmp_path, {"a/in": "1", "a/out": "1", "out": "1"}, {"out": "1"})
+    scene = Scenario(tmp_path, {"a/in": "1", "a/out": "1", "out": "1"}, {"out": "1"})
     folder, _ = scene.merge({"a/in": "2", "a/out": "2", "b": "2"}, parts=("a/in",))
     assert folder == {"a/in": "2", "a/out": "1", "out": "1"}
 
 
 def test_files_that_another_project_uses_stay(tmp_path):
     uploaded = {"both": "1", "deleted": "1", "mine": "1"}
-    scene = Scene(tmp_path, {"both": "theirs", "mine": "1", "theirs": "theirs"}, uploaded)
+    scene = Scenario(tmp_path, {"both": "theirs", "mine": "1", "theirs": "theirs"}, uploaded)
     assert scene.merge({"both": "ours", "deleted": "1", "ours": "ours"}, used=[""]) == (
         {"both": "theirs", "mine": "1", "theirs": "theirs", "ours": "ours"},
         {"new/both": "ours", "new/deleted": "1"},
@@ -80,7 +80,7 @@ def test_files_that_another_project_uses_stay(tmp_path):
 
 
 def test_a_writer_of_a_parent_directory_keeps_only_what_it_has_changed(tmp_path):
-    scene = Scene(tmp_path, {"stale": "1", "changed": "theirs"}, {"stale": "1", "changed": "1"})
+    scene = Scenario(tmp_path, {"stale": "1", "changed": "theirs"}, {"stale": "1", "changed": "1"})
     folder, _ = scene.merge({"stale": "2", "changed": "2"}, is_exposed=True)
     assert folder == {"stale": "2", "changed": "theirs"}
 
@@ -95,13 +95,13 @@ def test_a_writer_of_a_parent_directory_keeps_only_what_it_has_changed(tmp_path)
     ],
 )
 def test_a_database_comes_from_one_side(tmp_path, old, new, is_used):
-    folder, _ = Scene(tmp_path, old).merge(new, used=[""] * is_used)
+    folder, _ = Scenario(tmp_path, old).merge(new, used=[""] * is_used)
     assert folder == (old if is_used else new)
 
 
 def test_links_in_the_folder_are_not_followed(tmp_path):
     write(tmp_path / "outside", {"file": "outside"})
-    scene = Scene(tmp_path, {})
+    scene = Scenario(tmp_path, {})
     (scene.folder / "directory").symlink_to(tmp_path / "outside")
     (scene.folder / "file").symlink_to(tmp_path / "outside/file")
     assert scene.merge({"directory/file": "2", "file": "2"})[0] == {"directory/file": "2", "file": "2"}
@@ -110,7 +110,7 @@ def test_links_in_the_folder_are_not_followed(tmp_path):
 
 @pytest.mark.needs("root")
 def test_files_get_the_owner_that_containers_chose_but_never_root(tmp_path):
-    scene = Scene(tmp_path, {"same": "1", "changed": "1", "owned/file": "1"})
+    scene = Scenario(tmp_path, {"same": "1", "changed": "1", "owned/file": "1"})
     for path in (scene.folder, *scene.folder.rglob("*")):
         os.chown(path, 1000, 1000)
     live = {"same": "1", "changed": "2", "owned/file": "1"}
@@ -137,7 +137,7 @@ def test_repeating_an_interrupted_merge_loses_nothing_and_gives_the_newest_files
     for seed in range(150):
         rng = random.Random(seed)
         old, first, second = (make_files(rng, author) for author in ("folder", "first", "second"))
-        scene, steps = Scene(tmp_path / str(seed), old), iter(range(rng.randrange(8), -1, -1))
+        scene, steps = Scenario(tmp_path / str(seed), old), iter(range(rng.randrange(8), -1, -1))
 
         def crash_soon(original, steps=steps):
             def call(*arguments, **keywords):

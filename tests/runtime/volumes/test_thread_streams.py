@@ -10,10 +10,10 @@ import trio
 
 from runtime.volumes.thread_streams import BlockingChunkReader, iterate_in_thread
 
-PIECE_BYTES = 32 << 10
+CHUNK_BYTES = 32 << 10
 
 
-class Pieces(AsyncIterator[bytes]):
+class Chunks(AsyncIterator[bytes]):
     def __init__(self, count: int, end: type[Exception] = StopAsyncIteration) -> None:
         self.taken, self._count, self._end = 0, count, end
 
@@ -21,7 +21,7 @@ class Pieces(AsyncIterator[bytes]):
         if self.taken == self._count:
             raise self._end
         self.taken += 1
-        return bytes(PIECE_BYTES)
+        return bytes(CHUNK_BYTES)
 
 
 async def test_an_empty_chunk_is_not_end_of_stream() -> None:
@@ -29,26 +29,26 @@ async def test_an_empty_chunk_is_not_end_of_stream() -> None:
 
 
 async def test_a_buffering_reader_reads_little_at_first_and_then_a_bounded_amount_per_call() -> None:
-    pieces = Pieces(320)
+    pieces = Chunks(320)
     reader, read, ahead = BlockingChunkReader(pieces, gathers=True), 0, []
 
     def read_all() -> None:
         nonlocal read
         while data := reader.read(10_240):
             read += len(data)
-            ahead.append(pieces.taken * PIECE_BYTES - read)
+            ahead.append(pieces.taken * CHUNK_BYTES - read)
 
     with mock.patch.object(trio.from_thread, "run", wraps=trio.from_thread.run) as calls:
         await trio.to_thread.run_sync(read_all)
-    assert read == 320 * PIECE_BYTES
-    assert ahead[0] < PIECE_BYTES
+    assert read == 320 * CHUNK_BYTES
+    assert ahead[0] < CHUNK_BYTES
     assert max(ahead) <= 1 << 20
     assert calls.call_count < 20
 
 
 @pytest.mark.parametrize("gathers", [False, True])
 async def test_an_error_follows_the_data_before_it(gathers: bool) -> None:
-    reader, sizes = BlockingChunkReader(Pieces(7, ConnectionResetError), gathers=gathers), list[int]()
+    reader, sizes = BlockingChunkReader(Chunks(7, ConnectionResetError), gathers=gathers), list[int]()
     with pytest.raises(ConnectionResetError):
         await trio.to_thread.run_sync(sizes.extend, map(len, iter(reader.read, b"")))
-    assert sum(sizes) == 7 * PIECE_BYTES
+    assert sum(sizes) == 7 * CHUNK_BYTES

@@ -13,7 +13,7 @@ from consensus.model.volume_copies import DumpLoad
 from consensus.queries.backups.undo_copies import MAX_UNDO_COPIES, find_undo_copy
 from hivemind.orchestrator.stacks import undo_copy_expiry as expiry
 from runtime.volumes.undo import undo_copies
-from tests.runtime.volumes.hosts import World, pieces_of
+from tests.runtime.volumes.hosts import World, as_chunks
 from tests.runtime.volumes.sync.test_folder_sync import read, write
 
 WEEK_S = 7 * 86400
@@ -29,7 +29,7 @@ async def host(tmp_path):
 
 
 async def restore(host, archive):
-    host.bind("v", await host.data.restore("v", pieces_of(archive)))
+    host.bind("v", await host.data.restore("v", as_chunks(archive)))
     return find_undo_copy(host.world.state, host.world.state.volumes["v"])
 
 
@@ -38,7 +38,7 @@ def undo(host):
     host.world.feed.accepted(c.UndoVolume("v", find_undo_copy(state, state.volumes["v"]).id))
 
 
-def list_ending(host, after_s=0.0):
+def list_expiring(host, after_s=0.0):
     state = host.world.state
     now_s = max(copy.kept_at_s for copy in state.kept_copies.values()) + after_s
     return [command.copy_id for command in expiry.plan_expiry(state, now_s)[0]]
@@ -102,9 +102,9 @@ async def test_until_all_nodes_are_upgraded_a_large_volume_is_copied_only_for_co
 
 async def test_retained_data_expires_unless_it_may_be_the_only_copy(host):
     world, kept = host.world, await restore(host, await host.backup("v"))
-    assert (list_ending(host, WEEK_S - 1), list_ending(host, WEEK_S)) == ([], [kept.id])
+    assert (list_expiring(host, WEEK_S - 1), list_expiring(host, WEEK_S)) == ([], [kept.id])
     world.lose("a")
-    assert (list_ending(host, WEEK_S), world.accepts(c.ExpireKeptCopy(kept.id))) == ([], False)
+    assert (list_expiring(host, WEEK_S), world.accepts(c.ExpireKeptCopy(kept.id))) == ([], False)
     host = world.bring_back(host)
     world.feed.accepted(c.ExpireKeptCopy(kept.id))
     await host.clean()
@@ -118,19 +118,19 @@ async def test_data_on_a_lost_node_never_expires_and_an_undo_returns_to_it(host)
     await other.write("v", "tuesday")
     host = world.bring_back(host)
     await host.clean()
-    assert list_ending(host, 100 * WEEK_S) == []
+    assert list_expiring(host, 100 * WEEK_S) == []
     undo(host)
     assert await host.rows("v") == {"monday"}
-    assert list_ending(host, 100 * WEEK_S) == []
+    assert list_expiring(host, 100 * WEEK_S) == []
 
 
 async def test_many_restores_keep_the_oldest_and_the_newest_and_a_full_disk_only_the_newest(host):
     archive = await host.backup("v")
     kept = [(await restore(host, archive)).id for _ in range(MAX_UNDO_COPIES + 2)]
-    assert list_ending(host) == sorted(kept[1:3])
+    assert list_expiring(host) == sorted(kept[1:3])
     full = NodeCondition(kind=ConditionKind.DISK_FULL, message="full", since_s=1.0)
     host.world.feed.accepted(c.ReportConditions("a", host.world.state.nodes["a"].boot_id, (full,)))
-    assert list_ending(host) == sorted(kept[:-1])
+    assert list_expiring(host) == sorted(kept[:-1])
 
 
 async def test_retained_data_is_deleted_with_its_volume(host):
@@ -145,4 +145,4 @@ async def test_neither_an_undo_nor_the_expiry_interrupts_a_restore(host):
     load = DumpLoad(backup="b", app="db", undo_id=kept)
     await host.provider.confirm_copy_is_live("v", await host.provider.ensure_engine_volume("v"), load)
     assert not host.world.accepts(c.UndoVolume("v", kept))
-    assert list_ending(host, WEEK_S) == []
+    assert list_expiring(host, WEEK_S) == []

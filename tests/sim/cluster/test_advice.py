@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from tests.hivemind.manual.parsing import lenient, refusal
+from tests.hivemind.manual.parsing import find_usage_error, lenient
 from tests.support.apps import deploy
 from tests.support.leaders import followers, leader, wait_all_voting
 from tests.support.waiting import wait_until
@@ -25,7 +25,7 @@ def list_commands(text):
     commands = [shlex.split(each) for each in re.findall(r"`hivemind ([^`]+)`", text)]
     with lenient():
         for words in commands:
-            assert refusal(words) is None, words
+            assert find_usage_error(words) is None, words
             assert words[0] in ("node", "help") or words[:2] == ["backup", "init"] or "shop" in words, words
     return commands
 

@@ -11,7 +11,7 @@ import httpx2
 import pytest
 
 from runtime.ssrf_protection import UserUrlGuard
-from tests.hivemind.cloud.addresses.accounts import ADDRESS, SECOND, STRANGER, DigitalOceanAccount
+from tests.hivemind.cloud.addresses.accounts import ADDRESS, FOREIGN_MACHINE, SECOND, DigitalOceanAccount
 from tests.hivemind.cloud.servers import URL
 from tests.support.leaders import followers, leader, wait_all_voting
 from tests.support.simulated.cluster import SimulatedCluster
@@ -53,7 +53,7 @@ def test_an_address_survives_the_failure_drain_and_leave_of_its_holder(
     ask("secret", "create", "token", str(tmp_path / "token"))
     ask("cloud-provider", "create", "-f", str(tmp_path / "provider.json"))
 
-    account.holders |= {ADDRESS: first.number, SECOND: STRANGER}
+    account.holders |= {ADDRESS: first.number, SECOND: FOREIGN_MACHINE}
     for address, reason in ((SECOND, "is assigned to m9"), ("203.0.113.99", "has no reserved IP")):
         assert reason in cluster.cli(asked.number, "address", "create", address, "--provider", "do").stderr
     assert first.name in ask("address", "create", ADDRESS, "--provider", "do")["message"]

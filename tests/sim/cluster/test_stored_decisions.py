@@ -17,7 +17,7 @@ from consensus.log import feature_levels
 from consensus.queries.backups import stack_backups
 from consensus.queries.rollouts import rollout_progress, secret_and_config_rollouts
 from hivemind.deploying import builds, errors
-from tests.hivemind.certificates.making import made
+from tests.hivemind.certificates.making import make_certificate
 from tests.sim.cluster import test_added_databases as databases
 from tests.sim.cluster.test_build_method import Stack, start, write_files
 from tests.sim.cluster.test_build_method import stack as stack
@@ -119,7 +119,7 @@ def write_chart(folder, certificates):
     for name, text in write_files("helm").items():
         (folder / name).write_text(text)
     for name in certificates:
-        pem = made("own", None, f"{name}.example", now_s=time.time() - 86400, days=60)
+        pem = make_certificate("own", None, f"{name}.example", now_s=time.time() - 86400, days=60)
         data = {"tls.crt": pem.pem, "tls.key": pem.key_pem()}
         data = {key: base64.b64encode(text.encode()).decode() for key, text in data.items()}
         secret = {"kind": "Secret", "type": "kubernetes.io/tls", "metadata": {"name": name}, "data": data}
@@ -137,7 +137,7 @@ def write_chart(folder, certificates):
 @pytest.mark.parametrize("is_restored", [False, True])
 def test_a_release_is_deleted_with_only_its_own_certificates(stack, tmp_path, is_restored):
     cluster, chart = stack.cluster, tmp_path / "chart"
-    pem = made("own", None, "uploaded.example", now_s=time.time() - 86400, days=60)
+    pem = make_certificate("own", None, "uploaded.example", now_s=time.time() - 86400, days=60)
     body = {"name": "uploaded", "namespace": "shop", "certificate": pem.pem, "key": pem.key_pem()}
     send(cluster, "POST", "/certificates", body, 201)
     set_clock_back(cluster)

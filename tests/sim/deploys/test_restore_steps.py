@@ -25,7 +25,7 @@ from hivemind.orchestrator.stacks.restores import CLOSED_LIMIT_S
 from hivemind.stack_drivers.restores import RestoreDriver
 from runtime.proxy.route_targets import build_app_targets
 from tests.api.test_routes_helm import installed
-from tests.hivemind.certificates.making import made
+from tests.hivemind.certificates.making import make_certificate
 from tests.sim.deploys.world import STACK, open_world, route, service
 
 pytestmark = pytest.mark.slow
@@ -291,7 +291,7 @@ async def test_certificates_network_policies_and_helm_releases_are_restored(cloc
         return response
 
     restores, release = Restores(world), "/helm/releases/my-release"
-    own = made("own", None, "shop.example.com", now_s=world.api.clock(), days=60)
+    own = make_certificate("own", None, "shop.example.com", now_s=world.api.clock(), days=60)
     await send("POST", "/certificates", {"name": "own", "certificate": own.pem, "key": own.key_pem()})
     policy = {"name": "closed", "namespace": STACK, "selector": {"labels": {"app": "other"}}}
     await send("POST", "/security/network-policies", policy)

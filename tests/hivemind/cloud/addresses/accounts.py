@@ -25,7 +25,7 @@ from tests.hivemind.cloud.servers import URL, Handler, Server
 
 ADDRESS, SECOND, IPV6 = "203.0.113.7", "203.0.113.8", "2001:db8:f::1"
 MOVE_S = 2.5
-STRANGER = 9
+FOREIGN_MACHINE = 9
 
 
 def add_provider(feed: Feed, name: str, provider_type: str) -> CloudProvider:
@@ -56,7 +56,7 @@ class Machine:
 
 
 class Account(Server):
-    """Has the machines 1 to 3 and STRANGER. `orders`: the accepted moves. `outage`: the answer to all requests."""
+    """Has the machines 1 to 3 and FOREIGN_MACHINE. `orders`: the accepted moves. `outage`: the reply to any request."""
 
     provider_type: str
     fault: Callable[[httpx2.Response], Any]
@@ -64,7 +64,7 @@ class Account(Server):
 
     def __init__(self, routes: Mapping[str, Handler]) -> None:
         super().__init__(routes)
-        self.machines = {number: Machine(number, f"198.51.100.{number}") for number in (1, 2, 3, STRANGER)}
+        self.machines = {number: Machine(number, f"198.51.100.{number}") for number in (1, 2, 3, FOREIGN_MACHINE)}
         self.holders: dict[str, int | None] = dict.fromkeys((ADDRESS, SECOND, IPV6))
         self.orders: list[tuple[str, int | None]] = []
         self.outage: httpx2.Response | None = None
@@ -211,7 +211,7 @@ class AwsAccount(Account):
     provider_type, fault, driver = "aws", staticmethod(aws.parse_error_response), aws.Ec2Driver
 
     def __init__(self) -> None:
-        super().__init__({"POST /": self._answer})
+        super().__init__({"POST /": self._respond})
         del self.holders[IPV6]
 
     def describe_node(self, number: int) -> dict[str, tuple[str, ...]]:
@@ -221,7 +221,7 @@ class AwsAccount(Account):
         self.holders |= dict.fromkeys(self._list_held(number, address))
         self.holders[address] = number
 
-    def _answer(self, request: httpx2.Request, match: re.Match[str]) -> httpx2.Response:
+    def _respond(self, request: httpx2.Request, match: re.Match[str]) -> httpx2.Response:
         form = dict(parse_qsl(request.content.decode()))
         content = ""
         if form["Action"] == "DescribeAddresses":

@@ -29,9 +29,9 @@ from runtime.container_access import NodeUnreachable
 from tests.consensus.making import Feed, facts
 from tests.hivemind.cloud.addresses.accounts import (
     ADDRESS,
+    FOREIGN_MACHINE,
     IPV6,
     SECOND,
-    STRANGER,
     Account,
     AwsAccount,
     DigitalOceanAccount,
@@ -63,7 +63,7 @@ class World:
         await trio.sleep(0.01)
         return CommittedCommand(self.feed.fsm.index, self.feed(command, time_s=trio.current_time()))
 
-    def make_keeper(self) -> FloatingAddressController:
+    def make_controller(self) -> FloatingAddressController:
         async def driver(provider: CloudProvider) -> ErrorTranslatingAddressDriver:
             return self._driver
 
@@ -81,7 +81,7 @@ class World:
     async def lead(self) -> AsyncIterator[None]:
         """Run a new leader, which has had the time for one move when the block begins."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.make_keeper().run)
+            nursery.start_soon(self.make_controller().run)
             await trio.sleep(MOVED_S)
             yield
             nursery.cancel_scope.cancel()
@@ -90,7 +90,7 @@ class World:
         self.feed.accepted(c.CreateAddress(FloatingAddress(address=address, provider="cloud", **more)))
 
     async def check(self, address: str = ADDRESS, **more: Any) -> None:
-        await self.make_keeper().check_address_usable(FloatingAddress(address=address, provider="cloud", **more))
+        await self.make_controller().check_address_usable(FloatingAddress(address=address, provider="cloud", **more))
 
     def set_status(self, node_id: str, status: NodeStatus) -> None:
         node = self.feed.state.nodes[node_id]
@@ -100,7 +100,7 @@ class World:
     def locate(self, address: str = ADDRESS) -> int | None:
         """Return the machine that has the address, after checking that the state agrees and no move is open."""
         number, row = self.account.holders[address], self.feed.state.addresses[address]
-        assert (row.assigned_to, row.wanted_at) == (None if number in (None, STRANGER) else f"n{number}", None)
+        assert (row.assigned_to, row.wanted_at) == (None if number in (None, FOREIGN_MACHINE) else f"n{number}", None)
         return number
 
     @property
@@ -313,11 +313,11 @@ async def test_a_manually_reassigned_address_stays_while_its_machine_runs(
 ) -> None:
     world.create()
     async with world.lead():
-        world.account.holders[ADDRESS] = STRANGER
+        world.account.holders[ADDRESS] = FOREIGN_MACHINE
         await trio.sleep(1000)
         assert world.alert is not None
-        assert (world.locate(), "assigned to m9" in world.alert.message) == (STRANGER, True)
-        world.account.machines[STRANGER].is_running = False
+        assert (world.locate(), "assigned to m9" in world.alert.message) == (FOREIGN_MACHINE, True)
+        world.account.machines[FOREIGN_MACHINE].is_running = False
         await trio.sleep(MAX_RETRY_PAUSE_S + MOVED_S)
         assert (world.locate(), world.alert) == (1, None)
 
@@ -358,8 +358,8 @@ async def test_addresses_that_cannot_be_adopted_are_rejected(world: World) -> No
         await world.check("203.0.113.99")
     with pytest.raises(CloudRefusal, match="no node has the labels"):
         await world.check(node_selector={"edge": "yes"})
-    world.account.holders[ADDRESS] = STRANGER
-    world.account.machines[STRANGER].is_running = False
+    world.account.holders[ADDRESS] = FOREIGN_MACHINE
+    world.account.machines[FOREIGN_MACHINE].is_running = False
     with pytest.raises(CloudRefusal, match=r"^address: .* is assigned to m9 "):
         await world.check()
     assert not world.account.orders

@@ -64,15 +64,15 @@ class World:
         self.memory = plan.memory
         return plan
 
-    def carry_out(self, plan: AutoscalingPlan, *, joins: bool = True) -> None:
+    def execute(self, plan: AutoscalingPlan, *, joins: bool = True) -> None:
         for command in plan.commands:
             self.do(command)
         for name, count in plan.creations.items():
             for _ in range(count):
-                self.order(name, joins=joins)
+                self.request_machine(name, joins=joins)
         self.now_s += 10
 
-    def order(self, pool: str, *, joins: bool = True) -> str:
+    def request_machine(self, pool: str, *, joins: bool = True) -> str:
         self.ordered += 1
         name = f"{pool}-{self.ordered}"
         fields: Any = {"operation": f"op{self.ordered}", "key": b"key", "now_s": self.now_s, "scheme": "http"}
@@ -158,13 +158,13 @@ def test_pending_machines_are_not_requested_twice() -> None:
     world.settle()
     plan = world.plan()
     assert plan.creations == {"workers": 2}
-    world.carry_out(plan, joins=False)
+    world.execute(plan, joins=False)
     assert not world.plan().creations
 
 
 def test_a_provider_that_does_not_respond_is_reported() -> None:
     world = World(replace(POOL, min=1))
-    name = world.order("workers", joins=False)
+    name = world.request_machine("workers", joins=False)
     machine = world.state.cloud_machines[name]
     waits = replace(machine, phase=MachinePhase.PENDING, message="AWS does not respond")
     state = replace(world.state, cloud_machines=world.state.cloud_machines.set(name, waits))
@@ -176,8 +176,8 @@ def test_a_provider_that_does_not_respond_is_reported() -> None:
 
 def test_a_spare_machine_is_removed_after_the_cooldown() -> None:
     world = World()
-    world.order("workers")
-    world.order("workers")
+    world.request_machine("workers")
+    world.request_machine("workers")
     world.do(c.DeployApp(spec("web", 4, cpu=2.0)))
     world.settle()
     assert not world.removed(world.plan())
@@ -190,7 +190,7 @@ def test_a_spare_machine_is_removed_after_the_cooldown() -> None:
 def test_a_pool_shrinks_while_another_one_is_full() -> None:
     world = World()
     world.do(c.CreateNodePool(replace(POOL, name="gpu", max=0, labels={"tier": "gpu"})))
-    name = world.order("workers")
+    name = world.request_machine("workers")
     world.do(c.DeployApp(spec("model", 1, node_affinity="tier=gpu")))
     world.settle()
     assert "max is 0" in world.plan().commands[0].alert.message
@@ -201,7 +201,7 @@ def test_a_pool_shrinks_while_another_one_is_full() -> None:
 @pytest.mark.parametrize("reason", ["volume", "image", "maintenance", "job", "busy", "quorum"])
 def test_a_machine_in_use_is_not_removed(reason: str) -> None:
     world, known = World(), KNOWN
-    name = world.order("workers")
+    name = world.request_machine("workers")
     match reason:
         case "volume":
             world.do(c.CreateVolume(Volume(name="db", created_at_s=0.0, node_id=name)))
@@ -227,7 +227,7 @@ def test_a_machine_in_use_is_not_removed(reason: str) -> None:
 
 def test_a_lost_machine_with_data_is_kept_and_reported() -> None:
     world = World()
-    name = world.order("workers")
+    name = world.request_machine("workers")
     world.do(c.CreateVolume(Volume(name="db", created_at_s=0.0, node_id=name)))
     world.do(c.SetNodeStatus(name, NodeStatus.READY, NodeStatus.LOST))
     world.now_s += failure_backoff.LOST_NODE_TIMEOUT_S
@@ -241,7 +241,7 @@ def test_a_lost_machine_with_data_is_kept_and_reported() -> None:
 def test_a_pool_removes_only_machines_without_data(fate: str, data: str) -> None:
     """It never uses force: the node may come back and get a volume before the provider deletes its machine."""
     world = World()
-    name = world.order("workers")
+    name = world.request_machine("workers")
     if "volume" in data:
         world.do(c.CreateVolume(Volume(name="db", created_at_s=0.0, node_id=name)))
     if "image" in data:
@@ -258,7 +258,7 @@ def test_a_pool_removes_only_machines_without_data(fate: str, data: str) -> None
 
 def test_a_deleted_pool_deletes_its_machines() -> None:
     world = World()
-    name = world.order("workers")
+    name = world.request_machine("workers")
     world.do(c.DeleteNodePool("workers"))
     assert world.state.cloud_machines[name].phase is MachinePhase.DELETING
     assert not world.plan().creations
@@ -286,7 +286,7 @@ def test_a_pool_stays_within_its_bounds_and_converges(least: int, more: int, loa
             world.settle()
             placed = sum(task.node_id is not None for task in world.state.tasks.values())
             plan = world.plan()
-            world.carry_out(plan)
+            world.execute(plan)
             world.finish_removals()
             world.settle()
             assert sum(task.node_id is not None for task in world.state.tasks.values()) >= placed

@@ -20,7 +20,7 @@ OLD, NEW, OTHER, FLOATING = "10.0.0.2", "10.0.0.3", "10.0.0.4", "10.0.0.100"
 
 
 @pytest.fixture
-def play(monkeypatch, tmp_path):
+def run_steps(monkeypatch, tmp_path):
     """Return a function that plays steps of (seconds, addresses with the default first), and reports a restart."""
     present = []
     monkeypatch.setattr(address_change, "own_address", lambda _: next(iter(present), LOOPBACK))
@@ -59,28 +59,30 @@ def play(monkeypatch, tmp_path):
         pytest.param([(60, [FLOATING])], False, id="floating"),
     ],
 )
-async def test_only_a_permanent_address_change_restarts_the_daemon(play, autojump_clock, steps, restarts):
-    assert (await play(steps)).restarts is restarts
+async def test_only_a_permanent_address_change_restarts_the_daemon(run_steps, autojump_clock, steps, restarts):
+    assert (await run_steps(steps)).restarts is restarts
 
 
-async def test_the_restart_waits_while_a_wrong_clock_would_prevent_the_start(play, autojump_clock):
-    result = await play([(60, [NEW])], expired_for_s=100)
+async def test_the_restart_waits_while_a_wrong_clock_would_prevent_the_start(run_steps, autojump_clock):
+    result = await run_steps([(60, [NEW])], expired_for_s=100)
     assert not result.restarts
     assert "Check its clock" in result.advice
-    assert (await play([(115, [NEW])], expired_for_s=100)).restarts
+    assert (await run_steps([(115, [NEW])], expired_for_s=100)).restarts
 
 
-async def test_the_daemon_returns_from_a_backup_link(play, autojump_clock):
-    assert (await play([(15, [OLD, NEW])], advertise=NEW)).restarts
+async def test_the_daemon_returns_from_a_backup_link(run_steps, autojump_clock):
+    assert (await run_steps([(15, [OLD, NEW])], advertise=NEW)).restarts
 
 
 @pytest.mark.parametrize("peer", [OTHER, LOOPBACK])
-async def test_a_late_network_matters_only_with_members_on_other_machines(play, autojump_clock, peer):
-    assert (await play([(15, [NEW])], advertise=LOOPBACK, original=LOOPBACK, peer=peer)).restarts is (peer == OTHER)
+async def test_a_late_network_matters_only_with_members_on_other_machines(run_steps, autojump_clock, peer):
+    assert (await run_steps([(15, [NEW])], advertise=LOOPBACK, original=LOOPBACK, peer=peer)).restarts is (
+        peer == OTHER
+    )
 
 
-async def test_a_configured_address_is_kept_and_its_loss_explained(play, autojump_clock):
-    result = await play([(60, [NEW])], is_automatic=False)
+async def test_a_configured_address_is_kept_and_its_loss_explained(run_steps, autojump_clock):
+    result = await run_steps([(60, [NEW])], is_automatic=False)
     assert not result.restarts
     assert f"no longer has the address {OLD}" in result.advice
     assert "`advertise`" in result.advice

@@ -39,10 +39,10 @@ def watch(world, *, lag_s=1.0, **changes):
     link = SimpleNamespace(delivered=lag_s and SimpleNamespace(at_s=NOW_S - lag_s), **fields)
     group = find_volume_group(world.state, "shop/data")
     world.feed.accepted(*mirror_lag_watch.plan_lag_alerts(world.state, [(group, link)], NOW_S, refresh=True))
-    return list_late(world)
+    return list_lag_alerts(world)
 
 
-def list_late(world):
+def list_lag_alerts(world):
     return [alert.message for alert in world.state.alerts.values() if alert.kind == "copy-late"]
 
 
@@ -72,7 +72,7 @@ def test_the_leader_resolves_an_alert_that_no_writer_watches(world, change):
         plans = () if change == "no copies" else (GroupPlan(("shop/data",), ("c",)),)
         world.feed.accepted(c.ArrangeGroups("a", {group.id: group.epoch}, plans))
     world.feed.accepted(*failure_alerts.plan_failure_alerts(world.state, [], NOW_S))
-    assert len(list_late(world)) == (change == "none")
+    assert len(list_lag_alerts(world)) == (change == "none")
 
 
 def test_a_replica_node_keeps_the_images_of_the_apps(world):

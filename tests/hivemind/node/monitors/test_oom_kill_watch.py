@@ -16,7 +16,7 @@ from runtime.node.oom_kills import OomKill
 from tests.consensus.apply.test_volume_backup import feed_with
 
 
-class Kills(list[OomKill]):
+class FakeOomKills(list[OomKill]):
     def poll(self) -> OomKill | None:
         return self.pop() if self else None
 
@@ -29,7 +29,7 @@ async def test_the_alert_tracks_oom_kills(
 ) -> None:
     monkeypatch.setattr(clock, "now_s", trio.current_time)
     monkeypatch.setattr(oom_kill_watch, "CHECK_INTERVAL_S", 600)
-    feed, kills = feed_with(), Kills()
+    feed, kills = feed_with(), FakeOomKills()
     proposer = RaftlessTestProposer(feed.fsm, now_s=trio.current_time)
     nursery.start_soon(OomKillWatch("n1", feed.fsm, proposer, lambda: kills, trio.lowlevel.checkpoint).run)
 

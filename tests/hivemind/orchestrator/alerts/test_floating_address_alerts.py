@@ -22,7 +22,7 @@ class Leader:
         self.feed.add_nodes(2)
         self.feed.accepted(c.CreateAddress(FloatingAddress(address=ADDRESS)))
 
-    def see(self, rounds=2, **statuses):
+    def collect_alerts(self, rounds=2, **statuses):
         """Return the alerts by kind, after rounds that are `ALERT_DELAY_S` apart."""
         answers = {node_id: {ADDRESS: status} for node_id, status in statuses.items()}
         for _ in range(rounds):
@@ -42,12 +42,12 @@ def leader():
 
 
 def test_each_move_is_one_event_also_when_the_leader_was_the_holder(leader):
-    leader.see(n1=HELD, n2=FIT)
-    leader.see(n1=HELD, n2=HELD)
+    leader.collect_alerts(n1=HELD, n2=FIT)
+    leader.collect_alerts(n1=HELD, n2=HELD)
     leader.observer = AddressAlertPlanner()
-    leader.see(n2=HELD)
+    leader.collect_alerts(n2=HELD)
     leader.observer = AddressAlertPlanner()
-    leader.see(n1=FIT, n2=HELD)
+    leader.collect_alerts(n1=FIT, n2=HELD)
     assert leader.list_moves() == ["node/n1", "node/n2"]
     leader.feed.accepted(c.RemoveNode("n2", force=True))
     assert leader.feed.state.addresses[ADDRESS].announced_at is None
@@ -55,15 +55,15 @@ def test_each_move_is_one_event_also_when_the_leader_was_the_holder(leader):
 
 def test_only_persistent_problems_raise_alerts(leader):
     for statuses in [{"n1": HELD, "n2": HELD}, {"n1": FIT, "n2": FIT}] * 2:
-        assert leader.see(rounds=1, **statuses) == {}
-    assert "nodes n1, n2 hold" in leader.see(n1=HELD, n2=HELD)["address-contested"]
-    assert leader.see(n1=UNFIT, n2=UNFIT).keys() == {"address-unheld"}
-    assert leader.see(rounds=1, n1=UNFIT, n2=HELD) == {}
+        assert leader.collect_alerts(rounds=1, **statuses) == {}
+    assert "nodes n1, n2 hold" in leader.collect_alerts(n1=HELD, n2=HELD)["address-contested"]
+    assert leader.collect_alerts(n1=UNFIT, n2=UNFIT).keys() == {"address-unheld"}
+    assert leader.collect_alerts(rounds=1, n1=UNFIT, n2=HELD) == {}
 
 
 def test_an_unresponsive_node_may_be_the_holder(leader):
-    assert leader.see(n1=FIT) == {}
-    message = leader.see(n1=UNFIT)["address-unheld"]
+    assert leader.collect_alerts(n1=FIT) == {}
+    message = leader.collect_alerts(n1=UNFIT)["address-unheld"]
     why = f"n1: {UNFIT.problem}; no response from n2"
     advice = f"`hivemind address info {ADDRESS}` shows each node"
     assert message == f"no node that responds holds floating address {ADDRESS}: {why}; {advice}"
@@ -74,10 +74,10 @@ def test_an_address_without_candidates_has_an_alert_until_it_is_deleted(leader):
     leader.feed.accepted(c.DeleteAddress(ADDRESS), c.CreateAddress(row))
     assert (
         "none matches its node selector; label a node with `hivemind node label NODE KEY=VALUE`"
-        in leader.see()["address-unheld"]
+        in leader.collect_alerts()["address-unheld"]
     )
     leader.feed.accepted(c.DeleteAddress(ADDRESS))
-    assert leader.see(rounds=1) == {}
+    assert leader.collect_alerts(rounds=1) == {}
 
 
 def test_the_metric_has_a_sample_for_each_candidate():

@@ -136,7 +136,7 @@ def test_work_that_moves_to_a_new_replica_does_not_count_twice() -> None:
 # -- the whole
 
 
-class Watch:
+class AutoscaledApp:
     """An app, and a leader that measures it every two seconds."""
 
     def __init__(self, **autoscale: object) -> None:
@@ -191,7 +191,7 @@ def app(replicas: int = 2, **autoscale: object) -> AppSpec:
 
 
 def test_apps_scale_up_at_once_and_down_after_the_window() -> None:
-    watch = Watch(down_window="60s")
+    watch = AutoscaledApp(down_window="60s")
     assert watch.run(60, 0.1) == []
     # 0.3 cores of work, 0.05 each is the target; the mean of the last readings rises over 15 s.
     decided = watch.run(40, 0.3)
@@ -206,7 +206,7 @@ def test_apps_scale_up_at_once_and_down_after_the_window() -> None:
 
 
 def test_a_peak_shorter_than_the_window_changes_nothing() -> None:
-    watch = Watch(up_window="60s")
+    watch = AutoscaledApp(up_window="60s")
     watch.run(20, 0.1)
     assert watch.run(30, 0.4) == []
     assert watch.run(100, 0.1) == []
@@ -216,7 +216,7 @@ def test_a_peak_shorter_than_the_window_changes_nothing() -> None:
 
 def test_nothing_changes_without_measurements() -> None:
     """Not even after the window, because the last recommendation may no longer be valid."""
-    watch = Watch(up_window="40s", down_window="10s")
+    watch = AutoscaledApp(up_window="40s", down_window="10s")
     watch.run(20, 0.1)
     watch.run(20, 0.4)
     assert watch.run(300, 0.4, measured=False) == []
@@ -224,7 +224,7 @@ def test_nothing_changes_without_measurements() -> None:
 
 
 def test_a_new_leader_scales_down_only_after_a_whole_window() -> None:
-    watch = Watch(down_window="60s")
+    watch = AutoscaledApp(down_window="60s")
     watch.run(30, 0.3)
     assert watch.replicas == 6
     watch.run(50, 0.1)
@@ -235,7 +235,7 @@ def test_a_new_leader_scales_down_only_after_a_whole_window() -> None:
 
 
 def test_a_replica_count_set_by_a_user_holds_for_a_whole_window() -> None:
-    watch = Watch(down_window="60s")
+    watch = AutoscaledApp(down_window="60s")
     watch.run(100, 0.1)
     watch.feed.accepted(c.ScaleApp("web", 7))
     watch.settle()
@@ -245,7 +245,7 @@ def test_a_replica_count_set_by_a_user_holds_for_a_whole_window() -> None:
 
 
 def test_a_scale_out_of_bounds_is_refused_and_a_stale_decision_too() -> None:
-    watch = Watch()
+    watch = AutoscaledApp()
     for number in (0, 1, 9):
         refusal = watch.feed(c.ScaleApp("web", number))
         assert isinstance(refusal, Refusal)
@@ -261,7 +261,7 @@ def test_a_scale_out_of_bounds_is_refused_and_a_stale_decision_too() -> None:
 
 
 def test_an_update_keeps_the_autoscaled_replica_count_within_the_new_bounds() -> None:
-    watch = Watch()
+    watch = AutoscaledApp()
     watch.run(40, 0.3)
     assert watch.replicas == 6
     tasks = [task.id for task in watch.tasks()]

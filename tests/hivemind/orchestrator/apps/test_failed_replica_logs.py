@@ -35,14 +35,14 @@ def failing(level: int) -> tuple[Feed, c.AdvanceDeployment, Task]:
     return feed, c.AdvanceDeployment(deployment.id, deployment.version, DeploymentAction.FAIL, "1 of 2 fail"), new
 
 
-async def says_why(task: Task, count: int) -> Sequence[str]:
+async def read_error_lines(task: Task, count: int) -> Sequence[str]:
     await trio.lowlevel.checkpoint()
     return ["no such table", "bye"][-count:]
 
 
 async def test_the_deployment_keeps_the_last_lines() -> None:
     feed, command, new = failing(LEVEL)
-    feed.accepted(await attach_failed_replica_logs(command, feed.state, says_why))
+    feed.accepted(await attach_failed_replica_logs(command, feed.state, read_error_lines))
     (deployment,) = feed.state.deployments.values()
     reported = FailedReplica(
         container_id=new.id,
@@ -56,7 +56,7 @@ async def test_the_deployment_keeps_the_last_lines() -> None:
 async def test_the_field_is_omitted_while_older_nodes_are_in_the_cluster() -> None:
     """They would refuse the entry, so the deployment would never fail."""
     feed, command, _ = failing(2)
-    assert await attach_failed_replica_logs(command, feed.state, says_why) == command
+    assert await attach_failed_replica_logs(command, feed.state, read_error_lines) == command
 
 
 @pytest.mark.parametrize("patience_s", [0.5, 100.0])

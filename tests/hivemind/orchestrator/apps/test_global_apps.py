@@ -51,7 +51,7 @@ def settle(feed: Feed) -> None:
     raise AssertionError("it does not settle")
 
 
-def where(feed: Feed, app: str = "agent") -> list[str]:
+def list_task_nodes(feed: Feed, app: str = "agent") -> list[str]:
     return sorted(str(task.node_id) for task in feed.tasks(app) if task.wanted)
 
 
@@ -71,11 +71,11 @@ def add_node(feed: Feed, number: int, **labels: str) -> str:
 
 def test_every_node_has_one_replica_and_so_do_new_nodes() -> None:
     feed = deployed(3, cpu=0.1)
-    assert where(feed) == ["n1", "n2", "n3"]
+    assert list_task_nodes(feed) == ["n1", "n2", "n3"]
     assert feed.state.apps["agent"].spec.replicas == 3
     add_node(feed, 4)
     settle(feed)
-    assert where(feed) == ["n1", "n2", "n3", "n4"]
+    assert list_task_nodes(feed) == ["n1", "n2", "n3", "n4"]
 
 
 def test_only_nodes_that_fit_have_a_replica() -> None:
@@ -85,13 +85,13 @@ def test_only_nodes_that_fit_have_a_replica() -> None:
     add_node(feed, 3)
     feed.accepted(c.DeployApp(agent(node_affinity="role=edge")))
     settle(feed)
-    assert where(feed) == ["n1", "n2"]
+    assert list_task_nodes(feed) == ["n1", "n2"]
     feed.accepted(c.LabelNode("n1", {"role": "core"}), c.LabelNode("n3", {"role": "edge"}))
     settle(feed)
-    assert where(feed) == ["n2", "n3"]
+    assert list_task_nodes(feed) == ["n2", "n3"]
     feed.accepted(c.LabelNode("n2", {}, [Taint("gpu", effect="NoExecute")]))
     settle(feed)
-    assert where(feed) == ["n3"]
+    assert list_task_nodes(feed) == ["n3"]
 
 
 def test_replicas_stay_during_maintenance_but_leave_a_draining_node() -> None:
@@ -99,23 +99,23 @@ def test_replicas_stay_during_maintenance_but_leave_a_draining_node() -> None:
     feed.accepted(c.LabelNode("n1", {}, [Taint("t")]), c.SetMaintenance("n2", enable=True))
     feed.accepted(c.SetMaintenance("n3", enable=True, drain=True))
     settle(feed)
-    assert where(feed) == ["n1", "n2", "n4"]
+    assert list_task_nodes(feed) == ["n1", "n2", "n4"]
     feed.accepted(c.SetMaintenance("n3", enable=False))
     settle(feed)
-    assert where(feed) == ["n1", "n2", "n3", "n4"]
+    assert list_task_nodes(feed) == ["n1", "n2", "n3", "n4"]
 
 
 def test_a_lost_node_loses_its_replica_after_a_while_and_gets_a_new_one_when_it_is_back() -> None:
     feed = deployed(3)
     feed.accepted(c.SetNodeStatus("n2", expected=NodeStatus.READY, status=NodeStatus.LOST))
     settle(feed)
-    assert where(feed) == ["n1", "n2", "n3"]
+    assert list_task_nodes(feed) == ["n1", "n2", "n3"]
     feed.accepted(*rescheduling.plan(feed.state, feed.state.nodes["n2"].status_since_s + rescheduling.GRACE_S))
     settle(feed)
-    assert where(feed) == ["n1", "n3"]
+    assert list_task_nodes(feed) == ["n1", "n3"]
     feed.accepted(c.SetNodeStatus("n2", expected=NodeStatus.LOST, status=NodeStatus.READY))
     settle(feed)
-    assert where(feed) == ["n1", "n2", "n3"]
+    assert list_task_nodes(feed) == ["n1", "n2", "n3"]
 
 
 def test_a_singleton_replica_waits_for_its_node() -> None:
@@ -133,7 +133,7 @@ def test_a_rollout_replaces_each_replica_on_its_node_even_in_maintenance() -> No
     settle(feed)
     app = feed.state.apps["agent"]
     assert (app.rollout, app.spec.image, app.spec.replicas) == ("", "new", 4)
-    assert where(feed) == ["n1", "n2", "n3", "n4"]
+    assert list_task_nodes(feed) == ["n1", "n2", "n3", "n4"]
     assert {task.revision for task in feed.tasks("agent")} == {app.revision}
 
 
@@ -145,7 +145,7 @@ def test_a_rollout_continues_while_nodes_join_and_are_lost() -> None:
     settle(feed)
     app = feed.state.apps["agent"]
     assert (app.rollout, app.spec.image, app.spec.replicas) == ("", "new", 3)
-    assert where(feed) == ["n2", "n3", "n4"]
+    assert list_task_nodes(feed) == ["n2", "n3", "n4"]
 
 
 def test_a_pending_replica_reports_why_its_node_does_not_fit() -> None:

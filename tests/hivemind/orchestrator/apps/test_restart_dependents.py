@@ -11,7 +11,7 @@ from consensus.model.task import TaskState
 from hivemind.orchestrator.apps import deployment_transitions, replicas, rolling_replacement
 from hivemind.orchestrator.apps.restart_dependents import DependentRestartPlanner
 from tests.consensus.making import Feed, spec
-from tests.hivemind.orchestrator.apps.test_secret_config_redeploys import founded
+from tests.hivemind.orchestrator.apps.test_secret_config_redeploys import bootstrap
 from tests.hivemind.orchestrator.test_reconcilers import serve_all
 
 
@@ -35,7 +35,7 @@ def restarted(feed: Feed) -> list[str]:
 
 
 def test_an_app_restarts_after_the_one_that_it_follows() -> None:
-    feed = founded()
+    feed = bootstrap()
     feed.accepted(c.DeployApp(spec("db", 2)))
     feed.accepted(c.DeployApp(spec("web", 2, depends_on=[Dependency(app="db", restart=True)])))
     feed.accepted(c.DeployApp(spec("other", 1, depends_on=[Dependency(app="db")])))
@@ -57,7 +57,7 @@ def test_an_app_restarts_after_the_one_that_it_follows() -> None:
 
 
 def test_an_app_and_its_dependent_can_be_updated_at_once() -> None:
-    feed = founded()
+    feed = bootstrap()
     feed.accepted(c.DeployApp(spec("db", 1)))
     feed.accepted(c.DeployApp(spec("web", 1, depends_on=[Dependency(app="db", restart=True)])))
     serve_all(feed)

@@ -21,7 +21,7 @@ from tests.hivemind.orchestrator.test_reconcilers import serve_all
 _KEY = DataKey(id="k", key_sealed=b"k", created_at_s=1.0)
 
 
-def founded(nodes: int = 3) -> Feed:
+def bootstrap(nodes: int = 3) -> Feed:
     feed = Feed()
     feed.add_nodes(nodes)
     return feed
@@ -37,9 +37,9 @@ def renew(feed: Feed, name: str) -> None:
     feed.accepted(c.CreateSecret(row=made, value=value))
 
 
-def began(*mounts: DataMount, count: int = 2, **more: Any) -> Feed:
+def deploy_with_secrets(*mounts: DataMount, count: int = 2, **more: Any) -> Feed:
     """A served app `web` that mounts these secrets, each of which has one version."""
-    feed = founded()
+    feed = bootstrap()
     for mount in mounts:
         renew(feed, mount.name)
     feed.accepted(c.DeployApp(spec("web", count, secrets=list(mounts), **more)))
@@ -64,12 +64,12 @@ def settle(feed: Feed) -> Deployment | None:
     return deployments[-1] if deployments else None
 
 
-def pins(feed: Feed) -> dict[str, int]:
+def map_pinned_versions(feed: Feed) -> dict[str, int]:
     return {mount.name: mount.used_version for mount in feed.state.apps["web"].spec.secrets}
 
 
 def test_several_new_versions_cause_one_rollout_with_a_reason() -> None:
-    feed = began(DataMount(name="a"), DataMount(name="b"), DataMount(name="old", version=1))
+    feed = deploy_with_secrets(DataMount(name="a"), DataMount(name="b"), DataMount(name="old", version=1))
     before = {task.id for task in feed.tasks()}
     assert settle(feed) is None
     for name in ("a", "b", "b", "old"):
@@ -79,34 +79,34 @@ def test_several_new_versions_cause_one_rollout_with_a_reason() -> None:
     assert len(feed.state.deployments) == 1
     assert deployment.reason == "secret a has version 2, secret b has version 3"
     assert deployment.status is DeploymentStatus.COMPLETED
-    assert pins(feed) == {"a": 2, "b": 3, "old": 1}
+    assert map_pinned_versions(feed) == {"a": 2, "b": 3, "old": 1}
     assert before.isdisjoint(task.id for task in feed.tasks())
     assert feed.state.apps["web"].history[-1].reason.endswith(deployment.reason)
 
 
 def test_a_rollback_restores_the_earlier_version_permanently() -> None:
-    feed = began(DataMount(name="a"))
+    feed = deploy_with_secrets(DataMount(name="a"))
     renew(feed, "a")
     deployment = settle(feed)
     assert deployment is not None
     feed.accepted(c.RollbackDeployment(deployment.id))
     settle(feed)
-    assert pins(feed) == {"a": 1}
+    assert map_pinned_versions(feed) == {"a": 1}
     assert len(feed.state.deployments) == 1
     first = to_user_facing_spec(feed.state, feed.state.apps["web"].spec, pins=True)
     feed.accepted(c.CreateDeployment("web", Change(image="other"), execute=True))
     settle(feed)
-    assert pins(feed) == {"a": 2}
+    assert map_pinned_versions(feed) == {"a": 2}
     feed.accepted(c.CreateDeployment("web", Change(spec=first), execute=True))
     settle(feed)
-    assert pins(feed) == {"a": 1}
+    assert map_pinned_versions(feed) == {"a": 1}
     renew(feed, "a")
     settle(feed)
-    assert pins(feed) == {"a": 3}
+    assert map_pinned_versions(feed) == {"a": 3}
 
 
 def test_rewritten_files_replace_no_replicas() -> None:
-    feed = began(DataMount(name="a", on_change="signal"), DataMount(name="b", on_change="none"))
+    feed = deploy_with_secrets(DataMount(name="a", on_change="signal"), DataMount(name="b", on_change="none"))
     before, revision = {task.id for task in feed.tasks()}, feed.state.apps["web"].revision
     renew(feed, "b")
     assert settle(feed) is None
@@ -114,31 +114,33 @@ def test_rewritten_files_replace_no_replicas() -> None:
     deployment = settle(feed)
     assert deployment is not None
     assert deployment.in_place
-    assert pins(feed) == {"a": 2, "b": 1}
+    assert map_pinned_versions(feed) == {"a": 2, "b": 1}
     assert feed.state.resolve_task_spec(feed.tasks()[0]).secrets[0].pinned == 2
     feed.accepted(c.RollbackDeployment(deployment.id))
     settle(feed)
-    assert pins(feed) == {"a": 1, "b": 1}
+    assert map_pinned_versions(feed) == {"a": 1, "b": 1}
     assert {task.id for task in feed.tasks()} == before
     assert feed.state.apps["web"].revision == revision
     feed.accepted(c.CreateDeployment("web", Change(image="other"), execute=True))
     settle(feed)
-    assert pins(feed) == {"a": 2, "b": 2}
+    assert map_pinned_versions(feed) == {"a": 2, "b": 2}
 
 
 def test_a_deployment_that_cannot_begin_is_tried_once() -> None:
-    feed = began(DataMount(name="a"), count=1, volumes=[VolumeMount("data", "/data")], update_strategy=BlueGreen())
+    feed = deploy_with_secrets(
+        DataMount(name="a"), count=1, volumes=[VolumeMount("data", "/data")], update_strategy=BlueGreen()
+    )
     renew(feed, "a")
     deployment = settle(feed)
     assert deployment is not None
     assert len(feed.state.deployments) == 1
     assert deployment.status is DeploymentStatus.FAILED
     assert "volume 'data'" in deployment.message
-    assert pins(feed) == {"a": 1}
+    assert map_pinned_versions(feed) == {"a": 1}
 
 
 def test_missing_secrets_and_configs_are_rejected_by_name() -> None:
-    feed = founded()
+    feed = bootstrap()
     renew(feed, "a")
     for mount, text in (
         (DataMount(name="b"), "secrets: secret 'b' does not exist in namespace 'default'"),
@@ -158,7 +160,7 @@ def test_missing_secrets_and_configs_are_rejected_by_name() -> None:
 
 
 def test_each_run_of_a_job_has_the_newest_version() -> None:
-    feed = founded()
+    feed = bootstrap()
     renew(feed, "a")
     feed.accepted(c.CreateJob(JobSpec(name="job", image="busybox", schedule="@daily", secrets=[DataMount(name="a")])))
     used = []
@@ -175,7 +177,7 @@ def test_each_run_of_a_job_has_the_newest_version() -> None:
 
 def test_new_versions_are_debounced() -> None:
     """Only users of secrets are searched, and only when a secret has changed or the moment is over."""
-    feed = began(DataMount(name="a"))
+    feed = deploy_with_secrets(DataMount(name="a"))
     feed.accepted(c.DeployApp(spec("other")))
     watch = SecretConfigRedeployPlanner()
     assert watch.plan(feed.state, ["web", "other"], 0.0) == []
@@ -192,7 +194,7 @@ def test_new_versions_are_debounced() -> None:
 
 
 def test_written_specs_have_no_pins() -> None:
-    feed = began(DataMount(name="a"))
+    feed = deploy_with_secrets(DataMount(name="a"))
     stored = feed.state.apps["web"].spec
     assert stored.secrets == [DataMount(name="a", pinned=1)]
     assert to_user_facing_spec(feed.state, stored).secrets == [DataMount(name="a")]

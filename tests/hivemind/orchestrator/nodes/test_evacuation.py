@@ -26,7 +26,7 @@ DISK = NodeCondition(kind=ConditionKind.DISK_FULL, message="/data has 0 bytes le
 PORT = NodeCondition(kind=ConditionKind.PORT_CLOSED, message="port 80/tcp: permission denied")
 
 
-def tell(feed: Feed, *found: NodeCondition, node: str = "n1") -> None:
+def report_conditions(feed: Feed, *found: NodeCondition, node: str = "n1") -> None:
     feed.accepted(c.ReportConditions(node, f"{node}-1", found))
 
 
@@ -60,7 +60,7 @@ def settle(feed: Feed) -> None:
     raise AssertionError("it does not come to an end")
 
 
-def on(feed: Feed, node: str) -> list[Task]:
+def list_tasks_on(feed: Feed, node: str) -> list[Task]:
     return [task for task in feed.tasks() if task.wanted and task.node_id == node]
 
 
@@ -72,19 +72,19 @@ def test_no_task_is_placed_on_an_unfit_node_and_the_message_gives_the_reason(
     condition: NodeCondition, words: str
 ) -> None:
     feed = cluster(1)
-    tell(feed, condition)
+    report_conditions(feed, condition)
     feed.accepted(c.DeployApp(spec("web")))
     settle(feed)
     (task,) = feed.tasks()
     assert (task.node_id, task.placement_message) == (None, f"no node fits: {words}")
-    tell(feed)
+    report_conditions(feed)
     settle(feed)
     assert feed.tasks()[0].node_id == "n1"
 
 
 def test_a_closed_port_does_not_reject_tasks() -> None:
     feed = cluster(1)
-    tell(feed, PORT)
+    report_conditions(feed, PORT)
     assert feed.state.nodes["n1"].schedulable
 
 
@@ -92,9 +92,9 @@ def test_replicas_leave_a_node_without_engine_and_the_app_keeps_serving() -> Non
     feed = cluster(3)
     feed.accepted(c.DeployApp(spec("web", 6)))
     serve_all(feed)
-    tell(feed, ENGINE)
+    report_conditions(feed, ENGINE)
     settle(feed)
-    assert len(on(feed, "n1")) == 2
+    assert len(list_tasks_on(feed, "n1")) == 2
     evacuate(feed)
     for _ in range(20):
         assert len([task for task in feed.tasks() if feed.state.serves(task)]) >= 6
@@ -103,19 +103,19 @@ def test_replicas_leave_a_node_without_engine_and_the_app_keeps_serving() -> Non
         for task in feed.tasks():
             if task.node_id in ("n2", "n3") and task.wanted:
                 feed.report(running(), task.id)
-    assert [len(on(feed, node)) for node in ("n1", "n2", "n3")] == [0, 3, 3]
+    assert [len(list_tasks_on(feed, node)) for node in ("n1", "n2", "n3")] == [0, 3, 3]
 
 
 def test_replicas_that_ended_with_their_engine_are_replaced_at_once() -> None:
     feed = cluster(2)
     feed.accepted(c.DeployApp(spec("web", 8)))
     serve_all(feed)
-    tell(feed, ENGINE)
-    feed.report(running(health=Health.UNKNOWN), *[task.id for task in on(feed, "n1")])
+    report_conditions(feed, ENGINE)
+    feed.report(running(health=Health.UNKNOWN), *[task.id for task in list_tasks_on(feed, "n1")])
     evacuate(feed)
     feed.accepted(*rolling_replacement.plan(feed.state, ["web"]))
     feed.accepted(*replicas.plan(feed.state, ["web"]))
-    assert on(feed, "n1") == []
+    assert list_tasks_on(feed, "n1") == []
     assert len([task for task in feed.tasks() if task.wanted]) == 8
 
 
@@ -128,7 +128,7 @@ def test_replicas_with_local_data_or_that_must_not_run_twice_stay() -> None:
         (task,) = feed.tasks(name)
         feed.accepted(c.PlaceTasks([c.Placement(task.id, "n1")]))
         feed.report(running(health=Health.UNKNOWN), task.id)
-    tell(feed, ENGINE)
+    report_conditions(feed, ENGINE)
     evacuate(feed)
     assert replicas.plan(feed.state, ["db", "once"]) == []
     assert rolling_replacement.plan(feed.state, ["db", "once"]) == []
@@ -138,32 +138,32 @@ def test_only_replicas_that_do_not_serve_leave_a_node_with_a_full_disk() -> None
     feed = cluster(2)
     feed.accepted(c.DeployApp(spec("web", 4)))
     serve_all(feed)
-    failing, serving = on(feed, "n1")
-    tell(feed, DISK)
+    failing, serving = list_tasks_on(feed, "n1")
+    report_conditions(feed, DISK)
     feed.report(running(health=Health.UNHEALTHY), failing.id)
     evacuate(feed)
     settle(feed)
-    assert on(feed, "n1") == [serving]
-    assert len(on(feed, "n2")) == 3
+    assert list_tasks_on(feed, "n1") == [serving]
+    assert len(list_tasks_on(feed, "n2")) == 3
 
 
 def test_evacuation_needs_another_node_and_ends_with_the_condition() -> None:
     feed = cluster(2)
-    tell(feed, ENGINE)
-    tell(feed, ENGINE, node="n2")
+    report_conditions(feed, ENGINE)
+    report_conditions(feed, ENGINE, node="n2")
     assert evacuation.plan_evacuations(feed.state, CONFIG, 1e9) == []
-    tell(feed, node="n2")
+    report_conditions(feed, node="n2")
     evacuate(feed)
-    tell(feed, ENGINE, PORT)
+    report_conditions(feed, ENGINE, PORT)
     assert feed.state.nodes["n1"].evacuated
-    tell(feed, PORT)
+    report_conditions(feed, PORT)
     assert not feed.state.nodes["n1"].evacuated
     assert isinstance(feed(c.EvacuateNode("n1")), Refusal)
 
 
 def test_each_condition_has_an_alert_with_node_and_cause() -> None:
     feed = cluster(2)
-    tell(feed, ENGINE, DISK, PORT)
+    report_conditions(feed, ENGINE, DISK, PORT)
     feed.accepted(*failure_alerts.plan_failure_alerts(feed.state, (), 2000.0))
     assert {alert.id: (alert.severity, alert.resource, alert.message) for alert in feed.state.alerts.values()} == {
         "engine-unavailable.n1": (
@@ -176,16 +176,16 @@ def test_each_condition_has_an_alert_with_node_and_cause() -> None:
         "port-closed.n1": (Severity.WARNING, "node/n1", "node n1: port 80/tcp: permission denied"),
     }
     assert failure_alerts.plan_failure_alerts(feed.state, (), 2000.0) == []
-    tell(feed, PORT)
+    report_conditions(feed, PORT)
     feed.accepted(*failure_alerts.plan_failure_alerts(feed.state, (), 2001.0))
     assert list(feed.state.alerts) == ["port-closed.n1"]
 
 
 def test_a_condition_keeps_its_start_time_and_reports_of_earlier_runs_are_refused() -> None:
     feed = cluster(1)
-    tell(feed, ENGINE)
+    report_conditions(feed, ENGINE)
     (first,) = feed.state.nodes["n1"].conditions
-    tell(feed, NodeCondition(kind=ENGINE.kind, message="still none"), DISK)
+    report_conditions(feed, NodeCondition(kind=ENGINE.kind, message="still none"), DISK)
     again, disk = feed.state.nodes["n1"].conditions
     assert (again.since_s, again.message) == (first.since_s, "still none")
     assert disk.since_s > first.since_s

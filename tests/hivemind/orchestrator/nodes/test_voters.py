@@ -94,12 +94,18 @@ def test_draining_nodes_are_not_chosen_and_those_in_maintenance_last() -> None:
     assert plan(nodes, ["n1", "n2"]) == AddVoter("n5")
 
 
-def zoned(name: str, zone: str, **more: Any) -> Node:
+def node_in_zone(name: str, zone: str, **more: Any) -> Node:
     return node(name, labels={ZONE: zone}, **more)
 
 
 def test_the_voters_are_spread_over_zones() -> None:
-    nodes = [zoned("n1", "a"), zoned("n2", "a"), zoned("n3", "a"), zoned("n4", "b"), zoned("n5", "c")]
+    nodes = [
+        node_in_zone("n1", "a"),
+        node_in_zone("n2", "a"),
+        node_in_zone("n3", "a"),
+        node_in_zone("n4", "b"),
+        node_in_zone("n5", "c"),
+    ]
     voting = ["n1"]
     while isinstance(change := plan(nodes[:4], voting), AddVoter):
         voting.append(change.node_id)
@@ -108,7 +114,7 @@ def test_the_voters_are_spread_over_zones() -> None:
 
 
 def test_voters_that_share_a_zone_are_replaced_one_by_one_without_fewer_votes() -> None:
-    nodes = [zoned("n1", "a"), zoned("n2", "a"), zoned("n3", "a"), zoned("n4", "b")]
+    nodes = [node_in_zone("n1", "a"), node_in_zone("n2", "a"), node_in_zone("n3", "a"), node_in_zone("n4", "b")]
     assert plan(nodes, ["n1", "n2", "n3"], behind={"n4"}) is None
     assert may_change(nodes, ["n1", "n2", "n3"])
     assert plan(nodes, ["n1", "n2", "n3"]) == AddVoter("n4")
@@ -118,7 +124,13 @@ def test_voters_that_share_a_zone_are_replaced_one_by_one_without_fewer_votes() 
 
 
 def test_voters_leave_a_zone_with_its_nodes() -> None:
-    nodes = [zoned("n1", "a"), zoned("n2", "b"), zoned("n3", "c"), zoned("n4", "a"), zoned("n5", "b")]
+    nodes = [
+        node_in_zone("n1", "a"),
+        node_in_zone("n2", "b"),
+        node_in_zone("n3", "c"),
+        node_in_zone("n4", "a"),
+        node_in_zone("n5", "b"),
+    ]
     five = ["n1", "n2", "n3", "n4", "n5"]
     assert plan(nodes, five) is None
     # Three remain wanted: the two zones that have two give one each, the leader stays.

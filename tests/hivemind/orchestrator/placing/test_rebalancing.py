@@ -66,26 +66,26 @@ def plan(
 
 def rebalance(feed: Feed, node_metrics: NodeLoadAndCoordinates = IDLE) -> int:
     """Move replicas until nothing is left to move. Each move must improve the balance. Returns the number of moves."""
-    uneven = unevenness(feed.state)
+    uneven = measure_imbalance(feed.state)
     for moves in range(500):
         found = plan(feed, node_metrics=node_metrics)
         if not found:
             return moves
         (move,) = found
         assert isinstance(move, c.MoveTask)
-        assert placed_anew(feed.state, move.task_id, node_metrics) == move.node_id
+        assert choose_fresh_placement(feed.state, move.task_id, node_metrics) == move.node_id
         before = sum(task.serving for task in feed.tasks(feed.state.tasks[move.task_id].app))
         feed.accepted(move)
         assert sum(task.serving for task in feed.tasks(feed.state.tasks[move.task_id].app)) == before
         assert plan(feed, 1000.0 + feed.fsm.index) == []
         serve(feed, node_metrics)
         assert move.task_id not in feed.state.tasks
-        before_uneven, uneven = uneven, unevenness(feed.state)
+        before_uneven, uneven = uneven, measure_imbalance(feed.state)
         assert uneven < before_uneven
     raise AssertionError("it does not come to an end")
 
 
-def unevenness(state: State) -> tuple[int, int, list[float]]:
+def measure_imbalance(state: State) -> tuple[int, int, list[float]]:
     """The imbalance of apps over zones and over nodes, and the booked shares of the nodes, fullest first."""
     zones: Counter[tuple[str, str]] = Counter()
     nodes: Counter[tuple[str, str]] = Counter()
@@ -104,7 +104,7 @@ def unevenness(state: State) -> tuple[int, int, list[float]]:
     return squares[0], squares[1], sorted(booked, reverse=True)
 
 
-def placed_anew(state: State, task_id: str, node_metrics: NodeLoadAndCoordinates) -> str | None:
+def choose_fresh_placement(state: State, task_id: str, node_metrics: NodeLoadAndCoordinates) -> str | None:
     """The node that placement would choose for this replica now."""
     draft = Draft(state, index=0, time_s=LATER_S, command_id=CommandId("again", 1))
     task = state.tasks[task_id]

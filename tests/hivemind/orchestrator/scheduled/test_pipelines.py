@@ -61,7 +61,7 @@ def _run(feed: Feed, run_id: str) -> PipelineRun:
     return feed.state.pipeline_runs[run_id]
 
 
-def _refusal(feed: Feed, command: c.AnyCommand) -> str:
+def _get_rejection_message(feed: Feed, command: c.AnyCommand) -> str:
     outcome = feed(command)
     assert isinstance(outcome, Refusal)
     return outcome.message
@@ -102,7 +102,7 @@ def test_a_tenant_with_a_quota_of_cpu_runs_one_pipeline_at_a_time() -> None:
 
 def test_pipelines_of_a_hard_tenant_need_its_own_nodes() -> None:
     feed = _feed(isolation_level="hard")
-    assert "tenant 'red' run on its own nodes" in _refusal(feed, c.TriggerPipeline("web"))
+    assert "tenant 'red' run on its own nodes" in _get_rejection_message(feed, c.TriggerPipeline("web"))
     feed.accepted(c.PushToPipeline(name="web", delivery="", commit=Commit("abc")))
     ((pushed, run),) = feed.state.pipeline_runs.items()
     _plan(feed, run.created_at_s + 600)
@@ -139,7 +139,9 @@ def test_another_node_restarts_a_run_with_the_same_commit() -> None:
     run = _run(feed, run_id)
     assert run.node_id not in ("", lost)
     assert (run.attempt, run.step, run.commit) == (2, "clone", commit)
-    assert "was given to node" in _refusal(feed, c.DeployPipelineRun(run_id=run_id, attempt=1, image=IMAGE))
+    assert "was given to node" in _get_rejection_message(
+        feed, c.DeployPipelineRun(run_id=run_id, attempt=1, image=IMAGE)
+    )
     assert not feed.state.apps
 
 
@@ -193,8 +195,8 @@ def test_a_canceled_run_deploys_nothing() -> None:
     run_id = _trigger(feed)
     _plan(feed)
     feed.accepted(c.CancelPipelineRun(run_id))
-    assert "has ended" in _refusal(feed, c.DeployPipelineRun(run_id=run_id, attempt=1, image=IMAGE))
-    assert "has ended" in _refusal(feed, c.CancelPipelineRun(run_id))
+    assert "has ended" in _get_rejection_message(feed, c.DeployPipelineRun(run_id=run_id, attempt=1, image=IMAGE))
+    assert "has ended" in _get_rejection_message(feed, c.CancelPipelineRun(run_id))
     feed.accepted(c.DeletePipeline("web"))
     assert not feed.state.pipeline_runs
 
@@ -258,7 +260,7 @@ def test_a_push_waits_for_the_end_of_maintenance_and_the_user_is_told() -> None:
     feed = _feed(nodes=1)
     feed.accepted(c.SetMaintenance("n1", True))
     expected = "no node with a Docker engine takes new containers: n1 is in maintenance"
-    assert _refusal(feed, c.TriggerPipeline("web")) == expected
+    assert _get_rejection_message(feed, c.TriggerPipeline("web")) == expected
     feed.accepted(c.PushToPipeline(name="web", delivery="", commit=Commit("abc")))
     ((run_id, run),) = feed.state.pipeline_runs.items()
     assert pipelines.plan_pipeline_runs(feed.state, run.created_at_s + 86400) == ([], float("inf"))
@@ -298,7 +300,7 @@ def test_a_deployment_respects_the_quotas_of_the_tenant() -> None:
     feed.accepted(c.UpdatePipeline(name="web", spec=spec))
     run_id = _trigger(feed)
     _plan(feed)
-    assert "containers: 0 of 2 in use, 3 more needed" in _refusal(
+    assert "containers: 0 of 2 in use, 3 more needed" in _get_rejection_message(
         feed, c.DeployPipelineRun(run_id=run_id, attempt=1, image=IMAGE)
     )
     assert not feed.state.apps
@@ -318,10 +320,10 @@ def test_a_run_that_has_begun_waits_longer_for_its_node() -> None:
 
 def test_a_trigger_reports_why_no_run_can_begin() -> None:
     feed = _feed(nodes=0)
-    assert "this cluster has none" in _refusal(feed, c.TriggerPipeline("web"))
+    assert "this cluster has none" in _get_rejection_message(feed, c.TriggerPipeline("web"))
     (name,) = feed.add_nodes(1, engine="docker")
     feed.accepted(c.SetNodeStatus(name, NodeStatus.READY, NodeStatus.LOST))
-    assert _refusal(feed, c.TriggerPipeline("web")) == "no node with a Docker engine is ready"
+    assert _get_rejection_message(feed, c.TriggerPipeline("web")) == "no node with a Docker engine is ready"
 
 
 @pytest.mark.parametrize(

@@ -38,12 +38,12 @@ def deploy(feed, name, replicas=1, **fields):
     feed.accepted(*placement.plan(feed.state, SILENCE))
 
 
-def given_names(feed, app):
+def list_assigned_devices(feed, app):
     placed = [task for task in feed.tasks(app) if task.node_id is not None]
     return [feed.state.nodes[task.node_id].holdings[task.id].names for task in placed]
 
 
-WISHES = st.sampled_from(
+DEVICE_REQUESTS = st.sampled_from(
     [{"gpus": 1}, {"gpus": 2}, {"gpus": "all"}, *({"devices": [f"{GPU}{name}"]} for name in ("0", "GPU-0", "1", "all"))]
 )
 
@@ -52,7 +52,7 @@ WISHES = st.sampled_from(
 @settings(max_examples=40, derandomize=True, deadline=None)
 @given(
     st.lists(st.integers(0, 3), min_size=1, max_size=3),
-    st.lists(st.tuples(WISHES, st.integers(1, 3), st.booleans()), max_size=5),
+    st.lists(st.tuples(DEVICE_REQUESTS, st.integers(1, 3), st.booleans()), max_size=5),
 )
 def test_no_two_replicas_get_the_same_gpu_and_none_waits_for_a_free_one(counts, apps):
     feed = with_gpus(*counts)
@@ -96,14 +96,14 @@ def test_a_decision_for_an_older_state_gives_no_gpu_twice():
     feed = with_gpus(1)
     feed.accepted(c.DeployApp(spec("web", 2, gpus=1)))
     feed.accepted(c.PlaceTasks([c.Placement(task.id, "n1") for task in feed.tasks("web")]))
-    assert given_names(feed, "web") == [{"": (f"{GPU}0",)}]
+    assert list_assigned_devices(feed, "web") == [{"": (f"{GPU}0",)}]
 
 
 def test_sidecars_get_gpus_of_their_own_and_init_containers_do_not():
     feed = with_gpus(3)
     init, side = (SideContainer(name=name, image="busybox", gpus=1) for name in ("init", "side"))
     deploy(feed, "web", gpus=1, init_containers=[init], sidecars=[side])
-    assert given_names(feed, "web") == [{"": (f"{GPU}0",), "side": (f"{GPU}1",), "init": (f"{GPU}0",)}]
+    assert list_assigned_devices(feed, "web") == [{"": (f"{GPU}0",), "side": (f"{GPU}1",), "init": (f"{GPU}0",)}]
 
 
 @pytest.mark.parametrize("has_volume", [False, True])

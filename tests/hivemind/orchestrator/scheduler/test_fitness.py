@@ -48,15 +48,15 @@ def plan(feed: Feed) -> None:
     raise AssertionError("it does not come to an end")
 
 
-def places(feed: Feed) -> list[str | None]:
-    return sorted((task.node_id for task in wanted(feed)), key=str)
+def list_task_nodes(feed: Feed) -> list[str | None]:
+    return sorted((task.node_id for task in list_wanted_tasks(feed)), key=str)
 
 
-def wanted(feed: Feed) -> list[Task]:
+def list_wanted_tasks(feed: Feed) -> list[Task]:
     return [task for task in feed.tasks() if task.wanted]
 
 
-def gone(feed: Feed) -> None:
+def report_removed(feed: Feed) -> None:
     """Report all unwanted tasks as removed."""
     for task in feed.tasks():
         if not task.wanted and task.node_id is not None:
@@ -78,14 +78,14 @@ def test_the_architectures_from_the_registry_are_used_before_any_node_tries_the_
     feed = cluster("x86_64", "x86_64", "aarch64")
     feed.accepted(c.DeployApp(spec("web", 2, image_architectures=architectures)))
     plan(feed)
-    assert places(feed) == nodes
+    assert list_task_nodes(feed) == nodes
 
 
 def test_an_image_for_other_architectures_waits_with_a_message() -> None:
     feed = cluster("x86_64", "aarch64")
     feed.accepted(c.DeployApp(spec("web", 1, image_architectures=["ppc64le", "s390x"])))
     plan(feed)
-    (task,) = wanted(feed)
+    (task,) = list_wanted_tasks(feed)
     words = "no node fits: 2 nodes of another architecture than the image's (ppc64le, s390x)"
     assert (task.node_id, task.placement_message) == (None, words)
     app = feed.state.apps["web"]
@@ -99,12 +99,12 @@ def test_an_image_that_one_node_cannot_run_moves_to_others() -> None:
     here = [task.id for task in feed.tasks() if task.node_id in ("n1", "n2")]
     feed.report(ARM, here[0])
     plan(feed)
-    gone(feed)
+    report_removed(feed)
     plan(feed)
-    assert places(feed) == ["n3", "n3", "n3"]
+    assert list_task_nodes(feed) == ["n3", "n3", "n3"]
     feed.accepted(c.SetMaintenance("n3", enable=True, drain=False), c.ScaleApp("web", 4))
     plan(feed)
-    (pending,) = [task for task in wanted(feed) if task.node_id is None]
+    (pending,) = [task for task in list_wanted_tasks(feed) if task.node_id is None]
     assert pending.placement_message == (
         "no node fits: 2 nodes of another architecture than the image's (arm64), 1 in maintenance"
     )
@@ -116,12 +116,12 @@ def test_a_restart_forgets_the_architecture_of_an_image() -> None:
     plan(feed)
     feed.report(ARM, feed.tasks()[0].id)
     plan(feed)
-    gone(feed)
+    report_removed(feed)
     plan(feed)
-    assert places(feed) == [None]
+    assert list_task_nodes(feed) == [None]
     feed.accepted(c.RestartApp("web"))
     plan(feed)
-    assert places(feed) == ["n1"]
+    assert list_task_nodes(feed) == ["n1"]
 
 
 def test_the_architecture_of_an_old_revision_does_not_apply_to_a_new_one() -> None:
@@ -146,7 +146,7 @@ def _rolled_out(feed: Feed, strategy: Strategy) -> Deployment:
         for task in feed.tasks():
             if task.wanted and feed.state.resolve_task_spec(task).image == "new" and task.node_id is not None:
                 feed.report(ARM, task.id)
-        gone(feed)
+        report_removed(feed)
     return max(feed.state.deployments.values(), key=lambda deployment: deployment.created_at_s)
 
 
@@ -159,7 +159,7 @@ def test_a_rollout_of_an_image_that_no_node_runs_fails_at_once_with_the_reason(s
         "0 of 1 new replicas serve, and the others never will: "
         "no node fits: 2 nodes of another architecture than the image's (arm64)"
     )
-    assert [feed.state.resolve_task_spec(task).image for task in wanted(feed)] == ["busybox"]
+    assert [feed.state.resolve_task_spec(task).image for task in list_wanted_tasks(feed)] == ["busybox"]
 
 
 def test_a_rollout_waits_if_another_node_can_run_the_image() -> None:
@@ -218,7 +218,7 @@ def published(replicas: int) -> c.DeployApp:
     return c.DeployApp(spec("web", replicas, ports=[Port(container_port=80, host_port=8080)]))
 
 
-def taken(feed: Feed, *node_ids: str) -> None:
+def report_port_in_use(feed: Feed, *node_ids: str) -> None:
     for node_id in node_ids:
         feed.accepted(c.ReportPorts(node_id, boot_id=f"{node_id}-1", taken=(HostPort(8080),)))
 
@@ -228,15 +228,15 @@ def test_replicas_avoid_a_node_whose_port_another_program_occupies() -> None:
     feed.accepted(published(3))
     plan(feed)
     feed.report(running(), *(task.id for task in feed.tasks()))
-    taken(feed, "n2")
+    report_port_in_use(feed, "n2")
     plan(feed)
-    new = [task.id for task in wanted(feed) if not task.serving]
+    new = [task.id for task in list_wanted_tasks(feed) if not task.serving]
     assert len(new) == 1
-    assert len(wanted(feed)) == 4, "its successor starts first"
+    assert len(list_wanted_tasks(feed)) == 4, "its successor starts first"
     feed.report(running(), *new)
     plan(feed)
-    gone(feed)
-    assert places(feed) in (["n1", "n1", "n3"], ["n1", "n3", "n3"])
+    report_removed(feed)
+    assert list_task_nodes(feed) in (["n1", "n1", "n3"], ["n1", "n3", "n3"])
 
 
 def test_replicas_stay_with_a_message_if_the_port_is_occupied_on_all_nodes() -> None:
@@ -244,30 +244,30 @@ def test_replicas_stay_with_a_message_if_the_port_is_occupied_on_all_nodes() -> 
     feed.accepted(published(1))
     plan(feed)
     feed.report(running(), feed.tasks()[0].id)
-    taken(feed, "n1", "n2")
+    report_port_in_use(feed, "n1", "n2")
     plan(feed)
-    pending = [task for task in wanted(feed) if task.node_id is None]
-    assert len(wanted(feed)) == 2
+    pending = [task for task in list_wanted_tasks(feed) if task.node_id is None]
+    assert len(list_wanted_tasks(feed)) == 2
     assert [task.placement_message for task in pending] == [
         "no node fits: 2 nodes where another program has host port 8080/tcp"
     ]
     feed.accepted(c.ReportPorts("n1", boot_id="n1-1", taken=()))
     plan(feed)
-    assert places(feed) == ["n1"]
+    assert list_task_nodes(feed) == ["n1"]
 
 
 def test_an_app_with_another_port_is_not_affected() -> None:
     feed = cluster("x86_64")
-    taken(feed, "n1")
+    report_port_in_use(feed, "n1")
     feed.accepted(c.DeployApp(spec("web", 1, ports=[Port(container_port=80, host_port=8081)])))
     plan(feed)
-    assert places(feed) == ["n1"]
+    assert list_task_nodes(feed) == ["n1"]
 
 
 def test_port_reports_are_valid_only_for_the_current_run_of_the_daemon() -> None:
     feed = cluster("x86_64")
     assert isinstance(feed(c.ReportPorts("n1", boot_id="old", taken=(HostPort(80),))), Refusal)
-    taken(feed, "n1")
+    report_port_in_use(feed, "n1")
     node_facts = feed.state.nodes["n1"].facts
     feed.accepted(c.StartNode("n1", boot_id="n1-2", facts=node_facts))
     assert feed.state.nodes["n1"].taken_ports == ()

@@ -17,7 +17,7 @@ from consensus.queries.volumes.single_writer_rule import find_contested_volume
 from hivemind.orchestrator.placing.dry_run import DryRun, dry_run
 from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
 from tests.consensus.making import Feed, running, spec
-from tests.hivemind.orchestrator.scheduler.test_fitness import gone, places, plan, wanted
+from tests.hivemind.orchestrator.scheduler.test_fitness import list_task_nodes, list_wanted_tasks, plan, report_removed
 
 BIND: dict[str, Any] = {"binds": [BindMount(host_path="/srv", mount_path="/srv")]}
 
@@ -29,51 +29,51 @@ def feed() -> Feed:
     return feed
 
 
-def look(feed: Feed, *nodes: str, exists: bool) -> None:
+def report_path(feed: Feed, *nodes: str, exists: bool) -> None:
     feed.accepted(*(c.ReportPaths(node, f"{node}-1", {"/srv": exists}) for node in nodes))
 
 
 def test_a_node_is_chosen_after_it_has_checked_the_path(feed: Feed) -> None:
     feed.accepted(c.DeployApp(spec("web", 1, **BIND)))
     plan(feed)
-    assert [task.placement_message for task in wanted(feed)] == ["no node fits: 2 nodes without /srv"]
-    look(feed, "n1", exists=False)
+    assert [task.placement_message for task in list_wanted_tasks(feed)] == ["no node fits: 2 nodes without /srv"]
+    report_path(feed, "n1", exists=False)
     plan(feed)
-    assert places(feed) == [None]
-    look(feed, "n2", exists=True)
+    assert list_task_nodes(feed) == [None]
+    report_path(feed, "n2", exists=True)
     plan(feed)
-    assert places(feed) == ["n2"]
+    assert list_task_nodes(feed) == ["n2"]
 
 
 def test_a_replica_leaves_if_its_path_vanishes_before_it_serves(feed: Feed) -> None:
     """One that serves keeps the directory that it has."""
-    look(feed, "n1", "n2", exists=True)
+    report_path(feed, "n1", "n2", exists=True)
     feed.accepted(c.DeployApp(spec("web", 2, **BIND)))
     plan(feed)
     first, second = feed.tasks()
     feed.report(running(), first.id)
     feed.report(TaskStatus(state=TaskState.FAILED, message="node has no /srv"), second.id)
-    look(feed, str(first.node_id), exists=True)
-    look(feed, str(second.node_id), exists=False)
+    report_path(feed, str(first.node_id), exists=True)
+    report_path(feed, str(second.node_id), exists=False)
     plan(feed)
-    gone(feed)
+    report_removed(feed)
     plan(feed)
-    assert places(feed) == [first.node_id] * 2
+    assert list_task_nodes(feed) == [first.node_id] * 2
 
 
 def test_volumes_of_type_hostpath_are_found_alike(feed: Feed) -> None:
     feed.accepted(c.CreateVolume(Volume(name="srv", type="hostpath", path="/srv", created_at_s=1.0)))
-    look(feed, "n1", exists=False)
+    report_path(feed, "n1", exists=False)
     feed.accepted(c.DeployApp(spec("web", 1, volumes=[VolumeMount("srv", "/srv")])))
     plan(feed)
-    assert places(feed) == [None], "a node that lacks the path must not become its home"
-    look(feed, "n2", exists=True)
+    assert list_task_nodes(feed) == [None], "a node that lacks the path must not become its home"
+    report_path(feed, "n2", exists=True)
     plan(feed)
-    assert places(feed) == ["n2"]
+    assert list_task_nodes(feed) == ["n2"]
 
 
 def test_a_dry_run_does_not_wait_for_nodes_to_check_paths(feed: Feed) -> None:
-    look(feed, "n1", exists=False)
+    report_path(feed, "n1", exists=False)
     done = dry_run(feed.state, spec("web", 1, **BIND), NodeLoadAndCoordinates(), 2000.0)
     assert isinstance(done, DryRun)
     assert [one.placement.node_id for one in done.replicas] == ["n2"]

@@ -48,12 +48,12 @@ class Reference:
         self.spread = {app: dict(by_node) for app, by_node in snapshot.spread.items()}
         self.pinned = dict(snapshot.pinned)
 
-    def most(self, n: Node) -> tuple[int, int]:
+    def capacity(self, n: Node) -> tuple[int, int]:
         ratios = self.settings.cpu_overcommit_ratio, self.settings.memory_overcommit_ratio
         return int(n.facts.cpu_cores * ratios[0] * 1000), int(n.facts.memory_bytes * ratios[1])
 
     def fits(self, task: PendingTask, n: Node) -> bool:
-        demand, (cpu_max, memory_max) = task.demand, self.most(n)
+        demand, (cpu_max, memory_max) = task.demand, self.capacity(n)
         millis = round(demand.cpu * 1000)
         return (
             n.schedulable
@@ -67,7 +67,7 @@ class Reference:
         )
 
     def score(self, task: PendingTask, n: Node) -> float:
-        of, (cpu_max, memory_max) = self.settings, self.most(n)
+        of, (cpu_max, memory_max) = self.settings, self.capacity(n)
         cpu = self.nominal[n.id] / cpu_max if cpu_max else 0.0
         booked = max(cpu, self.memory[n.id] / memory_max if memory_max else 0.0)
         busy = self.snapshot.busy.get(n.id, 0.0)
@@ -287,7 +287,7 @@ def test_the_overcommit_ratio_limits_requests() -> None:
     assert [d.node_id for d in decisions] == ["n1", "n1", "n1", None]
 
 
-def one_each(strategy: str, count: int = 6) -> list[str | None]:
+def place_single_replicas(strategy: str, count: int = 6) -> list[str | None]:
     """The nodes of apps with one replica, placed one after another on three equal nodes."""
     tasks = [PendingTask(f"t{i}", f"app{i}", TaskRequirements(cpu=0.5)) for i in range(count)]
     there = tuple(node(f"n{i}", cpu=2) for i in range(3))
@@ -296,12 +296,12 @@ def one_each(strategy: str, count: int = 6) -> list[str | None]:
 
 
 def test_each_strategy_fills_nodes_in_its_own_order() -> None:
-    assert one_each("WorstFit") == ["n0", "n1", "n2", "n0", "n1", "n2"]
-    assert one_each("BestFit", 7) == ["n0"] * 6 + ["n1"]
-    assert one_each("FirstFit", 7) == ["n0"] * 6 + ["n1"]
-    drawn = one_each("Random", 18)
-    assert drawn == one_each("Random", 18)
-    assert drawn != one_each("WorstFit", 18)
+    assert place_single_replicas("WorstFit") == ["n0", "n1", "n2", "n0", "n1", "n2"]
+    assert place_single_replicas("BestFit", 7) == ["n0"] * 6 + ["n1"]
+    assert place_single_replicas("FirstFit", 7) == ["n0"] * 6 + ["n1"]
+    drawn = place_single_replicas("Random", 18)
+    assert drawn == place_single_replicas("Random", 18)
+    assert drawn != place_single_replicas("WorstFit", 18)
     assert set(drawn) == {"n0", "n1", "n2"}
 
 

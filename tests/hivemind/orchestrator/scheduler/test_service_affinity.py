@@ -12,12 +12,12 @@ from membership import Coordinate
 from tests.consensus.making import Feed, spec
 
 
-def at(x_ms: float) -> Coordinate:
+def coordinate_at(x_ms: float) -> Coordinate:
     """A coordinate on a line, with a negligible height."""
     return Coordinate((x_ms / 1000, *[0.0] * 7), height_s=1e-6)
 
 
-COORDINATES = {"n1": at(0), "n2": at(10), "n3": at(90)}
+COORDINATES = {"n1": coordinate_at(0), "n2": coordinate_at(10), "n3": coordinate_at(90)}
 
 
 def with_db_on(*node_ids: str) -> Feed:
@@ -55,6 +55,8 @@ def test_a_task_goes_where_related_apps_are_near() -> None:
     feed.accepted(c.DeployApp(spec("big", 1, cpu=6, node_affinity="node.id=n1")))
     feed.accepted(*placement.plan(feed.state, NodeLoadAndCoordinates()))
     feed.accepted(c.DeployApp(spec("api", 1, cpu=1, service_affinity="app=db")))
-    (command,) = placement.plan(feed.state, NodeLoadAndCoordinates(coordinates={**COORDINATES, "n4": at(-50)}))
+    (command,) = placement.plan(
+        feed.state, NodeLoadAndCoordinates(coordinates={**COORDINATES, "n4": coordinate_at(-50)})
+    )
     assert isinstance(command, c.PlaceTasks)
     assert [one.node_id for one in command.placements] == ["n2"]

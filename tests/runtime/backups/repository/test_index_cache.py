@@ -62,7 +62,7 @@ async def site(repository, tmp_path, monkeypatch):
 
 
 @pytest.fixture(params=["saved again", "left stale"])
-def staleness(request, monkeypatch):
+def cache_staleness(request, monkeypatch):
     """A large index is not saved after a small change."""
     if request.param == "left stale":
         monkeypatch.setattr(index, "_MAX_STALE_SHARE", 100)
@@ -93,7 +93,7 @@ async def test_a_damaged_cache_is_not_used(site, damage):
     assert set(list_packs(site.folder)) == before
 
 
-@pytest.mark.usefixtures("staleness")
+@pytest.mark.usefixtures("cache_staleness")
 @pytest.mark.parametrize("lost", [["data"], ["index"], ["data", "index"]], ids=" and ".join)
 async def test_vanished_objects_are_replaced(site, lost):
     for path in [*list_packs(site.folder)[:1] * ("data" in lost), *[*site.folder.glob("index/*")] * ("index" in lost)]:
@@ -101,7 +101,7 @@ async def test_vanished_objects_are_replaced(site, lost):
     await site.check_next_backup()
 
 
-@pytest.mark.usefixtures("staleness")
+@pytest.mark.usefixtures("cache_staleness")
 async def test_the_cache_survives_another_node_deleting_and_repacking(site):
     before = set(list_packs(site.folder))
     shutil.copytree(site.root, site.home / "less", ignore=shutil.ignore_patterns("[1-5]"))

@@ -22,7 +22,7 @@ def line(at_s: float) -> LogLine:
     return LogLine("stdout", at_s, b"%.1f" % at_s)
 
 
-class Given(AsyncIterator[LogLines]):
+class FixedLogStream(AsyncIterator[LogLines]):
     def __init__(self, batches: Sequence[LogLines]) -> None:
         self._batches = [batch for batch in batches if batch]
 
@@ -33,7 +33,7 @@ class Given(AsyncIterator[LogLines]):
         return self._batches.pop(0)
 
 
-class Failing(AsyncIterator[LogLines]):
+class FailingLogStream(AsyncIterator[LogLines]):
     async def __anext__(self) -> LogLines:
         await trio.lowlevel.checkpoint()
         raise ContainerNotFound("no such container")
@@ -48,9 +48,9 @@ class Engine:
         self.asked: list[tuple[float, float]] = []
         self.now_s = _BEGAN_S + ahead_s
 
-    def between(self, since_s: float, until_s: float) -> Given:
+    def between(self, since_s: float, until_s: float) -> FixedLogStream:
         self.asked.append((round(since_s, 3), round(until_s, 3)))
-        return Given([[one for one in self.kept if since_s <= one.timestamp_s <= until_s]])
+        return FixedLogStream([[one for one in self.kept if since_s <= one.timestamp_s <= until_s]])
 
     async def time_s(self) -> float:
         await trio.lowlevel.checkpoint()
@@ -59,7 +59,10 @@ class Engine:
     async def read(self, *live: tuple[float, Sequence[float]]) -> list[bytes]:
         """`live` has batches: the time of the read, by the engine's clock, and the times of the lines."""
         log = GapFillingLogStream(
-            Given([[line(at_s) for at_s in times] for _, times in live]), self.between, self.time_s, lambda: self.now_s
+            FixedLogStream([[line(at_s) for at_s in times] for _, times in live]),
+            self.between,
+            self.time_s,
+            lambda: self.now_s,
         )
         reads, found = [at_s + self.ahead_s for at_s, _ in live], []
         while True:
@@ -97,7 +100,7 @@ async def test_out_of_order_lines_are_delivered_once() -> None:
 async def test_the_log_ends_if_the_container_is_removed_at_its_exit(monkeypatch: pytest.MonkeyPatch) -> None:
     """As in an update: the engine cannot be asked for more lines, but that does not mean that any are missing."""
     engine = Engine([])
-    monkeypatch.setattr(engine, "between", lambda since_s, until_s: Failing())
+    monkeypatch.setattr(engine, "between", lambda since_s, until_s: FailingLogStream())
     assert await engine.read((1001.0, [1001.0])) == [b"1001.0"]
     _, notice, *rest = await engine.read((1004.0, [1001.0]), (1004.1, [1003.0]))
     assert notice.startswith(b"[hivemind: lines of 2.0 s are missing here")

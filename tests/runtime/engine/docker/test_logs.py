@@ -11,7 +11,7 @@ from runtime.engine.docker_api.multiplexed import Message
 
 _STAMP = b"2026-01-02T03:04:05.500000000Z "
 _TIME_S = 1_767_323_045.5
-_PIECE_BYTES = 16 * 1024
+_CHUNK_BYTES = 16 * 1024
 
 
 def test_lines_have_their_time_and_no_line_end() -> None:
@@ -30,7 +30,7 @@ def test_lines_have_their_time_and_no_line_end() -> None:
 
 
 def test_chunks_of_a_long_line_are_joined_across_lines_of_the_other_stream() -> None:
-    joiner, piece = LineJoiner(), b"x" * _PIECE_BYTES
+    joiner, piece = LineJoiner(), b"x" * _CHUNK_BYTES
     assert joiner.join_messages([Message(1, _STAMP + piece)]) == []
     found = joiner.join_messages(
         [Message(2, _STAMP + b"between\n"), Message(1, _STAMP + piece), Message(1, _STAMP + b"end\n")]
@@ -40,8 +40,8 @@ def test_chunks_of_a_long_line_are_joined_across_lines_of_the_other_stream() -> 
 
 
 def test_a_line_over_the_limit_is_split_and_an_unfinished_one_comes_last() -> None:
-    joiner, piece = LineJoiner(), b"x" * _PIECE_BYTES
-    count = LINE_LIMIT_BYTES // _PIECE_BYTES + 1
+    joiner, piece = LineJoiner(), b"x" * _CHUNK_BYTES
+    count = LINE_LIMIT_BYTES // _CHUNK_BYTES + 1
     found = joiner.join_messages([Message(1, _STAMP + piece)] * count)
     assert [len(line.text) for line in found] == [LINE_LIMIT_BYTES]
     assert [line.text for line in joiner.close()] == [piece]

@@ -12,12 +12,12 @@ from runtime.engine.docker.missed_exits import EXIT_CODE_LOST
 from runtime.engine.docker_api import Docker
 from runtime.engine.errors import EngineUnavailable
 from tests.runtime.engine.docker.test_restarted_engine import BEFORE, EXITED, answer
-from tests.runtime.engine.docker_api.test_connection import fake, whole
+from tests.runtime.engine.docker_api.test_connection import fake, make_response
 
 __all__ = ["fake"]
 NO_PID = 2**22 + 1
 """Above the kernel's highest pid."""
-DONE = whole(b"204 No Content", b"")
+DONE = make_response(b"204 No Content", b"")
 (NO_TASK,) = answer({"message": "no running task found: task c1 not found: not found"}, status=b"404 Not Found")
 (NOT_RUNNING,) = answer({"message": "container c1 is not running"}, status=b"409 Conflict")
 NO_CONTAINERD, NO_PS = answer(

@@ -14,7 +14,7 @@ DIGEST = f"sha256:{'1' * 64}"
 _CHALLENGE = 'Bearer realm="https://auth.test/token",service="registry.test",scope="repository:library/web:pull"'
 
 
-def _hub(request: httpx2.Request) -> httpx2.Response:
+def _respond_with_digest(request: httpx2.Request) -> httpx2.Response:
     if request.url.host == "auth.test":
         assert dict(request.url.params) == {"service": "registry.test", "scope": "repository:library/web:pull"}
         return httpx2.Response(200, json={"token": "t0"})
@@ -25,15 +25,15 @@ def _hub(request: httpx2.Request) -> httpx2.Response:
     return httpx2.Response(200, headers={"Docker-Content-Digest": DIGEST})
 
 
-def _refuses(request: httpx2.Request) -> httpx2.Response:
+def _refuse_connection(request: httpx2.Request) -> httpx2.Response:
     raise httpx2.ConnectError("no way", request=request)
 
 
 @pytest.mark.parametrize(
     ("answer", "digest"),
     [
-        (_hub, DIGEST),
-        (_refuses, None),
+        (_respond_with_digest, DIGEST),
+        (_refuse_connection, None),
         (lambda _: httpx2.Response(404), None),
         (lambda _: httpx2.Response(401, headers={"WWW-Authenticate": 'Basic realm="team"'}), None),
         (lambda _: httpx2.Response(401, headers={"WWW-Authenticate": 'Bearer realm="http://other.test/"'}), None),

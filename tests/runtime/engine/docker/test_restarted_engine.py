@@ -9,7 +9,7 @@ import pytest
 from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker_api import Docker
 from runtime.engine.errors import EngineUnavailable
-from tests.runtime.engine.docker_api.test_connection import fake, whole
+from tests.runtime.engine.docker_api.test_connection import fake, make_response
 
 __all__ = ["fake"]
 BEFORE, EXIT, AFTER = (f"2026-01-02T03:04:0{second}Z" for second in (1, 2, 3))
@@ -23,11 +23,11 @@ EXITED = {
 
 
 def answer(*documents, status=b"200 OK"):
-    return [whole(status, json.dumps(each).encode()) for each in documents]
+    return [make_response(status, json.dumps(each).encode()) for each in documents]
 
 
 @pytest.fixture(params=["inspect", "list"])
-def look(request, fake):
+def inspect_exited(request, fake):
     """Reads the exited container. The arguments are the engine's further answers."""
     engine = DockerEngine(Docker(fake.url))
 
@@ -42,14 +42,14 @@ def look(request, fake):
     return read
 
 
-async def test_an_exit_is_compared_with_the_start_of_the_engine_that_answers_afterwards(look):
-    assert not (await look("OK", {"Id": "b1", "Created": BEFORE})).interrupted
-    assert (await look("OK", {"Id": "b2", "Created": AFTER})).interrupted
+async def test_an_exit_is_compared_with_the_start_of_the_engine_that_answers_afterwards(inspect_exited):
+    assert not (await inspect_exited("OK", {"Id": "b1", "Created": BEFORE})).interrupted
+    assert (await inspect_exited("OK", {"Id": "b2", "Created": AFTER})).interrupted
 
 
-async def test_no_exit_is_reported_by_an_engine_that_takes_no_new_connections(look, fake):
+async def test_no_exit_is_reported_by_an_engine_that_takes_no_new_connections(inspect_exited, fake):
     with pytest.raises(EngineUnavailable):
-        await look()
+        await inspect_exited()
     assert fake.requests[-1] == "GET /_ping"
 
 

@@ -20,7 +20,7 @@ def chunked(chunks: list[bytes]) -> bytes:
     return b"".join(b"%x\r\n%s\r\n" % (len(chunk), chunk) for chunk in chunks) + b"0\r\n\r\n"
 
 
-def pieces(data: bytes, cuts: list[int]) -> list[bytes]:
+def splits(data: bytes, cuts: list[int]) -> list[bytes]:
     bounds = [0, *sorted(cut % (len(data) + 1) for cut in cuts), len(data)]
     return [data[start:end] for start, end in itertools.pairwise(bounds)]
 
@@ -30,7 +30,7 @@ def pieces(data: bytes, cuts: list[int]) -> list[bytes]:
 @given(st.lists(st.binary(min_size=1, max_size=300), max_size=20), st.lists(st.integers(0, 10_000), max_size=30))
 def test_a_body_is_the_same_however_it_is_split(chunks: list[bytes], cuts: list[int]) -> None:
     decoder = ChunkDecoder()
-    assert b"".join(map(decoder.feed, pieces(chunked(chunks), cuts))) == b"".join(chunks)
+    assert b"".join(map(decoder.feed, splits(chunked(chunks), cuts))) == b"".join(chunks)
     assert decoder.ended
 
 
@@ -55,7 +55,7 @@ async def body_of(sent: list[bytes]) -> bytes:
 @pytest.mark.parametrize("cuts", [[], [3], [len(_HEAD) - 2], [len(_HEAD)], [len(_HEAD) + 1], [20, len(_HEAD) - 1, 60]])
 async def test_the_body_begins_where_the_headers_end(cuts: list[int]) -> None:
     """The head and the body may arrive in one packet. Body data that h11 had read would be lost."""
-    assert await body_of(pieces(_HEAD + chunked([b"one\r\n\r\n", b"two"]), cuts)) == b"one\r\n\r\ntwo"
+    assert await body_of(splits(_HEAD + chunked([b"one\r\n\r\n", b"two"]), cuts)) == b"one\r\n\r\ntwo"
 
 
 async def test_a_truncated_body_is_detected() -> None:

@@ -34,7 +34,7 @@ def chunked(*chunks: bytes, end: bool = True) -> bytes:
     return _OK + b"Transfer-Encoding: chunked\r\n\r\n" + body + (b"0\r\n\r\n" if end else b"")
 
 
-def whole(status: bytes, body: bytes) -> bytes:
+def make_response(status: bytes, body: bytes) -> bytes:
     return b"HTTP/1.1 %s\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s" % (status, len(body), body)
 
 
@@ -118,7 +118,7 @@ def test_the_newest_common_api_version_is_used(fake: FakeEngine, run: Any) -> No
     """Docker is upgraded from 20.10 to 29 while the daemon runs, and then to a version newer than this client."""
 
     def answer(status: bytes, api: bytes, body: bytes) -> bytes:
-        return whole(status + b"\r\nApi-Version: " + api, body)
+        return make_response(status + b"\r\nApi-Version: " + api, body)
 
     fake.answers = [
         answer(b"400 Bad Request", b"1.41", b'{"message":"client version 1.53 is too new"}'),
@@ -143,7 +143,10 @@ def test_the_newest_common_api_version_is_used(fake: FakeEngine, run: Any) -> No
 
 
 def test_the_engines_messages_are_kept(fake: FakeEngine, run: Any) -> None:
-    fake.answers = [whole(b"409 Conflict", b'{"message":"already there\\n"}'), whole(b"502 Bad", b"<html>")]
+    fake.answers = [
+        make_response(b"409 Conflict", b'{"message":"already there\\n"}'),
+        make_response(b"502 Bad", b"<html>"),
+    ]
 
     async def main() -> None:
         async with Docker(fake.url) as docker:
@@ -158,7 +161,7 @@ def test_the_engines_messages_are_kept(fake: FakeEngine, run: Any) -> None:
 
 def test_podmans_500_responses_are_mapped_to_dockers_statuses(fake: FakeEngine, run: Any) -> None:
     refusal = b'{"cause":"that name is already in use","message":"the name web is in use","response":500}'
-    fake.answers = [whole(b"500 Internal Server Error", refusal)]
+    fake.answers = [make_response(b"500 Internal Server Error", refusal)]
 
     async def main() -> None:
         engine = DockerEngine(Docker(fake.url))
@@ -177,7 +180,7 @@ def test_podman_container_cpu_usage_is_computed(fake: FakeEngine, run: Any) -> N
         body = (
             b'{"read":"2026-01-02T03:04:%02dZ","cpu_stats":{"cpu_usage":{"total_usage":%d}},"memory_stats":{"usage":1}}'
         )
-        return whole(b"200 OK\r\nLibpod-Api-Version: 5.4.2", body % (second, used_ns) + b"\n")
+        return make_response(b"200 OK\r\nLibpod-Api-Version: 5.4.2", body % (second, used_ns) + b"\n")
 
     fake.answers = [sample(1, 0), sample(1, 1_000_000_000), sample(3, 2_000_000_000), sample(3, 2_000_000_000)]
 
@@ -206,7 +209,7 @@ def test_a_truncated_response_is_an_error(fake: FakeEngine, run: Any) -> None:
 
 def test_events_stream_until_the_connection_breaks(fake: FakeEngine, run: Any) -> None:
     """Events split into pieces are joined. A broken connection and a clean end both raise EngineUnavailable."""
-    now = whole(b"200 OK", b'{"SystemTime":"2026-01-02T03:04:05.678901234Z"}')
+    now = make_response(b"200 OK", b'{"SystemTime":"2026-01-02T03:04:05.678901234Z"}')
     event = (
         b'{"Type":"container","Action":"die","Actor":{"ID":"c1","Attributes":{"exitCode":"3","a":"b"}},"timeNano":5}'
     )
@@ -246,21 +249,25 @@ def test_leaving_a_stream_early_leaves_nothing_behind(fake: FakeEngine, run: Any
         (chunked(b'{"error":"manifest unknown: manifest unknown"}\n'), ImageNotFound, "manifest unknown"),
         (chunked(b'{"errorDetail":{"message":"manifest unknown"}}\n'), ImageNotFound, "manifest unknown"),
         (chunked(b'{"errorDetail":{"code":500}}\n'), ImagePullFailed, "without a message"),
-        (whole(b"404 Not Found", b'{"message":"pull access denied for x"}'), RegistryRefused, "access denied"),
+        (make_response(b"404 Not Found", b'{"message":"pull access denied for x"}'), RegistryRefused, "access denied"),
         *(
-            (whole(b"500 Oops", b'{"message":"error from registry: %s"}' % words.encode()), RegistryRefused, words)
+            (
+                make_response(b"500 Oops", b'{"message":"error from registry: %s"}' % words.encode()),
+                RegistryRefused,
+                words,
+            )
             for words in ("authentication required", "denied", "access forbidden")
         ),
-        (whole(b"401 Unauthorized", b'{"message":"error from registry: log in"}'), RegistryRefused, "log in"),
-        (whole(b"500 Oops", b'{"message":"dial tcp: no route"}'), ImagePullFailed, "no route"),
+        (make_response(b"401 Unauthorized", b'{"message":"error from registry: log in"}'), RegistryRefused, "log in"),
+        (make_response(b"500 Oops", b'{"message":"dial tcp: no route"}'), ImagePullFailed, "no route"),
         (chunked(b'{"status":"Pulling"}\n', b'{"error":"unexpected EOF"}\n'), ImagePullFailed, "unexpected EOF"),
-        (whole(b"400 Bad", b'{"message":"invalid reference format"}'), InvalidSpec, "invalid reference"),
+        (make_response(b"400 Bad", b'{"message":"invalid reference format"}'), InvalidSpec, "invalid reference"),
     ],
 )
 def test_a_failed_pull_raises_the_matching_error(
     fake: FakeEngine, run: Any, answer: bytes, kind: type[Exception], words: str
 ) -> None:
-    fake.answers = [whole(b"404 Not Found", b'{"message":"No such image"}'), answer]
+    fake.answers = [make_response(b"404 Not Found", b'{"message":"No such image"}'), answer]
 
     async def main() -> None:
         engine = DockerEngine(Docker(fake.url))
@@ -277,8 +284,8 @@ def test_pull_progress_is_reported(fake: FakeEngine, run: Any) -> None:
         b'{"status":"Downloading","id":"l2","progressDetail":{"current":5,"total":50}}\n'
         b'{"status":"Download complete","id":"l1","progressDetail":{}}\n'
     )
-    image = whole(b"200 OK", b'{"Id":"sha256:1","RepoDigests":["x@sha256:2"],"Architecture":"amd64"}')
-    fake.answers = [whole(b"404 No", b'{"message":"No such image"}'), chunked(layers), image]
+    image = make_response(b"200 OK", b'{"Id":"sha256:1","RepoDigests":["x@sha256:2"],"Architecture":"amd64"}')
+    fake.answers = [make_response(b"404 No", b'{"message":"No such image"}'), chunked(layers), image]
     seen: list[tuple[int, int]] = []
 
     async def main() -> Any:
@@ -294,7 +301,7 @@ def test_pull_progress_is_reported(fake: FakeEngine, run: Any) -> None:
 
 
 def test_errors_of_a_busy_engine_are_classified(fake: FakeEngine, run: Any) -> None:
-    fake.answers = [whole(b"500 Oops", b'{"message":"containerd is away"}')]
+    fake.answers = [make_response(b"500 Oops", b'{"message":"containerd is away"}')]
 
     async def main() -> None:
         engine = DockerEngine(Docker(fake.url))

@@ -35,7 +35,7 @@ _CONTAINER = {
 }
 _SUMMARY = {**_CONTAINER, "State": "running"}
 _VOLUME = {"Name": "v1", "Driver": "local", "Labels": None, "Mountpoint": "/v1", "CreatedAt": _TIME}
-_ANSWERS: dict[str, Any] = {
+_RESPONSES: dict[str, Any] = {
     "/info": {
         "ServerVersion": "28.5.2",
         "Architecture": "x86_64",
@@ -117,7 +117,7 @@ _CALLS: dict[str, Callable[[DockerEngine], Awaitable[object]]] = {
 }
 
 
-class _Answering:
+class _CannedEngine:
     """Replaces the engine's socket. Each request gets the body for its path."""
 
     def __init__(self, bodies: dict[str, bytes]) -> None:
@@ -125,9 +125,9 @@ class _Answering:
         self.asked: list[str] = []
 
     async def connect(self, address: object) -> NetworkStream:
-        return NetworkStream(ScriptedStream(self._answer))
+        return NetworkStream(ScriptedStream(self._respond))
 
-    def _answer(self, request: bytes) -> list[bytes]:
+    def _respond(self, request: bytes) -> list[bytes]:
         path = request.split()[1].partition(b"?")[0].decode().removeprefix("/v1.53")
         self.asked.append(path)
         return [b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n", self._bodies.get(path, b"") + b"\n"]
@@ -135,7 +135,7 @@ class _Answering:
 
 def _call(name: str, bodies: dict[str, bytes]) -> list[str]:
     """The paths that the call requests."""
-    answering = _Answering(bodies)
+    answering = _CannedEngine(bodies)
 
     async def main() -> None:
         with patch.object(connection, "connect", answering.connect):
@@ -149,11 +149,11 @@ def _call(name: str, bodies: dict[str, bytes]) -> list[str]:
     return answering.asked
 
 
-def _places(document: Any, place: tuple[Any, ...] = ()) -> list[tuple[Any, ...]]:
+def _list_json_paths(document: Any, place: tuple[Any, ...] = ()) -> list[tuple[Any, ...]]:
     if isinstance(document, list):
         document = dict(enumerate(document))
     members = document.items() if isinstance(document, dict) else ()
-    return [place, *(found for key, value in members for found in _places(value, (*place, key)))]
+    return [place, *(found for key, value in members for found in _list_json_paths(value, (*place, key)))]
 
 
 _RUBBISH = st.recursive(
@@ -165,9 +165,9 @@ _RUBBISH = st.recursive(
 
 def _damaged(draw: st.DrawFn, paths: list[str]) -> dict[str, bytes]:
     """Valid answers, except that for one of `paths`: a member is missing or replaced, or the body is cut or garbled."""
-    answers = copy.deepcopy(_ANSWERS)
+    answers = copy.deepcopy(_RESPONSES)
     path = draw(st.sampled_from(paths))
-    *above, last = draw(st.sampled_from([place for place in _places(answers[path]) if place] or [(0,)]))
+    *above, last = draw(st.sampled_from([place for place in _list_json_paths(answers[path]) if place] or [(0,)]))
     parent = answers[path]
     for key in above:
         parent = parent[key]
@@ -196,8 +196,8 @@ def test_a_log_line_without_a_timestamp_is_handled() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("call", sorted(_CALLS.keys() - {"logs"}))
 def test_a_damaged_response_raises_only_engine_errors(call: str) -> None:
-    sound = {path: json.dumps(document).encode() for path, document in _ANSWERS.items()}
-    paths = [path for path in _call(call, sound) if path in _ANSWERS]
+    sound = {path: json.dumps(document).encode() for path, document in _RESPONSES.items()}
+    paths = [path for path in _call(call, sound) if path in _RESPONSES]
 
     @given(st.data())
     def check(data: st.DataObject) -> None:

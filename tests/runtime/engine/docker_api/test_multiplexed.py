@@ -17,7 +17,7 @@ def frame(message: Message) -> bytes:
     return bytes([message.stream, 0, 0, 0]) + len(message.data).to_bytes(4, "big") + message.data
 
 
-def pieces(data: bytes, cuts: list[int]) -> list[bytes]:
+def splits(data: bytes, cuts: list[int]) -> list[bytes]:
     bounds = [0, *sorted(cut % (len(data) + 1) for cut in cuts), len(data)]
     return [data[start:end] for start, end in itertools.pairwise(bounds)]
 
@@ -28,7 +28,7 @@ def pieces(data: bytes, cuts: list[int]) -> list[bytes]:
 def test_frames_do_not_depend_on_how_they_arrive(messages: list[Message], cuts: list[int]) -> None:
     parser = FrameParser()
     data = b"".join(frame(message) for message in messages)
-    found = [message for piece in pieces(data, cuts) for message in parser.feed(piece)]
+    found = [message for piece in splits(data, cuts) for message in parser.feed(piece)]
     assert found == messages
     assert not parser.has_partial_frame
 
@@ -57,7 +57,7 @@ def test_invalid_frames_are_rejected(header: bytes) -> None:
 @given(st.binary(max_size=500).map(lambda data: data.replace(b"a", b"\n")), st.lists(st.integers(0, 600), max_size=30))
 def test_lines_do_not_depend_on_how_they_arrive(data: bytes, cuts: list[int]) -> None:
     parser = LineParser()
-    found = [line for piece in pieces(data, cuts) for line in parser.feed(piece)]
+    found = [line for piece in splits(data, cuts) for line in parser.feed(piece)]
     *expected, rest = data.split(b"\n")
     assert found == [line.removesuffix(b"\r") for line in expected]
     assert parser.close() == ([rest] if rest else [])

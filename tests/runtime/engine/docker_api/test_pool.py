@@ -17,13 +17,13 @@ from hivemind.client.pinning import API_NAME
 from runtime.engine.docker_api import Docker, DockerConnectionError
 from runtime.engine.docker_api.connection_pool import MAX_IDLE_CONNECTIONS, MAX_IDLE_S, ConnectionPool
 from runtime.engine.docker_api.network_stream import BrokenConnection, NetworkStream, connect
-from tests.runtime.engine.docker_api.test_chunked_body import chunked, pieces
+from tests.runtime.engine.docker_api.test_chunked_body import chunked, splits
 from tests.support.scripted_stream import ScriptedStream
 from tests.support.tls_servers import make_ca, server_context
 
 HOST = {"Host": "engine"}
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}"
-ANSWERS = {
+RESPONSES = {
     b"/ok": OK,
     b"/empty": b"HTTP/1.1 204 No Content\r\n\r\n",
     b"/chunked": b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n" + chunked([b"{", b"}"]),
@@ -37,7 +37,7 @@ ANSWERS = {
 
 
 class Server:
-    """Answers by `ANSWERS`. `streams` has all connections that it has accepted, `open` those that have not ended."""
+    """Responds by `RESPONSES`. `streams` has all connections that it has accepted, `open` those that have not ended."""
 
     def __init__(self) -> None:
         self.streams: list[trio.abc.Stream] = []
@@ -51,7 +51,7 @@ class Server:
         with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
             while request := await stream.receive_some():
                 path = request.split()[1].removeprefix(b"/v1.53")
-                await stream.send_all(ANSWERS[path])
+                await stream.send_all(RESPONSES[path])
                 if path == b"/upgrade":
                     await stream.send_all(b"".join([data async for data in stream]).upper())
                 if path in (b"/refused", b"/upgrade"):
@@ -214,11 +214,11 @@ async def test_an_upgraded_connection_has_the_bytes_that_came_with_the_headers(t
 @settings(deadline=None, max_examples=30)
 @given(st.sampled_from([b"/ok", b"/chunked"]), st.lists(st.integers(0, 100), max_size=8), st.integers(0, 100))
 def test_a_response_is_complete_or_an_error(path: bytes, cuts: list[int], length: int) -> None:
-    sent = b"HTTP/1.1 100 Continue\r\n\r\n" + ANSWERS[path]
+    sent = b"HTTP/1.1 100 Continue\r\n\r\n" + RESPONSES[path]
 
     async def read(data: bytes) -> bytes:
         async def connect() -> NetworkStream:
-            return NetworkStream(ScriptedStream(lambda request: pieces(data, cuts)))
+            return NetworkStream(ScriptedStream(lambda request: splits(data, cuts)))
 
         return await get(ConnectionPool(connect), "/")
 
@@ -229,7 +229,7 @@ def test_a_response_is_complete_or_an_error(path: bytes, cuts: list[int], length
 
 async def test_an_engine_with_tls_is_verified(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     ca, server = make_ca(), Server()
-    monkeypatch.setitem(ANSWERS, b"/version", OK)
+    monkeypatch.setitem(RESPONSES, b"/version", OK)
     context = server_context(tmp_path, ca, (API_NAME, "127.0.0.1"))
     trusting = ssl.create_default_context(cadata=ca.certificate_pem)
     async with trio.open_nursery() as nursery:

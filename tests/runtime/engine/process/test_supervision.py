@@ -108,7 +108,7 @@ async def _has_ended(pid: int) -> bool:
 
 
 @pytest.fixture
-def bystander() -> Iterator[tuple[subprocess.Popen[bytes], ProcessIdentity]]:
+def unrelated_process() -> Iterator[tuple[subprocess.Popen[bytes], ProcessIdentity]]:
     """A process that does not belong to the engine."""
     with subprocess.Popen(["sleep", "1000"]) as process:
         stat = Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()
@@ -117,9 +117,9 @@ def bystander() -> Iterator[tuple[subprocess.Popen[bytes], ProcessIdentity]]:
         process.kill()
 
 
-async def test_a_reused_pid_is_not_mistaken_for_the_task(bench: Any, tmp_path: Path, bystander: Any) -> None:
+async def test_a_reused_pid_is_not_mistaken_for_the_task(bench: Any, tmp_path: Path, unrelated_process: Any) -> None:
     """The pid in the file now belongs to another process. The task counts as dead, and the process gets no signal."""
-    process, actual = bystander
+    process, actual = unrelated_process
     assert actual.alive()
     engine_id = await bench.engine.create(bench.spec("exit 0"))
     task = TaskFiles.load(tmp_path / "engine" / "tasks" / engine_id)

@@ -9,7 +9,7 @@ import pytest
 from runtime.engine.base import Mount
 from runtime.engine.errors import InvalidSpec
 from runtime.engine.process.volumes import Volumes
-from tests.support.deep_tree import nest
+from tests.support.deep_tree import make_nested_directories
 
 
 def test_the_engine_does_not_follow_links_created_by_a_task(tmp_path: Path) -> None:
@@ -39,7 +39,7 @@ def test_a_volume_of_any_depth_is_removed(tmp_path: Path) -> None:
     volumes = Volumes(tmp_path / "volumes")
     for name in ("deep", "other"):
         volumes.create(name, {}, "local", 1.0)
-    nest(tmp_path / "volumes" / "deep" / "data")
+    make_nested_directories(tmp_path / "volumes" / "deep" / "data")
     volumes.discard("deep")
     volumes.purge()
     assert [path.name for path in (tmp_path / "volumes").iterdir()] == ["other"]

@@ -44,7 +44,7 @@ async def serving(cluster: Cluster, *search: str) -> AsyncIterator[tuple[Resolve
         nursery.cancel_scope.cancel()
 
 
-async def ask(port: int, name: str, rdtype: str = "A") -> dns.message.Message:
+async def send_query(port: int, name: str, rdtype: str = "A") -> dns.message.Message:
     query = dns.message.make_query(name, rdtype)
     with trio.fail_after(_TIMEOUT_S), trio.socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asked:
         await asked.connect((_HOST, port))
@@ -63,7 +63,7 @@ async def dig(port: int, name: str, rdtype: str, *options: str) -> set[str]:
 async def test_a_forwarded_nxdomain_is_final_for_the_engine() -> None:
     async with serving(Cluster()) as (_, port, _):
         for _ in ("forwarded", "cached"):
-            response = await ask(port, "nobody.example.com")
+            response = await send_query(port, "nobody.example.com")
             assert (response.rcode(), response.flags & dns.flags.AA) == (dns.rcode.NXDOMAIN, dns.flags.AA)
 
 
@@ -81,12 +81,12 @@ async def test_dig_and_dnspython_agree_on_every_type() -> None:
     }
     async with serving(cluster) as (_, port, _):
         for rdtype, name in questions.items():
-            response = await ask(port, name, rdtype)
+            response = await send_query(port, name, rdtype)
             mine = {record.to_text() for rrset in response.answer for record in rrset}
             assert await dig(port, name, rdtype) == mine, rdtype
             assert await dig(port, name, rdtype, "+tcp") == mine, rdtype
             assert bool(mine) == (rdtype not in ("AAAA", "MX"))
-        assert (await ask(port, "nothing.local")).rcode() == dns.rcode.NXDOMAIN
+        assert (await send_query(port, "nothing.local")).rcode() == dns.rcode.NXDOMAIN
 
 
 async def test_cookies_do_not_miss_the_cache_and_the_error_for_a_bad_option_is_not_cached() -> None:
@@ -115,11 +115,11 @@ async def test_an_answer_is_cached_until_the_state_changes() -> None:
     first, second = cluster.deploy("shop", 2)
     async with serving(cluster) as (resolver, port, _):
         for _ in range(5):
-            assert len((await ask(port, "shop")).answer[0]) == 2
+            assert len((await send_query(port, "shop")).answer[0]) == 2
         assert (resolver.counters.queries, resolver.counters.hits) == (5, 4)
         cluster.accepted(c.RemoveTasks([second]))
-        assert [record.to_text() for record in (await ask(port, "shop")).answer[0]] == ["10.244.0.2"]
-        assert (await ask(port, f"{first}.local")).answer
+        assert [record.to_text() for record in (await send_query(port, "shop")).answer[0]] == ["10.244.0.2"]
+        assert (await send_query(port, f"{first}.local")).answer
 
 
 @pytest.mark.slow
@@ -127,11 +127,11 @@ async def test_answers_for_other_names_are_forwarded_and_cached() -> None:
     cluster = Cluster()
     async with serving(cluster) as (resolver, port, upstream):
         for _ in range(2):
-            assert (await ask(port, "example.com")).answer[0][0].to_text() == "198.51.100.7"
+            assert (await send_query(port, "example.com")).answer[0][0].to_text() == "198.51.100.7"
         assert upstream.asked == ["example.com"]
-        assert (await ask(port, "nothing.example.com")).rcode() == dns.rcode.NXDOMAIN
+        assert (await send_query(port, "nothing.example.com")).rcode() == dns.rcode.NXDOMAIN
         upstream.behavior = "silent"
-        response = await ask(port, "silent.example.com")
+        response = await send_query(port, "silent.example.com")
         assert response.rcode() == dns.rcode.SERVFAIL
         assert response.question
     counters = resolver.counters
@@ -146,11 +146,11 @@ async def test_names_of_the_local_network_resolve_unless_the_cluster_has_the_sam
     async with serving(cluster, "corp.local") as (_, port, upstream):
         upstream.hosts |= {f"{name}.corp.local": "192.0.2.1" for name in ("dc1", "shop", "web")}
         for name in ("dc1.corp.local", "dc1", "shop.corp.local"):
-            assert (await ask(port, name)).answer[-1][0].to_text() == "192.0.2.1", name
+            assert (await send_query(port, name)).answer[-1][0].to_text() == "192.0.2.1", name
         upstream.asked.clear()
         for name in ("shop", "web", "web.local", "SHOP.Local."):
-            assert (await ask(port, name)).answer[-1][0].to_text() == "10.244.0.2", name
-            assert not (await ask(port, name, "AAAA")).answer
+            assert (await send_query(port, name)).answer[-1][0].to_text() == "10.244.0.2", name
+            assert not (await send_query(port, name, "AAAA")).answer
         assert not upstream.asked
 
 
@@ -160,11 +160,11 @@ async def test_nxdomain_for_a_possible_cluster_name_is_cached_only_briefly() -> 
         for behavior in ("", "REFUSED"):
             upstream.behavior = behavior
             for name in ("nothing", "nothing.local", "x.y.local"):
-                response = await ask(port, behavior + name)
+                response = await send_query(port, behavior + name)
                 assert response.rcode() == dns.rcode.NXDOMAIN
                 assert response.flags & dns.flags.AA, "Docker's resolver then asks no other"
                 assert [rrset.ttl for rrset in response.authority] == [5]
-        assert (await ask(port, "nothing.example")).rcode() == dns.rcode.REFUSED
+        assert (await send_query(port, "nothing.example")).rcode() == dns.rcode.REFUSED
 
 
 def test_the_ttls_of_cached_answers_count_down() -> None:
@@ -184,9 +184,9 @@ def test_the_ttls_of_cached_answers_count_down() -> None:
 async def test_a_new_app_overrides_the_upstream_name_at_once() -> None:
     cluster = Cluster()
     async with serving(cluster) as (_, port, _):
-        assert (await ask(port, "shop.example")).answer[0][0].to_text() == "198.51.100.7"
+        assert (await send_query(port, "shop.example")).answer[0][0].to_text() == "198.51.100.7"
         cluster.deploy("shop.example", 1)
-        assert (await ask(port, "shop.example")).answer[0][0].to_text() == "10.244.0.2"
+        assert (await send_query(port, "shop.example")).answer[0][0].to_text() == "10.244.0.2"
 
 
 @pytest.mark.slow
@@ -195,7 +195,7 @@ async def test_many_concurrent_queries_are_all_answered() -> None:
     cluster.deploy("shop", 2)
     async with serving(cluster) as (_, port, _), trio.open_nursery() as nursery:
         for number in range(200):
-            nursery.start_soon(ask, port, "shop" if number % 2 else f"x{number}.local")
+            nursery.start_soon(send_query, port, "shop" if number % 2 else f"x{number}.local")
 
 
 async def test_a_stream_takes_several_queries_and_malformed_ones_close_only_their_own_stream() -> None:

@@ -18,7 +18,7 @@ from tests.runtime.network.dns.upstreams import NOBODY, FakeResolver, running
 SHORT = Timeouts(server_s=0.5, total_s=5)
 
 
-async def ask(upstream: UpstreamResolvers, name: str, rdtype: str = "A") -> dns.message.Message:
+async def send_query(upstream: UpstreamResolvers, name: str, rdtype: str = "A") -> dns.message.Message:
     query = dns.message.make_query(name, rdtype)
     response = dns.message.from_wire(await upstream.ask(query.to_wire(), tcp=False))
     assert query.is_response(response)
@@ -36,8 +36,8 @@ async def test_if_a_resolver_fails_the_next_one_is_queried(behavior: str) -> Non
     first, second = FakeResolver(behavior=behavior), FakeResolver({"www.example": "198.51.100.7"})
     async with running(first, second) as (servers, port):
         upstream = UpstreamResolvers(lambda: ResolvConf(tuple(servers)), port=port, timeouts=SHORT)
-        assert texts(await ask(upstream, "www.example")) == ["198.51.100.7"]
-        assert (await ask(upstream, "none.example")).rcode() == dns.rcode.NXDOMAIN
+        assert texts(await send_query(upstream, "www.example")) == ["198.51.100.7"]
+        assert (await send_query(upstream, "none.example")).rcode() == dns.rcode.NXDOMAIN
     assert first.asked[:1] == ["www.example"]
 
 
@@ -45,9 +45,9 @@ async def test_if_no_resolver_listens_the_next_one_is_queried_and_nxdomain_is_fi
     first, second = FakeResolver(), FakeResolver({"www.example": "198.51.100.7"})
     async with running(first, second) as (servers, port):
         upstream = UpstreamResolvers(lambda: ResolvConf((NOBODY, servers[1])), port=port, timeouts=SHORT)
-        assert texts(await ask(upstream, "www.example")) == ["198.51.100.7"]
+        assert texts(await send_query(upstream, "www.example")) == ["198.51.100.7"]
         upstream = UpstreamResolvers(lambda: ResolvConf(tuple(servers)), port=port, timeouts=SHORT)
-        assert (await ask(upstream, "www.example")).rcode() == dns.rcode.NXDOMAIN
+        assert (await send_query(upstream, "www.example")).rcode() == dns.rcode.NXDOMAIN
 
 
 @pytest.mark.slow
@@ -60,7 +60,7 @@ async def test_a_silent_resolver_delays_one_query_and_not_each() -> None:
         times = []
         for _ in range(3):
             began = trio.current_time()
-            assert texts(await ask(upstream, "www.example")) == ["198.51.100.7"]
+            assert texts(await send_query(upstream, "www.example")) == ["198.51.100.7"]
             times.append(trio.current_time() - began)
         assert sum(times[1:]) < times[0]
         assert len(first.asked) == 3, "a silent resolver is still asked"
@@ -74,10 +74,10 @@ async def test_a_name_that_no_resolver_answers_does_not_make_them_count_as_silen
     async with running(internal, public) as (servers, port):
         timeouts = Timeouts(server_s=0.5, total_s=1.2, outage_s=0)
         upstream = UpstreamResolvers(lambda: ResolvConf(tuple(servers)), port=port, timeouts=timeouts)
-        assert texts(await ask(upstream, "dc1.corp.example")) == ["192.0.2.1"]
+        assert texts(await send_query(upstream, "dc1.corp.example")) == ["192.0.2.1"]
         with pytest.raises(NoAnswer):
-            await ask(upstream, "broken.example")
-        assert texts(await ask(upstream, "dc1.corp.example")) == ["192.0.2.1"]
+            await send_query(upstream, "broken.example")
+        assert texts(await send_query(upstream, "dc1.corp.example")) == ["192.0.2.1"]
         assert set(public.asked) == {"broken.example"}
 
 
@@ -93,11 +93,11 @@ async def test_while_all_resolvers_are_silent_queries_fail_fast_until_one_answer
         for _ in range(3):
             began = trio.current_time()
             with pytest.raises(NoAnswer):
-                await ask(upstream, "www.example")
+                await send_query(upstream, "www.example")
             times.append(trio.current_time() - began)
         assert sum(times[1:]) < times[0]
         resolver.behavior = ""
-        assert texts(await ask(upstream, "www.example")) == ["198.51.100.7"]
+        assert texts(await send_query(upstream, "www.example")) == ["198.51.100.7"]
 
 
 async def test_if_all_resolvers_fail_the_answer_is_an_error_and_not_nxdomain() -> None:
@@ -109,12 +109,12 @@ async def test_if_all_resolvers_fail_the_answer_is_an_error_and_not_nxdomain() -
                 lambda: ResolvConf(asked), port=port, timeouts=Timeouts(server_s=0.05, total_s=0.3)
             )
 
-        assert (await ask(upstream(*reversed(servers)), "www.example")).rcode() == dns.rcode.SERVFAIL
-        assert (await ask(upstream(servers[1]), "www.example")).rcode() == dns.rcode.REFUSED
+        assert (await send_query(upstream(*reversed(servers)), "www.example")).rcode() == dns.rcode.SERVFAIL
+        assert (await send_query(upstream(servers[1]), "www.example")).rcode() == dns.rcode.REFUSED
         with pytest.raises(NoAnswer):
-            await ask(upstream(servers[1], NOBODY), "www.example")
+            await send_query(upstream(servers[1], NOBODY), "www.example")
         with pytest.raises(NoResolver):
-            await ask(upstream(), "www.example")
+            await send_query(upstream(), "www.example")
 
 
 async def test_short_names_are_looked_up_in_the_search_domains() -> None:
@@ -123,20 +123,20 @@ async def test_short_names_are_looked_up_in_the_search_domains() -> None:
     async with running(resolver) as (servers, port):
         conf = ResolvConf(tuple(servers), ("lab.example", "corp.example"))
         upstream = UpstreamResolvers(lambda: conf, port=port, timeouts=SHORT)
-        response = await ask(upstream, "DC1")
+        response = await send_query(upstream, "DC1")
         assert texts(response) == ["DC1.corp.example.", "192.0.2.1"]
         assert [rrset.ttl for rrset in response.answer] == [60, 60]
         assert resolver.asked == ["DC1.lab.example", "DC1.corp.example"]
-        assert texts(await ask(upstream, "dc1", "AAAA")) == ["dc1.corp.example."], "it has no such address"
-        assert texts(await ask(upstream, "nas")) == ["192.0.2.2"], "as routers at home name their hosts"
-        assert (await ask(upstream, "none")).rcode() == dns.rcode.NXDOMAIN
+        assert texts(await send_query(upstream, "dc1", "AAAA")) == ["dc1.corp.example."], "it has no such address"
+        assert texts(await send_query(upstream, "nas")) == ["192.0.2.2"], "as routers at home name their hosts"
+        assert (await send_query(upstream, "none")).rcode() == dns.rcode.NXDOMAIN
 
         resolver.asked.clear()
-        assert (await ask(upstream, "com", "NS")).rcode() == dns.rcode.NXDOMAIN
-        assert (await ask(upstream, "db.site")).rcode() == dns.rcode.NXDOMAIN
+        assert (await send_query(upstream, "com", "NS")).rcode() == dns.rcode.NXDOMAIN
+        assert (await send_query(upstream, "db.site")).rcode() == dns.rcode.NXDOMAIN
         assert resolver.asked == ["com", "db.site"]
         conf = ResolvConf(tuple(servers), ("not..a.domain", "x" * 64, "corp.example"), ndots=2)
-        assert texts(await ask(upstream, "db.site")) == ["db.site.corp.example.", "192.0.2.3"]
+        assert texts(await send_query(upstream, "db.site")) == ["db.site.corp.example.", "192.0.2.3"]
 
 
 async def test_malformed_and_large_answers_for_expanded_names_are_handled() -> None:
@@ -144,9 +144,9 @@ async def test_malformed_and_large_answers_for_expanded_names_are_handled() -> N
     async with running(resolver) as (servers, port):
         upstream = UpstreamResolvers(lambda: ResolvConf(tuple(servers), ("corp.example",)), port=port, timeouts=SHORT)
         resolver.behavior = "cut off"
-        assert (await ask(upstream, "dc1")).rcode() == dns.rcode.SERVFAIL
+        assert (await send_query(upstream, "dc1")).rcode() == dns.rcode.SERVFAIL
         resolver.behavior = "large"
-        response = await ask(upstream, "dc1")
+        response = await send_query(upstream, "dc1")
         assert response.flags & dns.flags.TC
         assert len(texts(response)) > 20
 

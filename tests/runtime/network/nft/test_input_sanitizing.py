@@ -47,7 +47,7 @@ def wiring(own_network):
         yield Wiring([DB, WEB, ODD, SERVER], stack)
 
 
-def closing(name, app, *rules):
+def make_ingress_policy(name, app, *rules):
     selector = Selector({"app": app})
     return NetworkPolicy(name=name, selector=selector, ingress_rules=list(rules), traffic_logging=True)
 
@@ -58,7 +58,7 @@ def cluster():
         serve(feed, app, {address: "n1"}, port=53, protocol="udp", host_port=5353 if app == "web" else None)
     add_ipv6(feed)
     from_web = IngressRule([PortRange("udp", 53)], [Peer(selector=Selector({"app": "web"}))])
-    feed.accepted(c.CreateNetworkPolicy(closing(SAME_CRC[0], "db", from_web)))
+    feed.accepted(c.CreateNetworkPolicy(make_ingress_policy(SAME_CRC[0], "db", from_web)))
     return feed
 
 
@@ -84,7 +84,7 @@ def test_a_stored_policy_concerns_only_its_containers(wiring, name, protocol, bl
     assert zlib.crc32(SAME_CRC[0].encode()) == zlib.crc32(SAME_CRC[1].encode())
     feed = cluster()
     rule = IngressRule([PortRange(protocol)], [] if block is None else [Peer(ip_block=block)])
-    policies = feed.state.network_policies.set(name, closing(name, "odd", rule))
+    policies = feed.state.network_policies.set(name, make_ingress_policy(name, "odd", rule))
     failures = load(wiring, replace(feed.state, network_policies=policies))
     assert (wiring.follow(WEB, (ODD, 53)) is not None) == (protocol == "UDP" and block is None)
     is_faulty = protocol not in ("UDP", "tcp") or "%" in (block or "")
@@ -139,7 +139,7 @@ def test_a_link_local_host_address_may_name_its_interface():
 
 def test_the_proxies_admit_no_client_by_a_range_with_a_zone():
     feed = cluster()
-    feed.accepted(c.CreateNetworkPolicy(closing("p", "odd", IngressRule([], [Peer(ip_block="::%x/0")]))))
+    feed.accepted(c.CreateNetworkPolicy(make_ingress_policy("p", "odd", IngressRule([], [Peer(ip_block="::%x/0")]))))
     backend = Backend(feed.tasks("odd")[0].id, "n1", 53, ODD, 53)
     assert find_allowed_clients(feed.state, [backend]).admitted == frozenset()
     assert not PolicyCheck("n1").allows(feed.state, "2001:db8::1", backend, Port(53, 53).published)

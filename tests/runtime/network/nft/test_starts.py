@@ -32,7 +32,7 @@ def running(address):
     return TaskStatus(state=TaskState.RUNNING, health=Health.HEALTHY, ip_address=address)
 
 
-class Scene:
+class Scenario:
     """The rules of n1. Both nodes have an open container, and one in the network `back`."""
 
     def __init__(self, wiring):
@@ -62,107 +62,107 @@ class Scene:
 
 
 @pytest.fixture
-def scene(own_network):
+def scenario(own_network):
     with ExitStack() as stack:
-        yield Scene(Wiring([OPEN, MEMBER, NEW, FAR_OPEN, FAR_MEMBER, FAR_NEW, OUTSIDE], stack))
+        yield Scenario(Wiring([OPEN, MEMBER, NEW, FAR_OPEN, FAR_MEMBER, FAR_NEW, OUTSIDE], stack))
 
 
-def test_a_network_isolates_a_container_before_the_cluster_knows_its_address(scene):
-    task_id = scene.place("db", networks=["back"])
-    scene.load()
-    assert scene.clients(NEW) == set()
-    assert scene.clients(OPEN, [MEMBER, FAR_OPEN]) == {MEMBER, FAR_OPEN}
-    assert scene.targets(NEW) == {OPEN, FAR_OPEN, OUTSIDE}, "it may be an ordinary container"
-    before = scene.compiler.ruleset
-    scene.load(c.TaskReport(task_id, running(NEW)))
-    assert scene.clients(NEW) == {MEMBER, FAR_MEMBER}
-    assert MEMBER in scene.targets(NEW)
-    assert encode_transaction(diff_rulesets(before, scene.compiler.ruleset)), "a start needs the slow nft command"
+def test_a_network_isolates_a_container_before_the_cluster_knows_its_address(scenario):
+    task_id = scenario.place("db", networks=["back"])
+    scenario.load()
+    assert scenario.clients(NEW) == set()
+    assert scenario.clients(OPEN, [MEMBER, FAR_OPEN]) == {MEMBER, FAR_OPEN}
+    assert scenario.targets(NEW) == {OPEN, FAR_OPEN, OUTSIDE}, "it may be an ordinary container"
+    before = scenario.compiler.ruleset
+    scenario.load(c.TaskReport(task_id, running(NEW)))
+    assert scenario.clients(NEW) == {MEMBER, FAR_MEMBER}
+    assert MEMBER in scenario.targets(NEW)
+    assert encode_transaction(diff_rulesets(before, scenario.compiler.ruleset)), "a start needs the slow nft command"
 
 
-def test_other_nodes_block_the_address_until_they_know_it(scene):
-    task_id = scene.place("db", "n2", networks=["back"])
-    scene.load()
-    assert scene.clients(FAR_NEW, [OPEN]) == set()
-    assert scene.clients(FAR_OPEN, [OPEN]) == {OPEN}
-    scene.feed.report(running(FAR_NEW), task_id)
-    scene.load()
-    assert scene.clients(FAR_NEW, [OPEN, MEMBER]) == {MEMBER}
+def test_other_nodes_block_the_address_until_they_know_it(scenario):
+    task_id = scenario.place("db", "n2", networks=["back"])
+    scenario.load()
+    assert scenario.clients(FAR_NEW, [OPEN]) == set()
+    assert scenario.clients(FAR_OPEN, [OPEN]) == {OPEN}
+    scenario.feed.report(running(FAR_NEW), task_id)
+    scenario.load()
+    assert scenario.clients(FAR_NEW, [OPEN, MEMBER]) == {MEMBER}
 
 
 @pytest.mark.parametrize(
     ("guard", "reached"), [("internal", {OPEN, FAR_OPEN}), ("tenant", {OUTSIDE}), ("egress", set())]
 )
-def test_a_container_is_confined_from_its_first_packet(scene, guard, reached):
+def test_a_container_is_confined_from_its_first_packet(scenario, guard, reached):
     if guard == "tenant":
         about = {"owner_id": "u1", "namespaces": ["shop"], "isolation_level": "network_only"}
-        scene.feed.accepted(c.CreateTenant(Tenant(id="t", name="t", created_at_s=1.0, updated_at_s=1.0, **about)))
+        scenario.feed.accepted(c.CreateTenant(Tenant(id="t", name="t", created_at_s=1.0, updated_at_s=1.0, **about)))
     if guard == "egress":
-        scene.feed.accepted(c.CreateNetworkPolicy(policy(namespace="shop", policy_types=["egress"])))
-    task_id = scene.place("db", namespace="shop", internal=guard == "internal")
-    ordinary = scene.place("ordinary", namespace="blog")
-    scene.load()
-    assert scene.targets(NEW) == reached
-    assert scene.targets(OPEN) == {FAR_OPEN, OUTSIDE}
-    scene.load(c.TaskReport(ordinary, running(NEW)))
-    assert scene.targets(NEW) == {OPEN, FAR_OPEN, OUTSIDE}, "an ordinary container waits for a leader"
-    scene.load(c.TaskReport(task_id, running(NEW)))
-    assert scene.targets(NEW) == reached
+        scenario.feed.accepted(c.CreateNetworkPolicy(policy(namespace="shop", policy_types=["egress"])))
+    task_id = scenario.place("db", namespace="shop", internal=guard == "internal")
+    ordinary = scenario.place("ordinary", namespace="blog")
+    scenario.load()
+    assert scenario.targets(NEW) == reached
+    assert scenario.targets(OPEN) == {FAR_OPEN, OUTSIDE}
+    scenario.load(c.TaskReport(ordinary, running(NEW)))
+    assert scenario.targets(NEW) == {OPEN, FAR_OPEN, OUTSIDE}, "an ordinary container waits for a leader"
+    scenario.load(c.TaskReport(task_id, running(NEW)))
+    assert scenario.targets(NEW) == reached
 
 
-def test_a_policy_protects_a_container_before_the_cluster_knows_its_address(scene):
+def test_a_policy_protects_a_container_before_the_cluster_knows_its_address(scenario):
     rules = [{"from": [{"selector": {"namespace": "default"}}]}]
-    scene.feed.accepted(c.CreateNetworkPolicy(policy(namespace="shop", ingress_rules=rules)))
-    task_id = scene.place("db", namespace="shop")
-    scene.load()
-    assert scene.clients(NEW) == set()
-    scene.load(c.TaskReport(task_id, running(NEW)))
-    assert scene.clients(NEW) == {MEMBER, FAR_MEMBER}
+    scenario.feed.accepted(c.CreateNetworkPolicy(policy(namespace="shop", ingress_rules=rules)))
+    task_id = scenario.place("db", namespace="shop")
+    scenario.load()
+    assert scenario.clients(NEW) == set()
+    scenario.load(c.TaskReport(task_id, running(NEW)))
+    assert scenario.clients(NEW) == {MEMBER, FAR_MEMBER}
 
 
 @pytest.mark.parametrize("main", [TaskState.STARTING, TaskState.FAILED], ids=["init containers", "sidecars"])
-def test_network_isolation_applies_while_the_main_container_does_not_run(scene, main):
-    task_id = scene.place("db", networks=["back"], internal=True)
+def test_network_isolation_applies_while_the_main_container_does_not_run(scenario, main):
+    task_id = scenario.place("db", networks=["back"], internal=True)
     report = c.TaskReport(task_id, TaskStatus(state=main), containers={"_network": running(NEW)})
-    scene.feed.accepted(c.ReportTasks(node_id="n1", reports=[report], removed=[]))
-    scene.load()
-    assert scene.clients(NEW, [OPEN, MEMBER]) == {MEMBER}
-    assert scene.targets(NEW) == {OPEN, MEMBER, FAR_OPEN}
+    scenario.feed.accepted(c.ReportTasks(node_id="n1", reports=[report], removed=[]))
+    scenario.load()
+    assert scenario.clients(NEW, [OPEN, MEMBER]) == {MEMBER}
+    assert scenario.targets(NEW) == {OPEN, MEMBER, FAR_OPEN}
 
 
-def test_the_receiving_node_checks_the_containers_of_a_node_that_cannot_isolate(scene):
-    scene.load()
-    assert scene.clients(MEMBER, [FAR_NEW]) == {FAR_NEW}, "n2 has checked it, and may know it earlier"
+def test_the_receiving_node_checks_the_containers_of_a_node_that_cannot_isolate(scenario):
+    scenario.load()
+    assert scenario.clients(MEMBER, [FAR_NEW]) == {FAR_NEW}, "n2 has checked it, and may know it earlier"
     condition = NodeCondition(kind=ConditionKind.NO_ISOLATION, message="there is no nft")
-    scene.feed.accepted(c.ReportConditions(node_id="n2", boot_id="b", conditions=(condition,)))
-    scene.load()
-    assert scene.clients(MEMBER, [FAR_OPEN, FAR_MEMBER, FAR_NEW, OUTSIDE]) == {FAR_MEMBER, OUTSIDE}
-    assert scene.clients(OPEN, [FAR_OPEN, FAR_MEMBER]) == {FAR_OPEN, FAR_MEMBER}
+    scenario.feed.accepted(c.ReportConditions(node_id="n2", boot_id="b", conditions=(condition,)))
+    scenario.load()
+    assert scenario.clients(MEMBER, [FAR_OPEN, FAR_MEMBER, FAR_NEW, OUTSIDE]) == {FAR_MEMBER, OUTSIDE}
+    assert scenario.clients(OPEN, [FAR_OPEN, FAR_MEMBER]) == {FAR_OPEN, FAR_MEMBER}
 
 
 @pytest.mark.parametrize("outbound", [False, True])
-def test_a_clone_reaches_only_itself_from_its_first_packet(scene, outbound):
+def test_a_clone_reaches_only_itself_from_its_first_packet(scenario, outbound):
     """It even names production's network. `follow` itself proves that the node's resolver stays reachable."""
-    scene.feed.accepted(
+    scenario.feed.accepted(
         c.DeleteApp("blog/open-n2"), c.CreateClone(Clone(namespace="copy", source="a", outbound=outbound))
     )
-    published = scene.place("site", "n2", ports=[Port(53, host_port=5353, protocol="udp")])
-    scene.feed.report(running(FAR_OPEN), published)
-    scene.feed.report(running(FAR_NEW), scene.place("db", "n2", namespace="copy", networks=["back"]))
-    task_id = scene.place("web", namespace="copy", networks=["back"])
+    published = scenario.place("site", "n2", ports=[Port(53, host_port=5353, protocol="udp")])
+    scenario.feed.report(running(FAR_OPEN), published)
+    scenario.feed.report(running(FAR_NEW), scenario.place("db", "n2", namespace="copy", networks=["back"]))
+    task_id = scenario.place("web", namespace="copy", networks=["back"])
     exits = {(OUTSIDE, 53), (NODE, 5353), (NODE, 443), (GATEWAY, 443)}
     places = exits | {(OPEN, 53), (MEMBER, 53), (FAR_MEMBER, 53)}
     with ExitStack() as stack:
-        scene.wiring.listen_on_node(443, stack)
+        scenario.wiring.listen_on_node(443, stack)
         for reports in ([], [c.TaskReport(task_id, running(NEW))]):
-            scene.load(*reports)
-            assert {place for place in places if scene.wiring.follow(NEW, place)} == (exits if outbound else set())
-            assert all(scene.wiring.follow(MEMBER, place) for place in exits)
-        assert scene.clients(FAR_NEW, [NEW, OPEN, MEMBER]) == {NEW}
+            scenario.load(*reports)
+            assert {place for place in places if scenario.wiring.follow(NEW, place)} == (exits if outbound else set())
+            assert all(scenario.wiring.follow(MEMBER, place) for place in exits)
+        assert scenario.clients(FAR_NEW, [NEW, OPEN, MEMBER]) == {NEW}
 
 
-def test_a_rehearsal_keeps_all_containers_inside_the_cluster(scene):
-    state = replace(scene.feed.state, cluster=replace(scene.feed.state.cluster, rehearsal=True))
-    scene.compiler.update(state, state.task_owners, {})
-    scene.wiring.load(scene.compiler)
-    assert (scene.targets(OPEN), scene.targets(MEMBER)) == ({FAR_OPEN}, {OPEN, FAR_OPEN})
+def test_a_rehearsal_keeps_all_containers_inside_the_cluster(scenario):
+    state = replace(scenario.feed.state, cluster=replace(scenario.feed.state.cluster, rehearsal=True))
+    scenario.compiler.update(state, state.task_owners, {})
+    scenario.wiring.load(scenario.compiler)
+    assert (scenario.targets(OPEN), scenario.targets(MEMBER)) == ({FAR_OPEN}, {OPEN, FAR_OPEN})

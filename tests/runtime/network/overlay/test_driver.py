@@ -156,7 +156,7 @@ class FakeNames:
         return ()
 
 
-def founded(encryption: Encryption = Encryption.OFF) -> Feed:
+def bootstrap(encryption: Encryption = Encryption.OFF) -> Feed:
     feed = Feed(network=Network(encryption=encryption))
     for number in (1, 2):
         key = OWN_KEY if number == 1 else f"key{number}"
@@ -208,7 +208,7 @@ _CONNECTED = (OverlayStatus.CONNECTED, "")
 
 
 async def test_the_overlay_is_set_up_follows_the_cluster_and_is_repaired(autojump_clock: trio.abc.Clock) -> None:
-    feed, machine = founded(), Machine()
+    feed, machine = bootstrap(), Machine()
     async with running(feed, machine) as overlay:
         assert await overlay.get_container_network() == NetworkAttachment(NETWORK, ("10.244.0.1",))
         assert await status(overlay) == _CONNECTED
@@ -232,7 +232,7 @@ async def test_the_overlay_is_set_up_follows_the_cluster_and_is_repaired(autojum
 
 
 async def test_an_adjacent_node_that_answers_has_a_direct_route(autojump_clock: trio.abc.Clock) -> None:
-    feed, machine = founded(), Machine()
+    feed, machine = bootstrap(), Machine()
     direct = Route("10.244.1.0/24", "10.0.0.3", "eth0", False)
     prober = Prober(lambda node_id: True)
     machine.strict = True
@@ -261,7 +261,7 @@ async def test_an_adjacent_node_that_answers_has_a_direct_route(autojump_clock: 
 
 
 async def test_the_machines_own_networks_are_excluded(autojump_clock: trio.abc.Clock) -> None:
-    feed, machine = founded(), Machine()
+    feed, machine = bootstrap(), Machine()
     machine.kernel.own_networks = (HostNetwork("10.0.0.0/24", "eth0"), HostNetwork("10.244.1.128/25", "tun0"))
     reason = (
         "containers of n2 cannot be reached: their subnet 10.244.1.0/24 overlaps with 10.244.1.128/25, which this"
@@ -287,7 +287,7 @@ async def test_the_machines_own_networks_are_excluded(autojump_clock: trio.abc.C
 async def test_without_iptables_everything_else_is_set_up(autojump_clock: trio.abc.Clock) -> None:
     machine = Machine()
     machine.has_iptables = False
-    async with running(founded(), machine) as overlay:
+    async with running(bootstrap(), machine) as overlay:
         assert await status(overlay) == (OverlayStatus.DEGRADED, "cannot run iptables-save")
         assert await overlay.get_container_network() is not None
         assert VXLAN in machine.kernel.links
@@ -298,7 +298,7 @@ async def test_without_iptables_everything_else_is_set_up(autojump_clock: trio.a
 async def test_the_engines_rules_are_restored(autojump_clock: trio.abc.Clock) -> None:
     machine = Machine()
     machine.tables = FakeTables(DOCKER_20)
-    async with running(founded(), machine) as overlay:
+    async with running(bootstrap(), machine) as overlay:
         assert await status(overlay) == _CONNECTED
         machine.tables = FakeTables("")
         machine.notify()
@@ -312,7 +312,7 @@ async def test_the_engines_rules_are_restored(autojump_clock: trio.abc.Clock) ->
 
 
 async def test_engine_rules_lost_while_no_daemon_ran_are_restored(autojump_clock: trio.abc.Clock) -> None:
-    feed, machine, rule_store = founded(), Machine(), MemoryRuleStore()
+    feed, machine, rule_store = bootstrap(), Machine(), MemoryRuleStore()
     machine.tables = FakeTables(DOCKER_20)
     async with running(feed, machine, rule_store) as overlay:
         assert await status(overlay) == _CONNECTED
@@ -333,7 +333,7 @@ async def test_engine_rules_lost_while_no_daemon_ran_are_restored(autojump_clock
 async def test_failed_steps_are_reported_and_retried(autojump_clock: trio.abc.Clock) -> None:
     machine = Machine()
     machine.broken = OverlayError("cannot AddVxlan: Operation not supported")
-    async with running(founded(), machine) as overlay:
+    async with running(bootstrap(), machine) as overlay:
         assert await status(overlay) == (OverlayStatus.DEGRADED, "cannot AddVxlan: Operation not supported")
         assert await overlay.get_container_network() is not None, "containers of this node can still reach each other"
         machine.broken = EngineUnavailable("the engine is stopping")
@@ -343,7 +343,7 @@ async def test_failed_steps_are_reported_and_retried(autojump_clock: trio.abc.Cl
 
 
 async def test_an_encrypted_overlay_never_falls_back_to_unencrypted_packets(autojump_clock: trio.abc.Clock) -> None:
-    feed, machine = founded(Encryption.WIREGUARD), Machine()
+    feed, machine = bootstrap(Encryption.WIREGUARD), Machine()
     async with running(feed, machine) as overlay:
         assert await status(overlay) == (OverlayStatus.DEGRADED, "missing: WireGuard")
         assert {route.link for route in machine.kernel.routes} == {""}
@@ -356,7 +356,7 @@ async def test_an_encrypted_overlay_never_falls_back_to_unencrypted_packets(auto
 
 
 async def test_a_network_with_containers_is_kept_when_the_mtu_shrinks(autojump_clock: trio.abc.Clock) -> None:
-    feed, machine = founded(), Machine()
+    feed, machine = bootstrap(), Machine()
     machine.can_encrypt = True
     async with running(feed, machine) as overlay:
         assert await status(overlay) == _CONNECTED
@@ -420,7 +420,7 @@ async def test_vxlan_over_a_small_ipv6_link_carries_ipv4_only(autojump_clock: tr
 
 
 async def test_an_ipv6_range_gives_containers_an_ipv6_address(autojump_clock: trio.abc.Clock) -> None:
-    feed, machine = founded(), Machine()
+    feed, machine = bootstrap(), Machine()
     async with running(feed, machine) as overlay:
         assert await status(overlay) == _CONNECTED
         feed.accepted(c.ExtendOverlay("fd12:3456:789a::/48", ipv6=True))
@@ -447,7 +447,7 @@ async def test_a_network_of_another_owner_is_replaced_only_if_it_is_unused(
     machine = Machine()
     spec = NetworkSpec(name=NETWORK, bridge="br-x", subnet="10.9.0.0/24", gateway="10.9.0.1", mtu=0, labels={})
     machine.found[NETWORK] = NetworkState(spec, ("7",))
-    async with running(founded(), machine) as overlay:
+    async with running(bootstrap(), machine) as overlay:
         current, reason = await status(overlay)
         assert (current, "with another owner, and containers use it" in reason) == (OverlayStatus.DEGRADED, True)
         assert await overlay.get_container_network() is None
@@ -471,7 +471,7 @@ async def test_a_node_without_a_subnet_is_degraded(autojump_clock: trio.abc.Cloc
 async def test_remove_undoes_everything(autojump_clock: trio.abc.Clock) -> None:
     machine = Machine()
     before = machine.kernel.read_state()
-    async with running(founded(), machine) as overlay:
+    async with running(bootstrap(), machine) as overlay:
         await status(overlay)
         await overlay.remove()
         assert machine.kernel.read_state() == before
@@ -490,7 +490,7 @@ async def test_no_container_gets_the_default_network_because_the_set_up_is_slow(
         await create(spec)
 
     monkeypatch.setattr(machine, "create", create_slowly)
-    async with running(founded(), machine) as overlay:
+    async with running(bootstrap(), machine) as overlay:
         with pytest.raises(NetworkNotReady):
             await overlay.get_container_network()
         assert await overlay.get_container_network() == NetworkAttachment(NETWORK, ("10.244.0.1",))
@@ -513,7 +513,7 @@ async def test_no_container_gets_another_network_after_a_prune(
 
     monkeypatch.setattr(machine, "create", create_slowly)
     monkeypatch.setattr(machine, "find", refuse if is_daemon_new else find)
-    async with running(founded(), machine) as overlay:
+    async with running(bootstrap(), machine) as overlay:
         await status(overlay)
         machine.found.clear()
         monkeypatch.setattr(machine, "find", find)
@@ -529,7 +529,7 @@ async def test_no_container_gets_another_network_after_a_prune(
 async def test_forwarding_is_enabled_for_an_engine_that_requires_it(autojump_clock: trio.abc.Clock) -> None:
     machine = Machine()
     machine.awaits_forwarding = True
-    async with running(founded(), machine) as overlay:
+    async with running(bootstrap(), machine) as overlay:
         assert await overlay.get_container_network() is not None
 
 
@@ -557,7 +557,7 @@ async def _make_upgraded_machine(feed: Feed, rules: str) -> Machine:
 async def test_a_node_with_routing_disabled_stays_so_under_any_policy(
     autojump_clock: trio.abc.Clock, is_upgraded: bool
 ) -> None:
-    feed = founded()
+    feed = bootstrap()
     machine = await _make_upgraded_machine(feed, _RULES) if is_upgraded else Machine()
     if not is_upgraded:
         machine.tables = FakeTables(_ACCEPTING)
@@ -570,7 +570,7 @@ async def test_a_node_with_routing_disabled_stays_so_under_any_policy(
 async def test_an_upgraded_node_keeps_routing_until_an_admin_chooses(
     autojump_clock: trio.abc.Clock, choice: str
 ) -> None:
-    feed = founded()
+    feed = bootstrap()
     machine = await _make_upgraded_machine(feed, _ACCEPTING)
     assert await _observe_routing(feed, machine) == "open"
     machine.tables = FakeTables(_RULES)

@@ -49,7 +49,7 @@ COMMIT
 _FLUSHED = ""
 
 
-def _essence(saved: str) -> dict[str, set[str]]:
+def _normalize_rules(saved: str) -> dict[str, set[str]]:
     """The lines by table, without counters and without the kernel's chains that have the policy ACCEPT."""
     return {
         name: {line.partition(" [")[0] for line in lines if " ACCEPT [" not in line}
@@ -78,7 +78,7 @@ def test_lost_rules_are_restored_once_after_a_grace_period(left: str) -> None:
         others = _rules(FakeTables(left), chain)
         assert _rules(tables, chain) == _rules(before, chain) + others, chain
     if left == _FLUSHED:
-        assert _essence(tables.saved) == _essence(DOCKER_20)
+        assert _normalize_rules(tables.saved) == _normalize_rules(DOCKER_20)
 
 
 def test_rules_that_the_engine_restored_itself_are_left_alone() -> None:

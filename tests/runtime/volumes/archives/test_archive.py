@@ -53,7 +53,7 @@ def packed(root: Path, compression: Any) -> bytes:
     return b"".join(pieces)
 
 
-def shape(root: Path) -> dict[str, Any]:
+def describe_files(root: Path) -> dict[str, Any]:
     found = {}
     for path in [root, *sorted(root.rglob("*"))]:
         state = path.lstat()
@@ -73,7 +73,7 @@ def unpacked(data: bytes, tmp_path: Path) -> Path:
 @pytest.mark.parametrize("compression", ["gzip", "zstd"])
 def test_an_archive_restores_everything(tree: Path, tmp_path: Path, compression: str) -> None:
     found = unpacked(packed(tree, compression), tmp_path)
-    assert shape(found) == shape(tree)
+    assert describe_files(found) == describe_files(tree)
     assert (found / "hard").stat().st_ino == (found / "a/random").stat().st_ino
     assert contents(found).files == contents(tree).files
     assert 700_001 <= contents(found).size_bytes < 800_000, "the zeros are holes now"
@@ -206,7 +206,7 @@ def test_an_uncompressed_tar_is_rejected(tmp_path: Path) -> None:
         read_archive(tmp_path, io.BytesIO(bytes(10_240)))
 
 
-def evil(*members: tuple[str, bytes, str]) -> bytes:
+def make_malicious_archive(*members: tuple[str, bytes, str]) -> bytes:
     buffer = io.BytesIO()
     with gzip.GzipFile(fileobj=buffer, mode="wb") as out, tarfile.open(fileobj=out, mode="w") as tar:
         for name, kind, target in members:
@@ -241,13 +241,13 @@ def test_nothing_is_written_or_linked_outside(tmp_path: Path, members: list[Any]
     (out / "secret").write_text("secret")
     members = [(name, kind, target.format(out=out)) for name, kind, target in members]
     with pytest.raises(ArchiveError):
-        read_archive(root, io.BytesIO(evil(*members)))
+        read_archive(root, io.BytesIO(make_malicious_archive(*members)))
     assert not (out / "outside").exists()
     assert not (root / "hard").exists()
 
 
 def test_an_absolute_name_is_extracted_as_a_relative_one(tmp_path: Path) -> None:
-    read_archive(tmp_path, io.BytesIO(evil(("/etc/inside", tarfile.REGTYPE, ""))))
+    read_archive(tmp_path, io.BytesIO(make_malicious_archive(("/etc/inside", tarfile.REGTYPE, ""))))
     assert (tmp_path / "etc/inside").exists()
 
 
@@ -391,7 +391,10 @@ def test_the_memory_of_a_restore_does_not_grow_with_the_files(tmp_path: Path, mo
     monkeypatch.setattr("runtime.volumes.archives.tar_reader._READ_BYTES", 4096)
 
     def measure(count: int) -> int:
-        data, root = evil(*((f"file-{n}", tarfile.REGTYPE, "") for n in range(count))), tmp_path / str(count)
+        data, root = (
+            make_malicious_archive(*((f"file-{n}", tarfile.REGTYPE, "") for n in range(count))),
+            tmp_path / str(count),
+        )
         root.mkdir()
         tracemalloc.start()
         try:
@@ -408,14 +411,14 @@ def test_the_memory_of_a_restore_does_not_grow_with_the_files(tmp_path: Path, mo
 def test_a_link_that_cannot_be_created_fails_the_restore(tmp_path: Path, link: Any) -> None:
     """tarfile would look for the link's target in the rest of the stream, and so skip the later files."""
     with pytest.raises((ArchiveError, OSError), match=r"hard link is missing|name too long"):
-        unpacked(evil(link, ("b", tarfile.REGTYPE, "")), tmp_path)
+        unpacked(make_malicious_archive(link, ("b", tarfile.REGTYPE, "")), tmp_path)
 
 
 def test_a_file_that_is_declared_a_directory_is_not_trusted_as_one(tmp_path: Path) -> None:
     """Unlike a directory, it can still be replaced by a link. Newer versions of tarfile raise FileExistsError."""
     members = ("a", tarfile.REGTYPE, ""), ("a", tarfile.DIRTYPE, ""), ("a", tarfile.SYMTYPE, str(tmp_path))
     with pytest.raises((ArchiveError, FileExistsError)):
-        unpacked(evil(*members, ("a/outside", tarfile.REGTYPE, "")), tmp_path)
+        unpacked(make_malicious_archive(*members, ("a/outside", tarfile.REGTYPE, "")), tmp_path)
     assert not (tmp_path / "outside").exists()
 
 
@@ -424,4 +427,4 @@ def test_directories_get_their_metadata_from_the_spool_file(tree: Path, tmp_path
     (tree / "a/\udcff\n").mkdir(0o500)
     for folder in (tree, tree / "a"):
         os.utime(folder, (5, 5))
-    assert shape(unpacked(packed(tree, "zstd"), tmp_path)) == shape(tree)
+    assert describe_files(unpacked(packed(tree, "zstd"), tmp_path)) == describe_files(tree)

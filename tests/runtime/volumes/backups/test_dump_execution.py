@@ -289,7 +289,7 @@ def test_older_nodes_get_no_dump() -> None:
         ]
 
 
-class Played:
+class FakeCommand:
     """A command that prints `pieces`, and exits with status 0."""
 
     def __init__(self, pieces: list[bytes]) -> None:
@@ -312,7 +312,7 @@ async def test_output_is_complete_only_with_its_end_marker(size: int, cut: int) 
     mark, rows = b"0123456789abcdef", ROWS[:size]
 
     async def store(*pieces: bytes) -> bytes:
-        stored = [piece async for piece in _DumpChunks(Played(list(pieces)), mark, "zstd", StderrTail())]
+        stored = [piece async for piece in _DumpChunks(FakeCommand(list(pieces)), mark, "zstd", StderrTail())]
         return b"".join(unpack_dump(io.BytesIO(b"".join(stored))))
 
     assert await store(rows + mark[:cut], mark[cut:]) == rows

@@ -48,10 +48,10 @@ from runtime.volumes.results import ArchiveRefused
 from tests.runtime.volumes.backups.test_volume_backups import (  # noqa: F401
     HELD,
     Node,
-    quick_keys,
+    corrupt_and_restore,
+    fast_key_derivation,
     run,
     s3,
-    spoil_and_restore,
 )
 
 
@@ -116,11 +116,11 @@ def edit(root, noise, action, name, other, at):
 @pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.lists(_EDITS, max_size=5), min_size=2, max_size=5))
-def test_each_backup_equals_the_tar_of_its_time(nights):
+def test_each_backup_equals_the_tar_of_its_time(nightly):
     with tempfile.TemporaryDirectory() as name:
         root, noise, wanted = Path(name), random.Random(1), []
         chain = Chain(root)
-        for edits in nights:
+        for edits in nightly:
             for each in edits:
                 edit(root, noise, *each)
             added = chain.add(is_settled=False)
@@ -128,7 +128,7 @@ def test_each_backup_equals_the_tar_of_its_time(nights):
             pieces = []
             write_archive(root, pieces.append, "zstd")
             wanted.append(unpack(b"".join(pieces)))
-        assert [unpack(chain.rebuild(number)) for number in range(len(nights))] == wanted
+        assert [unpack(chain.rebuild(number)) for number in range(len(nightly))] == wanted
 
 
 def test_only_changed_files_are_read_and_only_changed_blocks_stored(tmp_path, monkeypatch):
@@ -176,8 +176,8 @@ def test_no_damage_of_an_index_or_of_needed_data_goes_unnoticed(tmp_path):
         read_archive(tmp_path, io.BytesIO(chain.indexes[1]))
 
 
-class Nights:
-    """A node with an incremental schedule, whose volume has the file of `spoil_and_restore`."""
+class NightlyBackups:
+    """A node with an incremental schedule, whose volume has the file of `corrupt_and_restore`."""
 
     def __init__(self, folder):
         self.node, self.number = Node(folder, LEVEL), 0
@@ -198,8 +198,8 @@ class Nights:
 
 
 @pytest.fixture
-async def nights(tmp_path):
-    nights = Nights(tmp_path)
+async def nightly(tmp_path):
+    nights = NightlyBackups(tmp_path)
     (await nights.node.directory() / "file").write_bytes(HELD)
     nights.schedule()
     return nights
@@ -208,72 +208,72 @@ async def nights(tmp_path):
 @pytest.mark.slow
 @pytest.mark.parametrize("more", [{}, {"passphrase_sealed": b"esroh", "compression": "gzip"}])
 @pytest.mark.parametrize("is_s3", [False, True])
-async def test_a_backup_restores_after_those_before_it_have_expired(nights, s3, is_s3, more):  # noqa: F811
+async def test_a_backup_restores_after_those_before_it_have_expired(nightly, s3, is_s3, more):  # noqa: F811
     if is_s3:
         bucket = f"increments-{len(more)}"
-        nights.target = S3Target(bucket=bucket, endpoint=s3, access_key_id="id", secret_key_sealed=b"terces")
-        await trio.to_thread.run_sync(lambda: S3Store(nights.target, "x", "y")._client().create_bucket(Bucket=bucket))
-    nights.schedule(keep=Retention(count=1), **more)
-    made = [await nights.make() for _ in range(3)]
+        nightly.target = S3Target(bucket=bucket, endpoint=s3, access_key_id="id", secret_key_sealed=b"terces")
+        await trio.to_thread.run_sync(lambda: S3Store(nightly.target, "x", "y")._client().create_bucket(Bucket=bucket))
+    nightly.schedule(keep=Retention(count=1), **more)
+    made = [await nightly.make() for _ in range(3)]
     assert [(each.deleted, each.warning) for each in made] == [(0, ""), (1, ""), (1, "")]
     assert made[2].size_bytes < 2000 < len(HELD) < made[0].size_bytes
-    verified = await nights.node.backups.verify("nightly")
+    verified = await nightly.node.backups.verify("nightly")
     assert (verified.name, verified.size_bytes) == (made[2].stored, made[2].size_bytes)
-    await spoil_and_restore(nights.node, made[2].stored)
+    await corrupt_and_restore(nightly.node, made[2].stored)
     if more and not is_s3:
-        assert all(path.read_bytes().startswith(b"hivemind-sealed") for path in nights.data.iterdir())
+        assert all(path.read_bytes().startswith(b"hivemind-sealed") for path in nightly.data.iterdir())
 
 
-async def test_the_data_of_a_chain_is_deleted_with_its_last_backup(nights, monkeypatch):
+async def test_the_data_of_a_chain_is_deleted_with_its_last_backup(nightly, monkeypatch):
     monkeypatch.setattr(incremental_store, "MAX_CHAIN_LENGTH", 3)
-    nights.schedule(keep=Retention(count=2))
-    assert await nights.list_bases(4) == [1, 1, 1, 4]
-    assert len(list(nights.data.iterdir())) == 4
-    assert await nights.list_bases(1) == [4]
-    assert len(list(nights.data.iterdir())) == 2
-    nights.schedule(keep=Retention(count=2), incremental=False)
-    assert await nights.list_bases(2) == [0, 0]
-    assert list(nights.data.iterdir()) == []
+    nightly.schedule(keep=Retention(count=2))
+    assert await nightly.list_bases(4) == [1, 1, 1, 4]
+    assert len(list(nightly.data.iterdir())) == 4
+    assert await nightly.list_bases(1) == [4]
+    assert len(list(nightly.data.iterdir())) == 2
+    nightly.schedule(keep=Retention(count=2), incremental=False)
+    assert await nightly.list_bases(2) == [0, 0]
+    assert list(nightly.data.iterdir()) == []
 
 
-async def test_a_chain_ends_when_its_changes_outweigh_its_full_backup(nights):
-    assert await nights.list_bases(1) == [1]
-    (await nights.node.directory() / "more").write_bytes(HELD[::-1] + HELD[:9999])
-    assert await nights.list_bases(3) == [1, 3, 3]
+async def test_a_chain_ends_when_its_changes_outweigh_its_full_backup(nightly):
+    assert await nightly.list_bases(1) == [1]
+    (await nightly.node.directory() / "more").write_bytes(HELD[::-1] + HELD[:9999])
+    assert await nightly.list_bases(3) == [1, 3, 3]
 
 
 @pytest.mark.slow
-async def test_no_increment_builds_on_an_unrestorable_backup(nights):
-    await nights.list_bases(2)
-    first = min(nights.data.iterdir())
+async def test_no_increment_builds_on_an_unrestorable_backup(nightly):
+    await nightly.list_bases(2)
+    first = min(nightly.data.iterdir())
     first.write_bytes(first.read_bytes().replace(HELD[:50], bytes(50)))
     with pytest.raises(ArchiveRefused, match=f"is damaged: its data {first.name} has a wrong block"):
-        await nights.node.backups.verify("nightly")
+        await nightly.node.backups.verify("nightly")
     at_s = run(2).started_at_s + 0.5
     failed = BackupResult(number=1, node_id="n1", started_at_s=at_s, ended_at_s=at_s, error="damaged")
-    nights.current = replace(nights.current, last_verification=failed)
-    assert await nights.list_bases(2) == [3, 3]
+    nightly.current = replace(nightly.current, last_verification=failed)
+    assert await nightly.list_bases(2) == [3, 3]
 
-    sorted(nights.data.iterdir())[2].unlink()
+    sorted(nightly.data.iterdir())[2].unlink()
     with pytest.raises(ArchiveRefused, match=r"its data data/\S+ is missing"):
-        await nights.node.backups.verify("nightly")
-    made = await nights.make()
+        await nightly.node.backups.verify("nightly")
+    made = await nightly.make()
     assert (parse_backup_name(made.stored).base, "is missing" in made.warning) == (5, True)
 
-    (nights.data.parent / made.stored).write_bytes(b"damaged")
-    assert await nights.list_bases(1) == [6]
+    (nightly.data.parent / made.stored).write_bytes(b"damaged")
+    assert await nightly.list_bases(1) == [6]
     for passphrase, bases in ((b"one", [7, 7]), (b"another", [9, 9]), (None, [11, 11])):
-        nights.schedule(passphrase_sealed=passphrase)
-        assert await nights.list_bases(2) == bases
-        await nights.node.backups.verify("nightly")
+        nightly.schedule(passphrase_sealed=passphrase)
+        assert await nightly.list_bases(2) == bases
+        await nightly.node.backups.verify("nightly")
 
 
-async def test_a_run_that_is_repeated_or_fails_harms_no_backup(nights, monkeypatch):
-    nights.schedule(keep=Retention(count=1))
-    await nights.make()
-    (await nights.node.directory() / "more").write_bytes(b"of the first attempt")
-    second = await nights.make()
-    (await nights.node.directory() / "more").unlink()
+async def test_a_run_that_is_repeated_or_fails_harms_no_backup(nightly, monkeypatch):
+    nightly.schedule(keep=Retention(count=1))
+    await nightly.make()
+    (await nightly.node.directory() / "more").write_bytes(b"of the first attempt")
+    second = await nightly.make()
+    (await nightly.node.directory() / "more").unlink()
     write = DirectoryStore.write
 
     async def fail_for_indexes(self, name, pieces):
@@ -284,19 +284,19 @@ async def test_a_run_that_is_repeated_or_fails_harms_no_backup(nights, monkeypat
     with monkeypatch.context() as patch:
         patch.setattr(DirectoryStore, "write", fail_for_indexes)
         with pytest.raises(StoreError):
-            await nights.node.backups.make(nights.current, run(2))
-    assert (await nights.node.backups.verify("nightly")).name == second.stored
-    assert (await nights.node.backups.make(nights.current, run(2))).stored == second.stored
+            await nightly.node.backups.make(nightly.current, run(2))
+    assert (await nightly.node.backups.verify("nightly")).name == second.stored
+    assert (await nightly.node.backups.make(nightly.current, run(2))).stored == second.stored
 
     async def lose_the_base(self, name, pieces):
-        min(nights.data.iterdir()).rename(nights.data.parent / "aside")
+        min(nightly.data.iterdir()).rename(nightly.data.parent / "aside")
         return await write(self, name, pieces)
 
     with monkeypatch.context() as patch:
         patch.setattr(DirectoryStore, "write", lose_the_base)
         with pytest.raises(StoreError, match="was deleted meanwhile"):
-            await nights.make()
-    assert [each.name for each in await nights.node.backups.stored("nightly")] == [second.stored]
+            await nightly.make()
+    assert [each.name for each in await nightly.node.backups.stored("nightly")] == [second.stored]
 
 
 def test_only_the_schedules_own_earlier_data_is_unused():

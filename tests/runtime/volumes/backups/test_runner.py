@@ -21,7 +21,7 @@ from tests.consensus.apply.test_volume_backup import feed_with, spec
 from tests.support.contained import record_failures
 
 
-class PlayedBackups:
+class FakeBackups:
     """Backups that finish when `go` is set."""
 
     def __init__(self) -> None:
@@ -48,7 +48,7 @@ class PlayedBackups:
         return StoredBackup("b", 5)
 
 
-class Shaky:
+class FlakyProposer:
     """A proposer that finds no leader at first."""
 
     def __init__(self, fsm: StateMachine) -> None:
@@ -65,7 +65,7 @@ class Shaky:
 @pytest.fixture
 async def world(nursery: trio.Nursery) -> Any:
     feed = feed_with(spec(), spec("elsewhere", volume="data"))
-    played, proposer = PlayedBackups(), Shaky(feed.fsm)
+    played, proposer = FakeBackups(), FlakyProposer(feed.fsm)
 
     async def caught_up() -> None:
         await trio.lowlevel.checkpoint()
@@ -143,7 +143,7 @@ async def test_a_restarted_daemon_starts_its_backups_again(world: Any, nursery: 
     assert played.begun == [("nightly", 1)] * 2
 
 
-async def add_schedules(proposer: Shaky, names: str, **options: Any) -> None:
+async def add_schedules(proposer: FlakyProposer, names: str, **options: Any) -> None:
     for name in names:
         await proposer.propose(c.CreateVolume(Volume(name=name, created_at_s=1.0, node_id="n1")))
         await proposer.propose(c.CreateBackupSchedule(spec(name, volume=name, **options)))
@@ -181,8 +181,8 @@ async def test_a_run_that_gets_no_slot_reports_it(world: Any, autojump_clock: An
 async def test_interrupted_runs_back_off_after_crashes(
     nursery: trio.Nursery, autojump_clock: Any, crashes: int, pause_s: float
 ) -> None:
-    feed, played = feed_with(), PlayedBackups()
-    proposer: Any = Shaky(feed.fsm)
+    feed, played = feed_with(), FakeBackups()
+    proposer: Any = FlakyProposer(feed.fsm)
     await add_schedules(proposer, "abc")
     feed.accepted(c.TriggerBackup("a"), c.BeginVerification("b"))
     played.go.set()

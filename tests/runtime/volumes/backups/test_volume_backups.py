@@ -50,7 +50,7 @@ HELD = random.Random("held").randbytes(900_000)
 
 
 @pytest.fixture(autouse=True)
-def quick_keys(monkeypatch: pytest.MonkeyPatch) -> None:
+def fast_key_derivation(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(encryption, "OPERATIONS", argon2id.OPSLIMIT_MIN)
     monkeypatch.setattr(encryption, "MEMORY_BYTES", argon2id.MEMLIMIT_MIN)
 
@@ -85,7 +85,7 @@ async def node(tmp_path: Path, level: int) -> Node:
     return node
 
 
-async def spoil_and_restore(node: Node, name: str) -> None:
+async def corrupt_and_restore(node: Node, name: str) -> None:
     (await node.directory() / "file").write_bytes(b"spoilt")
     found = await node.backups.restore("nightly", name, "v")
     node.host.bind("v", found)
@@ -109,7 +109,7 @@ async def test_the_last_backup_of_earlier_data_stays(tmp_path: Path) -> None:
     node.world.feed.accepted(ResetVolume("v"))
     await node.directory()
     empty = await last_of_three()
-    await spoil_and_restore(node, good)
+    await corrupt_and_restore(node, good)
     restored = await last_of_three()
     assert [each.name for each in await node.backups.stored("nightly")] == [restored, empty, good]
 
@@ -131,7 +131,7 @@ async def test_backup_and_restore_with_a_directory_store(node: Node, tmp_path: P
         (made[2].stored, made[2].size_bytes),
         (made[1].stored, made[1].size_bytes),
     ]
-    await spoil_and_restore(node, made[1].stored)
+    await corrupt_and_restore(node, made[1].stored)
     for missing in (made[0].stored, "../../n1/secret", "notes"):
         with pytest.raises(BackupMissing):
             await node.backups.restore("nightly", missing, "v")
@@ -165,7 +165,7 @@ async def test_an_interrupted_backup_leaves_no_file(
     (folder / f".{first.stored}.unfinished").write_bytes(b"of a daemon that was killed")
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(os, "fsync", _full)
+        patch.setattr(os, "fsync", _raise_disk_full)
         with pytest.raises(StoreError, match="No space left on device"):
             await node.backups.make(schedule, run(2))
     assert [path.name for path in folder.iterdir()] == [first.stored], "and the old one is not deleted"
@@ -177,7 +177,7 @@ async def test_an_interrupted_backup_leaves_no_file(
     assert len(list(folder.iterdir())) == 1
 
 
-def _full(_: int) -> None:
+def _raise_disk_full(_: int) -> None:
     raise OSError(28, os.strerror(28))
 
 
@@ -189,7 +189,7 @@ async def test_an_encrypted_backup_needs_its_passphrase(node: Node, tmp_path: Pa
     stored = tmp_path / "b/nightly" / made.stored
     assert stored.name.endswith(".tar.gz.sealed")
     assert stored.read_bytes().startswith(MAGIC)
-    await spoil_and_restore(node, made.stored)
+    await corrupt_and_restore(node, made.stored)
     node.scheduled(target, passphrase_sealed=b"gnorw")
     with pytest.raises(ArchiveRefused, match="passphrase is wrong"):
         await node.backups.restore("nightly", made.stored, "v")
@@ -411,7 +411,7 @@ async def test_stores_with_stricter_rules_than_moto_work(
     strict_s3.may_list_uploads = False
     await node.backups.make(schedule, run(4))
     assert len(await node.backups.stored("nightly")) == 3
-    await spoil_and_restore(node, large.stored)
+    await corrupt_and_restore(node, large.stored)
 
 
 @pytest.mark.slow
@@ -467,7 +467,7 @@ async def test_a_restore_continues_after_its_connection_broke(
         return read(body, size)
 
     monkeypatch.setattr(StreamingBody, "read", breaks_off)
-    await spoil_and_restore(node, made.stored)
+    await corrupt_and_restore(node, made.stored)
     assert calls > 4
 
     def fails(body: Any, size: int) -> Any:
@@ -507,7 +507,7 @@ async def test_all_backups_of_a_passphrase_share_one_derivation_but_no_nonce(
         schedule = node.scheduled(DirectoryTarget(path=str(tmp_path)), passphrase_sealed=b"pw", incremental=incremental)
         made = await node.backups.make(schedule, run(number))
         await node.backups.verify("nightly")
-    await spoil_and_restore(node, made.stored)
+    await corrupt_and_restore(node, made.stored)
     starts = [path.read_bytes()[len(MAGIC) :] for path in (tmp_path / "nightly").rglob("*.sealed*")]
     assert (len(derived), len({start[:16] for start in starts}), len({start[16:40] for start in starts})) == (1, 1, 6)
 

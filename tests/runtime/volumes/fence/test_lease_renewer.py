@@ -15,7 +15,7 @@ from consensus.model.volume_group import LEASE_S, VolumePolicy
 from runtime.tasks.health_observations import FENCED
 from runtime.volumes.fence.plan import FencePlan
 from tests.consensus.making import founded_machine
-from tests.hivemind.orchestrator.test_volume_groups import make_copied
+from tests.hivemind.orchestrator.test_volume_groups import make_replicated
 from tests.runtime.volumes.fence.machine import NODE, Machine
 from tests.support.jumping_clock import clock_without_threads
 
@@ -76,7 +76,7 @@ async def test_the_fence_of_a_replica_leaves_other_apps_alone(autojump_clock):
 
 
 def test_a_holder_releases_replaced_data_only_when_no_container_mounts_it():
-    plan = FencePlan(make_copied().state, NODE, is_current=True)
+    plan = FencePlan(make_replicated().state, NODE, is_current=True)
     old, new, nothing = frozenset({"hivemind_pool-old"}), plan.fenced, frozenset()
     assert len(new) == 1
     assert plan.choose(enforced=old, mounted=nothing, planned=new) == new
@@ -327,7 +327,7 @@ async def test_a_container_that_cannot_be_fenced_disarms_its_group_and_a_brief_f
 
 
 def test_the_replica_of_a_lost_writer_gets_a_successor_only_when_the_failover_begins():
-    cluster = make_copied()
+    cluster = make_replicated()
     before = [task.id for task in cluster.tasks("db")]
     cluster.set_status(NODE, NodeStatus.LOST)
     assert [task.id for task in cluster.tasks("db")] == before

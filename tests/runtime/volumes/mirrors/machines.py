@@ -29,10 +29,10 @@ from tests.support.pools import SMALL
 
 NEVER_S = 1e6
 """A period with which rounds are taken only when a link begins, or when the test asks for one."""
-PATIENCE_S = 90
+TIMEOUT_S = 90
 
 
-class Line(FakeStream):
+class WriterStream(FakeStream):
     """A writer's end of a stream to a machine. It waits for the machine's `before_data` with each piece."""
 
     def __init__(self, stream, machine):
@@ -55,7 +55,7 @@ class Channel(FakeChannel):
     @asynccontextmanager
     async def open_stream(self, node_id, service, request, *, index=0):
         async with super().open_stream(node_id, service, request) as stream:
-            yield Line(stream, self._site.machines[node_id])
+            yield WriterStream(stream, self._site.machines[node_id])
 
     def serve_stream(self, service, handler):
         async def serve(peer, body, stream):
@@ -145,7 +145,7 @@ class Machine:
         except FileNotFoundError:  # The cleaner's thread may remove the folder at any time.
             return []
 
-    def find_copy(self, volume="data") -> Path:
+    def find_reported_snapshot(self, volume="data") -> Path:
         """Return the snapshot that this machine reports."""
         key = self.site.keys[volume]
         return self.root / "mirrors" / key / self.mirrors.store.get_round(key).snapshot
@@ -206,7 +206,7 @@ class Site:
 
 
 @asynccontextmanager
-async def open_site(folder, pools, *, period_s=NEVER_S, patience_s=PATIENCE_S):
+async def open_site(folder, pools, *, period_s=NEVER_S, patience_s=TIMEOUT_S):
     with trio.fail_after(patience_s):
         async with trio.open_nursery() as nursery:
             yield Site(folder, pools, nursery, period_s)
@@ -232,7 +232,7 @@ def read_tree(top: Path):
     return tree
 
 
-def come_to_rest(root: Path) -> None:
+def sync_deleted_snapshots(root: Path) -> None:
     """Have the kernel free the space of deleted snapshots now, which it would do within half a minute."""
     subprocess.run(["btrfs", "-q", "filesystem", "sync", root], check=True)
     subprocess.run(["btrfs", "-q", "subvolume", "sync", root], check=True)

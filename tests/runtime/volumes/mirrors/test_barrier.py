@@ -31,14 +31,14 @@ async def test_only_a_failover_or_a_reboot_fails_an_open_request(tmp_path, btrfs
             for text in ("first", "second"):
                 (data / name).write_text(text)
                 await barrier.wait("default", began_s)
-                assert (b.find_copy() / name).read_text() == text
+                assert (b.find_reported_snapshot() / name).read_text() == text
 
         async with trio.open_nursery() as clients:
             for name in "wxyz":
                 clients.start_soon(write, name)
-        snapshot = b.find_copy()
+        snapshot = b.find_reported_snapshot()
         await barrier.wait("default", began_s)
-        assert b.find_copy() == snapshot
+        assert b.find_reported_snapshot() == snapshot
 
         site.world.feed.accepted(c.BeginHandover("data", "b"))
         await until(lambda: site.end_tasks() or site.group.writer == "b")

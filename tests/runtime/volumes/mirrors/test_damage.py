@@ -62,7 +62,7 @@ async def test_a_scrub_finds_a_damaged_replica_which_stays_until_its_successor_i
         await b.stop()
         await b.start()
         assert list(await report(b)) == ["volume-damaged.data@b"]
-        old, sync = b.find_copy(), b.mirrors.store.sync
+        old, sync = b.find_reported_snapshot(), b.mirrors.store.sync
 
         async def sync_and_damage(not_before_s):
             b.mirrors.store.sync = sync
@@ -117,7 +117,7 @@ async def test_a_damaged_writer_stays_until_a_user_follows_the_alert(tmp_path, b
         message = (await report(a))["volume-damaged.data@a"]
         assert "files: f\\xf6to\\u000a. Switch to the replica with `hivemind volume move data b -n default`" in message
         await a.deliver(b)
-        assert (site.group.writer, read_tree(b.find_copy())) == ("a", expected)
+        assert (site.group.writer, read_tree(b.find_reported_snapshot())) == ("a", expected)
 
         await move(site, b)
         assert read_tree(await b.host.mount("data")) == expected
@@ -142,12 +142,12 @@ async def test_with_damage_on_both_nodes_nothing_is_replaced_until_the_writer_is
         await move(site, b)
         assert (site.group.writer, "on node b is damaged" in site.group.setback.problem) == ("a", True)
 
-        (data / "one").write_bytes((b.find_copy() / "one").read_bytes())
+        (data / "one").write_bytes((b.find_reported_snapshot() / "one").read_bytes())
         assert list(await report(a)) == ["volume-damaged.data@b"]
         await a.deliver(b)
         await a.deliver(b)
         assert not await report(b)
-        assert read_tree(b.find_copy()) == read_tree(data)
+        assert read_tree(b.find_reported_snapshot()) == read_tree(data)
 
 
 async def test_a_regular_scrub_reports_errors_outside_of_volumes_until_they_are_gone(tmp_path, btrfs_pool, monkeypatch):

@@ -24,7 +24,7 @@ def copy_disk(source, target):
     subprocess.run(["cp", "--sparse=always", source, target], check=True)
 
 
-async def go_back(site, machine, writer, mirror, earlier):
+async def roll_back_disk(site, machine, writer, mirror, earlier):
     """Write `yesterday`, save the machine's disk, write `today`, and switch the machine off with the saved disk."""
     (data,) = await site.create(writer)
     (data / "yesterday").touch()
@@ -46,7 +46,7 @@ def list_rows(folder):
 async def test_the_newer_data_of_a_replica_is_retained_with_an_alert(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
-        await go_back(site, a, a, b, tmp_path / "earlier")
+        await roll_back_disk(site, a, a, b, tmp_path / "earlier")
         line = a.host.data.line("data")
         await a.start()
         await a.deliver(b)
@@ -54,7 +54,7 @@ async def test_the_newer_data_of_a_replica_is_retained_with_an_alert(tmp_path, b
         (kept,) = site.world.state.kept_copies.values()
         assert (kept.node_id, kept.reason, kept.expires) == ("b", "newer", False)
         assert list_rows(b.host.pool.get_subvolume_path(kept.engine_name)) == ["today", "yesterday"]
-        assert list_rows(b.find_copy()) == ["yesterday"]
+        assert list_rows(b.find_reported_snapshot()) == ["yesterday"]
         alerts = {key: alert.severity for key, alert in site.world.state.alerts.items()}
         assert alerts == dict.fromkeys((f"copy-kept.{kept.id}", "disk-reverted.a"), Severity.CRITICAL)
         assert a.host.data.line("data") != line, "its backups must not push out those with the newer data"
@@ -68,21 +68,21 @@ async def test_the_newer_data_of_a_replica_is_retained_with_an_alert(tmp_path, b
 async def test_a_replica_that_cannot_retain_its_newer_data_is_not_synced(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
-        await go_back(site, a, a, b, tmp_path / "earlier")
+        await roll_back_disk(site, a, a, b, tmp_path / "earlier")
         site.world.leaderless = True
         await a.start()
         link = await a.get_link(b)
         assert "has newer data than the writer" in await until(lambda: link.problem)
-        assert list_rows(b.find_copy()) == ["today", "yesterday"]
+        assert list_rows(b.find_reported_snapshot()) == ["today", "yesterday"]
 
 
 async def test_a_replica_whose_disk_was_rolled_back_catches_up_and_retains_nothing(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
-        await go_back(site, b, a, b, tmp_path / "earlier")
+        await roll_back_disk(site, b, a, b, tmp_path / "earlier")
         await b.start()
         await a.deliver(b)
-        assert list_rows(b.find_copy()) == ["today", "yesterday"]
+        assert list_rows(b.find_reported_snapshot()) == ["today", "yesterday"]
         assert not site.world.state.kept_copies
 
 

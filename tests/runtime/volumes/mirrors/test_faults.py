@@ -21,7 +21,7 @@ from runtime.volumes.mirrors.store import lock_folder
 from runtime.volumes.mirrors.wire import SERVICE, Follow, ReplicationStream, Reply
 from runtime.volumes.pool import btrfs
 from tests.runtime.peer_net import FakeStream
-from tests.runtime.volumes.mirrors.machines import PATIENCE_S, open_site, read_tree, until
+from tests.runtime.volumes.mirrors.machines import TIMEOUT_S, open_site, read_tree, until
 from tests.support.pools import SMALL, unmount_pool
 
 MIB = 1 << 20
@@ -43,7 +43,7 @@ def fill_pool(machine, *, free_bytes):
 async def read_reported(machine):
     """Return the trees that a failover to the machine would get."""
     (_,) = {status.round for status in (await machine.report()).values()}
-    return [read_tree(machine.find_copy(volume)) for volume in machine.site.volumes]
+    return [read_tree(machine.find_reported_snapshot(volume)) for volume in machine.site.volumes]
 
 
 @pytest.fixture
@@ -249,7 +249,7 @@ async def test_a_full_copy_follows_if_the_parent_is_useless(tmp_path, btrfs_pool
         folders = await site.create(a)
         site.arrange(a, b)
         await a.deliver(b)
-        parent = b.find_copy()
+        parent = b.find_reported_snapshot()
         btrfs.delete_subvolume(parent)
         if damage == "foreign":
             btrfs.create_subvolume(b.root / "tmp" / "other")
@@ -343,7 +343,7 @@ async def test_an_incomplete_handover_is_aborted(tmp_path, btrfs_pool, monkeypat
 
             async def write_and_deliver(steps, patience_s):
                 (data / "rows").write_bytes(os.urandom(10))
-                return await deliver(steps, PATIENCE_S)
+                return await deliver(steps, TIMEOUT_S)
 
             monkeypatch.setattr(handover.HandoverRunner, "_deliver_round", write_and_deliver)
             cause = "a program on node a still writes"

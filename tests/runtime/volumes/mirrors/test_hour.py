@@ -81,7 +81,7 @@ async def test_time_per_increment_and_disk_use_stay_constant(tmp_path, btrfs_poo
             finally:
                 stop.set()
         await link.deliver()
-        assert (mirror.find_copy() / "db").read_bytes() == (data / "db").read_bytes()
+        assert (mirror.find_reported_snapshot() / "db").read_bytes() == (data / "db").read_bytes()
 
     # The first third is left out: until each page was overwritten once, the file's first extent is still in use.
     middle, last = spans[SPANS // 3 : 2 * SPANS // 3], spans[2 * SPANS // 3 :]

@@ -19,7 +19,7 @@ from runtime.volumes.results import PathMissing
 from tests.runtime.volumes.mirrors.machines import open_site, until
 
 
-async def bring_back(site, old, new):
+async def rejoin_former_writer(site, old, new):
     """Return the kept copies by volume. The new writer's rounds arrive before the comparison."""
     site.world.bring_back(old.host)
     await old.start()
@@ -52,7 +52,7 @@ async def test_only_unreplicated_files_are_listed_fetched_and_recovered(tmp_path
         (live / "repeated").write_text("late")
         (live / "rewritten").write_text("later")
 
-        copies = await bring_back(site, a, b)
+        copies = await rejoin_former_writer(site, a, b)
         key = copies["data"].id
         assert copies["idle"].comparison == Comparison(is_identical=True)
         assert copies["data"].comparison == Comparison(missing=4, modified=1)
@@ -86,7 +86,7 @@ async def test_retained_data_without_its_snapshot_is_reported_and_never_expires(
         await site.fail_over(a, b)
         for snapshot in a.list_snapshots():
             btrfs.delete_subvolume(snapshot)
-        assert not (await bring_back(site, a, b))["data"].expires
+        assert not (await rejoin_former_writer(site, a, b))["data"].expires
         (alert,) = site.world.state.alerts.values()
         assert "could not be compared" in alert.message
 
@@ -115,7 +115,7 @@ async def test_late_files_are_recovered_without_the_snapshot(tmp_path, btrfs_poo
         if was_refused:
             site.world.feed.accepted(ReportComparisons("a", {key: Comparison(problem="no snapshot")}))
 
-        await bring_back(site, a, b)
+        await rejoin_former_writer(site, a, b)
         await until(lambda: not site.world.state.kept_copies[key].comparison.problem)
         assert site.world.state.kept_copies[key].comparison == Comparison(missing=1, modified=1)
         assert await b.nodes.call("a", RECOVER_KEPT, UnreplicatedFileSelection(key)) == 1

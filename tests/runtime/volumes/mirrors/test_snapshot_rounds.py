@@ -17,7 +17,7 @@ from runtime.volumes.copying.directory_replacement import replace_contents
 from runtime.volumes.mirrors.services import PREPARE, PrepareRequest
 from runtime.volumes.pool import btrfs
 from runtime.volumes.results import VolumeNotHere
-from tests.runtime.volumes.mirrors.machines import come_to_rest, count_written, open_site, read_tree, until
+from tests.runtime.volumes.mirrors.machines import count_written, open_site, read_tree, sync_deleted_snapshots, until
 from tests.runtime.volumes.sync.test_folder_sync import write
 
 MIB = 1 << 20
@@ -46,19 +46,19 @@ async def test_a_replica_syncs_incrementally_and_idles_with_the_volume(tmp_path,
         fill(data)
         site.arrange(a, b)
         await until(lambda: site.group.mirrors == (Mirror("b", current=True),))
-        assert read_tree(b.find_copy()) == read_tree(data)
+        assert read_tree(b.find_reported_snapshot()) == read_tree(data)
 
         for number in range(3):
             # Without an fsync: the kernel alone would keep it in memory for half a minute.
             (data / "small").write_text(str(number))
             assert 0 < (await a.deliver(b)).size_bytes < MIB // 10
-            assert read_tree(b.find_copy()) == read_tree(data)
+            assert read_tree(b.find_reported_snapshot()) == read_tree(data)
         assert (len(a.list_snapshots()), len(b.list_snapshots())) == (2, 1)
 
         for _ in range(2):
             await a.deliver(b)
         for machine in (a, b):
-            come_to_rest(machine.root)
+            sync_deleted_snapshots(machine.root)
         before, written = (await b.report())["data"], [count_written(each.root) for each in (a, b)]
         for _ in range(3):
             assert (await a.deliver(b)).size_bytes == 0
@@ -70,11 +70,11 @@ async def test_a_replica_syncs_incrementally_and_idles_with_the_volume(tmp_path,
 
         (data / "small").write_text("awake")
         await a.deliver(b)
-        assert read_tree(b.find_copy()) == read_tree(data)
+        assert read_tree(b.find_reported_snapshot()) == read_tree(data)
 
         await trio.to_thread.run_sync(replace_contents, data, lambda new: (new / "restored").write_text("old"))
         await a.deliver(b)
-        assert list(read_tree(b.find_copy())) == ["restored"]
+        assert list(read_tree(b.find_reported_snapshot())) == ["restored"]
 
         site.arrange(a)
         await until(lambda: not site.world.state.mirror_discards)
@@ -121,7 +121,7 @@ async def test_after_a_failover_all_replicas_continue_incrementally(tmp_path, bt
         await a.start()
         link = await b.get_link(a)
         assert (await until(lambda: link.delivered)).size_bytes < MIB
-        assert read_tree(a.find_copy()) == read_tree(third.find_copy()) == read_tree(promoted)
+        assert read_tree(a.find_reported_snapshot()) == read_tree(third.find_reported_snapshot()) == read_tree(promoted)
         assert (data / "small").read_text() == "lost"
 
 
@@ -184,12 +184,12 @@ async def test_a_nested_subvolume_stops_syncing_and_is_reported(tmp_path, btrfs_
         await link.deliver()
         btrfs.create_subvolume(data / "inner")
         assert f"{data}/inner is a btrfs subvolume" in await until(lambda: link.problem)
-        assert read_tree(b.find_copy()) == {}
+        assert read_tree(b.find_reported_snapshot()) == {}
 
         btrfs.delete_subvolume(data / "inner")
         (data / "plain").mkdir()
         await link.deliver()
-        assert list(read_tree(b.find_copy())) == ["plain"]
+        assert list(read_tree(b.find_reported_snapshot())) == ["plain"]
 
 
 async def test_a_copy_without_a_record_is_kept(tmp_path, btrfs_pool):
@@ -231,8 +231,8 @@ async def test_a_rollback_and_its_undo_reach_the_replica_as_small_increments(tmp
             assert not first.is_full
             assert first.size_bytes < MIB // 10
             await a.deliver(b)
-            assert read_tree(b.find_copy()) == read_tree(data)
-            assert (b.find_copy() / "small").read_text() == text
+            assert read_tree(b.find_reported_snapshot()) == read_tree(data)
+            assert (b.find_reported_snapshot() / "small").read_text() == text
 
         site.world.stop_apps()
         a.host.bind("data", await a.host.data.copy("before", "data"))

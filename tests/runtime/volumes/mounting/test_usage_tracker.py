@@ -23,7 +23,7 @@ class Found(Struct):
     reads: frozenset[str] = frozenset()
 
 
-class PlayedEngine:
+class FakeEngine:
     def __init__(self) -> None:
         self.found: list[Found] = []
 
@@ -32,12 +32,12 @@ class PlayedEngine:
 
 
 @pytest.fixture
-def engine() -> PlayedEngine:
-    return PlayedEngine()
+def engine() -> FakeEngine:
+    return FakeEngine()
 
 
 @pytest.fixture
-def uses(engine: PlayedEngine) -> VolumeUsageTracker:
+def uses(engine: FakeEngine) -> VolumeUsageTracker:
     given: Any = engine
     return VolumeUsageTracker(
         given, {}, lambda task_id: {"web.1": ["v", "w"]}.get(task_id, []), lambda name: f"copy-of-{name}"
@@ -67,7 +67,7 @@ async def test_a_volume_is_not_replaced_while_a_container_starts(uses: VolumeUsa
 
 @pytest.mark.parametrize(("status", "busy"), [("running", True), ("paused", True), ("exited", False)])
 async def test_a_volume_is_not_replaced_while_a_container_runs(
-    uses: VolumeUsageTracker, engine: PlayedEngine, status: str, busy: bool
+    uses: VolumeUsageTracker, engine: FakeEngine, status: str, busy: bool
 ) -> None:
     engine.found = [Found(status, {labels.TASK: "web.1"}), Found("running", {labels.TASK: "other.1"})]
     with uses.replacing("v"):

@@ -19,7 +19,7 @@ from runtime.volumes.pool import quotas
 from runtime.volumes.pool_moves import PoolMoves, is_worth_another_pass
 from runtime.volumes.results import VolumeBusy
 from runtime.volumes.sync import last_sync_record
-from tests.runtime.volumes.hosts import World, pieces_of
+from tests.runtime.volumes.hosts import World, as_chunks
 from tests.support.pools import MIB
 from tests.support.waiting import wait_until_async
 
@@ -41,7 +41,7 @@ async def host(tmp_path, btrfs_pool):
 
 
 @asynccontextmanager
-async def moving(host):
+async def run_moves(host):
     world = host.world
     parts = host.engine, host.provider, host.cleaner, host.data
     moves = PoolMoves(*parts, pool=host.pool, fsm=world.feed.fsm, proposer=world, caught_up=trio.lowlevel.checkpoint)
@@ -75,13 +75,13 @@ async def test_volumes_move_together_with_the_last_writes_and_the_old_copies_are
     world, folders = host.world, [await host.mount(name) for name in NAMES]
     last_sync_record.write_sync_record(folders[0], b"base")
     line = host.data.line("data")
-    async with moving(host):
+    async with run_moves(host):
         await reach(world, lambda group: group.is_stopping)
         await wait_until_async(partial(is_held, host), 60, "the move to hold the volumes")
         archive = await host.backup("data")
         for change in (host.data.restore, partial(host.data.sync, dry_run=False)):
             with pytest.raises(VolumeBusy):
-                await change("data", pieces_of(archive))
+                await change("data", as_chunks(archive))
         with pytest.raises(VolumeBusy):
             await host.mount("data")
         await stop_app(host, folders)
@@ -118,7 +118,7 @@ async def test_a_failure_is_shown_before_the_app_is_stopped(host, monkeypatch, f
         spec = ContainerSpec(name="stranger", image="i", command=("sleep", "600"), mounts=mounts)
         await host.engine.start(await host.engine.create(spec))
     try:
-        async with moving(host):
+        async with run_moves(host):
             assert reason in (await await_end(host)).problem
     finally:
         for container in await host.engine.list({}):
@@ -136,7 +136,7 @@ async def test_a_writer_outside_of_containers_fails_the_move_and_the_app_is_not_
             file.write("more")
 
     monkeypatch.setattr(trio.from_thread, "check_cancelled", write)
-    async with moving(host):
+    async with run_moves(host):
         await stop_app(host, folders)
         assert "files have changed" in (await await_end(host)).problem
         world.place_waiting("a")
@@ -167,12 +167,12 @@ async def test_a_crash_at_a_proposal_loses_no_row(host, monkeypatch, command, is
     with monkeypatch.context() as patch:
         patch.setattr(world, "propose", crash)
         patch.setattr(pool_moves._Move, "_clean_up", leave_all)
-        async with moving(host):
+        async with run_moves(host):
             if command is c.FinishHandover:
                 await stop_app(host, folders)
             await crashed.wait()
     host = world.bring_back(host)
-    async with moving(host):
+    async with run_moves(host):
         if command is c.StopForHandover:
             await stop_app(host, folders)
         setback = await await_end(host)
@@ -198,7 +198,7 @@ async def test_the_new_copies_are_kept_while_the_switch_may_have_been_committed(
         raise Unavailable("no answer")
 
     monkeypatch.setattr(world, "propose", lose_answer)
-    async with moving(host):
+    async with run_moves(host):
         await stop_app(host, folders)
         await sent.wait()
     world.feed.accepted(unanswered[0])

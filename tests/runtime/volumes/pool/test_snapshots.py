@@ -23,7 +23,7 @@ from runtime.volumes.undo.update_snapshots import PreUpdateSnapshotTaker
 from tests.consensus.apply.test_deploy_recovery_point import LABELS, begin_deploy
 from tests.consensus.apply.test_pre_update_snapshot import begin_migration
 from tests.consensus.making import spec
-from tests.runtime.volumes.hosts import World, pieces_of
+from tests.runtime.volumes.hosts import World, as_chunks
 from tests.runtime.volumes.sync.test_folder_sync import read, write
 from tests.support.pools import MIB
 
@@ -227,7 +227,7 @@ async def test_a_hook_on_another_node_waits_for_the_snapshot_and_fails_with_it(h
 
 
 async def test_a_new_limit_reaches_a_volume_that_was_created_from_retained_data(host):
-    host.bind("data", await host.data.restore("data", pieces_of(await host.backup("data"))))
+    host.bind("data", await host.data.restore("data", as_chunks(await host.backup("data"))))
     (kept,) = host.world.state.kept_copies
     host.world.feed.accepted(c.RestoreKeptCopy(kept, "old"))
     old = await host.mount("old")

@@ -12,7 +12,7 @@ from typing import Any
 
 import trio
 
-from tests.hivemind.manual.parsing import refusal
+from tests.hivemind.manual.parsing import find_usage_error
 from tests.sim.cluster.histories.commands import REPOSITORY, Call
 from tests.sim.cluster.histories.notation import Step
 from tests.sim.cluster.histories.project import DATABASES, STACK, WRONG
@@ -65,7 +65,7 @@ class Follower:
         if stack is None or not stack["next_steps"]:
             return False
         for each in stack["next_steps"]:
-            if (words := each["command"] or each["template"]) and (reason := refusal(words)):
+            if (words := each["command"] or each["template"]) and (reason := find_usage_error(words)):
                 await self._fail(f"`hivemind {' '.join(words)}` does not parse: {reason}")
         step = stack["next_steps"][0]
         if step["loses"] and _is_serving(self._user):
