@@ -85,10 +85,8 @@ def advise_persisting_data(state: State, app: App, found: Sequence[LayerData]) -
     # Unlike a copy in the project, a secret is in the very next container, so the site is never without its settings.
     secrets = [] if is_code else list(_suggest_names(state, "secrets", stack, loose))
     for name, path in secrets:
-        source = shlex.quote(f"{strip_namespace(app.name)}:{path}")
-        steps.append(
-            f"run `hivemind cp {source} {name} -n {stack}` and `hivemind secret create {name} {name} -n {stack}`"
-        )
+        fetch = f"hivemind cp {shlex.quote(f'{strip_namespace(app.name)}:{path}')} {name} -n {stack}"
+        steps.append(f"run `{fetch}` and `hivemind secret create {name} {name} --keep-newline -n {stack}`")
     if has_several:
         steps.append("save each replica's files with `hivemind cp`, because only those of a single replica are copied")
     elif moves:

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from api.formats.detection.php_project import Package, PhpProject, list_extension_packages
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.applications.images import assemble
 from tests.e2e.built_sites import load_image, open_built_site, request, run
 from tests.support import postgres_images
@@ -123,7 +124,7 @@ echo implode(' ', array_filter($all, fn ($name) => trim(@file_get_contents($name
 
     def list_advice(*words):
         refused = command_line(site.cluster, 1)(*words)
-        assert (refused.exit_code, request(site, "wiki").text) == (1, written), refused.output
+        assert (refused.exit_code, request(site, "wiki").text) == (ExitCode.CONFLICT, written), refused.output
         return [shlex.split(each) for each in re.findall("`hivemind (.*?)`", " ".join(refused.output.split()))]
 
     *_, discard = list_advice("env", "set", "A=2", "-n", "wiki")
