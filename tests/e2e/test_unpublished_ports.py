@@ -156,10 +156,13 @@ def _check_own_chain_returns_after_flush(site: Site) -> None:
     folder = argv[argv.index("--data-dir") + 1]
     search = ("sh", "-c", 'find "$0" -name engine-rules.msgpack -exec grep -l office {} +', folder)
     wait_until(lambda: site.host.exec(*search, check=False).strip(), _TIMEOUT_S, "the stored rule")
+    site.host.stop_engine()
     site.host.reload_firewall()
+    site.host.start_engine()
     wait_until(lambda: "-j office" in site.host.exec("iptables-save"), _TIMEOUT_S, "the restored rule")
     assert not site.neighbour.reaches(site.host.address, reached.PUBLISHED)
     site.host.exec("iptables", "-D", *jump)
+    wait_until(site.is_serving, _TIMEOUT_S, "a serving site after Docker's restart", errors=(*NOT_YET, KeyError))
     site.wait_closed()
 
 

@@ -244,8 +244,7 @@ class OverlayController:
         problems: list[str] = []
         try:
             await self._update_capabilities(wanted)
-            network = await self._network.find()
-            self.containers = () if network is None else network.containers
+            network, outage = await self._find_network(wanted)
             actual = await self._kernel.read_state()
             wanted = self._adjust_for_nat(exclude_own_networks(wanted, actual.own_networks), actual)
             if wanted.ranges6 and (reason := self._explain_missing_ipv6(wanted, actual)) is not None:
@@ -261,6 +260,8 @@ class OverlayController:
             # The engine cannot create a network without its own rules, so they are restored first.
             underlay = reconciler.get_underlay_link(actual.links, wanted.local_address)
             problems += await self._iptables.ensure_rules(wanted, underlay.name, self._open_routing.open_versions)
+            if outage is not None:
+                raise outage
             spec = self._network.spec(wanted, reconciler.planned_mtu(wanted, actual.links))
             if await self._ensure_network(network, spec):
                 network, actual = None, await self._kernel.read_state()
@@ -280,6 +281,20 @@ class OverlayController:
         return self._make_report(
             *wanted.problems, *problems, *unroutable, *self._names.problems(), *self._probes.problems()
         )
+
+    async def _find_network(self, wanted: OverlayPlan) -> tuple[NetworkState | None, EngineUnavailable | None]:
+        """Return the engine's network, or else the error of an engine that is down.
+
+        The firewall's rules are needed meanwhile too, because the node still forwards to other nodes' containers.
+        """
+        try:
+            network = await self._network.find()
+        except EngineUnavailable as error:
+            if await self._open_routing.needs_network(wanted):
+                raise
+            return None, error
+        self.containers = () if network is None else network.containers
+        return network, None
 
     async def _ensure_network(self, existing: NetworkState | None, spec: NetworkSpec) -> bool:
         """Create the engine's network unless `existing` can be used, and return whether it was created.

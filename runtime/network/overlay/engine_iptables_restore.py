@@ -27,6 +27,8 @@ RULES_LOST_MESSAGE = (
 _OWN = "DOCKER"
 _LINK = re.compile(r" -[io] (\S+)")
 _TARGET = re.compile(r" -[jg] (\S+)$")
+_USER_CHAIN_END = f"-A {USER_CHAIN} -j RETURN"
+"""The rule with which older engines end the chain."""
 _KERNEL_CHAINS = tuple(f"-A {name} " for name in ("PREROUTING", "INPUT", "FORWARD", "OUTPUT", "POSTROUTING"))
 _HAIRPIN = re.compile(r"-A POSTROUTING -s (\S+) -d \1 .*-j MASQUERADE")
 """The rule for a container that reaches itself through a published port."""
@@ -40,12 +42,20 @@ class EngineTableRules(Struct, frozen=True):
         own: the rules in the engine's chains.
         entries: the engine's rules in the kernel's chains.
         called: the rules of the administrator's chains to which those rules lead, by chain.
+        has_overlay_rules: whether the table also has rules of the overlay, whose loss is the mark of a flush.
     """
 
     chains: tuple[str, ...]
     own: tuple[str, ...]
     entries: tuple[str, ...]
     called: dict[str, tuple[str, ...]] = {}
+    has_overlay_rules: bool = False
+
+    @property
+    def restrictions(self) -> list[str]:
+        """The administrator's rules in DOCKER-USER that are restored; none unless one of them restricts."""
+        rules = _omit_admissions(list_rules(self.own, USER_CHAIN))
+        return [] if all(rule.endswith(" -j RETURN") for rule in rules) else rules
 
     @property
     def is_reached(self) -> bool:
@@ -96,6 +106,13 @@ class EngineRules:
             for name, rules in self.known.items()
             if name not in present or (rules.is_reached and not present[name].is_reached)
         }
+        # An engine that starts after a flush makes its own rules again, but not the administrator's.
+        before, now = self.known.get("filter"), present.get("filter")
+        if before and now and "filter" not in lost:
+            is_flushed = self._lost_at_s is not None or (before.has_overlay_rules and not now.has_overlay_rules)
+            if is_flushed and before.restrictions and set(list_rules(now.own, USER_CHAIN)) <= {_USER_CHAIN_END}:
+                chains = (f":{USER_CHAIN} - [0:0]",)
+                lost["filter"] = replace(before, chains=chains, own=tuple(before.restrictions), entries=())
         if not lost:
             self.known, self._lost_at_s = present, None
             return None
@@ -131,7 +148,7 @@ def _extract_table_rules(lines: Sequence[str], bridges: set[str]) -> EngineTable
     own = tuple(_select_engine_chain_rules(lines))
     others = {line.split()[0][1:] for line in lines if line.startswith(":") and not line.startswith(f":{_OWN}")}
     called = _follow_jumps((*own, *entries), lambda name: tuple(list_rules(rules, name)) if name in others else None)
-    return EngineTableRules(chains, own, entries, called)
+    return EngineTableRules(chains, own, entries, called, any(map(is_overlay_rule, lines)))
 
 
 def _follow_jumps(

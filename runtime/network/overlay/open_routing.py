@@ -86,6 +86,10 @@ class OpenRouting:
         """The IP versions that stay open; empty until the decision is known."""
         return (self._decision or _CLOSED).open_versions
 
+    async def needs_network(self, plan: OverlayPlan) -> bool:
+        """Return whether `update` has yet to decide by the engine's network. Raises OverlayError."""
+        return plan.routed_from is None and self._decision is None and await self._store.load() is None
+
     async def update(self, plan: OverlayPlan, network: NetworkSpec | None, kernel: Kernel) -> None:
         """Bring the decision up to date, and store it. Raises OverlayError.
 

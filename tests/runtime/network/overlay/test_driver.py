@@ -330,6 +330,28 @@ async def test_engine_rules_lost_while_no_daemon_ran_are_restored(autojump_clock
         assert "--dport 8080 -j DNAT" in machine.tables.saved
 
 
+@pytest.mark.parametrize("was_running", [True, False])
+async def test_a_flush_is_repaired_while_the_engine_is_down(autojump_clock, monkeypatch, was_running) -> None:
+    async def fail(_: object) -> None:
+        raise EngineUnavailable("the engine is down")
+
+    async def flush_and_check(overlay: OverlayController) -> None:
+        monkeypatch.setattr("runtime.network.overlay.engine_network.EngineNetwork.find", fail)
+        machine.tables = FakeTables("")
+        assert await status(overlay) == (OverlayStatus.DEGRADED, "the engine is down")
+        assert "-j HIVEMIND-ROUTED" in machine.tables.saved
+        assert "! -s 192.0.2.0/24 -i eth0 -j DROP" in machine.tables.saved
+
+    feed, machine, rule_store = founded(), Machine(), MemoryRuleStore()
+    machine.tables = FakeTables(DOCKER_20)
+    async with running(feed, machine, rule_store) as overlay:
+        assert await status(overlay) == _CONNECTED
+        if was_running:
+            await flush_and_check(overlay)
+    async with running(feed, machine, rule_store) as overlay:
+        await flush_and_check(overlay)
+
+
 async def test_failed_steps_are_reported_and_retried(autojump_clock: trio.abc.Clock) -> None:
     machine = Machine()
     machine.broken = OverlayError("cannot AddVxlan: Operation not supported")

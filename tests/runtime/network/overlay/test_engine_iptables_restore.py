@@ -169,3 +169,19 @@ def test_restored_rules_do_not_reopen_unpublished_ports() -> None:
     known.render_restore_input(tables.saved, 1.0)
     tables.restore(known.render_restore_input(tables.saved, 1.0 + GRACE_S) or "")
     assert [rule.split()[-1] for rule in _rules(tables, "FORWARD")[:2]] == [iptables_rules.ROUTED, "DOCKER-USER"]
+
+
+@pytest.mark.parametrize("cause", ["a flush that was seen", "a flush that was missed", "the administrator"])
+def test_a_restriction_returns_beside_a_restarted_engine_unless_it_was_deleted(cause: str) -> None:
+    drop = "-A DOCKER-USER ! -s 192.0.2.0/24 -i eth0 -j DROP"
+    known, before = EngineRules(), FakeTables(DOCKER_20)
+    before.restore(iptables_rules.render_restore_input(before.saved, plan_of(2), "eth0") or "")
+    known.render_restore_input(before.saved, 0.0)
+    if cause == "a flush that was seen":
+        known.render_restore_input(_FLUSHED, 0.5)
+    left = (DOCKER_20 if cause == "a flush that was missed" else before.saved).replace(f"{drop}\n", "")
+    tables = FakeTables(left.replace("--dport 8080", "--dport 9090"))
+    known.render_restore_input(tables.saved, 1.0)
+    tables.restore(known.render_restore_input(tables.saved, 1.0 + GRACE_S) or "")
+    assert (drop in tables.saved, "--dport 8080" in tables.saved) == (cause != "the administrator", False)
+    assert (known.render_restore_input(tables.saved, 9.0), known.are_rules_missing) == (None, False)
