@@ -128,7 +128,7 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(StaggeredCollection(number, worker["workercount"]))
         waiting.MAX_POLL_S = 0.25
     else:
-        config.pluginmanager.register(DurationReport(config))
+        config.pluginmanager.register(DurationReport(config), "duration-report")
         config.add_cleanup(share_builds())
 
 

@@ -19,6 +19,7 @@ WORKERS = 5
 """Of `scripts/test --rest`."""
 SETUP_S = 300
 """The allowance for installing, the demo's tour, the checks, and collecting the tests."""
+_ADVICE = "make tests cheaper, or mark repetitions `soak`: see Durations and scheduling in development.md"
 RECORD = read_record(ROOT)
 
 
@@ -33,11 +34,12 @@ def estimate_ci_s(record: Record, files: list[str]) -> float:
 
 def test_the_default_run_is_within_its_budget() -> None:
     durations = [RECORD["unit"].get(file, get_default(file)) for file in default_run.FILES]
-    assert sum(each.elapsed_s if each.cpu_s is None else each.cpu_s for each in durations) <= DEFAULT_RUN_BUDGET_S
+    total_s = sum(each.elapsed_s if each.cpu_s is None else each.cpu_s for each in durations)
+    assert total_s <= DEFAULT_RUN_BUDGET_S, _ADVICE
 
 
 def test_ci_is_within_its_budget() -> None:
-    assert estimate_ci_s(RECORD, list_test_files(ROOT)) <= CI_BUDGET_S
+    assert estimate_ci_s(RECORD, list_test_files(ROOT)) <= CI_BUDGET_S, _ADVICE
 
 
 @pytest.mark.parametrize(
@@ -56,13 +58,13 @@ def test_a_new_file_counts_towards_the_budget(file: str, duration: Duration | No
 
 
 def test_the_estimate_has_the_workers_of_ci() -> None:
-    assert f"full | rest) workers={WORKERS} ;;" in (ROOT / "scripts/test").read_text()
+    assert f"full | rest) workers={WORKERS} ;;" in (ROOT / "scripts/test").read_text(), "update WORKERS"
 
 
 def test_the_default_run_covers_each_package() -> None:
-    assert default_run.PACKAGES.keys() == set(PACKAGES)
+    assert default_run.PACKAGES.keys() == set(PACKAGES), "update PACKAGES in tests/support/default_run.py"
     for package, files in default_run.PACKAGES.items():
-        assert {file.partition("/")[0] for file in files} == {package}
+        assert {file.partition("/")[0] for file in files} == {package}, f"list only files of tests/{package} under it"
 
 
 def test_the_default_run_covers_each_section_of_the_api_reference() -> None:
@@ -74,7 +76,8 @@ def test_the_default_run_covers_each_section_of_the_api_reference() -> None:
         elif each.operation or each.tests:
             paths = [each.operation.split()[1]] if each.operation else []
             prefixes.setdefault(section, set()).update(f"/{path.split('/')[1]}" for path in paths)
-    assert default_run.API_SECTIONS.keys() == prefixes.keys()
+    assert default_run.API_SECTIONS.keys() == prefixes.keys(), "update API_SECTIONS in tests/support/default_run.py"
     for section, files in default_run.API_SECTIONS.items():
         text = "".join((ROOT / "tests" / file).read_text() for file in files)
-        assert not prefixes[section] or any(prefix in text for prefix in prefixes[section]), section
+        is_covered = not prefixes[section] or any(prefix in text for prefix in prefixes[section])
+        assert is_covered, f"in tests/support/default_run.py, choose a file that tests the routes of {section}"

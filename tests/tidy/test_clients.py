@@ -24,7 +24,7 @@ def test_the_generated_files_are_current() -> None:
 
 def test_each_operation_is_described() -> None:
     """The docstring of a handler is the text of the OpenAPI document, and of the clients' methods."""
-    assert not [route.name for route in all_routes() if not route.handler.__doc__]
+    assert not [route.name for route in all_routes() if not route.handler.__doc__], "give their handlers docstrings"
 
 
 class QuotaItem(Struct, frozen=True):

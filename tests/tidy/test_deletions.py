@@ -70,7 +70,7 @@ def test_the_installers_remove_only_the_program_unless_they_purge() -> None:
         for line in (ROOT / file).read_text().splitlines()
         if re.search(r"\brm -\w*r", line) and re.search(r"\$\{?(data|settings)|/var/lib|/etc", line)
     ]
-    assert len(lines) == 2
+    assert len(lines) == 2, f"remove data and settings only in the one purge line of each installer: {lines}"
     assert all(re.match(r'if \[ ("\$purge"|"\$1" = purge) \]', line) for line in lines), lines
 
 

@@ -63,7 +63,7 @@ def test_the_shared_builders_default_to_the_current_level() -> None:
 
 def test_no_test_stays_behind_when_the_level_rises() -> None:
     found = [(name, match) for name, text in read_files().items() for match in find_fixed_levels(text)]
-    assert not found, "use LEVEL"
+    assert not found, f"use LEVEL of consensus/log/feature_levels.py instead: {found}"
 
 
 def test_no_state_is_at_level_1_by_omission() -> None:

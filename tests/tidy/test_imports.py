@@ -55,7 +55,7 @@ def test_modules_import_each_other_in_one_direction() -> None:
     paths = {module_name(path): path for package in PACKAGES for path in (ROOT / package).rglob("*.py")}
     graph = {module: sorted(imports(path, module, paths.keys())) for module, path in sorted(paths.items())}
     assert graph["hivemind.node.daemon"], "the search finds no imports"
-    assert not (found := circle(graph)), " → ".join(found)
+    assert not (found := circle(graph)), "move what they share to a lower module: " + " → ".join(found)
 
 
 def test_a_circle_is_found() -> None:

@@ -88,8 +88,9 @@ def test_no_code_parses_a_message() -> None:
     for path in (ROOT / "hivemind/dashboard/static").rglob("*.js"):
         lines = [] if "vendor" in path.parts else path.read_text().splitlines()
         found[path.relative_to(ROOT).as_posix()] = [n for n, line in enumerate(lines, 1) if _IN_SCRIPT.search(line)]
-    assert {name: lines for name, lines in found.items() if lines and name not in EXCEPTIONS} == {}
-    assert [name for name in EXCEPTIONS if not found[name]] == []
+    parsers = {name: lines for name, lines in found.items() if lines and name not in EXCEPTIONS}
+    assert not parsers, f"store the fact in a typed field, and decide by that: {parsers}"
+    assert [name for name in EXCEPTIONS if not found.get(name)] == [], "remove these from EXCEPTIONS"
 
 
 @pytest.mark.slow
@@ -99,7 +100,7 @@ def test_clients_match_the_text_of_api_errors_in_one_module() -> None:
     assert sorted(each.name for each in modules if any(list_parsers(ast.parse(each.text), is_error_text))) == [
         "hivemind/cli/commands/images/push.py",  # an error of the local container engine
         "hivemind/client/error_text.py",
-    ]
+    ], "decide by the error's code, or add a function to hivemind/client/error_text.py"
 
 
 @pytest.mark.parametrize(

@@ -68,4 +68,4 @@ def test_a_mechanism_is_not_written_again(advice: str) -> None:
         each.name
         for each in sources("api", "hivemind", "runtime", "consensus/replica", "consensus/queries")
         if re.search(pattern, each.text)
-    } == known.keys(), advice
+    } == known.keys(), f"{advice}: use that, or update the files in MECHANISMS"

@@ -87,7 +87,7 @@ def test_no_client_lacks_a_field() -> None:
 
 def test_the_details_of_an_app_have_every_field_of_its_spec() -> None:
     """Jobs and backup schedules answer their whole spec."""
-    assert not names_in(AppSpec) - names_in(AppDetail), "api/views/app.py: add it to AppDetail and app_detail"
+    assert not names_in(AppSpec) - names_in(AppDetail), "api/views/app.py: add it to AppDetail"
 
 
 @pytest.mark.slow
@@ -154,7 +154,7 @@ def test_graphql_has_every_field(name: str) -> None:
         kind = get_named_type(kind.fields[step].type)
     answer = route.answer if route.listing is None else route.listing.item
     gaps = [gap for gap in graphql_gaps(EventItem if name == "GET /events" else answer, kind) if gap not in EXCEPTIONS]
-    assert not gaps, "see api/graphql/types.py"
+    assert not gaps, "add these to api/graphql/types.py, or to EXCEPTIONS with the reason"
 
 
 def graphql_gaps(kind: type[Struct], shown: GraphQLObjectType) -> Iterator[str]:
@@ -184,7 +184,7 @@ def test_files_of_the_cli_pass_every_field(command: str, tmp_path: Path, monkeyp
     file.write_text(json.dumps(spec))
     CliRunner().invoke(cli, [*command.split(), "--file", str(file)])
     assert bodies, "nothing was sent"
-    assert not list(_lost(spec, bodies[0]))
+    assert not list(_lost(spec, bodies[0])), f"let `hivemind {command}` pass these fields on"
 
 
 def _example(field: msgspec.inspect.Field) -> Any:

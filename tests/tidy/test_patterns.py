@@ -30,4 +30,5 @@ def find_loose(text: str) -> list[int]:
 def test_no_pattern_is_loose() -> None:
     assert find_loose('re.match("a$", x)\nre.compile(r"\\d")\nre.compile(r"[$]\\$\\Z")') == [1, 2]
     files = (each for each in sources("api", "consensus", "membership") if "import re\n" in each.text)
-    assert [f"{each.name}:{line}" for each in files if each.name not in STORED for line in find_loose(each.text)] == []
+    found = [f"{each.name}:{line}" for each in files if each.name not in STORED for line in find_loose(each.text)]
+    assert not found, r"write \Z for $, and [0-9] for \d: " + ", ".join(found)

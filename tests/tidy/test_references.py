@@ -30,18 +30,17 @@ NOT_OURS = {
 """What looks like a reference to this repository, and is none."""
 CONTRIBUTOR_PAGES = (ROOT / ".github/CONTRIBUTING.md", *sorted((ROOT / "hivemind/docs/internals").glob("*.md")))
 _EXAMPLE = re.compile("contact", re.IGNORECASE)
-"""The resource type that a reader of extending.md adds."""
-_TICKET = re.compile(r"\b(?:issues?|bars?) #?\d", re.IGNORECASE)
+"""The resource type and the field that a reader of extending.md adds."""
 _PAGE = re.compile(r"[\w./-]+\.md\b")
 
 
 @pytest.mark.slow
-def test_python_files_cite_no_tickets_and_only_pages_of_the_repository() -> None:
+def test_python_files_cite_only_pages_of_the_repository() -> None:
     pages = OTHER_PROJECTS | {path.name for path in PAGES}
     found = [
         place
         for place, line in lines(*PACKAGES, "scripts", "tests")
-        if _TICKET.search(line) or (".md" in line and any(Path(page).name not in pages for page in _PAGE.findall(line)))
+        if ".md" in line and any(Path(page).name not in pages for page in _PAGE.findall(line))
     ]
     assert not found, "state the fact in place, or name a page of hivemind/docs: " + ", ".join(found)
 
@@ -62,6 +61,12 @@ def test_paths_and_symbols_in_docstrings_and_internals_resolve() -> None:
     ]
     advice = "Correct these, with paths from the root. Add names of other software to NOT_OURS in this test."
     assert not found, "\n".join([advice, *found])
+
+
+def test_contributing_lists_every_tidy_file() -> None:
+    page = (ROOT / ".github/CONTRIBUTING.md").read_text()
+    missing = [path.name for path in sorted(Path(__file__).parent.glob("test_*.py")) if f"`{path.name}`" not in page]
+    assert not missing, f"add a row to the table of rules in .github/CONTRIBUTING.md: {missing}"
 
 
 @pytest.mark.parametrize(

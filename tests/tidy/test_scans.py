@@ -74,7 +74,7 @@ def test_only_the_listed_functions_loop_over_big_tables() -> None:
     paths = (path for folder in FOLDERS for path in (ROOT / folder).rglob("*.py"))
     found = {f"{path.relative_to(ROOT)}:{name}" for path in paths for name in list_scanning(path.read_text())}
     assert sorted(found - ABOUT_ALL.keys()) == [], "find the rows by a lookup: see consensus/store/secondary_indexes.py"
-    assert sorted(ABOUT_ALL.keys() - found) == []
+    assert sorted(ABOUT_ALL.keys() - found) == [], "remove these from ABOUT_ALL"
 
 
 def test_each_form_of_loop_is_found() -> None:

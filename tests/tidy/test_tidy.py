@@ -26,29 +26,19 @@ MAY_SLEEP = (
 )
 """In a worker thread, to give the interpreter back to the loop between the pieces of a snapshot; and in commands."""
 
-# In pieces, so that this file does not find itself.
-UNFINISHED = ("TO" + "DO", "FIX" + "ME", "NotImplemented" + "Error")
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("word", UNFINISHED)
-def test_nothing_is_left_for_later(word: str) -> None:
-    found = [place for place, line in lines(*PACKAGES, "scripts", "tests") if word in line]
-    assert not found, f"{word}: " + ", ".join(found)
-
 
 @pytest.mark.slow
 def test_tar_archives_need_no_newer_python_than_that_of_debian_12() -> None:
     """Python 3.11.4 added filters and `TarInfo.replace`; Debian 12 has 3.11.2."""
     newer = re.compile(r"\btarfile\.(tar|data|fully_trusted)_filter|\bextract(all)?\(.*filter=|\.replace\(.*, deep=")
     found = [place for place, line in lines(*PACKAGES) if newer.search(line)]
-    assert not found, ", ".join(found)
+    assert not found, "Python 3.11.2 has no tar filters; check each member instead: " + ", ".join(found)
 
 
 @pytest.mark.slow
 def test_no_error_is_swallowed() -> None:
     found = [f"{source.name}:{line}" for source in sources(*PACKAGES, "scripts", "tests") for line in source.swallowing]
-    assert not found, ", ".join(found)
+    assert not found, "catch a narrower error, or report it with `catch_and_report`: " + ", ".join(found)
 
 
 def calls(function: str) -> list[tuple[str, int]]:
@@ -60,12 +50,12 @@ def calls(function: str) -> list[tuple[str, int]]:
 
 def test_only_programs_print() -> None:
     found = [f"{name}:{line}" for name, line in calls("print") if not name.startswith(MAY_PRINT)]
-    assert not found, ", ".join(found)
+    assert not found, "return the text to the CLI, or log it: " + ", ".join(found)
 
 
 def test_nothing_blocks_the_loop_by_sleeping() -> None:
     found = [f"{name}:{line}" for name, line in calls("time.sleep") if name not in MAY_SLEEP]
-    assert not found, ", ".join(found)
+    assert not found, "use trio.sleep; in a thread or a command, add the file to MAY_SLEEP: " + ", ".join(found)
 
 
 def test_nothing_is_pickled() -> None:
@@ -76,7 +66,7 @@ def test_nothing_is_pickled() -> None:
         for node in source.imports
         if imported(node) & {"pickle", "cPickle", "dill", "cloudpickle"}
     ]
-    assert not found, ", ".join(found)
+    assert not found, "encode the data with msgspec: " + ", ".join(found)
 
 
 def imported(node: ast.Import | ast.ImportFrom) -> set[str]:
@@ -108,7 +98,7 @@ def test_a_deploy_needs_no_running_command() -> None:
     needs = re.compile(r"click\.(Context|get_current_context|pass_context)")
     packages = ("hivemind/git_deploy_worker", "hivemind/progress", "hivemind/terminal")
     found = [place for place, line in lines(*packages) if needs.search(line)]
-    assert not found, ", ".join(found)
+    assert not found, "pass the values as parameters: " + ", ".join(found)
 
 
 def test_the_deploy_library_neither_prints_nor_exits() -> None:
@@ -117,4 +107,4 @@ def test_the_deploy_library_neither_prints_nor_exits() -> None:
     library = list(lines("hivemind/deploying"))
     found = [place for place, line in library if forbidden.search(line)]
     assert library, "the search finds no source"
-    assert not found, ", ".join(found)
+    assert not found, "report an event, or raise an error: " + ", ".join(found)

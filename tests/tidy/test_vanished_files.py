@@ -148,8 +148,9 @@ def test_no_listing_fails_because_an_entry_has_vanished() -> None:
         for function in find_functions(each.text)
         if (lines := sorted(set(list_unguarded(function))))
     }
-    assert {place: lines for place, lines in found.items() if place not in EXCEPTIONS} == {}
-    assert EXCEPTIONS.keys() - found.keys() == set()
+    unguarded = {place: lines for place, lines in found.items() if place not in EXCEPTIONS}
+    assert not unguarded, f"use `read_entries`, or catch FileNotFoundError for each entry: {unguarded}"
+    assert EXCEPTIONS.keys() - found.keys() == set(), "remove these from EXCEPTIONS"
 
 
 @pytest.mark.parametrize(

@@ -28,7 +28,8 @@ def list_unguarded(tree: ast.AST) -> Iterator[int]:
 @pytest.mark.slow
 def test_no_call_fails_because_its_process_has_ended() -> None:
     calling = (each for each in sources(*PACKAGES) if any(call in each.text for call in ERRORS_BY_CALL))
-    assert [f"{each.name}:{line}" for each in calling for line in list_unguarded(ast.parse(each.text))] == []
+    found = [f"{each.name}:{line}" for each in calling for line in list_unguarded(ast.parse(each.text))]
+    assert not found, "catch ProcessLookupError or psutil.NoSuchProcess: " + ", ".join(found)
 
 
 @pytest.mark.parametrize(

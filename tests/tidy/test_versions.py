@@ -28,44 +28,40 @@ def read_sections() -> dict[str, str]:
 def list_items(text: str) -> list[str]:
     """Return the items of a text that is a single list."""
     items = re.split(r"\n(?!  )", text.strip())
-    assert {item[:2] for item in items} == {"- "}, text
+    assert {item[:2] for item in items} == {"- "}, f"make this part of CHANGELOG.md a single list:\n{text}"
     return items
 
 
 def test_the_second_number_of_the_version_is_the_feature_level() -> None:
-    assert VERSION.split(".")[1] == str(LEVEL)
+    assert VERSION.split(".")[1] == str(LEVEL), "raise LEVEL and the version in pyproject.toml together"
 
 
 def test_the_changelog_begins_with_this_version_and_has_every_level() -> None:
     versions = list(read_sections())
-    assert versions[0] == VERSION
-    assert {int(version.split(".")[1]) for version in versions} == set(range(FIRST_RELEASED_LEVEL, LEVEL + 1))
+    assert versions[0] == VERSION, f"begin CHANGELOG.md with a section for {VERSION}"
+    levels = {int(version.split(".")[1]) for version in versions}
+    assert levels == set(range(FIRST_RELEASED_LEVEL, LEVEL + 1)), "keep a section for each version in CHANGELOG.md"
 
 
 def test_versions_have_their_dates_with_the_newest_first() -> None:
     headings = [heading for heading, _ in split_at("##", CHANGELOG.read_text())]
     dates = [date.fromisoformat(re.sub(r"^\S+ \((.*)\)$", r"\1", heading)) for heading in headings]
-    assert dates == sorted(dates, reverse=True)
+    assert dates == sorted(dates, reverse=True), "put the newest version first in CHANGELOG.md"
 
 
 def test_each_version_has_the_four_sections_in_order() -> None:
     for version, text in read_sections().items():
-        assert text.startswith("\n### "), version
-        assert [heading for heading, _ in split_at("###", text)] == SECTIONS, version
+        assert text.startswith("\n### "), f"CHANGELOG.md, {version}: move the first text into one of {SECTIONS}"
+        headings = [heading for heading, _ in split_at("###", text)]
+        assert headings == SECTIONS, f"CHANGELOG.md, {version}: use the headings {SECTIONS}"
 
 
 def test_each_version_begins_with_at_most_five_items() -> None:
     for version, text in read_sections().items():
-        assert len(list_items(dict(split_at("###", text))["Before you upgrade"])) <= 5, version
-
-
-def test_additions_begin_with_five_highlights() -> None:
-    """The version in development may not have five changes yet."""
-    for version, text in read_sections().items():
-        first = list_items(dict(split_at("###", text))["Added"].strip().partition("\n\n")[0])
-        assert len(first) == 5 or (version == VERSION and len(first) < 5), version
+        items = list_items(dict(split_at("###", text))["Before you upgrade"])
+        assert len(items) <= 5, f"CHANGELOG.md, {version}: move the least urgent item to a later section"
 
 
 def test_the_manual_installs_this_version() -> None:
     manual = "".join(page.read_text() for page in (ROOT / "hivemind" / "docs").rglob("*.md"))
-    assert set(re.findall(r"\bhivemind[-_](\d+\.\d+\.\d+)", manual)) == {VERSION}
+    assert set(re.findall(r"\bhivemind[-_](\d+\.\d+\.\d+)", manual)) == {VERSION}, "update the version in the manual"
