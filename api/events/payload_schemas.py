@@ -220,7 +220,7 @@ class GapEvent(Struct, frozen=True, kw_only=True):
     message: str
 
 
-EVENTS: Mapping[str, tuple[type[Struct], str]] = {
+_DESCRIBED: Mapping[str, tuple[type[Struct], str]] = {
     EventType.CONTAINER_CREATED: (ContainerEvent, "A node created a container."),
     EventType.CONTAINER_STARTED: (ContainerEvent, "A container started or restarted."),
     EventType.CONTAINER_STOPPED: (ContainerStopEvent, "A container exited, was stopped, or was lost."),
@@ -266,12 +266,7 @@ EVENTS: Mapping[str, tuple[type[Struct], str]] = {
     EventType.CONFIG_FILE_CREATED: (VersionEvent, "A config file was created."),
     EventType.CONFIG_FILE_UPDATED: (VersionEvent, "A config file was updated."),
     EventType.CONFIG_FILE_DELETED: (VersionEvent, "A config file was deleted."),
-    EventType.SECURITY_POLICY_CREATED: (NamedEvent, "A security policy was created."),
-    EventType.SECURITY_POLICY_UPDATED: (NamedEvent, "A security policy was updated."),
-    EventType.SECURITY_POLICY_DELETED: (NamedEvent, "A security policy was deleted."),
     EventType.IMAGE_SCANNED: (ScanEvent, "An image was scanned; `vulnerabilities` counts by severity."),
-    EventType.PIPELINE_CREATED: (NamedEvent, "A pipeline was created."),
-    EventType.PIPELINE_DELETED: (NamedEvent, "A pipeline was deleted."),
     EventType.PIPELINE_RUN_STARTED: (PipelineRunEvent, "A pipeline run was triggered."),
     EventType.PIPELINE_RUN_SUCCEEDED: (PipelineRunEvent, "A pipeline run succeeded."),
     EventType.PIPELINE_RUN_FAILED: (PipelineRunEvent, "A pipeline run failed."),
@@ -284,16 +279,18 @@ EVENTS: Mapping[str, tuple[type[Struct], str]] = {
     EventType.CLOUD_MACHINE_REQUESTED: (MachineEvent, "A cloud machine was ordered."),
     EventType.CLOUD_MACHINE_CREATED: (MachineEvent, "The provider created a machine."),
     EventType.CLOUD_MACHINE_FAILED: (MachineEvent, "A machine could not be created."),
-    EventType.CLOUD_MACHINE_DELETED: (NamedEvent, "A cloud machine was deleted."),
-    EventType.NODE_POOL_CREATED: (NamedEvent, "A node pool was created."),
-    EventType.NODE_POOL_UPDATED: (NamedEvent, "A node pool was updated."),
-    EventType.NODE_POOL_DELETED: (NamedEvent, "A node pool was deleted."),
     EventType.NODE_POOL_REPORTED: (PoolReportEvent, "A node pool has a new status message."),
     EventType.ADDRESS_CREATED: (NamedEvent, "A floating address was created."),
     EventType.ADDRESS_MOVED: (AddressMoveEvent, "A floating address moved to another node."),
     EventType.ADDRESS_DELETED: (NamedEvent, "A floating address was deleted."),
     EventType.CERTIFICATE_FAILED: (CertificateFailureEvent, "A certificate could not be obtained."),
     EventType.CERTIFICATE_ISSUED: (CertificateIssueEvent, "A certificate was issued, renewed or uploaded."),
-    EventType.CERTIFICATE_DELETED: (NamedEvent, "A certificate was deleted."),
     GAP: (GapEvent, "The events between two ids are no longer stored. Read the resources again."),
 }
+EVENTS: Mapping[str, tuple[type[Struct], str]] = {
+    name: _DESCRIBED.get(name) or (NamedEvent, f"{'An' if name[0] in 'aeiou' else 'A'} {' '.join(words)} was {change}.")
+    for name in (*EventType, GAP)
+    for *words, change in [name.split("_")]
+    if name in _DESCRIBED or change in ("created", "updated", "deleted")
+}
+"""The data and the meaning of each event type. Those of consensus/apply/generic_rows.py need no entry above."""

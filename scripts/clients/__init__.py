@@ -12,6 +12,7 @@ go_operations      api/clients/go/pkg/client
 python_operations  hivemind/client/_async, from which scripts/sync_client.py makes _sync
 named_paths        the paths for which both clients send a namespace
 cli_nouns          hivemind/cli/generated_nouns.py
+dashboard          the resource types in the dashboard's role editor
 manual             parts of hivemind/docs
 """
 
@@ -25,12 +26,14 @@ from scripts import sync_client
 
 COMMAND = ".venv/bin/python -m scripts.clients"
 _ROOT = Path(__file__).parents[2]
+_ROLE_EDITOR = "hivemind/dashboard/static/pages/users"
 
 
 def generated() -> dict[Path, str]:
     """The text of each generated file; Python is not formatted yet."""
     from api.catalog import all_routes
     from scripts.clients.cli_nouns import cli_files
+    from scripts.clients.dashboard import permission_files
     from scripts.clients.go_operations import go_operation_files
     from scripts.clients.go_types import go_type_files
     from scripts.clients.manual import manual_files
@@ -46,6 +49,7 @@ def generated() -> dict[Path, str]:
         "hivemind/client": {"named_paths.py": python_named_paths(routes)},
         "hivemind/client/_async": python_operation_files(routes),
         "hivemind/cli": cli_files(),
+        _ROLE_EDITOR: permission_files(_ROOT / _ROLE_EDITOR),
         "hivemind/docs/reference": manual_files(_ROOT / "hivemind/docs/reference"),
         ".": manual_files(_ROOT),
     }

@@ -42,6 +42,7 @@ from runtime.volumes.results import UnreplicatedChange
 from tests.api import git_stacks
 from tests.api.conftest import NOW_S, Client, FakeCommand, FakeContainers, open_chunks
 from tests.api.copied_volumes import CopyWorld, mount
+from tests.api.crud_resources import CRUD_RESOURCES
 from tests.hivemind.certificates.making import make_certificate
 from tests.support.openid_provider import CLIENT_ID, CLIENT_SECRET
 from tests.support.repositories import PASSPHRASE, back_up
@@ -99,6 +100,8 @@ def map_creations(name: str) -> dict[str, dict[str, Any]]:
         "/login-providers": login | {"issuer": f"{URL}/{name}", "mappings": [{"provider_group": "ops"}]},
     }
     bodies = {path: {"name": name, **body} for path, body in named.items()}
+    for each in CRUD_RESOURCES:
+        bodies.setdefault(each.path, make_example(each.row) | {each.key: name})
     return bodies | {"/users": {"username": name, "password": PASSWORD, "role": "viewer"}}
 
 

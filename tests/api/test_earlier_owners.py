@@ -27,18 +27,18 @@ from consensus.replica.backup_restore import convert_backup_snapshot
 from consensus.store.tables import TABLES, select_tables
 from hivemind.backups.retention_safeguards import list_points_exempt_from_pruning
 from tests.api.conftest import Client
+from tests.api.crud_resources import CLUSTER_RESOURCES
 from tests.api.reused_namespace import SHOP, Owner, ReusedNamespace
 
 pytestmark = pytest.mark.slow
 MARKER = "zebra"
 CLUSTER_WIDE = """
 nodes removed_nodes users api_keys revoked_tokens roles groups audit once responses priority_classes network_policies
-settings data_keys image_policies image_scans join_tokens tenants alert_receivers silences sent_alerts cloud_providers
-cloud_machines node_pools pool_reports acme_accounts storage_pools login_providers provider_users second_factors
-export_marks reboots addresses upgrades catalog_sources backup_policies namespace_owners retained_rows
-name_changes
+settings data_keys image_scans join_tokens tenants sent_alerts cloud_machines pool_reports acme_accounts storage_pools
+provider_users second_factors export_marks reboots addresses upgrades catalog_sources backup_policies namespace_owners
+retained_rows name_changes
 """
-"""The tables that belong to no namespace."""
+"""The tables that belong to no namespace, other than those of `CLUSTER_RESOURCES`."""
 PART_OF_OBJECTS = """
 moves secret_versions secret_accesses config_versions pipeline_notices stopped_apps app_volumes task_volumes
 volume_adoptions live_copies update_snapshots volume_policies volume_groups image_checks last_deploys ownerships
@@ -49,8 +49,8 @@ host_path_homes
 FOR_NODES = "discarded_copies mirror_discards"
 """The tables that tell nodes what to delete. No route shows them."""
 CLUSTER_VARIABLES = """
-address fingerprint group_name key key_id machine_name node_id policy_id policy_name pool_name provider_name
-receiver_name repository_name role_name silence_name source_name template_name token_id user_id hook_id
+address fingerprint group_name key key_id machine_name node_id policy_name repository_name role_name source_name
+template_name token_id user_id hook_id
 """
 """The path variables that name no object of a namespace."""
 
@@ -65,12 +65,15 @@ async def site(tmp_path: Path, level: int) -> AsyncIterator[ReusedNamespace]:
 def test_every_table_is_classified() -> None:
     """A table whose rows can outlive their owner needs a `namespace` and a `lifetime` in its declaration."""
     declared = [name for name, table in TABLES.items() if table.lifetime]
-    assert sorted(TABLES) == sorted([*declared, *f"{CLUSTER_WIDE} {PART_OF_OBJECTS} {FOR_NODES}".split()])
+    assert sorted(TABLES) == sorted(
+        [*declared, *CLUSTER_RESOURCES, *f"{CLUSTER_WIDE} {PART_OF_OBJECTS} {FOR_NODES}".split()]
+    )
 
 
 def _make_path(route: Route[Any], owner: Owner, **changes: str) -> str:
     own = owner.objects
-    values = dict.fromkeys(CLUSTER_VARIABLES.split(), "none") | {
+    variables = [*CLUSTER_VARIABLES.split(), *(each.path_variable_name for each in CLUSTER_RESOURCES.values())]
+    values = dict.fromkeys(variables, "none") | {
         **dict.fromkeys(("namespace", "release_name"), SHOP),
         "number": "1",
         "entry": "1",

@@ -16,6 +16,7 @@ from consensus.commands.base import CreateRow, DeleteRow, UpdateRow
 from consensus.model.setting import SECTIONS
 from consensus.queries.security.sensitive_destinations import FIELDS
 from consensus.store.tables import TABLES, find_command_table
+from tests.api.crud_resources import CLUSTER_RESOURCES
 from tests.api.test_host_fields import find_nested_structs
 
 ROOT = Path(__file__).parents[3]
@@ -60,18 +61,17 @@ def test_every_command_that_the_api_names_has_a_decision() -> None:
     words = set(re.findall(r"\w+", "".join(read_sources("api").values())))
     scoped = set(re.findall(r"commands\.(\w+)", (ROOT / "consensus/queries/namespace_authorization.py").read_text()))
     unchecked = [kind for kind in get_args(commands.AnyCommand) if kind.__name__ in words and kind not in CHECKS]
-    scoped |= {
-        kind.__name__
-        for kind in unchecked
-        if issubclass(kind, CreateRow | UpdateRow | DeleteRow) and find_command_table(kind).namespaced
-    }
-    names = {kind.__name__ for kind in unchecked}
+    generic = (kind for kind in unchecked if issubclass(kind, CreateRow | UpdateRow | DeleteRow))
+    tables = {kind.__name__: find_command_table(kind) for kind in generic}
+    scoped |= {name for name, table in tables.items() if table.namespaced}
+    derived = {name for name, table in tables.items() if table.name in CLUSTER_RESOURCES} - scoped
+    names = {kind.__name__ for kind in unchecked} - derived
     compare(names & scoped, list_decided("namespaced-commands"))
     compare(names - scoped, list_decided("cluster-commands"))
 
 
 def test_every_table_has_a_decision() -> None:
-    compare(set(TABLES), list_of_inputs("tables") | list_decided("other-tables"))
+    compare(TABLES.keys() - CLUSTER_RESOURCES.keys(), list_of_inputs("tables") | list_decided("other-tables"))
 
 
 def test_every_module_that_reads_a_stored_value_has_a_decision() -> None:

@@ -61,7 +61,7 @@ ELSEWHERE = {
     "catalog": "tests/e2e/test_catalog.py",
     "cloud": "tests/integration/test_cloud.py",
     "compose-mounts": "tests/sim/cluster/test_mount_homes.py",
-    "extending": "tests/hivemind/manual/test_generated.py",
+    "extending": "tests/hivemind/manual/test_checklists.py",
     "image-scanning": "tests/integration/test_image_scans.py",
     "lost-data": "tests/integration/test_lost_data.py",
     "postgres": "tests/e2e/test_postgres_manual.py",

@@ -9,6 +9,7 @@ import { Icon } from "../../parts/icon.js";
 /** @typedef {{resource: string, verb: string, scope: string}} Permission */
 
 const NAMESPACED = "apps backups jobs containers logs services volumes secrets config-files certificates deployments alerts events".split(" ");
+/** `python -m scripts.clients` writes this list. */
 const OF_CLUSTER = "nodes cluster metrics users roles groups api-keys audit network-policies images security-policies tenants alert-receivers silences cloud-providers cloud-instances node-pools addresses login-providers".split(" ");
 const VERBS = { "*": "Full access", read: "View", create: "Create", update: "Update", delete: "Delete", exec: "Open a terminal" };
 /** The scope of a namespace whose name is still to be typed. */
