@@ -9,7 +9,6 @@ up.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 
@@ -18,8 +17,6 @@ import trio
 
 from consensus.commands import TaskReport
 from consensus.log.feature_levels import MEASURED_STATES
-from consensus.model.devices import DeviceAllocation
-from consensus.model.node import NodeFacts
 from consensus.model.service import ServiceCheck
 from consensus.model.task import Task, TaskStatus
 from consensus.queries.apps.awaited_ports import find_awaited_ports
@@ -27,7 +24,6 @@ from consensus.queries.apps.dependencies import is_completion_awaited
 from consensus.queries.apps.expected_ports import find_expected_ports
 from consensus.queries.apps.probe_hosts import list_probe_hosts
 from consensus.queries.namespace_ownership import get_ownership_id, name_resource
-from consensus.queries.network.hostnames import find_stable_hostname
 from consensus.queries.rollouts.singleton_services import needs_listener_check
 from consensus.queries.volumes.single_writer_rule import find_contested_volume, places_successor_early
 from consensus.queries.volumes.volume_groups import find_replication_policy, list_task_groups
@@ -37,20 +33,15 @@ from consensus.store.state import State
 from runtime import labels
 from runtime.agent_config import AgentConfig
 from runtime.container_access import HealthReport
-from runtime.data_mounts.delivery import SecretAndConfigDelivery
-from runtime.engine.base import ContainerState, Engine
+from runtime.engine.base import ContainerState
 from runtime.engine.errors import EngineError
 from runtime.engine_watch import EngineWatch
 from runtime.health.prober import Prober
-from runtime.images.image_pulls import ImagePuller
-from runtime.logs.retained_logs import RetainedLogs
-from runtime.network.overlay.attachment import Admit, Attach, allow_every_task_start, attach_default_network
 from runtime.node.conditions import NodeConditions
-from runtime.ssrf_protection import UserUrlGuard
 from runtime.supervision.error_boundary import PersistentErrorBoundary
 from runtime.supervision.restarts import run_with_restarts
 from runtime.tasks.dependency_stop_order import wait_for_dependent_apps_to_stop
-from runtime.tasks.engine_operations import EngineOperationRunner
+from runtime.tasks.engine_operations import ContainerDeps, EngineOperationRunner
 from runtime.tasks.lifecycle_inputs import (
     AllowedActions,
     ContainerListed,
@@ -60,19 +51,16 @@ from runtime.tasks.lifecycle_inputs import (
     TaskUnassigned,
 )
 from runtime.tasks.port_names import resolve_port_names
-from runtime.tasks.service_links import make_service_env_vars
 from runtime.tasks.status_reporter import StatusReporter
 from runtime.tasks.task_driver import TaskDriver
 from runtime.volumes.copy_reconciler import VolumeCopyReconciler, watched_tables
-from runtime.volumes.fence.fences import Fences
 from runtime.volumes.freezer import thaw_abandoned
 from runtime.volumes.layers.layer_scans import LayerScanner
 from runtime.volumes.layers.transfers import ContainerToVolumeCopier
 from runtime.volumes.mounting.anonymous import AnonymousVolumes
-from runtime.volumes.mounting.provider import ProvideFolder, VolumeProvider
 from runtime.volumes.mounting.scratch_manager import ScratchController
+from runtime.volumes.mounting.usage_tracker import list_task_volumes
 from runtime.volumes.mounting.writer_lock import VolumeWriterLock
-from runtime.volumes.pool.pool import StoragePool
 from runtime.volumes.undo.update_snapshots import PreUpdateSnapshotTaker
 
 log = structlog.get_logger()
@@ -93,79 +81,47 @@ class Agent:
         fsm: this node's copy of the replicated state.
         proposer: commits status reports to the Raft log.
         caught_up: returns once the local state has caught up with a leader since the daemon started.
-        now_s: the wall clock, for times that users see.
-        attach: returns the network for a new container.
-        facts: determine which image architectures this machine can run; without them, all images are tried.
-        kept_logs: receives the logs of containers before they are removed.
         conditions: the node's conditions; ENGINE_UNAVAILABLE is set while the engine is not responding.
-        unseal: decrypts the passwords of network volumes.
-        urls: checks that the servers of network volumes are allowed.
-        data: delivers secrets and configs; without it, containers that mount any are refused.
-        images: pulls images; by default without registry credentials.
+        on_status: called immediately with a task's id and each new status.
         drain: takes the task id of a stopping replica, and returns once it has finished its open requests.
-        fences: the network fences for replicas whose volumes fail over automatically.
     """
 
     def __init__(
         self,
+        deps: ContainerDeps,
+        config: AgentConfig,
         *,
-        node_id: str,
-        cluster_id: str,
         fsm: StateMachine,
         proposer: Proposer,
-        engine: Engine,
         caught_up: Callable[[], Awaitable[None]],
-        config: AgentConfig | None = None,
-        now_s: Callable[[], float] = time.time,
-        attach: Attach = attach_default_network,
-        admit: Admit = allow_every_task_start,
-        facts: NodeFacts | None = None,
-        kept_logs: RetainedLogs | None = None,
-        conditions: NodeConditions | None = None,
-        data: SecretAndConfigDelivery | None = None,
-        images: ImagePuller | None = None,
-        noted: Callable[[str, TaskStatus], None] | None = None,
-        unseal: Callable[[bytes], bytes] | None = None,
-        urls: UserUrlGuard | None = None,
-        drain: Callable[[str], Awaitable[None]] | None = None,
-        provide_folder: ProvideFolder | None = None,
-        pool: StoragePool | None = None,
-        fences: Fences | None = None,
+        conditions: NodeConditions,
+        on_status: Callable[[str, TaskStatus], None],
+        drain: Callable[[str], Awaitable[None]],
     ) -> None:
-        fences = fences or Fences()
+        config.validate()
+        cluster_id, node_id, engine, volumes = deps.cluster_id, deps.node_id, deps.engine, deps.volumes
         self._drain = drain
-        self._config = config or AgentConfig()
-        self._config.validate()
+        self._config = config
         self._node_id = node_id
         self._fsm = fsm
         self._engine = engine
+        self._data = deps.data
         self._caught_up = caught_up
         self._own = labels.make_node_ownership_labels(cluster_id, node_id)
-        self._engine_watch = EngineWatch(engine, self._own, self._config, conditions or NodeConditions())
-        self._prober = Prober(engine, now_s=now_s, was_fenced=fences.may_have_dropped_packets)
+        self._engine_watch = EngineWatch(engine, self._own, config, conditions)
+        self._prober = Prober(engine, now_s=deps.now_s, was_fenced=deps.fences.may_have_dropped_packets)
         self._reporter = StatusReporter(
             node_id,
             fsm,
             proposer,
-            batch_s=self._config.report_batch_s,
-            progress_batch_s=self._config.progress_batch_s,
-            noted=noted,
+            batch_s=config.report_batch_s,
+            progress_batch_s=config.progress_batch_s,
+            noted=on_status,
         )
-        self.volumes = VolumeProvider(
-            engine,
-            cluster_id=cluster_id,
-            node_id=node_id,
-            state=lambda: fsm.state,
-            proposer=proposer,
-            mounts=self._list_task_volumes,
-            unseal=unseal,
-            urls=urls,
-            pool=pool,
-            provide_folder=provide_folder,
-        )
+        self.volumes = volumes
         self._anonymous = AnonymousVolumes(
             engine,
-            self.volumes,
+            volumes,
             fsm,
             proposer,
             cluster_id=cluster_id,
@@ -179,34 +135,20 @@ class Agent:
             is_here=self._is_task_on_this_node,
             is_adopted=self._anonymous.is_pending_copy_source,
         )
-        self.volume_cleaner = VolumeCopyReconciler(engine, self.volumes, proposer)
+        self.volume_cleaner = VolumeCopyReconciler(engine, volumes, proposer)
         self.layers = LayerScanner(engine, self.container)
-        self._snapshots = PreUpdateSnapshotTaker(self.volumes, self.volume_cleaner, self._list_known_containers)
+        self._snapshots = PreUpdateSnapshotTaker(volumes, self.volume_cleaner, self._list_known_containers)
         self._operations = EngineOperationRunner(
-            engine,
-            self._config,
-            cluster_id=cluster_id,
-            node_id=node_id,
-            volumes=self.volumes,
+            deps,
+            config,
+            fsm,
             scratch=self.scratch,
             anonymous=self._anonymous,
-            transfers=ContainerToVolumeCopier(engine, self.volumes, self.volume_cleaner, fsm, self._own),
+            transfers=ContainerToVolumeCopier(engine, volumes, self.volume_cleaner, fsm, self._own),
             snapshots=self._snapshots,
             container=self.container,
-            now_s=now_s,
-            attach=attach,
-            admit=admit,
-            doubt=self._engine_watch.request_ping,
-            make_service_links=lambda namespace: make_service_env_vars(fsm.state, namespace),
-            facts=facts,
-            kept_logs=kept_logs,
-            data=data,
-            images=images,
-            find_holding=self._find_allocated_devices,
-            find_hostname=self._find_hostname,
-            fences=fences,
+            request_ping=self._engine_watch.request_ping,
         )
-        self._data = data
         self._tasks: TaskDriver | None = None
         self._known: dict[str, Task] = {}
         self._changed: dict[str, None] | None = None
@@ -218,19 +160,6 @@ class Agent:
         self._feature_level = 0
         self._dismissed = False
         self._followed = PersistentErrorBoundary("container")
-
-    def _list_task_volumes(self, task_id: str) -> list[str]:
-        state = self._fsm.state
-        task = state.tasks.get(labels.get_parent_task_id(task_id))
-        return [] if task is None else [mount.name for mount in state.resolve_task_spec(task).all_volume_mounts]
-
-    def _find_hostname(self, task_id: str) -> str | None:
-        task = self._fsm.state.tasks.get(task_id)
-        return None if task is None else find_stable_hostname(self._fsm.state, task)
-
-    def _find_allocated_devices(self, task_id: str) -> DeviceAllocation | None:
-        node = self._fsm.state.nodes.get(self._node_id)
-        return None if node is None else node.holdings.get(task_id)
 
     def _list_known_containers(self) -> list[ContainerState]:
         return [lifecycle.container for lifecycle in self._tasks or () if lifecycle.container is not None]
@@ -259,8 +188,7 @@ class Agent:
     async def _wait_for_dependents_and_requests(self, task_id: str) -> None:
         if not self._dismissed:
             await wait_for_dependent_apps_to_stop(self._fsm, task_id)
-        if self._drain is not None:
-            await self._drain(task_id)
+        await self._drain(task_id)
 
     # -- queries
 
@@ -345,9 +273,8 @@ class Agent:
                     run_with_restarts, "listing of containers", partial(self._resync_containers_periodically, tasks)
                 )
                 nursery.start_soon(run_with_restarts, "copies of volumes", self._run_volume_cleaner)
-                if self._data is not None:
-                    follow = partial(self._data.keep_files_updated, self._node_id, self._caught_up, self.container)
-                    nursery.start_soon(run_with_restarts, "secrets and configs", follow)
+                follow = partial(self._data.keep_files_updated, self._node_id, self._caught_up, self.container)
+                nursery.start_soon(run_with_restarts, "secrets and configs", follow)
                 nursery.start_soon(
                     run_with_restarts, "removal of scratch directories", self._run_scratch_directory_cleaner
                 )
@@ -401,7 +328,7 @@ class Agent:
             elif table in _WATCHED_TABLES:
                 self._has_news = True
         if any(table == "volume_groups" for table, _ in rows):
-            respecified += filter(self._list_task_volumes, self._known)
+            respecified += filter(partial(list_task_volumes, self._fsm), self._known)
         if self._changed is not None:
             self._changed.update(dict.fromkeys((*changed, *respecified)))
             self._respecified.update(respecified)

@@ -28,7 +28,8 @@ from runtime.engine.docker.builds import BuildFailed, DockerBuilds
 from runtime.engine.errors import EngineError, ImageNotFound
 from runtime.engine.image_build import BuildEvent, BuildOptions, BuildRequest
 from runtime.engine.registry_login import RegistryLogins
-from runtime.images.image_pulls import ImagePuller, ImageRequest, ImageRetention
+from runtime.images.garbage_collector import ImageCleaner
+from runtime.images.image_pulls import ImagePuller, ImageRequest
 from runtime.node.conditions import NodeConditions
 from runtime.registry.cluster_store import Content, ImageRefused
 from runtime.registry.listener import RegistryListener
@@ -53,30 +54,28 @@ class NodeBuilder:
     They run one at a time, because the engine applies one shared set of resource limits to all concurrent build steps.
 
     `engine` is None if this node's engine cannot build images. `limits` returns a build's resource limits for a
-    namespace. `most_s` is the time limit for a build. `on_built` is called after each build, even a failed one.
+    namespace. `most_s` is the time limit for a build. `cleaner` is told of each build, even a failed one.
     """
 
     def __init__(
         self,
         node_id: str,
         engine: DockerBuilds | None,
-        door: RegistryListener,
+        registry: RegistryListener,
         content: Content,
-        keeper: ImageRetention,
+        cleaner: ImageCleaner,
         pulls: ImagePuller,
         logins: RegistryLogins,
         conditions: NodeConditions,
         limits: Callable[[str], StepLimits],
         *,
         most_s: float = MAX_BUILD_S,
-        on_built: Callable[[], None] = lambda: None,
     ) -> None:
         self._node_id = node_id
         self._engine = engine
-        self._door = door
+        self._registry = registry
         self._content = content
-        self._on_built = on_built
-        self._keeper = keeper
+        self._cleaner = cleaner
         self._pulls = pulls
         self._logins = logins
         self._conditions = conditions
@@ -106,7 +105,7 @@ class NodeBuilder:
             try:
                 end = await self._build_with_limits(self._engine, request, context, emit_masked)
             finally:
-                self._on_built()
+                self._cleaner.on_build_finished()
         end = replace(end, error=mask.mask_secrets(end.error))
         if end.error:
             log.info("build_failed", images=request.images, namespace=request.namespace, reason=end.error)
@@ -144,14 +143,14 @@ class NodeBuilder:
         async def show(line: str) -> None:
             await emit(BuildEvent(log=line))
 
-        if self._door.problem:
-            raise BuildFailed(f"node {self._node_id} cannot store images: {self._door.problem}")
+        if self._registry.problem:
+            raise BuildFailed(f"node {self._node_id} cannot store images: {self._registry.problem}")
         if engine.has_buildkit and (obstacle := self._cgroups.cannot_limit_reason):
             await show(f"the steps have no CPU and memory limits: {obstacle}")
         info = await engine.info()
         if not info.limits_memory:
             await show("the steps have no memory limit: this node's engine has no memory controller")
-        names = [to_engine_name(self._door.address, request.namespace, image) for image in request.images]
+        names = [to_engine_name(self._registry.address, request.namespace, image) for image in request.images]
         # Restore temporarily changed image tags before the checks, which must see the same images that the build will
         # get.
         await self._pulls.lent_names.restore_tags()
@@ -196,7 +195,7 @@ class NodeBuilder:
 
         archive = None if request.needs_buildkit_session else context
         async with (
-            open_session_inputs(engine, request, context, self._door.address, build_context) as inputs,
+            open_session_inputs(engine, request, context, self._registry.address, build_context) as inputs,
             self._pulls.lent_names.override_tags({**bases.foreign, **held}),
         ):
             built = await engine.build(
@@ -205,19 +204,19 @@ class NodeBuilder:
         await engine.tag(built.image_id, names[1:])
         for image, name in zip(request.images, names, strict=True):
             await show(f"storing {image} in the cluster")
-            await engine.push(name, self._door.login)
+            await engine.push(name, self._registry.login)
             if made_from:
                 await self._content.record_build_fingerprint(request.namespace, image, made_from)
         # From now on, the engine's copy can be pulled again from the cluster's registry.
         pulled = replace(await engine.image(names[0]), pulled=True)
         for name in names:
-            await self._keeper.record_pull(pulled, request.namespace, name, login=True)
+            await self._cleaner.record_pull(pulled, request.namespace, name, login=True)
         return get_digest_from_reference(self._pulls.name_on_engine(request.images[0], request.namespace))
 
     async def _check_image_access(self, engine: DockerBuilds, image: str, namespace: str) -> None:
         """Raise BuildFailed if the engine has `image`, but containers of `namespace` may not use it."""
-        if image.startswith(f"{self._door.address}/"):
-            found = parse_repository_path(image.removeprefix(f"{self._door.address}/"))
+        if image.startswith(f"{self._registry.address}/"):
+            found = parse_repository_path(image.removeprefix(f"{self._registry.address}/"))
             if found is None or found[0] != namespace:
                 raise BuildFailed(f"no access to {image}: it belongs to another namespace")
             return
@@ -225,7 +224,7 @@ class NodeBuilder:
             present = await engine.image(image)
         except ImageNotFound:
             return  # The engine will pull it from the registry, without credentials.
-        if self._keeper.must_ask(present, namespace, image):
+        if self._cleaner.must_ask(present, namespace, image):
             try:
                 await self._pulls.ensure(ImageRequest(image, namespace, "always"), lambda _: None)
             except EngineError as error:

@@ -261,41 +261,21 @@ def compile_config(
         clients: the clients that network policies allow, by target. A target without an entry allows all.
         logins: the users and keys for routes that require a login to the cluster.
     """
-    memo = memo or Memo()
-    backends: list[tuple[str, str]] = []
-    servers: dict[str, Mapping[str, Server]] = {}
-    lists: dict[str, frozenset[str]] = {}
-    tickets: dict[str, str] = {}
-    routed, left_out = _deduplicate_routes(targets, memo)
     apps_with_login = {target.app for target in targets if target.route.login_groups}
-    targets = []
-    for key, target in routed.items():
-        name, problem = target.name, target.problem
-        if not problem and name in servers:
-            problem = "another route of the app has the same id"
-        if not problem:
-            own = memo.call(
-                name,
-                _compile_target,
-                target,
-                access.get(name),
-                clients.get(name, _ALL_CLIENTS),
-                addresses.get(name),
-                addresses.get(forward_auth.make_auth_server_backend_name(target)) if target.verifier else None,
-                logins if target.app in apps_with_login else None,
-                listening.public_https_port,
-                surroundings,
-            )
-            if isinstance(own, _CompiledTarget):
-                targets.append(own.target)
-                backends += own.sections
-                servers |= own.servers
-                lists |= own.lists
-                tickets |= own.tickets
-                continue
-            problem = own
-        routed[key] = replace(target, problem=problem)
-        left_out.append(routed[key])
+    routed, left_out, compiled = _compile_targets(
+        targets,
+        listening,
+        surroundings,
+        access,
+        addresses,
+        clients,
+        dict.fromkeys(apps_with_login, logins),
+        memo or Memo(),
+    )
+    targets = [each.target for each in compiled]
+    backends = [section for each in compiled for section in each.sections]
+    servers = {name: replicas for each in compiled for name, replicas in each.servers.items()}
+    tickets = {ticket: name for each in compiled for ticket, name in each.tickets.items()}
     access = {name: each for name, each in access.items() if name in servers}
     hosts, paths = _split_host_and_path_routes(routed)
     plain = _render_routing_maps(hosts, paths, lambda target: _choose_http_backend(target, served))
@@ -317,16 +297,9 @@ def compile_config(
         resent = _render_resend_frontend(surroundings, has_twins=bool(twins))
         backends.append((request_holding.FRONTEND, _render_section(f"frontend {request_holding.FRONTEND}", resent)))
     has_logins = bool(apps_with_login) and not logins.problem and any(each.route.login_groups for each in targets)
-    sections = [
-        (
-            "",
-            _render_global_and_defaults(
-                surroundings, scripts, [login_rules.render_signing_key_line(logins)] if has_logins else []
-            ),
-        )
-    ]
-    ports = (("http", listening.http_port), ("https", listening.https_port))
-    for name, port in ports:
+    signing_key_lines = [login_rules.render_signing_key_line(logins)] if has_logins else []
+    sections = [("", _render_global_and_defaults(surroundings, scripts, signing_key_lines))]
+    for name, port in (("http", listening.http_port), ("https", listening.https_port)):
         if port is not None:
             lines = _render_frontend(
                 name,
@@ -359,7 +332,7 @@ def compile_config(
             **request_holding.make_lua_and_map_files(tickets, surroundings.folder, surroundings.max_connections),
             truncated_responses.FILE: truncated_responses.SCRIPT,
         },
-        addresses=lists,
+        addresses={name: listed for each in compiled for name, listed in each.lists.items()},
         left_out=tuple(left_out),
         targets=tuple(targets),
         certified=frozenset(served),
@@ -374,6 +347,47 @@ class _CompiledTarget(Struct, frozen=True):
     servers: Mapping[str, Mapping[str, Server]]
     lists: Mapping[str, frozenset[str]]
     tickets: Mapping[str, str]
+
+
+def _compile_targets(
+    targets: Sequence[RouteTarget],
+    listening: ListenSettings,
+    surroundings: NodeEnvironment,
+    access: Mapping[str, BasicAuthAccess],
+    addresses: Mapping[str, Mapping[str, str]],
+    clients: Mapping[str, AllowedClients],
+    logins_by_app: Mapping[str, login_rules.RouteLoginData],
+    memo: Memo,
+) -> tuple[dict[str, RouteTarget], list[RouteTarget], list[_CompiledTarget]]:
+    """Return the routed targets by `make_route_map_key`, the omitted targets, and the compiled targets.
+
+    A target that cannot be compiled is omitted but stays routed, so that its requests get a 503.
+    """
+    routed, left_out = _deduplicate_routes(targets, memo)
+    compiled, backend_names = list[_CompiledTarget](), set[str]()
+    for key, target in routed.items():
+        name, problem = target.name, target.problem
+        if not problem and name in backend_names:
+            problem = "another route of the app has the same id"
+        result = problem or memo.call(
+            name,
+            _compile_target,
+            target,
+            access.get(name),
+            clients.get(name, _ALL_CLIENTS),
+            addresses.get(name),
+            addresses.get(forward_auth.make_auth_server_backend_name(target)) if target.verifier else None,
+            logins_by_app.get(target.app),
+            listening.public_https_port,
+            surroundings,
+        )
+        if isinstance(result, _CompiledTarget):
+            compiled.append(result)
+            backend_names.update(result.servers)
+        else:
+            routed[key] = replace(target, problem=result)
+            left_out.append(routed[key])
+    return routed, left_out, compiled
 
 
 def _compile_target(

@@ -127,15 +127,30 @@ def _assemble_isolating_failures(
     return leave_out_failing("app", apps, assemble_apps)
 
 
+class DaemonServices(Struct, frozen=True, kw_only=True):
+    """The parts of the daemon to which the proxy passes connections, or from which it gets keys and secrets.
+
+    Attributes:
+        api: the URL of this node's API.
+        to_api: passes a connection for the API's domain to the API; None if this node must not serve that domain.
+        gate: handles HAProxy's requests to confirm that a write is replicated before its response is sent.
+        secret: returns the value of a secret, by namespace and reference.
+        token_key: returns the key for the API's tokens.
+    """
+
+    api: str
+    to_api: Handler | None
+    gate: Handler
+    certificates: CertificateSource
+    secret: Callable[[str, str], bytes]
+    token_key: Callable[[], bytes]
+
+
 class ProxyDriver:
     """Keeps this node's HAProxy in sync with the routes in the replicated state.
 
     Args:
         bind: the address that the daemon binds.
-        api, secret, token_key: the URL of this node's API, a lookup of secret values, and a function that returns the
-            key for the API's tokens.
-        to_api: passes a connection for the API's domain to the API; None if this node must not serve that domain.
-        gate: handles HAProxy's requests to confirm that a write is replicated before its response is sent.
         requests: the path of the access log.
         local_overlay: returns this node's overlay network settings, or None if the node is not in the overlay.
         caught_up: returns once this node's copy of the state is up to date. Until then, a running proxy is left
@@ -151,20 +166,14 @@ class ProxyDriver:
         folder: MemoryFolder,
         requests: Path,
         bind: str,
-        api: str,
-        certificates: CertificateSource,
-        secret: Callable[[str, str], bytes],
-        token_key: Callable[[], bytes],
+        services: DaemonServices,
         local_overlay: Callable[[State, str], LocalOverlayConfig | None],
         conditions: NodeConditions,
         caught_up: Callable[[], Awaitable[None]],
-        to_api: Handler | None = None,
-        gate: Handler | None = None,
     ) -> None:
-        self._to_api = to_api
+        self._services = services
         self._fsm = fsm
         self._folder = folder
-        self._certificates = certificates
         self._local_overlay = local_overlay
         self._conditions = conditions
         self._caught_up = caught_up
@@ -181,16 +190,16 @@ class ProxyDriver:
         self._has_logins = False
         self._secret_names: set[str] = set()
         """Names, without namespaces, of the secrets that hold the routes' basic authentication users."""
-        self._relays = Relays(folder.path / "relays", dialer, user=(worker_user() or (None,))[0], gate=gate)
+        self._relays = Relays(folder.path / "relays", dialer, user=(worker_user() or (None,))[0], gate=services.gate)
         self._node = ProxyNodeFacts(
             node_id=node_id,
             addresses=expand_bind_address(bind),
-            api=api,
-            api_socket=None if to_api is None else self._relays.api_path,
+            api=services.api,
+            api_socket=None if services.to_api is None else self._relays.api_path,
             folder=folder.path,
             relay=self._relays.path,
-            secret=secret,
-            token_key=token_key,
+            secret=services.secret,
+            token_key=services.token_key,
         )
         self._serving: _LoadedConfig | None = None
         self._live = LiveServers({})
@@ -468,7 +477,7 @@ class ProxyDriver:
             strip_namespace(each.route.basic_auth) for each in targets if each.route.basic_auth is not None
         }
         if (domain := get_api_domain(state)) is not None:
-            targets = (*targets, build_api_target(domain, is_served=self._to_api is not None))
+            targets = (*targets, build_api_target(domain, is_served=self._services.to_api is not None))
         problems: dict[str, str] = {}
         try:
             if targets:
@@ -498,7 +507,7 @@ class ProxyDriver:
         settings = read_settings_section(state.settings, DomainSettings)
         opened, problems = await self._find_usable_ports(settings)
         floating = self._list_floating_addresses(state, opened, problems)
-        bundles, overlay = await self._certificates.current(), self._overlay
+        bundles, overlay = await self._services.certificates.current(), self._overlay
 
         def assemble_some(some: Sequence[RouteTarget]) -> AssembledConfig:
             return assemble_config(
@@ -517,7 +526,7 @@ class ProxyDriver:
         assembled = await trio.to_thread.run_sync(_assemble_isolating_failures, targets, assemble_some)
         with_login = {target.name: target.route for target in targets if target.route.login_groups}
         self._login_streams.set_protected_routes(with_login, assembled.logins)
-        await self._relays.update(assembled.relayed, nursery, api=self._to_api if settings.api else None)
+        await self._relays.update(assembled.relayed, nursery, api=self._services.to_api if settings.api else None)
         try:
             await self._apply_config(assembled.config, assembled.certificates)
         except ConfigRefused:

@@ -60,7 +60,7 @@ class ReplicaSettings(Struct, frozen=True, kw_only=True):
         service_links: the Kubernetes-style environment variables from `service_links`. The spec's variables override
             them.
         holding: the GPUs and CDI devices allocated to the replica.
-        hostname: the hostname inherited from the replica's predecessors; see `find_hostname`.
+        hostname: the hostname inherited from the replica's predecessors; see `find_stable_hostname`.
     """
 
     task: Task

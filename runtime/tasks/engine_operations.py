@@ -7,6 +7,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any
 
 import trio
+from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.anonymous_volume import mounted
@@ -14,9 +15,11 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.devices import DeviceAllocation
 from consensus.model.node import NodeFacts
+from consensus.queries.network.hostnames import find_stable_hostname
+from consensus.replica.state_machine import StateMachine
 from runtime import labels
 from runtime.agent_config import AgentConfig
-from runtime.data_mounts.delivery import DataUnavailable, SecretAndConfigDelivery
+from runtime.data_mounts.delivery import SecretAndConfigDelivery
 from runtime.data_mounts.plan import NOTHING_DELIVERED, DeliveredMountsAndEnv
 from runtime.engine.base import ContainerSpec, ContainerState, Engine, PullProgress
 from runtime.engine.errors import (
@@ -43,6 +46,7 @@ from runtime.tasks.lifecycle_effects import (
 )
 from runtime.tasks.lifecycle_inputs import OperationFailed, OperationProgressed, OperationSucceeded
 from runtime.tasks.major_version_check import check_major_version
+from runtime.tasks.service_links import make_service_env_vars
 from runtime.tasks.sidecar_specs import SideContainerSpec
 from runtime.volumes.fence.fences import Fences
 from runtime.volumes.layers.transfers import ContainerToVolumeCopier
@@ -57,74 +61,69 @@ from runtime.volumes.undo.update_snapshots import PreUpdateSnapshotTaker
 _MEBIBYTE = 1024 * 1024
 
 
+class ContainerDeps(Struct, frozen=True, kw_only=True):
+    """The parts of a node that its containers are created, started and removed with.
+
+    Attributes:
+        facts: determine which image architectures this machine can run.
+        data: delivers secrets and configs.
+        kept_logs: receives the logs of containers before they are removed.
+        fences: fences the replicas whose volumes fail over automatically.
+        attach: returns the network for a new container.
+        admit: called before each start, to check that the node has set up the task's network isolation.
+        now_s: the wall clock, for times that users see.
+    """
+
+    cluster_id: str
+    node_id: str
+    facts: NodeFacts
+    engine: Engine
+    images: ImagePuller
+    volumes: VolumeProvider
+    data: SecretAndConfigDelivery
+    kept_logs: RetainedLogs
+    fences: Fences
+    attach: Attach
+    admit: Admit
+    now_s: Callable[[], float]
+
+
 class EngineOperationRunner:
     """Executes the operations that task lifecycles request.
 
     `perform` returns the lifecycle's next input. An engine error becomes a `OperationFailed` input.
 
     Args:
-        now_s: the wall clock.
         container: returns the last known state of a task's container.
-        attach: returns the network for a new container.
-        admit: called before each start, to check that the node has set up the task's network isolation.
-        doubt: called when the engine does not respond.
-        facts: determine which image architectures this machine can run. Without them, every image is tried.
-        kept_logs: receives the logs of containers before they are removed.
-        data: delivers secrets and configs. Without it, containers that mount any are rejected.
-        images: pulls images. The default uses no registry credentials.
-        find_holding: returns the devices allocated to a task on this node.
-        find_hostname: returns the hostname that a task inherits from its predecessors.
-        fences: fences the replicas whose volumes fail over automatically.
+        request_ping: called when the engine does not respond.
     """
 
     def __init__(
         self,
-        engine: Engine,
+        deps: ContainerDeps,
         config: AgentConfig,
+        fsm: StateMachine,
         *,
-        cluster_id: str,
-        node_id: str,
-        volumes: VolumeProvider,
         scratch: ScratchController,
         anonymous: AnonymousVolumes,
         transfers: ContainerToVolumeCopier,
         snapshots: PreUpdateSnapshotTaker,
-        now_s: Callable[[], float],
         container: Callable[[str], ContainerState | None],
-        attach: Attach,
-        admit: Admit,
-        doubt: Callable[[], None],
-        make_service_links: Callable[[str], Mapping[str, str]],
-        facts: NodeFacts | None = None,
-        kept_logs: RetainedLogs | None = None,
-        data: SecretAndConfigDelivery | None = None,
-        images: ImagePuller | None = None,
-        find_holding: Callable[[str], DeviceAllocation | None] = lambda task_id: None,
-        find_hostname: Callable[[str], str | None] = lambda task_id: None,
-        fences: Fences | None = None,
+        request_ping: Callable[[], None],
     ) -> None:
-        self.fences = fences or Fences()
-        self._find_holding = find_holding
-        self._find_hostname = find_hostname
+        self.fences = deps.fences
+        self._deps = deps
+        self._fsm = fsm
+        self._engine = deps.engine
+        self._images = deps.images
+        self._volumes = deps.volumes
         self._container = container
-        self._doubt = doubt
-        self._make_service_links = make_service_links
-        self._facts = facts
-        self._kept_logs = kept_logs
-        self._data = data
-        self._engine = engine
-        self._volumes = volumes
+        self._request_ping = request_ping
         self._scratch = scratch
         self._snapshots = snapshots
         self._anonymous = anonymous
         self._transfers = transfers
-        self._files = MountDirectoryPreparer(engine, volumes, scratch)
-        self._attach = attach
-        self._admit = admit
-        self._cluster_id = cluster_id
-        self._node_id = node_id
-        self._now_s = now_s
-        self._images = images or ImagePuller(engine, parallel_pulls=config.parallel_pulls)
+        self._files = MountDirectoryPreparer(deps.engine, deps.volumes, scratch)
         self._starts = trio.CapacityLimiter(config.parallel_starts)
         self._stops = trio.CapacityLimiter(config.parallel_stops)
 
@@ -138,7 +137,7 @@ class EngineOperationRunner:
             if isinstance(operation, CreateContainer):
                 operation = await self._claim_anonymous_volumes(operation, progressed)
             elif isinstance(operation, StartContainer):
-                await self._admit(labels.get_parent_task_id(operation.task_id))
+                await self._deps.admit(labels.get_parent_task_id(operation.task_id))
                 operation = replace(operation, spec=self._drop_unmounted_volumes(operation))
             elif isinstance(operation, Remove) and operation.former is not None:
                 # Outside the concurrency limit, because the copy may take a long time.
@@ -160,13 +159,13 @@ class EngineOperationRunner:
         except ContainerNotFound as error:
             return OperationFailed(number, str(error), container_gone=True)
         except EngineUnavailable as error:
-            self._doubt()
+            self._request_ping()
             return OperationFailed(number, f"the container engine does not respond: {error}", not_now=True)
         except ForeignImage as error:
             return OperationFailed(number, str(error), image_architecture=error.architecture)
         except PathNotFound as error:
             return OperationFailed(
-                number, f"node {self._node_id} has no {error.path}, which the container mounts", unready=True
+                number, f"node {self._deps.node_id} has no {error.path}, which the container mounts", unready=True
             )
         except EngineError as error:
             return OperationFailed(number, str(error))
@@ -205,8 +204,8 @@ class EngineOperationRunner:
                 progressed(OperationProgressed(operation.number, message))
 
         image = await self._images.ensure(request, report)
-        if self._facts is not None and not self._facts.runs(image.architecture):
-            raise ForeignImage(operation.image, image.architecture, self._facts.architecture)
+        if not self._deps.facts.runs(image.architecture):
+            raise ForeignImage(operation.image, image.architecture, self._deps.facts.architecture)
         return OperationSucceeded(operation.number, image_id=image.image_id)
 
     async def _claim_anonymous_volumes(
@@ -251,8 +250,8 @@ class EngineOperationRunner:
         if known is None or known.engine_id != engine_id or known.started_at_s is None:
             known = await self._engine.inspect(engine_id)
         with_volumes = await self._anonymous.copy_before_removal(known)
-        if self._kept_logs is not None and (operation.failed or former is not None):
-            await self._kept_logs.retain_log(self._engine, engine_id, former, failed=operation.failed)
+        if operation.failed or former is not None:
+            await self._deps.kept_logs.retain_log(self._engine, engine_id, former, failed=operation.failed)
         await self._engine.remove(engine_id, force=True, volumes=with_volumes)
 
     async def _execute(self, operation: Operation) -> ContainerState | None:
@@ -282,9 +281,7 @@ class EngineOperationRunner:
         """Write the secrets and configs of a container before it is created or started."""
         if not settings.has_secret_or_config_mounts:
             return NOTHING_DELIVERED
-        if self._data is None:
-            raise DataUnavailable("this node cannot deliver secrets and configs")
-        return await self._data.write_container_files(task_id, settings)
+        return await self._deps.data.write_container_files(task_id, settings)
 
     async def _create_container(self, operation: CreateContainer) -> ContainerState:
         spec, task = operation.spec, operation.task
@@ -293,15 +290,15 @@ class EngineOperationRunner:
         replica = ReplicaSettings(
             task=task if side is None else replace(task, id=task_id, run=side.run),
             spec=spec if side is None else side.replica,
-            cluster_id=self._cluster_id,
-            node_id=self._node_id,
-            node_address="" if self._facts is None else self._facts.address,
-            attachment=await self._attach(),
+            cluster_id=self._deps.cluster_id,
+            node_id=self._deps.node_id,
+            node_address=self._deps.facts.address,
+            attachment=await self._deps.attach(),
             find_volume=self._volumes.find,
             engine_names=await self._volumes.provide_for_container(container.volumes),
             address=operation.address or None,
-            service_links=self._make_service_links(spec.namespace) if spec.service_links else {},
-            holding=self._find_holding(task_id),
+            service_links=make_service_env_vars(self._fsm.state, spec.namespace) if spec.service_links else {},
+            holding=self._find_allocated_devices(task_id),
             hostname=self._find_hostname(task_id),
         )
         require_safe_mounts(self._engine, self._volumes, container, task.app, spec.namespace)
@@ -321,6 +318,14 @@ class EngineOperationRunner:
             )
             return await self._create_idempotently(wanted)
 
+    def _find_hostname(self, task_id: str) -> str | None:
+        task = self._fsm.state.tasks.get(task_id)
+        return None if task is None else find_stable_hostname(self._fsm.state, task)
+
+    def _find_allocated_devices(self, task_id: str) -> DeviceAllocation | None:
+        node = self._fsm.state.nodes.get(self._deps.node_id)
+        return None if node is None else node.holdings.get(task_id)
+
     async def _create_idempotently(self, wanted: ContainerSpec) -> ContainerState:
         try:
             engine_id = await self._engine.create(wanted)
@@ -330,7 +335,7 @@ class EngineOperationRunner:
             if not _labels_name_same_task(wanted.labels, existing.labels):
                 raise
             return existing
-        return _make_new_container_state(engine_id, wanted, self._now_s())
+        return _make_new_container_state(engine_id, wanted, self._deps.now_s())
 
 
 def _apply_to_spec(spec: AppSpec, change: Callable[[Any], Any]) -> AppSpec:

@@ -24,6 +24,7 @@ from consensus.replica.proposer import CommittedCommand, RaftlessTestProposer
 from runtime.agent import Agent
 from runtime.agent_config import AgentConfig
 from tests.consensus.making import founded_machine
+from tests.runtime.factories import make_agent
 from tests.runtime.fake_engine import FakeEngine
 
 NODE = "n1"
@@ -94,7 +95,7 @@ class LocalCluster:
         return [task for task in self.fsm.state.tasks.values() if task.status.state is state]
 
     def agent(self, engine: FakeEngine, config: AgentConfig | None = None, node_id: str = NODE) -> Agent:
-        return Agent(
+        return make_agent(
             node_id=node_id,
             cluster_id=CLUSTER,
             fsm=self.fsm,

@@ -14,6 +14,7 @@ from runtime.agent import Agent
 from runtime.data_mounts.delivery import SecretAndConfigDelivery
 from runtime.engine.base import Engine
 from runtime.logs.retained_logs import RetainedLogs
+from tests.runtime.factories import NoRetainedLogs, NoSecretsOrConfigs, make_agent
 from tests.runtime.local_cluster import NODE, LocalCluster
 from tests.support.images import BUSYBOX_IMAGE
 
@@ -24,11 +25,11 @@ class Place:
         self.open_engine = open_engine
         self.cluster_id = f"test-{uuid.uuid4().hex[:12]}"
         self.cluster = LocalCluster(session=self.cluster_id)
-        self.data: SecretAndConfigDelivery | None = None
-        self.kept_logs: RetainedLogs | None = None
+        self.data: SecretAndConfigDelivery | NoSecretsOrConfigs = NoSecretsOrConfigs()
+        self.kept_logs: RetainedLogs | NoRetainedLogs = NoRetainedLogs()
 
     def agent(self) -> Agent:
-        return Agent(
+        return make_agent(
             node_id=NODE,
             cluster_id=self.cluster_id,
             fsm=self.cluster.fsm,

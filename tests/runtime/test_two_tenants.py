@@ -30,7 +30,6 @@ from consensus.model.image import get_digest_from_reference, pinned, repository
 from consensus.model.task import TaskState
 from hivemind.node.secret_config_values import SecretAndConfigReader
 from runtime import labels
-from runtime.agent import Agent
 from runtime.agent_config import AgentConfig
 from runtime.data_mounts.delivery import SecretAndConfigDelivery
 from runtime.data_mounts.memory_folder import MemoryFolder
@@ -46,6 +45,7 @@ from runtime.registry.pull_source import ClusterImageSource
 from runtime.registry.repository_paths import parse_repository_path
 from tests.api.conftest import Client, World
 from tests.runtime.builds.test_node_builder import _LIMITS, _context
+from tests.runtime.factories import make_agent
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.network.test_two_tenants import SECRETS, at, features, fields, merged, write
 from tests.support.images import BUSYBOX_IMAGE
@@ -166,7 +166,7 @@ class Node:
         )
         self.pulls = ImagePuller(engine, logins, self.keeper, source, parallel_pulls=3)
         values = SecretAndConfigReader(fsm, world.deps.secret_values)
-        agent = Agent(
+        agent = make_agent(
             cluster_id=self.cluster_id,
             fsm=fsm,
             proposer=world.proposer,

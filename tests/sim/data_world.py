@@ -17,11 +17,11 @@ from msgspec.structs import replace
 
 from consensus.model.task import TaskState
 from runtime import labels
-from runtime.agent import Agent
 from runtime.agent_config import AgentConfig
 from runtime.engine.base import ContainerSpec, ImageRef, Mount, VolumeState
 from runtime.engine.errors import ImageNotFound
 from tests.consensus.making import CLUSTER
+from tests.runtime.factories import make_agent
 from tests.runtime.fake_engine import FakeEngine
 from tests.sim.orchestrator_world import SimulatedMachine, World
 
@@ -120,7 +120,7 @@ class DataNode(SimulatedMachine):
                 self.engine.die(engine_id, 255)
 
     async def _run(self) -> None:
-        agent = Agent(
+        agent = make_agent(
             node_id=self.id,
             cluster_id=CLUSTER.id,
             fsm=self.world.fsm,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 
@@ -50,6 +51,7 @@ from runtime.node.former_node_cleanup import FormerNodeCleaner
 from runtime.node.resource_sampler import ResourceSampler
 from runtime.ssrf_protection import UserUrlGuard
 from runtime.supervision.supervisor import Component
+from runtime.tasks.engine_operations import ContainerDeps
 from runtime.usage_history.sampler import READ_USAGE, UsageSampler
 from runtime.volumes.backups.concurrency_slots import compute_slot_count
 from runtime.volumes.backups.dump_execution import DumpCommandRunner
@@ -65,6 +67,8 @@ from runtime.volumes.gateway import RESTORE_DUMP, VolumeGateway
 from runtime.volumes.host_paths.safe_access import HostPathAccess
 from runtime.volumes.kept.unreplicated_files import UnreplicatedFiles
 from runtime.volumes.mirrors.node import NodeVolumeReplication
+from runtime.volumes.mounting.provider import VolumeProvider
+from runtime.volumes.mounting.usage_tracker import list_task_volumes
 from runtime.volumes.pool.growth import GrowthPolicy
 from runtime.volumes.pool.location import get_pool_directory
 from runtime.volumes.pool.pool import StoragePool
@@ -128,30 +132,42 @@ class ContainerComponents:
         self.fences = make_fence_controller(core, caught_up, lambda: self.mirrors.measure_remote_mirror_lags())
         self.folders = folders = FolderStore(images.content, lambda: fsm.state, config.data_dir / "folder-syncs")
         self.folder_copies = FolderCopies(core.engine, folders, cluster_id=core.identity.cluster_id, node_id=node_id)
-        self.agent = Agent(
-            node_id=node_id,
+        provider = VolumeProvider(
+            core.engine,
             cluster_id=core.identity.cluster_id,
-            fsm=fsm,
+            node_id=node_id,
+            state=lambda: fsm.state,
             proposer=core.proposer,
-            engine=core.engine,
-            caught_up=caught_up,
-            config=agent_config,
-            attach=attach_default_network if overlay is None else overlay.get_container_network,
-            admit=allow_every_task_start
-            if network.container_network is None
-            else network.container_network.wait_until_ready_for_task,
-            facts=core.facts,
-            kept_logs=kept_logs,
-            conditions=conditions,
-            images=images.pulls,
-            data=self.data_delivery,
-            noted=note_status,
+            mounts=partial(list_task_volumes, fsm),
             unseal=keys.member_keys.unseal,
             urls=urls,
-            drain=drain,
             pool=self.pool,
-            fences=self.fences,
             provide_folder=self.folder_copies.ensure_local_copy,
+        )
+        self.agent = Agent(
+            ContainerDeps(
+                cluster_id=core.identity.cluster_id,
+                node_id=node_id,
+                facts=core.facts,
+                engine=core.engine,
+                images=images.pulls,
+                volumes=provider,
+                data=self.data_delivery,
+                kept_logs=kept_logs,
+                fences=self.fences,
+                attach=attach_default_network if overlay is None else overlay.get_container_network,
+                admit=allow_every_task_start
+                if network.container_network is None
+                else network.container_network.wait_until_ready_for_task,
+                now_s=time.time,
+            ),
+            agent_config,
+            fsm=fsm,
+            proposer=core.proposer,
+            caught_up=caught_up,
+            conditions=conditions,
+            on_status=note_status,
+            drain=drain,
         )
         self.former_nodes = FormerNodeCleaner(node_id, core.identity.cluster_id, fsm, core.engine, caught_up)
         self.vitals = ResourceSampler(
@@ -175,10 +191,10 @@ class ContainerComponents:
         self.local = LocalContainerHandlers(self.agent, core.engine, lambda: list(self.vitals.history), kept_logs)
         self.gateway = ContainerGateway(core.nodes, self.local)
 
-        volume_data = VolumeData(core.engine, self.agent.volumes, self.agent.volume_cleaner)
+        volume_data = VolumeData(core.engine, provider, self.agent.volume_cleaner)
         self.pool_moves = PoolMoves(
             core.engine,
-            self.agent.volumes,
+            provider,
             self.agent.volume_cleaner,
             volume_data,
             pool=self.pool,
@@ -216,7 +232,7 @@ class ContainerComponents:
             backups,
             dump_commands,
             volume_data,
-            self.agent.volumes,
+            provider,
             fsm=fsm,
             proposer=core.proposer,
             caught_up=caught_up,
@@ -252,7 +268,7 @@ class ContainerComponents:
             nodes=core.nodes,
             engine=core.engine,
             pool=self.pool,
-            provider=self.agent.volumes,
+            provider=provider,
             cleaner=self.agent.volume_cleaner,
             pulls=images.pulls,
             caught_up=caught_up,
@@ -283,17 +299,15 @@ class ContainerComponents:
             database_deps,
             helpers,
             volume_data,
-            self.agent.volumes,
+            provider,
             self.data_delivery,
             self.mirrors.store,
             config.data_dir,
             caught_up,
         )
-        schedules = ScheduleSources(
-            self.agent.volumes, volume_data, backups, dump_commands, self.databases.restorer.restore
-        )
+        schedules = ScheduleSources(provider, volume_data, backups, dump_commands, self.databases.restorer.restore)
         fetcher = VolumeFetcher(
-            self.agent.volumes, volume_data, dump_commands, self.repositories, self.databases.workbench, schedules
+            provider, volume_data, dump_commands, self.repositories, self.databases.workbench, schedules
         )
         paths = HostPathRestorer(host_paths, self.repositories)
         self._restores = RestoreStepRunner(node_id, fsm, core.proposer, fetcher, paths, self.backup_slots, caught_up)

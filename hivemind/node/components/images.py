@@ -105,7 +105,6 @@ class ImageComponents:
             logins,
             conditions,
             self.step_limits,
-            on_built=self.cleaner.on_build_finished,
         )
         self.builds = BuildGateway(
             local=self.builder,

@@ -17,7 +17,7 @@ from runtime.network.nft.compiler import find_local_overlay_config
 from runtime.node.conditions import NodeConditions
 from runtime.proxy.access_log import READ_REQUESTS, AccessLog
 from runtime.proxy.drain import RequestDrain
-from runtime.proxy.driver import ProxyDriver
+from runtime.proxy.driver import DaemonServices, ProxyDriver
 from runtime.proxy.durable_response_gate import DurableResponseGate
 from runtime.proxy.prober import Prober
 from runtime.proxy.route_monitor import RouteHealthMonitor
@@ -53,13 +53,15 @@ class ProxyComponents:
             folder=node_memory_folder(core.identity.cluster_id, f"proxy-{node_id}"),
             requests=requests,
             bind=config.bind,
-            api=certificates.answers_at,
-            # HAProxy terminates TLS, so behind it the API could not verify client certificates.
-            to_api=to_api.send if config.tls_client_ca is None else None,
-            gate=DurableResponseGate(self._barrier.wait).serve,
-            certificates=certificates.served,
-            secret=secret,
-            token_key=token_key,
+            services=DaemonServices(
+                api=certificates.answers_at,
+                # HAProxy terminates TLS, so behind it the API could not verify client certificates.
+                to_api=to_api.send if config.tls_client_ca is None else None,
+                gate=DurableResponseGate(self._barrier.wait).serve,
+                certificates=certificates.served,
+                secret=secret,
+                token_key=token_key,
+            ),
             local_overlay=find_local_overlay_config,
             conditions=conditions,
             caught_up=caught_up,

@@ -5,31 +5,29 @@ A fence blocks a replica's network traffic when this node's lease on its volumes
 
 from __future__ import annotations
 
-from contextlib import AbstractAsyncContextManager, nullcontext
+from contextlib import AbstractAsyncContextManager
+from typing import Protocol
 
 from consensus.model.app_spec import AppSpec
 
 
-class Fences:
-    """The no-op implementation for a node without fencing. The real one is in `runtime.volumes.fence`.
+class Fences(Protocol):
+    """The fences of this node's replicas, implemented by `runtime.volumes.fence.lease_renewer.FenceController`.
 
     `task_id` may identify any container of a replica, and `spec` is the replica's spec.
     """
 
     def needs_pause_container(self, spec: AppSpec) -> bool:
         """Return whether the replica's network namespace must exist before its containers start."""
-        return False
 
     def guard_container_start(self, task_id: str, engine_id: str, spec: AppSpec) -> AbstractAsyncContextManager[object]:
         """Return a context manager to hold while starting a container.
 
         Entering it may raise `NetworkNotReady` or `EngineError`.
         """
-        return nullcontext()
 
     async def wait_until_stop_allowed(self, task_id: str) -> None:
         """Wait until the container may be stopped or removed."""
 
     def may_have_dropped_packets(self, task_id: str, since_s: float) -> bool:
         """Return whether the replica's fence may have dropped packets since `since_s`, on trio's clock."""
-        return False

@@ -11,7 +11,7 @@ pool_health  scrubs the storage pool, and tracks damaged volumes and replicas
 
 On a group's writer:
 
-writer                runs the group's links and its handover
+writer                runs the group's links and its handover; `writer_deps` holds their dependencies
 snapshot_rounds       takes the group's snapshots, and deletes those that no mirror needs
 lineage               pure: snapshot names that reveal if the writer's disk was rolled back
 consistent_snapshots  takes consistent snapshots of several volumes, and freezes containers if that keeps failing

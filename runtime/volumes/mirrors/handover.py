@@ -24,19 +24,13 @@ from consensus.queries.volumes.volume_groups import (
     list_placed_group_tasks,
 )
 from consensus.replica.background_proposals import try_propose
-from consensus.replica.proposer import Proposer
-from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
-from runtime.peers.rpc import NodeRpc
-from runtime.volumes.copy_reconciler import VolumeCopyReconciler
 from runtime.volumes.mirrors.image_prefetch import PULL_IMAGES
 from runtime.volumes.mirrors.lag_clock import read_stamp
 from runtime.volumes.mirrors.sender import DeliveredRound, ReplicationLink
 from runtime.volumes.mirrors.services import PREPARE, VERIFY_REPLICAS, PrepareRequest
 from runtime.volumes.mirrors.snapshot_rounds import SnapshotRounds
-from runtime.volumes.mirrors.store import MirrorStore
-from runtime.volumes.mirrors.write_loss_tracker import WriteLossTracker
-from runtime.volumes.mounting.usage_tracker import VolumeUsageTracker
+from runtime.volumes.mirrors.writer_deps import WriterDeps
 from runtime.volumes.results import VolumeBusy, VolumeError
 from runtime.waiting import wait_first
 
@@ -72,27 +66,14 @@ class HandoverRunner:
         link: ReplicationLink,
         rounds: SnapshotRounds,
         engine_names: Mapping[str, str],
-        *,
-        fsm: StateMachine,
-        proposer: Proposer,
-        nodes: NodeRpc,
-        uses: VolumeUsageTracker,
-        cleaner: VolumeCopyReconciler,
-        store: MirrorStore,
-        continuity: WriteLossTracker,
+        deps: WriterDeps,
     ) -> None:
         self._group = group
         self._handover = handover
         self._link = link
         self._rounds = rounds
         self._engine_names = engine_names
-        self._fsm = fsm
-        self._proposer = proposer
-        self._nodes = nodes
-        self._uses = uses
-        self._cleaner = cleaner
-        self._store = store
-        self._continuity = continuity
+        self._deps = deps
 
     async def run(self) -> None:
         """Complete or cancel the move. The caller cancels this task when the handover leaves the cluster state."""
@@ -104,11 +85,11 @@ class HandoverRunner:
         except _GivenUp as error:
             log.warning("move_given_up", volumes=self._group.volumes, to=self._handover.to, reason=str(error))
             cancel = CancelHandover(self._group.volumes[0], self._handover.since_s, str(error))
-            while not (await try_propose(self._proposer, cancel)).is_accepted:  # noqa: ASYNC110 (a leader may appear at any time)
+            while not (await try_propose(self._deps.proposer, cancel)).is_accepted:  # noqa: ASYNC110 (a leader may appear at any time)
                 await trio.sleep(_RETRY_S)
 
     def _is_group_stopping(self) -> bool:
-        group = self._fsm.state.volume_groups.get(self._group.id)
+        group = self._deps.fsm.state.volume_groups.get(self._group.id)
         return group is not None and group.is_stopping
 
     async def _copy_and_request_stop(self) -> None:
@@ -123,7 +104,7 @@ class HandoverRunner:
                     break
             # An update may have changed the images during a long initial copy.
             await self._pull_images_on_target()
-            if problem := (await try_propose(self._proposer, stop)).problem:
+            if problem := (await try_propose(self._deps.proposer, stop)).problem:
                 if problem != reported:
                     log.info("move_waits", volumes=self._group.volumes, reason=problem)
                 reported = problem
@@ -140,10 +121,10 @@ class HandoverRunner:
             raise _GivenUp(self._describe_damage(damaged))
 
     async def _list_damaged_replicas(self) -> list[str]:
-        if self._fsm.state.feature_level < VERIFIED_POOLS:
+        if self._deps.fsm.state.feature_level < VERIFIED_POOLS:
             return []
         try:
-            return await self._nodes.call(self._handover.to, VERIFY_REPLICAS, self._group.volumes)
+            return await self._deps.nodes.call(self._handover.to, VERIFY_REPLICAS, self._group.volumes)
         except VolumeError as error:
             # Continue: the rounds wait for a restarting node, and already known damage still stops the move.
             log.info("replica_not_verified", volumes=self._group.volumes, node=self._handover.to, reason=str(error))
@@ -158,10 +139,10 @@ class HandoverRunner:
     async def _wait_until_apps_may_stop(self) -> None:
         await trio.sleep(SHORT_ROUND_S)
         while self._must_delay_app_stop():
-            await self._fsm.watch.wait_past_index(self._fsm.watch.index)
+            await self._deps.fsm.watch.wait_past_index(self._deps.fsm.watch.index)
 
     def _must_delay_app_stop(self) -> bool:
-        state = self._fsm.state
+        state = self._deps.fsm.state
         group = state.volume_groups.get(self._group.id, self._group)
         has_run = any(task.run for task in list_placed_group_tasks(state, group))
         return has_run or bool(find_initializing_replica(state, group) or find_move_conflict(state, group))
@@ -171,7 +152,7 @@ class HandoverRunner:
         pauses = Backoff(first_s=_RETRY_S, last_s=COPYING_TIMEOUT_S / 4)
         while True:
             try:
-                return await self._nodes.call(self._handover.to, PULL_IMAGES, self._group.id)
+                return await self._deps.nodes.call(self._handover.to, PULL_IMAGES, self._group.id)
             except VolumeError as error:
                 if trio.current_time() >= give_up_s:
                     raise _GivenUp(str(error)) from error
@@ -203,8 +184,8 @@ class HandoverRunner:
 
     async def _wait_for_tasks_to_stop(self) -> None:
         """Wait for the group's tasks to stop. There is no timeout, since a database may need a long grace period."""
-        while list_placed_group_tasks(self._fsm.state, self._group):
-            await self._fsm.watch.wait_past_index(self._fsm.watch.index)
+        while list_placed_group_tasks(self._deps.fsm.state, self._group):
+            await self._deps.fsm.watch.wait_past_index(self._deps.fsm.watch.index)
 
     async def _switch_writer_with_retries(self) -> None:
         give_up_s = trio.current_time() + STOPPING_TIMEOUT_S
@@ -224,16 +205,16 @@ class HandoverRunner:
     def _lock_volumes(self) -> Iterator[None]:
         """Lock the volumes against container starts, restores and syncs. Raises VolumeBusy."""
         volumes = self._group.volumes
-        if busy := [name for name in volumes if self._uses.is_being_replaced_or_synced(name)]:
+        if busy := [name for name in volumes if self._deps.uses.is_being_replaced_or_synced(name)]:
             raise VolumeBusy(f"volume {busy[0]!r} is being restored, or a deploy is copying files to it")
         with ExitStack() as stack:
             for name in volumes:
-                stack.enter_context(self._uses.replacing(name))
-            self._cleaner.in_use.update(volumes)
+                stack.enter_context(self._deps.uses.replacing(name))
+            self._deps.cleaner.in_use.update(volumes)
             try:
                 yield
             finally:
-                self._cleaner.in_use -= Counter(volumes)
+                self._deps.cleaner.in_use -= Counter(volumes)
 
     async def _try_switch_writer(self) -> str:
         """Try to make the target the writer. Return "" on success, otherwise the reason.
@@ -242,16 +223,16 @@ class HandoverRunner:
         """
         group = self._group
         if damaged := [
-            name for name in group.volumes if has_damaged_data_on_node(self._fsm.state, [name], self._handover.to)
+            name for name in group.volumes if has_damaged_data_on_node(self._deps.fsm.state, [name], self._handover.to)
         ]:
             return self._describe_damage(damaged)
         for name in group.volumes:
-            await self._uses.require_unused(name)
+            await self._deps.uses.require_unused(name)
             # Record this before the round, so that a write that starts during the round keeps this copy from being
             # removed.
-            self._uses.record_copy_sent(name, self._engine_names[name])
+            self._deps.uses.record_copy_sent(name, self._engine_names[name])
         # Sync first: a snapshot may miss a page that was modified again while the kernel was writing it back.
-        await self._store.sync(trio.current_time())
+        await self._deps.store.sync(trio.current_time())
         since = read_stamp()
         last = await self._deliver_round(STOPPING_TIMEOUT_S)
         is_still = (await self._deliver_round(STOPPING_TIMEOUT_S)).round == last.round
@@ -261,8 +242,8 @@ class HandoverRunner:
             group=group.id,
             epoch=group.epoch,
             rounds=dict.fromkeys(group.keys, last.round),
-            intact_s=await self._continuity.measure(group.keys.values()),
+            intact_s=await self._deps.continuity.measure(group.keys.values()),
         )
-        engine_names = await self._nodes.call(self._handover.to, PREPARE, request)
+        engine_names = await self._deps.nodes.call(self._handover.to, PREPARE, request)
         finish = FinishHandover(group.id, group.epoch, self._handover.since_s, engine_names)
-        return (await try_propose(self._proposer, finish)).problem
+        return (await try_propose(self._deps.proposer, finish)).problem

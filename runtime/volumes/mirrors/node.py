@@ -34,7 +34,8 @@ from runtime.volumes.mirrors.store import MirrorStore
 from runtime.volumes.mirrors.wire import SERVICE
 from runtime.volumes.mirrors.write_confirmation import WriteConfirmationServer
 from runtime.volumes.mirrors.write_loss_tracker import WriteLossTracker
-from runtime.volumes.mirrors.writer import VolumeGroupReplicator, WriterDeps, map_live_engine_volume_names
+from runtime.volumes.mirrors.writer import VolumeGroupReplicator, map_live_engine_volume_names
+from runtime.volumes.mirrors.writer_deps import WriterDeps
 from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.pool.pool import PoolUnavailable, StoragePool
 
@@ -61,9 +62,9 @@ class NodeVolumeReplication:
         cleaner: VolumeCopyReconciler,
         pulls: ImagePuller,
         caught_up: Callable[[], Awaitable[None]],
+        complete: ApplyLaterWrites,
+        is_unfenced: Callable[[], bool],
         period_s: float = SYNC_INTERVAL_S,
-        complete: ApplyLaterWrites | None = None,
-        is_unfenced: Callable[[], bool] = lambda: False,
     ) -> None:
         self._node_id = node_id = nodes.node_id
         self._fsm = fsm

@@ -42,7 +42,7 @@ class MirrorPromoter:
         store: MirrorStore,
         provider: VolumeProvider,
         cleaner: VolumeCopyReconciler,
-        complete: ApplyLaterWrites | None = None,
+        complete: ApplyLaterWrites,
     ) -> None:
         self._complete = complete
         self._store = store
@@ -133,7 +133,7 @@ class MirrorPromoter:
                 with self._translate_errors():
                     source = self._store.get_folder(key) / held.snapshot
                     created = await provider.create_from(held.volume, name, source, like=held.volume)
-                if self._complete is not None and not is_last:
+                if not is_last:
                     await self._complete(key, held, name, Path(created.path))
             finally:
                 self._cleaner.filled(name)

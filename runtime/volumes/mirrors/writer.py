@@ -10,7 +10,6 @@ from functools import partial
 from pathlib import Path
 
 import trio
-from msgspec import Struct
 
 from consensus.commands import ReportMirror
 from consensus.model.volume_copies import is_pooled
@@ -18,38 +17,15 @@ from consensus.model.volume_group import Handover, Mirror, VolumeGroup
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.durable_responses import find_sync_interval_s
 from consensus.replica.background_proposals import try_propose
-from consensus.replica.proposer import Proposer
-from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
-from runtime.peers.rpc import NodeRpc
 from runtime.supervision.workers import KeyedTaskSet, Work
-from runtime.volumes.copy_reconciler import VolumeCopyReconciler
 from runtime.volumes.freezer import find_freezer_files
 from runtime.volumes.mirrors.handover import HandoverRunner
 from runtime.volumes.mirrors.sender import ReplicationLink
 from runtime.volumes.mirrors.snapshot_rounds import SnapshotRounds
-from runtime.volumes.mirrors.store import MirrorStore
 from runtime.volumes.mirrors.wire import Follow
-from runtime.volumes.mirrors.write_confirmation import WriteConfirmationServer
-from runtime.volumes.mirrors.write_loss_tracker import WriteLossTracker
-from runtime.volumes.mounting.usage_tracker import VolumeUsageTracker
-
-
-class WriterDeps(Struct, frozen=True, kw_only=True):
-    """Dependencies shared by all group writers on a node. `period_s` is the default replication interval."""
-
-    fsm: StateMachine
-    proposer: Proposer
-    nodes: NodeRpc
-    engine: Engine
-    store: MirrorStore
-    uses: VolumeUsageTracker
-    cleaner: VolumeCopyReconciler
-    tickets: WriteConfirmationServer
-    continuity: WriteLossTracker
-    period_s: float
+from runtime.volumes.mirrors.writer_deps import WriterDeps
 
 
 def map_live_engine_volume_names(state: State, group: VolumeGroup) -> dict[str, str] | None:
@@ -134,21 +110,7 @@ class VolumeGroupReplicator:
                 await try_propose(self._deps.proposer, ReportMirror(group.id, group.epoch, link.node_id, is_current))
 
     async def _hand_over(self, handover: Handover, link: ReplicationLink, rounds: SnapshotRounds) -> None:
-        deps = self._deps
-        await HandoverRunner(
-            self.group,
-            handover,
-            link,
-            rounds,
-            self._engine_names,
-            fsm=deps.fsm,
-            proposer=deps.proposer,
-            nodes=deps.nodes,
-            uses=deps.uses,
-            cleaner=deps.cleaner,
-            store=deps.store,
-            continuity=deps.continuity,
-        ).run()
+        await HandoverRunner(self.group, handover, link, rounds, self._engine_names, self._deps).run()
 
     async def _find_freezer_files(self) -> Sequence[Path]:
         try:

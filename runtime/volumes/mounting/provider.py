@@ -74,8 +74,7 @@ class VolumeProvider:
         state: returns this node's current copy of the cluster state.
         mounts: returns the names of the volumes that a task mounts.
         unseal: decrypts data that was encrypted for the cluster's members, and raises CryptoError if it cannot.
-        urls: validates the server addresses of network volumes that are subject to address checks. By default, no
-            node's address is allowed.
+        urls: validates the server addresses of network volumes that are subject to address checks.
         pool: the storage pool that holds pooled copies; None if this node has no pool.
         provide_folder: returns the engine volume for a volume of type `folder`, and raises the same errors as
             `ensure_engine_volume`.
@@ -93,14 +92,14 @@ class VolumeProvider:
         state: Callable[[], State],
         proposer: Proposer,
         mounts: Callable[[str], Collection[str]],
-        unseal: Callable[[bytes], bytes] | None = None,
-        urls: UserUrlGuard | None = None,
-        pool: StoragePool | None = None,
-        provide_folder: ProvideFolder | None = None,
+        unseal: Callable[[bytes], bytes],
+        urls: UserUrlGuard,
+        pool: StoragePool | None,
+        provide_folder: ProvideFolder,
     ) -> None:
         self._provide_folder = provide_folder
         self._pooled = None if pool is None else PooledVolumes(pool, engine)
-        self._urls = urls or UserUrlGuard()
+        self._urls = urls
         self._unseal = unseal
         self._engine = engine
         self._proposer = proposer
@@ -135,8 +134,6 @@ class VolumeProvider:
         """
         volume = self.find(name)
         if volume is not None and volume.type == "folder":
-            if self._provide_folder is None:
-                raise InvalidSpec(f"volume {name}: this node cannot download the project's files")
             return await self._provide_folder(volume)
         if not tracks_volume_copies(self.state()):
             return await undo_interrupted_restore_or_sync(name, await self._provide_under_legacy_name(name))
@@ -364,9 +361,8 @@ class VolumeProvider:
         """Return `volume` with the passwords in its mount options decrypted. Raises InvalidSpec on failure."""
         if volume is None or volume.mount_options_sealed is None:
             return volume
-        if self._unseal is not None:
-            with suppress(CryptoError):
-                return replace(volume, mount_options=self._unseal(volume.mount_options_sealed).decode())
+        with suppress(CryptoError):
+            return replace(volume, mount_options=self._unseal(volume.mount_options_sealed).decode())
         raise InvalidSpec(
             f"volume {volume.name}: its password was encrypted with a key that this node does not have: create the"
             " volume again"

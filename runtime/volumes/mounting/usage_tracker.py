@@ -10,12 +10,19 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 
+from consensus.replica.state_machine import StateMachine
 from runtime import labels
 from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import EngineError
 from runtime.volumes.results import VolumeBusy, VolumeUnreachable
 
 ALIVE = ("running", "paused", "restarting")
+
+
+def list_task_volumes(fsm: StateMachine, task_id: str) -> list[str]:
+    """Return the names of the volumes that a task's replica mounts, or none if the task is unknown."""
+    task = fsm.state.tasks.get(labels.get_parent_task_id(task_id))
+    return [] if task is None else [mount.name for mount in fsm.state.resolve_task_spec(task).all_volume_mounts]
 
 
 class VolumeUsageTracker:

@@ -28,7 +28,7 @@ from tests.support.images import BUSYBOX_IMAGE
 
 pytestmark = pytest.mark.docker
 
-_KEEPER: Any = SimpleNamespace(must_ask=lambda *_: False)
+_KEEPER: Any = SimpleNamespace(must_ask=lambda *_: False, on_build_finished=lambda: None)
 _PULLS: Any = SimpleNamespace(lent_names=TemporaryImageTags())
 _LIMITS = StepLimits(cpu_cores=0.5, memory_bytes=64 * 1024**2)
 

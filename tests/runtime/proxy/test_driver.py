@@ -37,7 +37,7 @@ from runtime.peers.rpc import NodeRpc
 from runtime.proxy import driver
 from runtime.proxy.config_assembly import assemble_config
 from runtime.proxy.drain import RequestDrain
-from runtime.proxy.driver import ProxyDriver
+from runtime.proxy.driver import DaemonServices, ProxyDriver
 from runtime.proxy.haproxy import Haproxy, find_haproxy_binary
 from runtime.proxy.relays import Relays
 from tests.runtime.local_cluster import LocalCluster
@@ -113,14 +113,17 @@ class Proxies:
             folder=MemoryFolder(self._memory(node_id)),
             requests=requests,
             bind=self.addresses[node_id],
-            api="http://127.0.0.1:1",
-            certificates=self.certificates,
-            secret=lambda namespace, name: b"",
-            token_key=lambda: self.token_key,
+            services=DaemonServices(
+                api="http://127.0.0.1:1",
+                to_api=None,
+                gate=lambda stream: self.gate(stream),
+                certificates=self.certificates,
+                secret=lambda namespace, name: b"",
+                token_key=lambda: self.token_key,
+            ),
             local_overlay=lambda state, node_id: None,
             conditions=self.conditions[node_id],
             caught_up=self.cluster.caught_up,
-            gate=lambda stream: self.gate(stream),
         )
         nodes = NodeRpc(node_id, self.peers.channel(node_id), lambda: 0)
         self.drains[node_id] = RequestDrain(

@@ -31,11 +31,11 @@ from runtime import labels
 from runtime.engine.process.engine import ProcessEngine
 from runtime.volumes.copy_reconciler import VolumeCopyReconciler
 from runtime.volumes.data import VolumeData
-from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.pool.pool import StoragePool
 from runtime.volumes.results import ArrivedData
 from runtime.volumes.sync.folder_plan import SyncReport
 from tests.consensus.making import CLUSTER, Feed, facts, running
+from tests.runtime.factories import make_volume_provider
 from tests.runtime.volumes.sync.test_folder_sync import pack
 from tests.support.pools import SMALL
 
@@ -137,7 +137,7 @@ class Host:
         self.world, self.node_id, self.disk, self.pool = world, node_id, disk, pool
         world.hosts[node_id] = self
         self.engine = ProcessEngine(disk, address="127.0.0.1")
-        self.provider = VolumeProvider(
+        self.provider = make_volume_provider(
             self.engine,
             cluster_id=world.state.cluster.id,
             node_id=node_id,

@@ -12,8 +12,8 @@ from consensus.store.persistent_map import Map
 from consensus.store.state import State
 from hivemind.credentials.sealing import MemberKeys
 from runtime.engine.errors import InvalidSpec
-from runtime.volumes.mounting.provider import VolumeProvider
 from tests.consensus.making import CLUSTER
+from tests.runtime.factories import make_volume_provider
 
 KEYS = MemberKeys(lambda: [bytes(32)])
 FILMS = Volume(
@@ -36,7 +36,7 @@ async def create_with(keys: MemberKeys, volume: Volume = FILMS) -> Any:
 
     engine: Any = SimpleNamespace(create_volume=create_volume)
     state = State(cluster=CLUSTER, volumes=Map(films=volume))
-    provider = VolumeProvider(
+    provider = make_volume_provider(
         engine, cluster_id="c", node_id="n", state=lambda: state, proposer=engine, mounts=list, unseal=keys.unseal
     )
     return await provider._create_engine_volume("films", "films")

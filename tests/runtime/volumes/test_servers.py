@@ -21,9 +21,9 @@ from runtime.engine.errors import EngineError, InvalidSpec
 from runtime.ssrf_protection import UserUrlGuard
 from runtime.stores import s3_store
 from runtime.volumes.backups.volume_backups import VolumeBackups
-from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.results import BackupStoreFailed
 from tests.api.conftest import Client, World
+from tests.runtime.factories import make_volume_provider
 from tests.support.certificates import self_signed
 
 NODE, NAS, OTHER_NAS = "10.0.0.1", "192.0.2.9", "192.0.2.10"
@@ -72,7 +72,7 @@ class Cluster:
         async def create_volume(name, *, labels, options):
             return SimpleNamespace(name=name, options=options)
 
-        provider = VolumeProvider(
+        provider = make_volume_provider(
             SimpleNamespace(create_volume=create_volume),
             cluster_id="c1",
             node_id="node-2",

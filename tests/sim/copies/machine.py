@@ -427,13 +427,15 @@ class Machine:
                     link,
                     SimpleNamespace(record_own=link.is_newest),
                     engine_names,
-                    fsm=member,
-                    proposer=member,
-                    nodes=member,
-                    store=SimpleNamespace(sync=lambda _: self._sleep_randomly()),
-                    uses=self._uses,
-                    continuity=SimpleNamespace(measure=self._measure_intact),
-                    cleaner=SimpleNamespace(in_use=Counter()),
+                    SimpleNamespace(
+                        fsm=member,
+                        proposer=member,
+                        nodes=member,
+                        store=SimpleNamespace(sync=lambda _: self._sleep_randomly()),
+                        uses=self._uses,
+                        continuity=SimpleNamespace(measure=self._measure_intact),
+                        cleaner=SimpleNamespace(in_use=Counter()),
+                    ),
                 )
                 nursery.start_soon(steps.run)
 

@@ -18,7 +18,6 @@ from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCo
 from hivemind.orchestrator.volumes.group_planning import plan_volume_groups
 from hivemind.orchestrator.volumes.writer_leases import WriterLeases
 from runtime import labels
-from runtime.agent import Agent
 from runtime.engine.base import VolumeState
 from runtime.volumes.fence.interface import EnforcedFence, FenceError, LeaseTimer
 from runtime.volumes.fence.lease_renewer import FenceController
@@ -26,6 +25,7 @@ from runtime.volumes.fence.lease_requests import LeaseRequester
 from runtime.volumes.results import VolumeUnreachable
 from tests.consensus.making import spec
 from tests.hivemind.orchestrator.test_volume_groups import Cluster
+from tests.runtime.factories import make_agent
 from tests.runtime.fake_engine import FakeEngine
 
 NODE = "n1"
@@ -167,7 +167,7 @@ class Machine:
         common |= {"proposer": self, "caught_up": self._caught_up}
         grants = LeaseRequester(common["node_id"], ask_leader=self._ask, ask_mirror=_refuse, measure_lags=dict)
         keeper = FenceController(**common, kernel=self.kernel, grants=grants, obstacle=obstacle, **more)
-        agent = Agent(**common, fences=keeper, now_s=trio.current_time)
+        agent = make_agent(**common, fences=keeper, now_s=trio.current_time)
         agent.volumes.ensure_engine_volume = self._find_volume
         agent._run_volume_cleaner = trio.sleep_forever
         async with trio.open_nursery() as nursery:

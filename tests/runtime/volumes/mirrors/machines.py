@@ -32,6 +32,10 @@ NEVER_S = 1e6
 TIMEOUT_S = 90
 
 
+async def _add_no_writes(*_: object) -> None:
+    pass
+
+
 class WriterStream(FakeStream):
     """A writer's end of a stream to a machine. It waits for the machine's `before_data` with each piece."""
 
@@ -101,6 +105,8 @@ class Machine:
             cleaner=host.cleaner,
             pulls=ImagePuller(host.engine, parallel_pulls=1),
             caught_up=trio.lowlevel.checkpoint,
+            complete=_add_no_writes,
+            is_unfenced=lambda: False,
             period_s=site.period_s,
         )
         self._ended = trio.Event()
