@@ -3,7 +3,7 @@
 agent               runs the tasks that the cluster's state assigns to this node; `agent_config` has its settings
 engine_watch        forwards the container engine's events to the tasks, and detects an unresponsive engine
 tasks/              one pure state machine per task, and the driver that performs its effects
-engine/             the container engine interface, implemented for Docker and the embedded engine
+engine/             the container engine interface, implemented for Docker and the process engine
 health/             health probes of running containers
 data_mounts/        provides secrets and configs to containers
 volumes/            named volumes: mounts, data and backups

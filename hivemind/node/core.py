@@ -66,7 +66,7 @@ class NodeCore(Struct, frozen=True, kw_only=True):
 
     @property
     def docker_host(self) -> str:
-        """The Docker daemon's address, or "" for the embedded process engine."""
+        """The Docker daemon's address, or "" for the process engine."""
         return self.engine.networks.host if isinstance(self.engine, DockerEngine) else ""
 
     @property

@@ -171,7 +171,7 @@ class SecretAndConfigDelivery:
         if self._remote and plan.mounts:
             what = plan.files[0].value if plan.files else plan.mounts[0].target
             raise DataUnavailable(f"{what}: the container engine is on another machine, so it gets no files: use env")
-        # The embedded engine's tasks are not in a container, and must be able to reach the files on the machine.
+        # The process engine's tasks are not in a container, and must be able to reach the files on the machine.
         reader = resolve_user_ids(settings.user).uid if settings.user and self._engine.name == "process" else None
 
         folder, key = self._get_container_folder(task_id, settings), (task_id, _get_folder_name(settings))

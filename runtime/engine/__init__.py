@@ -4,7 +4,7 @@ base                 the `Engine` interface and its argument and result types; `
 image_build          the options and events of image builds
 docker/              the implementation for Docker and Podman
 docker_api/          the client for Docker's HTTP API
-process/             the embedded engine, which runs tasks as supervised processes on machines without a container
+process/             the process engine, which runs tasks as supervised processes on machines without a container
                      engine
 registry_login       image registry credentials, and choosing the right ones for an image
 registry_client      reads manifests, blobs and tags from registries; `registry_challenge` parses their auth challenges

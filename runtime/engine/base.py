@@ -94,7 +94,7 @@ class ContainerSpec(Struct, frozen=True, kw_only=True):
         cdi_devices: names such as ``nvidia.com/gpu=0``.
         ulimits: limits of setrlimit(2) by their names in lower case; -1 is unlimited.
         stop_signal: None means the image's stop signal, or SIGTERM if the image sets none.
-        env_file: a file in memory with more variables, as a JSON object. Their values are secret: the embedded engine
+        env_file: a file in memory with more variables, as a JSON object. Their values are secret: the process engine
             reads the file at each start and stores none of them. Docker accepts them only at creation, and stores them.
 
     A field that has a counterpart of the same shape in `ContainerSettings` or `WorkloadSpec` has the same name.
@@ -251,7 +251,7 @@ LINE_LIMIT_BYTES = 1024 * 1024
 class LogFiles(Struct, frozen=True):
     """A container's log files, oldest first.
 
-    `form` is ``json`` for the format of Docker's json-file driver, or ``records`` for that of the embedded engine.
+    `form` is ``json`` for the format of Docker's json-file driver, or ``records`` for that of the process engine.
     """
 
     paths: Sequence[Path]
@@ -357,7 +357,7 @@ class EngineInfo(Struct, frozen=True, kw_only=True):
     """The engine and the machine that it runs on.
 
     Attributes:
-        name: docker, process (the embedded engine), or podman, which is used through Docker's API.
+        name: docker, process, or podman, which is used through Docker's API.
         cpu_cores, memory_bytes: the machine's CPU count and total memory.
         data_root: the engine's directory on its machine; "" if unknown.
         has_containerd_store: whether images are stored in containerd, at `containerd_socket` ("" if unknown), rather

@@ -1,4 +1,4 @@
-"""Open a node's container engine, or select one (Docker or the embedded engine) for a new node."""
+"""Open a node's container engine, or select one (Docker or the process engine) for a new node."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ async def open_engine(
 
     Args:
         docker_host: Docker's address; None means `$DOCKER_HOST`, or else the default socket.
-        data_dir: where the embedded engine stores its tasks.
-        address: this machine's IP address, on which the embedded engine's tasks listen.
+        data_dir: where the process engine stores its tasks.
+        address: this machine's IP address, on which the process engine's tasks listen.
         reserve: limits all containers together.
 
     Raises:
@@ -55,7 +55,7 @@ async def select_engine(
     address: str,
     reserve: NodeReserveLimiter | None = None,
 ) -> Engine:
-    """Select and open the engine of a new node. `auto` selects Docker if it responds, or else the embedded engine.
+    """Select and open the engine of a new node. `auto` selects Docker if it responds, or else the process engine.
 
     The daemon's log records the choice and its reason. See `open_engine` for the other arguments.
 

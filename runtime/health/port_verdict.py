@@ -161,7 +161,7 @@ class PortEvaluator:
         return listener.address.is_unspecified or str(listener.address) == self._target.address
 
     def _find_container_port(self, listener: ListeningSocket) -> set[int]:
-        """Return the container port that a socket serves, if any. The embedded engine maps it to another number."""
+        """Return the container port that a socket serves, if any. The process engine maps it to another number."""
         port = self._container_ports.get(listener.port)
         return {port} if port is not None else set() if listener.port in self._target.port_map else {listener.port}
 

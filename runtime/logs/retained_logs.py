@@ -275,7 +275,7 @@ def _write_log_records(folder: Path, lines: Iterable[LogLines]) -> None:
 
 
 def _convert(folder: Path) -> None:
-    """Convert Docker's JSON log files in `folder` into a single file in the embedded engine's record format."""
+    """Convert Docker's JSON log files in `folder` into a single file in the process engine's record format."""
     paths = sorted(folder.glob("0*.json*"))
     if not paths:
         return

@@ -37,7 +37,7 @@ def plan_container_checks(spec: AppSpec, container: ContainerState, domains: Seq
     """
     health = _plan_health_probe(spec, container, domains)
     startup, readiness, post_start = spec.startup_check, spec.readiness_check, spec.post_start
-    if health is not None and startup is None and has_data(spec, container):
+    if health is not None and startup is None and has_writable_storage(spec, container):
         health = defer_restart_until_first_pass(health)
     if startup is None and readiness is None and post_start is None:
         return None if health is None else ContainerChecks(health=health)
@@ -51,7 +51,7 @@ def plan_container_checks(spec: AppSpec, container: ContainerState, domains: Seq
     )
 
 
-def has_data(spec: AppSpec, container: ContainerState) -> bool:
+def has_writable_storage(spec: AppSpec, container: ContainerState) -> bool:
     """Return whether the container can write to a volume or to a host path."""
     return bool(spec.sharing_by_writable_volume or container.writes)
 

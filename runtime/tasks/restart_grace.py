@@ -14,7 +14,7 @@ from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.task import Health
 from runtime.engine.base import ContainerState
 from runtime.health.aggregation import HealthVerdict
-from runtime.tasks.health_check_planning import has_data
+from runtime.tasks.health_check_planning import has_writable_storage
 from runtime.tasks.lifecycle_effects import Effect, RetryAt
 
 GRACE_S = 1800.0
@@ -78,4 +78,4 @@ class RestartGrace:
         is_explicit = verdict.awaits_post_start or (verdict.awaits_startup and _has_own_startup_check(spec))
         if verdict.health is not Health.UNHEALTHY or is_explicit:
             return False
-        return has_docker_style_check(spec) and (has_data(spec, container) or not self._has_passed)
+        return has_docker_style_check(spec) and (has_writable_storage(spec, container) or not self._has_passed)

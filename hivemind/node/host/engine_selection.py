@@ -1,6 +1,6 @@
 """Selects the container engine for this node's tasks at the first start, and reuses it on later starts.
 
-The embedded engine runs commands directly on the machine, without containers. Tasks meant for Docker must never run
+The process engine runs commands directly on the machine, without containers. Tasks meant for Docker must never run
 there just because Docker starts later than the daemon.
 """
 
@@ -53,7 +53,7 @@ class NodeEngine(Struct, frozen=True):
 
     @property
     def docker_host(self) -> str:
-        """The Docker daemon's address, or "" for the embedded process engine."""
+        """The Docker daemon's address, or "" for the process engine."""
         return self.engine.networks.host if isinstance(self.engine, DockerEngine) else ""
 
     def to_stored_engine(self, facts: NodeFacts) -> StoredEngine:
@@ -115,7 +115,7 @@ def _get_engine_dir(config: DaemonConfig) -> Path:
 async def _choose_new_engine(config: DaemonConfig) -> NodeEngine:
     """Select a new node's engine.
 
-    When running as a system service, do not fall back to the embedded engine if an installed engine is merely down.
+    When running as a system service, do not fall back to the process engine if an installed engine is merely down.
     """
     asked = _requested_engine(config)
     installed = find_installed_engine() if asked == "auto" and systemd_notify.is_service() else None
@@ -150,7 +150,7 @@ async def _load_identity(data_dir: Path) -> Identity | None:
 async def _load_previous_engine(config: DaemonConfig, identity: Identity) -> StoredEngine | None:
     """Return the engine that this node used before, or None if it has not had one.
 
-    Older versions did not store the engine, and chose one at each start. If the embedded engine ran last, it may
+    Older versions did not store the engine, and chose one at each start. If the process engine ran last, it may
     therefore have been a fallback for an unreachable Docker.
     """
     memory = await trio.to_thread.run_sync(stored_engine.load, config.data_dir)

@@ -24,7 +24,7 @@ FILE = "engine.json"
 class StoredEngine(Struct, frozen=True, kw_only=True):
     """The stored engine choice, with the node's facts.
 
-    `facts.engine` is the engine's name. `docker_host` is its address, or "" for the embedded engine.
+    `facts.engine` is the engine's name. `docker_host` is its address, or "" for the process engine.
     """
 
     docker_host: str

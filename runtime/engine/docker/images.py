@@ -285,7 +285,7 @@ class _ExportChunks(AsyncIterator[bytes]):
 
 
 def _reject_builtin_image(image: str) -> None:
-    """Reject the embedded engine's built-in image: a registry could only have an unrelated image of that name."""
+    """Reject the process engine's built-in image: a registry could only have an unrelated image of that name."""
     if is_builtin_image(image):
         raise InvalidSpec(f"{WHOAMI_IMAGE} is part of the process engine. With Docker, use an image such as nginx")
 

@@ -1,4 +1,4 @@
-"""The embedded engine runs tasks as supervised processes, on Linux machines without a container engine.
+"""The process engine runs tasks as supervised processes, on Linux machines without a container engine.
 
 **Limits.** Tasks are not isolated: they see the machine's file system, network and processes. They run the machine's
 programs; an image is only a name, except for the built-in `hivemind/whoami`. The engine checks memory and the number of

@@ -1,4 +1,4 @@
-"""Enforce CPU limits on the embedded engine's tasks with cgroups. Creating them usually requires root.
+"""Enforce CPU limits on the process engine's tasks with cgroups. Creating them usually requires root.
 
 Source: Linux admin guide, cgroup-v2 ("cpu.max") and scheduler/sched-bwc (v1, "cpu.cfs_quota_us").
 """

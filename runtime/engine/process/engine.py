@@ -157,7 +157,7 @@ class ProcessEngine:
         return ImageRef(image_id=image, digest=None, architecture=os.uname().machine)
 
     async def look_up(self, image: str, *, login: RegistryLogin | None = None) -> ImageFound | None:
-        """Return None, because the embedded engine has no images."""
+        """Return None, because the process engine has no images."""
         return None
 
     async def check_login(self, login: RegistryLogin) -> None:
@@ -317,13 +317,13 @@ class ProcessEngine:
         return self._get_task(engine_id).state(self._address)
 
     async def inspect_setup(self, engine_id: str) -> ForeignContainerDetails:
-        raise InvalidSpec("the embedded engine has no containers of other programs")
+        raise InvalidSpec("the process engine cannot inspect Docker containers")
 
     async def inspect_image(self, image_id: str) -> Mapping[str, object]:
-        raise InvalidSpec("the embedded engine has no images of other programs")
+        raise InvalidSpec("the process engine cannot inspect Docker images")
 
     async def set_restart_policy(self, engine_id: str, policy: str) -> None:
-        raise InvalidSpec("the embedded engine has no restart policies")
+        raise InvalidSpec("the process engine has no restart policies")
 
     async def list(self, labels: Mapping[str, str], *, seen: Iterable[ContainerState] = ()) -> Sequence[ContainerState]:
         wanted = [task for task in self._tasks.values() if labels.items() <= task.spec.labels.items()]

@@ -1,4 +1,4 @@
-"""The embedded engine's event stream: its own actions on tasks, and task exits reported by the kernel."""
+"""The process engine's event stream: its own actions on tasks, and task exits reported by the kernel."""
 
 from __future__ import annotations
 

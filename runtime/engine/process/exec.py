@@ -1,4 +1,4 @@
-"""The embedded engine's `exec`: run a command with a running task's working directory, environment and user."""
+"""The process engine's `exec`: run a command with a running task's working directory, environment and user."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Copy files into and out of an embedded-engine task's directory, with the permissions of the task's user.
+"""Copy files into and out of a process-engine task's directory, with the permissions of the task's user.
 
 A task sees the host's file system, but its own files and mounted volumes are under its task directory. So the container
 path ``/data`` maps to ``data`` in that directory.

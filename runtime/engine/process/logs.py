@@ -1,4 +1,4 @@
-"""Read the log of an embedded-engine task.
+"""Read the log of a process-engine task.
 
 The log consists of numbered files with records `<unix seconds> <o|e> <text>`. They are written by the shim, the process
 that supervises the task.

@@ -1,4 +1,4 @@
-"""Measure an embedded-engine task's CPU, memory and disk I/O, summed over its processes.
+"""Measure a process-engine task's CPU, memory and disk I/O, summed over its processes.
 
 The psutil calls run in worker threads.
 """

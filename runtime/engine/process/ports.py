@@ -1,4 +1,4 @@
-"""Find free host ports for the embedded engine's tasks, which all listen on the node's own IP address."""
+"""Find free host ports for the process engine's tasks, which all listen on the node's own IP address."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The shim: a standalone program that supervises one task of the embedded engine.
+"""The shim: a standalone program that supervises one task of the process engine.
 
 It is run as `python -S -I shim.py <task directory>`.
 

@@ -1,4 +1,4 @@
-"""Put the embedded engine's tasks under a shared parent cgroup that reserves memory and pids for the node."""
+"""Put the process engine's tasks under a shared parent cgroup that reserves memory and pids for the node."""
 
 from __future__ import annotations
 

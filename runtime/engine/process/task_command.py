@@ -1,4 +1,4 @@
-"""Derive the argv, environment and user of an embedded-engine task (a plain process) from its container spec.
+"""Derive the argv, environment and user of a process-engine task (a plain process) from its container spec.
 
 The only I/O is reading the system's user database.
 """
@@ -51,7 +51,7 @@ def build_task_argv(spec: ContainerSpec) -> tuple[str, ...]:
 
 
 def list_unsupported_settings(spec: ContainerSpec) -> list[str]:
-    """Return the names of the settings in `spec` that the embedded engine cannot honor.
+    """Return the names of the settings in `spec` that the process engine cannot honor.
 
     They would need a separate root file system or namespaces. `consensus.model.process_engine_support` has the same
     list for the scheduler.

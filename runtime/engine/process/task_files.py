@@ -1,4 +1,4 @@
-"""Read and write an embedded-engine task's directory, and derive the task's state from its files.
+"""Read and write a process-engine task's directory, and derive the task's state from its files.
 
 The engine writes spec.json and run.json. The shim, the process that supervises the task, writes shim.json and
 exit.json.

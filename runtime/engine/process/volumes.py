@@ -1,4 +1,4 @@
-"""Volumes and mounts for the embedded engine, implemented as directories and symbolic links.
+"""Volumes and mounts for the process engine, implemented as directories and symbolic links.
 
 Without privileges, a process cannot get a file system of its own. So a mount is a symbolic link at its target under the
 task's root (`root/data` for `/data`), and the volume's path is in HIVEMIND_VOLUME_<NAME>. `read_only` is not enforced,

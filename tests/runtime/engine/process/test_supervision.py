@@ -1,4 +1,4 @@
-"""The embedded engine's shims, and tasks that survive their daemon."""
+"""The process engine's shims, and tasks that survive their daemon."""
 
 from __future__ import annotations
 
