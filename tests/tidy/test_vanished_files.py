@@ -34,6 +34,7 @@ EXCEPTIONS = {
     ),
     "api/formats/detection/python_recipe.py:_find_streamlit": "`Folder` reads a missing file as an empty one",
     "api/formats/detection/recipe_choice.py:_warn_about_other_projects": "it looks only at names",
+    "api/formats/detection/php_recipe.py:_refuse_ignored_access_rules": "`Folder` reads a missing file as an empty one",
     "api/formats/detection/php_recipe.py:_warn_of_hidden_code": "it looks only at names",
     "api/formats/detection/server_code.py:list_site_files": "`os.access` is false for a path that is gone",
     "api/formats/detection/static_site.py:_list_pages": "it looks only at names",
