@@ -96,9 +96,11 @@ _EDITS = st.tuples(st.sampled_from(["write", "write", "truncate", "remove", "lin
 
 def edit(root, noise, action, name, other, at):
     path = root / name
+    if any(parent.is_file() for parent in path.parents):
+        return
     if action == "remove":
         shutil.rmtree(path) if path.is_dir() else path.unlink(missing_ok=True)
-    elif path.is_dir() or any(parent.is_file() for parent in path.parents):
+    elif path.is_dir():
         return
     elif action in ("write", "truncate"):
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -116,11 +118,11 @@ def edit(root, noise, action, name, other, at):
 @pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.lists(_EDITS, max_size=5), min_size=2, max_size=5))
-def test_each_backup_equals_the_tar_of_its_time(nightly):
+def test_each_backup_equals_the_tar_of_its_time(nights):
     with tempfile.TemporaryDirectory() as name:
         root, noise, wanted = Path(name), random.Random(1), []
         chain = Chain(root)
-        for edits in nightly:
+        for edits in nights:
             for each in edits:
                 edit(root, noise, *each)
             added = chain.add(is_settled=False)
@@ -128,7 +130,7 @@ def test_each_backup_equals_the_tar_of_its_time(nightly):
             pieces = []
             write_archive(root, pieces.append, "zstd")
             wanted.append(unpack(b"".join(pieces)))
-        assert [unpack(chain.rebuild(number)) for number in range(len(nightly))] == wanted
+        assert [unpack(chain.rebuild(number)) for number in range(len(nights))] == wanted
 
 
 def test_only_changed_files_are_read_and_only_changed_blocks_stored(tmp_path, monkeypatch):
