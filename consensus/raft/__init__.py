@@ -17,12 +17,25 @@ Create a `RaftNode` with `RaftLinks`, which carry its messages, and a `StateMach
 **The core, which does no I/O itself**
 
 - `core`: `Core` dispatches each message to its handler and orders the work of a tick.
-- `corrections`: mixins that implement the Raft protocol, replacing or extending PySyncObj's version.
-- `pysyncobj_adapter`, `pysyncobj_types`, `pickle_replacement`: PySyncObj's private interface, its types, and msgpack
-  instead of pickle.
+- `pysyncobj_adapter`, `pysyncobj_types`, `pickle_replacement`: plain names for PySyncObj's private ones, its types, and
+  msgpack instead of pickle.
 - `messages`: message formats and their validation. `transport`: PySyncObj's transport interface on `RaftLinks`.
 - `relay_routes`: routing through other voters during a partial partition.
 - `follower_progress`: the leader's replication state for one follower. `voter_set`: the voters at each log index.
+
+**The parts of Raft, as mixins that `Core` combines**
+
+- `elections`: pre-votes, the sender's term in every response, adaptive timeouts, and tracking of the leader.
+- `log_matching`: a follower truncates its log only on a conflict, and commits only verified entries.
+- `log_replication`: the leader keeps one request in flight to each follower.
+- `learner_replication`: the leader replicates to learners in rounds, outside the commit path.
+- `learner_discovery`: a new leader finds its learners without waiting for a timeout.
+- `commitment`: the leader counts its own entries once they are durable, and steps down without a quorum.
+- `leadership_transfer`: leadership transfer to another voter.
+- `relaying`: voters relay messages around broken links.
+- `applying`: each committed entry is applied exactly once, even if its handler raises.
+- `membership_changes`: one voter change at a time, with the voter set derived from the log.
+- `log_compaction`: snapshots, which keep recent entries in the log and do not block the event loop.
 
 **Storage**
 
@@ -41,7 +54,7 @@ Create a `RaftNode` with `RaftLinks`, which carry its messages, and a `StateMach
   requires of every server. It becomes a voter when its log says so, without a new SyncObj, so its state machine never
   regresses.
 - The log is a directory of segments. Compaction removes whole files, and never rewrites durable data.
-- The leader sends to voters in every tick, and to learners in separate rounds (`corrections.fan_out`).
+- The leader sends to voters in every tick, and to learners in separate rounds (`learner_replication`).
 - The latency of a single write is dominated by thread and task wake-ups, so these are avoided. The event loop blocks
   briefly for a small sync on a fast disk, a lone proposal is sent in the event loop step that makes it, and a voter's
   message is handled in the step that receives it. A new commit index is piggybacked on the next append, unless a node

@@ -13,7 +13,7 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
     election_timeout_min_s: float = 0.8
     """Minimum time without leader contact before a follower starts an election.
 
-    It spans several heartbeats. `corrections.elections` extends it for slow disks and networks.
+    It spans several heartbeats. `elections` extends it for slow disks and networks.
     """
     election_timeout_max_s: float = 1.7
     """Upper end of the random election timeout. The spread avoids split votes."""

@@ -1,27 +1,27 @@
 """The Raft core: combines PySyncObj with the protocol mixins, dispatches messages and runs ticks.
 
-The mixins are in `corrections`. A tick is one pass over pending messages, proposals, replication and applying.
+Each mixin implements one part of Raft, in a module of that name. A tick is one pass over pending messages, proposals,
+replication and applying.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from queue import Empty
 from typing import Any
 
 import structlog
 
-from consensus.raft.corrections.leadership_transfer import LeadershipTransfer
-from consensus.raft.corrections.learner_discovery import LearnerDiscovery
+from consensus.raft.leadership_transfer import LeadershipTransfer
+from consensus.raft.learner_discovery import LearnerDiscovery
 from consensus.raft.pysyncobj_types import FAIL_REASON, LEADER, Callback, Message, Node
 
-from .corrections.applying import ApplyMixin
-from .corrections.commitment import CommitAndQuorumMixin
-from .corrections.compaction import Compaction
-from .corrections.elections import Elections
-from .corrections.log_matching import AppendEntriesReceiver
+from .applying import ApplyMixin
+from .commitment import CommitAndQuorumMixin
+from .elections import Elections
+from .log_compaction import Compaction
+from .log_matching import AppendEntriesReceiver
 from .messages import is_well_formed
-from .voter_set import VoterSet
+from .voter_set import VoterSet, decode_change
 
 _log = structlog.get_logger()
 _INBOX_MAX = 10_000
@@ -42,14 +42,13 @@ class Core(
         self, *, applied_index: int, committed_voters: tuple[int, VoterSet], commit_index: int = 0, **parts: Any
     ) -> None:
         self._inbox: deque[tuple[str, Message]] = deque()
-        self._has_commands = False
         self._batch_entries = 0
         """Size of the most recent batch of appended commands."""
         self._chores_s = 0.0
         super().__init__(**parts)
         self.committed_voters_index, self.committed_voters = committed_voters
-        self._SyncObj__raftLastApplied = applied_index
-        self._SyncObj__raftCommitIndex = max(applied_index, commit_index)
+        self.last_applied = applied_index
+        self.commit_index = max(applied_index, commit_index)
 
     def receive(self, node_id: str, body: Any) -> None:
         """Queue a received message for the next tick. Drop it if it is malformed or the queue is full."""
@@ -60,11 +59,11 @@ class Core(
 
     def on_link_refused(self, node_id: str) -> None:
         """Handle a refused reconnection to a node. If it is the leader, suspect that its process has exited."""
-        if Node(node_id) == self._getLeader():
+        if Node(node_id) == self.leader:
             self.schedule_early_election()
 
-    def _onTick(self, timeToWait: float = 0.0) -> None:
-        """Run one tick, replacing PySyncObj's: handle messages, commit, replicate, and apply entries.
+    def tick(self) -> None:
+        """Run one tick: handle messages, commit, replicate, and apply entries.
 
         Applying is limited by a time budget. The caller starts an fdatasync afterwards, so messages to followers leave
         before the sync.
@@ -74,22 +73,22 @@ class Core(
             self._handle_queued_messages()
         self.start_election_if_due()
         self.advance_commit()
-        if self._has_commands:
-            self._checkCommandsToApply()
-        if self._SyncObj__raftState == LEADER:
+        if self.has_commands:
+            self._append_queued_commands()
+        if self.role == LEADER:
             self.replicate()
             self.check_quorum()
             self.transfer_if_caught_up()
-        if self._SyncObj__raftLastApplied < self._SyncObj__raftCommitIndex:
-            if self._SyncObj__raftState != LEADER and self.is_voter():
+        if self.last_applied < self.commit_index:
+            if self.role != LEADER and self.is_voter():
                 # Start the sync before applying: the leader needs it to commit new entries, but does not wait for this
                 # node to apply older ones.
                 self.durability.start_flush()
-            self._SyncObj__applyLogEntries()
+            self.apply_committed_entries()
             self.compact_if_due()
-        if self._SyncObj__raftState == LEADER:
+        if self.role == LEADER:
             self.adopt_learners()
-            if self._SyncObj__readonlyNodes:
+            if self.learners:
                 self.replicate_to_learners()
         self._run_maintenance()
 
@@ -98,7 +97,7 @@ class Core(
         end_s = self.clock() + self.settings.inbox_slice_s
         while self._inbox:
             node_id, message = self._inbox.popleft()
-            self._SyncObj__onMessageReceived(Node(node_id), message)
+            self._dispatch(Node(node_id), message)
             if self._inbox and self.clock() >= end_s:
                 self.wants_pump = True
                 return
@@ -106,7 +105,7 @@ class Core(
     def next_tick_s(self) -> float:
         """Return the `clock` time at which the next tick is due, unless a message or command arrives first."""
         due_s = self._chores_s + 2 * self.settings.look_around_s
-        if self._isLeader():
+        if self.is_leader():
             return min(due_s, self.next_heartbeat_s(), self.next_round_s(), self.next_adoption_s())
         return min(due_s, self.next_election_s())
 
@@ -125,7 +124,7 @@ class Core(
             self.transport.expire_silent_non_voters(now_s, self.settings.guest_expiry_s)
             self.transport.close_links_of_removed_nodes(now_s, self.settings.guest_expiry_s)
 
-    def _SyncObj__onMessageReceived(self, node: Node, message: Message) -> None:
+    def _dispatch(self, node: Node, message: Message) -> None:
         """Dispatch a peer's message to the mixin that handles its type.
 
         `messages` lists the fields of each type, and `receive` has validated them. PySyncObj handles a message itself
@@ -180,16 +179,16 @@ class Core(
             case _:
                 raise AssertionError(f"no case handles messages of type {kind}")
 
-    def _checkCommandsToApply(self) -> None:
+    def _append_queued_commands(self) -> None:
         """Append queued commands to the log, within a time budget. A non-leader fails them with NOT_LEADER.
 
         During a leadership transfer, commands stay queued until another node leads or the transfer ends.
         """
-        if self._isLeader() and self.transferring:
+        if self.is_leader() and self.transferring:
             return
-        leads, before = self._isLeader() and not self.storage_full, self.journal.last.index
+        leads, before = self.is_leader() and not self.storage_full, self.journal.last.index
         end_s = self.clock() + self.settings.inbox_slice_s
-        while (queued := self._next_command()) is not None:
+        while (queued := self.take_command()) is not None:
             if leads:
                 self._append_command(*queued)
             else:
@@ -197,56 +196,42 @@ class Core(
             if self.clock() >= end_s:
                 self.wants_pump = True
                 break
-        else:
-            self._has_commands = False
         self._batch_entries = self.journal.last.index - before
 
     def _append_command(self, command: bytes, callback: Callback) -> None:
-        change = self._SyncObj__parseChangeClusterRequest(command)
-        if change is not None and not self._SyncObj__changeCluster(change):
+        change = decode_change(command)
+        if change is not None and not self.may_append_voter_change(change):
             self.call_proposal_callback(callback, None, FAIL_REASON.REQUEST_DENIED)
             return
-        index, term = self.journal.last.index + 1, self._SyncObj__raftCurrentTerm
+        index, term = self.journal.last.index + 1, self.term
         self.journal.add(command, index, term)
-        self._SyncObj__commandsWaitingCommit[index].append((term, callback))
-
-    def _applyCommand(self, command: bytes, callback: Callback, commandType: int | None = None) -> None:
-        """Queue a command for `_checkCommandsToApply`."""
-        self._has_commands = True
-        super()._applyCommand(command, callback, commandType)
+        self.awaiting_commit[index].append((term, callback))
 
     def is_quiet(self) -> bool:
         """Return whether the node is idle enough to send a new proposal immediately instead of batching it.
 
         A sole voter always batches, because it would otherwise sync the log for each command.
         """
-        if self._batch_entries > 1 or self.durability.flushing or not self._SyncObj__otherNodes:
+        if self._batch_entries > 1 or self.durability.flushing or not self.other_voters:
             return False
         return not self.is_awaiting_responses()
-
-    def _next_command(self) -> Any:
-        queue = self._SyncObj__commandsQueue
-        try:
-            return queue.get_nowait()
-        except Empty:
-            return None
 
     def set_storage_full(self, full: bool) -> None:
         """Record whether the disk is full. A leader with a full disk steps down."""
         if self.storage_full != full:
             self.pump_soon()
         self.storage_full = full
-        if full and self._isLeader():
-            self.step_down(self.raftCurrentTerm, "no room on disk")
+        if full and self.is_leader():
+            self.step_down(self.term, "no room on disk")
 
     def has_follower_without(self, index: int) -> bool:
         """Return whether this node leads, and a connected follower has not acknowledged the entry `index`."""
-        connected = self.followers() & self._SyncObj__connectedNodes if self._isLeader() else ()
-        return any(self._SyncObj__raftMatchIndex.get(node, 0) < index for node in connected)
+        connected = self.followers() & self.connected if self.is_leader() else ()
+        return any(self.match_index.get(node, 0) < index for node in connected)
 
     def follower_lags(self) -> dict[str, int]:
         """Return how many committed entries each follower is known to lack. Empty unless this node is the leader."""
-        if not self._isLeader():
+        if not self.is_leader():
             return {}
-        commit = self.raftCommitIndex
-        return {node.id: max(0, commit - self._SyncObj__raftMatchIndex.get(node, 0)) for node in self.followers()}
+        commit = self.commit_index
+        return {node.id: max(0, commit - self.match_index.get(node, 0)) for node in self.followers()}

@@ -174,12 +174,6 @@ class Journal:
     def setRaftCommitIndex(self, raftCommitIndex: int) -> None:
         """Do nothing; see `getRaftCommitIndex`."""
 
-    def onOneSecondTimer(self) -> None:
-        """Do nothing. The stock journal writes the term and vote here; this one writes them in flushes."""
-
-    def _destroy(self) -> None:
-        """Do nothing: `Storage` closes the files, after the last flush."""
-
     # Extensions to the stock journal's interface.
 
     def reset(self, base: Entry) -> None:

@@ -78,7 +78,7 @@ class RaftNode(StateTransfer):
         self.image_failed: Callable[[str], None] = lambda reason: None
         """Called if the state machine finds its state corrupt while taking a snapshot. Must not raise."""
         self.may_relay: Callable[[], bool] = lambda: True
-        """Returns whether every node's version supports message relaying (`corrections.relaying`)."""
+        """Returns whether every node's version supports message relaying (`relaying`)."""
         self._storage: Storage | None = None
         self._mark: CommitMarkWriter | None = None
         self._pump: TickLoop
@@ -204,7 +204,7 @@ class RaftNode(StateTransfer):
     def _publish_tick_results(self) -> None:
         """Publish the results of a tick, waking tasks that wait for an index, a condition or a leader change."""
         core = self._core
-        self._applied.advance(0 if core is None else core.raftLastApplied)
+        self._applied.advance(0 if core is None else core.last_applied)
         self._advance_commit_mark()
         self._confirmed.wake_satisfied_waiters()
         leadership = NO_LEADERSHIP if core is None else self._read_leadership(core)
@@ -214,12 +214,12 @@ class RaftNode(StateTransfer):
             self._leadership_changed = trio.Event()
 
     def _read_leadership(self, core: Core) -> LeadershipStatus:
-        leader = core._getLeader()
+        leader = core.leader
         voters = core.committed_voters
         return LeadershipStatus(
             leader_id=None if leader is None else leader.id,
-            is_leader=core._isLeader(),
-            term=core.raftCurrentTerm,
+            is_leader=core.is_leader(),
+            term=core.term,
             role="voter" if self.node_id in voters else "learner",
             voters=voters,
         )
@@ -340,7 +340,7 @@ class RaftNode(StateTransfer):
         answer = self._make_proposal(core, timeout_s)
         self._proposals += 1
         self._proposals_failed += 1
-        core._applyCommand(REGULAR + entry, answer)
+        core.queue_command(REGULAR + entry, answer)
         return answer
 
     def _finish_proposal(self, answer: Proposal, began_s: float, timeout_s: float) -> AppliedProposal:
@@ -368,7 +368,7 @@ class RaftNode(StateTransfer):
     async def _change_voter_set(self, kind: Literal["add", "rem"], node_id: str, timeout_s: float) -> None:
         core = self._require_leader()
         with trio.move_on_after(timeout_s):
-            await self._confirmed.wait(lambda: core.has_applied_own_term() or not core._isLeader())
+            await self._confirmed.wait(lambda: core.has_applied_own_term() or not core.is_leader())
         core = self._require_leader()
         answer = self._make_proposal(core, timeout_s)
         core.propose_voter_change(kind, node_id, answer)
@@ -395,7 +395,7 @@ class RaftNode(StateTransfer):
         core = self._core
         if core is None:
             return False
-        known: int = self.get_read_index() if core._isLeader() else core.journal.last.index
+        known: int = self.get_read_index() if core.is_leader() else core.journal.last.index
         return self._applied.value < known
 
     def get_read_index(self) -> int:
@@ -404,11 +404,10 @@ class RaftNode(StateTransfer):
         Raises `NotLeader`.
         """
         core = self._core
-        if core is None or not core._isLeader():
+        if core is None or not core.is_leader():
             raise NotLeader(self.leader_id)
         # A new leader knows what its predecessors committed only once the first entry of its own term commits.
-        index: int = max(core.raftCommitIndex, core._SyncObj__noopIDx or 0)
-        return index
+        return max(core.commit_index, core.noop_index or 0)
 
     async def read_barrier(self, *, timeout_s: float) -> int:
         """Confirm leadership with a new round of heartbeats, and return the read index.
@@ -417,12 +416,12 @@ class RaftNode(StateTransfer):
         `NotLeader` or `BarrierFailed`.
         """
         core = self._require_leader()
-        term = core.raftCurrentTerm
+        term = core.term
         index = self.get_read_index()
         exchange = core.begin_leadership_check()
 
         def still_leads() -> bool:
-            return core is self._core and core._isLeader() and core.raftCurrentTerm == term
+            return core is self._core and core.is_leader() and core.term == term
 
         with trio.move_on_after(timeout_s):
             await self._confirmed.wait(lambda: not still_leads() or core.is_confirmed(exchange))
@@ -444,7 +443,7 @@ class RaftNode(StateTransfer):
         core.pump_soon()
         try:
             with trio.move_on_after(timeout_s + 2 * self.flush_duration_s):
-                await self._confirmed.wait(lambda: not core._isLeader())
+                await self._confirmed.wait(lambda: not core.is_leader())
                 return
             raise TransferFailed(f"no voter took over within {timeout_s} s")
         finally:
@@ -453,8 +452,8 @@ class RaftNode(StateTransfer):
 
     def _require_leader(self) -> Core:
         core = self._core
-        if core is not None and core.storage_full and core._getLeader() in (None, Node(self.node_id)):
+        if core is not None and core.storage_full and core.leader in (None, Node(self.node_id)):
             raise StorageFull("no room on disk for the log")
-        if core is None or not core._isLeader():
+        if core is None or not core.is_leader():
             raise NotLeader(self.leader_id)
         return core

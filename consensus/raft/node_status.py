@@ -68,11 +68,11 @@ class RaftNodeStatus:
 
     @property
     def commit_index(self) -> int:
-        return 0 if self._core is None else self._core.raftCommitIndex
+        return 0 if self._core is None else self._core.commit_index
 
     @property
     def applied_index(self) -> int:
-        return 0 if self._core is None else self._core.raftLastApplied
+        return 0 if self._core is None else self._core.last_applied
 
     @property
     def applied_position(self) -> tuple[int, int]:
@@ -90,7 +90,7 @@ class RaftNodeStatus:
         """Seconds since the last contact with the leader: 0 on the leader, infinite while the node is stopped."""
         if self._core is None:
             return float("inf")
-        return 0.0 if self._core._isLeader() else self._core.leader_contact_age_s
+        return 0.0 if self._core.is_leader() else self._core.leader_contact_age_s
 
     @property
     def flush_duration_s(self) -> float:
@@ -115,7 +115,7 @@ class RaftNodeStatus:
     def is_node_responsive(self, node_id: str) -> bool:
         """Return whether this node is the leader and `node_id` responds to it, directly or through a relay."""
         core = self._core
-        return core is not None and core._isLeader() and (node_id == self.node_id or core.answers(Node(node_id)))
+        return core is not None and core.is_leader() and (node_id == self.node_id or core.answers(Node(node_id)))
 
     def metrics(self) -> RaftMetrics | None:
         """Return the node's metrics, or None while it is not running."""
@@ -155,7 +155,7 @@ class RaftNodeStatus:
     def caught_up(self, node_id: str) -> bool:
         """Return whether `node_id` is responsive and has nearly all committed entries. False on a non-leader."""
         core = self._core
-        if core is None or not core._isLeader():
+        if core is None or not core.is_leader():
             return False
         if node_id == self.node_id:
             return True
@@ -163,5 +163,5 @@ class RaftNodeStatus:
         if not core.answers(node):
             # Promoting an unresponsive node to voter could cost the cluster its quorum.
             return False
-        match_index = core._SyncObj__raftMatchIndex.get(node, 0)
-        return match_index > 0 and match_index + self._config.caught_up_entries >= core.raftCommitIndex
+        match_index = core.match_index.get(node, 0)
+        return match_index > 0 and match_index + self._config.caught_up_entries >= core.commit_index

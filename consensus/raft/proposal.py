@@ -37,7 +37,7 @@ class Proposal:
         self._reason = FAIL_REASON.UNKNOWN_OUTCOME
 
     def __call__(self, result: Any, reason: int) -> None:
-        self._index, self._result, self._reason = self._core.raftLastApplied, result, reason
+        self._index, self._result, self._reason = self._core.last_applied, result, reason
         self._answered = True
         self.over.set()
 
@@ -54,7 +54,7 @@ class Proposal:
             case FAIL_REASON.QUEUE_FULL:
                 raise QueueFull("too many proposals are outstanding")
             case FAIL_REASON.NOT_LEADER | FAIL_REASON.MISSING_LEADER:
-                leader = self._core._getLeader()
+                leader = self._core.leader
                 raise NotLeader(None if leader is None else leader.id)
             case FAIL_REASON.REQUEST_DENIED:
                 raise ChangeRefused("another change of the voters is in progress, or this one changes nothing")

@@ -49,7 +49,7 @@ class StateTransfer(RaftNodeStatus):
         core, path = self._require_running_core(), self._data_dir / "snapshot.replacing"
         core.applying_held = True
         try:
-            await receive(core.raftLastApplied, path)
+            await receive(core.last_applied, path)
             return await core.replace_state(path)
         finally:
             core.applying_held = False

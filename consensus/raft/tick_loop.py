@@ -70,7 +70,7 @@ class TickLoop:
 
         A follower needs no tick, as its held responses have already been sent.
         """
-        if self._core._isLeader():
+        if self._core.is_leader():
             self.tick_inline()
 
     def set_event_after(self, timeout_s: float, over: trio.Event) -> None:
@@ -83,7 +83,7 @@ class TickLoop:
         """Run one tick and then start the flush, so that the disk write overlaps with the messages sent."""
         core = self._core
         began_s = time.monotonic()
-        core._onTick()
+        core.tick()
         self._stepping_s += time.monotonic() - began_s
         core.durability.start_flush()
         self._observe()

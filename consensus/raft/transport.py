@@ -24,20 +24,21 @@ _DURABLE_MESSAGE_TYPES = frozenset({"response_vote", "request_vote"})
 
 
 class RaftCoreView(Protocol):
-    """The attributes of the Raft core that the transport reads."""
+    """The part of the Raft core that the transport reads and notifies."""
 
     node_id: str
     journal: Journal
     durability: GroupCommitter
     clock: Callable[[], float]
+    term: int
+    leader: Node | None
+    other_voters: set[Node]
+    learners: set[Node]
 
-    @property
-    def raftCurrentTerm(self) -> int: ...
-    @property
-    def otherNodes(self) -> set[Node]: ...
-    @property
-    def readonlyNodes(self) -> set[Node]: ...
-    def _getLeader(self) -> Node | None: ...
+    def on_voter_connected(self, node: Node) -> None: ...
+    def on_learner_connected(self, node: Node) -> None: ...
+    def on_disconnected(self, node: Node) -> None: ...
+    def forget_learner(self, node: Node) -> None: ...
     def announce_to(self, node_id: str) -> None: ...
 
 
@@ -63,7 +64,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
 
     def start(self) -> None:
         """Open the links to the other voters. The receiver must be listening already."""
-        for node in self._raft.otherNodes:
+        for node in self._raft.other_voters:
             self.addNode(node)
 
     def addNode(self, node: Node) -> None:
@@ -77,7 +78,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
         else:
             self._links.connect(node.id)
         if self._is_reachable(node.id):
-            self._onNodeConnected(node)
+            self._raft.on_voter_connected(node)
 
     def dropNode(self, node: Node) -> None:
         """Keep the link to a removed voter open until it falls silent, so that the node still learns of its removal."""
@@ -90,7 +91,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
 
         Votes, vote requests and append acknowledgements are held until the state that they report is durable.
         """
-        message["from_term"] = term = self._raft.raftCurrentTerm
+        message["from_term"] = term = self._raft.term
         kind = message["type"]
         if kind == "next_node_idx" and not self._voters <= self._up:
             message["unlinked"] = sorted(self._voters - self._up)
@@ -110,7 +111,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
         return bool(message["success"]) and message["next_node_idx"] - 1 > self._raft.journal.durable_index
 
     def _send_if_term_unchanged(self, term: int, node: Node, message: Message) -> None:
-        if self._raft.raftCurrentTerm == term:
+        if self._raft.term == term:
             self._send_directly_or_by_relay(node.id, message)
 
     def destroy(self) -> None:
@@ -148,8 +149,8 @@ class LinkTransport(Transport):  # type: ignore[misc]
             return
         self.record_contact(node)
         self._learners.add(node.id)
-        if self._is_reachable(node.id) and node not in self._raft.readonlyNodes:
-            self._onReadonlyNodeConnected(node)
+        if self._is_reachable(node.id) and node not in self._raft.learners:
+            self._raft.on_learner_connected(node)
 
     def add_leader_hints(self, voters: set[str]) -> None:
         """Keep links to the nodes in `voters` too, because they may know the leader."""
@@ -189,8 +190,8 @@ class LinkTransport(Transport):  # type: ignore[misc]
 
     def _forget_learner(self, node_id: str) -> None:
         self._learners.discard(node_id)
-        if Node(node_id) in self._raft.readonlyNodes:
-            self._onReadonlyNodeDisconnected(Node(node_id))
+        if Node(node_id) in self._raft.learners:
+            self._raft.forget_learner(Node(node_id))
 
     # Routes through other voters.
 
@@ -216,7 +217,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
     def expire_relay_routes(self) -> None:
         for node_id in self.relays.expire(self._up, self._raft.clock()):
             if node_id not in self._up:
-                self._onNodeDisconnected(Node(node_id))
+                self._raft.on_disconnected(Node(node_id))
 
     def _is_reachable(self, node_id: str) -> bool:
         return node_id in self._up or node_id in self.relays.by_target
@@ -230,17 +231,17 @@ class LinkTransport(Transport):  # type: ignore[misc]
 
     def _report_connected(self, node_id: str) -> None:
         if node_id in self._voters:
-            self._onNodeConnected(Node(node_id))
+            self._raft.on_voter_connected(Node(node_id))
         elif node_id in self._learners:
-            self._onReadonlyNodeConnected(Node(node_id))
-        if node_id in self._voters or node_id in self._hints or Node(node_id) == self._raft._getLeader():
+            self._raft.on_learner_connected(Node(node_id))
+        if node_id in self._voters or node_id in self._hints or Node(node_id) == self._raft.leader:
             self._raft.announce_to(node_id)
 
     def link_down(self, node_id: str) -> None:
         self._up.discard(node_id)
         self.expire_relay_routes()
         if not self._is_reachable(node_id):
-            self._onNodeDisconnected(Node(node_id))
+            self._raft.on_disconnected(Node(node_id))
 
 
 def make_transport_factory(links: RaftLinks) -> Callable[[Any, Node, set[Node]], LinkTransport]:

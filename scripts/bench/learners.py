@@ -34,7 +34,7 @@ import structlog
 import trio
 
 from consensus.raft import RaftConfig
-from consensus.raft.corrections.learner_discovery import is_announcement_due
+from consensus.raft.learner_discovery import is_announcement_due
 from hivemind.node.memory_tuning import tune_garbage_collector
 from hivemind.peer import Identity, PeerChannel
 from hivemind.peer.ca import generate_private_key_pem, make_csr

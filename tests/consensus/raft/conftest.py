@@ -326,7 +326,7 @@ class Bench:
 
     def tick(self, after_s: float = 0.0) -> None:
         self.now_s += after_s
-        self.core._onTick()
+        self.core.tick()
 
     def flush(self) -> None:
         """What `GroupCommitter.run` does in a worker thread."""
@@ -337,7 +337,7 @@ class Bench:
 
     def receive(self, source: str, kind: str, **fields: Any) -> None:
         """Handle a message at once. `from_term` is `term`, or by default this node's term."""
-        body = {"type": kind, "from_term": fields.get("term", self.core.raftCurrentTerm)} | fields
+        body = {"type": kind, "from_term": fields.get("term", self.core.term)} | fields
         self.core.receive(source, msgpack.unpackb(msgpack.packb(body)))
         self.tick()
 
@@ -354,10 +354,10 @@ class Bench:
     def lead(self) -> None:
         """Win an election."""
         self.tick(after_s=2.0)
-        self.receive("b", "pre_vote_answer", term=self.core.raftCurrentTerm + 1, granted=True, current=0)
+        self.receive("b", "pre_vote_answer", term=self.core.term + 1, granted=True, current=0)
         self.flush()
-        self.receive("b", "response_vote", term=self.core.raftCurrentTerm)
-        assert self.core._isLeader()
+        self.receive("b", "response_vote", term=self.core.term)
+        assert self.core.is_leader()
 
     def log(self) -> list[tuple[int, int]]:
         return [(entry[1], entry[2]) for entry in self.storage.journal[:]]

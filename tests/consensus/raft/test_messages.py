@@ -19,7 +19,7 @@ def test_every_message_type_is_handled(bench: Any, kind: str, leads: bool) -> No
     assert is_well_formed(message)
     bench.core.receive("b", message)
     bench.tick()
-    assert bench.core._isLeader() == leads
+    assert bench.core.is_leader() == leads
 
 
 def test_unknown_message_types_are_dropped(bench: Any) -> None:

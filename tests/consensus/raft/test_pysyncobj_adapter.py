@@ -19,27 +19,20 @@ from consensus.raft.pickle_replacement import MsgpackPickleStandIn
 from consensus.raft.pysyncobj_adapter import PINNED_VERSION, SyncObjBase, patch_pysyncobj
 
 OVERRIDDEN = {
-    "_applyCommand": "(self, command, callback, commandType=None)",
-    "_SyncObj__applyLogEntries": "(self)",
-    "_SyncObj__changeCluster": "(self, request)",
-    "_SyncObj__doChangeCluster": "(self, request, reverse=False)",
     "_SyncObj__generateRaftTimeout": "(self)",
+    "_SyncObj__sendAppendEntries": "(self)",
+    "_SyncObj__sendNextNodeIdx": "(self, node, reset=False, nextNodeIdx=None, success=False)",
+    "_SyncObj__setState": "(self, newState)",
+}
+CALLED = {
+    "_applyCommand": "(self, command, callback, commandType=None)",
     "_SyncObj__onBecomeLeader": "(self)",
     "_SyncObj__onMessageReceived": "(self, node, message)",
     "_SyncObj__onNodeConnected": "(self, node)",
+    "_SyncObj__onNodeDisconnected": "(self, node)",
     "_SyncObj__onReadonlyNodeConnected": "(self, node)",
-    "_SyncObj__parseChangeClusterRequest": "(self, command)",
-    "_SyncObj__sendAppendEntries": "(self)",
-    "_SyncObj__sendNextNodeIdx": "(self, node, reset=False, nextNodeIdx=None, success=False)",
-    "_checkCommandsToApply": "(self)",
-    "_onTick": "(self, timeToWait=0.0)",
-}
-CALLED = {
-    "_SyncObj__onLeaderChanged": "(self)",
+    "_SyncObj__onReadonlyNodeDisconnected": "(self, node)",
     "_SyncObj__setCurrentTerm": "(self, term, votedForNodeId)",
-    "_SyncObj__setState": "(self, newState)",
-    "_getLeader": "(self)",
-    "_isLeader": "(self)",
 }
 
 
@@ -63,10 +56,22 @@ def test_every_private_method_that_we_override_exists(bench):
     assert ours == set(OVERRIDDEN)
 
 
-def test_private_fields_exist(bench):
-    for name in SyncObjBase.__annotations__:
-        if name.startswith("_SyncObj__"):
-            assert hasattr(bench.core, name), f"PySyncObj has no {name} any more"
+def test_the_library_initializes_every_redirected_field(bench):
+    redirected = {name for name, value in vars(SyncObjBase).items() if isinstance(value, property)}
+    assert redirected
+    assert redirected <= set(SyncObj.__init__.__code__.co_names)
+    assert SyncObjBase.__annotations__.keys() <= vars(bench.core).keys()
+
+
+def test_the_library_and_the_core_share_their_state(bench):
+    core = bench.core
+    bench.lead()
+    assert (core.raftCurrentTerm, core.raftCommitIndex, core._getLeader()) == (core.term, core.commit_index, "a")
+    assert core.other_voters is core._SyncObj__otherNodes
+    assert core.learners is core._SyncObj__readonlyNodes
+    assert core.connected is core._SyncObj__connectedNodes
+    assert core.next_index is core._SyncObj__raftNextIndex
+    assert core.match_index is core._SyncObj__raftMatchIndex
 
 
 def test_the_codec_takes_plain_types_only():

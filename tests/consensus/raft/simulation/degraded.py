@@ -104,8 +104,8 @@ class DegradedWorld(World):
             self.step(node)
 
     def find_leader(self) -> SimulatedNode | None:
-        leaders = [node for node in self.nodes.values() if node.up and node.core._isLeader()]
-        return max(leaders, key=lambda node: node.core.raftCurrentTerm, default=None)
+        leaders = [node for node in self.nodes.values() if node.up and node.core.is_leader()]
+        return max(leaders, key=lambda node: node.core.term, default=None)
 
     def write(self, count: int, within_s: float) -> bool:
         """Propose at the leader periodically. Returns whether `count` more writes were acknowledged in time."""
@@ -168,12 +168,12 @@ class DegradedWorld(World):
         self.write(2 * _WRITES, RECOVERY_S)
         leader = self.find_leader()
         assert leader is not None
-        term, index = leader.core.raftCurrentTerm, leader.core.raftCommitIndex
+        term, index = leader.core.term, leader.core.commit_index
         require(self.write(_WRITES, 30.0), "writes do not continue")
-        require(leader.core._isLeader() and leader.core.raftCurrentTerm == term, "the leadership does not settle")
+        require(leader.core.is_leader() and leader.core.term == term, "the leadership does not settle")
         for relay in self.list_neighbours(leader.name) & set(self.first_voters):
             for name in self.list_neighbours(relay):
-                require(self.nodes[name].core.raftLastApplied >= index, f"{name} does not get the log")
+                require(self.nodes[name].core.last_applied >= index, f"{name} does not get the log")
                 reported = {link for link in leader.core.list_broken_links() if name in link}
                 require(reported <= self.cut, f"{reported - self.cut} are reported as broken")
                 require(not self.cut & {(name, leader.name), (leader.name, name)} - reported, f"{name} is not reported")

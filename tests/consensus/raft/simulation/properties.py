@@ -46,8 +46,8 @@ class Properties:
 
     def cut(self, node: SimulatedNode, last_index: int) -> None:
         """Leader append-only. No node cuts an entry that it knows to be committed."""
-        require(not node.core._isLeader(), f"{node.name} leads and cuts its log")
-        require(last_index >= node.core.raftCommitIndex, f"{node.name} cuts committed entries after {last_index}")
+        require(not node.core.is_leader(), f"{node.name} leads and cuts its log")
+        require(last_index >= node.core.commit_index, f"{node.name} cuts committed entries after {last_index}")
 
     def applied(self, node: str, index: int, command: bytes, digest: int) -> int:
         """State machine safety: the same commands in the same order. Returns the digest after it."""
@@ -59,11 +59,11 @@ class Properties:
     def check_once(self, node: SimulatedNode) -> None:
         """After every step of a node."""
         core, journal = node.core, node.core.journal
-        term = core.raftCurrentTerm
+        term = core.term
         require(term >= self.terms.get(node.name, 0), f"{node.name} forgot term {self.terms.get(node.name)}")
-        commit = core.raftCommitIndex
+        commit = core.commit_index
         require(commit <= journal.last.index, f"{node.name} committed {commit} beyond its log")
-        require(core.raftLastApplied <= commit, f"{node.name} applied beyond its commit index")
+        require(core.last_applied <= commit, f"{node.name} applied beyond its commit index")
         for index in range(max(len(self.committed), journal.first.index), commit + 1):
             require(
                 index == len(self.committed), f"{node.name} committed {index} before anybody had {len(self.committed)}"
@@ -74,7 +74,7 @@ class Properties:
                 journal.entry_at(index).term == self.committed[index], f"{node.name} committed another entry {index}"
             )
         node.looked_at = max(node.looked_at, commit)
-        if core._isLeader() and self.leaders.get(term) != node.name:
+        if core.is_leader() and self.leaders.get(term) != node.name:
             first = self.leaders.setdefault(term, node.name)
             require(first == node.name, f"{first} and {node.name} lead in term {term}")
             self._complete(node)

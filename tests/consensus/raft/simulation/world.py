@@ -86,13 +86,13 @@ class World:
     def step(self, node: SimulatedNode) -> None:
         if node.up:
             self.steps += 1
-            node.core._onTick()
+            node.core.tick()
             node.begin_flush()
             self.properties.check_once(node)
 
     def tick(self, node: SimulatedNode, run: int) -> None:
         if node.up and node.run == run:
-            if node.core._isLeader():
+            if node.core.is_leader():
                 self._lead(node)
             self.step(node)
             self.after(TICK_S * self.rng.uniform(0.5, 1.5), lambda: self.tick(node, run))
@@ -117,7 +117,7 @@ class World:
                 require(self.properties.commands[index] == command, f"{command!r} was acknowledged at another's index")
                 self.acknowledged[index] = command
 
-        node.core._applyCommand(b"\0" + command, answered)
+        node.core.queue_command(b"\0" + command, answered)
 
     def disturb(self) -> None:
         if self.calm:
@@ -167,21 +167,21 @@ class World:
         for node in self.nodes.values():
             node.full = False
         self.run_until(TROUBLE_S + CALM_S / 2)
-        halfway = {name: node.core.raftLastApplied for name, node in self.nodes.items()}
+        halfway = {name: node.core.last_applied for name, node in self.nodes.items()}
         self.run_until(TROUBLE_S + CALM_S)
         self._check_end(halfway)
 
     def _check_end(self, halfway: dict[str, int]) -> None:
         """Peace is followed by progress: one leader, everybody level, nothing acknowledged lost."""
-        leaders = [node for node in self.nodes.values() if node.core._isLeader()]
+        leaders = [node for node in self.nodes.values() if node.core.is_leader()]
         require(len(leaders) == 1, f"{[node.name for node in leaders]} lead in peace")
         (leader,) = leaders
-        applied = leader.core.raftLastApplied
+        applied = leader.core.last_applied
         require(all(index <= applied for index in self.acknowledged), "an acknowledged entry is lost")
         for node in self.nodes.values():
             # With one entry in an append and a slow disk, catching up takes longer than the peace lasts.
-            moves = node.core.raftLastApplied > halfway[node.name] + 10
-            require(moves or node.core.raftLastApplied > applied - 60, f"{node.name} does not catch up")
+            moves = node.core.last_applied > halfway[node.name] + 10
+            require(moves or node.core.last_applied > applied - 60, f"{node.name} does not catch up")
 
 
 def main() -> None:

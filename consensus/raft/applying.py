@@ -16,7 +16,7 @@ from consensus.raft.log_record import MEMBERSHIP, REGULAR, Entry
 from consensus.raft.pysyncobj_adapter import SyncObjBase
 from consensus.raft.pysyncobj_types import FAIL_REASON, Callback
 
-from ..errors import ApplyFailed
+from .errors import ApplyFailed
 
 _log = structlog.get_logger()
 
@@ -29,16 +29,15 @@ class ApplyMixin(SyncObjBase):
         self._unfinished: tuple[Entry, Generator[None, None, Any]] | None = None
         super().__init__(**parts)
 
-    def _SyncObj__applyLogEntries(self) -> bool:
+    def apply_committed_entries(self) -> None:
         """Apply entries within one time budget. Sets `wants_pump` to request another tick if entries remain."""
-        # The library's properties for the two indexes would cost two calls for each entry.
-        clock, waiting = self.clock, self._SyncObj__commandsWaitingCommit
+        clock, waiting = self.clock, self.awaiting_commit
         end_s = clock() + self.settings.apply_slice_s
-        while self._SyncObj__raftLastApplied < self._SyncObj__raftCommitIndex and not self.applying_held:
+        while self.last_applied < self.commit_index and not self.applying_held:
             if clock() >= end_s:
                 self.wants_pump = True
                 break
-            entry = self.journal.entry_at(self._SyncObj__raftLastApplied + 1)
+            entry = self.journal.entry_at(self.last_applied + 1)
             begun, self._unfinished = self._unfinished, None
             steps = begun[1] if begun is not None and begun[0].index == entry.index else self._apply(entry)
             try:
@@ -50,20 +49,19 @@ class ApplyMixin(SyncObjBase):
             else:
                 self._unfinished = entry, steps
                 continue
-            self._SyncObj__raftLastApplied = entry.index
+            self.last_applied = entry.index
             for term, callback in waiting.pop(entry.index, ()):
                 if term == entry.term:
                     self.call_proposal_callback(callback, result, FAIL_REASON.SUCCESS)
                 else:
                     self.call_proposal_callback(callback, None, FAIL_REASON.DISCARDED)
-        return False
 
     def fail_skipped_proposals(self, index: int) -> None:
         """Fail the proposals up to `index` with an unknown outcome, because a snapshot skipped their entries."""
         # A partly applied entry was based on the replaced state, so discard it.
         self._unfinished = None
-        for waiting in [i for i in self._SyncObj__commandsWaitingCommit if i <= index]:
-            for _, callback in self._SyncObj__commandsWaitingCommit.pop(waiting):
+        for waiting in [i for i in self.awaiting_commit if i <= index]:
+            for _, callback in self.awaiting_commit.pop(waiting):
                 self.call_proposal_callback(callback, None, FAIL_REASON.UNKNOWN_OUTCOME)
 
     def call_proposal_callback(self, callback: Callback | None, result: Any, reason: int) -> None:

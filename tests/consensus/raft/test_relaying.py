@@ -42,4 +42,4 @@ def test_nodes_of_older_versions_are_not_asked(bench):
 )
 def test_invalid_relayed_messages_are_dropped(bench, sender, body):
     bench.receive("c", "relayed", sender=sender, body=body)
-    assert bench.core.raftCurrentTerm == 0
+    assert bench.core.term == 0

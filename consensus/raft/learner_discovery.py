@@ -20,7 +20,7 @@ from consensus.raft.config import RaftConfig
 from consensus.raft.pysyncobj_types import Message, Node
 
 from .learner_replication import LearnerReplication
-from .membership import VoterChangeMixin
+from .membership_changes import VoterChangeMixin
 from .relaying import Relaying
 
 _ADOPTIONS_PER_TICK = 16
@@ -60,7 +60,7 @@ class LearnerDiscovery(LearnerReplication, VoterChangeMixin, Relaying):
 
     def announce_to(self, node_id: str) -> None:
         """Ask a node that may be the leader for replication."""
-        if not self._isLeader():
+        if not self.is_leader():
             self.transport.send(Node(node_id), {"type": "learner", "last_log_index": self.journal.last.index})
 
     def announce_if_due(self, contact_age_s: float) -> None:
@@ -71,7 +71,7 @@ class LearnerDiscovery(LearnerReplication, VoterChangeMixin, Relaying):
             announced_age_s=now_s - self._announced_s,
             contact_age_s=contact_age_s,
             is_voter=self.is_voter(),
-            knows_leader=self._getLeader() is not None,
+            knows_leader=self.leader is not None,
         ):
             self._announced_s = now_s
             for node_id in self.transport.list_reachable_voters():
@@ -79,9 +79,9 @@ class LearnerDiscovery(LearnerReplication, VoterChangeMixin, Relaying):
 
     def meet_new_leader(self, leader: Node) -> None:
         """Once per term, offer the leader this voter's learners, and ask for a relay if it has no link to it."""
-        if self._met_term == self.raftCurrentTerm:
+        if self._met_term == self.term:
             return
-        self._met_term = self.raftCurrentTerm
+        self._met_term = self.term
         self.transport.relays.last_leader = leader.id
         if not self.transport.is_linked(leader.id):
             self.send_relay_request([leader.id])
@@ -91,13 +91,13 @@ class LearnerDiscovery(LearnerReplication, VoterChangeMixin, Relaying):
     def maintain_learner_links(self) -> None:
         """Keep links to the nodes that the next leader will need, and pass announcements on to the current one."""
         announcers, self._announcers = self._announcers, set()
-        if not self._isLeader():
+        if not self.is_leader():
             linked = self.transport.list_incoming_non_voters() if self.is_voter() else set()
             self.transport.keep_guests(linked | announcers, _NEW_LINKS_PER_ROUND)
             self._offer_to_leader(announcers)
 
     def _offer_to_leader(self, node_ids: Iterable[str]) -> None:
-        leader, transport = self._getLeader(), self.transport
+        leader, transport = self.leader, self.transport
         targets = sorted(each for each in node_ids if transport.is_linked(each) and not self.is_other_voter(each))
         if targets and leader is not None and transport.is_linked(leader.id) and self.may_relay():
             transport.send(leader, {"type": "relay_offer", "targets": targets})
@@ -106,22 +106,22 @@ class LearnerDiscovery(LearnerReplication, VoterChangeMixin, Relaying):
 
     def on_learner_announcement(self, node: Node, message: Message) -> None:
         """Replicate to the sender if this node leads. Otherwise remember the sender for the leader."""
-        if not self._isLeader():
+        if not self.is_leader():
             self._announcers.add(node.id)
             return
         self.transport.add_learner(node)
-        if node not in self.readonlyNodes:
+        if node not in self.learners:
             return
-        if message["last_log_index"] < self._SyncObj__raftMatchIndex.get(node, 0):
+        if message["last_log_index"] < self.match_index.get(node, 0):
             # The node has lost entries that it acknowledged: it returned under the same name with an empty disk.
-            self._SyncObj__raftMatchIndex[node] = 0
-            self._SyncObj__raftNextIndex[node] = self.journal.last.index + 1
+            self.match_index[node] = 0
+            self.next_index[node] = self.journal.last.index + 1
         self.repeat_first_request(node)
 
     def on_relay_offer(self, node: Node, message: Message) -> None:
         """Use the offered routes, and on the leader queue the targets that are not its followers yet."""
         super().on_relay_offer(node, message)
-        if self._isLeader():
+        if self.is_leader():
             for target in message["targets"]:
                 if isinstance(target, str) and target != self.node_id and not self.is_follower(Node(target)):
                     self._adoptions[target] = node.id
@@ -150,6 +150,6 @@ class LearnerDiscovery(LearnerReplication, VoterChangeMixin, Relaying):
         """
         return self._next_adoption_s if self._adoptions and self.has_applied_own_term() else math.inf
 
-    def _SyncObj__onBecomeLeader(self) -> None:
+    def become_leader(self) -> None:
         self._adoptions = dict.fromkeys(sorted(self.transport.list_incoming_non_voters()))
-        super()._SyncObj__onBecomeLeader()
+        super().become_leader()

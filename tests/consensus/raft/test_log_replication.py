@@ -11,7 +11,7 @@ def filter_by_target(sent, node_id):
 
 def propose(bench, count):
     for _ in range(count):
-        bench.core._applyCommand(b"\0x", None)
+        bench.core.queue_command(b"\0x", None)
     bench.tick()
 
 
@@ -53,10 +53,10 @@ def test_a_response_from_another_term_is_ignored(bench):
     """Stock PySyncObj has no term in answers, so one to an earlier leadership counts."""
     bench.lead()
     fields = {"next_node_idx": 3, "reset": False, "success": True, "exchange": 1}
-    bench.receive("b", "next_node_idx", from_term=bench.core.raftCurrentTerm - 1, **fields)
+    bench.receive("b", "next_node_idx", from_term=bench.core.term - 1, **fields)
     bench.flush()
     bench.tick()
-    assert bench.core.raftCommitIndex == 1
+    assert bench.core.commit_index == 1
 
 
 def test_an_old_response_does_not_move_the_next_index_back(bench):
@@ -87,7 +87,7 @@ def test_a_commit_during_an_exchange_is_sent_after_it(bench):
     bench.flush()
     exchange = filter_by_target(bench.take("append_entries"), "c")[0]["exchange"]
     bench.receive("c", "next_node_idx", next_node_idx=3, reset=False, success=True, exchange=exchange)
-    assert bench.core.raftCommitIndex == 2
+    assert bench.core.commit_index == 2
     bench.tick(bench.settings.heartbeat_s + 0.01)
     bench.take("append_entries")
     bench.receive("b", "next_node_idx", next_node_idx=3, reset=False, success=True, exchange=2)
@@ -141,14 +141,14 @@ def commit_one(bench):
     bench.flush()
     (append,) = filter_by_target(bench.take("append_entries"), "b")
     acknowledge(bench, "b", append)
-    assert bench.core.raftCommitIndex == bench.core.journal.last.index
+    assert bench.core.commit_index == bench.core.journal.last.index
 
 
 def test_the_next_append_carries_the_commit_index(bench):
     lead_with_commit_known_to_all(bench)
     commit_one(bench)
     assert not filter_by_target(bench.take("append_entries"), "b"), "it waits for a moment"
-    committed = bench.core.raftCommitIndex
+    committed = bench.core.commit_index
     propose(bench, 1)
     (append,) = filter_by_target(bench.take("append_entries"), "b")
     assert append["commit_index"] == committed
@@ -162,7 +162,7 @@ def test_the_commit_index_is_soon_sent_without_an_append(bench):
     bench.tick(bench.settings.commit_news_s)
     (news,) = filter_by_target(bench.take("append_entries"), "b")
     assert news["quiet"]
-    assert news["commit_index"] == bench.core.raftCommitIndex
+    assert news["commit_index"] == bench.core.commit_index
     bench.tick(bench.settings.commit_news_s)
     assert not filter_by_target(bench.take("append_entries"), "b"), "once"
 
@@ -173,7 +173,7 @@ def test_the_commit_of_a_batch_is_sent_at_once(bench):
     bench.flush()
     acknowledge_all(bench)
     (news,) = filter_by_target(bench.take("append_entries"), "b")
-    assert news["commit_index"] == bench.core.raftCommitIndex == bench.core.journal.last.index
+    assert news["commit_index"] == bench.core.commit_index == bench.core.journal.last.index
 
 
 def test_a_voter_begins_to_sync_new_entries_before_it_applies_older_ones(bench, monkeypatch):
@@ -195,7 +195,7 @@ def test_a_follower_that_responds_late_gets_the_commit_index_at_once(bench):
     bench.take("append_entries")
     acknowledge(bench, "c", filter_by_target(sent, "c")[0])
     messages = filter_by_target(bench.take("append_entries"), "c")
-    assert [message["commit_index"] for message in messages] == [bench.core.raftCommitIndex]
+    assert [message["commit_index"] for message in messages] == [bench.core.commit_index]
 
 
 def test_a_waiting_voter_gets_the_commit_index_at_once(bench):
@@ -203,7 +203,7 @@ def test_a_waiting_voter_gets_the_commit_index_at_once(bench):
     commit_one(bench)
     bench.core.send_commit("b")
     (news,) = filter_by_target(bench.take("append_entries"), "b")
-    assert news["commit_index"] == bench.core.raftCommitIndex
+    assert news["commit_index"] == bench.core.commit_index
     bench.core.send_commit("b")
     bench.core.send_commit("stranger")
     assert not bench.take("append_entries"), "once, and voters only"
@@ -228,7 +228,7 @@ def test_a_sole_voter_syncs_many_commands_together(tmp_path):
     alone.tick()
     alone.flush()
     alone.tick()
-    assert alone.core._isLeader()
+    assert alone.core.is_leader()
     assert not alone.core.is_quiet()
 
 
@@ -241,13 +241,13 @@ def test_draining_the_queue_does_not_block_the_event_loop(bench):
 
     bench.core.clock = clock
     for _ in range(10):
-        bench.core._applyCommand(b"\0x", None)
+        bench.core.queue_command(b"\0x", None)
     before = bench.core.journal.last.index
-    bench.core._onTick()
+    bench.core.tick()
     assert before < bench.core.journal.last.index < before + 5
     assert bench.core.wants_pump
     while bench.core.wants_pump:
-        bench.core._onTick()
+        bench.core.tick()
     assert bench.core.journal.last.index == before + 10
 
 

@@ -23,31 +23,31 @@ class CommitAndQuorumMixin(SyncObjBase):
 
     def advance_commit(self) -> None:
         """Commit up to the highest entry that is durable on a majority, if that entry is from the current term."""
-        if not self._isLeader():
+        if not self.is_leader():
             return
-        indexes = [self._SyncObj__raftMatchIndex.get(node, 0) for node in self._SyncObj__otherNodes]
+        indexes = [self.match_index.get(node, 0) for node in self.other_voters]
         if self.is_voter():
             indexes.append(self.journal.durable_index)
         indexes.sort()
         agreed = indexes[(len(indexes) - 1) // 2]
-        if agreed > self.raftCommitIndex and self.journal.entry_at(agreed).term == self.raftCurrentTerm:
-            self._SyncObj__raftCommitIndex = agreed
+        if agreed > self.commit_index and self.journal.entry_at(agreed).term == self.term:
+            self.commit_index = agreed
 
     def check_quorum(self) -> None:
         """Step down if no quorum has responded recently, or if this node's removal as a voter is committed."""
-        if not self._isLeader():
+        if not self.is_leader():
             return
-        if not self.is_voter() and self.voter_history.latest_index <= self.raftCommitIndex:
+        if not self.is_voter() and self.voter_history.latest_index <= self.commit_index:
             self._ask_successor_to_campaign()
-            self.step_down(self.raftCurrentTerm, "removed from the voters")
+            self.step_down(self.term, "removed from the voters")
             return
         now_s = self.clock()
         if now_s < self._quorum_checked_s + self.settings.heartbeat_s:
             return
         self._quorum_checked_s = now_s
-        answering = {node.id for node in self._SyncObj__otherNodes if self.answers(node)}
+        answering = {node.id for node in self.other_voters if self.answers(node)}
         if not self.is_quorum(answering | {self.node_id}):
-            self.step_down(self.raftCurrentTerm, "no quorum responds")
+            self.step_down(self.term, "no quorum responds")
 
     def answers(self, node: Node) -> bool:
         """Return whether `node` has responded to this leader within `leader_fallback_s`."""
@@ -56,11 +56,11 @@ class CommitAndQuorumMixin(SyncObjBase):
 
     def most_advanced_voter(self) -> Node | None:
         """Return the connected voter with the longest log, or None."""
-        voters = self._SyncObj__otherNodes & self._SyncObj__connectedNodes
-        return max(voters, key=lambda node: (self._SyncObj__raftMatchIndex[node], node.id), default=None)
+        voters = self.other_voters & self.connected
+        return max(voters, key=lambda node: (self.match_index[node], node.id), default=None)
 
     def _ask_successor_to_campaign(self) -> None:
         """Ask the most advanced voter to campaign at once, which saves the cluster an election timeout."""
         successor = self.most_advanced_voter()
         if successor is not None:
-            self.transport.send(successor, {"type": "timeout_now", "term": self.raftCurrentTerm})
+            self.transport.send(successor, {"type": "timeout_now", "term": self.term})

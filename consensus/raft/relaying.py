@@ -1,6 +1,6 @@
 """Relays Raft messages through a third voter when two nodes cannot connect (a partial partition).
 
-Stock PySyncObj needs a direct link between the leader and each follower. `relays` explains how routes are found.
+Stock PySyncObj needs a direct link between the leader and each follower. `relay_routes` explains how routes are found.
 Relayed messages may overtake direct ones, which Raft tolerates.
 """
 
@@ -12,7 +12,7 @@ from typing import Any
 from consensus.raft.pysyncobj_adapter import SyncObjBase
 from consensus.raft.pysyncobj_types import Message, Node
 
-from ..messages import RELAY_MESSAGE_TYPES
+from .messages import RELAY_MESSAGE_TYPES
 
 
 class Relaying(SyncObjBase):
@@ -27,7 +27,7 @@ class Relaying(SyncObjBase):
         """Request relays to the nodes that this node needs but cannot connect to."""
         transport = self.transport
         unlinked = self._list_unlinked_nodes()
-        if not self.is_voter() and (leader := self._getLeader()) is not None:
+        if not self.is_voter() and (leader := self.leader) is not None:
             # Learners ask only about the leader, so that hundreds of them do not all ask about a voter that is down.
             unlinked &= {leader.id}
         transport.expire_relay_routes()
@@ -42,7 +42,7 @@ class Relaying(SyncObjBase):
 
     def _list_unlinked_nodes(self) -> set[str]:
         """Return the nodes that this node needs but has no link to. The leader may not be in its voter set yet."""
-        unlinked, leader = self.transport.list_unlinked_nodes(), self._getLeader()
+        unlinked, leader = self.transport.list_unlinked_nodes(), self.leader
         if leader is not None and leader.id != self.node_id and not self.transport.is_linked(leader.id):
             unlinked.add(leader.id)
         return unlinked
@@ -51,7 +51,7 @@ class Relaying(SyncObjBase):
         """Offer to relay to the targets to which this node has a link."""
         transport = self.transport
         targets = [each for each in message["targets"] if isinstance(each, str) and each != self.node_id]
-        if node == self._getLeader():
+        if node == self.leader:
             # Open links to the targets that have none to this node.
             for target in targets:
                 transport.record_contact(Node(target))
@@ -79,7 +79,7 @@ class Relaying(SyncObjBase):
 
         Each node has links to the voters, and the leader also to learners. Other pairs are not observed.
         """
-        if not self._isLeader():
+        if not self.is_leader():
             return set()
         responding = {node.id for node in self.followers() if self.answers(node)}
         broken = {(self.node_id, each) for each in responding if not self.transport.is_linked(each)}

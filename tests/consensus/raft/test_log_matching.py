@@ -29,14 +29,14 @@ def test_a_heartbeat_commits_only_what_it_verified(bench):
     """The entries after the verified one may differ from the leader's."""
     bench.append("b", 1, (1, 0), ENTRIES)
     bench.append("c", 2, (3, 1), [], commit=6)
-    assert bench.core.raftCommitIndex == 3
+    assert bench.core.commit_index == 3
 
 
 def test_a_heartbeat_without_an_index_commits_nothing(bench):
     """A message without prevLogIdx verifies no entry."""
     bench.append("b", 1, (1, 0), ENTRIES)
     bench.receive("b", "append_entries", term=1, commit_index=6, exchange=9)
-    assert bench.core.raftCommitIndex == 1
+    assert bench.core.commit_index == 1
 
 
 def test_a_snapshot_chunk_commits_nothing(bench):
@@ -44,7 +44,7 @@ def test_a_snapshot_chunk_commits_nothing(bench):
     bench.append("b", 1, (1, 0), ENTRIES)
     chunk = {"snapshot": 50, "size": 1000, "offset": 0, "data": b"part"}
     bench.receive("b", "snapshot_chunk", term=1, commit_index=6, exchange=9, **chunk)
-    assert bench.core.raftCommitIndex == 1
+    assert bench.core.commit_index == 1
     (answer,) = bench.take("snapshot_answer")
     assert (answer[1]["offset"], answer[1]["done"]) == (4, False)
     bench.core._discard_incoming_snapshot()
@@ -90,7 +90,7 @@ def test_a_message_with_only_the_commit_index_gets_no_response(bench):
     bench.take("next_node_idx")
     fields = {"term": 1, "exchange": 8, "prevLogIdx": 2, "prevLogTerm": 1, "entries": [], "commit_index": 2}
     bench.receive("b", "append_entries", quiet=True, **fields)
-    assert bench.core.raftCommitIndex == 2
+    assert bench.core.commit_index == 2
     assert not bench.take("next_node_idx")
     bench.receive("b", "append_entries", **fields)
     assert bench.take("next_node_idx")

@@ -53,9 +53,9 @@ class Site(DegradedWorld):
     def measure_delay_s(self, node):
         """Return the time from the heir's first commit until `node` has applied it, and the heir knows that."""
         core = self.heir.core
-        self.wait_until(lambda: core._isLeader() and core.has_applied_own_term())
-        index = core.raftCommitIndex
-        return self.wait_until(lambda: node.core.raftLastApplied >= index and core.follower_lags().get(node.name) == 0)
+        self.wait_until(lambda: core.is_leader() and core.has_applied_own_term())
+        index = core.commit_index
+        return self.wait_until(lambda: node.core.last_applied >= index and core.follower_lags().get(node.name) == 0)
 
 
 def kill(site):
@@ -74,7 +74,7 @@ def transfer(site):
 
 def stop(site):
     transfer(site)
-    site.wait_until(lambda: not site.old.core._isLeader())
+    site.wait_until(lambda: not site.old.core.is_leader())
     site.old.crash()
 
 
@@ -191,7 +191,7 @@ def test_a_new_leader_sends_nothing_to_removed_nodes(bench):
     bench.flush()
     bench.receive("b", "next_node_idx", next_node_idx=3, reset=False, success=True, exchange=1)
     assert list_targets(bench) == {"member"}
-    assert bench.core.readonlyNodes == {"member"}
+    assert bench.core.learners == {"member"}
 
 
 def test_a_new_leader_adopts_many_learners_in_batches(bench):
@@ -199,9 +199,9 @@ def test_a_new_leader_adopts_many_learners_in_batches(bench):
     link(bench, names)
     lead(bench)
     began_s, batches = bench.now_s, [list_targets(bench)]
-    while len(bench.core.readonlyNodes) < len(names):
-        before = set(bench.core.readonlyNodes)
-        assert bench.core._isLeader()
+    while len(bench.core.learners) < len(names):
+        before = set(bench.core.learners)
+        assert bench.core.is_leader()
         bench.tick(max(0, bench.core.next_tick_s() - bench.now_s) + 1e-9)
         batches.append(list_targets(bench) - before)
     assert set().union(*batches) == names

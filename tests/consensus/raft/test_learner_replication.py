@@ -22,7 +22,7 @@ def level(bench, name):
 def commit(bench, count):
     """Propose `count` commands, and let `b` acknowledge them."""
     for _ in range(count):
-        bench.core._applyCommand(b"\0x", None)
+        bench.core.queue_command(b"\0x", None)
     bench.tick()
     bench.flush()
     agree(bench)
@@ -31,7 +31,7 @@ def commit(bench, count):
 def agree(bench):
     after = bench.core.journal.last.index + 1
     bench.receive("b", "next_node_idx", next_node_idx=after, reset=False, success=True, exchange=1)
-    assert bench.core.raftCommitIndex == after - 1
+    assert bench.core.commit_index == after - 1
 
 
 @pytest.fixture
@@ -50,7 +50,7 @@ def test_a_learner_gets_entries_and_the_commit_index_in_one_message(leading):
     learner(leading, "l")
     level(leading, "l")
     leading.take("append_entries")
-    leading.core._applyCommand(b"\0x", None)
+    leading.core.queue_command(b"\0x", None)
     leading.tick()
     assert sent_to(leading, "l") == [], "what is not committed yet is of no use to it"
     leading.flush()
@@ -163,7 +163,7 @@ def test_a_removed_learner_gets_its_removal_and_no_later_entry(leading):
     level(leading, "gone")
     commit(leading, 1)
     leading.links.removed = {"gone"}
-    removal = leading.core.raftCommitIndex
+    removal = leading.core.commit_index
     for _ in range(3):
         leading.tick(leading.settings.learner_heartbeat_s)
         indexes = [entry[1] for to, body in leading.links.sent if to == "gone" for entry in body.get("entries", ())]

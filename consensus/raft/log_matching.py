@@ -16,7 +16,7 @@ from consensus.raft.log_record import Entry
 from consensus.raft.pysyncobj_adapter import SyncObjBase
 from consensus.raft.pysyncobj_types import Message, Node
 
-from ..errors import LogDiverged
+from .errors import LogDiverged
 
 
 class AppendEntriesReceiver(SyncObjBase):
@@ -31,11 +31,11 @@ class AppendEntriesReceiver(SyncObjBase):
     def on_append_entries(self, node: Node, message: Message) -> None:
         """Compare the leader's entries with the log, and append those that it lacks."""
         self._answered_exchange = message["exchange"]
-        if "prevLogIdx" not in message:
-            self.follow_leader(node, message, self.raftCommitIndex)
-            self._SyncObj__sendNextNodeIdx(node)
-            return
         log = self.journal
+        if "prevLogIdx" not in message:
+            self.follow_leader(node, message, self.commit_index)
+            self.respond_to_append(node, log.last.index + 1)
+            return
         previous, previous_term = message["prevLogIdx"], message["prevLogTerm"]
         entries = [Entry(*entry) for entry in message["entries"]]
         if self._contradicts_committed_entries(previous, previous_term):
@@ -46,8 +46,8 @@ class AppendEntriesReceiver(SyncObjBase):
             previous, previous_term = log.first.index, log.first.term
             entries = [entry for entry in entries if entry.index > previous]
         if not log.has_index(previous) or log.entry_at(previous).term != previous_term:
-            self.follow_leader(node, message, self.raftCommitIndex)
-            self._SyncObj__sendNextNodeIdx(node, reset=True, nextNodeIdx=self._find_retry_index(previous))
+            self.follow_leader(node, message, self.commit_index)
+            self.respond_to_append(node, self._find_retry_index(previous), reset=True)
             return
         verified = previous
         while entries and log.has_index(verified + 1) and log.entry_at(verified + 1).term == entries[0].term:
@@ -60,9 +60,9 @@ class AppendEntriesReceiver(SyncObjBase):
         if not entries:
             self.follow_leader(node, message, verified)
             if not message.get("quiet"):
-                self._SyncObj__sendNextNodeIdx(node, success=True, nextNodeIdx=verified + 1)
+                self.respond_to_append(node, verified + 1, success=True)
             return
-        if verified < self.raftCommitIndex:
+        if verified < self.commit_index:
             self._report_divergence(node, verified + 1)
             return
         message["prevLogIdx"], message["prevLogTerm"] = verified, log.entry_at(verified).term
@@ -76,7 +76,7 @@ class AppendEntriesReceiver(SyncObjBase):
         first = self.journal.first
         if index < first.index:
             return term > first.term  # Terms never decrease along a log.
-        return index <= self.raftCommitIndex and self.journal.entry_at(index).term != term
+        return index <= self.commit_index and self.journal.entry_at(index).term != term
 
     def _report_divergence(self, node: Node, index: int) -> None:
         """Report to the leader that the two logs have diverged at entry `index`.
@@ -96,15 +96,12 @@ class AppendEntriesReceiver(SyncObjBase):
         if not log.has_index(previous):
             return log.last.index + 1
         term, index = log.entry_at(previous).term, previous
-        while index - 1 > max(self.raftCommitIndex, log.first.index) and log.entry_at(index - 1).term == term:
+        while index - 1 > max(self.commit_index, log.first.index) and log.entry_at(index - 1).term == term:
             index -= 1
         return index
 
-    def _SyncObj__sendNextNodeIdx(
-        self, node: Node, reset: bool = False, nextNodeIdx: int | None = None, success: bool = False
-    ) -> None:
+    def respond_to_append(self, node: Node, next_index: int, reset: bool = False, success: bool = False) -> None:
         """Send the response to an append, adding the request's number to PySyncObj's fields."""
-        next_index = self.journal.last.index + 1 if nextNodeIdx is None else nextNodeIdx
         answer = {"type": "next_node_idx", "next_node_idx": next_index, "reset": reset, "success": success}
         if reset:
             answer["last_log_index"] = self.journal.last.index

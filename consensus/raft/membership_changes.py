@@ -13,7 +13,7 @@ from consensus.raft.log_record import Entry
 from consensus.raft.pysyncobj_adapter import SyncObjBase
 from consensus.raft.pysyncobj_types import FAIL_REASON, Callback, Node
 
-from ..voter_set import VoterChange, decode_change, encode_voter_change, make_voter_change
+from .voter_set import VoterChange, decode_change, encode_voter_change, make_voter_change
 
 
 class VoterChangeMixin(SyncObjBase):
@@ -30,7 +30,7 @@ class VoterChangeMixin(SyncObjBase):
         if change is None:
             callback(None, FAIL_REASON.REQUEST_DENIED)
         else:
-            self._applyCommand(encode_voter_change(change), callback)
+            self.queue_command(encode_voter_change(change), callback)
 
     def has_applied_own_term(self) -> bool:
         """Whether the leader has applied an entry of its own term.
@@ -38,29 +38,29 @@ class VoterChangeMixin(SyncObjBase):
         Before that, a change could overtake an older one that is not committed: the bug in single-server changes that
         Ongaro reported on raft-dev in 2015.
         """
-        return bool(self.raftLastApplied >= (self._SyncObj__noopIDx or 0))
+        return self.last_applied >= (self.noop_index or 0)
 
     def sync_peers_with_voter_set(self) -> None:
         """Update PySyncObj's node sets to match the newest voter set in the log."""
-        wanted = {Node(voter) for voter in self.voter_history.latest} - {self._SyncObj__selfNode}
-        for node in wanted - self._SyncObj__otherNodes:
+        wanted = {Node(voter) for voter in self.voter_history.latest} - {Node(self.node_id)}
+        for node in wanted - self.other_voters:
             self._add_voter_peer(node)
-        for node in self._SyncObj__otherNodes - wanted:
+        for node in self.other_voters - wanted:
             self._remove_voter_peer(node)
 
     def _add_voter_peer(self, node: Node) -> None:
-        self._SyncObj__otherNodes.add(node)
-        self._SyncObj__readonlyNodes.discard(node)
-        self._SyncObj__raftNextIndex.setdefault(node, self.journal.last.index + 1)
-        self._SyncObj__raftMatchIndex.setdefault(node, 0)
+        self.other_voters.add(node)
+        self.learners.discard(node)
+        self.next_index.setdefault(node, self.journal.last.index + 1)
+        self.match_index.setdefault(node, 0)
         self.transport.addNode(node)
 
     def _remove_voter_peer(self, node: Node) -> None:
-        self._SyncObj__otherNodes.discard(node)
+        self.other_voters.discard(node)
         self.transport.dropNode(node)
-        if self._isLeader():
+        if self.is_leader():
             # The leader still replicates to it as a learner, so that it receives the entry of its own removal.
-            self._SyncObj__readonlyNodes.add(node)
+            self.learners.add(node)
             self.transport.add_learner(node)
 
     def _on_entry_added(self, entry: Entry) -> None:
@@ -73,17 +73,10 @@ class VoterChangeMixin(SyncObjBase):
         self.voter_history.truncate_after(last_index)
         self.sync_peers_with_voter_set()
 
-    def _SyncObj__parseChangeClusterRequest(self, command: bytes) -> VoterChange | None:
-        return decode_change(command)
-
-    def _SyncObj__changeCluster(self, change: VoterChange) -> bool:
+    def may_append_voter_change(self, change: VoterChange) -> bool:
         """Whether the leader may append this change now."""
         if not self.has_applied_own_term():
             return False
-        if self.voter_history.latest_index > self.raftCommitIndex:
+        if self.voter_history.latest_index > self.commit_index:
             return False
         return change == make_voter_change(self.voter_history.latest, change.kind, change.node_id)
-
-    def _SyncObj__doChangeCluster(self, change: VoterChange, reverse: bool = False) -> bool:
-        """Do nothing: `sync_peers_with_voter_set` has already applied the change."""
-        return True

@@ -10,7 +10,7 @@ from consensus.raft.pysyncobj_types import FAIL_REASON
 
 def propose(bench: Any) -> list[int]:
     reasons: list[int] = []
-    bench.core._applyCommand(REGULAR + b"x", lambda result, reason: reasons.append(reason))
+    bench.core.queue_command(REGULAR + b"x", lambda result, reason: reasons.append(reason))
     bench.tick()
     return reasons
 
@@ -28,7 +28,7 @@ def test_proposals_are_appended_when_the_transfer_fails(bench: Any) -> None:
 
 def test_proposals_are_refused_when_another_node_leads(bench: Any) -> None:
     bench.lead()
-    last, term = bench.core.journal.last.index, bench.core.raftCurrentTerm
+    last, term = bench.core.journal.last.index, bench.core.term
     bench.core.begin_transfer()
     reasons = propose(bench)
     bench.receive("b", "request_vote", term=term + 1, last_log_index=last, last_log_term=term, transfer=True)

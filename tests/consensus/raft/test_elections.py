@@ -15,7 +15,7 @@ def test_an_election_timeout_does_not_raise_the_term(bench):
     """In stock PySyncObj, a node that is cut off keeps raising its term, and disturbs the cluster when it returns."""
     for _ in range(20):
         bench.tick(2.0)
-    assert bench.core.raftCurrentTerm == 0
+    assert bench.core.term == 0
     assert bench.take("pre_vote")
 
 
@@ -25,14 +25,14 @@ def test_a_follower_of_a_live_leader_grants_no_pre_vote(bench):
     ((_, answer),) = bench.take("pre_vote_answer")
     assert not answer["granted"]
     bench.receive("c", "request_vote", term=2, transfer=False, **LAST)
-    assert bench.core.raftCurrentTerm == 1
+    assert bench.core.term == 1
 
 
 def test_a_pre_vote_changes_nothing(bench):
     bench.receive("c", "pre_vote", term=9, from_term=8, **LAST)
     ((_, answer),) = bench.take("pre_vote_answer")
     assert answer["granted"]
-    assert bench.core.raftCurrentTerm == 0
+    assert bench.core.term == 0
 
 
 @pytest.mark.parametrize(
@@ -79,9 +79,9 @@ def test_a_vote_counts_once(bench):
     bench.flush()
     for _ in range(3):
         bench.receive("b", "response_vote", term=1)
-    assert not bench.core._isLeader()
+    assert not bench.core.is_leader()
     bench.receive("c", "response_vote", term=1)
-    assert bench.core._isLeader()
+    assert bench.core.is_leader()
 
 
 def test_a_candidate_of_an_old_term_gets_the_current_term(bench):
@@ -106,11 +106,11 @@ def test_a_sole_voter_leads_only_when_its_vote_is_durable(sole_bench):
     """Otherwise it could send entries to learners, crash, and lead the same term again with other entries."""
     bench = sole_bench
     bench.tick()
-    assert not bench.core._isLeader()
+    assert not bench.core.is_leader()
     bench.tick(0.1)
     bench.flush()
-    assert bench.core._isLeader()
-    assert bench.core.raftCurrentTerm == 1
+    assert bench.core.is_leader()
+    assert bench.core.term == 1
 
 
 def test_a_removed_voter_may_lead_until_its_removal_is_committed(bench):
@@ -162,10 +162,10 @@ def test_only_a_refused_redial_of_the_leader_starts_an_election_before_the_timeo
     bench.core.on_link_refused("b")
     bench.tick(bench.settings.heartbeat_s / 2)
     assert bench.take("pre_vote")
-    assert bench.core._getLeader().id == "b", "the link alone may have failed"
+    assert bench.core.leader.id == "b", "the link alone may have failed"
     bench.append("b", 1, (1, 0), [])
     bench.receive("c", "pre_vote_answer", term=2, granted=True, current=1)
-    assert bench.core.raftCurrentTerm == 1
+    assert bench.core.term == 1
 
 
 @pytest.mark.parametrize("voters", [("a",), ("a", "c")])
@@ -177,12 +177,12 @@ def test_a_node_that_is_catching_up_does_not_campaign_among_former_voters(bench,
     for _ in range(5):
         bench.flush()
         bench.tick(2.0)
-    assert (bench.core.raftCurrentTerm, bench.take("pre_vote")) == (5, [])
+    assert (bench.core.term, bench.take("pre_vote")) == (5, [])
 
     bench.receive("b", "append_entries", prevLogIdx=2, prevLogTerm=1, entries=[[b"\0x", 3, 5]], **append)
     bench.flush()
     bench.tick(20.0)
-    assert bench.core.raftCurrentTerm == 6 if len(voters) == 1 else bench.take("pre_vote")
+    assert bench.core.term == 6 if len(voters) == 1 else bench.take("pre_vote")
 
 
 @pytest.mark.parametrize(("term", "index", "leads"), [(1, 2, False), (1, 4, False), (5, 3, True), (1001, 2, True)])
@@ -201,4 +201,4 @@ def test_a_restarted_node_leads_only_with_a_log_as_new_as_its_admission(tmp_path
         bench.tick(20.0)
         bench.flush()
     bench.storage.close()
-    assert bench.core._isLeader() == leads
+    assert bench.core.is_leader() == leads

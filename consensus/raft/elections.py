@@ -63,18 +63,18 @@ class Elections(SyncObjBase):
 
     def start_election_if_due(self) -> None:
         """Forget a silent leader, and start an election after the timeout. Does nothing on the leader."""
-        if self._isLeader():
+        if self.is_leader():
             return
-        if self._SyncObj__raftLeader is not None and self.leader_contact_age_s > self.settings.leader_fallback_s:
-            self._forget_leader()
+        if self.leader is not None and self.leader_contact_age_s > self.settings.leader_fallback_s:
+            self.leader = None
         if not self._may_campaign():
             return
         if self.is_quorum({self.node_id}):
-            if self._SyncObj__raftState != CANDIDATE or self.clock() >= self._deadline_s:
+            if self.role != CANDIDATE or self.clock() >= self._deadline_s:
                 self.campaign(transfer=False)
         elif self.clock() >= self._deadline_s:
             self._reset_election_timer()
-            self._forget_leader()
+            self.leader = None
             self._request_pre_votes()
         elif self._suspicion_s is not None and self.clock() >= self._suspicion_s:
             self._suspicion_s = math.inf
@@ -86,8 +86,7 @@ class Elections(SyncObjBase):
         Voters that are still connected to the leader reject the pre-vote. The elections of the other voters are
         staggered by node id, so that they do not split the vote.
         """
-        leader = self._getLeader()
-        turn = sum(voter < self.node_id and voter != leader.id for voter in self.voter_history.latest)
+        turn = sum(voter < self.node_id and voter != self.leader for voter in self.voter_history.latest)
         self._suspicion_s = self.clock() + (turn + 0.25) * self.settings.heartbeat_s / 2
 
     def next_election_s(self) -> float:
@@ -96,7 +95,7 @@ class Elections(SyncObjBase):
         Return infinity if it need not run.
         """
         campaign_s = min(self._deadline_s, self._suspicion_s or math.inf) if self._may_campaign() else math.inf
-        if self._SyncObj__raftLeader is None:
+        if self.leader is None:
             return campaign_s
         return min(campaign_s, self._contact_s + self.settings.leader_fallback_s)
 
@@ -105,26 +104,26 @@ class Elections(SyncObjBase):
         self.elections += 1
         self._pre_votes = None
         self._reset_election_timer()
-        self._SyncObj__raftLeader = None
-        self._SyncObj__setState(CANDIDATE)
-        self._persist_term_and_vote(self.raftCurrentTerm + 1, self.node_id)
+        self.leader = None
+        self.role = CANDIDATE
+        self._persist_term_and_vote(self.term + 1, self.node_id)
         self._votes = set()
-        term = self.raftCurrentTerm
+        term = self.term
         self._request_votes("request_vote", term, transfer=transfer)
         self.durability.call_when_durable(lambda: self.on_vote(self.node_id, term))
 
     def step_down(self, term: int, why: str) -> None:
         """Become a follower, in `term` if that is newer than the current one."""
-        if self._isLeader():
-            _log.info("raft_stepped_down", node_id=self.node_id, term=self.raftCurrentTerm, why=why)
+        if self.is_leader():
+            _log.info("raft_stepped_down", node_id=self.node_id, term=self.term, why=why)
             self.transport.forget_learners()
             # This node heard from a quorum within `leader_fallback_s`, or it would have stepped down earlier.
             self._contact_s = max(self._contact_s, self.clock() - self.settings.leader_fallback_s)
-        if self._isLeader() or term > self.raftCurrentTerm:
-            self._SyncObj__raftLeader = None
-        if term > self.raftCurrentTerm:
+        if self.is_leader() or term > self.term:
+            self.leader = None
+        if term > self.term:
             self._persist_term_and_vote(term, None)
-        self._SyncObj__setState(FOLLOWER)
+        self.role = FOLLOWER
         self._reset_election_timer()
 
     # Messages from a leader.
@@ -134,10 +133,10 @@ class Elections(SyncObjBase):
 
         For a stale term, reply with the current term and return False.
         """
-        if message["term"] < self.raftCurrentTerm:
-            self.transport.send(node, {"type": "stale", "term": self.raftCurrentTerm})
+        if message["term"] < self.term:
+            self.transport.send(node, {"type": "stale", "term": self.term})
             return False
-        if message["term"] > self.raftCurrentTerm or self._isLeader():
+        if message["term"] > self.term or self.is_leader():
             self.step_down(message["term"], "a newer leader exists")
         self._contact_s = now_s = self.clock()
         self._leader_commit_index = message["commit_index"]
@@ -163,20 +162,16 @@ class Elections(SyncObjBase):
         if self._syncing is not None or self.clock() < self._undisturbed_until_s:
             return
         term = message["term"]
-        granted = (
-            term > self.raftCurrentTerm
-            and not self._has_recent_leader_contact()
-            and self._is_candidate_log_current(message)
-        )
-        answer = {"type": "pre_vote_answer", "term": term, "granted": granted, "current": self.raftCurrentTerm}
+        granted = term > self.term and not self._has_recent_leader_contact() and self._is_candidate_log_current(message)
+        answer = {"type": "pre_vote_answer", "term": term, "granted": granted, "current": self.term}
         self.transport.send(node, answer)
 
     def on_pre_vote_response(self, node: Node, message: Message) -> None:
         """Count a pre-vote response, and start a real election once a quorum has granted its pre-vote."""
         if not message["granted"]:
-            if message["current"] > self.raftCurrentTerm and not self._isLeader():
+            if message["current"] > self.term and not self.is_leader():
                 self.step_down(message["current"], "a newer term exists")
-        elif self._pre_votes is not None and message["term"] == self.raftCurrentTerm + 1:
+        elif self._pre_votes is not None and message["term"] == self.term + 1:
             self._pre_votes.add(node.id)
             if self.is_quorum(self._pre_votes):
                 self.campaign(transfer=False)
@@ -184,17 +179,17 @@ class Elections(SyncObjBase):
     def on_request_vote(self, node: Node, message: Message) -> None:
         """Vote for `node`, unless this node has a leader, has voted in that term, or has a newer log."""
         term = message["term"]
-        if term > self.raftCurrentTerm:
+        if term > self.term:
             if self._has_recent_leader_contact() and not message["transfer"]:
                 return
             self.step_down(term, "another node seeks votes")
-        if term < self.raftCurrentTerm:
-            self.transport.send(node, {"type": "stale", "term": self.raftCurrentTerm})
+        if term < self.term:
+            self.transport.send(node, {"type": "stale", "term": self.term})
             return
-        if self._isLeader() or self._SyncObj__votedForNodeId not in (None, node.id):
+        if self.is_leader() or self.voted_for not in (None, node.id):
             return
         if self._is_candidate_log_current(message):
-            if self._SyncObj__votedForNodeId is None:
+            if self.voted_for is None:
                 self._persist_term_and_vote(term, node.id)
             self._reset_election_timer()
             self.transport.send(node, {"type": "response_vote", "term": term})
@@ -205,32 +200,28 @@ class Elections(SyncObjBase):
         This node's own vote counts once it is durable. Otherwise a sole voter could lead the same term again after a
         crash.
         """
-        if self._SyncObj__raftState == CANDIDATE and term == self.raftCurrentTerm:
+        if self.role == CANDIDATE and term == self.term:
             self._votes.add(voter)
             if self.is_quorum(self._votes):
                 # Late responses to pre-votes must not begin another term.
                 self._pre_votes = None
                 self._end_election()
-                self._SyncObj__onBecomeLeader()
+                self.become_leader()
 
     def on_stale_term(self, message: Message) -> None:
         """Step down if a peer reports a newer term in response to one of this node's messages."""
-        if message["term"] > self.raftCurrentTerm:
+        if message["term"] > self.term:
             self.step_down(message["term"], "a newer term exists")
 
     def on_timeout_now(self, node: Node, message: Message) -> None:
         """Campaign at once if the current leader asks for it."""
-        if message["term"] == self.raftCurrentTerm and node == self._getLeader() and self.is_voter():
+        if message["term"] == self.term and node == self.leader and self.is_voter():
             self.campaign(transfer=True)
-
-    def _SyncObj__generateRaftTimeout(self) -> float:
-        """Return the election timeout for PySyncObj's own deadline, which this package ignores."""
-        return self._timeout_s
 
     def _persist_term_and_vote(self, term: int, voted_for: str | None) -> None:
         """Change the term or the vote, and suspend the election timeout until they are durable."""
-        self._leaderless_terms += term > self.raftCurrentTerm
-        self._SyncObj__setCurrentTerm(term, voted_for)
+        self._leaderless_terms += term > self.term
+        self.set_term_and_vote(term, voted_for)
         self._pre_votes = self._suspicion_s = None
         self._syncing = token = object()
         began_s = self.clock()
@@ -267,7 +258,7 @@ class Elections(SyncObjBase):
         history = self.voter_history
         if self.is_voter():
             return True
-        known_committed = max(self.raftCommitIndex, self.committed_voters_index)
+        known_committed = max(self.commit_index, self.committed_voters_index)
         return history.latest_index > known_committed and self.node_id in history.at(history.latest_index - 1)
 
     def _reset_election_timer(self) -> None:
@@ -278,25 +269,20 @@ class Elections(SyncObjBase):
         self._timeout_s = stretch * self.rng.uniform(settings.election_timeout_min_s, settings.election_timeout_max_s)
         self._deadline_s = max(self.clock(), self._undisturbed_until_s) + self._timeout_s
 
-    def _forget_leader(self) -> None:
-        if self._SyncObj__raftLeader is not None:
-            self._SyncObj__raftLeader = None
-            self._SyncObj__onLeaderChanged()
-
     def _request_votes(self, kind: str, term: int, *, transfer: bool = False) -> None:
         last = self.journal.last
-        for node in self._SyncObj__otherNodes:
+        for node in self.other_voters:
             message = {"type": kind, "term": term, "last_log_index": last.index, "last_log_term": last.term}
             self.transport.send(node, message | {"transfer": transfer})
 
     def _request_pre_votes(self) -> None:
         self._pre_votes = {self.node_id}
-        self._request_votes("pre_vote", self.raftCurrentTerm + 1)
+        self._request_votes("pre_vote", self.term + 1)
 
     def _has_recent_leader_contact(self) -> bool:
-        if self._isLeader():
+        if self.is_leader():
             return True
-        if self._getLeader() is None or self._suspicion_s is not None:
+        if self.leader is None or self._suspicion_s is not None:
             return False
         return self.leader_contact_age_s < self.settings.election_timeout_min_s
 

@@ -16,12 +16,12 @@ def commit(bench, commands):
 def test_a_state_machine_that_raises_does_not_stop_the_log(bench):
     commit(bench, [b"\0one", b"\0raise", b"\0two"])
     assert bench.fsm.entries == [b"one", b"two"]
-    assert bench.core.raftLastApplied == 4
+    assert bench.core.last_applied == 4
 
 
 def test_the_proposer_gets_the_error(bench):
     answers = []
-    bench.core._SyncObj__commandsWaitingCommit[2].append((1, lambda result, reason: answers.append((result, reason))))
+    bench.core.awaiting_commit[2].append((1, lambda result, reason: answers.append((result, reason))))
     commit(bench, [b"\0raise"])
     ((result, reason),) = answers
     assert isinstance(result, ApplyFailed)
@@ -32,7 +32,7 @@ def test_a_callback_that_raises_applies_the_entry_once(bench):
     def callback(result, reason):
         raise RuntimeError("a callback should not")
 
-    bench.core._SyncObj__commandsWaitingCommit[2].append((1, callback))
+    bench.core.awaiting_commit[2].append((1, callback))
     commit(bench, [b"\0one", b"\0two"])
     bench.tick()
     assert bench.fsm.entries == [b"one", b"two"]

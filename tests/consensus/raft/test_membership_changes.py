@@ -44,7 +44,7 @@ def test_a_membership_change_is_undone_when_its_entry_is_truncated(bench):
     assert bench.core.voter_history.latest == ("a", "b")
     bench.append("c", 5, (2, 1), [[b"\1", 3, 5]])
     assert bench.core.voter_history.latest == ("a", "b", "c")
-    assert {node.id for node in bench.core.otherNodes} == {"b", "c"}
+    assert {node.id for node in bench.core.other_voters} == {"b", "c"}
 
 
 def test_the_voters_are_read_from_the_log_after_a_restart(bench):
@@ -68,5 +68,5 @@ def test_replaying_the_log_does_not_restore_old_voters(bench):
     bench.storage = again.storage
     older = encode_voter_change(VoterChange("add", "b", ("b", "c")))
     again.append("b", 1, (1, 0), [[older, 2, 1]], commit=2)
-    assert again.core.raftLastApplied == 2
+    assert again.core.last_applied == 2
     assert again.core.committed_voters == ("a", "b", "c")

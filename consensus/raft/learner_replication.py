@@ -15,8 +15,8 @@ from typing import Any
 
 from consensus.raft.pysyncobj_types import Message, Node
 
-from ..follower_progress import FollowerProgress
-from .replication import Replication
+from .follower_progress import FollowerProgress
+from .log_replication import Replication
 
 _ROUNDS_PER_HEARTBEAT = 4
 
@@ -41,12 +41,12 @@ class LearnerReplication(Replication):
         """
         now_s = self.clock()
         if not self._round and now_s >= self.next_round_s():
-            self._round_began_s, self._round_commit = now_s, self.raftCommitIndex
-            self._round.extend(self._SyncObj__readonlyNodes & self._SyncObj__connectedNodes)
+            self._round_began_s, self._round_commit = now_s, self.commit_index
+            self._round.extend(self.learners & self.connected)
         end_s = now_s + self.settings.fan_out_slice_s
         while self._round:
             node = self._round.popleft()
-            if node in self._SyncObj__connectedNodes and self.is_follower(node) and not self._is_locked_out(node):
+            if node in self.connected and self.is_follower(node) and not self._is_locked_out(node):
                 self._replicate_to(node, now_s)
             if self._round and self.clock() >= end_s:
                 self.wants_pump = True
@@ -54,26 +54,25 @@ class LearnerReplication(Replication):
 
     def _is_locked_out(self, node: Node) -> bool:
         """Return whether a removed node would need a snapshot, which may be newer than its removal."""
-        return self._SyncObj__raftNextIndex[node] <= self.journal.first.index and self.transport.is_removed(node.id)
+        return self.next_index[node] <= self.journal.first.index and self.transport.is_removed(node.id)
 
     def next_round_s(self) -> float:
         """Return when the next round may start: soon after a commit, otherwise after a fraction of a heartbeat."""
-        learners = len(self._SyncObj__readonlyNodes)
+        learners = len(self.learners)
         if not learners:
             return math.inf
-        if self.raftCommitIndex > self._round_commit:
+        if self.commit_index > self._round_commit:
             return self._round_began_s + learners * self.settings.learner_pace_s
         return self._round_began_s + self.settings.learner_heartbeat_s / _ROUNDS_PER_HEARTBEAT
 
     def last_sendable_index(self, node: Node) -> int:
-        if node in self._SyncObj__otherNodes:
+        if node in self.other_voters:
             return super().last_sendable_index(node)
-        committed: int = self.raftCommitIndex
         if self.transport.is_removed(node.id):
             # The node learns of its removal from the log, and of nothing that follows.
-            return min(committed, self._removal_indexes.setdefault(node, self.journal.last.index))
+            return min(self.commit_index, self._removal_indexes.setdefault(node, self.journal.last.index))
         self._removal_indexes.pop(node, None)
-        return committed
+        return self.commit_index
 
     def on_append_response(self, node: Node, progress: FollowerProgress, message: Message) -> None:
         super().on_append_response(node, progress, message)
@@ -90,17 +89,17 @@ class LearnerReplication(Replication):
             progress.in_flight = None
             self._round.append(node)
 
-    def _SyncObj__onBecomeLeader(self) -> None:
+    def become_leader(self) -> None:
         self._round.clear()
         self._removal_indexes.clear()
         self._round_began_s, self._round_commit = -math.inf, 0
-        super()._SyncObj__onBecomeLeader()
+        super().become_leader()
 
-    def _SyncObj__onReadonlyNodeConnected(self, node: Node) -> None:
-        super()._SyncObj__onReadonlyNodeConnected(node)
+    def on_learner_connected(self, node: Node) -> None:
+        super().on_learner_connected(node)
         self._round.append(node)
 
     def _requeue_if_behind(self, node: Node) -> None:
         """Queue a learner again if it still lacks entries of this round."""
-        if node in self._SyncObj__readonlyNodes and self._SyncObj__raftNextIndex[node] <= self._round_commit:
+        if node in self.learners and self.next_index[node] <= self._round_commit:
             self._round.append(node)

@@ -20,9 +20,9 @@ import trio
 from consensus.raft.pysyncobj_adapter import SyncObjBase
 from consensus.raft.pysyncobj_types import Message, Node
 
-from ..errors import StorageDamaged
-from ..snapshot import SnapshotHeader, make_snapshot_base_entry, read_snapshot
-from ..snapshot_store import IncomingSnapshot
+from .errors import StorageDamaged
+from .snapshot import SnapshotHeader, make_snapshot_base_entry, read_snapshot
+from .snapshot_store import IncomingSnapshot
 
 _log = structlog.get_logger()
 
@@ -52,7 +52,7 @@ class Compaction(SyncObjBase):
         """Begin a snapshot if enough entries were applied since the last one, or if the log is large."""
         if self._making or self._installing or self.start_soon is None:
             return
-        applied, settings = self.raftLastApplied, self.settings
+        applied, settings = self.last_applied, self.settings
         fresh = applied - max(self.snapshots.index, self.journal.first.index)
         full = self.journal.size_bytes >= settings.snapshot_after_bytes and fresh > 0
         if fresh >= settings.snapshot_after_entries or full:
@@ -66,7 +66,7 @@ class Compaction(SyncObjBase):
 
     def make_snapshot_header(self) -> SnapshotHeader:
         """Return the header for a snapshot of the currently applied state."""
-        applied = self.raftLastApplied
+        applied = self.last_applied
         return SnapshotHeader(applied, self.journal.entry_at(applied).term, self.voter_history.at(applied))
 
     async def _write_snapshot_and_compact(self, header: SnapshotHeader, pieces: Callable[[], Iterable[bytes]]) -> None:
@@ -106,7 +106,7 @@ class Compaction(SyncObjBase):
         if self._installing:
             return
         index = message["snapshot"]
-        if index <= self.raftLastApplied:
+        if index <= self.last_applied:
             self._acknowledge_chunk(node, message, offset=0, done=True)
             return
         try:
@@ -143,7 +143,7 @@ class Compaction(SyncObjBase):
             receiving.close()
 
     async def _install_received_snapshot(self, receiving: IncomingSnapshot, node: Node, message: Message) -> None:
-        term = self.raftCurrentTerm
+        term = self.term
         try:
             async with self.snapshot_lock:
                 snapshot = await self.in_thread(self.snapshots.install, receiving)
@@ -159,7 +159,7 @@ class Compaction(SyncObjBase):
         finally:
             self._discard_incoming_snapshot()
             self._installing = False
-        if self.raftCurrentTerm == term:
+        if self.term == term:
             self.durability.call_when_durable(lambda: self._acknowledge_chunk(node, message, offset=0, done=True))
         self.pump_soon()
         await _free_old_state_in_chunks(replaced)
@@ -175,8 +175,8 @@ class Compaction(SyncObjBase):
         async with self.snapshot_lock:
             snapshot = await self.in_thread(read_snapshot, path)
             index: int = snapshot.header.index
-            if index < self.raftLastApplied:
-                raise ValueError(f"the state is of index {index}, but {self.raftLastApplied} is applied here")
+            if index < self.last_applied:
+                raise ValueError(f"the state is of index {index}, but {self.last_applied} is applied here")
             put_in_place = await self.in_thread(self.fsm.load, snapshot.state)
             await self.in_thread(self.snapshots.install_validated_file, path)
             replaced = self._switch_to_snapshot(snapshot.header, put_in_place, replacing=True)
@@ -192,11 +192,11 @@ class Compaction(SyncObjBase):
         """
         log = self.journal
         self.snapshots.header = header
-        if header.index <= self.raftLastApplied and not replacing:
+        if header.index <= self.last_applied and not replacing:
             return ()
         replaced = put_in_place()
-        self._SyncObj__raftLastApplied = header.index
-        self._SyncObj__raftCommitIndex = max(self.raftCommitIndex, header.index)
+        self.last_applied = header.index
+        self.commit_index = max(self.commit_index, header.index)
         if log.has_index(header.index) and log.entry_at(header.index).term == header.term:
             log.deleteEntriesTo(header.index - log.first.index)
             self.voter_history.compact(header.index)

@@ -16,7 +16,7 @@ from consensus.raft.log_record import Entry
 from consensus.raft.pysyncobj_adapter import SyncObjBase
 from consensus.raft.pysyncobj_types import Message, Node
 
-from ..follower_progress import FollowerProgress
+from .follower_progress import FollowerProgress
 
 _EARLY_HEARTBEAT_FACTOR = 0.9
 _EAGER_COMMIT_ENTRIES = 8
@@ -50,32 +50,30 @@ class Replication(SyncObjBase):
     def replicate(self) -> None:
         """Send any due entries, heartbeats and commit index to the connected voters."""
         now_s = self.clock()
-        if self.raftCommitIndex > self._commit_news:
-            is_batch = self.raftCommitIndex - self._commit_news >= _EAGER_COMMIT_ENTRIES
-            self._commit_news = self.raftCommitIndex
+        if self.commit_index > self._commit_news:
+            is_batch = self.commit_index - self._commit_news >= _EAGER_COMMIT_ENTRIES
+            self._commit_news = self.commit_index
             self.news_due_s = now_s if is_batch else now_s + self.settings.commit_news_s
-        for node in self._SyncObj__otherNodes & self._SyncObj__connectedNodes:
+        for node in self.other_voters & self.connected:
             self._replicate_to(node, now_s)
-
-    _SyncObj__sendAppendEntries = replicate
 
     def send_commit(self, node_id: str) -> None:
         """Send the commit index to this voter now, unless an earlier message carried it."""
         node = Node(node_id)
-        if self._isLeader() and node in self._SyncObj__otherNodes and node in self._SyncObj__connectedNodes:
+        if self.is_leader() and node in self.other_voters and node in self.connected:
             progress = self._progress_of(node)
             if self._needs_commit_index(node, progress):
                 self._send_commit_index_message(node, progress)
 
     def is_awaiting_responses(self) -> bool:
         """Return whether any voter has a request in flight."""
-        return any(self._progress_of(node).in_flight is not None for node in self._SyncObj__otherNodes)
+        return any(self._progress_of(node).in_flight is not None for node in self.other_voters)
 
     def next_heartbeat_s(self) -> float:
         """Return when the next message to a voter is due, or infinity if there are no other voters."""
-        if not self._SyncObj__otherNodes:
+        if not self.other_voters:
             return math.inf
-        voters = self._SyncObj__otherNodes & self._SyncObj__connectedNodes
+        voters = self.other_voters & self.connected
         now_s = self.clock()
         last_sent_s = min((self._progress_of(node).last_sent_s for node in voters), default=now_s)
         due_s = last_sent_s + self.settings.heartbeat_s
@@ -97,9 +95,9 @@ class Replication(SyncObjBase):
 
         Return None if the response is from another term, or its sender is not a follower.
         """
-        if not self._isLeader() or message["from_term"] != self.raftCurrentTerm:
+        if not self.is_leader() or message["from_term"] != self.term:
             return None
-        if node not in self._SyncObj__raftMatchIndex or not self.is_follower(node):
+        if node not in self.match_index or not self.is_follower(node):
             return None
         progress = self._progress_of(node)
         progress.heard_s = self.clock()
@@ -116,7 +114,7 @@ class Replication(SyncObjBase):
 
     def on_append_response(self, node: Node, progress: FollowerProgress, message: Message) -> None:
         """Update the follower's match index, or the index to try next if its log differs."""
-        match_index, next_index = self._SyncObj__raftMatchIndex, self._SyncObj__raftNextIndex
+        match_index, next_index = self.match_index, self.next_index
         wanted = message["next_node_idx"]
         if not message["success"]:
             self._check_for_lost_entries(node, progress, message)
@@ -124,7 +122,7 @@ class Replication(SyncObjBase):
             match_index[node] = max(match_index[node], wanted - 1)
             next_index[node] = match_index[node] + 1
             progress.matched_after = self._exchange
-            self._acknowledged[node.id] = min(match_index[node], self.raftCommitIndex)
+            self._acknowledged[node.id] = min(match_index[node], self.commit_index)
         elif wanted <= match_index[node] and message["exchange"] > progress.matched_after:
             # This cannot be a delayed response: the follower has lost entries, for example after a disk restore.
             match_index[node], next_index[node] = 0, wanted
@@ -159,23 +157,23 @@ class Replication(SyncObjBase):
             snapshot.offset = message["offset"]
             return
         progress.close()
-        match_index, next_index = self._SyncObj__raftMatchIndex, self._SyncObj__raftNextIndex
+        match_index, next_index = self.match_index, self.next_index
         match_index[node] = max(match_index[node], snapshot.index)
         next_index[node] = match_index[node] + 1
         progress.matched_after = self._exchange
 
-    def _SyncObj__onBecomeLeader(self) -> None:
+    def become_leader(self) -> None:
         for progress in self.progress.values():
             progress.close()
         self.progress = {}
-        super()._SyncObj__onBecomeLeader()
+        super().become_leader()
 
-    def _SyncObj__onNodeConnected(self, node: Node) -> None:
-        super()._SyncObj__onNodeConnected(node)
+    def on_voter_connected(self, node: Node) -> None:
+        super().on_voter_connected(node)
         self._forget_request_in_flight(node)
 
-    def _SyncObj__onReadonlyNodeConnected(self, node: Node) -> None:
-        super()._SyncObj__onReadonlyNodeConnected(node)
+    def on_learner_connected(self, node: Node) -> None:
+        super().on_learner_connected(node)
         self._forget_request_in_flight(node)
 
     def _forget_request_in_flight(self, node: Node) -> None:
@@ -195,11 +193,11 @@ class Replication(SyncObjBase):
     def _replicate_to(self, node: Node, now_s: float) -> None:
         progress = self._progress_of(node)
         if progress.in_flight is None or now_s - progress.in_flight_since_s > self.settings.exchange_timeout_s:
-            next_index = self._SyncObj__raftNextIndex[node]
+            next_index = self.next_index[node]
             if next_index <= self.journal.first.index:
                 if self._send_snapshot_chunk(node, progress, now_s):
                     return
-            elif next_index <= (last := self.last_sendable_index(node)) or not self._SyncObj__raftMatchIndex[node]:
+            elif next_index <= (last := self.last_sendable_index(node)) or not self.match_index[node]:
                 self._send_entries(node, progress, now_s, next_index, last)
                 return
         if self._is_heartbeat_due(node, progress, now_s):
@@ -213,23 +211,23 @@ class Replication(SyncObjBase):
             self._send_commit_index_message(node, progress)
 
     def _needs_commit_index(self, node: Node, progress: FollowerProgress) -> bool:
-        matched = self._SyncObj__raftMatchIndex[node]
+        matched = self.match_index[node]
         # If the log no longer has the entry `matched`, a message cannot verify it, and so cannot commit anything.
-        return progress.sent_commit < min(self.raftCommitIndex, matched) and self.journal.has_index(matched)
+        return progress.sent_commit < min(self.commit_index, matched) and self.journal.has_index(matched)
 
     def _may_send_commit_index(self, node: Node, now_s: float) -> bool:
         """Return whether to send the commit index now, in a separate message.
 
         Voters first wait briefly for an append to carry it. Learners have already waited for their round.
         """
-        return now_s >= self.news_due_s or node not in self._SyncObj__otherNodes
+        return now_s >= self.news_due_s or node not in self.other_voters
 
     def last_sendable_index(self, node: Node) -> int:
         """Return the index of the newest entry that may be sent to `node` now."""
         return self.journal.last.index
 
     def _is_heartbeat_due(self, node: Node, progress: FollowerProgress, now_s: float) -> bool:
-        is_voter = node in self._SyncObj__otherNodes
+        is_voter = node in self.other_voters
         period_s = self.settings.heartbeat_s if is_voter else self.settings.learner_heartbeat_s
         # A little early, so that one tick sends all heartbeats that are due at about the same time.
         if now_s - progress.last_sent_s >= _EARLY_HEARTBEAT_FACTOR * period_s:
@@ -242,7 +240,7 @@ class Replication(SyncObjBase):
         self._send_and_mark_in_flight(node, progress, now_s, self._append_message(next_index - 1, batch))
 
     def _make_heartbeat(self, node: Node) -> Message:
-        matched = self._SyncObj__raftMatchIndex[node]
+        matched = self.match_index[node]
         return self._append_message(matched, []) if self.journal.has_index(matched) else {"type": "append_entries"}
 
     def _send_commit_index_message(self, node: Node, progress: FollowerProgress) -> None:
@@ -282,6 +280,6 @@ class Replication(SyncObjBase):
     def _post(self, node: Node, progress: FollowerProgress, message: Message) -> bool:
         self._exchange += 1
         verified = message.get("prevLogIdx", 0) + len(message.get("entries", ()))
-        progress.sent_commit = min(self.raftCommitIndex, verified)
-        about = {"term": self.raftCurrentTerm, "commit_index": self.raftCommitIndex, "exchange": self._exchange}
+        progress.sent_commit = min(self.commit_index, verified)
+        about = {"term": self.term, "commit_index": self.commit_index, "exchange": self._exchange}
         return self.transport.send(node, message | about | {"durable_index": self.journal.durable_index})

@@ -34,15 +34,12 @@ class LeadershipTransfer(SyncObjBase):
 
     def transfer_if_caught_up(self) -> None:
         """Ask the successor to campaign if it has the whole log. Repeats this after an election timeout."""
-        if not self.transferring or not self._isLeader():
+        if not self.transferring or not self.is_leader():
             return
         now_s = self.clock()
         if self._asked_s is not None and now_s - self._asked_s < self.settings.election_timeout_min_s:
             return
         successor = self._successor or self.most_advanced_voter()
-        if (
-            successor in self._SyncObj__otherNodes
-            and self._SyncObj__raftMatchIndex[successor] == self.journal.last.index
-        ):
+        if successor in self.other_voters and self.match_index[successor] == self.journal.last.index:
             self._asked_s = now_s
-            self.transport.send(successor, {"type": "timeout_now", "term": self.raftCurrentTerm})
+            self.transport.send(successor, {"type": "timeout_now", "term": self.term})
