@@ -63,11 +63,6 @@ class JournalSegments:
         return len(self._segments)
 
     @property
-    def length_bytes(self) -> int:
-        """The total length of all segments."""
-        return sum(segment.length for segment in self._segments)
-
-    @property
     def last_index(self) -> int:
         return self._segments[-1].last_index
 

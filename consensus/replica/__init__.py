@@ -6,7 +6,7 @@ row_repair.py            offline repair that removes a row which crashes every d
 event_history.py         the history of the last 10,000 cluster events
 failed_entry.py          describes a log entry that the state machine cannot apply
 fingerprint.py           the incremental state hash that detects diverged replicas
-event_stream.py          resumable streams of cluster events
+event_stream.py          event ids, and where a stream of cluster events resumes
 proposer.py              proposes commands from any node, forwarding them to the leader
 backup_restore.py        converts a backup's state into the initial state of a new cluster
 row_encoding.py          a row encoding that stays stable when the row's struct gains fields

@@ -1,11 +1,8 @@
-"""Resumable streams of cluster events: past events and then live ones, with no gap or duplicate at the switch."""
+"""Event ids, and the position at which a stream of cluster events resumes after one."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-
-from consensus.model.event import Event, EventId, EventPosition
-from consensus.replica.event_history import EventGap
+from consensus.model.event import EventId, EventPosition
 from consensus.replica.state_machine import StateMachine
 
 
@@ -32,22 +29,3 @@ def is_from_other_epoch(fsm: StateMachine, event_id: str) -> bool:
     """Return whether an event id belongs to a different history of the cluster. Raises ValueError if it is no id."""
     epoch, cluster = EventId.parse(event_id).epoch, fsm.state.cluster
     return cluster is None or epoch != cluster.epoch
-
-
-async def follow_events(fsm: StateMachine, position: EventPosition) -> AsyncIterator[Event | EventGap]:
-    """Yield all events after `position`, forever. An `EventGap` stands in for events that were already discarded.
-
-    Close the stream after use, with `contextlib.aclosing`.
-    """
-    while True:
-        index = fsm.watch.index
-        news = fsm.events.read_after(position)
-        if isinstance(news, EventGap):
-            yield news
-            position = news.until
-            continue
-        for event in news:
-            yield event
-            position = event.position
-        if not news:
-            await fsm.watch.wait_past_index(index)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
 from contextlib import aclosing
 
 import pytest
@@ -16,9 +17,28 @@ from consensus.model.event import Event, EventId, EventPosition, EventType
 from consensus.model.node import NodeStatus
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.replica.event_history import EventGap, EventLog, EventLogSnapshot
-from consensus.replica.event_stream import find_resume_position, follow_events, format_event_id
+from consensus.replica.event_stream import find_resume_position, format_event_id
 from consensus.replica.state_machine import StateMachine
 from tests.consensus.making import Feed, running, spec
+
+
+async def follow_events(fsm: StateMachine, position: EventPosition) -> AsyncIterator[Event | EventGap]:
+    """Yield all events after `position`, forever. An `EventGap` stands in for events that were already discarded.
+
+    Close the stream after use, with `contextlib.aclosing`.
+    """
+    while True:
+        index = fsm.watch.index
+        news = fsm.events.read_after(position)
+        if isinstance(news, EventGap):
+            yield news
+            position = news.until
+            continue
+        for event in news:
+            yield event
+            position = event.position
+        if not news:
+            await fsm.watch.wait_past_index(index)
 
 
 def event(index: int, number: int = 0) -> Event:

@@ -13,7 +13,6 @@ from consensus.queries.apps.stop_order import has_dependents
 from consensus.queries.namespace_authorization import NAMED_TABLES
 from consensus.queries.volumes.volume_groups import (
     list_connected_volume_sets,
-    list_mounted_volume_sets,
     map_comounted_volumes,
 )
 from consensus.replica.state_machine import StateMachine
@@ -23,6 +22,7 @@ from consensus.store.persistent_map import Map
 from consensus.store.tables import find_namespace, list_keys
 from tests.consensus.making import Feed, spec
 from tests.consensus.random_commands import random_command
+from tests.support.mounted_volumes import list_mounted_volume_sets
 from tests.support.row_visits import grow
 
 

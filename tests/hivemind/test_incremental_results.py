@@ -25,7 +25,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.secret import DataKey, SealedValue, Secret
 from consensus.model.service import Strategy
 from consensus.queries.apps.image_updates import list_due_image_updates
-from consensus.queries.volumes.volume_groups import list_mounted_volume_sets, map_comounted_volumes
+from consensus.queries.volumes.volume_groups import map_comounted_volumes
 from hivemind.certificates import renewal_schedule as certificates
 from hivemind.orchestrator.apps import image_updates
 from hivemind.orchestrator.apps.secret_config_redeploys import SecretConfigRedeployPlanner
@@ -43,6 +43,7 @@ from runtime.proxy.route_targets import TargetTable
 from runtime.volumes.mounting import host_paths
 from tests.consensus import random_commands
 from tests.consensus.making import Feed, running, spec
+from tests.support.mounted_volumes import list_mounted_volume_sets
 
 APPS = ("web", "api", "db", "shop/web")
 OLD, NEW = (f"sha256:{digit * 64}" for digit in "12")

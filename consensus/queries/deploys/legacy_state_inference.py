@@ -12,6 +12,7 @@ from consensus.model.app import App
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
+from consensus.queries.deploys.stack_deploys import list_deploys
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 
@@ -21,7 +22,7 @@ def infer_current_deploy(state: State, stack: str) -> StackDeploy | None:
 
     If a restore or its undo came after that deploy, the search continues from the time of the restored data.
     """
-    good = [each for each in _list_deploys(state, stack) if each.status is StackDeployStatus.SUCCEEDED]
+    good = [each for each in list_deploys(state, stack) if each.status is StackDeployStatus.SUCCEEDED]
     own = ("", state.cluster.id, *state.cluster.earlier_ids) if state.cluster else ("",)
     restores = (state.restores[key] for key in state.get_indexed_keys(secondary_indexes.RESTORES_BY_STACK, stack))
     until_s = math.inf
@@ -40,7 +41,7 @@ def infer_migrations_done(state: State, stack: str, app: App | None, revision: i
     is_update = app is not None and revision != app.revision
     if app is not None and not is_update and _is_rolling_back_to_serving(state, app):
         return True
-    rows = _list_deploys(state, stack)
+    rows = list_deploys(state, stack)
     # A new revision counts as restored only if the rollback itself created it.
     return bool(rows) and rows[-1].rollback_changes is not None and not (is_update and rows[-1].status.is_final)
 
@@ -54,8 +55,3 @@ def _is_rolling_back_to_serving(state: State, app: App) -> bool:
         state.stack_deploys[key] for key in state.get_indexed_keys(secondary_indexes.OPEN_DEPLOYS, app.spec.namespace)
     )
     return any(strip_namespace(app.name) not in row.down for row in rows)
-
-
-def _list_deploys(state: State, stack: str) -> list[StackDeploy]:
-    rows = (state.stack_deploys[key] for key in state.get_indexed_keys(secondary_indexes.DEPLOYS_BY_STACK, stack))
-    return sorted(rows, key=lambda row: row.number)

@@ -385,16 +385,6 @@ def list_orphaned_lag_alerts(state: State) -> list[Alert]:
     return sorted((alert for alert in late if not is_watched(alert)), key=lambda alert: alert.id)
 
 
-def list_mounted_volume_sets(state: State) -> Iterator[SpecWithVolumes]:
-    """Yield the volumes that each replica and job mounts or will mount, including for stopped apps."""
-    tables = (secondary_indexes.BY_MOUNT[table] for table in ("apps", "jobs"))
-    owners = {key for lookup in tables for key in state.find(lookup, *state.list_terms(lookup))}
-    of_specs = secondary_indexes.BY_MOUNT["specs"]
-    owners.update(state.app_volumes, (owner for owner, _ in state.find(of_specs, *state.list_terms(of_specs))))
-    for owner in owners:
-        yield from _list_owner_volume_sets(state, owner)
-
-
 def list_connected_volume_sets(
     state: State, volumes: Iterable[str], further: Iterable[SpecWithVolumes] = ()
 ) -> list[SpecWithVolumes]:

@@ -184,7 +184,7 @@ def test_a_torn_tail_with_a_valid_record_after_it_is_cut(tmp_path):
     """Pages of an unsynced batch may reach the disk in any order, and none of its entries was acknowledged."""
     folder = make_journal(tmp_path, 1)
     log, entries = open_segmented_log(folder, 4096)
-    start = log.length_bytes
+    start = sum(segment.length for segment in log._segments)
     log.append([Entry(b"\0first", 3, 1), Entry(b"\0second", 4, 1)])
     log.close()
     edit(segment_path(folder, 1), lambda data: data.__setitem__(start + 2, data[start + 2] ^ 1))
