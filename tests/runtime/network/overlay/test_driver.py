@@ -342,7 +342,7 @@ async def test_a_flush_is_repaired_while_the_engine_is_down(autojump_clock, monk
         assert "-j HIVEMIND-ROUTED" in machine.tables.saved
         assert "! -s 192.0.2.0/24 -i eth0 -j DROP" in machine.tables.saved
 
-    feed, machine, rule_store = founded(), Machine(), MemoryRuleStore()
+    feed, machine, rule_store = bootstrap(), Machine(), MemoryRuleStore()
     machine.tables = FakeTables(DOCKER_20)
     async with running(feed, machine, rule_store) as overlay:
         assert await status(overlay) == _CONNECTED
