@@ -73,7 +73,15 @@ def _same(path: Path, text: str) -> bool:
 
 
 def write() -> None:
-    files = generated()
+    from scripts.clients.cli_nouns import cli_files
+
+    # The command reference is generated from the CLI, which must have its new commands before it is imported.
+    _write_files({_ROOT / "hivemind/cli" / name: text for name, text in cli_files().items()})
+    _write_files(generated())
+    sync_client.main()
+
+
+def _write_files(files: Mapping[Path, str]) -> None:
     for path in outdated(files):
         if path not in files:
             path.unlink()
@@ -81,7 +89,6 @@ def write() -> None:
             path.write_text(sync_client.formatted(files[path], path))
         else:
             path.write_text(files[path])
-    sync_client.main()
 
 
 def _is_generated(path: Path) -> bool:

@@ -24,10 +24,11 @@ EXHAUSTIVE_TESTS = (
     "tests/consensus/test_entry_fields.py",
     "tests/dashboard/test_references.py::test_all_permissions_can_be_chosen",
     "tests/sim/cluster/test_every_field.py::test_the_patches_have_every_field",
+    "tests/tidy/test_clients.py::test_the_generated_files_are_current",
     "tests/tidy/test_maps.py",
     "tests/tidy/test_parity.py::test_the_details_of_an_app_have_every_field_of_its_spec",
 )
-"""The cheap tests that compare a hand-written list with all modules, tables, commands, routes or fields."""
+"""The cheap tests that compare a list with all modules, tables, commands, routes or fields."""
 EXAMPLE_TEST = """\
 from tests.api.populated_world import PopulatedWorld
 
@@ -67,7 +68,7 @@ def test_a_resource_type_and_a_field_can_be_added(tmp_path: Path) -> None:
         assert done.returncode == 0, (
             f"update extending.md, after which this fails: {command}\n{done.stdout}{done.stderr}"
         )
-    assert "sponsor" in (clone / "hivemind/cli/generated_nouns.py").read_text()
+    assert "hivemind sponsor create" in (clone / "hivemind/docs/reference/command-reference.md").read_text()
     assert "async def create_sponsor(" in (clone / "hivemind/client/_async/sponsors.py").read_text()
 
 
