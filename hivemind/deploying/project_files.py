@@ -34,6 +34,7 @@ from hivemind.deploying.stack_inputs import StackVariablesResponse, fetch_stack_
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Project
+    from api.formats.detection.compose_generation import GeneratedProject
     from hivemind.client._async.requests import AsyncRequests
 
 
@@ -52,6 +53,23 @@ class BuildWithoutComposeOptions(Struct, frozen=True, kw_only=True):
     is_chosen: bool = False
     flags: str = ""
     may_replace: bool = True
+
+
+class _ProjectReader(Struct, frozen=True):
+    """Reads and decrypts a project's files, and remembers them in `contents`, which is stored with the stack."""
+
+    read_file: Callable[[Path], bytes]
+    keyring: SopsKeyring
+    contents: dict[Path, bytes]
+
+    def read(self, path: Path) -> bytes:
+        if path not in self.contents:
+            self.contents[path] = self.keyring.open(path, self.read_file(path))
+        return self.contents[path]
+
+    def read_for_detection(self, path: Path) -> bytes:
+        """Remember only ``.env``, because project detection reads much of the source code."""
+        return self.read(path) if path.name == ".env" else self.read_file(path)
 
 
 def read_project(
@@ -83,36 +101,13 @@ def read_project(
     `load`. `is_checkout` says that the files are the cluster's temporary checkout of a repository. Raises InvalidInput.
     """
     from api.compose_syntax.errors import ComposeError
-    from api.formats.compose.loader.build_secrets import drop_build_only_secrets, make_build_secret_readers
-    from api.formats.compose.loader.loading import (
-        FILE_NAMES,
-        derive_project_name_from_folder,
-        find_project_name,
-        load,
-        read_project_variables,
-    )
-    from api.formats.compose.loader.local_files import embed_local_files
-    from api.formats.compose.loader.mounted_paths import list_project_bind_mounts
+    from api.formats.compose.loader.loading import FILE_NAMES, find_project_name, load, read_project_variables
     from api.formats.compose.loader.source_files import collect_source_files
     from hivemind.deploying.decrypted_variables import add_decrypted_variables
-    from hivemind.deploying.mount_homes import ClusterResolver
 
-    contents: dict[Path, bytes] = {}
     keyring = keyring or SopsKeyring.from_environment(environment)
-    decrypt = keyring.open
-
-    def remembered(path: Path) -> bytes:
-        if path not in contents:
-            contents[path] = decrypt(path, read_file(path))
-        return contents[path]
-
-    def read_for_detection(path: Path) -> bytes:
-        """Read a file for project detection, remembering only ``.env``.
-
-        Remembered files are stored with the stack, and detection reads much of the source code.
-        """
-        return remembered(path) if path.name == ".env" else read_file(path)
-
+    reader = _ProjectReader(read_file, keyring, {})
+    contents, remembered, decrypt = reader.contents, reader.read, keyring.open
     try:
         is_build = application.is_certain or application.is_chosen
         chosen = [] if is_build else list(files) or find_default_compose_files(environment)
@@ -141,21 +136,13 @@ def read_project(
                 # Ignore the shell's variables, because no compose file refers to them.
                 environment = variables = read_project_variables(here, env_files, remembered)
             chosen = [here / FILE_NAMES[0]]
-            generated = generate_compose_project(name, here, read_for_detection, inputs, variables, secret_values)
+            generated = generate_compose_project(
+                name, here, reader.read_for_detection, inputs, variables, secret_values
+            )
             if connection is not None and not application.may_replace:
                 _reject_generated_over_own_files(connection, name, inputs)
             contents[chosen[0]] = generated.compose.encode()
-            for line in describe_detected_settings(name, generated, inputs.build):
-                report(Notice(line))
-            if application.is_chosen and inputs.build.build_method is None and find_default_compose_files({}):
-                command = f"hivemind set web -n {name} --build-method {generated.recipe.method}"
-                report(Notice(f"note: later deploys use the compose file again, unless you run `{command}`"))
-            of_file = read_project_variables(here, None, remembered, {**variables, **inputs.variables})
-            unset = set(inputs.unset_database_urls).difference(variables, of_file)
-            overridden = {*inputs.variables, *(variables if application.is_certain else ())}
-            from_env = list_env_file_warnings(name, of_file, of_file.keys() - overridden)
-            for warning in (*generated.warnings, *from_env, *warn_of_unset_database_urls(name, here, unset)):
-                report(DeployWarning(warning))
+            _report_generated_project(name, generated, inputs, variables, application, remembered, report)
         passed_on = [each for each in variables if each not in inputs.variables and re.fullmatch(r"[\w.-]+", each)]
         if passed_on and (ignores_env or not os.path.lexists(dot_env)):
             # A name without a value passes the variable on.
@@ -177,26 +164,7 @@ def read_project(
                 report(DeployWarning(warning))
         folder = Path(os.path.abspath(chosen[0])).parent
         project = check(add_decrypted_variables(project, folder, contents, keyring), folder)
-        if (
-            connection is not None
-            and ".." in chosen[0].parts
-            and any(list_project_bind_mounts(project, folder))
-            and _has_bind_mount_under(connection, project.name, folder)
-        ):
-            # Older versions treated the folder of `-f ../compose.yaml` as a host path, so the data is there.
-            folder = chosen[0].absolute().parent
-        needs_origins = not is_checkout and any(list_project_bind_mounts(project, folder))
-        resolver = ClusterResolver(connection, project.name)
-        embedded = embed_local_files(
-            drop_build_only_secrets(project),
-            folder,
-            resolver.resolve,
-            folder_name=None if is_checkout else derive_project_name_from_folder(Path(os.path.abspath(folder))),
-            repository=identify_repository(folder) if needs_origins else (),
-            open_secret=decrypt,
-        )
-        embedded = resolver.omit_unsupported_facts(embedded)
-        project = replace(embedded, build_secrets=make_build_secret_readers(project, decrypt))
+        project = _embed_mounted_files(project, folder, chosen[0], connection, keyring, is_checkout=is_checkout)
         if generated is not None:
             # Use `build_secrets`, because the stack's variables do not include the URLs of added databases.
             readers = {key: partial(str.encode, text) for key, text in inputs.build_secrets.items()}
@@ -211,6 +179,70 @@ def read_project(
     for warning in project.warnings:
         report(DeployWarning(warning))
     return project, source
+
+
+def _report_generated_project(
+    name: str,
+    generated: GeneratedProject,
+    inputs: StackVariablesResponse,
+    variables: Mapping[str, str],
+    application: BuildWithoutComposeOptions,
+    read_file: Callable[[Path], bytes],
+    report: Report,
+) -> None:
+    """Report what was detected in the working directory, and warn about its variables."""
+    from api.formats.compose.loader.loading import read_project_variables
+
+    here = Path.cwd()
+    for line in describe_detected_settings(name, generated, inputs.build):
+        report(Notice(line))
+    if application.is_chosen and inputs.build.build_method is None and find_default_compose_files({}):
+        command = f"hivemind set web -n {name} --build-method {generated.recipe.method}"
+        report(Notice(f"note: later deploys use the compose file again, unless you run `{command}`"))
+    of_file = read_project_variables(here, None, read_file, {**variables, **inputs.variables})
+    unset = set(inputs.unset_database_urls).difference(variables, of_file)
+    overridden = {*inputs.variables, *(variables if application.is_certain else ())}
+    from_env = list_env_file_warnings(name, of_file, of_file.keys() - overridden)
+    for warning in (*generated.warnings, *from_env, *warn_of_unset_database_urls(name, here, unset)):
+        report(DeployWarning(warning))
+
+
+def _embed_mounted_files(
+    project: Project,
+    folder: Path,
+    first_file: Path,
+    connection: Connection | None,
+    keyring: SopsKeyring,
+    *,
+    is_checkout: bool,
+) -> Project:
+    """Return the project with the local files that it mounts, and with readers for its build secrets."""
+    from api.formats.compose.loader.build_secrets import drop_build_only_secrets, make_build_secret_readers
+    from api.formats.compose.loader.loading import derive_project_name_from_folder
+    from api.formats.compose.loader.local_files import embed_local_files
+    from api.formats.compose.loader.mounted_paths import list_project_bind_mounts
+    from hivemind.deploying.mount_homes import ClusterResolver
+
+    if (
+        connection is not None
+        and ".." in first_file.parts
+        and any(list_project_bind_mounts(project, folder))
+        and _has_bind_mount_under(connection, project.name, folder)
+    ):
+        # Older versions treated the folder of `-f ../compose.yaml` as a host path, so the data is there.
+        folder = first_file.absolute().parent
+    needs_origins = not is_checkout and any(list_project_bind_mounts(project, folder))
+    resolver = ClusterResolver(connection, project.name)
+    embedded = embed_local_files(
+        drop_build_only_secrets(project),
+        folder,
+        resolver.resolve,
+        folder_name=None if is_checkout else derive_project_name_from_folder(Path(os.path.abspath(folder))),
+        repository=identify_repository(folder) if needs_origins else (),
+        open_secret=keyring.open,
+    )
+    embedded = resolver.omit_unsupported_facts(embedded)
+    return replace(embedded, build_secrets=make_build_secret_readers(project, keyring.open))
 
 
 def _reject_generated_over_own_files(connection: Connection, stack: str, inputs: StackVariablesResponse) -> None:
