@@ -6,6 +6,7 @@ certificates.py  obtains, renews and serves TLS certificates for domains
 cloud.py         creates machines and moves floating IP addresses at cloud providers
 cluster.py       cluster membership: the cluster view, state consistency checks, join and leave
 containers.py    runs this node's containers, and manages their volumes, logs and usage metrics
+controllers.py   the leader's controllers: the orchestrator, stack deploys, restores, backups and reboots
 exports.py       exports metrics, traces, logs and alerts to external systems
 fences.py        fences containers whose volumes fail over automatically
 host.py          monitors this machine, and reports its capacity, host paths and conditions

@@ -141,17 +141,6 @@ class ClusterComponents:
         self.clocks = ClockWatch(
             node_id, CLOCK, channel, fsm, core.proposer, partial(_list_clock_comparison_peers, core)
         )
-        self._keep_time = partial(stored_clock_state.save_periodically, config.data_dir, CLOCK)
-        self._correct_times = partial(
-            watch_future_timestamps, CLOCK, fsm, core.leader_proposer, lambda: core.raft.is_leader
-        )
-        self._report_reversions = partial(report_raft_log_reversions, core.raft, fsm, core.proposer)
-        self._report_crashes = partial(
-            alert_while_crash_looping, node_id, core.crashes, fsm, core.proposer, self.view.caught_up
-        )
-        self._memory_watch = OomKillWatch(
-            node_id, fsm, core.proposer, partial(OomKillDetector, look_back=core.crashes.count > 0), self.view.caught_up
-        )
         self._link_watch = PartialPartitionWatch(
             core.raft,
             fsm,
@@ -160,13 +149,7 @@ class ClusterComponents:
             partial(_is_node_alive_in_gossip, membership),
             lost_after_s=config.lost_after_s,
         )
-        self._slow_disk_watch = SlowDiskWatch(
-            node_id,
-            fsm,
-            core.proposer,
-            lambda: core.raft.flush_duration_s,
-            partial(measure_fsync_s, config.data_dir, trio.CapacityLimiter(1)),
-        )
+        self._monitors = _make_monitors(core, self.view.caught_up)
         self._register_peer_services(core, membership)
 
     def _register_peer_services(self, core: NodeCore, membership: Membership) -> None:
@@ -211,13 +194,26 @@ class ClusterComponents:
             Component("address-change", self._address.run, optional=False),
             Component("udp-watch", self._watch_udp),
             Component("link-watch", self._link_watch.run),
-            Component("slow-disk-watch", self._slow_disk_watch.run),
-            Component("last-time", self._keep_time, optional=False),
-            Component("future-times", self._correct_times),
-            Component("reversions", self._report_reversions),
-            Component("crash-reports", self._report_crashes, optional=False),
-            Component("memory-watch", self._memory_watch.run),
+            *self._monitors,
         ]
+
+
+def _make_monitors(core: NodeCore, caught_up: Callable[[], Awaitable[None]]) -> list[Component]:
+    """Return the components that watch this node's disk, clock, log, crashes and memory, in start order."""
+    node_id, fsm, proposer, data_dir = core.node_id, core.fsm, core.proposer, core.config.data_dir
+    measure_fsync = partial(measure_fsync_s, data_dir, trio.CapacityLimiter(1))
+    slow_disk = SlowDiskWatch(node_id, fsm, proposer, lambda: core.raft.flush_duration_s, measure_fsync)
+    correct_times = partial(watch_future_timestamps, CLOCK, fsm, core.leader_proposer, lambda: core.raft.is_leader)
+    report_crashes = partial(alert_while_crash_looping, node_id, core.crashes, fsm, proposer, caught_up)
+    memory = OomKillWatch(node_id, fsm, proposer, partial(OomKillDetector, look_back=core.crashes.count > 0), caught_up)
+    return [
+        Component("slow-disk-watch", slow_disk.run),
+        Component("last-time", partial(stored_clock_state.save_periodically, data_dir, CLOCK), optional=False),
+        Component("future-times", correct_times),
+        Component("reversions", partial(report_raft_log_reversions, core.raft, fsm, proposer)),
+        Component("crash-reports", report_crashes, optional=False),
+        Component("memory-watch", memory.run),
+    ]
 
 
 def _is_node_alive_in_gossip(membership: Membership, node_id: str) -> bool:

@@ -12,17 +12,10 @@ from __future__ import annotations
 
 from functools import partial
 
-from api.restores.contents import collect_namespace_contents
-from consensus import clock
 from consensus.model.setting import read_settings_section
 from consensus.model.trusted_ca_settings import TlsSettings
-from consensus.queries.apps.unresolved_secret_references import OpenSecret
 from hivemind.api_server.server import ApiServer
 from hivemind.api_server.tls import ApiCertificates
-from hivemind.backups.backup_run import BackupRunDeps
-from hivemind.backups.backup_scheduler import BackupDriver
-from hivemind.backups.restore_test_driver import RestoreTestDriver
-from hivemind.cluster.orchestrator_deps import CpuCounterReader, LogTailReader, RaftViewAdapter
 from hivemind.credentials.token_keys import TokenSigningKeys
 from hivemind.node.components.addresses import FloatingAddressComponents
 from hivemind.node.components.api_deps import make_api_deps
@@ -30,6 +23,7 @@ from hivemind.node.components.certificates import CertificateComponents
 from hivemind.node.components.cloud import CloudComponents
 from hivemind.node.components.cluster import ClusterComponents
 from hivemind.node.components.containers import ContainerComponents
+from hivemind.node.components.controllers import make_controllers
 from hivemind.node.components.exports import ExportComponents, TracingComponents
 from hivemind.node.components.host import HostComponents
 from hivemind.node.components.images import ImageComponents
@@ -43,31 +37,12 @@ from hivemind.node.components.recovery import RecoveryComponents
 from hivemind.node.core import NodeCore
 from hivemind.observability.export_metrics import make_export_metrics_source
 from hivemind.observability.floating_ip_metrics import make_floating_ip_metrics_source
-from hivemind.orchestrator.alerts.misplaced_data_alerts import MisplacedDataWatcher
-from hivemind.orchestrator.alerts.owner_alerts import OwnerPermissionWatcher
-from hivemind.orchestrator.alerts.secret_reference_alerts import SecretReferenceWatcher
-from hivemind.orchestrator.apps.image_updates import ImageUpdateWatcher
-from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.deps import OrchestratorDeps
-from hivemind.orchestrator.loop import Orchestrator
-from hivemind.orchestrator.volumes.automatic_mirrors import AutomaticMirrorController
-from hivemind.orchestrator.volumes.controller import VolumeController
-from hivemind.reboots.controller import RebootController
-from hivemind.reboots.machine_rebooter import MachineRebooter
-from hivemind.recovery.project_snapshot import add_compose_project_snapshot
-from hivemind.stack_drivers.deploys import DeployDriver
-from hivemind.stack_drivers.restores import RestoreDriver
-from hivemind.stack_drivers.source_homes import SourceHomeRecorder
+from hivemind.observability.metrics import MetricsRegistry
 from hivemind.upgrade.upgrader import Upgrader
 from membership import Membership
 from runtime.agent_config import AgentConfig, choose_container_start_concurrency
-from runtime.backups.clusters.saved_states import verify_newest_state
-from runtime.backups.registry_images import download_image_blobs, upload_image_blobs
-from runtime.container_gateway.client import ContainerGateway
-from runtime.engine.docker.engine import DockerEngine
 from runtime.network.floating_listeners import FloatingAddressWatcher
 from runtime.outgoing_tls import PRIVATE_CAS, PrivateCas
-from runtime.proxy.sync import wait_for_proxies_to_sync
 from runtime.ssrf_protection import UserUrlGuard
 from runtime.supervision.supervisor import Component
 
@@ -135,16 +110,6 @@ class NodeComponents:
             agent_config=agent_config,
         )
         self.images.enable_image_backups(core, keys.logins, self.containers.repositories)
-        self.orchestrator = _make_orchestrator(core, cluster, self.containers.gateway, keys.secret_values.open)
-        keeper = VolumeController(core.fsm, core.leader_proposer, RaftViewAdapter(core.raft), core.nodes, clock.now_s)
-        self._keep_volumes = partial(keeper.run, safe_mode=config.safe_mode)
-        self._growth = AutomaticMirrorController(core.fsm, core.leader_proposer, RaftViewAdapter(core.raft), core.nodes)
-        self._reboots = RebootController(
-            core.fsm, core.leader_proposer, RaftViewAdapter(core.raft), core.nodes, clock.now_s
-        )
-        self._machine = MachineRebooter(
-            core.fsm, core.nodes, daemon=core.boot_id, command=config.reboot_command, safe_mode=config.safe_mode
-        )
         self.cloud = CloudComponents(
             core, secrets, cluster.view.get_cluster_record, keys.member_keys, urls, membership, caught_up
         )
@@ -157,11 +122,39 @@ class NodeComponents:
         )
         figures.add("network", make_floating_ip_metrics_source(self.addresses.holder.list_address_hold_states))
         figures.add("health", make_export_metrics_source(self.exports.on_nodes.list_local_statuses))
+        self._recovery = RecoveryComponents(
+            core, self.containers.repositories.open, self.images.content, keys.member_keys
+        )
+        tls = ApiCertificates(config, core.identity, core.fsm, keys.member_keys) if config.speaks_tls else None
+        if tls is not None:
+            keys.ca_rotator.renew_api = tls.renew_if_needed
+        self.api = self._make_api_server(core, tls, tracing, figures, urls)
+        self._controllers = make_controllers(
+            core, cluster, self.containers, self.images, self.api.services, keys.secret_values.open
+        )
+        self.upgrader = Upgrader(
+            core.fsm,
+            core.raft,
+            core.nodes,
+            config.data_dir,
+            proposer=core.proposer,
+            read_barrier=cluster.view.read_barrier,
+            get_public_key_pin=lambda: None if tls is None else tls.public_key_pin(),
+        )
+
+    def _make_api_server(
+        self,
+        core: NodeCore,
+        tls: ApiCertificates | None,
+        tracing: TracingComponents,
+        figures: MetricsRegistry,
+        urls: UserUrlGuard,
+    ) -> ApiServer:
         deps = make_api_deps(
             core,
-            membership,
-            cluster=cluster,
-            keys=keys,
+            self.membership,
+            cluster=self.cluster,
+            keys=self.keys,
             containers=self.containers,
             images=self.images,
             certificates=self.certificates.uploads,
@@ -173,82 +166,14 @@ class NodeComponents:
             urls=urls,
             run_key=self.pipelines.stacks.key,
         )
-        self._image_watcher = ImageUpdateWatcher(
-            core.fsm,
-            core.leader_proposer,
-            RaftViewAdapter(core.raft),
-            resolve=deps.resolve_image,
-            compare=deps.compare_images,
-            scan=self.images.scans.scan,
-            wall_s=clock.now_s,
-        )
-        backup_deps = BackupRunDeps(
-            fsm=core.fsm,
-            nodes=core.nodes,
-            repositories=self.containers.repositories,
-            collect=partial(collect_namespace_contents, deps),
-            store_images=lambda repository, versions: upload_image_blobs(repository, self.images.content, versions),
-            add_project=add_compose_project_snapshot,
-        )
-        self._recovery = RecoveryComponents(
-            core, self.containers.repositories.open, self.images.content, keys.member_keys
-        )
-        self._backup_driver = BackupDriver(backup_deps, core.leader_proposer, RaftViewAdapter(core.raft))
-        self._owner_watcher = OwnerPermissionWatcher(
-            core.fsm, core.leader_proposer, RaftViewAdapter(core.raft), wall_s=clock.now_s
-        )
-        self._reference_watcher = SecretReferenceWatcher(
-            core.fsm, core.leader_proposer, RaftViewAdapter(core.raft), keys.secret_values.open, wall_s=clock.now_s
-        )
-        self._misplaced_data_watcher = MisplacedDataWatcher(
-            core.fsm, core.proposer, RaftViewAdapter(core.raft), keys.secret_values.open, wall_s=clock.now_s
-        )
-        tls = ApiCertificates(config, core.identity, core.fsm, keys.member_keys) if config.speaks_tls else None
-        if tls is not None:
-            keys.ca_rotator.renew_api = tls.renew_if_needed
-        self.api = ApiServer(
-            config,
+        return ApiServer(
+            core.config,
             deps,
             tls,
             self.images.registry,
             self.proxy.api_connections,
             self.pipelines.stacks.api_connections,
             FloatingAddressWatcher(core.fsm),
-        )
-        self._restore_driver = RestoreDriver(
-            core.node_id,
-            self.api.services,
-            core.leader_proposer,
-            RaftViewAdapter(core.raft),
-            lambda access, versions: download_image_blobs(
-                self.containers.repositories.open(access), self.images.content, versions
-            ),
-            lambda: wait_for_proxies_to_sync(core.nodes, core.fsm.state),
-        )
-        self._verify_driver = RestoreTestDriver(
-            self.api.services,
-            core.leader_proposer,
-            RaftViewAdapter(core.raft),
-            self.images.pulls.is_in_registry if isinstance(core.engine, DockerEngine) else None,
-            verify_newest_state,
-        )
-        self._home_recorder = SourceHomeRecorder(
-            self.api.services.deps, core.leader_proposer, RaftViewAdapter(core.raft)
-        )
-        self._deploy_driver = DeployDriver(
-            self.api.services,
-            core.leader_proposer,
-            RaftViewAdapter(core.raft),
-            LogTailReader(self.containers.gateway, core.fsm, keys.secret_values.open),
-        )
-        self.upgrader = Upgrader(
-            core.fsm,
-            core.raft,
-            core.nodes,
-            config.data_dir,
-            proposer=core.proposer,
-            read_barrier=cluster.view.read_barrier,
-            get_public_key_pin=lambda: None if tls is None else tls.public_key_pin(),
         )
 
     def list_components(self) -> list[Component]:
@@ -262,20 +187,7 @@ class NodeComponents:
             *self.host.list_components(),
             *self.installation.list_components(),
             *self.network.list_components(),
-            Component("orchestrator", self.orchestrator.run),
-            Component("stack-deploys", self._deploy_driver.run),
-            Component("source-homes", self._home_recorder.run),
-            Component("restores", self._restore_driver.run),
-            Component("restore-tests", self._verify_driver.run),
-            Component("volume-groups", self._keep_volumes, optional=False),
-            Component("replica-growth", self._growth.run),
-            Component("image-updates", self._image_watcher.run, outbound=True),
-            Component("stack-backups", self._backup_driver.run, outbound=True),
-            Component("owners", self._owner_watcher.run),
-            Component("reference-alerts", self._reference_watcher.run),
-            Component("misplaced-data-alerts", self._misplaced_data_watcher.run),
-            Component("reboots", self._reboots.run),
-            Component("reboot-command", self._machine.run),
+            *self._controllers,
             *self.containers.list_components(),
             *self.certificates.list_components(),
             *self.images.list_components(),
@@ -292,28 +204,3 @@ class NodeComponents:
     def _is_port_open_for_apps(self, port: int, ipv6: bool) -> bool:
         """Return whether this node has opened the TCP port for apps, on IPv6 if `ipv6` is set and otherwise on IPv4."""
         return self.network.mesh.has_opened(port, ipv6) or self.proxy.has_opened(port)
-
-
-def _make_orchestrator(
-    core: NodeCore, cluster: ClusterComponents, containers: ContainerGateway, open_secret: OpenSecret
-) -> Orchestrator:
-    config = core.config
-    return Orchestrator(
-        OrchestratorDeps(
-            self_id=core.node_id,
-            fsm=core.fsm,
-            proposer=core.leader_proposer,
-            raft=RaftViewAdapter(core.raft),
-            members=cluster.members,
-            ping=cluster.ping,
-            cpu_times=CpuCounterReader(core.nodes),
-            last_lines=LogTailReader(containers, core.fsm, open_secret),
-            open_secret=open_secret,
-        ),
-        OrchestratorConfig(
-            lost_after_s=config.lost_after_s,
-            restart_grace_s=config.restart_grace_s,
-            voter_grace_s=config.voter_grace_s,
-            deploy_watch_s=config.deploy_watch_s,
-        ),
-    )
