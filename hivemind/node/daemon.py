@@ -253,6 +253,6 @@ class Daemon:
             await parts.proxy.remove()
             await parts.containers.data_delivery.clear()
             await parts.containers.agent.scratch.remove_all()
-            await parts.containers.folder_copies.remove_unused(spared_s=0)
+            await parts.containers.volumes.folder_copies.remove_unused(spared_s=0)
             if parts.network.container_network is not None:
                 await parts.network.container_network.remove()

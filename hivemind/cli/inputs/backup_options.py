@@ -8,6 +8,7 @@ from datetime import UTC
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 import click
+import msgspec
 
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.secret_options import secret_file_option
@@ -49,8 +50,6 @@ class BackupLocationArgument(NamedTuple):
     @property
     def body(self) -> dict[str, Any]:
         """The location in the form of an API request's `target` field."""
-        import msgspec
-
         secret = {} if self.secret_key is None else {"secret_access_key": self.secret_key}
         return {**msgspec.to_builtins(self.target), **secret}
 
@@ -67,8 +66,6 @@ def parse_backup_location(text: str, options: Mapping[str, Any]) -> BackupLocati
     `options` has the values of `location_options`. A directory does not have to exist on this machine. Raises
     click.UsageError.
     """
-    import msgspec
-
     from consensus.model.backup import DirectoryTarget, S3Location, S3Target
 
     given = {key[3:]: value for key, value in options.items() if key.startswith("s3_") and value is not None}

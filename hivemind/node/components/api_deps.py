@@ -26,6 +26,7 @@ from hivemind.node.components.cluster import ClusterComponents
 from hivemind.node.components.containers import ContainerComponents
 from hivemind.node.components.images import ImageComponents
 from hivemind.node.components.keys import KeyComponents
+from hivemind.node.components.storage import StorageComponents
 from hivemind.node.core import NodeCore
 from hivemind.node.git.repository_inspection import describe_checkout_deploy, list_branches
 from hivemind.observability import metrics
@@ -42,6 +43,7 @@ def make_api_deps(
     cluster: ClusterComponents,
     keys: KeyComponents,
     containers: ContainerComponents,
+    storage: StorageComponents,
     images: ImageComponents,
     certificates: CertificateUploadHandler,
     exports: ExportsGateway,
@@ -70,8 +72,8 @@ def make_api_deps(
         containers=containers.gateway,
         nodes=core.nodes,
         check_login=images.local.check_login,
-        volumes=containers.volumes,
-        folders=containers.folders,
+        volumes=storage.gateway,
+        folders=containers.volumes.folders,
         scans=images.scans,
         exports=exports,
         cloud=cloud,
@@ -102,7 +104,7 @@ def make_api_deps(
         image_volumes=partial(image_volumes, core.engine, images.pulls),
         logins=keys.logins,
         urls=urls,
-        backup_cache=containers.repositories.cache,
+        backup_cache=storage.backups.repositories.cache,
         registry=images.distribution.handle_request,
         builder=images.builds,
         static=load_static_files,

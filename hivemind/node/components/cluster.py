@@ -204,14 +204,17 @@ def _make_monitors(core: NodeCore, caught_up: Callable[[], Awaitable[None]]) -> 
     measure_fsync = partial(measure_fsync_s, data_dir, trio.CapacityLimiter(1))
     slow_disk = SlowDiskWatch(node_id, fsm, proposer, lambda: core.raft.flush_duration_s, measure_fsync)
     correct_times = partial(watch_future_timestamps, CLOCK, fsm, core.leader_proposer, lambda: core.raft.is_leader)
-    report_crashes = partial(alert_while_crash_looping, node_id, core.crashes, fsm, proposer, caught_up)
     memory = OomKillWatch(node_id, fsm, proposer, partial(OomKillDetector, look_back=core.crashes.count > 0), caught_up)
     return [
         Component("slow-disk-watch", slow_disk.run),
         Component("last-time", partial(stored_clock_state.save_periodically, data_dir, CLOCK), optional=False),
         Component("future-times", correct_times),
         Component("reversions", partial(report_raft_log_reversions, core.raft, fsm, proposer)),
-        Component("crash-reports", report_crashes, optional=False),
+        Component(
+            "crash-reports",
+            partial(alert_while_crash_looping, node_id, core.crashes, fsm, proposer, caught_up),
+            optional=False,
+        ),
         Component("memory-watch", memory.run),
     ]
 

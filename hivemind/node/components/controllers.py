@@ -13,7 +13,6 @@ from hivemind.backups.backup_scheduler import BackupDriver
 from hivemind.backups.restore_test_driver import RestoreTestDriver
 from hivemind.cluster.orchestrator_deps import CpuCounterReader, LogTailReader, RaftViewAdapter
 from hivemind.node.components.cluster import ClusterComponents
-from hivemind.node.components.containers import ContainerComponents
 from hivemind.node.components.images import ImageComponents
 from hivemind.node.core import NodeCore
 from hivemind.orchestrator.alerts.misplaced_data_alerts import MisplacedDataWatcher
@@ -33,6 +32,7 @@ from hivemind.stack_drivers.restores import RestoreDriver
 from hivemind.stack_drivers.source_homes import SourceHomeRecorder
 from runtime.backups.clusters.saved_states import verify_newest_state
 from runtime.backups.registry_images import download_image_blobs, upload_image_blobs
+from runtime.backups.repository_opener import RepositoryOpener
 from runtime.container_gateway.client import ContainerGateway
 from runtime.engine.docker.engine import DockerEngine
 from runtime.proxy.sync import wait_for_proxies_to_sync
@@ -42,7 +42,8 @@ from runtime.supervision.supervisor import Component
 def make_controllers(
     core: NodeCore,
     cluster: ClusterComponents,
-    containers: ContainerComponents,
+    containers: ContainerGateway,
+    repositories: RepositoryOpener,
     images: ImageComponents,
     services: SharedApiServices,
     open_secret: OpenSecret,
@@ -62,25 +63,24 @@ def make_controllers(
     backup_deps = BackupRunDeps(
         fsm=fsm,
         nodes=core.nodes,
-        repositories=containers.repositories,
+        repositories=repositories,
         collect=partial(collect_namespace_contents, services.deps),
         store_images=lambda repository, versions: upload_image_blobs(repository, images.content, versions),
         add_project=add_compose_project_snapshot,
     )
-    references = SecretReferenceWatcher(fsm, proposer, raft, open_secret, wall_s=clock.now_s)
     misplaced_data = MisplacedDataWatcher(fsm, core.proposer, raft, open_secret, wall_s=clock.now_s)
     rebooter = MachineRebooter(
         fsm, core.nodes, daemon=core.boot_id, command=core.config.reboot_command, safe_mode=safe_mode
     )
     return [
-        Component("orchestrator", _make_orchestrator(core, cluster, containers.gateway, open_secret).run),
-        *_make_stack_drivers(core, containers, images, services, open_secret),
+        Component("orchestrator", _make_orchestrator(core, cluster, containers, open_secret).run),
+        *_make_stack_drivers(core, containers, repositories, images, services, open_secret),
         Component("volume-groups", partial(volumes.run, safe_mode=safe_mode), optional=False),
         Component("replica-growth", AutomaticMirrorController(fsm, proposer, raft, core.nodes).run),
         Component("image-updates", image_updates.run, outbound=True),
         Component("stack-backups", BackupDriver(backup_deps, proposer, raft).run, outbound=True),
         Component("owners", OwnerPermissionWatcher(fsm, proposer, raft, wall_s=clock.now_s).run),
-        Component("reference-alerts", references.run),
+        Component("reference-alerts", SecretReferenceWatcher(fsm, proposer, raft, open_secret, wall_s=clock.now_s).run),
         Component("misplaced-data-alerts", misplaced_data.run),
         Component("reboots", RebootController(fsm, proposer, raft, core.nodes, clock.now_s).run),
         Component("reboot-command", rebooter.run),
@@ -89,24 +89,27 @@ def make_controllers(
 
 def _make_stack_drivers(
     core: NodeCore,
-    containers: ContainerComponents,
+    containers: ContainerGateway,
+    repositories: RepositoryOpener,
     images: ImageComponents,
     services: SharedApiServices,
     open_secret: OpenSecret,
 ) -> list[Component]:
     proposer, raft = core.leader_proposer, RaftViewAdapter(core.raft)
-    deploys = DeployDriver(services, proposer, raft, LogTailReader(containers.gateway, core.fsm, open_secret))
     restores = RestoreDriver(
         core.node_id,
         services,
         proposer,
         raft,
-        lambda access, versions: download_image_blobs(containers.repositories.open(access), images.content, versions),
+        lambda access, versions: download_image_blobs(repositories.open(access), images.content, versions),
         lambda: wait_for_proxies_to_sync(core.nodes, core.fsm.state),
     )
     is_in_registry = images.pulls.is_in_registry if isinstance(core.engine, DockerEngine) else None
     return [
-        Component("stack-deploys", deploys.run),
+        Component(
+            "stack-deploys",
+            DeployDriver(services, proposer, raft, LogTailReader(containers, core.fsm, open_secret)).run,
+        ),
         Component("source-homes", SourceHomeRecorder(services.deps, proposer, raft).run),
         Component("restores", restores.run),
         Component(

@@ -7,6 +7,7 @@ from hivemind.node.components.containers import ContainerComponents
 from hivemind.node.components.images import ImageComponents
 from hivemind.node.components.network import NetworkComponents
 from hivemind.node.components.proxy import ProxyComponents
+from hivemind.node.components.storage import StorageComponents
 from hivemind.node.core import NodeCore
 from hivemind.observability import gossip_metrics, metrics
 from hivemind.observability.component_metrics import make_component_metrics_source
@@ -23,6 +24,7 @@ def register_component_metrics(
     cluster: ClusterComponents,
     network: NetworkComponents,
     containers: ContainerComponents,
+    storage: StorageComponents,
     images: ImageComponents,
     proxy: ProxyComponents,
 ) -> metrics.MetricsRegistry:
@@ -38,7 +40,7 @@ def register_component_metrics(
     figures.add("health", make_component_metrics_source(cluster.failures))
     figures.add("node", metrics.make_machine_usage_metrics_source(lambda: containers.vitals.newest))
     figures.add("node", metrics.make_image_cleanup_metrics_source(images.cleaner.counts))
-    figures.add("node", make_mirror_lag_metrics_source(containers.mirrors.list_local_mirror_lags))
+    figures.add("node", make_mirror_lag_metrics_source(storage.mirrors.list_local_mirror_lags))
     figures.add("container", make_usage_metrics_source(lambda: containers.usage.newest))
     figures.add("container", make_request_metrics_source(lambda: proxy.figures.totals.apps))
     figures.add("network", metrics.make_network_policy_metrics_source(lambda: network.packet_rules.counts))

@@ -34,6 +34,7 @@ from hivemind.node.components.network import NetworkComponents
 from hivemind.node.components.pipelines import PipelineComponents
 from hivemind.node.components.proxy import ProxyComponents
 from hivemind.node.components.recovery import RecoveryComponents
+from hivemind.node.components.storage import StorageComponents
 from hivemind.node.core import NodeCore
 from hivemind.observability.export_metrics import make_export_metrics_source
 from hivemind.observability.floating_ip_metrics import make_floating_ip_metrics_source
@@ -108,14 +109,18 @@ class NodeComponents:
             conditions=conditions,
             urls=urls,
             agent_config=agent_config,
+            get_mirrors=lambda: self.storage.mirrors,
         )
-        self.images.enable_image_backups(core, keys.logins, self.containers.repositories)
+        self.storage: StorageComponents = StorageComponents(
+            core, self.containers, keys, self.network, self.images, urls, caught_up
+        )
+        self.images.enable_image_backups(core, keys.logins, self.storage.backups.repositories)
         self.cloud = CloudComponents(
             core, secrets, cluster.view.get_cluster_record, keys.member_keys, urls, membership, caught_up
         )
 
         figures = register_component_metrics(
-            core, membership, cluster, self.network, self.containers, self.images, self.proxy
+            core, membership, cluster, self.network, self.containers, self.storage, self.images, self.proxy
         )
         self.exports = ExportComponents(
             core, tracing, figures.render, self.containers.local, secrets, urls, caught_up, cluster.quorum
@@ -123,14 +128,20 @@ class NodeComponents:
         figures.add("network", make_floating_ip_metrics_source(self.addresses.holder.list_address_hold_states))
         figures.add("health", make_export_metrics_source(self.exports.on_nodes.list_local_statuses))
         self._recovery = RecoveryComponents(
-            core, self.containers.repositories.open, self.images.content, keys.member_keys
+            core, self.storage.backups.repositories.open, self.images.content, keys.member_keys
         )
         tls = ApiCertificates(config, core.identity, core.fsm, keys.member_keys) if config.speaks_tls else None
         if tls is not None:
             keys.ca_rotator.renew_api = tls.renew_if_needed
         self.api = self._make_api_server(core, tls, tracing, figures, urls)
         self._controllers = make_controllers(
-            core, cluster, self.containers, self.images, self.api.services, keys.secret_values.open
+            core,
+            cluster,
+            self.containers.gateway,
+            self.storage.backups.repositories,
+            self.images,
+            self.api.services,
+            keys.secret_values.open,
         )
         self.upgrader = Upgrader(
             core.fsm,
@@ -156,6 +167,7 @@ class NodeComponents:
             cluster=self.cluster,
             keys=self.keys,
             containers=self.containers,
+            storage=self.storage,
             images=self.images,
             certificates=self.certificates.uploads,
             exports=self.exports.on_nodes,
@@ -188,7 +200,13 @@ class NodeComponents:
             *self.installation.list_components(),
             *self.network.list_components(),
             *self._controllers,
-            *self.containers.list_components(),
+            *self.storage.list_pool_components(),
+            Component("former-nodes", self.containers.former_nodes.run),
+            Component("vitals", self.containers.vitals.run),
+            *self.storage.list_components(),
+            Component("usage-history", self.containers.usage.run),
+            Component("kept-logs", self.containers.kept_logs.run),
+            *([] if self.storage.volume_watch is None else [Component("volume-watch", self.storage.volume_watch.run)]),
             *self.certificates.list_components(),
             *self.images.list_components(),
             *self._recovery.list_components(),
