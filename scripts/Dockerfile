@@ -2,7 +2,7 @@
 #
 #   docker build -t hivemind -f scripts/Dockerfile dist
 #
-# hivemind/docs/reference/install.md has the command that runs it.
+# hivemind/docs/reference/installation.md has the command that runs it.
 ARG BASE=debian:12-slim
 FROM $BASE
 COPY hivemind_*64.deb /tmp/

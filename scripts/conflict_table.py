@@ -9,7 +9,7 @@ from pathlib import Path
 from consensus.model.operation import OperationStage, OperationStep
 from consensus.queries.operations.operation_conflicts import RULES
 
-PAGE = Path(__file__).parents[1] / "hivemind/docs/reference/overlaps.md"
+PAGE = Path(__file__).parents[1] / "hivemind/docs/reference/stack-deploys.md"
 STEPS = {
     OperationStep.STACK_BACKUP: "stack backup",
     OperationStep.VOLUME_BACKUP: "volume backup",
@@ -79,4 +79,4 @@ def render() -> str:
 
 
 if __name__ == "__main__":
-    PAGE.write_text(re.sub(r"(?m)^\| operation \|.*\n(?:\|.*\n)*", lambda _: render(), PAGE.read_text()))
+    PAGE.write_text(re.sub(r"(?m)^\| operation \| waits for \|.*\n(?:\|.*\n)*", lambda _: render(), PAGE.read_text()))

@@ -26,6 +26,7 @@ from tests.applications.visitor import Visitor
 from tests.dashboard import busy_site
 from tests.e2e.copied_databases import WAIT_S, remove_pools
 from tests.e2e.lab_cluster import LabCluster, LabNode
+from tests.hivemind.manual.parts import write_part
 from tests.hivemind.manual.shell import ROOT, blocks
 from tests.lab.cpu_times import separate_cpu_times
 from tests.lab.lab import Lab, why_no_lab
@@ -98,7 +99,7 @@ def back_up(cluster: Cluster, folder: Path) -> None:
 
 
 def deploy_shop(cluster: LabCluster, folder: Path) -> None:
-    compose = next(block.text for block in blocks(DOCS / "three-machines.md") if block.language == "yaml")
+    compose = next(block.text for block in blocks(write_part("high-availability")) if block.language == "yaml")
     compose = compose.replace("nginx:1.30", NGINX_IMAGE).replace("postgres:17", postgres_images.name_image(_MAJOR))
     (folder / "site").mkdir(parents=True)
     for name, text in {"compose.yaml": compose, ".env": "DB_PASSWORD=example", "site/index.html": "Open"}.items():
@@ -191,7 +192,7 @@ def take_repository_pictures(folder: Path) -> None:
 
 
 def follow_with_pictures(reader: RepositoryReader) -> None:
-    guide, cluster = DOCS / "repository-to-site.md", reader.platform.cluster
+    guide, cluster = write_part("repository-to-site"), reader.platform.cluster
     reader.follow(guide, end="## Deploy the site")
     with chromium() as browser:
         window = logged_in(browser, cluster, viewport=_VIEWPORT | {"height": 1520})

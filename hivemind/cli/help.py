@@ -8,10 +8,12 @@ import sys
 from collections.abc import Sequence
 
 import click
+from msgspec.structs import replace
 
 from hivemind.cli.command_table import CommandTable
 from hivemind.cli.synonyms import resolve_synonyms
-from hivemind.manual.pages import Page, load_pages, load_redirects
+from hivemind.manual.markdown import extract_section
+from hivemind.manual.pages import load_pages, load_redirects
 from hivemind.manual.search import search_page_text, search_titles_and_descriptions
 from hivemind.manual.terminal import render_page_text, render_topic_list
 from hivemind.terminal.table import compute_column_widths, lay_out_row
@@ -42,8 +44,8 @@ def help_command(context: click.Context, topic: Sequence[str], manual: bool, lis
             raise click.UsageError("--all takes no topic; `hivemind COMMAND --help` lists its subcommands")
         click.echo(_format_all_commands(context, root))
         return
-    found = {page.topic: page for page in load_pages()}
-    found |= {old: found[new.partition("#")[0]] for old, new in load_redirects().items() if "#" not in old}
+    found = {page.topic: page.topic for page in load_pages()}
+    found |= {old: new for old, new in load_redirects().items() if "#" not in old}
     name = "-".join(topic).lower().removesuffix(".md")
     if name in found and (manual or name not in root.commands):
         _print_manual_page(found[name])
@@ -95,7 +97,13 @@ def _make_did_you_mean_hint(name: str, names: Sequence[str]) -> str:
     return f" Did you mean {' or '.join(f'`hivemind help {each}`' for each in near[:3])}?" if near else ""
 
 
-def _print_manual_page(page: Page) -> None:
+def _print_manual_page(address: str) -> None:
+    """Print the page ``TOPIC``, or only its section ``TOPIC#ANCHOR``."""
+    topic, _, anchor = address.partition("#")
+    page = next(each for each in load_pages() if each.topic == topic)
+    if anchor:
+        section = extract_section(page.text, anchor)
+        page = replace(page, text=f"{section}\nThis is a section of `hivemind help --manual {topic}`.\n")
     size = shutil.get_terminal_size()
     text = render_page_text(
         page, min(size.columns, _MAX_WIDTH), _format_columns, lambda title: click.style(title, bold=True)

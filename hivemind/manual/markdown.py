@@ -69,6 +69,25 @@ def split_into_sections(tokens: Sequence[Token]) -> Iterator[Section]:
     yield Section(level, title, name, " ".join(words))
 
 
+def extract_section(text: str, anchor: str) -> str:
+    """Return the section at `anchor`, with its subsections, as the Markdown of a page whose title is its heading.
+
+    Raises ValueError if no heading has the anchor.
+    """
+    headings = [
+        (token.map[0], int(token.tag[1]), token.attrGet("id"))
+        for token in parse_markdown(text)
+        if token.type == "heading_open" and token.map
+    ]
+    first = [name for _, _, name in headings].index(anchor)
+    start, top_level, _ = headings[first]
+    lines = text.split("\n")
+    end = next((line for line, level, _ in headings[first + 1 :] if level <= top_level), len(lines))
+    for line, _, _ in headings:
+        lines[line] = lines[line].removeprefix("#" * (top_level - 1))
+    return "\n".join(lines[start:end])
+
+
 def list_link_tokens(tokens: Iterable[Token]) -> Iterator[Token]:
     """Iterate over the opening tokens of all links."""
     return (

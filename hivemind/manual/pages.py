@@ -24,7 +24,7 @@ class Page(Struct, frozen=True):
     Attributes:
         topic: the file name without its suffix. URLs and ``hivemind help`` use this name too.
         title: the heading.
-        guide: the guide that it belongs to, such as ``User guide``.
+        guide: the guide that it belongs to, such as ``Reference``.
         about: a short description of its content.
         text: its Markdown, with the folders removed from links.
     """

@@ -18,10 +18,10 @@ from typing import Any
 import httpx2
 
 from tests.e2e.lab_cluster import LabCluster
+from tests.hivemind.manual.parts import read_part
 from tests.support.images import BUSYBOX_IMAGE
 from tests.support.waiting import wait_until
 
-_GUIDE = Path(__file__).parents[2] / "hivemind/docs/guide/move-in.md"
 _SERVE = """
 mkdir -p /www/cgi-bin && printf '#!/bin/sh\\necho\\n%s' "$HANDLER" >/www/cgi-bin/do && chmod +x /www/cgi-bin/do
 trap 'killall httpd; exit 0' TERM
@@ -73,7 +73,7 @@ class ComposeServer:
 
     def follow_guide(self, start: str, end: str, folder: str = "") -> str:
         """Run the commands between two texts of the migration guide, apart from those for the host's own proxy."""
-        text = _GUIDE.read_text()
+        text = read_part("move-in")
         lines = text[text.index(start) : text.index(end, text.index(start))].splitlines()
         commands = [line.removeprefix("node-1# ") for line in lines if line.startswith("node-1# ")]
         script = [

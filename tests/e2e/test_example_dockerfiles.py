@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
 import pytest
 
 from tests.e2e.built_sites import load_image, open_built_site, request, run
+from tests.hivemind.manual.parts import read_part
 from tests.support.apt_images import make_debian_image
 from tests.support.stack_site import write_files
 
-PAGE = Path(__file__).parents[2] / "hivemind/docs/reference/other-languages.md"
-EXAMPLES = dict(
-    re.findall(r"^## (\w+)\n(?:(?!^## ).)*?^```dockerfile\n(.*?)^```", PAGE.read_text(), re.DOTALL | re.MULTILINE)
-)
+PAGE = read_part("other-languages")
+EXAMPLES = dict(re.findall(r"^## (\w+)\n(?:(?!^## ).)*?^```dockerfile\n(.*?)^```", PAGE, re.DOTALL | re.MULTILINE))
 GO_SERVER = """package main
 import ("net/http"; "os")
 func main() { http.ListenAndServe(":"+os.Getenv("PORT"), http.FileServer(http.Dir("static"))) }
@@ -67,7 +65,7 @@ PROJECTS = {
 
 
 def test_every_example_has_a_project():
-    assert (EXAMPLES.keys(), PAGE.read_text().count("```dockerfile")) == (PROJECTS.keys(), len(PROJECTS))
+    assert (EXAMPLES.keys(), PAGE.count("```dockerfile")) == (PROJECTS.keys(), len(PROJECTS))
 
 
 @pytest.mark.soak

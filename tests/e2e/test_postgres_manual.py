@@ -38,7 +38,7 @@ class ManualWalkthrough:
         home.mkdir()
         self.words = {"postgres:17": name_image(15), "postgres:18": name_image(18)}
         self.words["https://s3.example.com"] = store
-        self._site, self._piece = site, home / "postgres.md"
+        self._site, self._piece = site, home / "postgresql.md"
         self._reader = Reader(site.cluster, home, self.words, own_servers=[store])
 
     def follow(self, topic: str, start: str, end: str | None = None, given: str = "") -> None:

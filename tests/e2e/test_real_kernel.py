@@ -23,6 +23,7 @@ from runtime.engine.docker.build_step_cgroups import MAX_PROCESSES
 from runtime.engine.system_reserve import SLICE, default_reserve
 from tests.e2e.installing import ROOT, typed
 from tests.e2e.packing import INSTALL, pack_program
+from tests.hivemind.manual.parts import read_part
 from tests.lab.commands import LabError, run
 from tests.lab.disks import System, run_inside
 from tests.lab.virtual import VirtualLab, VirtualMachine, why_no_virtual_machines
@@ -224,7 +225,7 @@ def test_doctor_sees_the_closed_ports_until_the_commands_of_the_manual_open_them
     with pytest.raises(LabError):
         run(["curl", "-sS", "--noproxy", "*", "--connect-timeout", "5", f"http://{machine.address}:4483/api/health"])
 
-    page = (ROOT / "hivemind/docs/reference/requirements.md").read_text()
+    page = read_part("requirements")
     (commands,) = re.findall(rf"```sh\n({node.setup.program} .*?)```", page, re.DOTALL)
     machine.shell("set -e\n" + commands.replace("10.0.0.0/24", f"{machine.address.rpartition('.')[0]}.0/24"))
     # The rules admit only some addresses, and a single machine does not know who will connect.

@@ -19,7 +19,7 @@ UNTYPED = {
     **NOT_TYPED,
     "hivemind node reboot": "tests/e2e/test_reboots.py has machines that can reboot",
     "hivemind totp enable": "tests/integration/test_second_factor.py has an authenticator app",
-    "hivemind user password admin": "the reader could not log in again; people.md sets another user's password",
+    "hivemind user password admin": "the reader could not log in again; the guide also sets another user's password",
 }
 OWN_CA = "hivemind admin config set domains.acme_directory cluster"
 """Otherwise the nodes would ask Let's Encrypt."""

@@ -1,4 +1,7 @@
-"""Which pages a reader follows where. `test_commands.py` checks that each page with commands is in one group."""
+"""Which parts of the manual a reader follows where, named by their topics in ``hivemind help``.
+
+`test_commands.py` checks that each part with commands is in one group.
+"""
 
 from __future__ import annotations
 
@@ -6,6 +9,7 @@ import re
 from collections.abc import Iterable
 from pathlib import Path
 
+from tests.hivemind.manual.parts import write_part
 from tests.hivemind.manual.shell import ROOT
 
 PROCESS = (
@@ -143,12 +147,11 @@ NOT_TYPED = {
     "uv tool install": "as ./scripts/install",
 }
 """Commands that begin so are typed on no page, for these reasons."""
-_FILES = {path.stem: path for path in (ROOT / "hivemind/docs").glob("*/*.md")}
 
 
 def pages(topics: Iterable[str]) -> list[Path]:
-    """The files of `topics`; ``README`` is that of the project."""
-    return [ROOT / "README.md" if topic == "README" else _FILES[topic] for topic in topics]
+    """A file with the text of each topic, named after it. ``README`` is that of the project."""
+    return [ROOT / "README.md" if topic == "README" else write_part(topic) for topic in topics]
 
 
 def split_example(page: Path) -> tuple[str, str]:

@@ -15,7 +15,8 @@ from hivemind.cli.main import cli
 from tests.e2e.installing import VERSION
 from tests.hivemind.manual.followed import DOCKER, ELSEWHERE, GUIDE, MACHINES, NOT_TYPED, ON_HOSTS, PROCESS, pages
 from tests.hivemind.manual.parsing import commands_in_text, find_usage_error, lenient, of_blocks
-from tests.hivemind.manual.shell import PAGES, ROOT, simple_commands, spans
+from tests.hivemind.manual.parts import FILES, SECTIONS, read_part, resolve
+from tests.hivemind.manual.shell import PAGES, ROOT, blocks, simple_commands, spans
 
 
 @pytest.fixture(autouse=True)
@@ -36,15 +37,27 @@ def test_commands_in_code_blocks_are_valid(page: Path) -> None:
     assert not wrong, "\n".join(wrong)
 
 
+def list_parts() -> list[Path]:
+    """The files of all parts, and the pages outside the manual's folders."""
+    return [*pages([*FILES, *SECTIONS]), *(page for page in PAGES if page.stem not in FILES)]
+
+
+@pytest.mark.slow
+def test_each_code_block_is_in_one_part() -> None:
+    """Otherwise no test would follow a section that comes after a part."""
+    in_parts = sorted(block.text for page in list_parts() for block in blocks(page))
+    assert in_parts == sorted(block.text for page in PAGES for block in blocks(page))
+
+
 @pytest.mark.slow
 def test_each_page_with_commands_is_executed_by_a_test() -> None:
     typed = {
-        page.stem
-        for page in PAGES
+        resolve(page.stem)
+        for page in list_parts()
         for command in (*(command for _, command in of_blocks(page)), *commands_in_text(page))
         if not command.startswith((*NOT_TYPED, *ON_HOSTS))
     }
-    assert sorted(typed) == sorted([*PROCESS, *DOCKER, *ELSEWHERE, *GUIDE, *MACHINES])
+    assert sorted(typed) == sorted(map(resolve, [*PROCESS, *DOCKER, *ELSEWHERE, *GUIDE, *MACHINES]))
     for topic, file in ELSEWHERE.items():
         assert f'pages(["{topic}"])' in (ROOT / file).read_text(), file
 
@@ -59,7 +72,8 @@ def test_commands_for_machines_are_run_on_machines() -> None:
     """`installing.typed` checks the reverse: what the tests type stands in the pages."""
     blocks = [command for page in pages(MACHINES) for _, command in of_blocks(page)]
     by_reader = re.findall(r'pages\(\["([\w-]+)', (ROOT / "tests/e2e/test_guide_start.py").read_text())
-    blocks += [command for page in PAGES if page.stem not in by_reader for _, command in of_blocks(page, "#")]
+    others = [page for page in list_parts() if resolve(page.stem) not in map(resolve, by_reader)]
+    blocks += [command for page in others for _, command in of_blocks(page, "#")]
     commands = [command.partition("  #")[0] for command in blocks]
     commands += [command for page in PAGES for command in commands_in_text(page) if command.startswith(ON_HOSTS)]
     files = [*(ROOT / "tests/e2e").glob("*.py"), ROOT / "tests/sim/cluster/test_ways_out.py"]
@@ -115,7 +129,7 @@ def test_inline_flags_exist() -> None:
 
 def list_compatible_commands() -> Iterator[str]:
     """The commands of other tools that work the same here, as the tables say."""
-    for line in (ROOT / "hivemind/docs/reference/commands.md").read_text().splitlines():
+    for line in read_part("command-line").splitlines():
         typed, _, here = line.strip("| ").partition(" | ")
         if here.startswith("the same"):
             yield from re.findall(r"`(?:docker|kubectl|nomad) ([^`]+)`", typed)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from hivemind.manual.markdown import list_link_tokens
+from hivemind.manual.markdown import list_link_tokens, make_heading_anchor
 from hivemind.manual.pages import INDEX, load_pages
 from tests.hivemind.manual.shell import PAGES, ROOT, blocks, parse_page
 
@@ -33,6 +33,15 @@ def test_the_index_has_all_pages_with_their_titles() -> None:
     assert sorted([INDEX, *(page.topic for page in load_pages())]) == sorted(path.stem for path in DOCS.rglob("*.md"))
     wrong = [page.topic for page in load_pages() if not page.text.startswith(f"# {page.title}\n")]
     assert not wrong, f"hivemind/docs/{INDEX}.md has other titles for {', '.join(wrong)}"
+
+
+def test_file_names_match_titles() -> None:
+    wrong = [
+        page.topic
+        for page in load_pages()
+        if page.guide != "Internals" and page.topic != make_heading_anchor(page.title)
+    ]
+    assert wrong == []
 
 
 def test_reference_pages_open_with_a_paragraph() -> None:

@@ -17,9 +17,10 @@ RELEASED = Path(__file__).with_name("released.txt").read_text().split()
 
 @pytest.fixture(scope="module")
 def addresses():
+    """The heading at each address."""
     texts = {INDEX: read_page_markdown(INDEX)} | {page.topic: page.text for page in load_pages()}
     return {
-        f"{topic}#{each.anchor}".rstrip("#")
+        f"{topic}#{each.anchor}".rstrip("#"): each.title
         for topic, text in texts.items()
         for each in split_into_sections(parse_markdown(text))
     }
@@ -39,11 +40,11 @@ def test_redirects_lead_from_old_urls_to_current_ones(addresses):
     assert [f"{old} {new}" for old, new in load_redirects().items() if old in addresses or new not in addresses] == []
 
 
-def test_help_shows_the_page_that_replaced_a_topic():
-    titles = {page.topic: page.title for page in load_pages()}
-    for topic in {address for address in RELEASED if "#" not in address} - set(titles):
+@pytest.mark.slow
+def test_help_shows_the_page_or_section_that_replaced_a_topic(addresses):
+    for topic in {address for address in RELEASED if "#" not in address} - set(addresses):
         text = CliRunner().invoke(cli, ["help", "--manual", topic]).output
-        assert text.startswith(f"{titles[resolve(topic).partition('#')[0]]}\n"), topic
+        assert text.startswith(f"{addresses[resolve(topic)]}\n"), topic
 
 
 @pytest.mark.browser

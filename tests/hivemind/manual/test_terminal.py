@@ -36,8 +36,17 @@ def test_help_shows_topics_and_commands() -> None:
     assert run_help("disk", "space") == run_help("disk-space")
 
 
+def test_the_topic_of_a_section_shows_only_that_section() -> None:
+    code, text = run_help("gpus")
+    assert (code, text.splitlines()[0]) == (0, "GPUs and other devices")
+    assert "\nDevice scheduling\n" in text
+    assert "\nNamespaces\n" not in text
+    assert "This is a section of `hivemind help --manual apps`." in text
+
+
 @pytest.mark.parametrize(
-    ("typed", "hint"), [("volums", "volumes"), ("WireGuard", "overlay"), ("upgrade", "upgrading"), ("sclae", "scale")]
+    ("typed", "hint"),
+    [("volums", "volumes"), ("WireGuard", "networking"), ("upgrade", "upgrading"), ("sclae", "scale")],
 )
 def test_a_misspelled_topic_gets_a_suggestion(typed: str, hint: str) -> None:
     code, text = run_help(typed)

@@ -12,47 +12,47 @@ from hivemind.manual.site import site
 
 TERMS = {
     # From the page names of Kamal's manual
-    "cron": "scheduled-jobs",
-    "environment variables": "configuring",
-    "healthchecks": "health",
+    "cron": "running-apps",
+    "environment variables": "running-apps",
+    "healthchecks": "apps",
     "docker registry": "images",
-    "container options": "containers",
-    "logging": "debugging",
+    "container options": "apps",
+    "logging": "monitoring",
     # k3s
-    "quick start": "first-site",
-    "high availability": "three-machines",
-    "private registry": "updating",
-    "backup and restore": "backing-up",
-    "cluster access": "laptop",
-    "installation": "install",
-    "multicloud": "networks-and-clouds",
+    "quick start": "quick-start",
+    "high availability": "high-availability",
+    "private registry": "running-apps",
+    "backup and restore": "storage-and-backups",
+    "cluster access": "quick-start",
+    "installation": "installation",
+    "multicloud": "high-availability",
     "architecture": "architecture",
     # Coolify
-    "rolling updates": "rollouts",
-    "persistent storage": "keeping-data",
-    "load balancing": "ports",
-    "notifications": "getting-alerts",
-    "firewall": "public-server",
+    "rolling updates": "updates-and-rollbacks",
+    "persistent storage": "storage-and-backups",
+    "load balancing": "networking",
+    "notifications": "going-to-production",
+    "firewall": "going-to-production",
     "basic auth": "domains",
     "wildcard certificates": "domains",
-    "OAuth": "single-sign-on",
-    "automated cleanup": "disk-space",
-    "patching": "running-machines",
-    "terminal access": "looking-inside",
+    "OAuth": "users-and-roles",
+    "automated cleanup": "node-management",
+    "patching": "server-maintenance",
+    "terminal access": "running-apps",
     "Cloudflare": "https",
     # Patroni
     "REST API": "api",
-    "replication modes": "postgres",
-    "YAML configuration": "settings",
-    "FAQ": "faq",
+    "replication modes": "postgresql",
+    "YAML configuration": "installation",
+    "FAQ": "overview",
     # Other common terms
-    "disaster recovery": "disaster-recovery",
-    "point in time recovery": "postgres-recovery",
-    "retention": "backup-policy",
+    "disaster recovery": "restores",
+    "point in time recovery": "postgresql",
+    "retention": "backups",
     "service discovery": "networking",
-    "two-factor": "second-factor",
-    "zero downtime": "updating",
-    "RBAC": "users",
+    "two-factor": "users-and-roles",
+    "zero downtime": "running-apps",
+    "RBAC": "users-and-roles",
 }
 
 
@@ -60,7 +60,8 @@ TERMS = {
 def test_help_shows_the_page_or_suggests_it_first(term, topic):
     title = next(page.title for page in load_pages() if page.topic == topic)
     text = CliRunner().invoke(cli, ["help", *term.split()]).output
-    assert text.startswith(f"{title}\n") or re.findall(r"Did you mean `hivemind help (\S+)`", text) == [topic], text
+    is_shown = text.startswith(f"{title}\n") or f"This is a section of `hivemind help --manual {topic}`" in text
+    assert is_shown or re.findall(r"Did you mean `hivemind help (\S+)`", text) == [topic], text
 
 
 @pytest.mark.browser

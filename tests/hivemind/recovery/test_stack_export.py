@@ -30,6 +30,7 @@ from runtime.databases.wal_catalog import BaseBackupEntry, BaseFacts, Chunk, His
 from runtime.volumes.archives import encryption
 from runtime.volumes.archives.archive import write_archive
 from runtime.volumes.backups.dump_format import DumpPacker
+from tests.hivemind.manual.parts import read_part
 from tests.support import repositories
 from tests.support.repositories import PASSPHRASE, back_up, make_repository
 
@@ -229,7 +230,7 @@ def test_the_documented_format_is_enough_to_read_a_point(repository):
     repository.writes_restic = False
     point, names = store(repository, 1), {}
     Path("passphrase.txt").write_text(PASSPHRASE)
-    page = (Path(__file__).parents[3] / "hivemind/docs/reference/backup-repository.md").read_text()
+    page = read_part("backup-repository")
     exec(re.findall(r"```python\n(.*?)```", page, re.DOTALL)[0].replace("256 << 20", "8192"), names)
     assert names["manifest"]["id"] == point.id
     blocks = names["decrypt"](Path("backups/clusters/first/data/shop", point.volumes[0].data.sources[0].name))

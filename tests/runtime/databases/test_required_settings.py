@@ -1,7 +1,6 @@
 """The spellings and sources of settings. test_guarantees.py has their effects on real servers."""
 
 import re
-from importlib.resources import files
 
 import pytest
 
@@ -13,6 +12,7 @@ from runtime.databases.required_settings import (
     Setting,
     explain_standby_blocker,
 )
+from tests.hivemind.manual.parts import read_part
 
 
 @pytest.mark.parametrize(
@@ -58,6 +58,6 @@ def test_both_the_current_value_and_the_next_one_count(source, running, in_files
 
 
 def test_the_manual_names_every_setting_that_is_checked():
-    page = (files("hivemind") / "docs/reference/postgres.md").read_text()
+    page = read_part("postgresql")
     patterns = [re.compile(each.replace("*", ".+")) for each in re.findall(r"`([a-z_]+\*?)`", page)]
     assert [name for name in NAMES if not any(each.fullmatch(name) for each in patterns)] == []

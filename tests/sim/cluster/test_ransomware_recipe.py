@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.hivemind.manual.parts import read_part
 from tests.sim.cluster.test_append_only_backups import KEEP_ONE, run_offline
 from tests.sim.cluster.test_backup_policy import Owner
 from tests.support.waiting import wait_until
@@ -31,7 +32,7 @@ pytestmark = [
 
 
 def read_block(language):
-    recipe = (ROOT / "hivemind/docs/guide/backing-up.md").read_text().partition("## Protecting backups")[2]
+    recipe = read_part("backing-up").partition("## Protecting backups")[2]
     return textwrap.dedent(re.search(rf"```{language}\n(.*?) *```", recipe, re.DOTALL)[1])
 
 

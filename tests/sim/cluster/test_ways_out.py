@@ -26,7 +26,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
-PAGE = (ROOT / "hivemind/docs/reference/recovery.md").read_text()
+PAGE = (ROOT / "hivemind/docs/reference/failure-recovery.md").read_text()
 SECRET = "hunter2-in-a-variable"
 
 
