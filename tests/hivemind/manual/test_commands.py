@@ -70,11 +70,11 @@ def test_each_reason_for_skipping_commands_is_in_use() -> None:
 @pytest.mark.slow
 def test_commands_for_machines_are_run_on_machines() -> None:
     """`installing.typed` checks the reverse: what the tests type stands in the pages."""
-    blocks = [command for page in pages(MACHINES) for _, command in of_blocks(page)]
+    in_blocks = [command for page in pages(MACHINES) for _, command in of_blocks(page)]
     by_reader = re.findall(r'pages\(\["([\w-]+)', (ROOT / "tests/e2e/test_guide_start.py").read_text())
     others = [page for page in list_parts() if resolve(page.stem) not in map(resolve, by_reader)]
-    blocks += [command for page in others for _, command in of_blocks(page, "#")]
-    commands = [command.partition("  #")[0] for command in blocks]
+    in_blocks += [command for page in others for _, command in of_blocks(page, "#")]
+    commands = [command.partition("  #")[0] for command in in_blocks]
     commands += [command for page in PAGES for command in commands_in_text(page) if command.startswith(ON_HOSTS)]
     files = [*(ROOT / "tests/e2e").glob("*.py"), ROOT / "tests/sim/cluster/test_ways_out.py"]
     files += [ROOT / "tests/integration/test_dead_ends.py"]
