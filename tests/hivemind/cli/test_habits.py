@@ -786,7 +786,7 @@ async def test_env_and_cpu_flags_set_the_spec(world: Any, hivemind: Hivemind, tm
         ("compose res", ["restart"]),
         ("ps -n de", ["default"]),
         ("ps --node n", ["node-1"]),
-        ("help vol", ["volumes", "volume-copies", "volume-backups", "volume-snapshots"]),
+        ("help vol", ["volumes", "volume-backups"]),
     ],
 )
 async def test_names_are_completed(world: Any, hivemind: Hivemind, typed: str, expected: list[str]) -> None:
