@@ -33,6 +33,11 @@ HARMLESS_TEXTS = {
     ),
     # Only the leader composes this text now. `is_rollout_of_secret` still recognises it in old deployments.
     ("consensus.queries.apps.secret_and_config_rollouts._describe_new_version", "{} {} has version {}"),
+    # Advice to a contributor whose new row type has no table. All released row types have one.
+    (
+        "consensus.store.tables.get_row_table",
+        "State (consensus/store/state.py) has no table of {}: add a field with a Table",
+    ),
     # A part of a regular expression in 0.5.0. Later releases parse escapes in character classes, and that must stay.
     ("consensus.model.path_patterns._translate", "[{}]"),
 }
