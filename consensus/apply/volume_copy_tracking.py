@@ -451,7 +451,7 @@ def record_failover_comparisons(draft: Draft, command: ReportComparisons) -> Any
         copy = draft.state.kept_copies.get(key)
         if copy is None or copy.base is None or copy.node_id != command.node_id:
             continue
-        if copy.comparison is None and comparison.may_be_newer:
+        if copy.comparison is None and comparison.may_have_unreplicated_changes:
             # An acknowledged alert about an earlier failover must not hide this one.
             alert.resolve_alert_of_kind(draft, AlertKind.COPY_KEPT, make_failover_alert_subject(copy.namespace))
         draft.put(replace(copy, comparison=comparison))

@@ -157,7 +157,7 @@ class Comparison(Struct, frozen=True, kw_only=True, omit_defaults=True):
     problem: str = ""
 
     @property
-    def may_be_newer(self) -> bool:
+    def may_have_unreplicated_changes(self) -> bool:
         return bool(self.missing or self.modified or self.deleted or self.problem)
 
 

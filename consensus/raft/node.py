@@ -155,7 +155,7 @@ class RaftNode(StateTransfer):
                 await self._applied.wait(marked)
                 task_status.started()
         finally:
-            self._advance_commit_mark()
+            self._record_commit_index()
             if self._core is not None:
                 self._core.transport.destroy()
                 self._core = None
@@ -167,9 +167,9 @@ class RaftNode(StateTransfer):
 
     def _on_flush(self) -> None:
         self._pump.on_flush_finished()
-        self._advance_commit_mark()
+        self._record_commit_index()
 
-    def _advance_commit_mark(self) -> None:
+    def _record_commit_index(self) -> None:
         if self._mark is not None:
             self._mark.advance(self.commit_index)
 
@@ -205,7 +205,7 @@ class RaftNode(StateTransfer):
         """Publish the results of a tick, waking tasks that wait for an index, a condition or a leader change."""
         core = self._core
         self._applied.advance(0 if core is None else core.last_applied)
-        self._advance_commit_mark()
+        self._record_commit_index()
         self._confirmed.wake_satisfied_waiters()
         leadership = NO_LEADERSHIP if core is None else self._read_leadership(core)
         if leadership != self._leadership:

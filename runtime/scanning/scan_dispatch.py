@@ -52,7 +52,7 @@ class ScanGateway:
             # A node that has the image need not pull it.
             offers.update(await self._query_peer_capabilities(request))
         is_held = self._fsm.state.find_registry_image(image, namespace) is not None
-        node_id, source = _choose_scanner_and_source(
+        node_id, source = _choose_scan_node_and_image_node(
             offers, in_registry=is_held or bool(get_digest_from_reference(image))
         )
         if source:
@@ -90,7 +90,7 @@ class ScanGateway:
                 await send_frame(stream, Chunk(problem=str(error)))
 
 
-def _choose_scanner_and_source(offers: dict[str, ScanCapability], *, in_registry: bool) -> tuple[str, str]:
+def _choose_scan_node_and_image_node(offers: dict[str, ScanCapability], *, in_registry: bool) -> tuple[str, str]:
     """Return the node that should scan, and the node that supplies the image ("" if none is needed).
 
     The first entry of `offers` is this node. Raises ScannerMissing if no node can scan.

@@ -22,7 +22,7 @@ def make_failover_alert_subject(namespace: str) -> str:
 def list_copies_with_unreplicated_writes(state: State, namespace: str) -> list[KeptCopy]:
     """Return the kept copies with unreplicated changes, the most recent first."""
     copies = (state.kept_copies[key] for key in list_keys(state, "kept_copies", namespace))
-    newer = (copy for copy in copies if copy.comparison is not None and copy.comparison.may_be_newer)
+    newer = (copy for copy in copies if copy.comparison is not None and copy.comparison.may_have_unreplicated_changes)
     return sorted(newer, key=lambda copy: (-copy.kept_at_s, copy.volume))
 
 

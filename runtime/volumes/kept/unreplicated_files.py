@@ -300,7 +300,7 @@ class UnreplicatedFiles:
             with translate_disk_errors(copy.volume):
                 left = await self._recheck_missing_in_live_volume(copy, changes)
                 comparison = await self._save(copy, left)
-            if copy.comparison is not None and copy.comparison.may_be_newer:
+            if copy.comparison is not None and copy.comparison.may_have_unreplicated_changes:
                 attempt = await try_propose(self._proposer, ReportComparisons(copy.node_id, {copy.id: comparison}))
                 if not attempt.is_accepted:
                     raise VolumeBusy(f"the files were copied, but that was not recorded: {attempt.problem}; try again")
