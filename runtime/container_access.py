@@ -45,12 +45,14 @@ class LayerData(Struct, frozen=True, kw_only=True):
 
     `folder` is the path at which a volume would preserve it. It is "" for a database that shares its folder with the
     image's code. `is_site_file` marks anything else that a PHP site has written; `kind` is then for older nodes.
+    `is_project_file` marks such a file that later versions of the project may change, so that nothing should hide it.
     """
 
     kind: Literal["database", "uploads"]
     path: str
     folder: str
     is_site_file: bool = False
+    is_project_file: bool = False
 
 
 class GatewayError(Exception):

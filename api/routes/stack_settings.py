@@ -128,6 +128,7 @@ async def _describe_deployed_build(call: Call, stack: str, files: ComposeFiles |
     summary = files.file.partition("\n")[0] if files and files.file.startswith(GENERATED_MARKER) else ""
     web = find_row_by_name(call.state, "apps", stack, "web")
     paths = [each.mount_path for each in web.spec.volumes] if web else []
+    paths += (each.path("secret") for each in (web.spec.secrets if web else ()) if each.env is None)
     return DeployedBuild(runtimes=read_versions(summary), volume_paths=paths)
 
 

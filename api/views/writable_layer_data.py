@@ -9,7 +9,7 @@ import itertools
 import posixpath
 import re
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Literal
 
 from msgspec import Struct
@@ -41,11 +41,14 @@ class StackLayerData(Struct, frozen=True, kw_only=True):
     message: str
 
 
-def describe_data_outside_volumes(state: State, app: App, found: Sequence[LayerData]) -> StackLayerData:
+def describe_data_outside_volumes(
+    state: State, app: App, found: Sequence[LayerData], discarded: Sequence[str] | None
+) -> StackLayerData:
     name = strip_namespace(app.name)
     loss = f"{name} has {describe_data_paths(found)} outside a volume; the next deploy or restart deletes this data"
     paths = [each.path for each in found]
-    return StackLayerData(service=name, paths=paths, message=f"{loss}. {advise_persisting_data(state, app, found)}")
+    advice = advise_persisting_data(state, app, found, discarded)
+    return StackLayerData(service=name, paths=paths, message=f"{loss}. {advice}")
 
 
 def describe_data_paths(found: Sequence[LayerData]) -> str:
@@ -66,10 +69,15 @@ def suggest_database_path(database: LayerData) -> str:
     return posixpath.join(folder, _DATABASE_FOLDER, name)
 
 
-def advise_persisting_data(state: State, app: App, found: Sequence[LayerData]) -> str:
+def format_discard_flags(paths: Iterable[str]) -> str:
+    return shlex.join(word for path in dict.fromkeys(paths) for word in ("--discard-path", path))
+
+
+def advise_persisting_data(state: State, app: App, found: Sequence[LayerData], discarded: Sequence[str] | None) -> str:
     """Return the steps that move the data onto volumes.
 
-    All volumes are added in a single `set` command, because that command replaces the container.
+    All volumes are added in a single `set` command, because that command replaces the container. `discarded` has
+    the saved `discard_paths`, or is None if the stack's deploys need none.
     """
     target, mounted = f"{strip_namespace(app.name)} -n {app.spec.namespace}", list_mounted_paths(app.spec)
     among_code = [each for each in found if not (each.folder or each.is_site_file)]
@@ -79,11 +87,22 @@ def advise_persisting_data(state: State, app: App, found: Sequence[LayerData]) -
     folders = sorted({*filter(None, (each.folder for each in found)), *moves.values()})
     folders = [each for each in folders if not any(is_within(each, other) for other in folders if other != each)]
     steps, has_several = [], has_several_replicas(app)
-    stack, loose = app.spec.namespace, [each.path for each in found if each.is_site_file and not each.folder]
-    if is_code := len(loose) > _MAX_SETTINGS_FILES or OTHER_SITE_FILES in loose:
-        steps.append("copy the changed code into the project with `hivemind cp`")
+    stack, loose = app.spec.namespace, [each for each in found if each.is_site_file and not each.folder]
+    settings = [each.path for each in loose if not each.is_project_file]
+    settings = settings if len(settings) <= _MAX_SETTINGS_FILES else []
+    if code := [each.path for each in loose if each.path not in settings]:
+        copies = (shlex.join([f"{strip_namespace(app.name)}:{path}", posixpath.relpath(path, "/app")]) for path in code)
+        commands = (f"`hivemind cp {each} -n {stack}`" for each in copies)
+        is_too_many = OTHER_SITE_FILES in code
+        steps.append(
+            "update the project to the site's code"
+            if is_too_many
+            else f"in the project's folder, run {', '.join(commands)}"
+        )
+        if discarded is not None and not is_too_many:
+            steps.append(f"run `hivemind set web -n {stack} {format_discard_flags([*discarded, *code])}`")
     # Unlike a copy in the project, a secret is in the very next container, so the site is never without its settings.
-    secrets = [] if is_code else list(_suggest_names(state, "secrets", stack, loose))
+    secrets = list(_suggest_names(state, "secrets", stack, settings))
     for name, path in secrets:
         fetch = f"hivemind cp {shlex.quote(f'{strip_namespace(app.name)}:{path}')} {name} -n {stack}"
         steps.append(f"run `{fetch}` and `hivemind secret create {name} {name} --keep-newline -n {stack}`")
@@ -96,8 +115,10 @@ def advise_persisting_data(state: State, app: App, found: Sequence[LayerData]) -
         steps.append(f"while nobody writes, run `hivemind exec {target} -- sh -c {shlex.quote(' && '.join(commands))}`")
     flags = [f"-v {shlex.quote(':'.join(each))}" for each in _suggest_names(state, "volumes", stack, folders)]
     if flags := flags + [f"--secret {shlex.quote(':'.join(each))}" for each in secrets]:
-        copies = ", which copies the files" if folders and not has_several else ""
-        steps.append(f"run `hivemind set {target} {' '.join(flags)}`{copies}")
+        effect = ", which copies the files" if folders and not has_several else ""
+        steps.append(f"run `hivemind set {target} {' '.join(flags)}`{effect}")
+    if code:
+        steps.append("deploy the project")
     if among_code:
         paths, code = ", ".join(map(suggest_database_path, among_code)), posixpath.dirname(among_code[0].path)
         steps.append(f"change the app to open {paths} (a volume on {code} would hide new versions of the code)")

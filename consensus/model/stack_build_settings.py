@@ -34,7 +34,7 @@ class DeployedBuild(Struct, frozen=True, kw_only=True):
 
     Attributes:
         runtimes: the version of each runtime, such as Node. It stays until the project asks for another.
-        volume_paths: the paths at which the service `web` has volumes.
+        volume_paths: the paths at which the service `web` has volumes or secret files.
     """
 
     runtimes: dict[str, str] = {}

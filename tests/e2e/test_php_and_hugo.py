@@ -112,15 +112,15 @@ def test_a_php_application_keeps_its_rows_and_uploads_through_a_push_and_a_rollb
 
 def test_no_change_deletes_what_a_php_site_has_written_until_the_user_decides(site, tmp_path, monkeypatch):
     use_php_image(site, *USUAL)
-    page = """<?php $all = ['config.php', 'conf/users.php', 'pages/home.txt', 'scratch/a.txt'];
+    page = """<?php $all = ['config.php', 'version.php', 'conf/users.php', 'pages/home.txt', 'scratch/a.txt'];
 foreach (isset($_GET['install']) ? $all : [] as $name) { @mkdir(dirname($name)); file_put_contents($name, 'x'); }
 echo implode(' ', array_filter($all, fn ($name) => trim(@file_get_contents($name)) === 'x'));"""
-    write_files(tmp_path / "wiki", {"index.php": page, "conf/defaults.txt": ""})
+    write_files(tmp_path / "wiki", {"index.php": page, "version.php": "", "conf/defaults.txt": ""})
     monkeypatch.chdir(tmp_path / "wiki")
     run(site, "stack", "deploy")
     run(site, "env", "set", "A=1", "-n", "wiki")
     written = request(site, "wiki", "/?install").text
-    assert len(written.split()) == 4
+    assert len(written.split()) == 5
 
     def list_advice(*words):
         refused = command_line(site.cluster, 1)(*words)
@@ -128,14 +128,14 @@ echo implode(' ', array_filter($all, fn ($name) => trim(@file_get_contents($name
         return [shlex.split(each) for each in re.findall("`hivemind (.*?)`", " ".join(refused.output.split()))]
 
     *_, discard = list_advice("env", "set", "A=2", "-n", "wiki")
-    assert set(discard[5::2]) == {"/app/config.php", "/app/conf", "/app/pages", "/app/scratch"}
+    assert set(discard[5::2]) == {"/app/config.php", "/app/version.php", "/app/conf", "/app/pages", "/app/scratch"}
     assert list_advice("stack", "rollback", "wiki")[-1] == discard
     run(site, "set", "web", "-n", "wiki", "--discard-path", "/app/scratch/")
     write_files(tmp_path / "wiki", {"new.html": "new"})
     for command in list_advice("stack", "deploy")[:-1]:
         run(site, *command)
     kept = written.removesuffix(" scratch/a.txt")
-    assert request(site, "wiki").text == kept
+    assert request(site, "wiki").text == kept.replace("version.php ", "")
     (tmp_path / "wiki/config-php").unlink()
     run(site, "stack", "deploy")
     assert (request(site, "wiki").text, request(site, "wiki", "/new.html").text) == (kept, "new")

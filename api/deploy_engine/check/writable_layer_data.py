@@ -7,7 +7,6 @@ which expects its files to stay, and warns about any other.
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterable, Iterator, Sequence
 
 import trio
@@ -25,6 +24,7 @@ from api.views.writable_layer_data import (
     advise_persisting_data,
     describe_data_outside_volumes,
     describe_data_paths,
+    format_discard_flags,
     suggest_database_path,
 )
 from consensus.apply.name_resolution import to_user_facing_spec
@@ -35,6 +35,7 @@ from consensus.model.database_data_paths import is_within
 from consensus.model.mounts import normalize_path
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_rendering import StoredSource
+from consensus.model.stack_settings import StackSettings
 from consensus.model.task import Task
 from consensus.queries.apps.secret_and_config_usage import transform_secret_and_config_mounts
 from consensus.queries.deploys.stack_deploys import find_row_by_name
@@ -65,6 +66,9 @@ class _LayerCheckResult(Struct):
     found: dict[str, LayerData] = field(default_factory=dict)
     problem: str = ""
 
+    def list_undiscarded(self, discarded: Sequence[str] | None) -> list[LayerData]:
+        return [each for each in self.found.values() if not any(is_within(each.path, path) for path in discarded or ())]
+
 
 async def list_stack_layer_data(call: Call, stack: str, apps: Sequence[App]) -> list[StackLayerData] | None:
     """Return the services that have data outside their volumes, or None if this kind of stack is not checked.
@@ -78,8 +82,9 @@ async def list_stack_layer_data(call: Call, stack: str, apps: Sequence[App]) -> 
     listed = []
     for app in apps:
         name, result = strip_namespace(app.name), results[app.name]
-        if result.found:
-            listed.append(describe_data_outside_volumes(state, app, [*result.found.values()]))
+        discarded = _list_discarded_paths(call, stack) if result.found else None
+        if found := result.list_undiscarded(discarded):
+            listed.append(describe_data_outside_volumes(state, app, found, discarded))
         elif scans and result.problem:
             listed.append(StackLayerData(service=name, paths=[], message=_describe_unchecked(name, result)))
     return listed
@@ -105,7 +110,7 @@ async def warn_of_layer_data(call: Call, plan: DeployPlan) -> list[str]:
     ]
     replaced = list(_list_replaced_apps(plan, changes))
     checked = [app for app, _ in replaced] if is_checked else []
-    discarded = _list_discarded_paths(call, plan) if checked and stored and stored.is_php_site else None
+    discarded = _list_discarded_paths(call, plan.stack, plan.wanted.settings) if checked else None
     wait_s = _DEPLOY_WAIT_S if discarded is None else _FULL_SCAN_WAIT_S
     results = await _query_layer_data(call, state, checked, wait_s, is_fresh=True)
     return [
@@ -117,19 +122,18 @@ async def warn_of_layer_data(call: Call, plan: DeployPlan) -> list[str]:
     ]
 
 
-def _list_discarded_paths(call: Call, plan: DeployPlan) -> Sequence[str] | None:
-    """Return the paths whose files the plan may delete, or None for a preview, whose data is disposable."""
-    if plan.stack in plan.state.previews:
+def _list_discarded_paths(call: Call, stack: str, planned: StackSettings | None = None) -> Sequence[str] | None:
+    """Return the paths whose files a deploy may delete, or None if any may: in a preview, or in no PHP site."""
+    source = find_stored_source(call.state, stack)
+    if source is None or not source.is_php_site or stack in call.state.previews:
         return None
-    settings = filter(None, (load_settings_for_next_deploy(call, plan.stack), plan.wanted.settings))
+    settings = filter(None, (load_settings_for_next_deploy(call, stack), planned))
     return sorted({normalize_path(path) for each in settings for path in each.build.discard_paths})
 
 
 def _refuse_loss(app: App, problem: str, paths: Iterable[str]) -> Conflict:
-    flags = shlex.join(word for path in dict.fromkeys(paths) for word in ("--discard-path", path))
-    return Conflict(
-        f"{problem}. To let deploys delete it instead, run `hivemind set web -n {app.spec.namespace} {flags}`"
-    )
+    command = f"hivemind set web -n {app.spec.namespace} {format_discard_flags(paths)}"
+    return Conflict(f"{problem}. To let deploys delete it instead, run `{command}`")
 
 
 def _is_dockerfile_stack(source: StoredSource | None) -> bool:
@@ -189,7 +193,7 @@ def _warn_of_app_data_loss(
         else:
             copied.append(mount.mount_path)
     covered += (each.path("secret") for each in (spec.secrets if spec else ()) if each.env is None)
-    found = [each for each in result.found.values() if not any(is_within(each.path, path) for path in discarded or ())]
+    found = result.list_undiscarded(discarded)
     lost = []
     for each in found:
         if any(is_within(each.path, path) for path in covered):
@@ -199,7 +203,7 @@ def _warn_of_app_data_loss(
             yield f"{name}: this deploy keeps {new_path}, and deletes {each.path}; change the app to open the former"
         else:
             lost.append(each)
-    advice = f". {advise_persisting_data(state, app, found)}" if lost and spec is not None else ""
+    advice = f". {advise_persisting_data(state, app, found, discarded)}" if lost and spec is not None else ""
     outside = f"{name} has {describe_data_paths(lost)} outside a volume"
     if lost and discarded is not None:
         problem = f"{outside}, and this change would delete that data with the container{advice}"

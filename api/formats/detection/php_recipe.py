@@ -55,7 +55,7 @@ _ACCESS_RULE = re.compile(
     re.MULTILINE | re.IGNORECASE,
 )
 _ACCESS_RULE_DEPTH = 8
-_CODE_ENDINGS = (".php", ".css", ".js")
+_CODE_ENDINGS = (".php", ".css", ".js", ".htaccess")
 _WRITTEN_FOLDERS = ("data", "uploads", "wp-content/uploads", "storage", "writable")
 _COPY_APPLICATION = f"COPY --from=application --chown={OWNER} /app /app"
 
@@ -236,6 +236,8 @@ def _warn_of_hidden_code(folder: BoundedProjectFolder, inputs: DetectionInputs) 
     tops = [path.removeprefix("/app/").rstrip("/") for path in inputs.deployed.volume_paths if path.startswith("/app/")]
     code = [name for name in folder.walk(4) if name.endswith(_CODE_ENDINGS)] if tops else []
     for top in tops:
+        if top in code:
+            yield f"a secret is mounted at /app/{top}, so changes of the project's {top} are not deployed"
         # An index.php only keeps visitors from listing its folder.
         hidden = (name for name in code if name.startswith(f"{top}/") and posixpath.basename(name) != "index.php")
         if name := next(hidden, None):

@@ -19,7 +19,7 @@ _MAX_PATHS = 20_000
 _MAX_PATH_LENGTH = 300
 _SYSTEM = re.compile(
     r"/(dev|etc|proc|run|sys|tmp|usr/(local/)?(lib|lib64|share/(?!nginx)\w+)|var/(lock|log|run|spool|tmp)"
-    r"|var/lib/(apk|apt|dpkg|nginx|php|rpm))(/|$)"
+    r"|var/lib/(apk|apt|dpkg|nginx|php|rpm)|app/wp-content/upgrade(-temp-backup)?)(/|$)"
 )
 _DISPOSABLE_FOLDER = re.compile(
     r"(.*[._-])?(caches?|logs?|te?mp)|__pycache__|node_modules|(site|dist)-packages|vendor|venv|framework|sessions"
@@ -40,6 +40,7 @@ _BUILD_OUTPUT = frozenset({"static", "assets", "packs", "dist", "build", "out", 
 _ASSET = re.compile(r".+\.(css|m?js)")
 _DATA_FOLDER = re.compile(r"(.*[._-])?data|storage|instance|sqlite3?", re.IGNORECASE)
 """Excludes `db`, `database` and `prisma`, where frameworks keep their migrations."""
+_PLUGIN_FOLDER = re.compile(r"(.*[._-])?(plugins|themes|extensions|addons)|tpl", re.IGNORECASE)
 _SETTINGS_FOLDER = re.compile(r"conf|cfg|settings")
 """Excludes `config`, where frameworks keep code that changes with each version."""
 
@@ -75,11 +76,19 @@ def find_application_data(changes: Mapping[str, bool]) -> list[LayerData]:
     folders = {path: _find_site_folder(path, changes) for path in others}
     places = sorted({(not folder, folder or path, folder) for path, folder in folders.items()})
     added = [
-        LayerData(kind="uploads" if folder else "database", path=path, folder=folder, is_site_file=True)
+        LayerData(
+            kind="uploads" if folder else "database",
+            path=path,
+            folder=folder,
+            is_site_file=True,
+            is_project_file=not folder and (not changes[path] or basename(path).startswith(".")),
+        )
         for _, path, folder in places
     ]
     if len(added) > _MAX_SITE_FINDINGS:
-        added[_MAX_SITE_FINDINGS:] = [LayerData(kind="database", path=OTHER_SITE_FILES, folder="", is_site_file=True)]
+        added[_MAX_SITE_FINDINGS:] = [
+            LayerData(kind="database", path=OTHER_SITE_FILES, folder="", is_site_file=True, is_project_file=True)
+        ]
     return [*found, *added]
 
 
@@ -101,6 +110,9 @@ def _find_site_folder(path: str, changes: Mapping[str, bool]) -> str:
     parts, root = path.split("/"), _find_outermost_added_directory(path, changes)
     if len(parts) > 3 and (_DATA_FOLDER.fullmatch(parts[2]) or _SETTINGS_FOLDER.fullmatch(parts[2])):
         return "/".join(parts[:3])
+    # An update deletes a plug-in's own folder, which fails halfway if that is a mount point.
+    if depth := next((count for count, name in enumerate(parts[:-1], 1) if _PLUGIN_FOLDER.fullmatch(name)), 0):
+        return "/".join(parts[:depth])
     return root if changes.get(root) else ""
 
 

@@ -32,6 +32,18 @@ def test_everything_a_php_site_wrote_counts_as_data_once_it_wrote_a_script():
     ]
 
 
+def test_installed_plugins_share_a_volume_and_the_files_of_the_project_are_marked():
+    changes = dict.fromkeys(["/app", "/app/wp-content", "/app/wp-content/plugins", "/app/index.php"], False)
+    added = ["wp-content/plugins/a", "wp-content/plugins/a/a.php", "wp-content/upgrade", ".htaccess", "wp-config.php"]
+    found = find_application_data(changes | {f"/app/{path}": True for path in added})
+    assert {each.path: each.is_project_file for each in found} == {
+        "/app/wp-content/plugins": False,
+        "/app/.htaccess": True,
+        "/app/index.php": True,
+        "/app/wp-config.php": False,
+    }
+
+
 def test_every_file_of_a_php_site_belongs_to_a_finding():
     files = ["/app/uploads/a.png", "/app/uploads2/a.php", *(f"/app/page{number}.php" for number in range(50))]
     found = [path for _, path, _ in find(*files, scan=find_application_data)]

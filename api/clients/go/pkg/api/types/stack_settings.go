@@ -255,6 +255,6 @@ type BaseImages struct {
 type DeployedBuild struct {
 	// Runtimes: the version of each runtime, such as Node. It stays until the project asks for another.
 	Runtimes map[string]string `json:"runtimes"`
-	// VolumePaths: the paths at which the service web has volumes.
+	// VolumePaths: the paths at which the service web has volumes or secret files.
 	VolumePaths []string `json:"volume_paths"`
 }
