@@ -14,7 +14,7 @@ import structlog
 import trio
 
 from tests.api.conftest import Client, World
-from tests.hivemind.test_document_limits import COMPOSE, LONG, MANIFESTS, YAML, deployment
+from tests.hivemind.test_document_limits import COMPOSE, LONG, MANIFESTS, YAML, make_deployment_manifest
 
 CAP_BYTES = 200 << 20
 """Above the idle process, with the stacks of its threads."""
@@ -122,8 +122,11 @@ def list_manifests() -> Iterator[tuple[str, Request]]:
         "kind": "Ingress",
         "metadata": {"name": "i", "annotations": aliases},
     }
-    yield "aliases of an Ingress", manifests(deployment(), service("web", [80]), ingress | {"spec": {"rules": [rule]}})
-    yield "name of a Service", manifests(deployment(), service(HUGE, MANY[1:]))
+    yield (
+        "aliases of an Ingress",
+        manifests(make_deployment_manifest(), service("web", [80]), ingress | {"spec": {"rules": [rule]}}),
+    )
+    yield "name of a Service", manifests(make_deployment_manifest(), service(HUGE, MANY[1:]))
     yield "warnings", manifests(ingress | {"metadata": {"name": HUGE}, "spec": {"rules": [{}] * 5000}})
     for name, objects in MANIFESTS.items():
         yield name, manifests(*objects)

@@ -1,4 +1,4 @@
-"""Applications move from docker compose into stacks while they take writes, and keep them through a reboot."""
+"""Tests that applications move from docker compose into stacks during writes, and keep the data through a reboot."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Everyday changes of catalogue apps do them no harm: new settings, a failed upgrade, and a staging copy."""
+"""Tests routine changes to catalogue apps: new settings, a failed upgrade, and a staging copy."""
 
 import pytest
 import yaml

@@ -1,4 +1,4 @@
-"""Real applications are rolled back with their data, cloned, and restored in tests."""
+"""Tests rollbacks with data, clones and restore tests of real applications."""
 
 import io
 import json
@@ -45,7 +45,7 @@ def build_psql_image():
 
 
 @pytest.mark.parametrize("platform", [1, 3], indirect=True, ids=["one-node", "three-nodes"])
-def test_gitea_with_a_failed_migration_is_back_after_one_command(platform):
+def test_gitea_is_rolled_back_with_one_command_after_a_failed_migration(platform):
     """The new release is psql under Gitea's name. The real Gitea then refuses the newer schema."""
     git = platform.install(Gitea)
     git.set_up()
@@ -63,7 +63,7 @@ def test_gitea_with_a_failed_migration_is_back_after_one_command(platform):
     platform.wait_until_healthy()
 
 
-def query(platform, stack, sql):
+def run_sql(platform, stack, sql):
     script = 'psql -U "$POSTGRES_USER" -d "$POSTGRES_DB" -qAtc "$0"'
     return platform.run("exec", f"{stack}/db", "--", "sh", "-c", script, sql).strip()
 
@@ -72,10 +72,10 @@ def test_miniflux_is_cloned_in_isolation_and_its_restore_test_finds_a_damaged_ta
     feeds = platform.install(Miniflux)
     feeds.set_up()
     feeds.write()
-    query(platform, "miniflux", "CREATE TABLE notes AS SELECT generate_series(1, 1000) AS n; CHECKPOINT")
+    run_sql(platform, "miniflux", "CREATE TABLE notes AS SELECT generate_series(1, 1000) AS n; CHECKPOINT")
     platform.run("stack", "clone", "miniflux", "staging")
-    assert query(platform, "staging", "DELETE FROM notes WHERE n > 5; SELECT count(*) FROM notes") == "5"
-    assert query(platform, "miniflux", "SELECT count(*) FROM notes") == "1000"
+    assert run_sql(platform, "staging", "DELETE FROM notes WHERE n > 5; SELECT count(*) FROM notes") == "5"
+    assert run_sql(platform, "miniflux", "SELECT count(*) FROM notes") == "1000"
 
     containers = platform.get("/containers", namespace="miniflux")["containers"]
     database = next(each["ip_address"] for each in containers if "postgres" in each["image"])
@@ -92,7 +92,7 @@ def test_miniflux_is_cloned_in_isolation_and_its_restore_test_finds_a_damaged_ta
     assert re.search(r"miniflux +passed", platform.run("backup", "verify"))
 
     # Production keeps serving this table from its cache.
-    file = query(platform, "miniflux", "CHECKPOINT; SELECT pg_relation_filepath('notes')")
+    file = run_sql(platform, "miniflux", "CHECKPOINT; SELECT pg_relation_filepath('notes')")
     damage = f'yes | dd of="$PGDATA/{file}" bs=64 count=1 conv=notrunc'
     platform.run("exec", "miniflux/db", "--", "sh", "-c", damage)
     platform.run("backup", "run")

@@ -1,4 +1,4 @@
-"""Gitea and Miniflux work after each event in the life of their PostgreSQL, in any order, and keep all their data.
+"""Tests that Gitea and Miniflux keep working and keep their data through PostgreSQL lifecycle events in any order.
 
 HIVEMIND_EVENTS_SEED chooses the order.
 """
@@ -127,7 +127,7 @@ def restore_time(stack):
     assert later not in application.read_keys()
 
 
-def upgrade(stack):
+def upgrade_postgres(stack):
     platform = stack.platform
     with stack.application.keep_writing():
         output = stack.run("database", "upgrade", "db", "--image", f"{platform.registry.host}/library/postgres:18")
@@ -142,7 +142,9 @@ def upgrade(stack):
 
 @pytest.mark.parametrize("kind", [Miniflux, Gitea], ids=lambda kind: kind.name)
 def test_user_journeys_pass_after_each_database_event(kind, tmp_path):
-    events = random.Random(f"{SEED} {kind.name}").sample([rotate_password, fail_over, restore_time, upgrade], 4)
+    events = random.Random(f"{SEED} {kind.name}").sample(
+        [rotate_password, fail_over, restore_time, upgrade_postgres], 4
+    )
     print(f"seed {SEED}: {', '.join(event.__name__ for event in events)}")
     (key := tmp_path / "key.txt").write_text("secret")
     with open_platform(OnOldPostgres, tmp_path, hosts=3) as platform, serve_s3(platform.lab.place.observer) as store:

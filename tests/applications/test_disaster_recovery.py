@@ -1,4 +1,6 @@
-"""Real applications are backed up under writes, all machines and the registry are lost, and they return."""
+"""Tests disaster recovery of real applications that were backed up during writes, after losing all machines and the
+registry.
+"""
 
 import shutil
 import time
@@ -125,7 +127,7 @@ def is_saved(platform, written):
 
 
 @pytest.mark.soak
-def test_by_default_a_database_gets_its_last_commits_and_the_code_that_matches_them(tmp_path):
+def test_the_default_restore_recovers_the_latest_commits_and_the_matching_code(tmp_path):
     with open_platform(Hivemind, tmp_path) as platform, open_directory(platform) as location:
         kept = start_backups(platform, location)
         miniflux = platform.install(Miniflux)
@@ -146,7 +148,7 @@ def test_by_default_a_database_gets_its_last_commits_and_the_code_that_matches_t
 
 @pytest.mark.soak
 @pytest.mark.parametrize("option", ["--pull", "--image"])
-def test_the_advice_for_a_dropped_image_that_the_backup_lacks_keeps_the_last_commits(option, tmp_path):
+def test_the_suggested_fix_for_an_image_missing_from_the_backup_keeps_the_latest_commits(option, tmp_path):
     with open_platform(Hivemind, tmp_path) as platform, open_directory(platform) as location:
         miniflux = platform.install(Miniflux)
         miniflux.set_up()

@@ -1,4 +1,4 @@
-"""Gitea, WordPress and ntfy under constant reads and writes, while their nodes lose power or are cut off.
+"""Tests durable responses with Gitea, WordPress and ntfy under constant load, during power cuts and network partitions.
 
 Every other victim is the leader, and each has a volume of every application. HIVEMIND_FAULTS sets the number of faults.
 """
@@ -202,7 +202,7 @@ def test_sqlite_keeps_acknowledged_writes_through_a_power_cut(tmp_path):
 
 @pytest.mark.soak
 @pytest.mark.timeout(1800 + 600 * FAULTS)
-def test_acknowledged_writes_are_lost_only_without_the_option(tmp_path):
+def test_acknowledged_writes_are_lost_only_without_durable_responses(tmp_path):
     with open_platform(Hivemind, tmp_path, hosts=3) as platform:
         gitea, wordpress, ntfy = map(platform.install, (Gitea, WordPress, Ntfy))
         gitea.set_up()

@@ -1,4 +1,4 @@
-"""Exported recovery points run under plain docker compose, after the cluster and its images are gone."""
+"""Tests that exported recovery points run under plain docker compose after the cluster and its images are gone."""
 
 import json
 import os

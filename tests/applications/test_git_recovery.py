@@ -1,4 +1,4 @@
-"""A tenant's operator runs the Django project from git, and finds it as it was after the loss of the cluster."""
+"""Tests that a tenant's Django project deployed from git is fully restored after the loss of the cluster."""
 
 import json
 import secrets

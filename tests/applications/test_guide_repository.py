@@ -1,4 +1,4 @@
-"""The guide "From a repository to a site" is typed on a real host, and its output is compared with the page."""
+"""Tests the commands and output of the guide "From a repository to a site" on a real host."""
 
 import pytest
 

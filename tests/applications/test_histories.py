@@ -1,4 +1,4 @@
-"""Random histories of commands and faults on three Docker hosts, with Django and managed PostgreSQL.
+"""Tests random histories of commands and faults on three Docker hosts, with Django and managed PostgreSQL.
 
 HIVEMIND_HISTORY_SECONDS and HIVEMIND_HISTORY_SEED choose the histories; HIVEMIND_HISTORY replays one.
 """
@@ -31,7 +31,7 @@ pytestmark = [
 ]
 
 
-class Violated(Exception):
+class InvariantViolated(Exception):
     """Makes the platform print the logs of its daemons and containers."""
 
 
@@ -49,8 +49,8 @@ def run_on_new_cluster(folder, start, steps):
         with open_platform(Hivemind, folder, hosts=3) as platform:
             run_steps(platform, record, steps)
             if record.violation:
-                raise Violated
-    except Violated:
+                raise InvariantViolated
+    except InvariantViolated:
         print(f"{record.violation}\nthe daemons' logs are in {folder / 'cluster'}")
     finally:
         print(f"HIVEMIND_HISTORY='{record.history}'", flush=True)

@@ -1,4 +1,4 @@
-"""Each application works after its install, an update and a reboot, and keeps every acknowledged write."""
+"""Tests that each application works after its install, an update and a reboot, and keeps every acknowledged write."""
 
 import pytest
 

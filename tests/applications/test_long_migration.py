@@ -1,4 +1,4 @@
-"""A release whose migration outlasts every default deadline, on a cluster that is busy with other work."""
+"""Tests a release whose migration exceeds every default deadline, on a busy cluster."""
 
 import os
 import time

@@ -1,4 +1,6 @@
-"""The README's stack takes writes on three hosts, and loses one or two. The owner types only what Hivemind prints."""
+"""Tests recovery of the README's stack after losing one or two of three hosts, using only commands that Hivemind
+suggests.
+"""
 
 import re
 import shlex
@@ -12,7 +14,7 @@ import httpx2
 import pytest
 
 from tests.applications.test_disaster_recovery import ON_GARAGE, open_bucket, start_backups
-from tests.applications.test_settings import NEEDS_DATABASE, follow_readme, open_tenant, visit
+from tests.applications.test_settings import NEEDS_DATABASE, follow_readme, make_visitor, open_tenant
 from tests.applications.visitor import WAIT_S
 from tests.e2e.archived_shop import find_commands
 from tests.e2e.copied_databases import NOT_YET, Site
@@ -55,7 +57,7 @@ class Shop:
         self.cluster, self.site = self.platform.cluster, Site(self.platform.cluster, resources)
         follow_readme(self.platform, servers["shop"], NEEDS_DATABASE | {"app.py": NEEDS_DATABASE["app.py"] + ROUTES})
         start_backups(self.platform, resources.enter_context(open_bucket(self.platform)))
-        self.visitor = resources.enter_context(visit(self.platform, "shop.example.com"))
+        self.visitor = resources.enter_context(make_visitor(self.platform, "shop.example.com"))
         self.acknowledged = {}
 
     def type(self, command, *, fails=False):
@@ -152,7 +154,7 @@ class Shop:
     [(False, "recovery point"), (True, "recovery point"), (True, "the replica")],
     ids=["uploads-node", "two-nodes", "two-nodes-replicated"],
 )
-def test_no_row_is_lost_and_the_uploads_are_as_new_as_their_best_source(loses_quorum, source, tmp_path, monkeypatch):
+def test_no_row_is_lost_and_uploads_are_restored_from_the_newest_source(loses_quorum, source, tmp_path, monkeypatch):
     with ExitStack() as resources:
         shop = Shop(resources, tmp_path, monkeypatch)
         if source == "the replica":

@@ -1,4 +1,4 @@
-"""No request fails during updates, restarts and drains, including those of the databases."""
+"""Tests that no request fails during updates, restarts and drains, including those of databases."""
 
 import itertools
 import os

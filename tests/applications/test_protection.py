@@ -1,4 +1,6 @@
-"""A catalogue app gets replicas as its cluster grows, and a failover's leftovers can be found and copied back."""
+"""Tests that a catalogue app gains volume replicas as its cluster grows, and that data retained by a failover is
+recoverable.
+"""
 
 import re
 import tarfile
@@ -50,7 +52,7 @@ def record_starts(platform):
     return count
 
 
-def test_gitea_grows_from_one_node_and_recovers_its_files_after_a_power_cut(tmp_path):
+def test_gitea_is_replicated_as_nodes_join_and_recovers_its_files_after_a_power_cut(tmp_path):
     with patch.object(LabCluster, "form", LabCluster.found), open_platform(Hivemind, tmp_path, hosts=3) as platform:
         cluster, git = platform.cluster, platform.install(Gitea)
         git.set_up()

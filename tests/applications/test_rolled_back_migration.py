@@ -1,4 +1,4 @@
-"""A stack stays operable after a rollback across a migration, with Alembic, which refuses a newer schema."""
+"""Tests that a stack stays operable after a rollback across an Alembic migration, which refuses a newer schema."""
 
 from contextlib import ExitStack
 from pathlib import Path
@@ -7,7 +7,7 @@ import httpx2
 import pytest
 
 from tests.applications.test_disaster_recovery import open_directory, start_backups
-from tests.applications.test_settings import open_tenant, run, visit
+from tests.applications.test_settings import make_visitor, open_tenant, run_as_operator
 from tests.applications.visitor import WAIT_S
 from tests.support.waiting import wait_until
 
@@ -42,7 +42,7 @@ class Ledger:
         self.check("the first deploy")
 
     def run(self, *arguments):
-        return run(self.platform, *arguments)
+        return run_as_operator(self.platform, *arguments)
 
     def commit(self, revision, required=""):
         """Push a new Alembic revision. From then on, `web` crashes without the variable `required`."""
@@ -70,7 +70,7 @@ class Ledger:
 
     def check(self, step):
         """Assert that the site and the stack's status are as expected after `step`, and add a row."""
-        with visit(self.platform, DOMAIN) as visitor:
+        with make_visitor(self.platform, DOMAIN) as visitor:
             errors = (httpx2.TransportError, httpx2.HTTPStatusError)
             site = wait_until(lambda: visitor.get("/").raise_for_status().json(), WAIT_S, DOMAIN, errors=errors)
             assert site == self.expected, step
@@ -137,7 +137,7 @@ def test_every_operation_works_after_a_rollback_and_no_row_is_lost(roll_back, tm
         ledger.check("reboot")
 
         ledger.run("backup", "run", STACK)
-        with visit(platform, DOMAIN) as visitor:
+        with make_visitor(platform, DOMAIN) as visitor:
             visitor.post("/", content="a row that the restore removes").raise_for_status()
         ledger.run("backup", "restore", STACK, "--yes")
         ledger.check("restore")

@@ -1,4 +1,4 @@
-"""Repositories without YAML, with all that a site needs besides its code set in the dashboard or with the CLI."""
+"""Tests deploying repositories without YAML, with all settings made in the dashboard or with the CLI."""
 
 import json
 import re
@@ -70,7 +70,7 @@ def open_tenant(resources, folder, monkeypatch, stacks, hosts):
     return platform, servers
 
 
-def run(platform, *arguments, status=0):
+def run_as_operator(platform, *arguments, status=0):
     """Run a command as the operator, and return its output."""
     cluster, login = platform.cluster, {"HIVEMIND_USERNAME": USER, "HIVEMIND_PASSWORD": PASSWORD}
     environment = clean_environment() | cluster.login_variables(1) | login
@@ -80,7 +80,7 @@ def run(platform, *arguments, status=0):
     return done.stderr + done.stdout
 
 
-def visit(platform, domain):
+def make_visitor(platform, domain):
     return Visitor(domain, platform.lab.host(1).address, platform.folder / "ca.pem")
 
 
@@ -90,8 +90,8 @@ def follow_readme(platform, git, files=NEEDS_DATABASE):
     commands = re.search(r"```sh\n(.*?)```", section, re.DOTALL)[1]
     git.push("The first release", files)
     for line in commands.replace("https://github.com/acme/shop", git.url).splitlines():
-        assert "which is not set" not in run(platform, *shlex.split(line, comments=True)[1:])
-    with visit(platform, "shop.example.com") as visitor:
+        assert "which is not set" not in run_as_operator(platform, *shlex.split(line, comments=True)[1:])
+    with make_visitor(platform, "shop.example.com") as visitor:
         wait_until(lambda: visitor.get("/").text == "0", WAIT_S, "the site", errors=(httpx2.TransportError,))
 
 
@@ -112,12 +112,12 @@ def test_running_the_readme_steps_out_of_order_reports_what_is_missing(tmp_path,
         def list_alerts():
             return [each["kind"] for each in platform.get("/alerts")["alerts"] if each["namespace"] == "blog"]
 
-        output = run(platform, "stack", "deploy", "blog", "--repository", servers["blog"].url, status=1)
+        output = run_as_operator(platform, "stack", "deploy", "blog", "--repository", servers["blog"].url, status=1)
         assert "app.py reads DATABASE_URL, which is not set" in output
         advice = re.search(r"Next: \w+ has no DATABASE_URL; `hivemind (.*?)`", output)[1]
         assert "pipeline-failed" in list_alerts()
-        run(platform, *advice.split())
-        listed = run(platform, "stack", "ls")
+        run_as_operator(platform, *advice.split())
+        listed = run_as_operator(platform, "stack", "ls")
         assert ("failed" in listed, listed.count("in sync"), "pipeline-failed" in list_alerts()) == (False, 2, False)
 
 
@@ -150,7 +150,7 @@ class Operator:
         self.deploy_with(lambda: self.git.push("The second release", {"release": "two"}))
 
     def add_note(self, text):
-        with visit(self.platform, self.domain) as visitor:
+        with make_visitor(self.platform, self.domain) as visitor:
             visitor.post("/", files={"attachment": (f"{text}.txt", text.encode())}).raise_for_status()
         self.notes.append(text)
 
@@ -169,9 +169,9 @@ class Operator:
         wait(lambda: fetch("GET") == expected, WAIT_S, lambda: f"{expected} at {self.domain}, not {seen}")
 
     def check(self, release):
-        with visit(self.platform, self.domain) as visitor:
+        with make_visitor(self.platform, self.domain) as visitor:
             self.wait_for_processes(visitor, release, ["web", "worker", "cron"])
-        with visit(self.platform, f"www.{self.domain}") as visitor:
+        with make_visitor(self.platform, f"www.{self.domain}") as visitor:
             response = wait_until(lambda: [visitor.get("/up")], WAIT_S, "www", errors=(httpx2.TransportError,))[0]
         assert (response.status_code, response.headers["Location"]) == (308, f"https://{self.domain}/up")
         web = self.platform.get("/apps/web", namespace=self.stack)
@@ -183,11 +183,13 @@ class Operator:
 class CliOperator(Operator):
     def set_up(self):
         def command(*arguments, words=""):
-            run(self.platform, *arguments, "-n", self.stack, *words.split())
+            run_as_operator(self.platform, *arguments, "-n", self.stack, *words.split())
 
         command("database", "add", "postgres")
         command("env", "set", *(f"{name}={text}" for name, text in VARIABLES.items()))
-        run(self.platform, "stack", "deploy", self.stack, "--repository", self.git.url, "--poll-interval", "10s")
+        run_as_operator(
+            self.platform, "stack", "deploy", self.stack, "--repository", self.git.url, "--poll-interval", "10s"
+        )
         command("domain", "add", self.domain, "web", "--save")
         redirect = f"www.{self.domain}={self.domain}"
         command("set", "web", "-v", f"uploads:{UPLOADS}", "--health-http", "/up", "--redirect", redirect)
@@ -195,7 +197,7 @@ class CliOperator(Operator):
         command("set", "cron", "--extends", "web", "--schedule", SCHEDULE, words=f"-- {REPORT} cron")
 
     def roll_back(self):
-        run(self.platform, "rollback", self.stack)
+        run_as_operator(self.platform, "rollback", self.stack)
 
 
 class DashboardOperator(Operator):
@@ -274,10 +276,10 @@ def test_a_health_check_passes_for_django_with_allowed_hosts(tmp_path, monkeypat
         operator.check("one")
         # This check sends the replica's address. With a volume, the deploy would wait ten minutes for it.
         check = 'health_check={"http": {"path": "/up"}, "interval": "2s"}'
-        run(platform, "unset", "web", "-n", "shop", "volumes", "health_check")
-        output = run(platform, "set", "web", "-n", "shop", "--field", check, status=1)
+        run_as_operator(platform, "unset", "web", "-n", "shop", "volumes", "health_check")
+        output = run_as_operator(platform, "set", "web", "-n", "shop", "--field", check, status=1)
         assert "GET /up: status 400" in output
-        run(platform, *shlex.split(re.search(r"Next: .*?`hivemind (.*?)`", output)[1]))
+        run_as_operator(platform, *shlex.split(re.search(r"Next: .*?`hivemind (.*?)`", output)[1]))
         web = platform.get("/apps/web", namespace="shop")
         assert (web["health_check"]["http"]["path"], web["running_replicas"]) == ("/up", 1)
 
@@ -316,7 +318,7 @@ def run_export(platform, operator, kept):
     (project / "compose.override.yaml").write_text(json.dumps({"services": {"web": {"ports": ["9000:8000"]}}}))
     shell = partial(host.exec, "env", "DOCKER_HOST=unix:///run/docker.sock", f"DOCKER_CONFIG={platform.folder}/docker")
     print(shell("sh", "-c", output.partition("To start it: ")[2]))
-    with visit(platform, operator.domain) as visitor:
+    with make_visitor(platform, operator.domain) as visitor:
         visitor._transport = ReverseProxy(host.address)
         # Compose has no schedules.
         operator.wait_for_processes(visitor, "one", ["web", "worker"])
@@ -363,14 +365,14 @@ def test_data_and_settings_survive_a_push_a_rollback_power_cuts_and_a_disaster(k
         cut_power(site, platform, platform.cluster.numbers)
         check("blackout", "one")
 
-        run(platform, "backup", "run", "shop")
+        run_as_operator(platform, "backup", "run", "shop")
         servers["shop"].stop()
         place, _ = start_on_empty_host(platform, *kept)
         platform.run("admin", "wait-restored", *place)
         (tmp_path / "ca.pem").write_text(platform.run("admin", "ca", *place))
         check("recovery", "one")
 
-        run(platform, "backup", "run", "shop")
+        run_as_operator(platform, "backup", "run", "shop")
         (host := platform.lab.host(1)).kill_host()
         for disk in ("docker", "containerd"):
             shutil.rmtree(host.folder / disk)

@@ -1,4 +1,4 @@
-"""A file is replaced only by a complete one."""
+"""Tests atomic file replacement."""
 
 from __future__ import annotations
 

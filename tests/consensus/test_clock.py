@@ -1,4 +1,4 @@
-"""Clocks that jump, or start wrong, beside others that compare with them."""
+"""Tests cluster time when a node's clock jumps or starts wrong."""
 
 from __future__ import annotations
 
@@ -156,7 +156,7 @@ def test_only_the_listed_modules_read_the_system_clock():
     assert [start for start in OWN_CLOCK if not any(name.startswith(start) for name in found)] == []
 
 
-def boot(error_s, off_s):
+def boot_single_node(error_s, off_s):
     """Start a single node whose previous daemon had the right time, `off_s` ago."""
     machines = Machines(error_s)
     machines.clocks[0].start(record=StoredClockState(machines.true_s - off_s))
@@ -165,7 +165,7 @@ def boot(error_s, off_s):
 
 @pytest.mark.parametrize("error_s", ERRORS_S)
 def test_a_wrong_clock_at_boot_neither_rewinds_time_nor_expires_anything(error_s):
-    machines, clock = boot(error_s, off_s=60)
+    machines, clock = boot_single_node(error_s, off_s=60)
     machines.compare(100)
     assert (clock.has_unconfirmed_jump, clock.is_trusted) == (True, False)
     assert clock.cap_at_trusted_time(clock.now_s()) == machines.true_s - 60 <= clock.now_s()
@@ -174,8 +174,8 @@ def test_a_wrong_clock_at_boot_neither_rewinds_time_nor_expires_anything(error_s
 
 
 def test_a_long_outage_is_accepted_once_the_clock_has_settled():
-    assert not boot(0, off_s=60)[1].has_unconfirmed_jump
-    machines, clock = boot(0, off_s=3e7)
+    assert not boot_single_node(0, off_s=60)[1].has_unconfirmed_jump
+    machines, clock = boot_single_node(0, off_s=3e7)
     assert (machines.list_errors(), clock.has_unconfirmed_jump) == ([0], True)
     machines.compare(SETTLED_S)
     assert clock.cap_at_trusted_time(machines.true_s) == machines.true_s
@@ -199,7 +199,7 @@ def test_a_restart_does_not_change_the_estimated_clock_errors(count, error_s, of
 
 
 def test_an_upgraded_node_keeps_its_time_although_an_older_daemon_has_run_longer():
-    machines, clock = boot(0, off_s=20)
+    machines, clock = boot_single_node(0, off_s=20)
     clock.compare([ClockReading(machines.true_s + 864_000, machines.true_s + 864_000, 1000.0, False)])
     assert machines.list_errors() == [0]
 

@@ -1,4 +1,4 @@
-"""Errors in the secrets and configs of a spec."""
+"""Tests the validation of a spec's secret and config mounts."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from consensus.model.mounts import DataMount, VolumeMount
 from consensus.model.side_container import SideContainer
 
 
-def _problems(**more: Any) -> list[tuple[str, str]]:
+def _list_validation_errors(**more: Any) -> list[tuple[str, str]]:
     return list(AppSpec(name="web", image="nginx", **more).problems())
 
 
@@ -33,15 +33,15 @@ def _problems(**more: Any) -> list[tuple[str, str]]:
     ],
 )
 def test_each_error_names_its_field(mounts: list[DataMount], field: str) -> None:
-    found = _problems(secrets=mounts, env={"HOME": "/"}, volumes=[VolumeMount("data", "/data")])
+    found = _list_validation_errors(secrets=mounts, env={"HOME": "/"}, volumes=[VolumeMount("data", "/data")])
     assert [name for name, _ in found] == [field]
     sidecar = SideContainer(
         name="side", image="nginx", secrets=mounts, env={"HOME": "/"}, volumes=[VolumeMount("data", "/data")]
     )
-    assert f"sidecars[0].{field}" in [name for name, _ in _problems(sidecars=[sidecar])]
+    assert f"sidecars[0].{field}" in [name for name, _ in _list_validation_errors(sidecars=[sidecar])]
 
 
 def test_usual_mounts_are_accepted() -> None:
     secrets = [DataMount(name="a"), DataMount(name="a", env="A"), DataMount(name="b", target="/etc/tls/key.pem")]
     configs = [DataMount(name="nginx.conf", target="/etc/nginx/nginx.conf", on_change="signal"), DataMount(name="a")]
-    assert _problems(secrets=secrets, configs=configs) == []
+    assert _list_validation_errors(secrets=secrets, configs=configs) == []

@@ -1,4 +1,4 @@
-"""The digest of a row, which guards compare: equal rows have equal digests, and different rows different ones."""
+"""Tests row digests, which guards compare: equal rows have equal digests, and different rows have different ones."""
 
 from __future__ import annotations
 

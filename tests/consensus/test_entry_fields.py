@@ -1,4 +1,4 @@
-"""New commands and fields need a feature level: an older node would drop them, and its state would diverge."""
+"""Tests that new commands and fields have a feature level, because an older node would drop them and diverge."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The event log: equal on all nodes, resumable by event id, with a gap marker for events no longer kept."""
+"""Tests the event log: identical on all nodes, resumable by event ID, and with a gap marker for pruned events."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def event(index: int, number: int = 0) -> Event:
     return Event(position=EventPosition(index, number), type=EventType.NODE_JOINED, resources=[], data={})
 
 
-def types(feed: Feed, after: EventPosition) -> list[str]:
+def list_event_types(feed: Feed, after: EventPosition) -> list[str]:
     result = feed.fsm.events.read_after(after)
     assert not isinstance(result, EventGap)
     return [e.type.value for e in result]
@@ -157,21 +157,21 @@ def test_a_subscriber_that_is_too_slow_gets_a_gap() -> None:
 class TestEmittedEvents:
     """The events of the API reference and the commands that cause them."""
 
-    def test_events_of_a_nodes_life(self) -> None:
+    def test_node_lifecycle_changes_emit_events(self) -> None:
         feed = Feed()
         feed.add_nodes(1)
-        assert types(feed, EventPosition(0, 0)) == ["node_joined", "node_health_changed"]
+        assert list_event_types(feed, EventPosition(0, 0)) == ["node_joined", "node_health_changed"]
         start = feed.fsm.events.newest
         feed.accepted(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.RESTARTING))
-        assert types(feed, start) == ["node_health_changed"]
+        assert list_event_types(feed, start) == ["node_health_changed"]
         start = feed.fsm.events.newest
         feed.accepted(c.SetNodeStatus("n1", NodeStatus.RESTARTING, NodeStatus.LOST))
-        assert types(feed, start) == ["node_health_changed", "node_left"]
+        assert list_event_types(feed, start) == ["node_health_changed", "node_left"]
         start = feed.fsm.events.newest
         feed.accepted(c.SetNodeStatus("n1", NodeStatus.LOST, NodeStatus.READY))
-        assert types(feed, start) == ["node_joined", "node_health_changed"]
+        assert list_event_types(feed, start) == ["node_joined", "node_health_changed"]
 
-    def test_a_container_that_exits_before_its_first_report_has_started_and_stopped(self) -> None:
+    def test_a_container_that_exits_before_its_first_report_emits_start_and_stop_events(self) -> None:
         """Each restart in a crash loop emits both events, although no report has the state `running`."""
         feed = Feed()
         feed.add_nodes(1)
@@ -182,16 +182,16 @@ class TestEmittedEvents:
         crashed = TaskStatus(state=TaskState.FAILED, engine_id="e", started_at_s=5.0, exit_code=7)
         start = feed.fsm.events.newest
         feed.report(crashed, task.id)
-        assert types(feed, start) == ["container_started", "container_stopped"]
+        assert list_event_types(feed, start) == ["container_started", "container_stopped"]
         (_, ended) = feed.fsm.events.freeze().events[-2:]
         assert (ended.data["status"], ended.data["exit_code"]) == ("failed", 7)
         start = feed.fsm.events.newest
         feed.report(replace(crashed, message="given up", final=True), task.id)
-        assert types(feed, start) == []
+        assert list_event_types(feed, start) == []
         feed.report(replace(crashed, restart_count=1, started_at_s=6.0), task.id)
-        assert types(feed, start) == ["container_started", "container_stopped"]
+        assert list_event_types(feed, start) == ["container_started", "container_stopped"]
 
-    def test_events_of_a_containers_life(self) -> None:
+    def test_container_lifecycle_changes_emit_events(self) -> None:
         feed = Feed()
         feed.add_nodes(1)
         feed.accepted(c.DeployApp(spec("web")))
@@ -203,7 +203,7 @@ class TestEmittedEvents:
         feed.report(running(), task.id)
         feed.accepted(c.DeleteApp("web"))
         feed.accepted(c.ReportTasks("n1", [], [task.id]))
-        assert types(feed, start) == [
+        assert list_event_types(feed, start) == [
             "container_created",
             "container_started",
             "container_health_changed",
@@ -222,4 +222,4 @@ def test_apps_are_created_and_deleted_with_events(level: int, expected: list[str
     feed = Feed(level=level)
     feed.accepted(c.DeployApp(spec(name="web")))
     feed.accepted(c.DeleteApp("web"))
-    assert [kind for kind in types(feed, EventPosition(0, 0)) if kind.startswith("app_")] == expected
+    assert [kind for kind in list_event_types(feed, EventPosition(0, 0)) if kind.startswith("app_")] == expected

@@ -1,4 +1,4 @@
-"""Feature levels: nodes propose only commands that all nodes support, and stop at entries that they do not support."""
+"""Tests feature levels: nodes propose only commands that all nodes support, and stop at unsupported entries."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ ROTATE = c.RotateTokenKey(b"key", 0.0)
 
 
 @pytest.fixture
-def newer(monkeypatch: pytest.MonkeyPatch) -> None:
+def newer_version(monkeypatch: pytest.MonkeyPatch) -> None:
     """Simulate a version that adds `RotateTokenKey` and the `message` of task statuses at level 2."""
     monkeypatch.setattr(feature_levels, "LEVEL", 2)
     monkeypatch.setattr(feature_levels, "COMMANDS_SINCE", {c.RotateTokenKey: 2})
@@ -41,7 +41,7 @@ def newer(monkeypatch: pytest.MonkeyPatch) -> None:
     )
 
 
-def node(feed: Feed, number: int, level: int) -> object:
+def start_node(feed: Feed, number: int, level: int) -> object:
     own_facts = replace(facts(number), feature_level=level)
     if f"n{number}" not in feed.state.nodes and isinstance(
         refusal := feed(c.AddNode(f"n{number}", own_facts)), Refusal
@@ -50,11 +50,11 @@ def node(feed: Feed, number: int, level: int) -> object:
     return feed(c.StartNode(f"n{number}", "b", own_facts))
 
 
-def founded() -> Feed:
+def make_level_one_cluster() -> Feed:
     return Feed(level=1)
 
 
-@pytest.mark.usefixtures("newer")
+@pytest.mark.usefixtures("newer_version")
 def test_a_command_needs_the_level_of_its_newest_part() -> None:
     assert feature_levels.compute_required_feature_level(c.DeployApp(spec("web"))) == 1
     assert feature_levels.compute_required_feature_level(ROTATE) == 2
@@ -90,12 +90,12 @@ def test_a_value_needs_the_level_that_introduced_its_type_for_the_field() -> Non
 
 
 def test_the_level_is_raised_once_all_nodes_support_it_and_never_lowered() -> None:
-    feed = founded()
-    node(feed, 1, 2)
-    node(feed, 2, 1)
+    feed = make_level_one_cluster()
+    start_node(feed, 1, 2)
+    start_node(feed, 2, 1)
     assert plan_feature_level_raise(feed.state) == []
     assert isinstance(feed(c.RaiseFeatureLevel(2)), Refusal)
-    node(feed, 2, 2)
+    start_node(feed, 2, 2)
     feed.accepted(*plan_feature_level_raise(feed.state))
     assert (feed.state.feature_level, plan_feature_level_raise(feed.state)) == (2, [])
     assert feed(c.RaiseFeatureLevel(1)) == Done()
@@ -103,17 +103,17 @@ def test_the_level_is_raised_once_all_nodes_support_it_and_never_lowered() -> No
 
 
 def test_a_node_with_a_lower_feature_level_cannot_join() -> None:
-    feed = founded()
-    node(feed, 1, 2)
+    feed = make_level_one_cluster()
+    start_node(feed, 1, 2)
     feed.accepted(c.RaiseFeatureLevel(2))
-    refusal = node(feed, 2, 1)
+    refusal = start_node(feed, 2, 1)
     assert isinstance(refusal, Refusal)
     assert refusal.message == "node 'n2' knows feature level 1, the cluster is at 2: upgrade it"
     again = feed(c.StartNode("n1", "b2", facts(1, feature_level=1)))
     assert isinstance(again, Refusal)
 
 
-@pytest.mark.usefixtures("newer")
+@pytest.mark.usefixtures("newer_version")
 async def test_commands_above_the_clusters_level_are_not_proposed() -> None:
     fsm = StateMachine()
 
@@ -128,19 +128,19 @@ async def test_commands_above_the_clusters_level_are_not_proposed() -> None:
     )
 
 
-def entry(number: int, command: Command, level: int) -> bytes:
+def make_entry(number: int, command: Command, level: int) -> bytes:
     made = Entry(id=CommandId("s", number), time_s=1.0, command=command, level=level)
     (data,) = encode(made)
     return data
 
 
-@pytest.mark.usefixtures("newer")
+@pytest.mark.usefixtures("newer_version")
 def test_an_entry_above_the_clusters_level_is_refused_on_every_node() -> None:
     fsm = StateMachine()
-    outcome = fsm.apply(1, entry(1, ROTATE, 2))
+    outcome = fsm.apply(1, make_entry(1, ROTATE, 2))
     assert isinstance(outcome, Refusal)
     assert fsm.fault is None
-    assert fsm.apply(2, entry(1, ROTATE, 2)) == outcome
+    assert fsm.apply(2, make_entry(1, ROTATE, 2)) == outcome
 
 
 def test_an_entry_of_a_newer_version_stops_the_state_machine_with_instructions() -> None:
@@ -150,7 +150,7 @@ def test_an_entry_of_a_newer_version_stops_the_state_machine_with_instructions()
         where: str
 
     fsm = StateMachine()
-    fsm.apply(1, entry(1, Teleport("mars"), 99))
+    fsm.apply(1, make_entry(1, Teleport("mars"), 99))
     assert fsm.fault is not None
     assert f"needs feature level 99, and this version knows {feature_levels.LEVEL}: upgrade this node" in fsm.fault
     assert fsm.index == 0
@@ -163,14 +163,14 @@ def test_an_unknown_command_with_a_supported_level_also_stops_the_state_machine(
         where: str
 
     fsm = StateMachine()
-    fsm.apply(1, entry(1, Teleport("mars"), 1))
+    fsm.apply(1, make_entry(1, Teleport("mars"), 1))
     assert fsm.fault is not None
     assert "Teleport" in fsm.fault
 
 
 async def test_a_snapshot_of_a_newer_level_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    feed = founded()
-    node(feed, 1, 2)
+    feed = make_level_one_cluster()
+    start_node(feed, 1, 2)
     feed.accepted(c.RaiseFeatureLevel(2))
     data = feed.fsm.freeze()()
     monkeypatch.setattr(feature_levels, "LEVEL", 1)
@@ -183,7 +183,7 @@ async def test_a_snapshot_of_a_newer_level_is_refused(monkeypatch: pytest.Monkey
 
 
 def test_entries_of_level_one_are_encoded_without_a_level() -> None:
-    assert msgspec.msgpack.decode(entry(1, ROTATE, 1)[1:]).get("level") is None
+    assert msgspec.msgpack.decode(make_entry(1, ROTATE, 1)[1:]).get("level") is None
 
 
 def test_the_first_command_may_use_the_level_that_it_sets() -> None:

@@ -1,4 +1,4 @@
-"""The fingerprint of the state: updated from the rows that an entry writes, and different after any divergence."""
+"""Tests that the state fingerprint is updated from the rows that an entry writes, and differs after any divergence."""
 
 from __future__ import annotations
 
@@ -42,21 +42,21 @@ def test_a_restored_machine_continues_with_the_same_fingerprints(seed: int, step
         assert restored.fingerprint == feed.fsm.fingerprint
 
 
-def follow(fsm: StateMachine, feed: Feed) -> None:
+def apply_missing_entries(fsm: StateMachine, feed: Feed) -> None:
     for index in range(fsm.index, len(feed.entries)):
         fsm.apply(index + 1, feed.entries[index])
 
 
 def test_a_divergence_remains_visible_after_the_row_is_overwritten() -> None:
     feed, other = make_random_feed(1, 30), StateMachine()
-    follow(other, feed)
+    apply_missing_entries(other, feed)
     assert other.fingerprint == feed.fsm.fingerprint
     feed.accepted(c.DeployApp(spec("odd", 1)))
-    follow(other, feed)
+    apply_missing_entries(other, feed)
     app = other.state.apps["odd"]
     other.state = replace(other.state, apps=other.state.apps.set("odd", replace(app, generation=7)))
     feed.accepted(c.DeleteApp("odd"))
-    follow(other, feed)
+    apply_missing_entries(other, feed)
     assert other.fingerprint.chain != feed.fsm.fingerprint.chain
 
 

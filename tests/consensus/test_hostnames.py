@@ -1,4 +1,4 @@
-"""A replica with data passes its hostname on to its successors."""
+"""Tests that a replica with data passes its hostname on to its successors."""
 
 import re
 
@@ -18,11 +18,11 @@ def deploy(*, level=LEVEL, **fields):
     feed = Feed(level=level)
     feed.add_nodes(1)
     feed.accepted(c.DeployApp(spec(**{"name": "mq", **fields})))
-    place(feed)
+    place_tasks(feed)
     return feed
 
 
-def place(feed):
+def place_tasks(feed):
     feed.accepted(c.PlaceTasks([c.Placement(task_id, "n1") for task_id in feed.state.unplaced_task_ids]))
 
 
@@ -31,7 +31,7 @@ def replace_replicas(feed):
     ids = [task.id for task in tasks]
     feed.accepted(c.RemoveTasks(ids), c.ReportTasks("n1", [], removed=ids))
     feed.accepted(c.CreateTasks(tasks[0].app, [task.slot for task in tasks]))
-    place(feed)
+    place_tasks(feed)
 
 
 def list_hostnames(feed):
@@ -84,7 +84,7 @@ def test_namespaces_have_different_hostnames():
         {**DATA, "level": 6},
     ],
 )
-def test_others_get_the_hostname_of_their_spec_or_engine(fields):
+def test_other_replicas_get_the_hostname_from_their_spec_or_engine(fields):
     assert set(list_hostnames(deploy(**fields))) == {None}
 
 

@@ -1,4 +1,4 @@
-"""Security policies decide where an image comes in, and nowhere else."""
+"""Tests that image security policies are enforced only when an image is first deployed."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from consensus.model.security_policy import SecurityPolicy, VulnerabilityExcepti
 from consensus.model.update_strategy import ABTesting, Simple, Variant
 from consensus.outcomes import Refusal
 from consensus.queries.apps.image_policy import list_image_policy_violations
-from tests.consensus.apply.test_deployment import advance, begin
+from tests.consensus.apply.test_deployment import advance_deployment, begin
 from tests.consensus.making import Feed, spec
 
 CLEAN, MEDIUM, HIGH = ("sha256:" + digit * 64 for digit in "123")
@@ -30,7 +30,7 @@ FINDINGS = {
 }
 
 
-def scan(key: str, findings: list[ImageVulnerability], *, data_s: float = 100.0) -> ImageScan:
+def make_scan(key: str, findings: list[ImageVulnerability], *, data_s: float = 100.0) -> ImageScan:
     return ImageScan(
         key=key,
         image="busybox",
@@ -47,46 +47,52 @@ def feed() -> Feed:
     made = Feed()
     made.accepted(c.CreateSecurityPolicy(SecurityPolicy(id="strict", block_on_severity="High", max_severity="low")))
     for digest, findings in FINDINGS.items():
-        made.accepted(c.RecordImageScan(scan(digest, findings)))
+        made.accepted(c.RecordImageScan(make_scan(digest, findings)))
     return made
 
 
-def refused(outcome: Any) -> str:
+def get_refusal_message(outcome: Any) -> str:
     assert isinstance(outcome, Refusal), outcome
     return outcome.message
 
 
 def test_an_image_with_severe_findings_is_refused_in_deploys_jobs_hooks_and_variants(feed: Feed) -> None:
     text = "security policy 'strict' refuses image busybox: it has the vulnerability CVE-2024-3 (High)"
-    assert refused(feed(c.DeployApp(spec(image_digest=HIGH)))) == text
-    assert refused(feed(c.CreateJob(JobSpec(name="j", image="busybox", image_digest=HIGH)))) == text
+    assert get_refusal_message(feed(c.DeployApp(spec(image_digest=HIGH)))) == text
+    assert get_refusal_message(feed(c.CreateJob(JobSpec(name="j", image="busybox", image_digest=HIGH)))) == text
     feed.accepted(c.DeployApp(spec(replicas=4, image_digest=MEDIUM)))
-    assert refused(feed(c.CreateDeployment("web", Change(image="busybox", image_digest=HIGH), execute=True))) == text
+    assert (
+        get_refusal_message(feed(c.CreateDeployment("web", Change(image="busybox", image_digest=HIGH), execute=True)))
+        == text
+    )
     hook = Simple(hooks=Hooks(pre=Hook(command="true", image="busybox", image_digest=HIGH)))
-    assert refused(feed(c.CreateDeployment("web", Change(replicas=4), hook, execute=True))) == text
+    assert get_refusal_message(feed(c.CreateDeployment("web", Change(replicas=4), hook, execute=True))) == text
     variants = [Variant(image="busybox", image_digest=digest, percentage=50) for digest in (CLEAN, HIGH)]
-    assert refused(feed(c.CreateDeployment("web", Change(), ABTesting(variants=variants), execute=True))) == text
+    assert (
+        get_refusal_message(feed(c.CreateDeployment("web", Change(), ABTesting(variants=variants), execute=True)))
+        == text
+    )
 
 
 def test_an_image_that_has_already_run_may_run_again(feed: Feed) -> None:
     """After a deploy, the policy becomes stricter: nothing that keeps the app alive is refused."""
     feed.accepted(c.DeployApp(spec(replicas=2, image_digest=MEDIUM)))
     rollout = begin(feed, Simple(), image="busybox", image_digest=CLEAN)
-    advance(feed, rollout, DeploymentAction.STEP, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
+    advance_deployment(feed, rollout, DeploymentAction.STEP, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
     feed.accepted(c.UpdateSecurityPolicy(SecurityPolicy(id="strict", max_severity="Low", block_on_severity="medium")))
-    refused(feed(c.DeployApp(spec("other", image_digest=MEDIUM))))
+    get_refusal_message(feed(c.DeployApp(spec("other", image_digest=MEDIUM))))
     feed.accepted(c.ScaleApp("web", 5))
     feed.accepted(c.RestartApp("web"))
     feed.accepted(c.RollbackDeployment(rollout))
     again = Change(spec=spec(image_digest=MEDIUM))
-    advance(feed, rollout, DeploymentAction.ROLLED_BACK)
+    advance_deployment(feed, rollout, DeploymentAction.ROLLED_BACK)
     feed.accepted(c.CreateDeployment("web", again, Simple(), execute=True))
     feed.accepted(c.DeleteApp("web"))
 
 
 def test_an_image_without_a_result_is_refused_unless_the_policy_allows_it(feed: Feed) -> None:
     unknown = spec(image_digest="sha256:" + "9" * 64)
-    assert refused(feed(c.DeployApp(unknown))).endswith("it was not scanned")
+    assert get_refusal_message(feed(c.DeployApp(unknown))).endswith("it was not scanned")
     feed.accepted(c.UpdateSecurityPolicy(SecurityPolicy(id="strict", unscanned="allow")))
     feed.accepted(c.DeployApp(unknown))
 
@@ -105,7 +111,7 @@ def test_a_policy_applies_to_its_namespaces_and_the_default_to_all_others(feed: 
     assert policies("other") == [("default", True)]
     feed.accepted(c.DeleteSecurityPolicy("default"))
     assert policies("other") == [("default", False)]
-    assert "built in" in refused(feed(c.DeleteSecurityPolicy("default")))
+    assert "built in" in get_refusal_message(feed(c.DeleteSecurityPolicy("default")))
 
 
 @pytest.mark.parametrize(
@@ -142,16 +148,16 @@ def test_an_image_stored_in_the_cluster_counts_as_local(feed: Feed) -> None:
     feed.accepted(c.DeployApp(spec(image_digest=CLEAN)))
     version = ImageVersion(digest=CLEAN, size_bytes=1, blobs=[CLEAN], holders=["node-1"])
     feed.accepted(c.PushImage(namespace="default", image="busybox", version=version))
-    assert "its registry, local, is not one of docker.io" in refused(
+    assert "its registry, local, is not one of docker.io" in get_refusal_message(
         feed(c.DeployApp(spec("other", image_digest=CLEAN)))
     )
 
 
 def test_findings_from_newer_vulnerability_databases_are_recorded_as_later_findings(feed: Feed) -> None:
     new = ImageVulnerability("CVE-2025-1", Severity.CRITICAL, True)
-    feed.accepted(c.RecordImageScan(scan(CLEAN, [new], data_s=200.0)))
+    feed.accepted(c.RecordImageScan(make_scan(CLEAN, [new], data_s=200.0)))
     assert feed.state.image_scans[CLEAN].later == ["CVE-2025-1"]
-    feed.accepted(c.RecordImageScan(scan(CLEAN, [], data_s=100.0)))
+    feed.accepted(c.RecordImageScan(make_scan(CLEAN, [], data_s=100.0)))
     assert feed.state.image_scans[CLEAN].findings == (new,)
-    feed.accepted(c.RecordImageScan(scan(CLEAN, [], data_s=300.0)))
+    feed.accepted(c.RecordImageScan(make_scan(CLEAN, [], data_s=300.0)))
     assert feed.state.image_scans[CLEAN].later == []

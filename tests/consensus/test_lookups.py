@@ -1,4 +1,4 @@
-"""Lookups, and the queries that use them, give what a scan of the tables gives."""
+"""Tests that index lookups, and the queries that use them, match a full scan of the tables."""
 
 import random
 

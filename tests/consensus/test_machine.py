@@ -1,4 +1,6 @@
-"""The state machine: it is deterministic, applies each command once, and keeps its indexes and snapshots complete."""
+"""Tests that the state machine is deterministic, applies each command once, and keeps its indexes and snapshots
+complete.
+"""
 
 from __future__ import annotations
 
@@ -174,15 +176,15 @@ def test_a_repeated_command_gets_its_refusal_again() -> None:
     assert feed.state.apps["web"].spec.replicas == 1
 
 
-def entry(session: str, number: int, command: c.AnyCommand, *, time_s: float = 1.0, below: int = 1) -> Entry:
+def make_entry(session: str, number: int, command: c.AnyCommand, *, time_s: float = 1.0, below: int = 1) -> Entry:
     return Entry(id=CommandId(session, number), answered_below=below, time_s=time_s, command=command)
 
 
 def test_acknowledged_outcomes_are_dropped_and_late_duplicates_are_refused() -> None:
     fsm = StateMachine()
-    (late,) = encode(entry("s", 1, c.DeployApp(spec("web"))))
+    (late,) = encode(make_entry("s", 1, c.DeployApp(spec("web"))))
     fsm.apply(1, late)
-    fsm.apply(2, *encode(entry("s", 2, c.DeleteApp("web"), below=2)))
+    fsm.apply(2, *encode(make_entry("s", 2, c.DeleteApp("web"), below=2)))
     outcome = fsm.apply(3, late)
     assert isinstance(outcome, Refusal)
     assert not fsm.state.apps
@@ -192,17 +194,17 @@ def test_acknowledged_outcomes_are_dropped_and_late_duplicates_are_refused() -> 
 def test_a_session_keeps_only_the_outcomes_that_its_proposer_may_still_need(below: int) -> None:
     fsm, last = StateMachine(), 2**62
     for number in (4, 1, 2, 5):
-        fsm.apply(fsm.index + 1, *encode(entry("s", number, c.DeleteApp("web"))))
-    fsm.apply(fsm.index + 1, *encode(entry("s", last, c.DeleteApp("web"), below=below)))
+        fsm.apply(fsm.index + 1, *encode(make_entry("s", number, c.DeleteApp("web"))))
+    fsm.apply(fsm.index + 1, *encode(make_entry("s", last, c.DeleteApp("web"), below=below)))
     assert list(fsm._sessions["s"].answers) == [number for number in (4, 1, 2, 5, last) if number >= below]
 
 
 def test_a_session_expires_an_hour_after_its_last_command() -> None:
     fsm = StateMachine()
-    fsm.apply(1, *encode(entry("old", 1, c.DeployApp(spec("a")), time_s=0.0)))
-    fsm.apply(2, *encode(entry("new", 1, c.DeployApp(spec("b")), time_s=SESSION_TTL_S - 1)))
+    fsm.apply(1, *encode(make_entry("old", 1, c.DeployApp(spec("a")), time_s=0.0)))
+    fsm.apply(2, *encode(make_entry("new", 1, c.DeployApp(spec("b")), time_s=SESSION_TTL_S - 1)))
     assert list(fsm._sessions) == ["old", "new"]
-    fsm.apply(3, *encode(entry("newer", 1, c.DeployApp(spec("c")), time_s=SESSION_TTL_S + 1)))
+    fsm.apply(3, *encode(make_entry("newer", 1, c.DeployApp(spec("c")), time_s=SESSION_TTL_S + 1)))
     assert list(fsm._sessions) == ["new", "newer"]
 
 
@@ -212,7 +214,7 @@ class TestParts:
     BIG = c.DeployApp(spec("big", 1, env={f"K{i}": "x" * 1000 for i in range(400)}))
 
     def pieces(self, session: str = "s", number: int = 1) -> list[bytes]:
-        pieces = encode(entry(session, number, self.BIG))
+        pieces = encode(make_entry(session, number, self.BIG))
         assert len(pieces) > 3
         assert all(len(piece) <= MAX_ENTRY_BYTES for piece in pieces)
         return pieces
@@ -251,7 +253,7 @@ class TestParts:
         *first, last = self.pieces("a")
         for i, piece in enumerate(first, 1):
             fsm.apply(i, piece)
-        fsm.apply(20, *encode(entry("b", 1, c.DeployApp(spec("small")))))
+        fsm.apply(20, *encode(make_entry("b", 1, c.DeployApp(spec("small")))))
         assert isinstance(fsm.apply(21, last), Deployed)
 
     def test_a_snapshot_between_two_parts_keeps_them(self) -> None:

@@ -1,4 +1,4 @@
-"""Differences of maps equal what reading all rows gives."""
+"""Tests that map diffs match a comparison of all rows."""
 
 from __future__ import annotations
 

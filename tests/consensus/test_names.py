@@ -1,4 +1,4 @@
-"""Resolution of names to row keys, compared with a model that identifies rows by namespace and name."""
+"""Tests the resolution of names to row keys, against a model that identifies rows by namespace and name."""
 
 from __future__ import annotations
 

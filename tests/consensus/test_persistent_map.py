@@ -1,4 +1,4 @@
-"""The map of the replicated state behaves as a dict that is copied before each change."""
+"""Tests that the persistent map behaves like a dict that is copied before each change."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Proposing commands: the outcome comes from the local replica, and a retry never applies a command twice."""
+"""Tests proposing commands: the outcome comes from the local replica, and a retry never applies a command twice."""
 
 from __future__ import annotations
 

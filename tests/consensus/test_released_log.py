@@ -1,4 +1,4 @@
-"""The log of a released version produces the same state today, byte for byte.
+"""Tests that replaying a released version's log produces the same state, byte for byte.
 
 Nodes of both versions compare their fingerprints during a rolling upgrade, and the state of a node that differs is
 replaced.

@@ -1,4 +1,6 @@
-"""Rows that a release can store have the bytes that it gives them, however their structs have grown since."""
+"""Tests that rows that a release can store are encoded exactly as in that release, although their structs have new
+fields.
+"""
 
 import enum
 import random

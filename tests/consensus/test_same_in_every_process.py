@@ -1,4 +1,4 @@
-"""The same entries produce the same state in every process, although hash seeds change the order of sets and tables.
+"""Tests that the same entries produce the same state in every process, regardless of hash seeds.
 
 Within one process the order is always the same, so a dependency on it shows only between processes. An example are the
 ids of tasks that replace those of a removed node: they depend on the order in which the tasks are created.

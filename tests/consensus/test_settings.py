@@ -1,4 +1,4 @@
-"""Replicated settings of the whole cluster (`hivemind admin config get` and `set`)."""
+"""Tests the replicated cluster-wide settings (`hivemind admin config get` and `set`)."""
 
 from __future__ import annotations
 

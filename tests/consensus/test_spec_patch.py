@@ -1,4 +1,4 @@
-"""Patches change exactly the paths that they name, and keep their meaning when they are combined and stored."""
+"""Tests that spec patches change exactly the paths that they name, also after being combined and stored."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Completeness of nouns in the replicated state: each missing part fails a test that names the file to change."""
+"""Tests that each resource type in the replicated state is fully registered. A failure names the file to change."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from consensus.store.tables import TABLES, find_command_table
 COMMANDS: tuple[type[Command], ...] = typing.get_args(commands.AnyCommand)
 
 
-def _subclasses(kind: type[Command]) -> set[type[Command]]:
-    return {kind, *(each for child in kind.__subclasses__() for each in _subclasses(child))}
+def _list_subclasses(kind: type[Command]) -> set[type[Command]]:
+    return {kind, *(each for child in kind.__subclasses__() for each in _list_subclasses(child))}
 
 
 def test_every_table_of_the_state_is_declared() -> None:
@@ -53,7 +53,7 @@ def test_every_command_can_be_in_an_entry() -> None:
     for module in pkgutil.iter_modules(commands.__path__):
         importlib.import_module(f"consensus.commands.{module.name}")
     abstract = {Command, CreateRow, UpdateRow, DeleteRow}
-    missing = {kind for kind in _subclasses(Command) - abstract if kind.__module__.startswith("consensus.")}
+    missing = {kind for kind in _list_subclasses(Command) - abstract if kind.__module__.startswith("consensus.")}
     missing -= set(COMMANDS)
     names = ", ".join(sorted(kind.__name__ for kind in missing))
     assert not missing, f"consensus/commands/__init__.py: add {names} to AnyCommand"

@@ -1,4 +1,4 @@
-"""Times in events are part of what all nodes must agree on, whatever their versions."""
+"""Tests the timestamp format of events, on which nodes of all versions must agree."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every stored timestamp is classified, and those that a fast clock has dated in the future are corrected."""
+"""Tests that every stored timestamp is classified, and that future timestamps from a fast clock are corrected."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Waits for conditions about the replica."""
+"""Tests waiting for conditions on the replicated state."""
 
 from __future__ import annotations
 

@@ -11,7 +11,7 @@ import pytest
 from tests.e2e.clusters import Clusters
 from tests.e2e.lab_cluster import LabCluster
 from tests.e2e.reached import count_responses
-from tests.integration.test_certificates import wait_served
+from tests.integration.test_certificates import wait_until_served
 from tests.lab.lab import Lab
 from tests.support.waiting import wait_until
 
@@ -49,7 +49,7 @@ def test_the_network_and_the_domains_work_after_a_restore(cluster: LabCluster, t
     cluster.post(1, "/deploy", {**web, "stop_grace_period": "200ms", "routes": [{"domain": DOMAIN}]})
     cluster.wait_running(1, "web", 3)
     old_ca = read_ca()
-    wait_served(cluster.nodes, DOMAIN, old_ca)
+    wait_until_served(cluster.nodes, DOMAIN, old_ca)
     run("admin", "backup", backup)
     shutil.copytree(first.data_dir / "identity", tmp_path / "keys/identity")
 
@@ -77,4 +77,4 @@ def test_the_network_and_the_domains_work_after_a_restore(cluster: LabCluster, t
     assert cluster.get(1, "/overlay")["encryption"] == "wireguard"
     wait_until(lambda: len(count_responses(first.address, 8088, 9)) == 3, 60, "answers of the replicas on all hosts")
     assert read_ca() != old_ca
-    wait_served(cluster.nodes, DOMAIN, read_ca())
+    wait_until_served(cluster.nodes, DOMAIN, read_ca())

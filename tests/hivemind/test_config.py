@@ -1,4 +1,4 @@
-"""Settings: which source wins, and what the errors say."""
+"""Tests the precedence of configuration sources, and configuration error messages."""
 
 import os
 from ipaddress import ip_network
@@ -189,7 +189,7 @@ def test_every_setting_can_be_given_in_every_way(tmp_path: Path, setting: Settin
     assert getattr(config, secret if secret in SECRETS else setting.field) == values[setting.name][1]
 
 
-def _member(folder: Path) -> Path:
+def _make_member_data_dir(folder: Path) -> Path:
     """A data-dir with an identity; the settings do not depend on its content."""
     (folder / "node/identity").mkdir(parents=True)
     (folder / "node/identity/identity.json").write_text("{}")
@@ -214,7 +214,7 @@ def _member(folder: Path) -> Path:
 def test_settings_for_the_first_start_do_not_block_later_starts(tmp_path: Path, given: dict[str, str]) -> None:
     with pytest.raises(ConfigError):
         load({"data_dir": str(tmp_path / "new"), **given}, {})
-    assert load({"data_dir": str(_member(tmp_path)), **given}, {}).first_start == tuple(given)
+    assert load({"data_dir": str(_make_member_data_dir(tmp_path)), **given}, {}).first_start == tuple(given)
 
 
 @pytest.mark.parametrize(("content", "words"), [(b"", "empty"), (b" \n", "empty"), (b"\xff\xfd", "text")])

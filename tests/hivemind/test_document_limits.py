@@ -1,4 +1,4 @@
-"""Small documents that stand for large ones are refused before they have grown, by every reader."""
+"""Tests that every parser rejects small documents that expand excessively, before expanding them."""
 
 from __future__ import annotations
 
@@ -68,11 +68,11 @@ def make_body(file: str, variables: str = "", **files: str) -> dict:
     return {"file": file, "variables": variables, "files": beside}
 
 
-def compose(file: str, variables: str = "", **files: str):
+def load_compose_project(file: str, variables: str = "", **files: str):
     return read_project("s", msgspec.convert(make_body(file, variables, **files), ComposeFiles))
 
 
-def archive(files: dict[str, str | bytes]) -> bytes:
+def make_archive(files: dict[str, str | bytes]) -> bytes:
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w:gz", compresslevel=1) as tar:
         for name, content in {"Chart.yaml": "name: c\nversion: 1.0.0", **files}.items():
@@ -84,11 +84,11 @@ def archive(files: dict[str, str | bytes]) -> bytes:
 
 
 READERS: dict[str, Callable[[Path], object]] = {
-    "compose file": lambda path: compose(path.read_text()),
+    "compose file": lambda path: load_compose_project(path.read_text()),
     "app or pipeline file": spec_file.read_body,
     "manifest": lambda path: list(read_documents(str(path))),
     "values": lambda path: load_values(str(path)),
-    "chart": lambda path: read_archive(archive({"values.yaml": path.read_text()})),
+    "chart": lambda path: read_archive(make_archive({"values.yaml": path.read_text()})),
 }
 
 
@@ -158,20 +158,24 @@ def test_all_yaml_is_loaded_in_one_place() -> None:
     assert found == {"consensus/encoding/bounded_yaml.py"}
 
 
-def services(body: str, count: int, first: str = "") -> str:
+def make_services_yaml(body: str, count: int, first: str = "") -> str:
     return f"services:\n  base: {{image: i, {first}}}\n" + "".join(f"  s{i}: {{{body}}}\n" for i in range(count))
 
 
 COMPOSE: dict[str, Callable[[], dict]] = {
-    "variables": lambda: make_body(services("", 0, f"command: ['{'$A' * 20_000}']"), f"A={LONG}"),
+    "variables": lambda: make_body(make_services_yaml("", 0, f"command: ['{'$A' * 20_000}']"), f"A={LONG}"),
     "variables of variables": lambda: make_body(
-        services("", 0), make_doubling_document("A0=x", "A{new}=$A{old}$A{old}")
+        make_services_yaml("", 0), make_doubling_document("A0=x", "A{new}=$A{old}$A{old}")
     ),
-    "nested defaults": lambda: make_body(services("", 0, f"command: ['{'${A:-' * 1100}{'}' * 1100}']")),
-    "variables that are passed on": lambda: make_body(services("image: i, environment: [A]", 200), f"A={LONG * 10}"),
-    "env_file": lambda: make_body(services("image: i, env_file: a.env", 200), a_env=f"A='{LONG}'\n#{LONG * 10}"),
-    "ranges of ports": lambda: make_body(services("", 0, f"ports: [{'1-65535,' * 500}]")),
-    "extends": lambda: make_body(services("extends: base", 200, f"command: [{LONG * 10}]")),
+    "nested defaults": lambda: make_body(make_services_yaml("", 0, f"command: ['{'${A:-' * 1100}{'}' * 1100}']")),
+    "variables that are passed on": lambda: make_body(
+        make_services_yaml("image: i, environment: [A]", 200), f"A={LONG * 10}"
+    ),
+    "env_file": lambda: make_body(
+        make_services_yaml("image: i, env_file: a.env", 200), a_env=f"A='{LONG}'\n#{LONG * 10}"
+    ),
+    "ranges of ports": lambda: make_body(make_services_yaml("", 0, f"ports: [{'1-65535,' * 500}]")),
+    "extends": lambda: make_body(make_services_yaml("extends: base", 200, f"command: [{LONG * 10}]")),
     "a chain of extends": lambda: make_body(
         make_doubling_document("services:\n  s0: {}", "  s{new}: {{extends: s{old}}}", 60)
     ),
@@ -180,7 +184,8 @@ COMPOSE: dict[str, Callable[[], dict]] = {
     ),
     "documents": lambda: make_body("--- {}\n" * 6000),
     "files of configs": lambda: make_body(
-        services("", 0) + "configs:\n" + "".join(f"  c{i}: {{file: a.txt}}\n" for i in range(500)), a_txt=LONG * 20
+        make_services_yaml("", 0) + "configs:\n" + "".join(f"  c{i}: {{file: a.txt}}\n" for i in range(500)),
+        a_txt=LONG * 20,
     ),
 }
 
@@ -196,12 +201,14 @@ def test_a_large_real_project_is_read() -> None:
     """300 services with 100 inherited variables and an env_file of 200, and a TURN server for both protocols."""
     base = "services:\n  base:\n    image: i\n    environment:\n" + "".join(f"      V{i}: $A\n" for i in range(100))
     ports = "ports: ['49152-65535:49152-65535/udp', '49152-65535:49152-65535']"
-    file = services("extends: {file: base.yml, service: base}, env_file: a.env", 300, ports)
-    read = compose(file, "A=a", base_yml=base, a_env="".join(f"E{i}=value\n" for i in range(200))).compose["services"]
+    file = make_services_yaml("extends: {file: base.yml, service: base}, env_file: a.env", 300, ports)
+    read = load_compose_project(file, "A=a", base_yml=base, a_env="".join(f"E{i}=value\n" for i in range(200))).compose[
+        "services"
+    ]
     assert (len(read["s299"]["environment"]), len(read["base"]["ports"])) == (300, 2 * 16_384)
 
 
-def deployment(name: str = "web", volumes: tuple = (), **container: object) -> dict:
+def make_deployment_manifest(name: str = "web", volumes: tuple = (), **container: object) -> dict:
     pod = {"containers": [{"name": "c", "image": "i", **container}], "volumes": list(volumes)}
     template = {"metadata": {"labels": {"a": "b"}}, "spec": pod}
     return {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name}, "spec": {"template": template}}
@@ -215,23 +222,25 @@ _FROM_MAP = {"configMapRef": {"name": "m"}}
 _LONG_VARIABLE = [{"name": "A", "value": LONG}]
 MANIFESTS = {
     "$(VAR) of variables": [
-        deployment(env=[{"name": f"A{i + 1}", "value": f"$(A{i})$(A{i})"} for i in range(40)]),
+        make_deployment_manifest(env=[{"name": f"A{i + 1}", "value": f"$(A{i})$(A{i})"} for i in range(40)]),
     ],
-    "$(VAR) in args": [deployment(env=_LONG_VARIABLE, args=["$(A)" * 20_000])],
+    "$(VAR) in args": [make_deployment_manifest(env=_LONG_VARIABLE, args=["$(A)" * 20_000])],
     "$(VAR) in subPathExpr": [
-        deployment(env=_LONG_VARIABLE, volumeMounts=[{"name": "v", "mountPath": "/v", "subPathExpr": "$(A)" * 20_000}])
+        make_deployment_manifest(
+            env=_LONG_VARIABLE, volumeMounts=[{"name": "v", "mountPath": "/v", "subPathExpr": "$(A)" * 20_000}]
+        )
     ],
     "envFrom of long values": [
         config_map({"A": LONG * 20}),
-        deployment(envFrom=[{**_FROM_MAP, "prefix": f"P{i}"} for i in range(2000)]),
+        make_deployment_manifest(envFrom=[{**_FROM_MAP, "prefix": f"P{i}"} for i in range(2000)]),
     ],
     "envFrom with a long prefix": [
         config_map({f"K{i}": "" for i in range(2000)}),
-        deployment(envFrom=[{**_FROM_MAP, "prefix": LONG * 10}]),
+        make_deployment_manifest(envFrom=[{**_FROM_MAP, "prefix": LONG * 10}]),
     ],
     "mounted files": [
         config_map({f"K{i}": "" for i in range(2000)}),
-        deployment(
+        make_deployment_manifest(
             volumes=({"name": "v", "configMap": {"name": "m"}},),
             volumeMounts=[{"name": "v", "mountPath": f"/{'m' * 200}{i}"} for i in range(2000)],
         ),
@@ -252,13 +261,13 @@ def long_header(size: int) -> bytes:
 
 
 def nested_charts(levels: int) -> bytes:
-    return archive({"charts/c.tgz": nested_charts(levels - 1)} if levels else {})
+    return make_archive({"charts/c.tgz": nested_charts(levels - 1)} if levels else {})
 
 
 ARCHIVES: dict[str, Callable[[], bytes]] = {
     "zeros": lambda: gzip.compress(bytes(1 << 20)) * 2000,
-    "packed subcharts": lambda: archive(
-        dict.fromkeys((f"charts/{i}.tgz" for i in range(9)), archive({"a": bytes(9 << 20)}))
+    "packed subcharts": lambda: make_archive(
+        dict.fromkeys((f"charts/{i}.tgz" for i in range(9)), make_archive({"a": bytes(9 << 20)}))
     ),
     "deep subcharts": lambda: nested_charts(30),
     "a long header": lambda: gzip.compress(long_header(2 << 20)),
@@ -309,7 +318,7 @@ def test_a_long_header_is_refused_before_it_is_read() -> None:
 
 @pytest.mark.slow
 async def test_template_output_is_limited_before_the_daemon_gets_it() -> None:
-    chart = archive({"templates/NOTES.txt": '{{ repeat 20000000 "x" }}'})
+    chart = make_archive({"templates/NOTES.txt": '{{ repeat 20000000 "x" }}'})
     with pytest.raises(ChartError, match="the rendered chart has more than 16 MiB"):
         await render_in_child_process(
             ChartRenderRequest(archive=chart, values={}, name="r", namespace="default", revision=1)

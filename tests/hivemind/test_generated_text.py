@@ -1,4 +1,4 @@
-"""Users' text stays text in mail, syslog messages, YAML, and a container's resolver files."""
+"""Tests that user text is escaped in mail, syslog messages, YAML and container resolver files."""
 
 from __future__ import annotations
 

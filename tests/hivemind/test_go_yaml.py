@@ -1,4 +1,7 @@
-"""YAML is read and written as Helm does it. The values are those of `helm template` with `fromYaml` and `toYaml`."""
+"""Tests that YAML is parsed and written as in Helm.
+
+Expected values come from `helm template` with `fromYaml` and `toYaml`.
+"""
 
 from __future__ import annotations
 

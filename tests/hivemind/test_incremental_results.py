@@ -1,4 +1,4 @@
-"""What the loops keep current by changes equals what they would compute from the whole state.
+"""Tests that incrementally updated results equal a full recomputation from the state.
 
 Each follower sees the same random history. It misses some states, as a slow loop does, and the history has restored
 snapshots, also older ones.
@@ -269,6 +269,6 @@ def test_incremental_results_equal_a_full_computation(seed):
 
 
 @pytest.mark.parametrize("follower", FOLLOWERS, ids=lambda follower: follower.__name__)
-def test_histories_give_each_follower_several_results(follower):
+def test_random_histories_change_each_incremental_result(follower):
     results = {repr(fresh) for seed in range(4) for _, fresh in follower(make_history(seed))}
     assert len(results) > 1

@@ -1,4 +1,4 @@
-"""No list or map of a spec makes the work of a deploy grow faster than its length.
+"""Tests that the work of a deploy grows at most linearly with the length of any list or map in its spec.
 
 Each field is tried in turn, through the API, the state machine, the scheduler, and the pure parts of a node.
 """

@@ -1,4 +1,4 @@
-"""What the daemon asks of systemd, and tells it, when it stops."""
+"""Tests the daemon's queries and notifications to systemd when it stops."""
 
 import socket
 
@@ -11,7 +11,7 @@ from hivemind.observability import systemd_notify
     ("script", "expected"),
     [("echo stopping; exit 1", True), ("echo running", False), ("echo degraded; exit 1", False), (None, False)],
 )
-async def test_only_the_state_stopping_is_a_shutdown(tmp_path, monkeypatch, script, expected):
+async def test_only_the_systemd_state_stopping_counts_as_a_shutdown(tmp_path, monkeypatch, script, expected):
     if script is not None:
         (tmp_path / "systemctl").write_text(f'#!/bin/sh\n[ "$*" = is-system-running ] || exit 2\n{script}\n')
         (tmp_path / "systemctl").chmod(0o755)
@@ -32,7 +32,7 @@ def test_a_handover_extends_the_stop_timeout(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize(("job", "expected"), [("stop", True), ("restart", False)])
-async def test_a_daemon_follows_only_a_restart(tmp_path, monkeypatch, job, expected):
+async def test_a_stop_is_distinguished_from_a_restart(tmp_path, monkeypatch, job, expected):
     script = f'#!/bin/sh\n[ "$1" = list-jobs ] && echo "412 hivemind.service {job} running" || echo running\n'
     (tmp_path / "systemctl").write_text(script)
     (tmp_path / "systemctl").chmod(0o755)

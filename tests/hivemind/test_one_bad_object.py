@@ -1,4 +1,4 @@
-"""Whatever field of one object makes code raise, the loops over all objects still serve the others.
+"""Tests that an exception caused by one object does not keep reconcile loops from handling the others.
 
 Each field of each kind of spec is poisoned in turn, so that a new field, and a new stage of the leader, are included.
 """
@@ -71,7 +71,7 @@ def list_bad_specs(state, kind):
     return [each for each in specs if isinstance(each, kind)]
 
 
-def serve_good(state):
+def serve_valid_app(state):
     """Return what the leader and the nodes do for the good objects."""
     plans = ReconcilerStages(
         NodeObserver("n1", OrchestratorConfig()), OrchestratorConfig(), NodeLoadAndCoordinates, state
@@ -97,7 +97,7 @@ def serve_good(state):
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", [AppSpec, JobSpec, BackupSpec, PipelineSpec])
 def test_an_invalid_field_in_one_object_does_not_block_the_others(kind):
-    expected, reported = serve_good(make_cluster()), set()
+    expected, reported = serve_valid_app(make_cluster()), set()
     for work in ("placed", "CreateTasks", "ScheduleRun", "BeginBackup", "SchedulePipeline", "RouteTarget", "good rule"):
         assert any(work in each for each in expected), work
     for field in (name for name in kind.__struct_fields__ if name not in IDENTITY):
@@ -107,7 +107,7 @@ def test_an_invalid_field_in_one_object_does_not_block_the_others(kind):
             # Derived values were computed before the field was poisoned.
             getattr(bad, "__dict__", {}).clear()
         with record_failures() as errors:
-            assert serve_good(state) >= expected, field
+            assert serve_valid_app(state) >= expected, field
         assert all("bad" in unit for unit in errors), (field, errors)
         reported |= errors.keys()
     assert reported, "no poisoned field was read"

@@ -1,4 +1,4 @@
-"""Users' own modules with the names of Hivemind's packages, beside a program and on PYTHONPATH."""
+"""Tests imports when user modules with the names of Hivemind's packages are next to a program or on PYTHONPATH."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def foreign_modules(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def run(folder: Path, *argv: str | Path) -> str:
+def run_program(folder: Path, *argv: str | Path) -> str:
     """The program's standard output. The program must succeed."""
     environment = {**clean_environment(), "PYTHONPATH": f"{folder}:{ROOT}"}
     done = subprocess.run(argv, cwd=folder, env=environment, capture_output=True, text=True, check=False)
@@ -44,10 +44,12 @@ def test_the_client_works_alongside_foreign_modules(foreign_modules: Path) -> No
         "import hivemind.client.exec\n"
         "with SyncClient('http://127.0.0.1:4483') as client: print(client.server)\n"
     )
-    assert run(foreign_modules, sys.executable, program) == "http://127.0.0.1:4483\n"
+    assert run_program(foreign_modules, sys.executable, program) == "http://127.0.0.1:4483\n"
 
 
 def test_the_command_imports_its_own_packages(foreign_modules: Path) -> None:
-    assert "--data-dir" in run(foreign_modules, sys.executable, "-m", "hivemind", "daemon", "--help")
+    assert "--data-dir" in run_program(foreign_modules, sys.executable, "-m", "hivemind", "daemon", "--help")
     install_finder = f"from hivemind import package_import_priority as own; own.install_finder(); {DAEMON}"
-    assert run(foreign_modules, sys.executable, "-c", install_finder).strip() == str(ROOT / "consensus/store/state.py")
+    assert run_program(foreign_modules, sys.executable, "-c", install_finder).strip() == str(
+        ROOT / "consensus/store/state.py"
+    )

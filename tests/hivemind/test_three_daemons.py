@@ -1,4 +1,7 @@
-"""The core of the product on real processes. It is not in `tests/integration`, so that the default run has it."""
+"""Tests the core features on three real daemons.
+
+It is outside `tests/integration` so that the default run includes it.
+"""
 
 from contextlib import aclosing
 
@@ -19,7 +22,7 @@ async def deploy_and_receive_event(cluster, app, *, at, subscriber):
                     return
 
 
-def test_three_daemons_join_deploy_stream_events_and_survive_their_leader(cluster):
+def test_three_daemons_join_deploy_stream_events_and_survive_a_leader_failure(cluster):
     three = cluster(nodes=3)
     wait_all_voting(three)
     web = Sleeper("web")

@@ -1,4 +1,4 @@
-"""All daemons are killed with SIGKILL at the same time, and started again."""
+"""Tests recovery after all daemons are killed with SIGKILL at the same time and restarted."""
 
 from __future__ import annotations
 

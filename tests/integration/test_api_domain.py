@@ -1,4 +1,4 @@
-"""The dashboard and the API at a domain, with the real HAProxy and a certificate of an ACME server."""
+"""Tests serving the dashboard and the API at a domain, with the real HAProxy and an ACME certificate."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pathlib import Path
 import httpx2
 import pytest
 
-from tests.integration.test_certificates import use, wait_served
+from tests.integration.test_certificates import configure_acme, wait_until_served
 from tests.support.cluster import API_PORT, PEER_PORT, Cluster, Node, clean_environment
 from tests.support.pebble import pebble
 from tests.support.waiting import wait_until
@@ -87,10 +87,10 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         Cluster(nodes=2, data_dir=folder / "cluster", options=options) as cluster,
         pebble(folder / "pebble", PEBBLE_WFE_NONCEREJECT="0") as server,
     ):
-        use(cluster, server)
+        configure_acme(cluster, server)
         server.lead(DOMAIN, [node.address for node in cluster.nodes])
         assert cluster.cli(1, "admin", "config", "set", "domains.api", DOMAIN).returncode == 0
-        wait_served(cluster.nodes, DOMAIN, server.root)
+        wait_until_served(cluster.nodes, DOMAIN, server.root)
         (folder / "root.pem").write_text(server.root)
         yield Site(cluster, folder / "root.pem")
 

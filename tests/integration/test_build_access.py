@@ -1,4 +1,4 @@
-"""A build on a real engine gets no image of another namespace, however its Dockerfile names it."""
+"""Tests that a build on a real engine cannot use another namespace's image, however its Dockerfile refers to it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,9 @@ from tests.support.images import BUSYBOX_IMAGE
 pytestmark = pytest.mark.docker
 
 
-def test_images_of_others_are_refused(docker_host: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_build_cannot_use_images_of_other_namespaces(
+    docker_host: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("DOCKER_HOST", docker_host)
     monkeypatch.delattr(registry_bridge, "open_registry_proxy")
     folder = tmp_path / "context"

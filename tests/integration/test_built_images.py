@@ -1,4 +1,4 @@
-"""What images contain that a real engine builds from other services' images and from repositories."""
+"""Tests images that a real engine builds from other services' images and from git repositories."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.images import BUSYBOX_IMAGE
 pytestmark = [pytest.mark.docker, pytest.mark.soak, needs_lfs]
 
 
-def test_builds_support_bases_repositories_submodules_and_lfs(
+def test_builds_support_base_images_repositories_submodules_and_lfs(
     docker_host: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("DOCKER_HOST", docker_host)

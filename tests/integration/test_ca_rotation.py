@@ -1,4 +1,4 @@
-"""The CA is rotated on three nodes under requests: none fails, pinned clients follow, and the old CA is refused."""
+"""Tests CA rotation on three nodes under load: no request fails, pinned clients switch, and the old CA is rejected."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A catalogue app whose tag moves in a registry, on a real daemon with Docker."""
+"""Tests upgrading a catalogue app whose image tag changes in a registry, on a real daemon with Docker."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ TEMPLATE = """services:
 SERVER = ("sh", "-c", "trap 'exit 0' TERM; sleep 600 & wait")
 
 
-def test_only_a_request_upgrades_and_a_failed_image_is_not_retried(docker_host: str, tmp_path: Path) -> None:
+def test_an_app_is_upgraded_only_on_request_and_a_failed_image_is_not_retried(docker_host: str, tmp_path: Path) -> None:
     with (
         Registry() as registry,
         Cluster(nodes=1, data_dir=tmp_path / "cluster", runtime="docker", docker_host=docker_host) as cluster,

@@ -1,4 +1,4 @@
-"""Domains get certificates from an ACME server, on every node, also when the node that asked for them is lost."""
+"""Tests that domains get ACME certificates on every node, also when the node that ordered them is lost."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ pytestmark = [pytest.mark.pebble, pytest.mark.haproxy]
 HTTP_PORT, HTTPS_PORT = 80, 443
 
 
-def use(cluster: Cluster, server: Pebble) -> None:
+def configure_acme(cluster: Cluster, server: Pebble) -> None:
     with cluster.client(1) as client:
         answer = client.post("/api/config-files", json={"name": "acme-ca", "content": server.ca})
         if answer.status_code == 409:
@@ -47,12 +47,12 @@ def deploy(cluster: Cluster, name: str, *domains: str) -> None:
         assert answer.status_code < 300, answer.text
 
 
-def listed(cluster: Cluster, node: Node) -> dict[str, dict[str, Any]]:
+def list_certificates(cluster: Cluster, node: Node) -> dict[str, dict[str, Any]]:
     with cluster.client(node.number) as client:
         return {each["name"]: each for each in client.get("/api/certificates").json()["data"]["certificates"]}
 
 
-def served(node: Node, domain: str, root: str) -> x509.Certificate:
+def fetch_served_certificate(node: Node, domain: str, root: str) -> x509.Certificate:
     """The certificate that a client with the CA `root` gets for `domain` at `node`. Raises OSError."""
     context = ssl.create_default_context(cadata=root)
     with (
@@ -84,11 +84,11 @@ def files_with(text: bytes, folder: Path) -> list[Path]:
     return found
 
 
-def wait_served(nodes: Sequence[Node], domain: str, root: str) -> x509.Certificate:
+def wait_until_served(nodes: Sequence[Node], domain: str, root: str) -> x509.Certificate:
     """Wait until all `nodes` serve the same certificate."""
 
     def same() -> x509.Certificate | None:
-        found = {served(node, domain, root) for node in nodes}
+        found = {fetch_served_certificate(node, domain, root) for node in nodes}
         return found.pop() if len(found) == 1 else None
 
     found = wait_until(same, 60, f"{domain} at all nodes", errors=(OSError,), poll_s=0.2)
@@ -108,7 +108,7 @@ def test_a_new_leader_continues_with_the_same_acme_order(three: Cluster, tmp_pat
     """The leader is killed while the server checks the domain."""
     slow = {"PEBBLE_VA_NOSLEEP": "0", "PEBBLE_VA_SLEEPTIME": "5", "PEBBLE_WFE_NONCEREJECT": "0"}
     with pebble(tmp_path / "pebble", http_port=HTTP_PORT, **slow) as server:
-        use(three, server)
+        configure_acme(three, server)
         # The server would find an error if it asked a node that is gone.
         chief, others = point_domain_at_followers(three, server, "late.example.com")
         deploy(three, "late", "late.example.com")
@@ -117,11 +117,11 @@ def test_a_new_leader_continues_with_the_same_acme_order(three: Cluster, tmp_pat
             # On a busy machine, there can be an election at any time.
             chief, others = point_domain_at_followers(three, server, "late.example.com")
         chief.kill9()
-        wait_served(others, "late.example.com", server.root)
+        wait_until_served(others, "late.example.com", server.root)
         text = server.log.read_text()
         assert text.count("POST /order-plz") == 1, text
         chief.start()
-        wait_served(three.nodes, "late.example.com", server.root)
+        wait_until_served(three.nodes, "late.example.com", server.root)
         wait_all_voting(three)
         with three.client(others[0].number) as client:
             client.delete("/api/apps/late").raise_for_status()
@@ -130,22 +130,22 @@ def test_a_new_leader_continues_with_the_same_acme_order(three: Cluster, tmp_pat
 def test_domains_get_certificates_which_are_renewed(three: Cluster, tmp_path: Path) -> None:
     cluster = three
     with pebble(tmp_path / "pebble", http_port=HTTP_PORT, lifetime_s=45, PEBBLE_WFE_NONCEREJECT="30") as server:
-        use(cluster, server)
+        configure_acme(cluster, server)
         server.lead("shop.example.com", [node.address for node in cluster.nodes])
         deploy(cluster, "shop", "shop.example.com", "nowhere.example.com")
-        first = wait_served(cluster.nodes, "shop.example.com", server.root)
+        first = wait_until_served(cluster.nodes, "shop.example.com", server.root)
 
         for node in cluster.nodes:
             assert files_with(private_key(cluster, node), cluster.data_dir) == []
 
         # The server finds no address for the other one.
         def reason() -> str:
-            return str(listed(cluster, cluster.node(3))["nowhere.example.com"]["reason"])
+            return str(list_certificates(cluster, cluster.node(3))["nowhere.example.com"]["reason"])
 
         wait_until(lambda: "nowhere.example.com" in reason(), 60, reason)
 
         def renewed() -> bool:
-            now = served(cluster.node(2), "shop.example.com", server.root)
+            now = fetch_served_certificate(cluster.node(2), "shop.example.com", server.root)
             return now.serial_number != first.serial_number and now.not_valid_before_utc < first.not_valid_after_utc
 
         wait_until(renewed, 90, "another certificate before the first expires", poll_s=0.5)
@@ -161,7 +161,7 @@ def test_a_wildcard_is_served_after_lego_has_set_its_record(tmp_path: Path) -> N
         pebble(tmp_path / "pebble", dns=names.dns) as server,
         Cluster(data_dir=tmp_path / "cluster", nodes=1) as cluster,
     ):
-        use(cluster, server)
+        configure_acme(cluster, server)
         (tmp_path / "dns.env").write_text(names.variables)
         for command in (
             f"secret create dns-login {tmp_path / 'dns.env'}",
@@ -172,6 +172,6 @@ def test_a_wildcard_is_served_after_lego_has_set_its_record(tmp_path: Path) -> N
             done = cluster.cli(1, *command.split())
             assert done.returncode == 0, done.stderr
         deploy(cluster, "shop", "*.example.com")
-        wait_served(cluster.nodes, "any.example.com", server.root)
+        wait_until_served(cluster.nodes, "any.example.com", server.root)
         assert names.find("_acme-challenge.example.com") == []
         assert files_with(TSIG_SECRET.encode(), cluster.data_dir) == []

@@ -1,4 +1,4 @@
-"""Real daemons at new addresses: a clone stays out, and a cluster whose machines have all moved forms again."""
+"""Tests real daemons at new addresses: a cloned node is rejected, and a cluster recovers after all addresses change."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ def assert_refused(clone: Node) -> None:
     assert "link_up" not in clone.log.read_text()
 
 
-def read(cluster: Cluster, path: str) -> dict[str, str]:
+def read_alerts_or_addresses(cluster: Cluster, path: str) -> dict[str, str]:
     """Return the messages of the alerts, or the addresses of the nodes, by ID."""
     with cluster.client(1) as client:
         rows = client.get(f"/api/{path}").json()["data"][path]
     return {each["id"]: each["message" if path == "alerts" else "address"] for each in rows}
 
 
-def move_all(cluster: Cluster) -> None:
+def change_all_addresses(cluster: Cluster) -> None:
     for node in cluster.nodes:
         node.kill9()
     for node, address in zip(cluster.nodes, free_addresses(3, (API_PORT, PEER_PORT)), strict=True):
@@ -46,15 +46,17 @@ def move_all(cluster: Cluster) -> None:
         node.start()
     wait_all_voting(cluster)
     expected = {node.name: node.address for node in cluster.nodes}
-    wait_until(lambda: read(cluster, "nodes") == expected, 60, "the new addresses")
+    wait_until(lambda: read_alerts_or_addresses(cluster, "nodes") == expected, 60, "the new addresses")
 
 
-def test_a_clone_stays_out_while_its_original_restarts(cluster: Cluster, tmp_path: Path) -> None:
+def test_a_cloned_node_is_rejected_while_its_original_restarts(cluster: Cluster, tmp_path: Path) -> None:
     original = followers(cluster)[-1]
     with open_clone(original, tmp_path) as clone:
         assert_refused(clone)
         alert = f"node-cloned.{original.name}"
-        message = wait_until(lambda: read(cluster, "alerts").get(alert), 30, "the alert", errors=NOT_YET)
+        message = wait_until(
+            lambda: read_alerts_or_addresses(cluster, "alerts").get(alert), 30, "the alert", errors=NOT_YET
+        )
         assert f"running at {original.address}:" in message
         assert f"started at {clone.address}:" in message
 
@@ -62,11 +64,11 @@ def test_a_clone_stays_out_while_its_original_restarts(cluster: Cluster, tmp_pat
         assert_refused(clone)
         original.start()
         wait_all_voting(cluster)
-        assert read(cluster, "nodes")[original.name] == original.address
+        assert read_alerts_or_addresses(cluster, "nodes")[original.name] == original.address
 
 
 def test_the_members_find_each_other_after_all_addresses_have_changed(cluster: Cluster) -> None:
-    move_all(cluster)
+    change_all_addresses(cluster)
 
 
 @pytest.mark.soak
@@ -79,4 +81,4 @@ def test_clones_and_address_changes_are_handled_during_an_upgrade(tmp_path: Path
         # The clone is the only daemon of the new version.
         with open_clone(cluster.node(2), tmp_path) as clone:
             assert_refused(clone)
-        move_all(cluster)
+        change_all_addresses(cluster)

@@ -1,4 +1,4 @@
-"""The command line with real daemons: exit codes, output and the stored token."""
+"""Tests the CLI against real daemons: exit codes, output and the stored token."""
 
 from __future__ import annotations
 
@@ -157,7 +157,10 @@ class TestOutput:
             return done.stdout
 
         def are_alike() -> bool:
-            return bool(_shape(json.loads(run("--output", "json"))) == _shape(yaml.safe_load(run("-o", "yaml"))))
+            return bool(
+                _describe_json_shape(json.loads(run("--output", "json")))
+                == _describe_json_shape(yaml.safe_load(run("-o", "yaml")))
+            )
 
         # What they show may change between them.
         wait_until(are_alike, 30, "the same fields in JSON and YAML")
@@ -174,11 +177,11 @@ class TestOutput:
         assert three.cli(1, "version").stdout.count(".") == 2
 
 
-def _shape(value: Any) -> Any:
+def _describe_json_shape(value: Any) -> Any:
     if isinstance(value, dict):
-        return {key: _shape(item) for key, item in value.items()}
+        return {key: _describe_json_shape(item) for key, item in value.items()}
     if isinstance(value, list):
-        return [_shape(item) for item in value]
+        return [_describe_json_shape(item) for item in value]
     return type(value).__name__ if not isinstance(value, int | float) else "number"
 
 
@@ -325,7 +328,7 @@ class TestContainerExec:
     def test_a_terminal_forwards_its_size_and_keys(self, exec_command: Asked) -> None:
         argv, env = exec_command
         master, slave = pty.openpty()
-        resize(slave, 33, 101)
+        resize_terminal(slave, 33, 101)
         before = termios.tcgetattr(slave)
         running = subprocess.Popen(
             [*argv, "-it", env["CONTAINER"], "sh"],
@@ -338,7 +341,7 @@ class TestContainerExec:
         try:
             os.write(master, b"stty size; echo ready-$((1+1))\n")
             assert "33 101" in read_until(master, "ready-2")
-            resize(slave, 44, 55)
+            resize_terminal(slave, 44, 55)
             os.kill(running.pid, 28)
             wait_for_size(master, "44 55")
             # Ctrl-C interrupts the remote command, not the command line.
@@ -356,7 +359,7 @@ class TestContainerExec:
             os.close(slave)
 
 
-def resize(fd: int, rows: int, columns: int) -> None:
+def resize_terminal(fd: int, rows: int, columns: int) -> None:
     fcntl.ioctl(fd, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))
 
 

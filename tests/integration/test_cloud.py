@@ -1,4 +1,4 @@
-"""A cluster with machines at EC2, which is moto. The request goes to a follower, and the leader asks the provider."""
+"""Tests cloud machines on EC2, simulated by moto. The request goes to a follower, and the leader calls the provider."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.conformance.shapes import Allowed, differences
 from tests.hivemind.cloud.ec2 import ec2
 from tests.hivemind.cloud.servers import Server, served
 from tests.hivemind.cloud.test_hetzner import Servers
-from tests.hivemind.cloud.test_prices import offer
+from tests.hivemind.cloud.test_prices import make_aws_offer
 from tests.hivemind.manual.followed import pages
 from tests.hivemind.manual.reader import Reader
 from tests.support.cli import command_line
@@ -31,7 +31,7 @@ def test_a_machine_is_created_listed_and_deleted(tmp_path: Path) -> None:
         Cluster(nodes=2, data_dir=tmp_path / "cluster", options=options) as cluster,
     ):
         _follow(cluster, tmp_path, url)
-        _read(cluster, tmp_path)
+        _run_manual_page(cluster, tmp_path)
 
 
 def _with_prices(moto: str) -> Server:
@@ -39,7 +39,7 @@ def _with_prices(moto: str) -> Server:
 
     def answer(request: httpx2.Request, match: Any) -> Any:
         if "x-amz-target" in request.headers:
-            return {"PriceList": [offer("t3.micro", "0.0104000000")]}
+            return {"PriceList": [make_aws_offer("t3.micro", "0.0104000000")]}
         headers = {name: request.headers[name] for name in ("authorization", "content-type")}
         return httpx2.post(moto, content=request.content, headers=headers, timeout=30.0, trust_env=False)
 
@@ -93,7 +93,7 @@ def _follow(cluster: Cluster, folder: Path, endpoint: str) -> None:
     ask("cloud-provider", "delete", "aws")
 
 
-def _read(cluster: Cluster, folder: Path) -> None:
+def _run_manual_page(cluster: Cluster, folder: Path) -> None:
     """The page of the manual, with a server like Hetzner's."""
     with served(Servers(), "127.0.0.1") as url:
         words = {

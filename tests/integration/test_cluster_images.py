@@ -1,4 +1,4 @@
-"""Images that the cluster holds, by the command line: pushed, built, deployed and removed."""
+"""Tests pushing, building, deploying and removing images in the cluster's registry with the CLI."""
 
 from __future__ import annotations
 

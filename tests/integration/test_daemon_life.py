@@ -1,4 +1,4 @@
-"""Starting and stopping daemons, and leaving a cluster."""
+"""Tests starting and stopping daemons, and leaving a cluster."""
 
 from __future__ import annotations
 
@@ -286,7 +286,7 @@ def wait_gone(cluster: Cluster, number: int, gone: Node) -> None:
 
 
 def wait_voter_count(cluster: Cluster, numbers: list[int], count: int) -> None:
-    wait_until(lambda: _voters(cluster, numbers) == {count}, 60, f"{count} voters", errors=NOT_YET)
+    wait_until(lambda: _read_voter_counts(cluster, numbers) == {count}, 60, f"{count} voters", errors=NOT_YET)
 
 
 def _node_ids(cluster: Cluster, number: int) -> set[str]:
@@ -294,5 +294,5 @@ def _node_ids(cluster: Cluster, number: int) -> set[str]:
         return {node["id"] for node in client.get("/api/nodes").json()["data"]["nodes"]}
 
 
-def _voters(cluster: Cluster, numbers: list[int]) -> set[int]:
+def _read_voter_counts(cluster: Cluster, numbers: list[int]) -> set[int]:
     return {len(status(cluster, number).get("voters", ())) for number in numbers}

@@ -1,4 +1,4 @@
-"""Damaged files of a stopped node, in a cluster of three daemons.
+"""Tests restarting a node whose files were damaged while it was stopped, in a cluster of three daemons.
 
 The node must either start with its complete state, or end with a message that names the file and the remedy. The other
 nodes must not be affected. With the original files, the node must work as before.
@@ -34,7 +34,7 @@ def write(cluster: Cluster, number: int, name: str) -> None:
         assert client.post("/api/volumes/create", json={"name": name}).status_code == 201
 
 
-def volumes(cluster: Cluster, number: int) -> set[str]:
+def list_local_volumes(cluster: Cluster, number: int) -> set[str]:
     """The volumes in the node's own State."""
     with cluster.client(number, timeout_s=30) as client:
         answer = client.get("/api/volumes", params={"limit": 1000})
@@ -72,7 +72,7 @@ def start_and_classify(cluster: Cluster, node: Node) -> str:
 
 def wait_caught_up(cluster: Cluster, node: Node, names: set[str]) -> None:
     wait_all_voting(cluster)
-    wait_until(lambda: volumes(cluster, node.number) == names, 30, f"{node.name} has everything", poll_s=0.2)
+    wait_until(lambda: list_local_volumes(cluster, node.number) == names, 30, f"{node.name} has everything", poll_s=0.2)
 
 
 @pytest.mark.parametrize("kind", DAMAGES)
@@ -85,7 +85,7 @@ def test_a_node_with_damaged_files_recovers_or_refuses_to_start(
     shutil.copytree(raft, kept)
     term, chief = load_vote_file(raft / "votes").votes.term, next(n for n in filled_cluster.nodes if n is not victim)
     write(filled_cluster, chief.number, f"meanwhile-{kind.replace(' ', '-').replace(chr(39), '')}")
-    names = volumes(
+    names = list_local_volumes(
         filled_cluster, leader(filled_cluster, [n.number for n in filled_cluster.nodes if n is not victim]).number
     )
     DAMAGES[kind](raft)
@@ -99,7 +99,7 @@ def test_a_node_with_damaged_files_recovers_or_refuses_to_start(
             said = victim.log.read_text(errors="replace")[said_before:]
             assert str(victim.data_dir) in said, said[-2000:]
             assert "To recover" in said or "restore it from a backup" in said, said[-2000:]
-        assert volumes(filled_cluster, chief.number) >= names, "the others go on"
+        assert list_local_volumes(filled_cluster, chief.number) >= names, "the others go on"
         shutil.rmtree(raft)
         shutil.copytree(kept, raft)
         assert start_and_classify(filled_cluster, victim) == "serves", victim.log_tail()

@@ -1,4 +1,4 @@
-"""Real daemons find and rebuild a replica that its disk has damaged, also in the pools of the last release."""
+"""Tests that real daemons detect and rebuild a corrupted volume replica, also in pools of the last release."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The presets of dumps with real databases, on a real daemon and Docker, by the command line."""
+"""Tests the database dump presets with real databases, on a real daemon with Docker, through the CLI."""
 
 # ruff: noqa: F811 - the fixtures are imported
 from __future__ import annotations
@@ -184,7 +184,7 @@ def test_redis_is_dumped_and_restored(db: Database, load: Any, spec: dict[str, A
     assert describe() == ["1", "shop", "a", "b", "master"]
 
 
-def test_a_command_that_takes_too_long_is_killed(db: Database, load: Any) -> None:
+def test_a_dump_command_is_killed_after_its_timeout(db: Database, load: Any) -> None:
     image = load(busybox_archive)
     commands = ["--dump-command", "echo rows; echo waits for a lock >&2; sleep 777", "--restore-command", "cat"]
     db.start(image, "/data", *commands, "--timeout", "5s", command=["sleep", "600"], stop_grace_period="1s")
@@ -194,7 +194,7 @@ def test_a_command_that_takes_too_long_is_killed(db: Database, load: Any) -> Non
     assert json.loads(db.do("backups", "-o", "json")) == []
 
 
-def test_a_slow_store_gets_all_output(db: Database, load: Any) -> None:
+def test_a_slow_store_receives_the_complete_dump(db: Database, load: Any) -> None:
     """Docker drops what is unread 2 s after a command's end. The daemon is stopped for longer than that."""
     script = "touch /data/begun; until [ -e /data/go ]; do sleep 0.1; done; head -c 400000 /dev/zero"
     commands = ["--dump-command", script, "--restore-command", "wc -c > /data/count"]

@@ -1,4 +1,4 @@
-"""States that need a person. Each test carries out the advice that the daemon has printed."""
+"""Tests failure states that need manual recovery. Each test runs the commands that the daemon suggests."""
 
 import re
 import shlex

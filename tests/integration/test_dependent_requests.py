@@ -1,4 +1,4 @@
-"""What is written through one node is found at once at the others."""
+"""Tests read-after-write consistency across nodes."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""With a full disk, writes fail with a specific error code, reads work, the node gets no new replicas, and it
-recovers."""
+"""Tests a full disk: writes fail with a specific code, reads work, no replicas are placed, and the node recovers."""
 
 from __future__ import annotations
 
@@ -17,7 +16,7 @@ from tests.support.waiting import wait_until
 SIZE_BYTES = 24 * 1024 * 1024
 
 
-def fill(folder: Path) -> Path:
+def fill_disk(folder: Path) -> Path:
     """Creates a file that fills the disk."""
     balloon = folder / "balloon"
     with balloon.open("wb", buffering=0) as file:
@@ -42,7 +41,7 @@ def test_a_daemon_with_a_full_disk_serves_reads_and_recovers(tmp_path: Path) -> 
             return client.put(f"/api/nodes/{name}/labels", json={"labels": {"text": text}})
 
         assert write("before").status_code == 200
-        balloon = fill(folder)
+        balloon = fill_disk(folder)
         # The write during which the disk turns out to be full is only answered after 15 s. Those after it are refused.
         with cluster.client(1, timeout_s=3) as impatient:
             refused = wait_until(
@@ -67,7 +66,7 @@ def test_a_node_with_a_full_disk_gets_no_new_replicas_and_is_reported(tmp_path: 
     with small_disk(node.data_dir, SIZE_BYTES), cluster:
         sleeper = Sleeper("web")
         deploy(cluster, 1, sleeper.body(3))
-        balloon = fill(node.data_dir)
+        balloon = fill_disk(node.data_dir)
 
         def report() -> tuple[str, list[str]]:
             with cluster.client(1) as client:
@@ -102,7 +101,7 @@ def test_a_full_volume_under_a_running_app_is_reported(tmp_path: Path) -> None:
             with cluster.client(1) as client:
                 return " ".join(alert["message"] for alert in client.get("/api/alerts").json()["data"]["alerts"])
 
-        balloon = fill(folder)
+        balloon = fill_disk(folder)
         assert "volume default/data, used by db, is full" in wait_until(list_alerts, 60, "the alert")
         balloon.unlink()
         wait_until(lambda: not list_alerts(), 60, "the end of the alert")

@@ -1,4 +1,4 @@
-"""Domains on three nodes under constant requests, while everything behind and around them changes."""
+"""Tests that domains on three nodes serve constant requests while replicas, nodes and settings change."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ ANY_CERTIFICATE = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 ANY_CERTIFICATE.check_hostname, ANY_CERTIFICATE.verify_mode = False, ssl.CERT_NONE
 
 
-def _certificate() -> dict[str, str]:
+def _make_certificate_fields() -> dict[str, str]:
     """The fields of a new certificate in the API."""
     bundle = self_signed(DOMAIN)
     return {"certificate": bundle.chain, "key": bundle.key}
@@ -81,7 +81,7 @@ def test_no_request_to_a_domain_fails(tmp_path: Path) -> None:
     with Cluster(data_dir=tmp_path / "cluster", options=["--preset", "local"]) as cluster:
         wait_all_voting(cluster)
         with cluster.client(1) as client:
-            client.post("/api/certificates", json={"name": "own", **_certificate()}).raise_for_status()
+            client.post("/api/certificates", json={"name": "own", **_make_certificate_fields()}).raise_for_status()
         route = {"domain": DOMAIN, "tls": "own", "keep_http": True}
         app: dict[str, Any] = {
             "name": "shop",
@@ -114,7 +114,7 @@ def test_no_request_to_a_domain_fails(tmp_path: Path) -> None:
 
             # Another certificate, and another route, for which the proxy starts again.
             with cluster.client(3) as client:
-                client.put("/api/certificates/own", json=_certificate()).raise_for_status()
+                client.put("/api/certificates/own", json=_make_certificate_fields()).raise_for_status()
             deploy(cluster, 3, {**app, "name": "blog", "routes": [{"domain": "blog.example.com"}]})
 
             # A newer program takes over in the same way: on its own, when the master gets this signal.

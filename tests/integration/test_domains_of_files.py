@@ -1,4 +1,4 @@
-"""Files of other tools bring their domains: a compose file for Traefik, and an Ingress with its certificate."""
+"""Tests domains defined in other tools' files: a Compose file for Traefik, and an Ingress with its certificate."""
 
 from __future__ import annotations
 
@@ -91,7 +91,7 @@ def test_domains_from_compose_files_and_manifests_are_served(three: Cluster, tmp
                 ("http://blog.example.com/web/x", "wrong", "401"),
                 ("http://blog.example.com/web/x", "secret", "200 /x"),
             ):
-                answer = partial(answered, client, node.address, url, password)
+                answer = partial(fetch_status_and_path, client, node.address, url, password)
                 wait_until(lambda answer=answer, expected=expected: answer() == expected, 60, url, poll_s=0.1)
 
 
@@ -115,11 +115,11 @@ def test_every_node_serves_the_domain_as_soon_as_a_restore_has_succeeded(three: 
             return bool(api.get("/api/stacks/wiki/restores/1").json()["data"]["status"] == "succeeded")
 
         wait_until(has_succeeded, 120, "the restore", poll_s=0.01)
-        responses = [answered(client, node.address, "http://wiki.example.com/a") for node in three.nodes]
+        responses = [fetch_status_and_path(client, node.address, "http://wiki.example.com/a") for node in three.nodes]
     assert responses == ["200 /a"] * 3
 
 
-def answered(client: httpx2.Client, address: str, url: str, password: str = "") -> str:
+def fetch_status_and_path(client: httpx2.Client, address: str, url: str, password: str = "") -> str:
     """The status, and the path that the app got; "" while the node does not answer `url`."""
     scheme, _, rest = url.partition("://")
     domain, _, path = rest.partition("/")
@@ -150,7 +150,7 @@ def test_a_stacks_auth_server_is_enforced_on_every_node(three: Cluster, tmp_path
     def wait_answers(expected: str) -> None:
         with httpx2.Client(trust_env=False, timeout=10) as client:
             for node in three.nodes:
-                answer = partial(answered, client, node.address, "http://wiki.example.com/a")
+                answer = partial(fetch_status_and_path, client, node.address, "http://wiki.example.com/a")
                 wait_until(lambda answer=answer: answer() == expected, 60, expected, poll_s=0.1)
 
     (tmp_path / "compose.yaml").write_text(FORWARD_AUTH)

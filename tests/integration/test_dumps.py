@@ -1,4 +1,4 @@
-"""A schedule's dumps on real daemons, through a node that does not run the app."""
+"""Tests scheduled dumps on real daemons, requested through a node that does not run the app."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.support.cluster import Cluster
 from tests.support.waiting import wait_until
 
 
-def test_dumps_follow_the_app_to_another_node(three: Cluster, tmp_path: Path) -> None:
+def test_dumps_continue_after_the_app_moves_to_another_node(three: Cluster, tmp_path: Path) -> None:
     def do(*arguments: str) -> str:
         result = run(*arguments)
         assert result.exit_code == 0, result.output

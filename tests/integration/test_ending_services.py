@@ -1,4 +1,4 @@
-"""A stack with a migration on Docker: through an update, a failed migration, a repeated deploy and a stop."""
+"""Tests a stack with a migration on Docker through an update, a failed migration, a repeated deploy and a stop."""
 
 from __future__ import annotations
 

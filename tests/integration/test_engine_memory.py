@@ -1,4 +1,4 @@
-"""A node remembers its engine: if Docker starts late, the node must not fall back to the process engine."""
+"""Tests that a node remembers its engine and does not fall back to the process engine when Docker starts late."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ def set_options(node: Node, **options: str | None) -> None:
             node.argv += [flag, value]
 
 
-def status(cluster: Cluster) -> str:
+def read_node_status(cluster: Cluster) -> str:
     with cluster.client(1) as client:
         return str(client.get(f"/api/nodes/{cluster.node(1).name}").json()["data"]["status"])
 
 
-def summaries(cluster: Cluster) -> list[tuple[Any, ...]]:
+def summarize_containers(cluster: Cluster) -> list[tuple[Any, ...]]:
     names = ("id", "engine_id", "status", "restart_count")
     return [tuple(each[name] for name in names) for each in containers(cluster, 1, "web")]
 
@@ -43,7 +43,7 @@ def test_a_node_waits_for_its_engine_also_with_an_old_data_dir(
         node = cluster.node(1)
         body = {"name": "web", "image": "busybox:local", "command": ["sleep", "3600"], "stop_grace_period": "200ms"}
         deploy(cluster, 1, {**body, "replicas": 1})
-        before = summaries(cluster)
+        before = summarize_containers(cluster)
         for forgotten in (False, True):
             assert node.sigterm() == 0
             if forgotten:
@@ -52,15 +52,20 @@ def test_a_node_waits_for_its_engine_also_with_an_old_data_dir(
             monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/none.sock")
             node.start()
             wait_until(
-                lambda: status(cluster) == "engine_unavailable", 60, "the node waits", errors=(*NOT_YET, KeyError)
+                lambda: read_node_status(cluster) == "engine_unavailable",
+                60,
+                "the node waits",
+                errors=(*NOT_YET, KeyError),
             )
-            assert summaries(cluster) == [(key, engine_id, "unknown", count) for key, engine_id, _, count in before]
+            assert summarize_containers(cluster) == [
+                (key, engine_id, "unknown", count) for key, engine_id, _, count in before
+            ]
             assert not (node.data_dir / "engine").exists()
             assert node.sigterm() == 0
             set_options(node, docker_host=docker_host)
             node.start()
             cluster.wait_ready([1])
-            wait_until(lambda: summaries(cluster) == before, 60, "the same containers")
+            wait_until(lambda: summarize_containers(cluster) == before, 60, "the same containers")
         # A node can change its engine only if it has no containers on the present one.
         assert node.sigterm() == 0
         set_options(node, runtime="process", docker_host=None)

@@ -1,4 +1,4 @@
-"""What it costs a node to give metrics, traces and logs of 300 containers to other systems."""
+"""Tests the resource cost of exporting metrics, traces and logs of 300 containers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An unexpected error in a part of the daemon stops neither the daemon nor the other parts."""
+"""Tests that an unexpected error in one daemon component stops neither the daemon nor the other components."""
 
 import re
 
@@ -18,12 +18,12 @@ def cluster(tmp_path):
         yield cluster
 
 
-def read(cluster, path):
+def read_api(cluster, path):
     with cluster.client(1, timeout_s=30) as client:
         return client.get(f"/api{path}").json()["data"]
 
 
-def publish(cluster, name):
+def deploy_published_server(cluster, name):
     """Deploy a web server, and return a check of its published port."""
     port = free_port()
     ports = [{"container_port": 80, "host_port": port}]
@@ -33,7 +33,7 @@ def publish(cluster, name):
 
 
 def test_each_component_reports_its_error_and_recovers(cluster):
-    node, old_answers = cluster.node(1), publish(cluster, "old")
+    node, old_answers = cluster.node(1), deploy_published_server(cluster, "old")
     before = [(each["id"], each["restart_count"]) for each in containers(cluster, 1, "old")]
 
     parts = fail_each_component(cluster, 1, node.data_dir)
@@ -42,7 +42,7 @@ def test_each_component_reports_its_error_and_recovers(cluster):
     assert all(re.fullmatch("[a-z-]+", part) for part in parts)
     assert node.log.read_text().count("KeyError: 'a secret") == len(parts), "each traceback is logged once"
     assert [(each["id"], each["restart_count"]) for each in containers(cluster, 1, "old")] == before
-    for answers in (old_answers, publish(cluster, "new")):
+    for answers in (old_answers, deploy_published_server(cluster, "new")):
         wait_until(answers, 60, "the published port answers", errors=NOT_YET)
     assert node.sigterm() == 0
 
@@ -55,7 +55,7 @@ def test_a_component_that_fails_at_each_start_is_shown_while_the_others_work(clu
     cluster.wait_ready([1])
     deploy(cluster, 1, Sleeper("bystander").body(1))
 
-    health = read(cluster, "/health")
+    health = read_api(cluster, "/health")
     assert (health["status"], health["failing_parts"]) == ("degraded", [{"node_id": node.name, "part": "log-export"}])
     with cluster.client(1) as client:
         metrics = client.get("/api/metrics").text
@@ -64,7 +64,7 @@ def test_a_component_that_fails_at_each_start_is_shown_while_the_others_work(clu
     assert re.search(rf"{node.name} +log-export", cluster.cli(1, "status").stdout)
 
     (node.data_dir / "parts/broken").unlink()
-    wait_until(lambda: read(cluster, "/health")["status"] == "healthy", 60, "the part has recovered")
+    wait_until(lambda: read_api(cluster, "/health")["status"] == "healthy", 60, "the part has recovered")
 
 
 def test_safe_mode_serves_the_api_and_leaves_containers_alone(cluster):
@@ -80,8 +80,8 @@ def test_safe_mode_serves_the_api_and_leaves_containers_alone(cluster):
     started = {part for part, runs in count_runs(node.data_dir).items() if runs > before[part]}
     assert "api" in started
     assert not started & {"agent", "orchestrator", "proxy", "log-export", "notifications", "published-ports"}
-    assert read(cluster, "/health")["failing_parts"] == [{"node_id": node.name, "part": "safe-mode"}]
-    wait_until(lambda: "runs in safe mode" in str(read(cluster, "/alerts")), 60, "the alert")
+    assert read_api(cluster, "/health")["failing_parts"] == [{"node_id": node.name, "part": "safe-mode"}]
+    wait_until(lambda: "runs in safe mode" in str(read_api(cluster, "/alerts")), 60, "the alert")
     delete(cluster, 1, "bad")
     assert node.sigterm() == 0
     assert bad.processes()
@@ -91,4 +91,4 @@ def test_safe_mode_serves_the_api_and_leaves_containers_alone(cluster):
     wait_until(lambda: not bad.processes(), 60, "the deleted app has ended")
     wait_running(cluster, 1, "kept", 1)
     assert kept.processes() == processes
-    wait_until(lambda: not read(cluster, "/health")["alerts"]["critical"], 60, "the alert is resolved")
+    wait_until(lambda: not read_api(cluster, "/health")["alerts"]["critical"], 60, "the alert is resolved")

@@ -1,4 +1,4 @@
-"""A live SQLite database in a project's folder, from the command line to the running service."""
+"""Tests deploying a project folder that contains a live SQLite database, from the CLI to the running service."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""A project's read-only folder ties its service to no machine."""
+"""Tests that a project's read-only folder does not pin its service to a node."""
 
 import shutil
 

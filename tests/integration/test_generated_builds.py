@@ -1,4 +1,4 @@
-"""Projects without a compose file deploy on a real engine, from git and from a folder."""
+"""Tests deploying projects without a Compose file on a real engine, from git and from a folder."""
 
 from __future__ import annotations
 
@@ -30,27 +30,27 @@ def site(docker_host, tmp_path_factory) -> Iterator[Site]:
         yield opened
 
 
-def run(site: Site, *arguments: str) -> str:
+def run_cli(site: Site, *arguments: str) -> str:
     done = command_line(site.cluster, 1)(*arguments)
     assert done.exit_code == 0, done.output
     return done.output
 
 
-def execute(site: Site, stack: str, script: str) -> str:
+def exec_in_container(site: Site, stack: str, script: str) -> str:
     done = site.cluster.cli(1, "exec", "-n", stack, "web", "--", "sh", "-c", script)
     return done.stdout + done.stderr
 
 
-def fetch(site: Site, stack: str, *paths: str) -> str:
+def fetch_from_container(site: Site, stack: str, *paths: str) -> str:
     """Ask the container's own address, which a server on loopback would not answer."""
-    return execute(site, stack, "; ".join(f"wget -qO- http://$(hostname -i):$PORT{path}" for path in paths))
+    return exec_in_container(site, stack, "; ".join(f"wget -qO- http://$(hostname -i):$PORT{path}" for path in paths))
 
 
 def wait_for_text(site: Site, stack: str, path: str, text: str) -> None:
     wait_until(
-        lambda: text in fetch(site, stack, path),
+        lambda: text in fetch_from_container(site, stack, path),
         60.0,
-        lambda: fetch(site, stack, path) + run(site, "stack", "logs", stack),
+        lambda: fetch_from_container(site, stack, path) + run_cli(site, "stack", "logs", stack),
     )
 
 
@@ -63,9 +63,11 @@ def test_plain_html_deploys_from_git_and_serves_no_hidden_files(site):
         in site.deploy("page", {"page/index.html": "Hello", "page/a.html": "A", **hidden})["log"]
     )
     wait_for_text(site, "page", "/", "Hello")
-    answers = fetch(site, "page", "/a", "/.env", "/.env.production", "/in/.htpasswd", "/.git/config", "/in/form.php")
+    answers = fetch_from_container(
+        site, "page", "/a", "/.env", "/.env.production", "/in/.htpasswd", "/.git/config", "/in/form.php"
+    )
     assert (answers[0], answers.count("404"), "s3cret" in answers) == ("A", 5, False), answers
-    assert execute(site, "page", "id -u; ls -A /srv/site").split() == [
+    assert exec_in_container(site, "page", "id -u; ls -A /srv/site").split() == [
         "1000",
         ".env.production",
         "a.html",
@@ -75,7 +77,7 @@ def test_plain_html_deploys_from_git_and_serves_no_hidden_files(site):
 
 
 @pytest.mark.soak
-def test_a_dockerfile_gets_all_variables_and_its_release_is_a_migration(site):
+def test_a_dockerfile_gets_all_variables_and_its_release_command_runs_as_a_migration(site):
     site.ask("POST", "/security/secrets/create", {"name": "word", "namespace": "lone", "value": "s3cret-word"})
     site.ask(
         "PATCH",
@@ -86,11 +88,11 @@ def test_a_dockerfile_gets_all_variables_and_its_release_is_a_migration(site):
     procfile = "web: httpd -f -p $PORT -h /www\nrelease: test $KEY = s3cret-key && exit %d\n"
     site.deploy("lone", {"lone/Dockerfile": _SERVER, "lone/package.json": "{}", "lone/Procfile": procfile % 0})
     wait_for_text(site, "lone", "/", "built")
-    assert execute(site, "lone", "echo $PORT $KEY $PASSWORD").split() == ["3000", "s3cret-key", "s3cret-word"]
+    assert exec_in_container(site, "lone", "echo $PORT $KEY $PASSWORD").split() == ["3000", "s3cret-key", "s3cret-word"]
     assert "s3cret-word" not in json.dumps([site.get_app("lone", "web"), site.ask("GET", "/stacks/lone/file")])
 
-    run(site, "env", "set", "-n", "lone", "NEW=1", "PORT=4000")
-    assert execute(site, "lone", "echo $NEW $PORT $PASSWORD").split() == ["1", "4000", "s3cret-word"]
+    run_cli(site, "env", "set", "-n", "lone", "NEW=1", "PORT=4000")
+    assert exec_in_container(site, "lone", "echo $NEW $PORT $PASSWORD").split() == ["1", "4000", "s3cret-word"]
     broken = site.push(
         "lone", {"lone/Procfile": procfile % 3, "lone/Dockerfile": f"{_SERVER}RUN echo new > /www/index.html\n"}
     )
@@ -104,19 +106,19 @@ def test_variables_replace_the_env_file_and_a_lost_compose_file_replaces_nothing
     site.follow("own", variables_secret="env")
     compose = "services: {web: {build: ., env_file: .env, command: sleep 600}}"
     site.deploy("own", {"own/compose.yaml": compose, "own/Dockerfile": f"{_SERVER}CMD sleep 600\n"})
-    assert execute(site, "own", "echo $KEY").strip() == "s3cret-key"
+    assert exec_in_container(site, "own", "echo $KEY").strip() == "s3cret-key"
     assert "--type dockerfile" in site.push("own", {"own/compose.yaml": None})["message"]
-    assert "detected: Dockerfile" in run(site, "stack", "deploy", "own", "--type", "dockerfile")
+    assert "detected: Dockerfile" in run_cli(site, "stack", "deploy", "own", "--type", "dockerfile")
 
 
 @pytest.mark.soak
-def test_a_folder_with_a_compose_file_for_development_says_how_to_deploy_its_server(site, tmp_path, monkeypatch):
+def test_a_development_compose_file_gets_a_hint_on_deploying_its_server(site, tmp_path, monkeypatch):
     compose = f"services: {{db: {{image: {BUSYBOX_IMAGE}, command: sleep 600, stop_signal: SIGKILL}}}}"
     server = f"{_SERVER}CMD httpd -f -p 127.0.0.1:$PORT\n"
     write_files(tmp_path / "both", {"compose.yaml": compose, "Dockerfile": server})
     monkeypatch.chdir(tmp_path / "both")
-    assert "`hivemind stack deploy both --type dockerfile --prune`" in run(site, "stack", "deploy")
-    log = run(site, "stack", "deploy", "both", "--type", "dockerfile", "--prune", "--timeout", "60")
+    assert "`hivemind stack deploy both --type dockerfile --prune`" in run_cli(site, "stack", "deploy")
+    log = run_cli(site, "stack", "deploy", "both", "--type", "dockerfile", "--prune", "--timeout", "60")
     assert "nothing listens on 3000 in web-1; it listens on no TCP port, or on 127.0.0.1 only" in log, log
 
 
@@ -124,11 +126,11 @@ def test_a_folder_with_a_compose_file_for_development_says_how_to_deploy_its_ser
 def test_a_saved_dockerfile_deploys_the_same_site(site, tmp_path, monkeypatch):
     write_files(tmp_path / "saved", {"public/index.html": "Hello", "public/.env": "A=1", ".env": "PORT=8123"})
     monkeypatch.chdir(tmp_path / "saved")
-    assert "static site in public/" in run(site, "stack", "deploy")
-    run(site, "stack", "dockerfile", "--save")
-    assert "detected: Dockerfile" in run(site, "stack", "deploy")
+    assert "static site in public/" in run_cli(site, "stack", "deploy")
+    run_cli(site, "stack", "dockerfile", "--save")
+    assert "detected: Dockerfile" in run_cli(site, "stack", "deploy")
     wait_for_text(site, "saved", "/", "Hello")
-    assert execute(site, "saved", "echo $PORT; ls -A /srv/site").split() == ["8123", "index.html"]
+    assert exec_in_container(site, "saved", "echo $PORT; ls -A /srv/site").split() == ["8123", "index.html"]
 
 
 @pytest.mark.soak
@@ -151,16 +153,16 @@ def test_a_generated_project_deploys_and_an_edit_reinstalls_nothing(site, docker
     site.ask("PUT", f"/config/builds.{project.language}_image", {"value": project.name})
     monkeypatch.chdir(project.folder)
 
-    assert not is_cached(run(site, "stack", "deploy", case), project.install)
+    assert not is_cached(run_cli(site, "stack", "deploy", case), project.install)
     wait_for_text(site, case, project.path, project.text)
-    assert execute(site, case, "id -u").strip() == "1000"
-    assert ":x:1000:" in execute(site, case, "cat /etc/passwd")
+    assert exec_in_container(site, case, "id -u").strip() == "1000"
+    assert ":x:1000:" in exec_in_container(site, case, "cat /etc/passwd")
 
     page = project.folder / project.page
     page.write_text(page.read_text().replace(project.text, f"{project.text} edited"))
-    assert is_cached(run(site, "stack", "deploy", case), project.install)
+    assert is_cached(run_cli(site, "stack", "deploy", case), project.install)
     wait_for_text(site, case, project.path, f"{project.text} edited")
-    run(site, "stack", "rm", case)
+    run_cli(site, "stack", "rm", case)
 
 
 def test_a_build_gets_secrets_only_on_request_and_logs_none(site, tmp_path, monkeypatch):
@@ -168,14 +170,16 @@ def test_a_build_gets_secrets_only_on_request_and_logs_none(site, tmp_path, monk
     script = 'test -n "$TOKEN" && echo "got $TOKEN" && mkdir out && echo "$TOKEN" | wc -c > out/index.html'
     write_files(tmp_path / "cms", {"build.sh": script})
     monkeypatch.chdir(tmp_path / "cms")
-    run(site, "set", "web", "-n", "cms", "--build-command", "sh build.sh", "--output-folder", "out")
-    run(site, "env", "set", "-n", "cms", "--secret", "TOKEN=s3cret-1")
+    run_cli(site, "set", "web", "-n", "cms", "--build-command", "sh build.sh", "--output-folder", "out")
+    run_cli(site, "env", "set", "-n", "cms", "--secret", "TOKEN=s3cret-1")
     failed = command_line(site.cluster, 1)("stack", "deploy")
     assert "did not get TOKEN; if it needs one, run `hivemind env set -n cms --build NAME`" in failed.output
-    run(site, "env", "set", "-n", "cms", "--build", "TOKEN")
-    log = run(site, "stack", "deploy")
-    assert ("got ***" in log, "s3cret" in log, fetch(site, "cms", "/").strip()) == (True, False, "9"), log
-    added = run(site, "domain", "add", "http://cms.test", "web", "-n", "cms", "--save")
+    run_cli(site, "env", "set", "-n", "cms", "--build", "TOKEN")
+    log = run_cli(site, "stack", "deploy")
+    assert ("got ***" in log, "s3cret" in log, fetch_from_container(site, "cms", "/").strip()) == (True, False, "9"), (
+        log
+    )
+    added = run_cli(site, "domain", "add", "http://cms.test", "web", "-n", "cms", "--save")
     assert "web responds to / of cms.test with status 200" in added
 
 
@@ -196,19 +200,19 @@ def test_settings_and_secrets_deploy_a_workspace_from_git(site, docker_host, tmp
     assert "--start-command" in site.push("mono", files)["message"]
     build = "cat <<EOF > built\n${#TOKEN} ${OTHER:-withheld} 'é'\nEOF"
     flags = ("--start-command", "node apps/api/main.js", "--build-command", build, "--ignore-env-file")
-    run(site, "set", "web", "-n", "mono", "--install-command", "npm install --no-audit", *flags)
-    run(site, "env", "set", "-n", "mono", "--secret", "--build", "TOKEN=s3cret-1")
-    run(site, "env", "set", "-n", "mono", "--secret", "OTHER=s3cret-other")
+    run_cli(site, "set", "web", "-n", "mono", "--install-command", "npm install --no-audit", *flags)
+    run_cli(site, "env", "set", "-n", "mono", "--secret", "--build", "TOKEN=s3cret-1")
+    run_cli(site, "env", "set", "-n", "mono", "--secret", "OTHER=s3cret-other")
 
     def deploy(word: str) -> str:
         return site.deploy("mono", {"mono/apps/api/main.js": server % word})["log"]
 
     assert not is_cached(deploy("two "), "npm install")
     wait_for_text(site, "mono", "/", "two 8 withheld 'é'")
-    assert execute(site, "mono", "echo ${DEBUG:-none}").strip() == "none"
-    run(site, "env", "set", "-n", "mono", "OTHER=s3cret-changed")
+    assert exec_in_container(site, "mono", "echo ${DEBUG:-none}").strip() == "none"
+    run_cli(site, "env", "set", "-n", "mono", "OTHER=s3cret-changed")
     assert is_cached(deploy("three "), "npm install")
-    assert "next build" in run(site, "env", "set", "-n", "mono", "TOKEN=s3cret-22")
+    assert "next build" in run_cli(site, "env", "set", "-n", "mono", "TOKEN=s3cret-22")
     assert not is_cached(log := deploy("four "), "npm install")
     wait_for_text(site, "mono", "/", "four 9")
     docker = ("docker", "--host", docker_host)
@@ -218,9 +222,9 @@ def test_settings_and_secrets_deploy_a_workspace_from_git(site, docker_host, tmp
     assert (b"HIVEMIND_BUILD_SECRETS=" in saved, b"apps/api/main.js" in saved) == (True, True)
     assert (b"s3cret" in saved, "s3cret" in log) == (False, False)
 
-    run(site, "set", "web", "-n", "mono", "--start-command", "node apps/api/main.js --flag")
+    run_cli(site, "set", "web", "-n", "mono", "--start-command", "node apps/api/main.js --flag")
     deploy("five ")
-    assert "build settings: start_command" in run(site, "rollback", "mono", "--stack")
+    assert "build settings: start_command" in run_cli(site, "rollback", "mono", "--stack")
     wait_for_text(site, "mono", "/", "four 9")
 
 

@@ -1,4 +1,4 @@
-"""Runs that deploy stacks from a repository over HTTPS, with a real daemon, its child process and a real engine."""
+"""Tests stack deploys from a git repository over HTTPS, with a real daemon, its child process and a real engine."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def site(docker_host, tmp_path_factory) -> Iterator[Site]:
 
 
 @pytest.mark.soak
-def test_a_compose_project_follows_its_pushes_and_survives_broken_ones(site):
+def test_a_compose_project_is_redeployed_on_push_and_survives_broken_commits(site):
     site.ask("POST", "/security/secrets/create", {"name": "word", "namespace": "shop", "value": "s3cret-word\n"})
     site.follow("shop", secret_variables={"PASSWORD": "word"})
     files = {"compose.yaml": _COMPOSE + _DATABASE, "Dockerfile": _DOCKERFILE, "word": "one", "data/seed": "1"}
@@ -112,7 +112,7 @@ def test_a_compose_project_follows_its_pushes_and_survives_broken_ones(site):
 
 
 @pytest.mark.soak
-def test_only_the_builds_that_ask_for_the_commit_follow_it(site):
+def test_only_builds_that_use_the_commit_are_rebuilt_for_a_new_commit(site):
     def list_containers():
         return {name: site.get_app("stamp", name)["containers"][0]["id"] for name in ("plain", "web")}
 
@@ -130,7 +130,7 @@ def test_only_the_builds_that_ask_for_the_commit_follow_it(site):
     assert [name for name, container in list_containers().items() if container != before[name]] == ["web"]
 
 
-def test_manifests_are_a_stack_and_get_what_steps_have_made(site):
+def test_manifests_deploy_as_a_stack_and_include_files_generated_by_steps(site):
     step = {"name": "render", "image": BUSYBOX_IMAGE, "command": "sed s/NAME/made/ kube/template > kube/made.yaml"}
     site.follow("kube", {"steps": [step]}, variables={"WORD": "one"})
     template = _DEPLOYMENT.replace("VALUE", "${WORD} ${OTHER}")
@@ -236,7 +236,7 @@ def test_a_decrypted_value_reaches_the_container_but_not_the_spec(site, tmp_path
     assert password in site.cluster.cli(1, "exec", "cache/web", "--", "cat", "/proc/1/cmdline").stdout
 
 
-def test_a_late_webhook_of_its_own_commit_does_not_end_a_run_but_a_newer_commit_does(site):
+def test_a_late_webhook_cancels_a_run_only_for_a_newer_commit(site):
     site.follow("late")
     hook = site.ask("POST", "/cicd/pipelines/late/webhook")
     compose = f"""

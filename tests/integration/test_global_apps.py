@@ -1,4 +1,4 @@
-"""Global apps have one replica on each node, except on drained nodes."""
+"""Tests that global apps run one replica on each node except drained nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A reader follows the guide's pages on data, with a real PostgreSQL on one node with Docker and a storage pool."""
+"""Tests the commands of the data guides, with a real PostgreSQL on one node with Docker and a storage pool."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ class GuideWalkthrough:
 
 
 @pytest.fixture
-def walk(docker_host: str, tmp_path: Path) -> Iterator[GuideWalkthrough]:
+def walkthrough(docker_host: str, tmp_path: Path) -> Iterator[GuideWalkthrough]:
     engine, web = EngineApi(docker_host), f"guide-{secrets.token_hex(4)}:local"
     if not engine.has_image(name_image(15)):
         engine.load_image(make_archive(15))
@@ -89,42 +89,44 @@ def walk(docker_host: str, tmp_path: Path) -> Iterator[GuideWalkthrough]:
         engine.call("DELETE", f"/images/{image}?force=1")
 
 
-def test_the_data_guides_persist_back_up_and_restore_a_shop(walk: GuideWalkthrough) -> None:
+def test_the_data_guides_persist_back_up_and_restore_a_shop(walkthrough: GuideWalkthrough) -> None:
     """Each page goes on with the project of the one before."""
     (keeping,), (backing,), (emergencies,) = pages(["keeping-data"]), pages(["backing-up"]), pages(["emergencies"])
-    walk.follow(keeping, end="## Choosing data")
-    walk.wait_database()
-    walk.follow(keeping, "## Choosing data", "## Synchronous replication", ORDERS)
-    walk.wait_printed(r"db +15 +none", "database", "ls", "-n", "shop")
-    walk.follow(keeping, "## Synchronous replication")
+    walkthrough.follow(keeping, end="## Choosing data")
+    walkthrough.wait_database()
+    walkthrough.follow(keeping, "## Choosing data", "## Synchronous replication", ORDERS)
+    walkthrough.wait_printed(r"db +15 +none", "database", "ls", "-n", "shop")
+    walkthrough.follow(keeping, "## Synchronous replication")
 
-    walk.follow(backing, end="## Restoring", given="echo secret > key.txt; echo 'correct horse' > passphrase.txt")
-    walk.wait_printed(r"@policy +present", "database", "info", "db", "-n", "shop")
-    walk.type(f"{HAS_ORDERS}; sleep 1")
-    walk.words["2026-03-01 14:02"] = datetime.now().isoformat(" ")
-    walk.follow(backing, "## Point-in-time", given=f"{PSQL} 'DROP TABLE orders'")
-    walk.type(HAS_ORDERS)
+    walkthrough.follow(
+        backing, end="## Restoring", given="echo secret > key.txt; echo 'correct horse' > passphrase.txt"
+    )
+    walkthrough.wait_printed(r"@policy +present", "database", "info", "db", "-n", "shop")
+    walkthrough.type(f"{HAS_ORDERS}; sleep 1")
+    walkthrough.words["2026-03-01 14:02"] = datetime.now().isoformat(" ")
+    walkthrough.follow(backing, "## Point-in-time", given=f"{PSQL} 'DROP TABLE orders'")
+    walkthrough.type(HAS_ORDERS)
 
-    walk.follow(emergencies, given=f"{PSQL} 'DELETE FROM orders WHERE n > 7'")
-    walk.wait_database()
-    walk.type(f"[ $({PSQL} 'SELECT count(*) FROM orders') = 7 ]")
+    walkthrough.follow(emergencies, given=f"{PSQL} 'DELETE FROM orders WHERE n > 7'")
+    walkthrough.wait_database()
+    walkthrough.type(f"[ $({PSQL} 'SELECT count(*) FROM orders') = 7 ]")
 
     # Last, because after a restore `--to latest` asks which history is meant.
-    walk.type("hivemind backup run")
-    walk.follow(backing, "## Restoring", "The stack keeps serving", f"{IN_WEB} 'touch {UPLOADS}/later'")
-    walk.type(f"{IN_WEB} '[ ! -e {UPLOADS}/later ]'")
-    walk.type("hivemind backup undo shop && hivemind backup verify")
-    walk.type(f"{IN_WEB} '[ -e {UPLOADS}/later ]'")
+    walkthrough.type("hivemind backup run")
+    walkthrough.follow(backing, "## Restoring", "The stack keeps serving", f"{IN_WEB} 'touch {UPLOADS}/later'")
+    walkthrough.type(f"{IN_WEB} '[ ! -e {UPLOADS}/later ]'")
+    walkthrough.type("hivemind backup undo shop && hivemind backup verify")
+    walkthrough.type(f"{IN_WEB} '[ -e {UPLOADS}/later ]'")
 
-    walk.type("hivemind backup run")
+    walkthrough.type("hivemind backup run")
     (restores,), (clones,) = pages(["restores"]), pages(["clones-and-rollbacks"])
-    endpoint = walk.words["https://s3.example.com"]
-    walk.words |= {
+    endpoint = walkthrough.words["https://s3.example.com"]
+    walkthrough.words |= {
         "[STACK...]": "shop",
         "2026-03-01 14:00": datetime.now().isoformat(" "),
         "s3://backups/prod --passphrase-file FILE": "s3://backups/hivemind --passphrase-file passphrase.txt"
         f" --s3-endpoint {endpoint} --s3-access-key-id ID --s3-secret-key-file key.txt",
     }
-    walk.follow(restores, given=f"{IN_WEB} 'touch {UPLOADS}/last'")
-    walk.type(f"{IN_WEB} '[ -e {UPLOADS}/later -a ! -e {UPLOADS}/last ]'")
-    walk.follow(clones, given="sed -i 's/^  web:/&\\n    hostname: next/' compose.yaml; hivemind stack deploy")
+    walkthrough.follow(restores, given=f"{IN_WEB} 'touch {UPLOADS}/last'")
+    walkthrough.type(f"{IN_WEB} '[ -e {UPLOADS}/later -a ! -e {UPLOADS}/last ]'")
+    walkthrough.follow(clones, given="sed -i 's/^  web:/&\\n    hostname: next/' compose.yaml; hivemind stack deploy")

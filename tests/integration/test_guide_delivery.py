@@ -1,4 +1,4 @@
-"""A reader follows the guide's pages on git, jobs, Kubernetes and clouds. A real Gitea stands in for GitHub."""
+"""Tests the commands of the guides on git, jobs, Kubernetes and clouds. A real Gitea replaces GitHub."""
 
 from __future__ import annotations
 

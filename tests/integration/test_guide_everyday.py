@@ -1,4 +1,4 @@
-"""A reader follows the guide's pages for every day, on one node with Docker.
+"""Tests the commands of the guides for everyday tasks, on one node with Docker.
 
 Images of busybox stand in for nginx, PostgreSQL and the shop, and registries of the tests for the public ones.
 """
@@ -128,10 +128,10 @@ def test_the_https_guide_works(guide: Guide, cluster: Cluster) -> None:
     www = f"curl -I --resolve www.shop.example.com:443:{cluster.node(1).address} 'https://www.shop.example.com/a?b'"
     steps = {
         "": "",
-        "The certificate follows": _until(ONLINE),
+        "The certificate follows": _retry(ONLINE),
         "## Redirecting www": "",
-        "## Compression and HSTS": _until(f"{www} | grep -q '^location: https://shop.example.com/a?b'"),
-        "A second or two later": _until("curl -I --compressed https://shop.example.com/ | grep -q ^strict-transport"),
+        "## Compression and HSTS": _retry(f"{www} | grep -q '^location: https://shop.example.com/a?b'"),
+        "A second or two later": _retry("curl -I --compressed https://shop.example.com/ | grep -q ^strict-transport"),
         "## Custom certificates": MAKE_CERTIFICATE,
     }
     guide.follow(*pages(["https"]), steps)
@@ -145,13 +145,13 @@ def test_the_updating_guide_works(guide: Guide) -> None:
             echo {TOKEN} > token.txt; hivemind registry login ghcr.io -n shop -u ann --password-stdin < token.txt
             sed s/:1.5/:1.4/ compose.yaml > earlier.yaml; hivemind stack deploy -f earlier.yaml
         """,
-        "## Run migrations": _runs("1.5"),
+        "## Run migrations": _make_version_check("1.5"),
         "## Roll back": f"sed -i s/shop:1.6/shop:{BROKEN}/ compose.yaml",
         "**If it runs but misbehaves**": f"""
-            {_runs("1.6")}
+            {_make_version_check("1.6")}
             sed -i s/shop:{BROKEN}/shop:1.8/ compose.yaml; hivemind stack deploy
         """,
-        "## Pull from a private registry": _runs("1.6"),
+        "## Pull from a private registry": _make_version_check("1.6"),
     }
     guide.follow(*pages(["updating"]), steps)
 
@@ -160,8 +160,8 @@ def test_the_looking_inside_guide_works(guide: Guide) -> None:
     offline = "hivemind domain ls -n shop | grep -q ' offline .* no serving replica'"
     services = "{web: {image: nginx, x-hivemind: {routes: [shop.example.com=80]}}, db: {image: postgres}}"
     steps = {
-        "": f"echo '{{name: shop, services: {services}}}' > compose.yaml; hivemind stack deploy; {_until(ONLINE)}",
-        "## Diagnosing an outage": f"hivemind stop -n shop web; {_until(offline)}",
+        "": f"echo '{{name: shop, services: {services}}}' > compose.yaml; hivemind stack deploy; {_retry(ONLINE)}",
+        "## Diagnosing an outage": f"hivemind stop -n shop web; {_retry(offline)}",
     }
     guide.follow(*pages(["looking-inside"]), steps)
 
@@ -176,11 +176,11 @@ def test_the_configuring_guide_works(guide: Guide) -> None:
     guide.follow(*pages(["configuring"]), steps)
 
 
-def _runs(version: str) -> str:
+def _make_version_check(version: str) -> str:
     """A command that fails unless `web` has this version of the shop."""
     return f"hivemind exec -n shop web printenv VERSION | grep -qx {version}"
 
 
-def _until(command: str) -> str:
+def _retry(command: str) -> str:
     """Repeat a command until it succeeds, and fail if that takes too long."""
     return f"for _ in $(seq 100); do {command} && exit; sleep 0.2; done; exit 1"

@@ -1,4 +1,4 @@
-"""A reader follows the guide's page about laptops, and works on a cluster as from macOS and from Windows."""
+"""Tests the commands of the laptop guide, and CLI use from simulated macOS and Windows."""
 
 from __future__ import annotations
 

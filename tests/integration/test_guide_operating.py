@@ -1,4 +1,4 @@
-"""A reader follows the guide's pages on running a cluster: a public server, machines, alerts and people."""
+"""Tests the commands of the guides on operating a cluster: a public server, machines, alerts and users."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ import pytest
 
 from tests.hivemind.manual.followed import NOT_TYPED, pages
 from tests.hivemind.manual.reader import Reader
-from tests.integration.test_manual import IMAGES, others, three
+from tests.integration.test_manual import IMAGES, external_servers, three
 from tests.support.cluster import Cluster
 
-__all__ = ["others", "three"]
+__all__ = ["external_servers", "three"]
 UNTYPED = {
     **NOT_TYPED,
     "hivemind node reboot": "tests/e2e/test_reboots.py has machines that can reboot",
@@ -67,9 +67,9 @@ def services() -> Iterator[Services]:
 
 @pytest.fixture
 def reader(
-    others: Mapping[str, str], three: Cluster, services: Services, tmp_path_factory: pytest.TempPathFactory
+    external_servers: Mapping[str, str], three: Cluster, services: Services, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Reader]:
-    words = {**others, **IMAGES, **services.words}
+    words = {**external_servers, **IMAGES, **services.words}
     reader = Reader(three, tmp_path_factory.mktemp("reader"), words, untyped=UNTYPED)
     yield reader
     reader.clean_up()

@@ -1,4 +1,4 @@
-"""What nodes remember: logs of removed replicas, and the usage of the last hours."""
+"""Tests the history that nodes keep: logs of removed replicas, and recent resource usage."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.support.waiting import wait_until
 SCRIPT = 'echo "GET / 200"; echo "GET /pay 500" >&2; trap "echo bye; exit 0" TERM; while :; do sleep 0.1; done'
 
 
-def test_removed_replicas_are_remembered_by_their_nodes(three: Cluster) -> None:
+def test_logs_and_usage_of_removed_replicas_remain_available(three: Cluster) -> None:
     """Any node answers for all, also after the app is gone."""
     deploy(three, 1, {"name": "shop", "image": "sh", "command": ["sh", "-c", SCRIPT], "replicas": 3})
 

@@ -1,4 +1,4 @@
-"""The CPU and memory of an idle daemon."""
+"""Tests the CPU and memory usage of an idle daemon."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An image for another processor, on a real engine."""
+"""Tests deploying an image of another CPU architecture on a real engine."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Image tags are resolved to digests at deploy time. Uses a registry in which a tag changes."""
+"""Tests that image tags are resolved to digests at deploy time, using a registry in which a tag changes."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _OTHER_ARCHITECTURE = "amd64" if platform.machine() == "aarch64" else "arm64"
 _QUICK = {"type": "rolling-update", "monitor": 0, "min_healthy": 0}
 
 
-class Site:
+class DeployedApp:
     """An app on a cluster whose nodes share an engine."""
 
     def __init__(self, cluster: Cluster, engine: EngineApi, registry: Registry) -> None:
@@ -65,7 +65,7 @@ def test_replicas_keep_their_digest_until_the_image_is_set_again(docker_host: st
         Registry() as registry,
         Cluster(nodes=2, data_dir=tmp_path / "cluster", runtime="docker", docker_host=docker_host) as cluster,
     ):
-        site = Site(cluster, engine, registry)
+        site = DeployedApp(cluster, engine, registry)
         old, foreign = registry.push(site.tag, VERSION="old"), f"f{site.tag}"
         try:
             site.ask(1, "POST", "/deploy", site.body | {"replicas": 1})
@@ -113,7 +113,7 @@ def test_an_app_with_automatic_updates_follows_its_tag(docker_host: str, tmp_pat
         Registry() as registry,
         Cluster(nodes=1, data_dir=tmp_path / "cluster", runtime="docker", docker_host=docker_host) as cluster,
     ):
-        site = Site(cluster, engine, registry)
+        site = DeployedApp(cluster, engine, registry)
         digests = [registry.push(site.tag, VERSION="old")]
         try:
             site.ask(1, "POST", "/deploy", site.body | {"image_updates": {"mode": "auto", "interval": "10s"}})

@@ -1,4 +1,4 @@
-"""A cluster in which one node has Trivy: scans from the other one, and a policy that blocks a deploy."""
+"""Tests image scans in a cluster in which only one node has Trivy, and a policy that blocks a deploy."""
 
 from __future__ import annotations
 

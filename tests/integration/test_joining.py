@@ -1,4 +1,4 @@
-"""Joining a cluster as a real process: its exit status, a signal while it waits, and both families of addresses."""
+"""Tests joining a cluster as a real process: exit status, a signal while waiting, and IPv4 and IPv6 addresses."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ STARTUP_S = 60.0
 
 
 @pytest.fixture(scope="module")
-def member(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def seed_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """A cluster of one node, which the other daemons try to join."""
     with Cluster(data_dir=tmp_path_factory.mktemp("member"), nodes=1) as cluster:
         yield cluster
 
 
 @pytest.fixture
-def newcomers(tmp_path: Path) -> Iterator[list[Node]]:
+def joining_nodes(tmp_path: Path) -> Iterator[list[Node]]:
     """The daemons that a test starts, which are stopped at its end."""
     started: list[Node] = []
     yield started
@@ -38,7 +38,7 @@ def newcomers(tmp_path: Path) -> Iterator[list[Node]]:
     end_processes_of(tmp_path)
 
 
-def newcomer(cluster: Cluster, folder: Path, started: list[Node], *options: str) -> Node:
+def make_joining_node(cluster: Cluster, folder: Path, started: list[Node], *options: str) -> Node:
     """A daemon with its own address that is not a member, and not started yet."""
     address = free_addresses(1, (API_PORT, PEER_PORT))[0]
     argv = [*PROGRAM, "daemon", "--runtime", "process", "--rate-limit", "off", *options]
@@ -47,11 +47,11 @@ def newcomer(cluster: Cluster, folder: Path, started: list[Node], *options: str)
     return node
 
 
-def seed(cluster: Cluster) -> str:
+def get_seed_address(cluster: Cluster) -> str:
     return f"{cluster.node(1).address}:{PEER_PORT}"
 
 
-def refused(node: Node) -> str:
+def start_and_expect_refusal(node: Node) -> str:
     """Starts a daemon that must exit with status 1, and returns the last line of its log."""
     node.start()
     assert node.wait(STARTUP_S) == 1, node.log_tail()
@@ -71,30 +71,45 @@ def wait_for_log_line(node: Node, pattern: str) -> str:
     return wait_until(find, STARTUP_S, f"{pattern!r} in the log of {node.name}")  # type: ignore[return-value]
 
 
-def test_a_refused_node_exits_with_the_reason(member: Cluster, tmp_path: Path, newcomers: list[Node]) -> None:
-    token = member.join_token().rpartition(".")[0] + f".{secrets.token_hex(20)}"
-    node = newcomer(member, tmp_path, newcomers, "--join", seed(member), "--token", token)
-    assert "the join token's secret is wrong" in refused(node)
+def test_a_refused_node_exits_with_the_reason(seed_cluster: Cluster, tmp_path: Path, joining_nodes: list[Node]) -> None:
+    token = seed_cluster.join_token().rpartition(".")[0] + f".{secrets.token_hex(20)}"
+    node = make_joining_node(
+        seed_cluster, tmp_path, joining_nodes, "--join", get_seed_address(seed_cluster), "--token", token
+    )
+    assert "the join token's secret is wrong" in start_and_expect_refusal(node)
 
 
-def test_stopping_while_it_waits_for_a_seed_is_clean(member: Cluster, tmp_path: Path, newcomers: list[Node]) -> None:
+def test_stopping_while_it_waits_for_a_seed_is_clean(
+    seed_cluster: Cluster, tmp_path: Path, joining_nodes: list[Node]
+) -> None:
     unused = free_addresses(1, (PEER_PORT,))[0]
-    node = newcomer(member, tmp_path, newcomers, "--join", unused, "--token", member.join_token())
+    node = make_joining_node(
+        seed_cluster, tmp_path, joining_nodes, "--join", unused, "--token", seed_cluster.join_token()
+    )
     node.start()
     wait_for_log_line(node, "join_retry")
     assert node.sigterm() == 0
 
 
 def test_a_node_can_listen_on_all_addresses_of_both_families(
-    member: Cluster, tmp_path: Path, newcomers: list[Node]
+    seed_cluster: Cluster, tmp_path: Path, joining_nodes: list[Node]
 ) -> None:
     """Uses ``--bind ::`` with other ports than the default ones, which other nodes on this machine use."""
     api_port, peer_port = free_ports(2)
     ports = ("--api-port", str(api_port), "--peer-port", str(peer_port))
-    node = newcomer(member, tmp_path, newcomers, "--join", seed(member), "--token", member.join_token(), *ports)
+    node = make_joining_node(
+        seed_cluster,
+        tmp_path,
+        joining_nodes,
+        "--join",
+        get_seed_address(seed_cluster),
+        "--token",
+        seed_cluster.join_token(),
+        *ports,
+    )
     node.argv[node.argv.index("--bind") + 1] = "::"
     node.start()
-    wait_until(lambda: node.name in member.ready_nodes(1), 60, f"it is ready: {node.log_tail()}")
+    wait_until(lambda: node.name in seed_cluster.ready_nodes(1), 60, f"it is ready: {node.log_tail()}")
     for host in ("127.0.0.1", "[::1]"):
         assert httpx2.get(f"http://{host}:{api_port}/api/health", trust_env=False).status_code == 200
 

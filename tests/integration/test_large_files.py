@@ -1,4 +1,4 @@
-"""How long large files hold the event loops: a compose file with 200 services, and the index of a chart repository.
+"""Tests how long large files block the event loop: a Compose file with 200 services, and a chart repository index.
 
 ./scripts/test --soak tests/integration/test_large_files.py
 """
@@ -82,7 +82,7 @@ def repository() -> Iterator[str]:
         server.shutdown()
 
 
-def _compose(text: str) -> str:
+def _make_compose_file(text: str) -> str:
     """Chains of ten services, each of which needs the one before it."""
     services = {
         f"s{number}": {
@@ -113,7 +113,7 @@ def test_no_step_blocks_the_event_loop_long(
             ["stack", "rm", "large"],
         )
     ):
-        file.write_text(_compose(f"version {number}"))
+        file.write_text(_make_compose_file(f"version {number}"))
         done = run(*command)
         assert done.exit_code == 0, done.output
         for node in three.nodes:

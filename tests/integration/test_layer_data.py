@@ -1,4 +1,4 @@
-"""On a real engine, data outside a volume is reported, and the commands in the report keep it."""
+"""Tests that data outside a volume is reported on a real engine, and that the suggested commands preserve it."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ class Stack:
         wait_until(lambda: list_paths() == list(paths), 30.0, lambda: str(list_paths()))
 
 
-def test_the_commands_of_the_warning_keep_a_database_and_uploads(site, tmp_path, monkeypatch):
+def test_the_suggested_commands_preserve_a_database_and_uploads(site, tmp_path, monkeypatch):
     stack = Stack(site, tmp_path, monkeypatch, "notes")
     stack.execute(_WRITE)
     preview = site.ask("PATCH", "/stacks/notes/settings", {"variables": {"A": "1"}, "dry_run": True})
@@ -96,7 +96,7 @@ def test_the_commands_of_the_warning_keep_a_database_and_uploads(site, tmp_path,
     assert "To keep it, change the app to open" in stack.read()["data_outside_volumes"][0]["message"]
 
 
-def test_the_commands_of_the_warning_keep_what_a_php_installer_has_written(site, tmp_path, monkeypatch):
+def test_the_suggested_commands_preserve_files_written_by_a_php_installer(site, tmp_path, monkeypatch):
     stack = Stack(site, tmp_path, monkeypatch, "wiki", f"{_DOCKERFILE}COPY . /app/\n")
     stack.execute("echo closed > config.php; mkdir pages; echo text > pages/home.txt")
     for command in re.findall("`hivemind (.*?)`", stack.run("stack", "info", "wiki")):
@@ -109,7 +109,7 @@ def test_the_commands_of_the_warning_keep_what_a_php_installer_has_written(site,
 
 
 @pytest.mark.soak
-def test_a_failed_successor_returns_to_the_old_container(site, tmp_path, monkeypatch):
+def test_a_failed_update_returns_to_the_old_container_with_its_data(site, tmp_path, monkeypatch):
     stack = Stack(site, tmp_path, monkeypatch, "failing")
     stack.execute(_WRITE)
     volumes = [{"name": "uploads", "mount_path": "/app/uploads"}]
@@ -122,7 +122,7 @@ def test_a_failed_successor_returns_to_the_old_container(site, tmp_path, monkeyp
 
 
 @pytest.mark.soak
-def test_a_volume_on_a_file_fails_and_loses_nothing(site, tmp_path, monkeypatch):
+def test_mounting_a_volume_over_a_file_fails_without_data_loss(site, tmp_path, monkeypatch):
     stack = Stack(site, tmp_path, monkeypatch, "file")
     stack.execute(_WRITE)
     stack.change(volumes=[{"name": "notes", "mount_path": "/app/notes.sqlite3"}])
@@ -153,7 +153,7 @@ def test_pooled_volumes_get_the_files_and_are_writable(site, tmp_path, monkeypat
 
 
 @pytest.mark.soak
-def test_a_push_and_a_rollback_warn(site):
+def test_a_push_and_a_rollback_warn_about_data_outside_volumes(site):
     site.follow("pushed")
     site.deploy("pushed", {"pushed/Dockerfile": _DOCKERFILE})
 

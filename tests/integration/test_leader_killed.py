@@ -1,4 +1,4 @@
-"""The leader is killed with SIGKILL while clients write at the other nodes."""
+"""Tests killing the leader with SIGKILL while clients write through the other nodes."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ async def kill_the_leader_under_load(cluster: Cluster, name: str) -> tuple[Ledge
         )
         pause_s = ledger.longest_pause_s(killed_s, trio.current_time())
     for node in others:
-        await in_thread(_check, cluster, node.number, ledger)
+        await in_thread(_check_ledger, cluster, node.number, ledger)
     return ledger, pause_s, chief
 
 
@@ -49,12 +49,12 @@ def _has(ledger: Ledger, writes: int) -> Callable[[], object]:
     return reached
 
 
-def _check(cluster: Cluster, number: int, ledger: Ledger) -> None:
+def _check_ledger(cluster: Cluster, number: int, ledger: Ledger) -> None:
     with cluster.client(number, timeout_s=30) as client:
         check(ledger, client)
 
 
-async def rounds(cluster: Cluster, prefix: str, count: int, figure: Callable[[str], None]) -> None:
+async def run_kill_rounds(cluster: Cluster, prefix: str, count: int, figure: Callable[[str], None]) -> None:
     in_thread = trio.to_thread.run_sync
     for number in range(count):
         ledger, pause_s, killed = await kill_the_leader_under_load(cluster, f"{prefix}{number}")
@@ -67,7 +67,7 @@ async def rounds(cluster: Cluster, prefix: str, count: int, figure: Callable[[st
             figure(f"leader killed, round {number + 1}: longest step at node {node_number} since its start: {step}")
         await in_thread(killed.start)
         await in_thread(wait_all_voting, cluster)
-        await in_thread(_check, cluster, killed.number, ledger)
+        await in_thread(_check_ledger, cluster, killed.number, ledger)
 
 
 @pytest.mark.parametrize(
@@ -76,7 +76,7 @@ async def rounds(cluster: Cluster, prefix: str, count: int, figure: Callable[[st
 async def test_no_acknowledged_write_is_lost_or_applied_twice(
     three: Cluster, count: int, figure: Callable[[str], None]
 ) -> None:
-    await rounds(three, f"of-{count}-", count, figure)
+    await run_kill_rounds(three, f"of-{count}-", count, figure)
 
 
 @pytest.mark.soak
@@ -84,7 +84,7 @@ async def test_no_step_blocks_the_event_loop_long_under_writes(three: Cluster, f
     writers = Writers(three, "lag")
     async with writers.running(1), writers.running(2), writers.running(3):
         await wait_until_async(_has(writers.ledger, 5000), 600, "5,000 writes")
-    await trio.to_thread.run_sync(partial(_check, three, 1, writers.ledger))
+    await trio.to_thread.run_sync(partial(_check_ledger, three, 1, writers.ledger))
     for node in three.nodes:
         slow = metric(three, node.number, 'hivemind_loop_slow_steps_total{over_s="0.02"}')
         figure(f"writes at all nodes: node {node.number}: {longest_steps(three, node.number)}; over 20 ms: {slow:g}")
@@ -121,7 +121,7 @@ async def test_200_concurrent_writes_each_get_a_definite_answer(three: Cluster, 
         counts = Counter(statuses.values())
         figure(f"200 writes at once, the leader killed meanwhile: answers {dict(counts)}")
         assert set(counts) <= {201, 503, 504}
-        there = await in_thread(_volumes, three, others[0].number)
+        there = await in_thread(_list_volumes, three, others[0].number)
         for name, status in statuses.items():
             assert status != 201 or name in there, f"{name} was acknowledged, and is lost"
             assert status != 503 or name not in there, f"{name} was refused, and is there"
@@ -130,13 +130,13 @@ async def test_200_concurrent_writes_each_get_a_definite_answer(three: Cluster, 
     await in_thread(chief.start)
     await in_thread(wait_all_voting, three)
     for node in three.nodes:
-        assert set(statuses) <= await in_thread(_volumes, three, node.number)
+        assert set(statuses) <= await in_thread(_list_volumes, three, node.number)
 
 
 async def _done(statuses: dict[str, int]) -> bool:
     return bool(statuses)
 
 
-def _volumes(cluster: Cluster, number: int) -> set[str]:
+def _list_volumes(cluster: Cluster, number: int) -> set[str]:
     with cluster.client(number, timeout_s=30) as client:
         return set(all_rows(client, "volumes"))

@@ -1,4 +1,7 @@
-"""A deleted user's commands end, and the leader alerts about what has stopped. With a real daemon and engine."""
+"""Tests that a deleted user's commands end and the leader raises an alert about stopped work.
+
+Uses a real daemon and engine.
+"""
 
 from __future__ import annotations
 

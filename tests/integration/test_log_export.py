@@ -1,4 +1,4 @@
-"""All lines of busy containers reach a target that is away and slow in between."""
+"""Tests that all log lines of busy containers reach a target that is temporarily unreachable or slow."""
 
 from __future__ import annotations
 

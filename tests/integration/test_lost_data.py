@@ -1,4 +1,4 @@
-"""The manual's page on failed machines, typed on real daemons."""
+"""Tests the commands of the manual's page on failed machines, on real daemons."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A migration runs once although the daemon of its node is killed."""
+"""Tests that a migration runs once although its node's daemon is killed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A server is lost, and only its bucket is left: real daemons, one after the other and then side by side."""
+"""Tests recovering a lost server from its bucket, with real daemons that run in sequence and then concurrently."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from runtime.volumes.backups.dump_format import unpack_dump
 from tests.hivemind.manual.followed import pages
 from tests.hivemind.manual.outside import serve_s3
 from tests.hivemind.manual.reader import Reader
-from tests.integration.test_volumes import WRITER, get
+from tests.integration.test_volumes import WRITER, get_from_api
 from tests.support.apps import deploy
 from tests.support.cli import command_line
 from tests.support.cluster import Cluster
@@ -55,10 +55,12 @@ class Server:
         self.run("volume", "backup-schedule", "run", name, "-n", "shop", "--wait")
 
     def list_alerts(self) -> list[str]:
-        return [each["id"] for each in get(self.cluster, 1, "/alerts")["alerts"] if each["kind"] == "target-shared"]
+        return [
+            each["id"] for each in get_from_api(self.cluster, 1, "/alerts")["alerts"] if each["kind"] == "target-shared"
+        ]
 
 
-def download(store: str, folder: Path) -> None:
+def download_bucket(store: str, folder: Path) -> None:
     import boto3
 
     client = boto3.client("s3", "us-east-1", endpoint_url=store, aws_access_key_id="id", aws_secret_access_key="s")
@@ -87,7 +89,7 @@ def test_the_data_is_exported_and_restored_and_the_returning_server_is_noticed(t
         said = old.run("admin", "restore", state, "--data-dir", str(tmp_path / "restored"))
         assert f"The backup is from {date[:16].replace('T', ' ')} UTC" in said
 
-        download(store, home / "backups")
+        download_bucket(store, home / "backups")
         words = {"https://s3.example.com": store, "postgres dump": "custom dump"}
         Reader(lost, home, words).follow(*pages(["backup-export"]))
         assert [(home / each).read_bytes() for each in ("shop.sql", "logo.png", "uploads/logo.png")] == [

@@ -1,4 +1,4 @@
-"""Clients that send malformed data, or send slowly, do not affect the daemon and other clients."""
+"""Tests that clients that send malformed data or send slowly affect neither the daemon nor other clients."""
 
 from __future__ import annotations
 
@@ -28,23 +28,23 @@ BROKEN = (OSError, trio.BrokenResourceError, trio.ClosedResourceError)
 Attack = Callable[[Cluster, Node], Awaitable[None]]
 
 
-def noise(size: int) -> bytes:
+def make_random_bytes(size: int) -> bytes:
     return random.randbytes(size)
 
 
 async def udp_noise(cluster: Cluster, node: Node) -> None:
     with trio.socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
         for number in range(5000):
-            await sender.sendto(noise(number % 1400), (node.address, PEER_PORT))
+            await sender.sendto(make_random_bytes(number % 1400), (node.address, PEER_PORT))
         for _ in range(100):
-            await sender.sendto(noise(60_000), (node.address, PEER_PORT))
+            await sender.sendto(make_random_bytes(60_000), (node.address, PEER_PORT))
 
 
 async def tcp_noise(port: int, cluster: Cluster, node: Node) -> None:
     async def one(size: int) -> None:
         with suppress(*BROKEN), trio.move_on_after(HANGS_S):
             async with await trio.open_tcp_stream(node.address, port) as stream:
-                await stream.send_all(noise(size))
+                await stream.send_all(make_random_bytes(size))
                 await stream.receive_some()
 
     async with trio.open_nursery() as nursery:
@@ -64,7 +64,7 @@ async def tls_junk(port: int, cluster: Cluster, node: Node) -> None:
                     stream = trio.SSLStream(tcp, context)
                     await stream.do_handshake()
                     for _ in range(20):
-                        await stream.send_all(noise(65536))
+                        await stream.send_all(make_random_bytes(65536))
                     await stream.receive_some()
                 else:
                     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -72,7 +72,7 @@ async def tls_junk(port: int, cluster: Cluster, node: Node) -> None:
                         context.wrap_bio(incoming, outgoing).do_handshake()
                     hello = outgoing.read()
                     await tcp.send_all(hello[: len(hello) // 2])
-                    await tcp.send_all(noise(500))
+                    await tcp.send_all(make_random_bytes(500))
                     await tcp.receive_some()
 
     async with trio.open_nursery() as nursery:
@@ -186,7 +186,7 @@ async def slow_clients(port: int, node: Node, count: int) -> AsyncIterator[None]
 
 
 @asynccontextmanager
-async def served(cluster: Cluster, node: Node, latencies_s: list[float]) -> AsyncIterator[None]:
+async def assert_other_client_is_served(cluster: Cluster, node: Node, latencies_s: list[float]) -> AsyncIterator[None]:
     """Runs another client, whose requests must all be answered."""
     async with trio.open_nursery() as nursery:
 
@@ -214,7 +214,7 @@ async def check_cluster_works(
     node = cluster.node(2)
     pid, before = node.pid, resident_bytes(node)
     latencies_s: list[float] = []
-    async with served(cluster, node, latencies_s):
+    async with assert_other_client_is_served(cluster, node, latencies_s):
         while len(latencies_s) < 10:
             await work(node)
     assert node.is_running()

@@ -1,4 +1,4 @@
-"""A reader follows pages of the manual: each command succeeds on a cluster, and prints what the page shows."""
+"""Tests that each command in the manual succeeds on a cluster and prints the documented output."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ GIVEN = {
 
 
 @pytest.fixture(scope="module")
-def others(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Mapping[str, str]]:
+def external_servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Mapping[str, str]]:
     """The servers outside of the cluster, whose certificate its daemons trust."""
     folder = tmp_path_factory.mktemp("others")
     with pytest.MonkeyPatch.context() as patch, outside(folder, IMAGES) as words:
@@ -74,15 +74,15 @@ def others(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Mapping[str, st
 
 
 @pytest.fixture(scope="module")
-def three(others: Mapping[str, str], three: Cluster) -> Cluster:
+def three(external_servers: Mapping[str, str], three: Cluster) -> Cluster:
     """Starts after the other servers. A new cluster has only one voter at first, who cannot hand over the lead."""
     wait_all_voting(three)
     return three
 
 
 @pytest.fixture(scope="module")
-def reader(others: Mapping[str, str], three: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Reader:
-    return Reader(three, tmp_path_factory.mktemp("reader"), {**others, **IMAGES, **PROGRAMS})
+def reader(external_servers: Mapping[str, str], three: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Reader:
+    return Reader(three, tmp_path_factory.mktemp("reader"), {**external_servers, **IMAGES, **PROGRAMS})
 
 
 @pytest.fixture(autouse=True)

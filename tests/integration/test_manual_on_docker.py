@@ -1,4 +1,4 @@
-"""A reader follows the pages whose commands need a container engine.
+"""Tests the manual's pages whose commands need a container engine.
 
 Registries and git servers of the tests stand in for the public ones.
 """
@@ -48,7 +48,7 @@ def push_images(registry: Registry) -> dict[str, str]:
 
 
 @contextmanager
-def others(folder: Path) -> Iterator[dict[str, str]]:
+def open_external_servers(folder: Path) -> Iterator[dict[str, str]]:
     """The images and servers in the pages → those here. The certificate of the git servers is in `folder`."""
     (folder / "registry").mkdir(exist_ok=True)
     with (
@@ -122,9 +122,9 @@ SLOW = ("git-stacks",)
 
 @pytest.fixture(scope="module")
 def cluster(docker_host: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Cluster, dict[str, str]]]:
-    """It trusts the servers of `others`, and the reader's Docker commands use its engine."""
+    """It trusts the servers of `open_external_servers`, and the reader's Docker commands use its engine."""
     folder = tmp_path_factory.mktemp("others")
-    with pytest.MonkeyPatch.context() as patch, others(folder) as words:
+    with pytest.MonkeyPatch.context() as patch, open_external_servers(folder) as words:
         for variable in ("SSL_CERT_FILE", "GIT_SSL_CAINFO"):
             patch.setenv(variable, str(folder / CERTIFICATE))
         patch.setenv("DOCKER_HOST", docker_host)

@@ -1,4 +1,4 @@
-"""A member of a namespace gets neither the files nor the local servers of a node with a real engine."""
+"""Tests that a namespace member can access neither a node's files nor its local servers, on a real engine."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ PASSWORD = "four plain words here"
 
 
 @pytest.fixture
-def member(docker_host: str, tmp_path: Path) -> Iterator[httpx2.Client]:
+def member_client(docker_host: str, tmp_path: Path) -> Iterator[httpx2.Client]:
     with Cluster(nodes=1, data_dir=tmp_path / "cluster", runtime="docker", docker_host=docker_host) as cluster:
         hivemind = command_line(cluster, 1)
         for words in (
@@ -37,23 +37,25 @@ def member(docker_host: str, tmp_path: Path) -> Iterator[httpx2.Client]:
             yield client
 
 
-def test_a_member_gets_no_files_and_no_local_servers(member: httpx2.Client, tmp_path: Path) -> None:
+def test_a_member_cannot_access_node_files_or_local_servers(member_client: httpx2.Client, tmp_path: Path) -> None:
     folder = tmp_path / "node"
     folder.mkdir()
     _, top, rest = str(folder).split("/", 2)
     bind = {"type": "network", "filesystem": "none", "server": top, "path": f"/{rest}", "mount_options": "bind"}
-    volume = member.post("/volumes/create", json={"name": "v", **bind})
+    volume = member_client.post("/volumes/create", json={"name": "v", **bind})
     job = {"name": "j", "image": BUSYBOX_IMAGE, "command": ["sh", "-c", "echo > /v/written"], "backoff_limit": 0}
-    assert member.post("/jobs", json={**job, "volumes": [{"name": "v", "mount_path": "/v"}]}).status_code == 201
-    wait_until(lambda: "succeeded" in member.get("/jobs/j/runs?fields=status").text, 120, "the job has run")
+    assert member_client.post("/jobs", json={**job, "volumes": [{"name": "v", "mount_path": "/v"}]}).status_code == 201
+    wait_until(lambda: "succeeded" in member_client.get("/jobs/j/runs?fields=status").text, 120, "the job has run")
 
     with socket.create_server(("127.0.0.1", 0)) as server:
         endpoints = [{"ip_address": "127.0.0.1", "port": server.getsockname()[1]}]
-        service = member.post("/services", json={"name": "s", "ports": [{"port": 80}], "endpoints": endpoints})
+        service = member_client.post("/services", json={"name": "s", "ports": [{"port": 80}], "endpoints": endpoints})
     assert (volume.status_code, list(folder.iterdir()), service.status_code) == (403, [], 403)
 
 
-def test_a_member_gets_a_sub_path_only_if_it_stays_in_the_volume(member: httpx2.Client, docker_host: str) -> None:
+def test_a_member_gets_a_sub_path_only_if_it_stays_in_the_volume(
+    member_client: httpx2.Client, docker_host: str
+) -> None:
     async def ask_engine() -> bool:
         async with Docker(docker_host) as docker:
             engine = DockerEngine(docker)
@@ -61,13 +63,13 @@ def test_a_member_gets_a_sub_path_only_if_it_stays_in_the_volume(member: httpx2.
             return engine.sub_paths_can_escape
 
     is_old = trio.run(ask_engine)
-    assert member.post("/volumes/create", json={"name": "v"}).status_code == 201
+    assert member_client.post("/volumes/create", json={"name": "v"}).status_code == 201
     mount = {"name": "v", "mount_path": "/v", "sub_path": "part"}
     job = {"name": "j", "image": BUSYBOX_IMAGE, "command": ["true"], "backoff_limit": 0, "volumes": [mount]}
-    assert member.post("/jobs", json=job).status_code == 201
+    assert member_client.post("/jobs", json=job).status_code == 201
 
     def read_ended_run() -> dict[str, Any] | None:
-        runs = member.get("/jobs/j/runs").json()["data"]["runs"]
+        runs = member_client.get("/jobs/j/runs").json()["data"]["runs"]
         return next((run for run in runs if run["status"] in ("succeeded", "failed")), None)
 
     run = wait_until(read_ended_run, 120, "the job has ended")

@@ -1,4 +1,4 @@
-"""The memory of a daemon is level while objects with new names come and go."""
+"""Tests that a daemon's memory stays constant while objects with new names are created and deleted."""
 
 from __future__ import annotations
 
@@ -104,7 +104,7 @@ def wait_until_stable(node: Node, first: Census, second: Census) -> None:
 
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("engine", ENGINES)
-def test_cycles_with_new_names_leave_nothing_behind(
+def test_create_and_delete_cycles_leak_no_objects(
     request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, engine: str
 ) -> None:
     """If this fails, the message names what grows. Clean it up or break its cycle; or bound it and declare it above."""

@@ -1,4 +1,4 @@
-"""Databases whose `PGDATA` has got a secret reference from version 0.7.0 lose no row in an upgrade."""
+"""Tests that an upgrade loses no rows of databases whose `PGDATA` got a secret reference in version 0.7.0."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def site(docker_host, tmp_path):
 
 
 @pytest.mark.parametrize("kind", PROJECTS)
-def test_the_advice_saves_the_rows_outside_the_volume(site, kind):
+def test_the_suggested_commands_recover_rows_stored_outside_the_volume(site, kind):
     create_shop(site, kind)
     if kind == "added":
         site.run("env set DB_USER=hunter2 -n shop")

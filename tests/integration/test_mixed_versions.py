@@ -1,4 +1,4 @@
-"""During a rolling upgrade, each node reaches the containers, images and volumes of nodes of either version."""
+"""Tests that each node reaches the containers, images and volumes of old and new nodes during a rolling upgrade."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _NAMES = (f"made-{number}" for number in itertools.count())
     "release",
     [*(pytest.param(RELEASES[old], marks=pytest.mark.soak) for old in range(4, LAST_LEVEL)), LAST_RELEASE],
 )
-def test_all_nodes_use_each_other_in_each_mix_of_versions(
+def test_all_nodes_interoperate_in_each_mix_of_versions(
     docker_host: str, tmp_path: Path, release: str, figure: Any
 ) -> None:
     program = released_program(tmp_path / "released", release)

@@ -1,4 +1,4 @@
-"""Real daemons with automatic addresses, each in a network namespace of its own: resets and address changes."""
+"""Tests connection resets and address changes on real daemons, each in its own network namespace."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node gives its program to new machines, and proves that it is the cluster's."""
+"""Tests that a new machine downloads the program from a node and verifies that the node belongs to the cluster."""
 
 from __future__ import annotations
 

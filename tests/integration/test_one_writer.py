@@ -1,4 +1,4 @@
-"""A container must end before its successor starts, if both write to the same volume.
+"""Tests that a container ends before its successor starts if both write to the same volume.
 
 The program of these tests ends slowly, and logs its start and its end. It is updated, restarted, deleted and deployed
 again.
@@ -21,7 +21,7 @@ while :; do sleep 0.05; done
 """
 
 
-def body(name: str) -> dict[str, Any]:
+def make_deploy_body(name: str) -> dict[str, Any]:
     return {
         "name": name,
         "image": "writer",
@@ -32,7 +32,7 @@ def body(name: str) -> dict[str, Any]:
     }
 
 
-def test_containers_do_not_overlap(three: Cluster) -> None:
+def test_containers_writing_to_one_volume_never_overlap(three: Cluster) -> None:
     def lines() -> list[list[str]]:
         logs = Path(three.data_dir).glob("*/engine/volumes/*-ledger-*/data/log")
         return [line.split() for log in logs for line in log.read_text().splitlines()]
@@ -40,17 +40,17 @@ def test_containers_do_not_overlap(three: Cluster) -> None:
     def begun(count: int) -> None:
         wait_until(lambda: sum(word == "begin" for word, _ in lines()) == count, 30, f"writer {count}")
 
-    deploy(three, 1, body("first"))
+    deploy(three, 1, make_deploy_body("first"))
     begun(1)
     with three.client(2, timeout_s=30) as client:
-        change = client.put("/api/apps/first", json={**body("first"), "env": {"V": "2"}})
+        change = client.put("/api/apps/first", json={**make_deploy_body("first"), "env": {"V": "2"}})
         assert change.status_code == 200, change.text
         begun(2)
         wait_until(lambda: client.get("/api/apps/first").json()["data"]["status"] == "running", 30, "the update's end")
         assert client.post("/api/restart", json={"name": "first"}).status_code == 200
         begun(3)
     delete(three, 3, "first")
-    deploy(three, 1, body("second"), running=False)
+    deploy(three, 1, make_deploy_body("second"), running=False)
     begun(4)
     delete(three, 1, "second")
     wait_until(lambda: lines()[-1][0] == "end", 30, "the last writer's end")

@@ -1,4 +1,4 @@
-"""The command line goes on to another real daemon when the one of its login is killed."""
+"""Tests that the CLI fails over to another real daemon when the daemon of its login is killed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Real daemons elect a leader on slow disks, and the survivor of two reports the lost quorum."""
+"""Tests leader election on slow disks, and the quorum loss alert from the survivor of two real daemons."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def list_alerts(cluster: Cluster, number: int) -> set[str]:
 
 
 @pytest.mark.parametrize("awaits_alert", [False, pytest.param(True, marks=pytest.mark.soak)])
-def test_slow_disks_elect_a_new_leader(tmp_path: Path, awaits_alert: bool) -> None:
+def test_a_new_leader_is_elected_despite_slow_disks(tmp_path: Path, awaits_alert: bool) -> None:
     with Cluster(data_dir=tmp_path, program=SLOW_DISK) as cluster:
         wait_all_voting(cluster)
         (tmp_path / SWITCH).touch()

@@ -1,4 +1,4 @@
-"""A pipeline with a repository over HTTPS and a real engine: a failing test, a mended push, and an update."""
+"""Tests a pipeline with an HTTPS repository and a real engine: a failing test, a push that fixes it, and an update."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ _STEPS = {
 }
 
 
-def _data(client: httpx2.Client, method: str, path: str, **more: Any) -> Any:
+def _call_api(client: httpx2.Client, method: str, path: str, **more: Any) -> Any:
     answer = client.request(method, f"/api{path}", **more)
     assert answer.status_code < 300, f"{method} {path}: {answer.status_code} {answer.text}"
     return answer.json()["data"]
@@ -105,31 +105,31 @@ def test_a_push_leads_to_running_replicas(docker_host: str, tmp_path: Path, monk
                 place = f"/cicd/pipelines/web/runs/{run_id}"
 
                 def ended() -> bool:
-                    return _data(first, "GET", place)["end_time"] is not None
+                    return _call_api(first, "GET", place)["end_time"] is not None
 
-                wait_until(ended, 90.0, lambda: f"the end of {_data(first, 'GET', place)}", poll_s=0.2)
+                wait_until(ended, 90.0, lambda: f"the end of {_call_api(first, 'GET', place)}", poll_s=0.2)
                 catch_up(cluster)
-                result: dict[str, Any] = _data(first, "GET", place)
+                result: dict[str, Any] = _call_api(first, "GET", place)
                 return result
 
             git.push("Add sums", _FILES)
-            _data(first, "POST", "/security/secrets/create", json={"name": "repo-token", "value": "t0ken\n"})
-            _data(first, "POST", "/security/secrets/create", json={"name": "hook-key", "value": "key"})
-            _data(first, "POST", "/cicd/pipelines", json={**_PIPELINE, **about})
+            _call_api(first, "POST", "/security/secrets/create", json={"name": "repo-token", "value": "t0ken\n"})
+            _call_api(first, "POST", "/security/secrets/create", json={"name": "hook-key", "value": "key"})
+            _call_api(first, "POST", "/cicd/pipelines", json={**_PIPELINE, **about})
 
-            triggered = _data(first, "POST", "/cicd/pipelines/web/trigger")
+            triggered = _call_api(first, "POST", "/cicd/pipelines/web/trigger")
             assert list(differences(by_heading()["Trigger Pipeline"].response, triggered, Allowed())) == []
             failed = result_of(triggered["run_id"])
             assert (failed["status"], failed["step"], failed["author"]) == ("failed", "test", "Ann")
             assert failed["message"] == "test: 1 of 1 tests failed\n  sums adds: expected 4, got 5"
-            assert _data(first, "GET", "/apps")["apps"] == [], "nothing is deployed"
+            assert _call_api(first, "GET", "/apps")["apps"] == [], "nothing is deployed"
             hivemind = command_line(cluster, 2)
             assert "expected 4, got 5" in hivemind("pipeline", "logs", "web").output
             (event,) = hivemind("events", "--types", "pipeline_run_failed").stdout.splitlines()
             assert event.endswith("message=test: 1 of 1 tests failed sums adds: expected 4, got 5")
 
             commit = git.push("Mend sums", {"result.xml": _PASSING})
-            hook = _data(first, "POST", "/cicd/pipelines/web/webhook")
+            hook = _call_api(first, "POST", "/cicd/pipelines/web/webhook")
             push = {"ref": "refs/heads/main", "after": commit}
             with httpx2.Client(base_url=cluster.node(2).url, headers={"X-Gitlab-Token": hook["secret"]}) as server:
                 pushed = server.post(hook["path"], json=push)
@@ -137,10 +137,10 @@ def test_a_push_leads_to_running_replicas(docker_host: str, tmp_path: Path, monk
             mended = result_of(pushed.json()["data"]["run_id"])
             assert (mended["status"], mended["message"], mended["commit_hash"]) == ("success", "", commit)
             assert mended["tests"] == {"passed": 1}
-            app = _data(first, "GET", "/apps/web")
+            app = _call_api(first, "GET", "/apps/web")
             assert (app["replicas"], app["labels"]) == (2, {"environment": "production"})
             logs = [
-                _data(client, "GET", f"/cicd/pipelines/web/runs/{mended['id']}/log")["lines"]
+                _call_api(client, "GET", f"/cicd/pipelines/web/runs/{mended['id']}/log")["lines"]
                 for client in (first, second)
             ]
             assert logs[0] == logs[1]
@@ -159,18 +159,18 @@ def test_a_push_leads_to_running_replicas(docker_host: str, tmp_path: Path, monk
             assert "check: the cache is emptied: " in followed.stdout
             refused = hivemind("secret", "delete", "repo-token")
             assert "is used by pipeline web" in refused.output
-            token = _data(first, "GET", "/security/secrets/repo-token")
+            token = _call_api(first, "GET", "/security/secrets/repo-token")
             assert token["used_by"] == ["pipeline web"]
             assert token["last_accessed"] is not None
-            runs = _data(second, "GET", "/cicd/pipelines/web/runs")
+            runs = _call_api(second, "GET", "/cicd/pipelines/web/runs")
             assert [one["number"] for one in runs["runs"]] == [3, 2, 1]
             names = ["clone", "compile", "check", "image", "deploy"]
             assert [step["name"] for step in runs["runs"][0]["steps"]] == names
             assert runs["runs"][0]["tests"] == {"passed": 1}
-            updated = _data(second, "GET", f"/deployments/{runs['runs'][0]['deployment_id']}")
+            updated = _call_api(second, "GET", f"/deployments/{runs['runs'][0]['deployment_id']}")
             assert (updated["status"], updated["strategy"]["type"]) == ("completed", "blue-green")
             assert "Say two" in hivemind("pipeline", "runs", "web").stdout
-            (listed,) = _data(second, "GET", "/cicd/pipelines")["pipelines"]
+            (listed,) = _call_api(second, "GET", "/cicd/pipelines")["pipelines"]
             assert (listed["last_run_status"], listed["last_run_at"]) == ("success", runs["runs"][0]["start_time"])
             assert hivemind("pipeline", "logs", "web").stdout.startswith("clone: https://")
             assert list(differences(by_heading()["List Pipeline Runs"].response, runs, Allowed())) == []
@@ -184,7 +184,7 @@ def test_a_push_leads_to_running_replicas(docker_host: str, tmp_path: Path, monk
 
             for strategy in ("blue-green", "canary"):
                 assert hivemind("pipeline", "update", "web", "--strategy", strategy).exit_code == 0
-                config = _data(first, "GET", "/cicd/pipelines/web")["deployment_config"]
+                config = _call_api(first, "GET", "/cicd/pipelines/web")["deployment_config"]
                 kept = _PIPELINE["deployment_config"]["strategy"] if strategy == "blue-green" else {"type": "canary"}
                 assert config["strategy"].items() >= kept.items(), config
             deleted = hivemind("pipeline", "delete", "web")
@@ -224,24 +224,30 @@ def test_another_node_restarts_the_run_of_a_lost_one(
                 "build_config": {"docker_image": BUSYBOX_IMAGE, "build_command": "echo begun; sleep 5"},
             }
             with cluster.client(2) as client:
-                _data(client, "POST", "/cicd/pipelines", json=body)
-                runs = wait_until(lambda: _data(client, "GET", "/cicd/pipelines/web/runs")["runs"], 30.0, poll_s=0.1)
+                _call_api(client, "POST", "/cicd/pipelines", json=body)
+                runs = wait_until(
+                    lambda: _call_api(client, "GET", "/cicd/pipelines/web/runs")["runs"], 30.0, poll_s=0.1
+                )
                 place = f"/cicd/pipelines/web/runs/{runs[0]['id']}"
-                wait_until(lambda: "build: begun" in _data(client, "GET", f"{place}/log")["lines"], 60.0, poll_s=0.1)
+                wait_until(
+                    lambda: "build: begun" in _call_api(client, "GET", f"{place}/log")["lines"],
+                    60.0,
+                    poll_s=0.1,
+                )
                 catch_up(cluster)
-                before = _data(client, "GET", place)
+                before = _call_api(client, "GET", place)
             lost = next(node for node in cluster.nodes if node.name == before["node_id"])
             left = next(node for node in cluster.nodes if node is not lost)
             lost.kill9()
             with cluster.client(left.number, timeout_s=30.0) as client:
-                assert _data(client, "GET", f"{place}/log")["ended"] is False
+                assert _call_api(client, "GET", f"{place}/log")["ended"] is False
 
                 def ended() -> bool:
                     answer = client.get(f"/api{place}")
                     return answer.status_code == 200 and answer.json()["data"]["end_time"] is not None
 
                 wait_until(ended, 90.0, "the end of the run", poll_s=0.3)
-                after = _data(client, "GET", place)
+                after = _call_api(client, "GET", place)
             assert (after["status"], after["message"]) == ("success", "")
             assert after["node_id"] not in (None, lost.name)
             assert after["commit_hash"] == before["commit_hash"]
@@ -251,12 +257,16 @@ def test_another_node_restarts_the_run_of_a_lost_one(
             wait_until(lambda: not engine.containers({LABEL: lost.name}), 60.0, "no container is left", poll_s=0.2)
 
             with cluster.client(left.number) as client:
-                place = f"/cicd/pipelines/web/runs/{_data(client, 'POST', '/cicd/pipelines/web/trigger')['run_id']}"
-                wait_until(lambda: "build: begun" in _data(client, "GET", f"{place}/log")["lines"], 60.0, poll_s=0.1)
+                place = f"/cicd/pipelines/web/runs/{_call_api(client, 'POST', '/cicd/pipelines/web/trigger')['run_id']}"
+                wait_until(
+                    lambda: "build: begun" in _call_api(client, "GET", f"{place}/log")["lines"],
+                    60.0,
+                    poll_s=0.1,
+                )
                 hivemind = command_line(cluster, left.number)
                 assert hivemind("pipeline", "cancel", "web").exit_code == 0
                 assert hivemind("pipeline", "update", "web", "--poll-interval", "").exit_code == 0
-                assert _data(client, "GET", "/cicd/pipelines/web")["poll_interval"] is None
-                canceled = _data(client, "GET", place)
+                assert _call_api(client, "GET", "/cicd/pipelines/web")["poll_interval"] is None
+                canceled = _call_api(client, "GET", place)
             assert canceled["status"] == "canceled"
             wait_until(lambda: not engine.containers({LABEL: canceled["node_id"]}), 60.0, "its containers end")

@@ -1,4 +1,4 @@
-"""A database that writes all the time goes through each kind of planned move, on real daemons with real pools."""
+"""Tests every kind of planned move of a continuously writing database, on real daemons with real storage pools."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Large ranges of ports on the process engine, where the daemons forward every port themselves."""
+"""Tests large port ranges on the process engine, where the daemons forward every port themselves."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One machine of three comes back alone after a power cut."""
+"""Tests one of three machines restarting alone after a power cut."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def cut_power(cluster: Cluster, *apps: Sleeper) -> None:
 
 
 @pytest.mark.parametrize("with_snapshot", [False, pytest.param(True, marks=pytest.mark.soak)])
-def test_a_single_node_starts_its_replicas(tmp_path: Path, with_snapshot: bool) -> None:
+def test_a_node_starts_its_replicas_without_a_quorum_after_a_power_cut(tmp_path: Path, with_snapshot: bool) -> None:
     """The apps are deployed after the snapshot, so only the log has them."""
     web, single = Sleeper("web"), Sleeper("single")
     with Cluster(data_dir=tmp_path, options=OPTIONS, **({"program": SMALL_LOG} if with_snapshot else {})) as cluster:

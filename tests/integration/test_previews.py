@@ -1,4 +1,4 @@
-"""Previews of the pull requests of a real Gitea, with a real daemon and a real engine."""
+"""Tests pull request previews with a real Gitea, a real daemon and a real engine."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def cluster(gitea, docker_host, tmp_path, monkeypatch):
         yield made
 
 
-def test_a_preview_follows_its_pull_request_and_gets_nothing_of_production(gitea, cluster, tmp_path):
+def test_a_preview_tracks_its_pull_request_and_is_isolated_from_production(gitea, cluster, tmp_path):
     repository = gitea.create_repository("shop")
     repository.push("Begin", {"compose.yaml": _COMPOSE, "Dockerfile": _DOCKERFILE, "word": "one"})
     with cluster.client(1) as client:

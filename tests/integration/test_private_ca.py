@@ -1,4 +1,4 @@
-"""One setting gives a private CA to all connections to other servers, and without it each says why it fails."""
+"""Tests that one setting adds a private CA to all outgoing connections, and that each reports a missing CA."""
 
 from __future__ import annotations
 

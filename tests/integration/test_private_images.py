@@ -1,4 +1,4 @@
-"""A private image on a cluster: the task says what is missing, and starts automatically after `registry login`."""
+"""Tests that a task with a private image reports missing credentials and starts after `registry login`."""
 
 from __future__ import annotations
 

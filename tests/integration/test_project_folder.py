@@ -1,4 +1,4 @@
-"""The mounts of a compose project's folder, from the command line to what containers see, on both engines."""
+"""Tests mounts of a Compose project's folder, from the CLI to the container's file system, on both engines."""
 
 from __future__ import annotations
 
@@ -171,7 +171,7 @@ def test_nested_and_writable_folders_are_mounted(project: Project) -> None:
 
 
 @pytest.mark.parametrize("is_pooled", [False, pytest.param(True, marks=pytest.mark.btrfs)])
-def test_databases_in_folders_are_synced_and_undone(project: Project, is_pooled: bool) -> None:
+def test_databases_in_folders_are_synced_and_the_sync_can_be_undone(project: Project, is_pooled: bool) -> None:
     project.name += "_pooled" * is_pooled
     project.write({"data/app.db": b"\0seed", "data/page": "one"})
     project.declare(web=["./data:/data"])

@@ -1,4 +1,6 @@
-"""Debian's Prometheus finds a cluster and its apps, all panels have data, and alerts reach their receivers."""
+"""Tests that Debian's Prometheus discovers a cluster and its apps, that all panels have data, and that alerts are
+delivered.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +36,7 @@ _APP = {
 _VALUES = {"$__rate_interval": "10s", "$namespace": "default", "$app": "web"}
 
 
-def _config(cluster: Cluster, folder: Path) -> dict[str, Any]:
+def _make_prometheus_config(cluster: Cluster, folder: Path) -> dict[str, Any]:
     """Prometheus' configuration from the manual, with shorter intervals."""
     done = cluster.cli(1, "api-key", "create", "prometheus", "--role", "viewer", "-o", "json")
     assert done.returncode == 0, done.stderr
@@ -53,7 +55,7 @@ def _config(cluster: Cluster, folder: Path) -> dict[str, Any]:
     }
 
 
-def _value(client: httpx2.Client, query: str) -> float:
+def _get_first_value(client: httpx2.Client, query: str) -> float:
     """The first value that is a number; NaN if there is none."""
     for variable, value in _VALUES.items():
         query = query.replace(variable, value)
@@ -68,7 +70,7 @@ def test_prometheus_discovers_all_targets_and_rules(docker_host: str, tmp_path: 
     options = ["--preset", "local"]
     with (
         Cluster(data_dir=tmp_path / "cluster", runtime="docker", docker_host=docker_host, options=options) as cluster,
-        prometheus(tmp_path / "prometheus", address, _config(cluster, tmp_path)) as metrics,
+        prometheus(tmp_path / "prometheus", address, _make_prometheus_config(cluster, tmp_path)) as metrics,
     ):
         node = cluster.nodes[0].address
         with cluster.client(1, timeout_s=60) as client:
@@ -83,13 +85,13 @@ def test_prometheus_discovers_all_targets_and_rules(docker_host: str, tmp_path: 
         assert {node.name for node in cluster.nodes} < set(up())
         # A scrape that takes too long leaves a gap.
         orders = 'sum(orders_total{job="web", namespace="default"})'
-        wait_until(lambda: _value(metrics, orders) == 14, 60, "the app's own metrics", poll_s=0.5)
+        wait_until(lambda: _get_first_value(metrics, orders) == 14, 60, "the app's own metrics", poll_s=0.5)
 
         boards = [json.loads(site()[f"/docs/grafana-{name}.json"].body) for name in ("cluster", "app")]
         waiting = [target["expr"] for board in boards for panel in board["panels"] for target in panel["targets"]]
 
         def all_have_data() -> bool:
-            waiting[:] = [query for query in waiting if math.isnan(_value(metrics, query))]
+            waiting[:] = [query for query in waiting if math.isnan(_get_first_value(metrics, query))]
             return not waiting
 
         with Requests(f"http://{node}/metrics"):

@@ -1,4 +1,4 @@
-"""A user gives a volume a copy, loses its writer, and promotes the copy, on real daemons with real pools."""
+"""Tests replicating a volume, losing its writer and promoting the replica, on real daemons with real storage pools."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rollouts of an app whose replicas start slowly and say when they are ready."""
+"""Tests rollouts of an app whose replicas start slowly and report their readiness."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Cluster]
         yield cluster
 
 
-def _update(cluster: Cluster, ready_after_s: str, deadline: str) -> tuple[dict[str, Any], set[str]]:
+def _roll_out_update(cluster: Cluster, ready_after_s: str, deadline: str) -> tuple[dict[str, Any], set[str]]:
     """Roll out a new environment. Returns the ended deployment, and all messages about its progress."""
     strategy = {"type": "rolling-update", "max_surge": 1, "monitor": "200ms", "progress_deadline": deadline}
     body = {"app_name": "lazy", "environment": {"READY_AFTER_S": ready_after_s}, "strategy": strategy}
@@ -49,7 +49,7 @@ def _update(cluster: Cluster, ready_after_s: str, deadline: str) -> tuple[dict[s
     return seen, messages
 
 
-def test_no_request_reaches_a_replica_that_is_not_ready_or_leaves(cluster: Cluster) -> None:
+def test_no_request_reaches_an_unready_or_terminating_replica(cluster: Cluster) -> None:
     """Before they are ready and after `pre_stop`, the replicas answer 404, which counts as a failed request."""
     body = {
         "name": "lazy",
@@ -70,9 +70,9 @@ def test_no_request_reaches_a_replica_that_is_not_ready_or_leaves(cluster: Clust
 
     wait_until(answers, 30.0, "the port answers at every node", errors=NOT_YET)
     with Requests(*addresses) as requests:
-        done, _ = _update(cluster, "1", "1m")
+        done, _ = _roll_out_update(cluster, "1", "1m")
         assert done["status"] == "completed", done
-        failed, messages = _update(cluster, "1000", "10s")
+        failed, messages = _roll_out_update(cluster, "1000", "10s")
         assert failed["status"] == "rolled_back"
         assert failed["message"] == f"0 of 1 new replicas serve, no progress for 10 s: {WHY}"
         assert any(message.endswith(f"new replicas ready; {WHY}") for message in messages), messages

@@ -1,4 +1,4 @@
-"""What builds on a real engine restart, disclose and leave on the disk."""
+"""Tests which services a rebuild restarts, which secrets it exposes, and what it leaves on disk, on a real engine."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def site(docker_host: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator
         yield opened
 
 
-def run(site: Site, *arguments: str) -> str:
+def run_cli(site: Site, *arguments: str) -> str:
     done = command_line(site.cluster, 1)(*arguments)
     assert done.exit_code == 0, done.output
     return done.output
@@ -45,7 +45,7 @@ def deploy(site: Site, stack: str, folder: Path, files: dict[str, str]) -> str:
     if stack.startswith("git"):
         return site.deploy(stack, {f"{stack}/{name}": text for name, text in files.items()})["log"]
     write_files(folder / "project", files)
-    return run(site, "stack", "deploy", stack, "-f", str(folder / "project/compose.yaml"))
+    return run_cli(site, "stack", "deploy", stack, "-f", str(folder / "project/compose.yaml"))
 
 
 def read_file(site: Site, stack: str, path: str) -> str:
@@ -123,14 +123,16 @@ def test_the_node_fills_secret_variables_and_takes_a_large_argument(site: Site, 
         "compose.yaml": json.dumps({"services": services, "secrets": {"token": {"environment": "TOKEN"}}}),
         "Dockerfile": f"FROM {BUSYBOX_IMAGE}\nARG WORD\nARG LARGE\nRUN --mount=type=secret,id=token {steps}\n",
     }
-    run(site, "env", "set", "-n", stack, "--secret", f"TOKEN={token}", f"WORD={word}", "VERSION=v1.0", "MEMORY=128m")
-    run(site, "env", "set", "-n", stack, f"LARGE={'x' * 100_000}")
+    run_cli(
+        site, "env", "set", "-n", stack, "--secret", f"TOKEN={token}", f"WORD={word}", "VERSION=v1.0", "MEMORY=128m"
+    )
+    run_cli(site, "env", "set", "-n", stack, f"LARGE={'x' * 100_000}")
     log = " ".join(deploy(site, stack, tmp_path, files).split())
     assert (read_file(site, stack, "/token"), read_file(site, stack, "/arguments")) == (token, f"{word} 100000")
     assert (token in log, word in log) == (False, False)
     assert "WORD stays in the image's history" in log
 
-    run(site, "env", "set", "-n", stack, "WORD=changed")
+    run_cli(site, "env", "set", "-n", stack, "WORD=changed")
     deploy(site, stack, tmp_path, {})
     assert read_file(site, stack, "/arguments") == "changed 100000"
     before = [each["id"] for each in site.get_app(stack, "web")["containers"]]
@@ -152,7 +154,7 @@ def test_builds_leave_no_copies_of_their_context(site: Site, docker_host: str, t
         # The size and the time stay the same, as with two edits within a second.
         (tmp_path / "release").write_text(f"{word}{number}")
         os.utime(tmp_path / "release", (1e9, 1e9))
-        log = run(site, "image", "build", "-t", "cached:local", str(tmp_path))
+        log = run_cli(site, "image", "build", "-t", "cached:local", str(tmp_path))
         assert f"release={word}{number}" in log
         assert (f"RUN echo {word} CACHED" in log) == (number > 0)
     assert list_large_records() == set()
@@ -169,7 +171,7 @@ async def test_the_cache_shrinks_to_its_limit(site: Site, docker_host: str, tmp_
     for number in range(4):
         steps = f"FROM {BUSYBOX_IMAGE} AS a\nRUN head -c 8m /dev/urandom > /{number}; touch /a\n"
         (tmp_path / "Dockerfile").write_text(f"{steps}FROM {BUSYBOX_IMAGE}\nCOPY --from=a /a /\n")
-        await trio.to_thread.run_sync(run, site, "image", "build", "-t", "large:local", str(tmp_path))
+        await trio.to_thread.run_sync(run_cli, site, "image", "build", "-t", "large:local", str(tmp_path))
     assert measure_cache() >= 32 * _MIB
     async with Docker(docker_host) as docker:
         await docker.system.ping()

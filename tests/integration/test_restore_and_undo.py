@@ -1,4 +1,6 @@
-"""A restore can be undone, and one that is cut off leaves the old or the new data whole: with real databases."""
+"""Tests with real databases that a restore can be undone, and that an interrupted one leaves the old or new data
+intact.
+"""
 
 # ruff: noqa: F811 - the fixtures are imported
 from __future__ import annotations

@@ -1,4 +1,6 @@
-"""All machines are lost, with the images that the cluster held. The restored cluster builds them in a plain deploy."""
+"""Tests that a plain deploy rebuilds a stack's images after a cluster restore in which all machines and images were
+lost.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Many rollouts on real daemons, for scripts/rollouts: under constant requests, and with the leader killed."""
+"""Tests repeated rollouts on real daemons, for scripts/rollouts: under load, and with the leader killed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The commands of the second factor, at a real daemon."""
+"""Tests the two-factor authentication (2FA) commands against a real daemon."""
 
 from __future__ import annotations
 

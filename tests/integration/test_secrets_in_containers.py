@@ -1,4 +1,4 @@
-"""Secrets from the API to the container, with both engines: rotation, rollback, restarts, and where values are not."""
+"""Tests secrets from the API to the container on both engines: rotation, rollback, restarts, and absence of leaks."""
 
 from __future__ import annotations
 
@@ -33,16 +33,16 @@ def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Cluster]
         yield cluster
 
 
-def call(cluster: Cluster, method: str, path: str, **body: Any) -> Any:
+def call_api(cluster: Cluster, method: str, path: str, **body: Any) -> Any:
     with cluster.client(1, timeout_s=30) as client:
         answer = client.request(method, f"/api{path}", json=body or None)
         assert answer.status_code < 300, answer.text
         return answer.json()["data"]
 
 
-def test_a_new_version_rolls_without_a_lost_request_and_a_rollback_returns(cluster: Cluster) -> None:
+def test_secret_rotation_and_rollback_lose_no_request(cluster: Cluster) -> None:
     port = 8080
-    call(cluster, "POST", "/security/secrets/create", name="greeting", value="one")
+    call_api(cluster, "POST", "/security/secrets/create", name="greeting", value="one")
     body = {
         "name": "web",
         "image": "busybox:local",
@@ -58,20 +58,20 @@ def test_a_new_version_rolls_without_a_lost_request_and_a_rollback_returns(clust
     wait_until(lambda: httpx2.get(url, trust_env=False).text == "one", 30, "the app", errors=(httpx2.HTTPError,))
 
     with Requests(url) as requests:
-        call(cluster, "PUT", "/security/secrets/greeting", value="two")
-        wait_until(lambda: _only(cluster, requests, 1, "two"), 60, "the second version")
-        call(cluster, "POST", "/apps/web/rollback")
-        wait_until(lambda: _only(cluster, requests, 2, "one"), 60, "the first version")
+        call_api(cluster, "PUT", "/security/secrets/greeting", value="two")
+        wait_until(lambda: _is_rolled_out(cluster, requests, 1, "two"), 60, "the second version")
+        call_api(cluster, "POST", "/apps/web/rollback")
+        wait_until(lambda: _is_rolled_out(cluster, requests, 2, "one"), 60, "the first version")
     assert requests.problems == []
-    (newest, first) = call(cluster, "GET", "/deployments")["deployments"]
-    assert call(cluster, "GET", f"/deployments/{first['id']}")["reason"] == "secret greeting has version 2"
-    assert "pinned" not in str(call(cluster, "GET", "/apps/web"))
+    (newest, first) = call_api(cluster, "GET", "/deployments")["deployments"]
+    assert call_api(cluster, "GET", f"/deployments/{first['id']}")["reason"] == "secret greeting has version 2"
+    assert "pinned" not in str(call_api(cluster, "GET", "/apps/web"))
     assert newest["status"] == "completed"
 
 
-def _only(cluster: Cluster, requests: Requests, deployments: int, text: str) -> bool:
+def _is_rolled_out(cluster: Cluster, requests: Requests, deployments: int, text: str) -> bool:
     """Whether so many deployments have completed, and all requests get this answer."""
-    found = call(cluster, "GET", "/deployments")["deployments"]
+    found = call_api(cluster, "GET", "/deployments")["deployments"]
     if [one["status"] for one in found] != ["completed"] * deployments:
         return False
     requests.answers.clear()
@@ -79,10 +79,10 @@ def _only(cluster: Cluster, requests: Requests, deployments: int, text: str) -> 
     return list(requests.answers) == [text]
 
 
-def test_values_are_on_no_disk_and_survive_a_restart_of_the_machine(cluster: Cluster) -> None:
+def test_secret_values_are_never_on_disk_and_survive_a_reboot(cluster: Cluster) -> None:
     """The restart: daemon and containers are killed, and what was in memory is gone."""
     for name, value in (("password", VALUE), ("token", VALUE[::-1])):
-        call(cluster, "POST", "/security/secrets/create", name=name, value=value)
+        call_api(cluster, "POST", "/security/secrets/create", name=name, value=value)
     is_docker = cluster.docker_host is not None
     body = {
         "name": "db",
@@ -93,7 +93,7 @@ def test_values_are_on_no_disk_and_survive_a_restart_of_the_machine(cluster: Clu
         "stop_grace_period": "1s",
     }
     deploy(cluster, 1, body)
-    assert read(cluster, "cat run/secrets/password; echo $TOKEN") == f"{VALUE}{VALUE[::-1]}\n"
+    assert run_in_container(cluster, "cat run/secrets/password; echo $TOKEN") == f"{VALUE}{VALUE[::-1]}\n"
     disks = [cluster.data_dir]
     if is_docker:
         disks.append(Path(str(cluster.docker_host).removeprefix("unix://")).parent)
@@ -115,18 +115,18 @@ def test_values_are_on_no_disk_and_survive_a_restart_of_the_machine(cluster: Clu
     cluster.wait_ready([1])
     wait_until(lambda: containers(cluster, 1, "db")[0]["restart_count"] == 1, 60, "the restart", errors=NOT_YET)
     wait_until(lambda: containers(cluster, 1, "db")[0]["status"] == "running", 60, "the container")
-    assert read(cluster, "cat run/secrets/password; echo $TOKEN") == f"{VALUE}{VALUE[::-1]}\n"
+    assert run_in_container(cluster, "cat run/secrets/password; echo $TOKEN") == f"{VALUE}{VALUE[::-1]}\n"
     assert find_leaks(VALUE, *disks) == []
     for path in ("/apps/db", "/apps/db/history", "/containers", "/deployments", "/security/secrets", "/audit"):
-        answer = str(call(cluster, "GET", path))
+        answer = str(call_api(cluster, "GET", path))
         assert VALUE not in answer
         assert VALUE[::-1] not in answer
-    call(cluster, "DELETE", "/apps/db")
+    call_api(cluster, "DELETE", "/apps/db")
     wait_until(lambda: not memory.exists(), 60, "the end of the files")
-    call(cluster, "DELETE", "/security/secrets/password")
+    call_api(cluster, "DELETE", "/security/secrets/password")
 
 
-def read(cluster: Cluster, script: str) -> str:
+def run_in_container(cluster: Cluster, script: str) -> str:
     """The output of a script in the container of `db`."""
     container = containers(cluster, 1, "db")[0]["id"]
     done = cluster.cli(1, "container", "exec", container, "--", "sh", "-c", script)
@@ -139,10 +139,10 @@ def find_leaks(text: str, *folders: Path) -> list[str]:
     search = ["grep", "-rlF", "--devices=skip", "--exclude-dir=proc", "--exclude-dir=sys", "--", text]
     files = subprocess.run([*search, *folders], capture_output=True, text=True, check=False).stdout.splitlines()
     processes = [path for name in ("cmdline", "environ") for path in Path("/proc").glob(f"[0-9]*/{name}")]
-    return [*files, *(str(path) for path in processes if text in _read(path))]
+    return [*files, *(str(path) for path in processes if text in _read_file_if_possible(path))]
 
 
-def _read(path: Path) -> str:
+def _read_file_if_possible(path: Path) -> str:
     try:
         return path.read_text(errors="replace")
     except OSError:

@@ -1,4 +1,6 @@
-"""Two projects on one Docker host share a folder, and the commands in `stack info` reach the live files."""
+"""Tests that two projects on one Docker host share a folder, and that the commands in `stack info` reach the live
+files.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +25,9 @@ _COUNT = (
 )
 
 
-def test_live_files_are_reached_and_shared(docker_host: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_two_stacks_share_a_folder_and_the_suggested_commands_reach_its_files(
+    docker_host: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     folder = tmp_path / "projects/shared"
     for name, script, more in (("one", _COUNT, ["./app.db:/app.db"]), ("two", "exec sleep 9999", [])):
         web = {"image": BUSYBOX_IMAGE, "command": ["sh", "-c", script], "stop_grace_period": "2s"}

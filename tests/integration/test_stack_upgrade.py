@@ -1,4 +1,4 @@
-"""Stacks that version 0.6.0 has left rolled back, or in the middle of a deploy, survive a rolling upgrade."""
+"""Tests that stacks that version 0.6.0 left rolled back or mid-deploy survive a rolling upgrade."""
 
 from __future__ import annotations
 

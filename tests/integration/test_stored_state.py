@@ -1,4 +1,4 @@
-"""Data-dirs and backups of a released version are read completely."""
+"""Tests that data-dirs and backups of released versions are read completely."""
 
 from __future__ import annotations
 
@@ -39,16 +39,16 @@ def parametrize_releases(*, in_ci: list[Path]) -> pytest.MarkDecorator:
     return pytest.mark.parametrize("release", cases)
 
 
-def changed(before: Any, now: Any, where: str) -> Iterator[str]:
+def list_changed_paths(before: Any, now: Any, where: str) -> Iterator[str]:
     """The paths at which an answer differs from that of the released version. Additional fields are accepted."""
     match before, now:
         case dict(), dict():
             for key, value in before.items():
                 if key not in OF_THE_MOMENT:
-                    yield from changed(value, now.get(key, "nothing"), f"{where}.{key}")
+                    yield from list_changed_paths(value, now.get(key, "nothing"), f"{where}.{key}")
         case list(), list() if len(before) == len(now):
             for number, (one, other) in enumerate(zip(before, now, strict=True)):
-                yield from changed(one, other, f"{where}[{number}]")
+                yield from list_changed_paths(one, other, f"{where}[{number}]")
         case _:
             if before != now:
                 yield f"{where}: {before!r} was stored, {now!r} is answered"
@@ -57,7 +57,7 @@ def changed(before: Any, now: Any, where: str) -> Iterator[str]:
 @parametrize_releases(in_ci=[RELEASES[0], *RELEASES[-2:]])
 def test_a_data_dir_is_read_completely(tmp_path: Path, release: Path) -> None:
     unpack_data_dir(release, tmp_path / NAME)
-    with OneNode(tmp_path, program=program(release)) as cluster:
+    with OneNode(tmp_path, program=make_program_with_fixed_clock(release)) as cluster:
         assert_state_unchanged(cluster, release, OF_THIS_RUN)
         if "/apps/database" in load_responses(release):
             # It starts only if its secret can be decrypted.
@@ -66,7 +66,7 @@ def test_a_data_dir_is_read_completely(tmp_path: Path, release: Path) -> None:
 
 @parametrize_releases(in_ci=[RELEASES[0], RELEASES[-1]])
 def test_a_backup_can_start_a_new_cluster(tmp_path: Path, release: Path) -> None:
-    cluster = OneNode(tmp_path, program=program(release))
+    cluster = OneNode(tmp_path, program=make_program_with_fixed_clock(release))
     command = ["admin", "restore", str(release / "backup"), "--name", NAME, "--data-dir", str(cluster.node(1).data_dir)]
     done = cluster.cli(1, *command, "--key-from", str(unpack_data_dir(release, tmp_path / "keys")))
     assert done.returncode == 0, done.stderr
@@ -81,7 +81,7 @@ def _has_read_secret(cluster: OneNode, release: Path) -> bool:
         return bool(data_of(client.get("/api/security/secrets/password"))["last_accessed"] != before["last_accessed"])
 
 
-def program(release: Path) -> tuple[str, ...]:
+def make_program_with_fixed_clock(release: Path) -> tuple[str, ...]:
     """The hivemind program with its clock set to the time of the last stored request."""
     created_at = load_responses(release)["/deployments"]["deployments"][0]["created_at"]
     return sys.executable, at_time.__file__, str(datetime.fromisoformat(created_at).timestamp())
@@ -117,7 +117,7 @@ def assert_state_unchanged(cluster: OneNode, release: Path, ignored: str) -> Non
             now = {path: data_of(client.get(f"/api{path}")) for path in answers}
         if "/config" in answers:
             _drop_newer_settings(now["/config"], answers["/config"])
-        lines = (line for path, was in answers.items() for line in changed(was, now[path], path))
+        lines = (line for path, was in answers.items() for line in list_changed_paths(was, now[path], path))
         differences[:] = [line for line in lines if not re.match(ignored, line)]
         return not differences
 

@@ -1,4 +1,4 @@
-"""TLS at the API's port, and replacing certificates while the daemon runs."""
+"""Tests TLS on the API port, and replacing certificates while the daemon runs."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def first_node(tmp_path: Path) -> Iterator[Node]:
     node.stop()
 
 
-def make(folder: Path, ca: ClusterCA, address: str) -> CertificateFiles:
+def write_certificate_files(folder: Path, ca: ClusterCA, address: str) -> CertificateFiles:
     files = CertificateFiles(folder / "api.pem", folder / "api-key.pem")
     names = certificate.list_subject_alt_names("node-1", [address])
     certificate.write(files, ca, names, now=certificate.get_certificate_time())
@@ -52,14 +52,14 @@ def make_trusting_context(*certificates_pem: str) -> ssl.SSLContext:
     return ssl.create_default_context(cadata="\n".join(certificates_pem))
 
 
-def health(node: Node, context: ssl.SSLContext) -> int:
+def get_health_status(node: Node, context: ssl.SSLContext) -> int:
     with httpx2.Client(verify=context, trust_env=False) as client:
         return client.get(f"https://{node.address}:{API_PORT}/api/health").status_code
 
 
-def refused(node: Node, context: ssl.SSLContext) -> bool:
+def is_connection_refused(node: Node, context: ssl.SSLContext) -> bool:
     try:
-        health(node, context)
+        get_health_status(node, context)
     except httpx2.TransportError:
         return True
     return False
@@ -69,7 +69,7 @@ def test_replaced_files_apply_to_new_connections_and_invalid_ones_are_ignored(tm
     """With a CA for clients, these need a certificate. Open connections are not affected by replaced files."""
     now_s = time.time()
     first, second, clients = (ClusterCA.generate(name, now_s=now_s) for name in ("c1", "c2", "clients"))
-    files = make(tmp_path, first, first_node.address)
+    files = write_certificate_files(tmp_path, first, first_node.address)
     client_ca, pair = tmp_path / "clients.pem", tmp_path / "client.pem"
     client_ca.write_text(clients.certificate_pem)
     key = generate_private_key_pem()
@@ -80,20 +80,22 @@ def test_replaced_files_apply_to_new_connections_and_invalid_ones_are_ignored(tm
     old, new = make_trusting_context(first.certificate_pem), make_trusting_context(second.certificate_pem)
     for context in (old, new):
         context.load_cert_chain(pair)
-    wait_until(lambda: health(first_node, old) == 200, 30, "it answers", errors=(httpx2.TransportError,))
-    assert refused(first_node, make_trusting_context(first.certificate_pem)), "without a certificate"
-    assert refused(first_node, new), "by another CA"
+    wait_until(lambda: get_health_status(first_node, old) == 200, 30, "it answers", errors=(httpx2.TransportError,))
+    assert is_connection_refused(first_node, make_trusting_context(first.certificate_pem)), "without a certificate"
+    assert is_connection_refused(first_node, new), "by another CA"
     with httpx2.Client(verify=old, trust_env=False, base_url=f"https://{first_node.address}:{API_PORT}") as kept:
         assert kept.get("/api/health").status_code == 200
-        make(tmp_path, second, first_node.address)
-        wait_until(lambda: health(first_node, new) == 200, 20, "the new one", errors=(httpx2.TransportError,))
-        assert refused(first_node, old)
+        write_certificate_files(tmp_path, second, first_node.address)
+        wait_until(
+            lambda: get_health_status(first_node, new) == 200, 20, "the new one", errors=(httpx2.TransportError,)
+        )
+        assert is_connection_refused(first_node, old)
         assert kept.get("/api/health").status_code == 200
         broken = tmp_path / "broken"
         broken.write_text("rubbish")
         os.replace(broken, files.certificate)
         wait_until(lambda: "tls_reload_failed" in first_node.log.read_text(), 20, "a log entry about the invalid files")
-        assert health(first_node, new) == 200
+        assert get_health_status(first_node, new) == 200
         assert kept.get("/api/health").status_code == 200
 
 
@@ -105,12 +107,12 @@ def test_the_cluster_ca_issues_a_certificate_that_clients_can_verify(tmp_path: P
     ca = hivemind("admin", "ca", "--data-dir", str(first_node.data_dir))
     assert ca.returncode == 0, ca.stderr
     wait_until(
-        lambda: health(first_node, make_trusting_context(ca.stdout)) == 200,
+        lambda: get_health_status(first_node, make_trusting_context(ca.stdout)) == 200,
         30,
         "it answers",
         errors=(httpx2.TransportError,),
     )
-    assert refused(first_node, ssl.create_default_context())
+    assert is_connection_refused(first_node, ssl.create_default_context())
     with pytest.raises(httpx2.TransportError):
         httpx2.get(f"{first_node.url}/api/health", trust_env=False)
     (tmp_path / "ca.pem").write_text(ca.stdout)
@@ -139,7 +141,9 @@ def test_the_documented_tls_commands_work(tmp_path: Path, first_node: Node) -> N
     first_node.argv += ["--admin-password", password, "--name", name]
     first_node.start()
     unchecked = ssl._create_unverified_context()
-    wait_until(lambda: health(first_node, unchecked) == 200, 30, "it answers", errors=(httpx2.TransportError,))
+    wait_until(
+        lambda: get_health_status(first_node, unchecked) == 200, 30, "it answers", errors=(httpx2.TransportError,)
+    )
     own = f"--data-dir {first_node.data_dir}"
     words = {
         "admin ca": f"admin ca {own}",

@@ -1,4 +1,4 @@
-"""A deploy that a follower takes is one trace, from its request to healthy replicas on all nodes."""
+"""Tests that a deploy sent to a follower forms one trace, from the request to healthy replicas on all nodes."""
 
 from __future__ import annotations
 

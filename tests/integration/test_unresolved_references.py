@@ -1,4 +1,6 @@
-"""An export that version 0.5.0 deployed without its secrets survives the upgrade, and its alert leads to the fix."""
+"""Tests that an export that version 0.5.0 deployed without its secrets survives the upgrade and raises an alert with
+the fix.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +28,7 @@ services:
 """
 
 
-def test_an_export_under_another_name_works(tmp_path):
+def test_unresolved_secret_references_are_reported_and_repaired_after_the_upgrade(tmp_path):
     program = released_program(tmp_path / "release", ACCEPTING_RELEASE)
     with Cluster(data_dir=tmp_path / "cluster", nodes=1, program=program) as cluster:
         cli, node = command_line(cluster, 1), cluster.node(1)

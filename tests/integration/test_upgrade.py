@@ -1,4 +1,4 @@
-"""Rolling upgrades: features of the new version are refused until all nodes have it."""
+"""Tests rolling upgrades, in which features of the new version are refused until all nodes run it."""
 
 from __future__ import annotations
 
@@ -36,12 +36,12 @@ each_recent_release = pytest.mark.parametrize(
 LISTEN_ELSEWHERE = (sys.executable, "-c", "import socket; socket.create_server(('127.0.0.1', 0)).accept()")
 
 
-def level(cluster: Cluster, number: int) -> Any:
+def read_feature_level(cluster: Cluster, number: int) -> Any:
     with cluster.client(number) as client:
         return client.get("/api/cluster").json()["data"]["feature_level"]
 
 
-def rotate(cluster: Cluster, number: int) -> tuple[int, str]:
+def use_new_feature(cluster: Cluster, number: int) -> tuple[int, str]:
     """Uses a feature of the new version."""
     with cluster.client(number, timeout_s=30) as client:
         answer = client.post("/api/auth/rotate-keys", json={})
@@ -53,9 +53,9 @@ def test_a_serving_cluster_is_upgraded_node_by_node(tmp_path: Path) -> None:
     with Cluster(data_dir=tmp_path, options=["--preset", "local"]) as cluster:
         wait_all_voting(cluster)
         for node in cluster.nodes:
-            assert level(cluster, node.number) == LEVEL
+            assert read_feature_level(cluster, node.number) == LEVEL
             if node.number > 1:
-                status, text = rotate(cluster, 1)
+                status, text = use_new_feature(cluster, 1)
                 reason = f"needs feature level {LEVEL + 1}, the cluster is at {LEVEL}"
                 assert (status, reason in text) == (409, True), text
             assert node.sigterm() == 0
@@ -63,9 +63,12 @@ def test_a_serving_cluster_is_upgraded_node_by_node(tmp_path: Path) -> None:
             node.start()
             wait_all_voting(cluster)
         wait_until(
-            lambda: level(cluster, 1) == level(cluster, 3) == LEVEL + 1, 30, "all are at the new level", errors=NOT_YET
+            lambda: read_feature_level(cluster, 1) == read_feature_level(cluster, 3) == LEVEL + 1,
+            30,
+            "all are at the new level",
+            errors=NOT_YET,
         )
-        assert rotate(cluster, 1)[0] == 200
+        assert use_new_feature(cluster, 1)[0] == 200
         old = cluster.node(3)
         assert old.sigterm() == 0
         old.argv[:3] = [sys.executable, "-m", "hivemind"]
@@ -90,7 +93,7 @@ def test_a_released_cluster_is_upgraded_under_running_replicas(tmp_path: Path, o
         deploy(cluster, 1, steady.body(6))
         deploy(cluster, 2, data.body(1, volumes=[{"name": "kept", "mount_path": "/data"}]))
         deploy(cluster, 3, web.body(1, namespace="shop", volumes=[{"name": "files", "mount_path": "/data"}]))
-        began = running(steady, data, web)
+        began = map_running_replicas(steady, data, web)
         assert len(began) == 8
         (kept,) = cluster.data_dir.glob("*/engine/volumes/*-kept*/data")
         (kept / "row").touch()
@@ -99,7 +102,7 @@ def test_a_released_cluster_is_upgraded_under_running_replicas(tmp_path: Path, o
             node.argv[: len(program)] = [sys.executable, "-m", "hivemind"]
             node.start()
             wait_all_voting(cluster)
-            assert running(steady, data, web) == began
+            assert map_running_replicas(steady, data, web) == began
             for number in (1, 2, 3):
                 passing = Sleeper(f"passing-{node.number}-{number}")
                 deploy(cluster, number, passing.body(3, ports=[{"container_port": 80}]))
@@ -107,7 +110,7 @@ def test_a_released_cluster_is_upgraded_under_running_replicas(tmp_path: Path, o
                     scaled = client.post("/api/scale", json={"name": passing.name, "replicas": 1})
                     assert scaled.status_code == 200, scaled.text
                     if node is not cluster.nodes[-1]:
-                        assert level(cluster, number) == old_level
+                        assert read_feature_level(cluster, number) == old_level
                     if node is not cluster.nodes[-1] and old_level == 2:
                         refused = client.post("/api/deploy", json=Sleeper("web").body(1))
                         assert refused.status_code == 409, refused.text
@@ -117,13 +120,15 @@ def test_a_released_cluster_is_upgraded_under_running_replicas(tmp_path: Path, o
                 delete(cluster, number, passing.name)
             if node is not cluster.nodes[-1]:
                 compare_replicas(cluster, tmp_path)
-        wait_until(lambda: level(cluster, 1) == LEVEL, 30, "the new level", errors=NOT_YET)
-        assert running(steady, data, web) == began
+        wait_until(lambda: read_feature_level(cluster, 1) == LEVEL, 30, "the new level", errors=NOT_YET)
+        assert map_running_replicas(steady, data, web) == began
         with cluster.client(2, timeout_s=30) as client:
             create_secret(client, 201)
             assert client.post("/api/cluster/rotate-secrets-key").status_code == 200
         use_names_in_every_namespace(cluster, web)
-        assert running(steady, data) == {pid: start for pid, start in began.items() if pid not in web.processes()}
+        assert map_running_replicas(steady, data) == {
+            pid: start for pid, start in began.items() if pid not in web.processes()
+        }
         assert "state_differs" not in cluster.log_tails(100_000)
         restart_on_the_same_data(cluster, data, kept)
 
@@ -170,9 +175,9 @@ def test_a_release_is_upgraded_under_requests_with_failing_replicas_on_both_vers
             for each in cluster.nodes:
                 wait_for_findings(cluster, each.number)
             if node is not cluster.nodes[-1]:
-                assert level(cluster, node.number) == old_level
+                assert read_feature_level(cluster, node.number) == old_level
                 compare_replicas(cluster, tmp_path)
-        wait_until(lambda: level(cluster, 1) == LEVEL, 30, "the new level", errors=NOT_YET)
+        wait_until(lambda: read_feature_level(cluster, 1) == LEVEL, 30, "the new level", errors=NOT_YET)
         wait_until(lambda: has_stored_finding(cluster, tmp_path), 60, "a finding in the state", poll_s=1)
         compare_replicas(cluster, tmp_path)
         assert "state_differs" not in cluster.log_tails(100_000)
@@ -223,13 +228,13 @@ def test_a_release_runs_on_data_written_by_a_trial_upgrade(tmp_path: Path, old_l
             for number in range(220):
                 create_secret(client, 201, f"s{number}")
         wait_until(lambda: list((node.data_dir / "raft").rglob("*snapshot*")), 60, "a snapshot")
-        began = running(before, during)
-        assert (len(began), level(one, 1), node.sigterm()) == (2, old_level, 0)
+        began = map_running_replicas(before, during)
+        assert (len(began), read_feature_level(one, 1), node.sigterm()) == (2, old_level, 0)
         node.argv = released
         node.start()
         wait_all_voting(one)
         deploy(one, 1, after.body(1))
-        assert running(before, during) == began
+        assert map_running_replicas(before, during) == began
         with one.client(1, timeout_s=30) as client:
             assert "exists" in create_secret(client, 409, "s219")
 
@@ -262,7 +267,7 @@ def create_secret(client: httpx2.Client, status: int, name: str = "token") -> st
     return answer.text
 
 
-def running(*apps: Sleeper) -> dict[int, float]:
+def map_running_replicas(*apps: Sleeper) -> dict[int, float]:
     """Pids and start times of the replicas of all `apps`."""
     return {pid: start for app in apps for pid, start in app.processes().items()}
 
@@ -294,7 +299,7 @@ def use_names_in_every_namespace(cluster: Cluster, old: Sleeper) -> None:
         for other in others:
             assert len(other.processes()) == 1
             delete(cluster, 3, f"web?namespace={other.name.partition('/')[0]}")
-        wait_until(lambda: not running(*others), 30, "the new apps have ended")
+        wait_until(lambda: not map_running_replicas(*others), 30, "the new apps have ended")
         assert get("/apps/web")["namespace"] == "shop"
     assert old.processes() == began
 

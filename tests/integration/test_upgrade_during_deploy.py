@@ -1,4 +1,4 @@
-"""A rolling upgrade from 0.5.0, whose client drives a deploy, while its command line deploys a stack."""
+"""Tests a rolling upgrade from 0.5.0, whose client drives deploys, while its CLI is deploying a stack."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.waiting import wait_until
 CURRENT = [sys.executable, "-m", "hivemind"]
 
 
-def service(version, **more):
+def make_service(version, **more):
     common = {"image": "sleep:local", "pull_policy": "never", "command": ["sleep", "600"], "restart": "always"}
     return {**common, "environment": {"VERSION": str(version)}, **more}
 
@@ -55,9 +55,9 @@ def test_a_deploy_survives_the_upgrade_of_its_cluster(tmp_path, client):
             names = [each["name"] for each in get("/stacks/shop")["services"]]
             return {name: get(f"/apps/{name}?namespace=shop")["env"]["VERSION"] for name in names}
 
-        finish(start_deploy(released, {"api": service(1), "web": service(1)}), 0)
+        finish(start_deploy(released, {"api": make_service(1), "web": make_service(1)}), 0)
         check = {"test": ["CMD", "test", "-e", str(ready)], "interval": "1s", "start_period": "900s"}
-        with start_deploy(released, {"api": service(2), "front": service(2, healthcheck=check)}) as deploy:
+        with start_deploy(released, {"api": make_service(2), "front": make_service(2, healthcheck=check)}) as deploy:
             try:
                 half = {"api": "2", "web": "1", "front": "2"}
                 wait_until(lambda: list_versions() == half, 120, "the first stage", errors=NOT_YET)
@@ -76,8 +76,8 @@ def test_a_deploy_survives_the_upgrade_of_its_cluster(tmp_path, client):
             finally:
                 deploy.kill()
         expected = {"api": "2", "front": "2"} if client == "survives" else {"api": "1", "web": "1"}
-        broken = service(3, command=["false"], restart="no")
-        finish(start_deploy(CURRENT, {"api": service(3), "other": broken}), 1)
+        broken = make_service(3, command=["false"], restart="no")
+        finish(start_deploy(CURRENT, {"api": make_service(3), "other": broken}), 1)
         assert get("/stacks/shop")["last_deploy"]["status"] == "rolled_back"
         assert list_versions() == expected
         assert "state_differs" not in cluster.log_tails(100_000)

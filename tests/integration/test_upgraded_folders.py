@@ -1,4 +1,4 @@
-"""A project's mounted folders and files, on a node of version 0.8.0 and after its upgrade."""
+"""Tests a project's mounted folders and files on a node of version 0.8.0, before and after its upgrade."""
 
 from __future__ import annotations
 

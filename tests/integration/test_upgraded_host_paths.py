@@ -1,4 +1,6 @@
-"""A rolling upgrade from 0.8.0 records the homes of host paths, reports a split, and restarts nothing."""
+"""Tests that a rolling upgrade from 0.8.0 records the node of each host path, reports split paths, and restarts
+nothing.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +12,7 @@ from tests.support.upgraded_site import IDLE, open_released_site
 pytestmark = pytest.mark.soak
 
 
-def test_an_upgrade_records_where_services_write(tmp_path):
+def test_an_upgrade_records_the_node_of_each_host_path(tmp_path):
     media, split = tmp_path / "media", tmp_path / "split"
     media.mkdir()
     split.mkdir()

@@ -1,4 +1,4 @@
-"""The mounts of version 0.8.0 keep their data in a rolling upgrade, and its command line keeps its exit codes."""
+"""Tests that mounts of version 0.8.0 keep their data in a rolling upgrade, and that its CLI keeps its exit codes."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.docker
 
 
-def describe(**mounts: Sequence[str]) -> dict[str, object]:
+def make_project(**mounts: Sequence[str]) -> dict[str, object]:
     """Return a project in which each service has these mounts."""
     named = {each.partition(":")[0]: {} for own in mounts.values() for each in own if each[0] not in "./"}
     return {"services": {name: IDLE | {"volumes": list(own)} for name, own in mounts.items()}, "volumes": named}
@@ -56,7 +56,9 @@ def describe_data(site: UpgradedSite, engine: EngineApi) -> object:
 
 
 @pytest.mark.parametrize("nodes", [1, pytest.param(3, marks=pytest.mark.soak)])
-def test_an_upgrade_records_the_homes_and_changes_nothing_else(docker_host: str, tmp_path: Path, nodes: int) -> None:
+def test_an_upgrade_records_host_path_nodes_and_changes_nothing_else(
+    docker_host: str, tmp_path: Path, nodes: int
+) -> None:
     engine, media = EngineApi(docker_host), tmp_path / "media"
     for folder in ("media", "shop/empty", "downloads"):
         (tmp_path / folder).mkdir(parents=True)
@@ -67,9 +69,9 @@ def test_an_upgrade_records_the_homes_and_changes_nothing_else(docker_host: str,
         "player": [f"{media}:/d"],
     }
     with open_released_site(tmp_path, nodes=nodes, docker_host=docker_host, release=RELEASES[8]) as site:
-        site.deploy("shop", describe(**shop))
+        site.deploy("shop", make_project(**shop))
         # In this order, the nested folders get separate volumes.
-        site.deploy("shop", describe(**shop, outer=["./tree:/d"]))
+        site.deploy("shop", make_project(**shop, outer=["./tree:/d"]))
         loader, reader = (f"{name}-{site.cluster.name}" for name in ("loader", "reader"))
         adopted = {loader: ["../downloads:/d"], reader: ["../downloads:/d:ro"]}
         with (
@@ -77,7 +79,7 @@ def test_an_upgrade_records_the_homes_and_changes_nothing_else(docker_host: str,
             run_under_compose(engine, tmp_path / reader, reader, adopted[reader]),
         ):
             for stack, mounts in adopted.items():
-                write_files(tmp_path, {f"{stack}/compose.yaml": json.dumps(describe(web=mounts))})
+                write_files(tmp_path, {f"{stack}/compose.yaml": json.dumps(make_project(web=mounts))})
                 site.run(f"stack deploy --adopt --allow-disconnect --file {tmp_path}/{stack}/compose.yaml")
         writers = {f"shop/{name}": name for name in (*shop, "outer")} | {f"{loader}/web": "loader"}
         for app, text in writers.items():
@@ -123,7 +125,7 @@ def test_the_released_command_line_is_refused_only_if_it_would_strand_data(docke
         released = site.client
 
         def deploy(stack: str = "shop", **mounts: Sequence[str]) -> int:
-            write_files(tmp_path, {"shop/compose.yaml": json.dumps(describe(**mounts))})
+            write_files(tmp_path, {"shop/compose.yaml": json.dumps(make_project(**mounts))})
             command = [*released, "stack", "deploy", stack, "--prune", "--file", f"{tmp_path}/shop/compose.yaml"]
             done = forked.run_text(command, clean_environment() | site.cluster.login_variables(1), timeout_s=240)
             print(done.stdout, done.stderr)

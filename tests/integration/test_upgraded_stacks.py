@@ -1,4 +1,4 @@
-"""Stacks of version 0.7.0 keep their containers in a rolling upgrade, and their settings, history and backups."""
+"""Tests that stacks of version 0.7.0 keep their containers, settings, history and backups in a rolling upgrade."""
 
 from __future__ import annotations
 

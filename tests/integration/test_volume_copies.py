@@ -1,4 +1,7 @@
-"""A volume with a copy on real daemons: its lag, and the gap of a move. HIVEMIND_MOVED_MIB sets the volume's size."""
+"""Tests a replicated volume on real daemons: its lag, and the downtime of a move.
+
+HIVEMIND_MOVED_MIB sets the volume's size.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A volume is moved into the pool under a writing container, and volumes return to snapshots from before updates."""
+"""Tests moving a volume into the storage pool during writes, and reverting volumes to pre-update snapshots."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 
 from tests.hivemind.manual.followed import pages
 from tests.hivemind.manual.reader import Reader
-from tests.integration.test_volumes import cli, get
+from tests.integration.test_volumes import get_from_api, run_cli_json
 from tests.support.apps import deploy
 from tests.support.cluster import Cluster
 from tests.support.waiting import wait_until
@@ -40,7 +40,7 @@ def test_the_documented_snapshot_commands_work(tmp_path):
     (tmp_path / "home").mkdir()
     with Cluster(nodes=1, data_dir=tmp_path / "cluster", options=OPTIONS) as cluster:
         Reader(cluster, tmp_path / "home", words).follow(*pages(["volume-snapshots"]), given)
-        snapshots = get(cluster, 1, "/volumes/data/snapshots")["snapshots"]
+        snapshots = get_from_api(cluster, 1, "/volumes/data/snapshots")["snapshots"]
         assert [each["labels"].get("hivemind.before-update") for each in snapshots] == ["db", "db"]
 
 
@@ -56,7 +56,7 @@ def test_no_row_is_lost_by_the_move_or_by_a_failed_update(docker_host, tmp_path)
         return (acks / "read").read_text()
 
     def list_snapshots():
-        return [each["name"] for each in get(cluster, 1, "/volumes/data/snapshots")["snapshots"]]
+        return [each["name"] for each in get_from_api(cluster, 1, "/volumes/data/snapshots")["snapshots"]]
 
     with Cluster(
         nodes=1, data_dir=tmp_path / "cluster", runtime="docker", docker_host=docker_host, options=OPTIONS
@@ -66,34 +66,36 @@ def test_no_row_is_lost_by_the_move_or_by_a_failed_update(docker_host, tmp_path)
         deploy(cluster, 1, {**body, "replicas": 1, "binds": [{"host_path": str(acks), "mount_path": "/acks"}]})
         wait_until((acks / "rows").exists, 60, "the first row")
 
-        cli(cluster, 1, "volume", "update", "data", "--pooled")
+        run_cli_json(cluster, 1, "volume", "update", "data", "--pooled")
         wait_until(lambda: "btrfs" in (acks / "mount").read_text(), 120, "the app's start in the pool")
-        cli(cluster, 1, "restart", "db")
+        run_cli_json(cluster, 1, "restart", "db")
         wait_until(lambda: re.search(r"(?s)stopped.*stopped\n\d", (acks / "rows").read_text()), 120, "the restart")
         assert not list_snapshots()
 
         done = cluster.cli(1, "app", "update", "db", "-e", "DAMAGE=yes", timeout_s=240)
         assert done.returncode != 0, done.stdout
         assert (acks / "damaged").exists()
-        wait_until(lambda: "rolled_back" in json.dumps(get(cluster, 1, "/deployments")), 120, "the app's rollback")
+        wait_until(
+            lambda: "rolled_back" in json.dumps(get_from_api(cluster, 1, "/deployments")), 120, "the app's rollback"
+        )
         (snapshot,) = list_snapshots()
 
-        cli(cluster, 1, "stop", "db")
-        cli(cluster, 1, "volume", "rollback", "data", snapshot)
+        run_cli_json(cluster, 1, "stop", "db")
+        run_cli_json(cluster, 1, "volume", "rollback", "data", snapshot)
         rows = read_rows()
         assert rows == (acks / "rows").read_text()
         assert (rows.count("stopped"), rows.split()[-1]) == (3, "stopped")
-        assert [each["is_undo"] for each in get(cluster, 1, "/kept-copies")["kept_copies"]] == [True]
+        assert [each["is_undo"] for each in get_from_api(cluster, 1, "/kept-copies")["kept_copies"]] == [True]
 
 
 def test_a_migration_from_another_node_is_undone_after_the_volume_has_moved(cluster, tmp_path):
     two = cluster(nodes=2, options=OPTIONS)
     idle = {"replicas": 1, "command": ["sleep", "3600"]}
-    cli(two, 1, "volume", "create", "data", "--pooled")
+    run_cli_json(two, 1, "volume", "create", "data", "--pooled")
     deploy(two, 1, {"name": "db", "image": "db", "volumes": [{"name": "data", "mount_path": "/data"}], **idle})
     (old,) = two.data_dir.glob("*/pool/root/volumes/*/data")
     (old / "schema").write_text("1")
-    former = get(two, 1, "/volumes/data")["node_id"]
+    former = get_from_api(two, 1, "/volumes/data")["node_id"]
     (other,) = (node.name for node in two.nodes if node.name != former)
 
     # The hook does not mount the volume. Its write stands for a request to the database.
@@ -101,18 +103,21 @@ def test_a_migration_from_another_node_is_undone_after_the_volume_has_moved(clus
     web = {"name": "web", "image": "web", "depends_on": [{"app": "db"}], **idle}
     web |= {"update_strategy": {"type": "rolling-update", "hooks": hooks}, "node_affinity": f"node.id={other}"}
     deploy(two, 1, web)
-    cli(two, 1, "app", "update", "web", "-e", "VERSION=2")
+    run_cli_json(two, 1, "app", "update", "web", "-e", "VERSION=2")
     assert (old / "schema").read_text() == "2"
-    (snapshot,) = get(two, 1, "/volumes/data/snapshots")["snapshots"]
+    (snapshot,) = get_from_api(two, 1, "/volumes/data/snapshots")["snapshots"]
     assert snapshot["labels"] == {"hivemind.before-update": "web"}
 
-    cli(two, 1, "volume", "move", "data", other)
-    cli(two, 1, "stop", "db")
-    assert [get(two, 1, f"/volumes/{name}")["node_id"] for name in ("data", snapshot["name"])] == [other, former]
+    run_cli_json(two, 1, "volume", "move", "data", other)
+    run_cli_json(two, 1, "stop", "db")
+    assert [get_from_api(two, 1, f"/volumes/{name}")["node_id"] for name in ("data", snapshot["name"])] == [
+        other,
+        former,
+    ]
     (new,) = (path for path in two.data_dir.glob("*/pool/root/volumes/*/data") if old.parents[2] not in path.parents)
     assert (new / "schema").read_text() == "2"
-    cli(two, 1, "volume", "rollback", "data", snapshot["name"])
+    run_cli_json(two, 1, "volume", "rollback", "data", snapshot["name"])
     # The data from before the rollback stays where it was, for `volume undo`.
     (rolled_back,) = (path for path in new.parents[1].glob("*/data") if path != new)
     assert [(each / "schema").read_text() for each in (rolled_back, new)] == ["1", "2"]
-    assert [each["is_undo"] for each in get(two, 1, "/kept-copies")["kept_copies"]] == [True]
+    assert [each["is_undo"] for each in get_from_api(two, 1, "/kept-copies")["kept_copies"]] == [True]

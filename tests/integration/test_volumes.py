@@ -1,4 +1,4 @@
-"""Volumes: backups, restores, copies and moves through any node.
+"""Tests volume backups, restores, copies and moves through any node.
 
 A restore is complete or changes nothing. Scheduled backups continue under a new leader, one at a time, and are either
 complete or absent.
@@ -37,7 +37,7 @@ BAR_BYTES = 200_000_000
 WRITER = ["sh", "-c", 'trap "exit 0" TERM; while :; do sleep 0.1; done']
 
 
-def cli(cluster: Cluster, number: int, *arguments: str) -> Any:
+def run_cli_json(cluster: Cluster, number: int, *arguments: str) -> Any:
     done = cluster.cli(number, *arguments, "-o", "json", timeout_s=240)
     assert done.returncode == 0, done.stdout + done.stderr
     return json.loads(done.stdout)
@@ -46,7 +46,7 @@ def cli(cluster: Cluster, number: int, *arguments: str) -> Any:
 def list_directories(cluster: Cluster, name: str) -> list[Path]:
     """The directories of a volume in the process engines of all nodes, without the data that is kept for an undo."""
     number = next(node.number for node in cluster.nodes if node.is_running())
-    kept = {each["id"] for each in get(cluster, number, "/kept-copies?consistent=true")["kept_copies"]}
+    kept = {each["id"] for each in get_from_api(cluster, number, "/kept-copies?consistent=true")["kept_copies"]}
     found = cluster.data_dir.glob(f"*/engine/volumes/*-{name}-{'?' * 16}/data")
     return [path for path in found if copy_id(path.parent.name) not in kept]
 
@@ -58,16 +58,18 @@ def directory_of(cluster: Cluster, name: str) -> Path:
 
 
 def schedule_of(cluster: Cluster, number: int, name: str) -> Any:
-    return get(cluster, number, f"/backup-schedules/{name}")
+    return get_from_api(cluster, number, f"/backup-schedules/{name}")
 
 
-def get(cluster: Cluster, number: int, path: str) -> Any:
+def get_from_api(cluster: Cluster, number: int, path: str) -> Any:
     with cluster.client(number) as client:
         return client.get(f"/api{path}").json()["data"]
 
 
 def backup_alerts(cluster: Cluster, number: int) -> list[str]:
-    return [alert["resource"] for alert in get(cluster, number, "/alerts")["alerts"] if "backup" in alert["id"]]
+    return [
+        alert["resource"] for alert in get_from_api(cluster, number, "/alerts")["alerts"] if "backup" in alert["id"]
+    ]
 
 
 def find_node(cluster: Cluster, name: str) -> Node:
@@ -102,10 +104,10 @@ def create_filled_volume(cluster: Cluster, name: str, size: int) -> str:
         assert client.post("/api/scale", json={"name": f"uses-{name}", "replicas": 0}).status_code == 200
     wait_until(lambda: not containers(cluster, 1, f"uses-{name}"), 20, "the volume has no user")
     catch_up(cluster)
-    return digest(directory)
+    return compute_digest(directory)
 
 
-def digest(directory: Path) -> str:
+def compute_digest(directory: Path) -> str:
     total = hashlib.sha256()
     for path in sorted(directory.rglob("*")):
         held = str(path.readlink()).encode() if path.is_symlink() else path.read_bytes() if path.is_file() else b""
@@ -134,10 +136,10 @@ def test_backup_and_restore_keep_every_byte(
         directory = directory_of(three, name)
         (directory / "deep/er/random").write_bytes(b"spoilt")
         (directory / "more").touch()
-        restored = cli(three, 3, "volume", "restore", name, str(file), *options)
+        restored = run_cli_json(three, 3, "volume", "restore", name, str(file), *options)
         assert restored["bytes"] == size
-        assert digest(directory_of(three, name)) == before
-    assert cli(three, 1, "volume", "usage", name)["files"] == 2
+        assert compute_digest(directory_of(three, name)) == before
+    assert run_cli_json(three, 1, "volume", "usage", name)["files"] == 2
     figure(f"volume of {size} bytes: backup of {plain.stat().st_size} bytes, restored twice, every byte the same")
 
     (tmp_path / "wrong").write_text("wrong")
@@ -147,7 +149,7 @@ def test_backup_and_restore_keep_every_byte(
     cut.write_bytes(plain.read_bytes()[:-100])
     refused = three.cli(2, "volume", "restore", name, str(cut))
     assert (refused.returncode, "incomplete archive" in refused.stderr) == (ExitCode.USAGE, True), refused.stderr
-    assert digest(directory_of(three, name)) == before
+    assert compute_digest(directory_of(three, name)) == before
 
 
 @sizes
@@ -175,9 +177,9 @@ def test_an_interrupted_restore_changes_nothing(three: Cluster, tmp_path: Path, 
     for node in three.nodes:
         wait_until(lambda node=node: is_half_restored(node), 60, "half of it is there", errors=(OSError,))
         wait_until(lambda: not _list_partial_restores(volume), 20, "nothing half restored is left")
-        assert digest(volume) == before
-    assert cli(three, 1, "volume", "restore", name, str(archive))["files"] == 2, "and nothing is locked"
-    assert digest(directory_of(three, name)) == before
+        assert compute_digest(volume) == before
+    assert run_cli_json(three, 1, "volume", "restore", name, str(archive))["files"] == 2, "and nothing is locked"
+    assert compute_digest(directory_of(three, name)) == before
 
 
 def _list_partial_restores(volume: Path) -> list[Path]:
@@ -201,8 +203,8 @@ def test_a_restore_to_a_full_disk_changes_nothing(three: Cluster, tmp_path: Path
             refused = three.cli(number, "volume", "restore", name, str(archive), timeout_s=240)
             assert (refused.returncode, f"no room on disk for volume '{name}'" in refused.stderr) == (1, True), refused
             wait_until(lambda: not _list_partial_restores(volume), 20, "nothing half restored is left")
-            assert digest(volume) == before
-        assert cli(three, 2, "volume", "restore", name, str(small))["files"] == 1, "what fits is restored"
+            assert compute_digest(volume) == before
+        assert run_cli_json(three, 2, "volume", "restore", name, str(small))["files"] == 1, "what fits is restored"
 
 
 @contextmanager
@@ -222,21 +224,21 @@ def test_copies_and_moves_keep_the_data(three: Cluster) -> None:
     before = create_filled_volume(three, "travels", 1_000_000)
     with three.client(1) as client:
         home = client.get("/api/volumes/travels").json()["data"]["node_id"]
-    cli(three, 2, "volume", "snapshot", "travels", "monday")
-    cli(three, 3, "volume", "clone", "travels", "double")
-    assert digest(directory_of(three, "double")) == before
+    run_cli_json(three, 2, "volume", "snapshot", "travels", "monday")
+    run_cli_json(three, 3, "volume", "clone", "travels", "double")
+    assert compute_digest(directory_of(three, "double")) == before
     (directory_of(three, "travels") / "more").touch()
-    cli(three, 1, "volume", "rollback", "travels", "monday")
-    assert digest(directory_of(three, "travels")) == before
+    run_cli_json(three, 1, "volume", "rollback", "travels", "monday")
+    assert compute_digest(directory_of(three, "travels")) == before
     target = next(node for node in three.nodes if node.name != home)
-    assert cli(three, 1, "volume", "move", "travels", target.name)["node_id"] == target.name
+    assert run_cli_json(three, 1, "volume", "move", "travels", target.name)["node_id"] == target.name
 
     def only_there() -> bool:
         found = list_directories(three, "travels")
         return [path.relative_to(three.data_dir).parts[0] for path in found] == [target.name]
 
     wait_until(only_there, 20, "the old node has removed it")
-    assert digest(directory_of(three, "travels")) == before
+    assert compute_digest(directory_of(three, "travels")) == before
     with three.client(2) as client:
         assert client.post("/api/scale", json={"name": "uses-travels", "replicas": 1}).status_code == 200
     wait_running(three, 1, "uses-travels", 1)
@@ -248,7 +250,7 @@ def test_copies_and_moves_keep_the_data(three: Cluster) -> None:
 def volume_with_data(three: Cluster) -> Iterator[tuple[str, str]]:
     """The node of a volume with data, and the digest of the data. At the end, all nodes run."""
     before = create_filled_volume(three, "kept", 1_000_000)
-    yield get(three, 1, "/volumes/kept")["node_id"], before
+    yield get_from_api(three, 1, "/volumes/kept")["node_id"], before
     for node in three.nodes:
         if not node.is_running():
             node.start()
@@ -264,7 +266,7 @@ def test_scheduled_backups_continue_after_the_leader_is_killed(
     secret.write_text("correct horse")
     asked = find_node(three, home).number
     options = ("--volume", "kept", "--directory", str(kept), "--schedule", "* * * * * *", "--keep-count", "2")
-    cli(three, 2, "volume", "backup-schedule", "create", "all", *options)
+    run_cli_json(three, 2, "volume", "backup-schedule", "create", "all", *options)
     folder = kept / "all"
     wait_until(lambda: folder.is_dir() and len(numbers_in(folder)) >= 2, 30, "backups come by themselves")
 
@@ -276,20 +278,20 @@ def test_scheduled_backups_continue_after_the_leader_is_killed(
     assert len(numbers_in(folder)) <= 3, "two, and one that is just there"
 
     changed = ("--suspend", "--passphrase-file", str(secret))
-    cli(three, asked, "volume", "backup-schedule", "update", "all", *changed)
+    run_cli_json(three, asked, "volume", "backup-schedule", "update", "all", *changed)
     wait_until(lambda: schedule_of(three, asked, "all")["status"] != "running", 20, "the last one is done")
     kept.rename(tmp_path / "unmounted")
     failed = three.cli(asked, "volume", "backup-schedule", "run", "all", "--wait")
     assert (failed.returncode, "there is no directory" in failed.stderr) == (1, True), failed.stderr
     assert backup_alerts(three, asked) == ["volume/kept"]
     (tmp_path / "unmounted").rename(kept)
-    done = cli(three, asked, "volume", "backup-schedule", "run", "all", "--wait")
+    done = run_cli_json(three, asked, "volume", "backup-schedule", "run", "all", "--wait")
     assert (folder / done["stored"]).read_bytes().startswith(MAGIC)
     assert backup_alerts(three, asked) == []
 
     (directory_of(three, "kept") / "deep/er/random").write_bytes(b"spoilt")
-    assert cli(three, asked, "volume", "backup-schedule", "restore", "all")["bytes"] == 1_000_000
-    assert digest(directory_of(three, "kept")) == before
+    assert run_cli_json(three, asked, "volume", "backup-schedule", "restore", "all")["bytes"] == 1_000_000
+    assert compute_digest(directory_of(three, "kept")) == before
     with three.client(asked) as client:
         assert client.delete("/api/backup-schedules/all").status_code == 200
 
@@ -299,12 +301,12 @@ def test_scheduled_backups_continue_after_the_leader_is_killed(
 def test_a_backup_is_retried_after_its_node_was_killed(three: Cluster, tmp_path: Path) -> None:
     """With 200 MB, the backup takes long enough to kill the node meanwhile."""
     before = create_filled_volume(three, "large", BAR_BYTES)
-    home = find_node(three, get(three, 1, "/volumes/large")["node_id"])
+    home = find_node(three, get_from_api(three, 1, "/volumes/large")["node_id"])
     kept = tmp_path / "kept"
     kept.mkdir()
     asked = next(node.number for node in three.nodes if node is not home)
     options = ("--schedule", "@yearly", "--compression", "gzip")
-    cli(
+    run_cli_json(
         three,
         asked,
         "volume",
@@ -317,7 +319,7 @@ def test_a_backup_is_retried_after_its_node_was_killed(three: Cluster, tmp_path:
         str(kept),
         *options,
     )
-    cli(three, asked, "volume", "backup-schedule", "run", "big")
+    run_cli_json(three, asked, "volume", "backup-schedule", "run", "big")
     wait_until(lambda: list(kept.glob("big/.*.unfinished")), 20, "it is being written")
     time.sleep(0.3)
     home.kill9()
@@ -328,8 +330,8 @@ def test_a_backup_is_retried_after_its_node_was_killed(three: Cluster, tmp_path:
     wait_until(lambda: schedule_of(three, asked, "big")["status"] == "succeeded", 20, "the status of the schedule")
     assert not list(kept.glob("big/.*"))
     (directory_of(three, "large") / "deep/er/random").write_bytes(b"spoilt")
-    assert cli(three, asked, "volume", "backup-schedule", "restore", "big")["bytes"] == BAR_BYTES
-    assert digest(directory_of(three, "large")) == before
+    assert run_cli_json(three, asked, "volume", "backup-schedule", "restore", "big")["bytes"] == BAR_BYTES
+    assert compute_digest(directory_of(three, "large")) == before
 
 
 @pytest.mark.docker
@@ -341,9 +343,9 @@ def test_volumes_of_each_type_are_mounted_in_a_container(docker_host: str, tmp_p
     looks = "echo kept > /local/file; cat /host/given; df /memory"
     command = ["sh", "-c", f'trap "exit 0" TERM; {looks}; while :; do sleep 0.1; done']
     with Cluster(nodes=1, data_dir=tmp_path / "cluster", runtime="docker", docker_host=docker_host) as cluster:
-        cli(cluster, 1, "volume", "create", "host", "--type", "hostpath", "--path", str(host))
-        cli(cluster, 1, "volume", "create", "memory", "--type", "ephemeral", "--size", "1M")
-        cli(cluster, 1, "volume", "create", "held", "--size", "10M", "--without-quota", "refuse")
+        run_cli_json(cluster, 1, "volume", "create", "host", "--type", "hostpath", "--path", str(host))
+        run_cli_json(cluster, 1, "volume", "create", "memory", "--type", "ephemeral", "--size", "1M")
+        run_cli_json(cluster, 1, "volume", "create", "held", "--size", "10M", "--without-quota", "refuse")
         names = {"data": "/local", "host": "/host", "memory": "/memory"}
         mounts = [{"name": name, "mount_path": path} for name, path in names.items()]
         body = {"name": "app", "image": "busybox:local", "command": command, "volumes": mounts, "replicas": 1}
@@ -359,9 +361,9 @@ def test_volumes_of_each_type_are_mounted_in_a_container(docker_host: str, tmp_p
         assert "by the host" in seen
         assert "tmpfs" in seen
         assert " 1024 " in seen, "of a size of its own"
-        assert cli(cluster, 1, "volume", "usage", "data")["bytes"] == len("kept\n")
+        assert run_cli_json(cluster, 1, "volume", "usage", "data")["bytes"] == len("kept\n")
         far = ("--type", "network", "--filesystem", "none-such", "--from-server", "127.0.0.1", "--path", "/x")
-        cli(cluster, 1, "volume", "create", "far", *far)
+        run_cli_json(cluster, 1, "volume", "create", "far", *far)
         for name in ("held", "far"):
             refused = {**body, "name": name, "volumes": [{"name": name, "mount_path": "/x"}]}
             deploy(cluster, 1, refused, running=False)

@@ -1,4 +1,4 @@
-"""Half a minute of a wrong clock does no lasting damage: real daemons, with libfaketime."""
+"""Tests that 30 seconds of a wrong clock cause no lasting damage, on real daemons with libfaketime."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ OFFSETS = ("+1h", "-1h", "+365d", "-365d")
 ROLES = ("leader", "follower", "starting")
 
 
-class Site(Cluster):
+class FakeTimeCluster(Cluster):
     """Nodes whose clocks can be set."""
 
     def make_node(self, number: int, address: str, argv: Sequence[str]) -> Node:
@@ -55,9 +55,9 @@ class Site(Cluster):
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FakeTimeCluster]:
     """Three nodes, each with a volume that is backed up every two seconds."""
-    with Site(data_dir=tmp_path_factory.mktemp("clocks"), executed=True) as made:
+    with FakeTimeCluster(data_dir=tmp_path_factory.mktemp("clocks"), executed=True) as made:
         wait_all_voting(made)
         (made.data_dir / "backups").mkdir()
         for node in made.nodes:
@@ -82,7 +82,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     ],
 )
 def test_nothing_is_lost_and_the_cluster_recovers_from_wrong_clocks(
-    site: Site, role: str, offset: str, duration_s: int
+    site: FakeTimeCluster, role: str, offset: str, duration_s: int
 ) -> None:
     node = leader(site) if role == "leader" else followers(site)[0]
     other = node.number % 3 + 1
@@ -132,7 +132,7 @@ def test_a_single_node_boots_much_later_and_is_then_restored(tmp_path: Path, rel
     (tmp_path / "passphrase").write_text("correct horse battery")
     (tmp_path / "repository").mkdir()
     location = (str(tmp_path / "repository"), "--passphrase-file", str(tmp_path / "passphrase"))
-    with Site(data_dir=tmp_path / "cluster", nodes=1, program=program, executed=True) as site:
+    with FakeTimeCluster(data_dir=tmp_path / "cluster", nodes=1, program=program, executed=True) as site:
         node = site.node(1)
 
         def run(*words: str) -> str:
@@ -165,8 +165,8 @@ def test_a_single_node_boots_much_later_and_is_then_restored(tmp_path: Path, rel
 
 
 @pytest.mark.soak
-def test_two_nodes_survive_a_step_back_and_a_restart(tmp_path: Path) -> None:
-    with Site(data_dir=tmp_path, nodes=2, executed=True) as site:
+def test_two_nodes_survive_a_backward_clock_step_and_a_restart(tmp_path: Path) -> None:
+    with FakeTimeCluster(data_dir=tmp_path, nodes=2, executed=True) as site:
         site.ask(1, "POST", "/volumes/create", json={"name": "data", "node": site.node(1).name})
         site.ask(1, "PUT", "/volumes/data/restore", content=archive({"row": "1"}, compressed=True))
 

@@ -1,4 +1,4 @@
-"""Wrong ports and late crashes of real programs, on both engines."""
+"""Tests updates with wrong ports and late crashes of real programs, on both engines."""
 
 from __future__ import annotations
 

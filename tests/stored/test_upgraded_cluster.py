@@ -13,7 +13,7 @@ import pytest
 from consensus.log.feature_levels import LEVEL
 from runtime.volumes.archives import encryption
 from tests import stored
-from tests.integration.test_stored_state import changed
+from tests.integration.test_stored_state import list_changed_paths
 from tests.stored import deleted_tenants, exports, mounted_folders, rolled_back_migrations
 from tests.stored.docker_site import STACKS
 from tests.stored.nouns import data_of
@@ -126,7 +126,7 @@ def test_settings_histories_and_volumes_are_read_as_in_the_released_version(rele
         if path.endswith("/settings") and release not in stored.SITES_SINCE_0_8:
             # Since version 0.8.0, an added database also provides stack variables.
             now["variables"] = [it for it in now["variables"] if (it["service"], it["source"]) != (None, "database")]
-        assert list(changed(before, now, path)) == []
+        assert list(list_changed_paths(before, now, path)) == []
     for stack in STACKS:
         body = {"services": {"added": {"variables": {"NEW": "1"}}}, "dry_run": True}
         plan = cluster.ask("PATCH", f"/stacks/{stack}/settings", json=body)

@@ -36,7 +36,7 @@ from consensus.queries.nodes.drain import measure_drain_progress
 from consensus.queries.operations.operation_conflicts import explain_backup_delay, list_node_conflicts
 from consensus.queries.stacks.restore_progress import SYSTEM
 from consensus.replica.operation_lock import make_operation_row
-from tests.consensus.apply.test_database_reports import SPEC, make_site
+from tests.consensus.apply.test_database_reports import SPEC, make_database_cluster
 from tests.consensus.making import running, spec
 from tests.consensus.random_commands import _SEALED, _authorship_fields
 
@@ -64,7 +64,7 @@ def send(site, *commands):
 def make_cluster():
     """A replicated managed PostgreSQL runs on n1, and its volume has a backup schedule."""
     # The reference lets an alert hold it.
-    site = make_site(app=replace(SPEC, env={"PGDATA": "/var/lib/$(HIVEMIND_SECRET_USER)ql/data"}))
+    site = make_database_cluster(app=replace(SPEC, env={"PGDATA": "/var/lib/$(HIVEMIND_SECRET_USER)ql/data"}))
     target = DirectoryTarget(path="/backups")
     for name in ("nightly", "weekly"):
         site.accepted(c.CreateBackupSchedule(BackupSpec(name=name, volume="data", schedule="0 0 * * *", target=target)))

@@ -1,4 +1,4 @@
-"""The effects and refusals of each command. test_machine.py checks that refusals never change the state."""
+"""Tests the effects and refusals of each command. test_machine.py checks that refusals never change the state."""
 
 from __future__ import annotations
 
@@ -30,14 +30,14 @@ from consensus.replica.state_machine import StateMachine
 from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, running, spec
 
 
-def refused(outcome: object, *words: str, code: RefusalCode = RefusalCode.CONFLICT) -> None:
+def assert_refused(outcome: object, *words: str, code: RefusalCode = RefusalCode.CONFLICT) -> None:
     assert isinstance(outcome, Refusal)
     assert outcome.code is code
     for word in words:
         assert word in outcome.message
 
 
-def placed(feed: Feed, app: str = "web", node_id: str = "n1") -> list[Task]:
+def place_tasks(feed: Feed, app: str = "web", node_id: str = "n1") -> list[Task]:
     feed.accepted(c.PlaceTasks([c.Placement(task.id, node_id) for task in feed.tasks(app)]))
     return feed.tasks(app)
 
@@ -45,9 +45,9 @@ def placed(feed: Feed, app: str = "web", node_id: str = "n1") -> list[Task]:
 class TestCluster:
     def test_a_cluster_is_created_only_once(self) -> None:
         feed = Feed(StateMachine())
-        refused(feed(c.RotateJoinSecret("h", b"s")), "not founded")
+        assert_refused(feed(c.RotateJoinSecret("h", b"s")), "not founded")
         feed.accepted(c.FoundCluster(CLUSTER, ADMIN), c.RotateJoinSecret("h", b"s"))
-        refused(feed(c.FoundCluster(CLUSTER, ADMIN)), "cluster c1")
+        assert_refused(feed(c.FoundCluster(CLUSTER, ADMIN)), "cluster c1")
         assert feed.state.cluster is not None
         assert feed.state.cluster.join_secret_hash == "h"
         assert feed.state.users["u1"] == ADMIN
@@ -57,8 +57,8 @@ class TestNodes:
     def test_the_name_and_address_of_a_member_cannot_be_reused(self) -> None:
         feed = Feed()
         feed.add_nodes(1)
-        refused(feed(c.AddNode("n1", facts(9))), "already a member", "--name")
-        refused(feed(c.AddNode("n9", facts(1))), "'n1' is a member at 10.0.0.2:7946")
+        assert_refused(feed(c.AddNode("n1", facts(9))), "already a member", "--name")
+        assert_refused(feed(c.AddNode("n9", facts(1))), "'n1' is a member at 10.0.0.2:7946")
 
     def test_a_lost_node_may_join_again_and_keeps_its_labels(self) -> None:
         feed = Feed()
@@ -75,15 +75,15 @@ class TestNodes:
     def test_an_outdated_status_change_is_refused(self) -> None:
         feed = Feed()
         feed.add_nodes(1)
-        refused(feed(c.SetNodeStatus("n1", NodeStatus.LOST, NodeStatus.READY)), "ready, not lost")
-        refused(feed(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST, boot_id="n1-0")), "started again")
-        refused(feed(c.SetNodeStatus("n9", NodeStatus.READY, NodeStatus.LOST)), code=RefusalCode.NOT_FOUND)
+        assert_refused(feed(c.SetNodeStatus("n1", NodeStatus.LOST, NodeStatus.READY)), "ready, not lost")
+        assert_refused(feed(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST, boot_id="n1-0")), "started again")
+        assert_refused(feed(c.SetNodeStatus("n9", NodeStatus.READY, NodeStatus.LOST)), code=RefusalCode.NOT_FOUND)
 
     def test_a_node_that_has_left_needs_a_new_token(self) -> None:
         feed = Feed()
         feed.add_nodes(1)
         feed.accepted(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LEFT))
-        refused(feed(c.StartNode("n1", "n1-2", facts())), "token")
+        assert_refused(feed(c.StartNode("n1", "n1-2", facts())), "token")
 
     def test_maintenance_with_and_without_drain(self) -> None:
         feed = Feed()
@@ -101,8 +101,8 @@ class TestNodes:
         feed = Feed()
         feed.add_nodes(1)
         feed.accepted(c.DeployApp(spec("web", 2)))
-        old = {task.id for task in placed(feed)}
-        refused(feed(c.RemoveNode("n1")), "2 tasks")
+        old = {task.id for task in place_tasks(feed)}
+        assert_refused(feed(c.RemoveNode("n1")), "2 tasks")
         feed.accepted(c.RemoveNode("n1", force=True))
         assert not feed.state.nodes
         assert [(task.slot, task.node_id) for task in feed.tasks()] == [(1, None), (2, None)]
@@ -119,8 +119,8 @@ class TestApps:
         assert set(feed.state.volumes) == {"data"}
         assert set(feed.state.services) == {"front"}
         assert feed.state.app_by_host_port[8080, "tcp"] == "web"
-        refused(feed(c.DeployApp(app_spec)), "PUT /apps/web")
-        refused(feed(c.DeployApp(spec("api", ports=[Port(81, 8080)]))), "8080/tcp", "'web'")
+        assert_refused(feed(c.DeployApp(app_spec)), "PUT /apps/web")
+        assert_refused(feed(c.DeployApp(spec("api", ports=[Port(81, 8080)]))), "8080/tcp", "'web'")
         feed.accepted(c.DeployApp(spec("dns", ports=[Port(53, 8080, "udp")])))
 
     def test_apps_publish_one_port_at_different_addresses(self) -> None:
@@ -130,23 +130,25 @@ class TestApps:
             return spec(app, ports=[Port(80, 8080, host_address=address) for address in addresses])
 
         feed.accepted(c.DeployApp(published_at("a", "10.0.0.1", "::1")), c.DeployApp(published_at("b", "127.0.0.1")))
-        refused(feed(c.DeployApp(published_at("c", "0:0::1"))), "host_port [::1]:8080/tcp is published by app 'a'")
-        refused(feed(c.DeployApp(published_at("c", "0.0.0.0"))), "host_port 8080/tcp is published by app 'a'")
+        assert_refused(
+            feed(c.DeployApp(published_at("c", "0:0::1"))), "host_port [::1]:8080/tcp is published by app 'a'"
+        )
+        assert_refused(feed(c.DeployApp(published_at("c", "0.0.0.0"))), "host_port 8080/tcp is published by app 'a'")
         outcome = feed(c.DeployApp(published_at("c", "10.0.0.3", "10.245.1.1")))
         assert isinstance(outcome, Refusal)
         assert outcome.message == "ports[1].host_address: expected an address of a node, got 10.245.1.1"
         everywhere = c.CreateDeployment("a", Change(spec=published_at("a", "0.0.0.0")), Simple(), execute=True)
-        refused(feed(everywhere), "host_port 8080/tcp is published by app 'b'")
-        refused(feed(c.CreateService(name="own", ports=[ServicePort(80, host_port=8080)])), "8080/tcp")
+        assert_refused(feed(everywhere), "host_port 8080/tcp is published by app 'b'")
+        assert_refused(feed(c.CreateService(name="own", ports=[ServicePort(80, host_port=8080)])), "8080/tcp")
         feed.accepted(c.DeleteApp("b"), everywhere)
-        refused(feed(c.DeployApp(published_at("c", "10.0.0.2"))), "'a'")
+        assert_refused(feed(c.DeployApp(published_at("c", "10.0.0.2"))), "'a'")
 
     def test_deleting_an_app_frees_its_name_and_port_before_its_containers_have_stopped(self) -> None:
         feed = Feed()
         feed.add_nodes(1)
         app_spec = spec("web", 1, ports=[Port(80, 8080)])
         feed.accepted(c.DeployApp(app_spec))
-        (old,) = placed(feed)
+        (old,) = place_tasks(feed)
         feed.report(running(), old.id)
         feed.accepted(c.DeleteApp("web"), c.DeployApp(app_spec))
         first, second = feed.tasks()
@@ -171,7 +173,7 @@ class TestApps:
         assert isinstance(outcome, Scaled)
         assert len(outcome.removed) == 3
         assert [task.slot for task in feed.tasks() if task.wanted] == [1]
-        refused(feed(c.ScaleApp("none", 1)), code=RefusalCode.NOT_FOUND)
+        assert_refused(feed(c.ScaleApp("none", 1)), code=RefusalCode.NOT_FOUND)
 
     def test_a_restart_makes_the_replicas_outdated(self) -> None:
         feed = Feed()
@@ -182,12 +184,12 @@ class TestApps:
 
 
 class TestSlots:
-    def test_free_slots_are_the_lowest(self) -> None:
+    def test_the_lowest_free_slots_are_used_first(self) -> None:
         assert choose_free_slots({1, 3, 4}, 3) == [2, 5, 6]
         assert choose_free_slots((), 0) == []
 
     @pytest.mark.parametrize("seed", range(10))
-    def test_surplus_equals_removing_the_least_useful_slot_repeatedly(self, seed: int) -> None:
+    def test_surplus_slots_match_repeated_removal_of_the_least_useful_slot(self, seed: int) -> None:
         rng, feed = random.Random(seed), Feed()
         feed.add_nodes(3)
         feed.accepted(c.SetNodeStatus("n3", NodeStatus.READY, NodeStatus.LOST))
@@ -235,7 +237,7 @@ class TestTasks:
         feed = Feed()
         feed.add_nodes(2)
         feed.accepted(c.DeployApp(spec("web", 1)))
-        (task,) = placed(feed)
+        (task,) = place_tasks(feed)
         feed.accepted(c.ReportTasks("n2", [c.TaskReport(task.id, running())], [task.id]))
         assert not feed.tasks()[0].serving
         feed.report(running(), task.id)
@@ -248,7 +250,7 @@ class TestTasks:
         feed = Feed()
         feed.add_nodes(1)
         feed.accepted(c.DeployApp(spec("web", 1)))
-        (task,) = placed(feed)
+        (task,) = place_tasks(feed)
         feed.accepted(c.ReportTasks("n1", [], [task.id]))
         assert feed.tasks() == [task]
         feed.accepted(c.RemoveTasks([task.id]), c.ReportTasks("n1", [], [task.id]))
@@ -258,15 +260,15 @@ class TestTasks:
         feed = Feed()
         feed.add_nodes(1)
         feed.accepted(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST))
-        refused(feed(c.ReportTasks("n1")), "lost")
-        refused(feed(c.ReportTasks("n9")), code=RefusalCode.NOT_FOUND)
+        assert_refused(feed(c.ReportTasks("n1")), "lost")
+        assert_refused(feed(c.ReportTasks("n9")), code=RefusalCode.NOT_FOUND)
 
     def test_a_node_that_has_returned_keeps_its_tasks(self) -> None:
         """The leader decides to reschedule the tasks just before the node reports its return."""
         feed = Feed()
         feed.add_nodes(2)
         feed.accepted(c.DeployApp(spec("web", 1)))
-        (task,) = placed(feed)
+        (task,) = place_tasks(feed)
         feed.accepted(
             c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST),
             c.StartNode("n1", "n1-2", facts()),
@@ -278,7 +280,7 @@ class TestTasks:
         feed = Feed()
         feed.add_nodes(1)
         feed.accepted(c.DeployApp(spec("web", 2)))
-        placed(feed)
+        place_tasks(feed)
         feed.accepted(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST), c.DeleteApp("web"))
         assert not feed.state.tasks
         assert not feed.state.specs
@@ -288,19 +290,19 @@ class TestVolumesUsersAlerts:
     def test_a_volume_in_use_is_deleted_only_by_force(self) -> None:
         feed = Feed()
         feed.accepted(c.CreateVolume(Volume(name="data", created_at_s=1)))
-        refused(feed(c.CreateVolume(Volume(name="data", created_at_s=2))), "exists")
+        assert_refused(feed(c.CreateVolume(Volume(name="data", created_at_s=2))), "exists")
         feed.accepted(c.DeployApp(spec("db", 1, volumes=[VolumeMount("data", "/d")])))
-        refused(feed(c.DeleteVolume("data")), "db.1.")
+        assert_refused(feed(c.DeleteVolume("data")), "db.1.")
         feed.accepted(c.DeleteVolume("data", force=True))
-        refused(feed(c.DeleteVolume("data")), code=RefusalCode.NOT_FOUND)
+        assert_refused(feed(c.DeleteVolume("data")), code=RefusalCode.NOT_FOUND)
 
     def test_the_last_admin_cannot_be_deleted_or_demoted(self) -> None:
         feed = Feed()
-        refused(feed(c.UpdateUser("u1", role=Role.VIEWER)), "last admin")
-        refused(feed(c.DeleteUser("u1")), "last admin")
+        assert_refused(feed(c.UpdateUser("u1", role=Role.VIEWER)), "last admin")
+        assert_refused(feed(c.DeleteUser("u1")), "last admin")
         other = User(id="u2", username="bob", password_hash="h", role=Role.ADMIN, created_at_s=1)
         feed.accepted(c.CreateUser(other), c.UpdateUser("u1", role=Role.VIEWER))
-        refused(feed(c.CreateUser(User(id="u3", username="bob", password_hash="h", created_at_s=1))), "'bob'")
+        assert_refused(feed(c.CreateUser(User(id="u3", username="bob", password_hash="h", created_at_s=1))), "'bob'")
         assert feed.state.users["u1"].credentials_version == 2
 
     @pytest.mark.parametrize("level", [BOUND_CREDENTIALS - 1, LEVEL])
@@ -326,4 +328,4 @@ class TestVolumesUsersAlerts:
         feed.accepted(c.RaiseAlert(alert), c.RaiseAlert(alert))
         assert len(feed.fsm.events.freeze().events) == 1
         feed.accepted(c.ResolveAlert("a"))
-        refused(feed(c.ResolveAlert("a")), code=RefusalCode.NOT_FOUND)
+        assert_refused(feed(c.ResolveAlert("a")), code=RefusalCode.NOT_FOUND)

@@ -1,4 +1,4 @@
-"""The index of the apps whose completion others wait for."""
+"""Tests the index of apps whose completion other apps wait for."""
 
 from __future__ import annotations
 

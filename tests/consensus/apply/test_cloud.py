@@ -1,4 +1,4 @@
-"""Cloud machines: a node's link to its machine, and what a late report must not undo."""
+"""Tests cloud machine commands: linking a node to its machine, and ignoring late reports."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ MACHINE = CloudMachine(
 )
 
 
-def feed() -> Feed:
+def make_feed() -> Feed:
     feed = Feed()
     feed.accepted(c.CreateCloudProvider(PROVIDER))
     return feed
 
 
 def test_a_machine_is_linked_to_the_node_that_joins_with_its_token() -> None:
-    cluster = feed()
+    cluster = make_feed()
     cluster.accepted(c.CreateCloudMachine(machine=MACHINE, token=TOKEN))
     cluster.accepted(
         c.ReportCloudMachine(name="m1", operation="op1", phase=MachinePhase.CREATED, instance_id="i-1", zone="a")
@@ -40,7 +40,7 @@ def test_a_machine_is_linked_to_the_node_that_joins_with_its_token() -> None:
 
 
 def test_a_deleted_machine_stays_deleted_and_its_token_is_revoked() -> None:
-    cluster = feed()
+    cluster = make_feed()
     cluster.accepted(
         c.CreateCloudMachine(machine=MACHINE, token=TOKEN), c.DeleteCloudMachine(name="m1", reason="too many")
     )
@@ -56,7 +56,7 @@ def test_a_deleted_machine_stays_deleted_and_its_token_is_revoked() -> None:
 
 
 def test_a_failed_machine_can_be_replaced() -> None:
-    cluster = feed()
+    cluster = make_feed()
     cluster.accepted(c.CreateCloudMachine(machine=MACHINE, token=TOKEN))
     cluster.accepted(
         c.ReportCloudMachine(name="m1", operation="op1", phase=MachinePhase.FAILED, message="quota exceeded")
@@ -69,6 +69,6 @@ def test_a_failed_machine_can_be_replaced() -> None:
 
 
 def test_providers_must_reference_an_existing_secret() -> None:
-    outcome = feed()(c.CreateCloudProvider(replace(PROVIDER, name="b", secret="nope")))
+    outcome = make_feed()(c.CreateCloudProvider(replace(PROVIDER, name="b", secret="nope")))
     assert isinstance(outcome, Refusal)
     assert "secret: there is no secret 'nope'" in outcome.message

@@ -1,4 +1,4 @@
-"""Databases in the log: their streams, the guards of failovers, restores, major upgrades, and their deletion."""
+"""Tests the commands for managed databases: WAL streams, failover guards, restores, major upgrades and deletion."""
 
 import random
 
@@ -42,7 +42,7 @@ OLD_PATH, NEW_PATH = "/var/lib/postgresql/data", "/var/lib/postgresql"
 SPEC = replace(spec("db", database="postgres", volumes=[VolumeMount("data", OLD_PATH)]), image="postgres:15")
 
 
-class Site(Feed):
+class DatabaseCluster(Feed):
     """Plays the users, the leader and the nodes of a cluster whose nodes have pools."""
 
     def __init__(self, nodes=3, level=LEVEL):
@@ -160,9 +160,9 @@ class Site(Feed):
         return copy_id(engine_name)
 
 
-def make_site(level=LEVEL, app=SPEC):
+def make_database_cluster(level=LEVEL, app=SPEC):
     """A database of version 15 runs on n1, with current mirrors on n2 and n3, and without a stream."""
-    site = Site(level=level)
+    site = DatabaseCluster(level=level)
     site.accepted(c.CreateVolume(Volume(name="data", created_at_s=1.0), policy=VolumePolicy(volume="", copies=3)))
     [task_id] = site.accepted(c.DeployApp(app)).task_ids
     site.accepted(c.PlaceTasks([c.Placement(task_id, "n1")]))
@@ -175,7 +175,7 @@ def make_site(level=LEVEL, app=SPEC):
 
 @pytest.fixture
 def site():
-    return make_site()
+    return make_database_cluster()
 
 
 @pytest.mark.parametrize(
@@ -205,7 +205,7 @@ def test_the_major_version_is_inferred_only_from_tags_that_contain_it(image, maj
 
 @pytest.mark.parametrize(("nodes", "copies"), [(1, 1), (2, 1), (3, 2)])
 def test_a_database_volume_is_pooled_and_gets_a_failover_replica(nodes, copies):
-    site = Site(nodes)
+    site = DatabaseCluster(nodes)
     site.accepted(c.DeployApp(replace(SPEC, volumes=[*SPEC.volumes, VolumeMount("seed", "/seed", read_only=True)])))
     policy = site.state.volume_policies["data"]
     assert (policy.pooled, policy.copies) == (True, copies)
@@ -214,7 +214,7 @@ def test_a_database_volume_is_pooled_and_gets_a_failover_replica(nodes, copies):
 
 
 def test_a_user_defined_policy_is_kept():
-    site = Site()
+    site = DatabaseCluster()
     policy = VolumePolicy(volume="", copies=1, pooled=True)
     site.accepted(c.CreateVolume(Volume(name="data", created_at_s=1.0), policy=policy), c.DeployApp(SPEC))
     assert site.state.volume_policies["data"].copies == 1
@@ -239,7 +239,7 @@ def test_a_wal_stream_belongs_to_one_data_directory(site, change, confirmer):
     assert site.confirmer == confirmer
 
 
-def test_a_late_confirmation_does_not_count_for_a_later_stream(site):
+def test_a_stale_standby_confirmation_is_not_applied_to_a_newer_wal_stream(site):
     site.accepted(c.OpenWalStream("db", "n1", "n2"))
     late = c.ConfirmWalStream("db", site.row.stream.id)
     for node_id in ("", "n2"):
@@ -297,7 +297,7 @@ def test_a_failover_is_lossless_only_if_the_synchronous_standby_has_the_wal(site
     assert site.group.lossless_databases == lossless
 
 
-def test_a_confirmation_ends_before_another_replica_starts(site):
+def test_synchronous_replication_ends_before_another_replica_starts(site):
     site.confirm()
     [former] = site.tasks("db")
     site.report(running(restart_count=1), former.id)
@@ -329,14 +329,14 @@ def test_a_successor_that_is_not_yet_starting_does_not_prevent_a_failover(site, 
 
 
 @pytest.mark.parametrize(("level", "is_confirmed"), [(ANNOUNCED_SERVERS - 1, False), (ANNOUNCED_SERVERS, True)])
-def test_placing_a_successor_ends_the_confirmation_while_nodes_may_not_announce_starts(level, is_confirmed):
-    site = make_site(level)
+def test_placing_a_successor_ends_synchronous_replication_if_nodes_may_not_announce_starts(level, is_confirmed):
+    site = make_database_cluster(level)
     site.confirm()
     site.place_successor()
     assert site.row.stream.is_confirmed is is_confirmed
 
 
-def test_a_stream_can_outlast_its_confirmation_until_the_writer_is_lost(site):
+def test_a_wal_stream_can_become_asynchronous_until_the_writer_is_lost(site):
     site.confirm()
     stream = site.row.stream
     site.accepted(c.UnconfirmWalStream("db", "n1"))
@@ -366,7 +366,7 @@ def test_other_server_options_are_accepted(site):
     assert site.state.apps["db"].spec.args[-1] == "wal_level=logical"
 
 
-def test_a_confirmation_resolves_the_alert(site):
+def test_confirming_a_synchronous_standby_resolves_the_alert(site):
     kind = AlertKind.COMMITS_UNCONFIRMED
     about = {"resource": "app/db", "message": "m", "created_at_s": 1.0, "kind": kind, "subject": "db"}
     site.accepted(c.RaiseAlert(Alert(id=kind.get_lifecycle_id("db"), severity=Severity.WARNING, **about)))
@@ -537,7 +537,7 @@ def test_only_a_trial_of_the_same_upgrade_counts_as_a_rehearsal(site, major, is_
 
 
 @pytest.mark.parametrize("follows", [True, False])
-def test_apps_that_follow_the_database_restart_after_a_restore_and_its_undo(site, follows):
+def test_dependent_apps_restart_after_a_restore_and_its_undo(site, follows):
     site.accepted(c.DeployApp(spec("web", depends_on=[Dependency(app="db", restart=follows)])))
     before = site.live.engine_name
     site.accepted(site.make_restore())
@@ -628,7 +628,7 @@ def test_a_replica_without_the_database_setting_ends_the_stream_although_the_app
 
 
 @pytest.fixture
-def migrated(site):
+def migrated_cluster(site):
     site.accepted(site.make_restore(migrations=make_records(1, 2)))
     site.accepted(c.CreateTasks("db", [1]))
     site.accepted(c.ReportDatabase("db", "n1", site.describe_data()))
@@ -636,37 +636,42 @@ def migrated(site):
     return site
 
 
-def test_migration_records_follow_the_data_through_a_restore_and_its_undo(migrated):
-    before = migrated.live
-    migrated.accepted(migrated.make_restore(migrations=make_records(1)))
-    assert migrated.state.volumes["data"].migrations == make_records(1)
-    assert find_line_migrations(migrated.state, "data", before.line) == make_records(1, 2)
-    migrated.undo(migrated.report_kept(before.engine_name))
-    assert migrated.state.volumes["data"].migrations == make_records(1, 2)
+def test_migration_records_follow_the_data_through_a_restore_and_its_undo(migrated_cluster):
+    before = migrated_cluster.live
+    migrated_cluster.accepted(migrated_cluster.make_restore(migrations=make_records(1)))
+    assert migrated_cluster.state.volumes["data"].migrations == make_records(1)
+    assert find_line_migrations(migrated_cluster.state, "data", before.line) == make_records(1, 2)
+    migrated_cluster.undo(migrated_cluster.report_kept(before.engine_name))
+    assert migrated_cluster.state.volumes["data"].migrations == make_records(1, 2)
 
 
-def test_the_migration_records_of_missing_data_survive_a_reset(migrated):
-    before = migrated.live
-    migrated.accepted(c.ReportCopies("n1", absent=(CopyName("data", before.engine_name),)), c.ResetVolume("data"))
-    assert migrated.state.volumes["data"].migrations == ()
-    assert find_line_migrations(migrated.state, "data", before.line) == make_records(1, 2)
+def test_the_migration_records_of_missing_data_survive_a_reset(migrated_cluster):
+    before = migrated_cluster.live
+    migrated_cluster.accepted(
+        c.ReportCopies("n1", absent=(CopyName("data", before.engine_name),)), c.ResetVolume("data")
+    )
+    assert migrated_cluster.state.volumes["data"].migrations == ()
+    assert find_line_migrations(migrated_cluster.state, "data", before.line) == make_records(1, 2)
 
 
-def test_a_major_upgrade_keeps_the_migration_records(migrated):
-    migrated.upgrade()
-    assert migrated.state.volumes["data"].migrations == make_records(1, 2)
+def test_a_major_upgrade_keeps_the_migration_records(migrated_cluster):
+    migrated_cluster.upgrade()
+    assert migrated_cluster.state.volumes["data"].migrations == make_records(1, 2)
 
 
-def test_a_failover_keeps_the_migration_records(migrated):
-    migrated.arrange("n2", "n3")
-    migrated.confirm("n3")
-    migrated.lose_writer()
-    migrated.accepted(migrated.make_failover("n3"))
-    assert (migrated.live.node_id, migrated.state.volumes["data"].migrations) == ("n3", make_records(1, 2))
+def test_a_failover_keeps_the_migration_records(migrated_cluster):
+    migrated_cluster.arrange("n2", "n3")
+    migrated_cluster.confirm("n3")
+    migrated_cluster.lose_writer()
+    migrated_cluster.accepted(migrated_cluster.make_failover("n3"))
+    assert (migrated_cluster.live.node_id, migrated_cluster.state.volumes["data"].migrations) == (
+        "n3",
+        make_records(1, 2),
+    )
 
 
 def test_a_move_keeps_the_migration_records():
-    site = Site()
+    site = DatabaseCluster()
     volume = Volume(name="data", created_at_s=1.0, node_id="n1", migrations=make_records(1))
     site.accepted(c.CreateVolume(volume, engine_name=site.choose_copy_name()))
     site.accepted(c.BindVolume("data", "n1", "n2", site.choose_copy_name("n2"), moved=True))

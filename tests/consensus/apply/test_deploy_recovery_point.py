@@ -1,4 +1,4 @@
-"""The recovery point before a stack deploy, and which one a rollback with data restores."""
+"""Tests the recovery point taken before a stack deploy, and which one a rollback with data restores."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The effects and refusals of each command for deployments."""
+"""Tests the effects and refusals of each deployment command."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def get_deployment(feed: Feed, deployment_id: str) -> Deployment:
     return feed.state.deployments[deployment_id]
 
 
-def advance(feed: Feed, deployment_id: str, *moves: DeploymentAction) -> None:
+def advance_deployment(feed: Feed, deployment_id: str, *moves: DeploymentAction) -> None:
     for one in moves:
         feed.accepted(c.AdvanceDeployment(deployment_id, get_deployment(feed, deployment_id).version, one))
 
@@ -124,7 +124,7 @@ def test_advancing_an_outdated_version_is_refused() -> None:
     feed = feed_with()
     deployment_id = begin(feed, RollingUpdate())
     old = get_deployment(feed, deployment_id).version
-    advance(feed, deployment_id, DeploymentAction.STEP)
+    advance_deployment(feed, deployment_id, DeploymentAction.STEP)
     assert isinstance(feed(c.AdvanceDeployment(deployment_id, old, DeploymentAction.STEP)), Refusal)
     assert get_deployment(feed, deployment_id).step == 2
 
@@ -132,7 +132,7 @@ def test_advancing_an_outdated_version_is_refused() -> None:
 def test_a_deployment_and_its_rollback_emit_events_and_update_the_history() -> None:
     feed = feed_with()
     deployment_id = begin(feed, RollingUpdate(max_surge=2), environment={"A": "1"}, labels={"l": "x"}, replicas=5)
-    advance(feed, deployment_id, DeploymentAction.STEP, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
+    advance_deployment(feed, deployment_id, DeploymentAction.STEP, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
     app = feed.state.apps["web"]
     assert (app.spec.image, app.spec.env, app.spec.labels, app.spec.replicas) == ("new", {"A": "1"}, {"l": "x"}, 5)
     assert [entry.number for entry in app.history] == [1, 2]
@@ -143,7 +143,7 @@ def test_a_deployment_and_its_rollback_emit_events_and_update_the_history() -> N
     feed.accepted(c.RollbackDeployment(deployment_id))
     app = feed.state.apps["web"]
     assert (app.spec.image, app.spec.replicas, app.rollout) == ("busybox", 4, deployment_id)
-    advance(feed, deployment_id, DeploymentAction.ROLLED_BACK)
+    advance_deployment(feed, deployment_id, DeploymentAction.ROLLED_BACK)
     assert get_deployment(feed, deployment_id).status is DeploymentStatus.ROLLED_BACK
     assert [entry.number for entry in feed.state.apps["web"].history] == [1, 2, 3]
     assert isinstance(feed(c.RollbackDeployment(deployment_id)), Refusal)
@@ -154,7 +154,7 @@ def test_a_rollback_that_has_begun_does_not_begin_again(level: int, accepted: bo
     feed = Feed(level=level)
     feed.accepted(c.DeployApp(spec("web")))
     deployment_id = begin(feed, RollingUpdate())
-    advance(feed, deployment_id, DeploymentAction.FAIL)
+    advance_deployment(feed, deployment_id, DeploymentAction.FAIL)
     failed = get_deployment(feed, deployment_id)
     assert failed.status is DeploymentStatus.ROLLING_BACK
     assert isinstance(feed(c.RollbackDeployment(deployment_id)), Done if accepted else Refusal)
@@ -165,7 +165,7 @@ def test_specs_are_kept_exactly_as_long_as_their_history_entries() -> None:
     feed = feed_with(0)
     for number in range(30):
         deployment_id = begin(feed, RollingUpdate(), image=f"v{number}")
-        advance(feed, deployment_id, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
+        advance_deployment(feed, deployment_id, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
     app = feed.state.apps["web"]
     assert [entry.number for entry in app.history] == list(range(12, 32))
     assert {revision for _, revision in feed.state.specs} == {entry.revision for entry in app.history}
@@ -177,7 +177,7 @@ def test_a_failed_deployment_leaves_no_spec_behind() -> None:
     feed = feed_with()
     deployment_id = begin(feed, ABTesting(variants=[Variant(image=i, percentage=30) for i in "abc"]))
     assert len(feed.state.specs) == 4
-    advance(feed, deployment_id, DeploymentAction.FAIL, DeploymentAction.ROLLED_BACK)
+    advance_deployment(feed, deployment_id, DeploymentAction.FAIL, DeploymentAction.ROLLED_BACK)
     assert len(feed.state.specs) == 1
     assert list_event_kinds(feed)[-2:] == [EventType.DEPLOYMENT_FAILED, EventType.DEPLOYMENT_ROLLED_BACK]
 
@@ -189,12 +189,12 @@ def test_blue_green_starts_a_standby_set_and_switches_in_one_log_entry() -> None
     assert app.standby is not None
     assert (app.standby.revision, app.standby.replicas) == (get_deployment(feed, deployment_id).new_revision, 4)
     old = app.revision
-    advance(feed, deployment_id, DeploymentAction.PROMOTE)
+    advance_deployment(feed, deployment_id, DeploymentAction.PROMOTE)
     app = feed.state.apps["web"]
     assert app.spec.image == "new"
     assert app.standby is not None
     assert app.standby.revision == old
-    advance(feed, deployment_id, DeploymentAction.COMPLETE)
+    advance_deployment(feed, deployment_id, DeploymentAction.COMPLETE)
     feed.accepted(c.EndStandby("web", old))
     assert not feed.state.changing_apps
 
@@ -204,7 +204,9 @@ def blue_green(level: int = LEVEL) -> tuple[Feed, App]:
     feed = Feed(level=level)
     feed.accepted(c.DeployApp(spec("web", 4)))
     before = feed.state.apps["web"]
-    advance(feed, begin(feed, BlueGreen(keep_old="10s")), DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
+    advance_deployment(
+        feed, begin(feed, BlueGreen(keep_old="10s")), DeploymentAction.PROMOTE, DeploymentAction.COMPLETE
+    )
     return feed, before
 
 
@@ -219,7 +221,7 @@ def test_a_rollback_to_standby_replicas_creates_no_new_ones() -> None:
     # The leader has decided it a moment ago.
     feed.accepted(c.EndStandby("web", before.revision))
     assert feed.state.apps["web"].standby == Standby(before.revision, 6)
-    advance(feed, back, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
+    advance_deployment(feed, back, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
     app = feed.state.apps["web"]
     assert (app.spec, app.revision) == (wanted, before.revision)
     assert app.standby is not None
@@ -237,7 +239,7 @@ def test_failed_standby_replicas_are_replaced_and_earlier_restarts_are_ignored()
     feed.report(running(restart_count=1), restarted)
     feed.report(TaskStatus(state=TaskState.FAILED), broken)
     before = feed.state.apps["web"]
-    advance(feed, begin(feed, BlueGreen(keep_old="1h")), DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
+    advance_deployment(feed, begin(feed, BlueGreen(keep_old="1h")), DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
     back = begin(feed, BlueGreen(), image=None, spec=before.spec)
     assert get_deployment(feed, back).forgiven == 1
     assert {task.id for task in feed.tasks() if task.wanted} == {fine, restarted}
@@ -275,9 +277,11 @@ def test_a_recorded_deployment_applies_to_the_app_as_it_is_at_execution() -> Non
     feed = feed_with(3)
     deployment_id = get_deployment_id(feed(c.CreateDeployment("web", Change(environment={"A": "1"}))))
     feed.accepted(c.ScaleApp("web", 7))
-    advance(feed, begin(feed, RollingUpdate(), image="newer"), DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
+    advance_deployment(
+        feed, begin(feed, RollingUpdate(), image="newer"), DeploymentAction.PROMOTE, DeploymentAction.COMPLETE
+    )
     feed.accepted(c.ExecuteDeployment(deployment_id))
-    advance(feed, deployment_id, DeploymentAction.PROMOTE)
+    advance_deployment(feed, deployment_id, DeploymentAction.PROMOTE)
     deployment, app = get_deployment(feed, deployment_id), feed.state.apps["web"]
     assert (app.spec.replicas, app.spec.image, app.spec.env) == (7, "newer", {"A": "1"})
     assert (deployment.replicas, deployment.image) == (7, "newer")
@@ -286,11 +290,11 @@ def test_a_recorded_deployment_applies_to_the_app_as_it_is_at_execution() -> Non
 def test_manual_promotions_and_rollbacks_emit_events() -> None:
     feed = feed_with()
     deployment_id = begin(feed, RollingUpdate(on_failure="pause"))
-    advance(feed, deployment_id, DeploymentAction.FAIL)
+    advance_deployment(feed, deployment_id, DeploymentAction.FAIL)
     feed.accepted(c.PromoteDeployment(deployment_id))
     assert list_event_kinds(feed)[-2:] == [EventType.DEPLOYMENT_FAILED, EventType.DEPLOYMENT_STEP]
     feed.accepted(c.RollbackDeployment(deployment_id))
-    advance(feed, deployment_id, DeploymentAction.ROLLED_BACK)
+    advance_deployment(feed, deployment_id, DeploymentAction.ROLLED_BACK)
     assert list_event_kinds(feed)[-2:] == [EventType.DEPLOYMENT_STEP, EventType.DEPLOYMENT_ROLLED_BACK]
 
 
@@ -310,7 +314,7 @@ def test_settings_that_do_not_affect_containers_have_a_revision_and_survive_a_ro
     app = feed.state.apps["web"]
     first, scaled = app.revision, spec("web", 4, autoscale=Autoscale(min=2, max=6, cpu_target=50))
     settled = begin(feed, RollingUpdate(), image=None, spec=scaled)
-    advance(feed, settled, DeploymentAction.COMPLETE)
+    advance_deployment(feed, settled, DeploymentAction.COMPLETE)
     app = feed.state.apps["web"]
     assert (app.revision, app.spec.autoscale) == (first, scaled.autoscale)
     assert [(entry.number, feed.state.specs["web", entry.revision].autoscale) for entry in app.history] == [
@@ -320,7 +324,7 @@ def test_settings_that_do_not_affect_containers_have_a_revision_and_survive_a_ro
     assert not any(feed.state.is_outdated(task) for task in feed.tasks())
 
     bad = begin(feed, RollingUpdate(), image="bad")
-    advance(feed, bad, DeploymentAction.PROMOTE, DeploymentAction.FAIL, DeploymentAction.ROLLED_BACK)
+    advance_deployment(feed, bad, DeploymentAction.PROMOTE, DeploymentAction.FAIL, DeploymentAction.ROLLED_BACK)
     app = feed.state.apps["web"]
     assert (app.spec.image, app.spec.autoscale) == ("busybox", scaled.autoscale)
 
@@ -334,7 +338,7 @@ def test_settings_that_do_not_affect_containers_have_a_revision_and_survive_a_ro
 def test_a_conflict_with_a_paused_deployment_says_how_to_end_it() -> None:
     feed = feed_with()
     first = begin(feed, RollingUpdate(on_failure="pause"))
-    advance(feed, first, DeploymentAction.FAIL)
+    advance_deployment(feed, first, DeploymentAction.FAIL)
     outcome = feed(c.CreateDeployment("web", Change(image="newer"), execute=True))
     assert isinstance(outcome, Refusal)
     assert "is paused; promote it or roll it back" in outcome.message

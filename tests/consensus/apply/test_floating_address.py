@@ -1,4 +1,4 @@
-"""Floating addresses in the state."""
+"""Tests floating addresses in the replicated state."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def feed():
     return feed
 
 
-def create(address, **fields):
+def make_create_command(address, **fields):
     return c.CreateAddress(FloatingAddress(address=address, **fields))
 
 
@@ -61,16 +61,16 @@ def test_a_parsed_address_is_valid_and_round_trips(text):
     ],
 )
 def test_an_unsuitable_address_is_refused(feed, address, fields, message):
-    assert message in feed(create(address, **fields)).message
+    assert message in feed(make_create_command(address, **fields)).message
     assert not feed.state.addresses
 
 
 def test_router_ids_are_unique_until_exhausted(feed):
-    feed.accepted(*(create(f"192.168.{number}.50") for number in range(255)))
+    feed.accepted(*(make_create_command(f"192.168.{number}.50") for number in range(255)))
     assert feed.state.addresses["192.168.0.50"].router_id == 50
     assert {row.router_id for row in feed.state.addresses.values()} == set(range(1, 256))
-    assert "VRRP's limit" in feed(create("192.0.2.1")).message
-    assert "already exists" in feed(create("192.168.0.50")).message
+    assert "VRRP's limit" in feed(make_create_command("192.0.2.1")).message
+    assert "already exists" in feed(make_create_command("192.168.0.50")).message
 
 
 def test_candidates_have_all_labels_of_the_selector(feed):
@@ -81,7 +81,9 @@ def test_candidates_have_all_labels_of_the_selector(feed):
 
 
 def test_an_address_at_a_provider_keeps_the_provider_and_forgets_a_removed_node(feed):
-    feed.accepted(create("192.0.2.1", provider="aws"), c.AssignAddress("192.0.2.1", assigned_to="n1", wanted_at="n2"))
+    feed.accepted(
+        make_create_command("192.0.2.1", provider="aws"), c.AssignAddress("192.0.2.1", assigned_to="n1", wanted_at="n2")
+    )
     assert feed.fsm.events.read_after(EventPosition(0, 0))[-1].type == "address_moved"
     assert "floating addresses" in feed(c.DeleteCloudProvider("aws")).message
     assert "floating addresses" in feed(c.UpdateCloudProvider(replace(AWS, region="us-east-1"))).message
@@ -92,5 +94,5 @@ def test_an_address_at_a_provider_keeps_the_provider_and_forgets_a_removed_node(
 
 def test_a_floating_address_counts_as_an_address_of_a_node(feed):
     assert not is_node_address(feed.state, "192.0.2.1")
-    feed.accepted(create("192.0.2.1"))
+    feed.accepted(make_create_command("192.0.2.1"))
     assert is_node_address(feed.state, "192.0.2.1")

@@ -1,4 +1,4 @@
-"""Commands that only create, update or delete one row."""
+"""Tests commands that only create, update or delete one row."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Stored responses and claims: who wins a key, and the limits of the table."""
+"""Tests stored idempotent responses: exclusive claims of a key, and the table's size limits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Image digests are part of a revision: which changes replace or keep them, and how a rollback restores them."""
+"""Tests which changes replace or keep a revision's image digests, and that a rollback restores them."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from consensus.model.deployment_hook import Hook, Hooks
 from consensus.model.job import JobSpec
 from consensus.model.update_strategy import ABTesting, RollingUpdate, Simple, Variant
 from consensus.store.state import State
-from tests.consensus.apply.test_deployment import advance, begin, get_deployment, get_deployment_id
+from tests.consensus.apply.test_deployment import advance_deployment, begin, get_deployment, get_deployment_id
 from tests.consensus.making import Feed, spec
 
 OLD, NEW = "sha256:" + "1" * 64, "sha256:" + "2" * 64
@@ -25,18 +25,18 @@ def feed() -> Feed:
     return made
 
 
-def _images(state: State, app: str = "web") -> set[str]:
+def _list_task_images(state: State, app: str = "web") -> set[str]:
     """The images, with digests, that engines pull for the tasks of `app`."""
     return {state.resolve_task_spec(task).pinned_image for task in state.list_app_tasks(app)}
 
 
-def _finish(feed: Feed, deployment_id: str) -> None:
+def _finish_deployment(feed: Feed, deployment_id: str) -> None:
     """Advance a deployment of the `simple` strategy to its end."""
-    advance(feed, deployment_id, DeploymentAction.STEP, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
+    advance_deployment(feed, deployment_id, DeploymentAction.STEP, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
 
 
 def test_a_new_digest_of_the_same_tag_is_a_new_revision_that_can_be_rolled_back(feed: Feed) -> None:
-    assert _images(feed.state) == {f"busybox@{OLD}"}
+    assert _list_task_images(feed.state) == {f"busybox@{OLD}"}
     before = feed.state.apps["web"].revision
     deployment_id = begin(feed, Simple(), image="busybox", image_digest=NEW)
     assert not get_deployment(feed, deployment_id).in_place
@@ -44,7 +44,7 @@ def test_a_new_digest_of_the_same_tag_is_a_new_revision_that_can_be_rolled_back(
         "busybox",
         NEW,
     )
-    _finish(feed, deployment_id)
+    _finish_deployment(feed, deployment_id)
     app = feed.state.apps["web"]
     assert (app.spec.image, app.spec.image_digest) == ("busybox", NEW)
     assert [feed.state.specs["web", entry.revision].image_digest for entry in app.history] == [OLD, NEW]
@@ -61,11 +61,11 @@ def test_other_changes_keep_the_digest(feed: Feed, change: dict[str, Any]) -> No
     assert feed.state.specs["web", revision].image_digest == OLD
     feed.accepted(c.ScaleApp("web", 5))
     feed.accepted(c.RestartApp("web"))
-    assert _images(feed.state) == {f"busybox@{OLD}"}
+    assert _list_task_images(feed.state) == {f"busybox@{OLD}"}
 
 
 def test_a_new_image_without_a_digest_does_not_inherit_one(feed: Feed) -> None:
-    _finish(feed, begin(feed, Simple(), image="other"))
+    _finish_deployment(feed, begin(feed, Simple(), image="other"))
     assert feed.state.apps["web"].spec.pinned_image == "other"
 
 
@@ -103,13 +103,13 @@ def test_each_variant_has_its_own_digest(feed: Feed) -> None:
 def test_a_hook_runs_its_own_image_or_the_new_one(feed: Feed, hook: Hook, expected: str) -> None:
     strategy = RollingUpdate(hooks=Hooks(pre=hook))
     deployment_id = begin(feed, strategy, image="busybox", image_digest=NEW)
-    assert _images(feed.state, deployment_id) == {expected}
+    assert _list_task_images(feed.state, deployment_id) == {expected}
 
 
 def test_runs_use_the_digest_that_their_job_had_at_the_start() -> None:
     feed = Feed()
     feed.accepted(c.CreateJob(JobSpec(name="report", image="busybox", image_digest=OLD)))
-    assert _images(feed.state, "report") == {f"busybox@{OLD}"}
+    assert _list_task_images(feed.state, "report") == {f"busybox@{OLD}"}
     feed.accepted(c.UpdateJob(JobSpec(name="report", image="busybox", image_digest=NEW)))
     feed.accepted(c.TriggerJob("report"))
-    assert _images(feed.state, "report") == {f"busybox@{OLD}", f"busybox@{NEW}"}
+    assert _list_task_images(feed.state, "report") == {f"busybox@{OLD}", f"busybox@{NEW}"}

@@ -1,4 +1,4 @@
-"""New images in the state: what a result is worth when the app has changed meanwhile."""
+"""Tests applying image update results, also when the app has changed in the meantime."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ def deploy(app):
     return feed
 
 
-def find(image="busybox", replaces=OLD):
+def make_image_check_command(image="busybox", replaces=OLD):
     return c.RecordImageCheck("web", (NewImage(image=image, replaces=replaces, found=ImageFound(NEW, [])),))
 
 
 def test_a_sidecar_gets_its_new_image_and_the_others_keep_theirs():
     feed = deploy(replace(WEB, sidecars=[SideContainer(name="logs", image="logs:1", image_digest=OLD)]))
-    feed.accepted(find("logs:1"), c.DeployNewImages("web"))
+    feed.accepted(make_image_check_command("logs:1"), c.DeployNewImages("web"))
     [deployment] = feed.state.deployments.values()
     assert (deployment.change.spec.image_digest, deployment.change.spec.sidecars[0].image_digest) == (OLD, NEW)
 
@@ -41,7 +41,7 @@ def test_a_sidecar_gets_its_new_image_and_the_others_keep_theirs():
 def test_a_migration_runs_with_the_new_image():
     hooks = Hooks(pre=Hook(image="busybox", command=["migrate"]))
     feed = deploy(replace(WEB, update_strategy=RollingUpdate(hooks=hooks)))
-    feed.accepted(find(), c.DeployNewImages("web"))
+    feed.accepted(make_image_check_command(), c.DeployNewImages("web"))
     [deployment] = feed.state.deployments.values()
     assert (deployment.strategy.hooks.pre.image_digest, deployment.reason) == (NEW, "")
 
@@ -49,15 +49,15 @@ def test_a_migration_runs_with_the_new_image():
 @pytest.mark.parametrize(
     ("app", "commands"),
     [
-        (WEB, [find(replaces=OTHER)]),
-        (WEB, [find("busybox:2")]),
-        (WEB, [replace(find(), problem="refused")]),
-        (replace(WEB, replicas=0), [find()]),
-        (replace(WEB, image_updates=ImageUpdates(mode="notify")), [find()]),
-        (replace(WEB, pull_policy="never"), [find()]),
+        (WEB, [make_image_check_command(replaces=OTHER)]),
+        (WEB, [make_image_check_command("busybox:2")]),
+        (WEB, [replace(make_image_check_command(), problem="refused")]),
+        (replace(WEB, replicas=0), [make_image_check_command()]),
+        (replace(WEB, image_updates=ImageUpdates(mode="notify")), [make_image_check_command()]),
+        (replace(WEB, pull_policy="never"), [make_image_check_command()]),
     ],
 )
-def test_no_rollout_begins_for_a_result_about_an_outdated_app(app, commands):
+def test_an_image_check_for_an_outdated_app_spec_starts_no_rollout(app, commands):
     feed = deploy(app)
     feed.accepted(*commands)
     assert isinstance(feed(c.DeployNewImages("web")), Refusal)
@@ -68,7 +68,7 @@ def test_the_image_update_row_is_deleted_with_its_app():
     feed = deploy(WEB)
     assert list(feed.state.image_checks) == ["web"]
     feed.accepted(c.DeleteApp("web"))
-    assert (list(feed.state.image_checks), type(feed(find()))) == ([], Refusal)
+    assert (list(feed.state.image_checks), type(feed(make_image_check_command()))) == ([], Refusal)
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Names that are unique per namespace, and cluster-wide names while nodes of an older version may be members."""
+"""Tests names that are unique per namespace, and cluster-wide names while nodes of an older version may be members."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ from consensus.outcomes import Deployed, Recorded, Refusal
 from tests.consensus.making import Feed, spec
 
 
-def app(name: str, namespace: str = "default", **fields: object) -> AppSpec:
+def make_app_spec(name: str, namespace: str = "default", **fields: object) -> AppSpec:
     return replace(spec(name, 1), namespace=namespace, **fields)
 
 
-def refused(feed: Feed, command: c.AnyCommand) -> str:
+def get_refusal_message(feed: Feed, command: c.AnyCommand) -> str:
     outcome = feed(command)
     assert isinstance(outcome, Refusal), outcome
     return outcome.message
@@ -35,11 +35,11 @@ def refused(feed: Feed, command: c.AnyCommand) -> str:
 def test_each_namespace_has_its_own_names() -> None:
     feed = Feed()
     for namespace in ("default", "shop", "dev"):
-        feed.accepted(c.DeployApp(app("db", namespace, volumes=[VolumeMount("data", "/data")])))
+        feed.accepted(c.DeployApp(make_app_spec("db", namespace, volumes=[VolumeMount("data", "/data")])))
         feed.accepted(c.CreateVolume(Volume(name="logs", namespace=namespace, created_at_s=1.0)))
         feed.accepted(c.CreateService(name="api", namespace=namespace))
         feed.accepted(c.CreateJob(JobSpec(name="nightly", image="x", namespace=namespace, schedule="@daily")))
-        assert "db' already exists" in refused(feed, c.DeployApp(app("db", namespace)))
+        assert "db' already exists" in get_refusal_message(feed, c.DeployApp(make_app_spec("db", namespace)))
     state = feed.state
     assert sorted(state.apps) == ["db", "dev/db", "shop/db"]
     assert sorted(state.jobs) == ["dev/nightly", "nightly", "shop/nightly"]
@@ -53,13 +53,15 @@ def test_each_namespace_has_its_own_names() -> None:
 
 def test_rows_stored_before_the_upgrade_keep_their_keys_and_references() -> None:
     feed = Feed(level=2)
-    feed.accepted(c.DeployApp(app("web", "shop", volumes=[VolumeMount("data", "/data")])))
-    assert "exists already" in refused(feed, c.DeployApp(app("web")))
-    assert "is not in namespace" in refused(feed, c.DeployApp(app("x", volumes=[VolumeMount("data", "/data")])))
+    feed.accepted(c.DeployApp(make_app_spec("web", "shop", volumes=[VolumeMount("data", "/data")])))
+    assert "exists already" in get_refusal_message(feed, c.DeployApp(make_app_spec("web")))
+    assert "is not in namespace" in get_refusal_message(
+        feed, c.DeployApp(make_app_spec("x", volumes=[VolumeMount("data", "/data")]))
+    )
     feed.accepted(c.RaiseFeatureLevel(LEVEL))
 
-    feed.accepted(c.DeployApp(app("web", volumes=[VolumeMount("data", "/data")])))
-    feed.accepted(c.DeployApp(app("api", "shop", volumes=[VolumeMount("data", "/data")])))
+    feed.accepted(c.DeployApp(make_app_spec("web", volumes=[VolumeMount("data", "/data")])))
+    feed.accepted(c.DeployApp(make_app_spec("api", "shop", volumes=[VolumeMount("data", "/data")])))
     state = feed.state
     assert {key: row.spec.namespace for key, row in state.apps.items()} == {
         "web": "shop", "default/web": "default", "shop/api": "shop",
@@ -67,21 +69,27 @@ def test_rows_stored_before_the_upgrade_keep_their_keys_and_references() -> None
     assert [mount.name for mount in state.apps["shop/api"].spec.volumes] == ["data"]
     assert [mount.name for mount in state.apps["default/web"].spec.volumes] == ["default/data"]
     assert state.apps["default/web"].service_name == "default/web"
-    assert "PUT /apps/web changes it" in refused(feed, c.DeployApp(app("web", "shop")))
-    assert "PUT /apps/web?namespace=default" in refused(feed, c.DeployApp(app("web")))
+    assert "PUT /apps/web changes it" in get_refusal_message(feed, c.DeployApp(make_app_spec("web", "shop")))
+    assert "PUT /apps/web?namespace=default" in get_refusal_message(feed, c.DeployApp(make_app_spec("web")))
 
 
 def test_names_with_a_namespace_need_the_newest_feature_level() -> None:
-    assert compute_required_feature_level(c.DeployApp(app("web", "shop", depends_on=[Dependency(app="dev/db")]))) == 3
-    assert compute_required_feature_level(c.DeployApp(app("web", "shop", depends_on=[Dependency(app="db")]))) == 2
+    assert (
+        compute_required_feature_level(c.DeployApp(make_app_spec("web", "shop", depends_on=[Dependency(app="dev/db")])))
+        == 3
+    )
+    assert (
+        compute_required_feature_level(c.DeployApp(make_app_spec("web", "shop", depends_on=[Dependency(app="db")])))
+        == 2
+    )
 
 
 def test_references_are_stored_as_full_keys_and_shown_as_short_names() -> None:
     feed = Feed()
-    feed.accepted(c.DeployApp(app("db")))
-    feed.accepted(c.DeployApp(app("cache", "shop")))
-    feed.accepted(c.DeployApp(app("queue", "dev")))
-    given = app(
+    feed.accepted(c.DeployApp(make_app_spec("db")))
+    feed.accepted(c.DeployApp(make_app_spec("cache", "shop")))
+    feed.accepted(c.DeployApp(make_app_spec("queue", "dev")))
+    given = make_app_spec(
         "web",
         "shop",
         depends_on=[Dependency(app="cache"), Dependency(app="dev/queue"), Dependency(app="db"), Dependency(app="new")],
@@ -95,7 +103,7 @@ def test_references_are_stored_as_full_keys_and_shown_as_short_names() -> None:
     assert stored.service_affinity == "app in (shop/cache, dev/queue), tier!=app, service != db"
     assert [port.service for port in stored.ports] == [None, "shop/admin"]
     assert to_user_facing_spec(feed.state, stored) == given
-    feed.accepted(c.DeployApp(app("db", "shop")))
+    feed.accepted(c.DeployApp(make_app_spec("db", "shop")))
     assert [one.app for one in to_user_facing_spec(feed.state, stored).depends_on] == [
         "cache",
         "dev/queue",
@@ -106,8 +114,8 @@ def test_references_are_stored_as_full_keys_and_shown_as_short_names() -> None:
 
 def test_an_update_keeps_the_key_and_the_references_of_an_app() -> None:
     feed = Feed()
-    feed.accepted(c.DeployApp(app("web", "shop", volumes=[VolumeMount("data", "/data")])))
-    change = Change(spec=app("web", "shop", image="new", volumes=[VolumeMount("data", "/data")]))
+    feed.accepted(c.DeployApp(make_app_spec("web", "shop", volumes=[VolumeMount("data", "/data")])))
+    change = Change(spec=make_app_spec("web", "shop", image="new", volumes=[VolumeMount("data", "/data")]))
     assert isinstance(feed.accepted(c.CreateDeployment(app="shop/web", change=change, execute=True)), Recorded)
     assert {name for name, _ in feed.state.specs} == {"shop/web"}
     assert {mount.name for one in feed.state.specs.values() for mount in one.volumes} == {"shop/data"}
@@ -115,20 +123,28 @@ def test_an_update_keeps_the_key_and_the_references_of_an_app() -> None:
 
 def test_apps_cannot_use_volumes_or_services_of_another_namespace() -> None:
     feed = Feed()
-    feed.accepted(c.DeployApp(app("db", "dev", volumes=[VolumeMount("data", "/data")])))
-    message = refused(feed, c.DeployApp(app("web", "shop", volumes=[VolumeMount("dev/data", "/data")])))
+    feed.accepted(c.DeployApp(make_app_spec("db", "dev", volumes=[VolumeMount("data", "/data")])))
+    message = get_refusal_message(
+        feed, c.DeployApp(make_app_spec("web", "shop", volumes=[VolumeMount("dev/data", "/data")]))
+    )
     assert message == "volumes[0].name: expected a name in namespace 'shop', got 'dev/data'"
-    assert "service: expected a name" in refused(feed, c.DeployApp(app("web", "shop", service="dev/db")))
+    assert "service: expected a name" in get_refusal_message(
+        feed, c.DeployApp(make_app_spec("web", "shop", service="dev/db"))
+    )
     ports = [Port(80), Port(90, service="dev/db")]
-    assert refused(feed, c.DeployApp(app("web", "shop", ports=ports))).startswith("ports[1].service: expected a name")
+    assert get_refusal_message(feed, c.DeployApp(make_app_spec("web", "shop", ports=ports))).startswith(
+        "ports[1].service: expected a name"
+    )
 
 
 def test_names_are_unique_across_apps_and_jobs_of_a_namespace() -> None:
     feed = Feed()
-    feed.accepted(c.DeployApp(app("web", "shop")))
-    assert "an app is called" in refused(feed, c.CreateJob(JobSpec(name="web", image="x", namespace="shop")))
+    feed.accepted(c.DeployApp(make_app_spec("web", "shop")))
+    assert "an app is called" in get_refusal_message(
+        feed, c.CreateJob(JobSpec(name="web", image="x", namespace="shop"))
+    )
     feed.accepted(c.CreateJob(JobSpec(name="web", image="x")))
-    assert "a job is called" in refused(feed, c.DeployApp(app("web")))
+    assert "a job is called" in get_refusal_message(feed, c.DeployApp(make_app_spec("web")))
 
 
 def test_a_backup_schedule_is_in_the_namespace_of_its_volume() -> None:
@@ -149,10 +165,10 @@ def test_a_backup_schedule_is_in_the_namespace_of_its_volume() -> None:
 def test_a_port_conflict_names_the_other_app_only_if_the_user_may_see_it(visible: bool) -> None:
     feed = Feed()
     ports = [Port(container_port=80, host_port=8080)]
-    feed.accepted(c.DeployApp(app("web", "shop", ports=ports)))
+    feed.accepted(c.DeployApp(make_app_spec("web", "shop", ports=ports)))
     reach = Reach("apps:create", ("default", "shop") if visible else ("default",))
     origin = Origin(user_id="u", address="10.0.0.1", action="x", reach=(reach,))
-    command = c.DeployApp(app("other", ports=ports))
+    command = c.DeployApp(make_app_spec("other", ports=ports))
     (data,) = encode(Entry(id=CommandId("u", 1), time_s=1.0, command=command, origin=origin))
     outcome = feed.fsm.apply(feed.fsm.index + 1, data)
     assert isinstance(outcome, Refusal)
@@ -161,6 +177,6 @@ def test_a_port_conflict_names_the_other_app_only_if_the_user_may_see_it(visible
 
 
 def test_the_outcome_of_a_deploy_has_the_full_keys() -> None:
-    outcome = Feed().accepted(c.DeployApp(app("web", "shop")))
+    outcome = Feed().accepted(c.DeployApp(make_app_spec("web", "shop")))
     assert isinstance(outcome, Deployed)
     assert (outcome.name, outcome.service) == ("shop/web", "shop/web")

@@ -1,4 +1,4 @@
-"""Namespaces in the replicated state, and the permissions that are checked when a command is applied."""
+"""Tests namespaces in the replicated state, and the permission checks when a command is applied."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.consensus.making import Feed, spec
 IN_A = Reach("apps:update", ("a",))
 
 
-def key(feed: Feed, reference: str) -> str:
+def make_row_key(feed: Feed, reference: str) -> str:
     return reference if feed.state.feature_level >= NAMES_PER_NAMESPACE else reference.partition("/")[2]
 
 
@@ -38,42 +38,47 @@ def by_user(feed: Feed, command: c.AnyCommand, *reach: Reach | None) -> AnyOutco
     return feed.fsm.apply(index, data)
 
 
-def refusal(outcome: AnyOutcome) -> str:
+def get_refusal_message(outcome: AnyOutcome) -> str:
     assert isinstance(outcome, Refusal)
     assert outcome.code is RefusalCode.DENIED
     return outcome.message
 
 
 def test_deployments_and_services_are_in_the_namespace_of_their_app(feed: Feed) -> None:
-    feed.accepted(c.CreateDeployment(key(feed, "a/web"), Change(image="y")))
+    feed.accepted(c.CreateDeployment(make_row_key(feed, "a/web"), Change(image="y")))
     (deployment,) = feed.state.deployments.values()
-    feed.accepted(c.DeleteApp(key(feed, "a/web")))
+    feed.accepted(c.DeleteApp(make_row_key(feed, "a/web")))
     assert deployment.namespace == feed.state.deployments[deployment.id].namespace == "a"
-    assert feed.state.services[key(feed, "b/shop")].namespace == "b"
+    assert feed.state.services[make_row_key(feed, "b/shop")].namespace == "b"
 
 
 def test_a_command_outside_the_users_namespaces_is_refused(feed: Feed) -> None:
     before = feed.state.apps
     assert (
-        refusal(by_user(feed, c.ScaleApp(key(feed, "b/shop"), 2), IN_A))
+        get_refusal_message(by_user(feed, c.ScaleApp(make_row_key(feed, "b/shop"), 2), IN_A))
         == "this needs permission apps:update in namespace/b"
     )
-    assert refusal(by_user(feed, c.RotateTokenKey(b"k", 0.0), IN_A)) == "this needs permission apps:update everywhere"
+    assert (
+        get_refusal_message(by_user(feed, c.RotateTokenKey(b"k", 0.0), IN_A))
+        == "this needs permission apps:update everywhere"
+    )
     assert feed.state.apps is before
-    assert not isinstance(by_user(feed, c.ScaleApp(key(feed, "a/web"), 2), IN_A), Refusal)
-    assert not isinstance(by_user(feed, c.ScaleApp(key(feed, "b/shop"), 2)), Refusal)
+    assert not isinstance(by_user(feed, c.ScaleApp(make_row_key(feed, "a/web"), 2), IN_A), Refusal)
+    assert not isinstance(by_user(feed, c.ScaleApp(make_row_key(feed, "b/shop"), 2)), Refusal)
 
 
 def test_the_permission_for_each_command_of_a_batch_is_checked(feed: Feed) -> None:
-    both = c.Batch([c.ScaleApp(key(feed, "a/web"), 2), c.ScaleApp(key(feed, "b/shop"), 2)])
-    assert refusal(by_user(feed, both, IN_A, IN_A)) == "this needs permission apps:update in namespace/b"
-    assert feed.state.apps[key(feed, "a/web")].spec.replicas == 1
+    both = c.Batch([c.ScaleApp(make_row_key(feed, "a/web"), 2), c.ScaleApp(make_row_key(feed, "b/shop"), 2)])
+    assert get_refusal_message(by_user(feed, both, IN_A, IN_A)) == "this needs permission apps:update in namespace/b"
+    assert feed.state.apps[make_row_key(feed, "a/web")].spec.replicas == 1
     assert not isinstance(by_user(feed, both, IN_A, None), Refusal)
 
 
 def test_moving_an_app_to_another_namespace_is_refused(feed: Feed) -> None:
-    moved = c.CreateDeployment(key(feed, "a/web"), Change(spec=replace(spec("web", 1), namespace="b")), execute=True)
-    assert "namespace/b" in refusal(by_user(feed, moved, IN_A))
+    moved = c.CreateDeployment(
+        make_row_key(feed, "a/web"), Change(spec=replace(spec("web", 1), namespace="b")), execute=True
+    )
+    assert "namespace/b" in get_refusal_message(by_user(feed, moved, IN_A))
     outcome = by_user(feed, moved)
     assert isinstance(outcome, Refusal)
     assert outcome.code is RefusalCode.CONFLICT
@@ -81,8 +86,8 @@ def test_moving_an_app_to_another_namespace_is_refused(feed: Feed) -> None:
 
 def test_cloning_a_volume_needs_a_permission_for_its_namespace(feed: Feed) -> None:
     feed.accepted(c.CreateVolume(Volume(name="data", namespace="b", created_at_s=1.0)))
-    copy = Volume(name="copy", namespace="a", cloned_from=key(feed, "b/data"), created_at_s=1.0)
-    assert "namespace/b" in refusal(by_user(feed, c.CreateVolume(copy), Reach("volumes:create", ("a",))))
+    copy = Volume(name="copy", namespace="a", cloned_from=make_row_key(feed, "b/data"), created_at_s=1.0)
+    assert "namespace/b" in get_refusal_message(by_user(feed, c.CreateVolume(copy), Reach("volumes:create", ("a",))))
 
 
 def test_commands_that_older_nodes_would_apply_differently_need_a_higher_feature_level() -> None:

@@ -1,4 +1,4 @@
-"""Joining nodes."""
+"""Tests the command that adds a node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every step of a long operation, in every stage of every other, does what the table of conflicts says."""
+"""Tests each step of every long-running operation against each stage of the others, per the conflict table."""
 
 import re
 import typing

@@ -1,4 +1,4 @@
-"""Published ports during a deployment: the app keeps the ports of both its old and its new spec until the end."""
+"""Tests that an app reserves the published ports of both its old and its new spec during a deployment."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from consensus.model.deployment import Change, DeploymentAction
 from consensus.model.service import ServicePort
 from consensus.model.update_strategy import RollingUpdate
 from consensus.outcomes import Refusal, RefusalCode
-from tests.consensus.apply.test_deployment import advance, begin
+from tests.consensus.apply.test_deployment import advance_deployment, begin
 from tests.consensus.making import Feed, spec
 
 
@@ -23,7 +23,7 @@ def _from_8080_to_8081(level: int = LEVEL, image: str = "new") -> tuple[Feed, st
     return feed, begin(feed, RollingUpdate(), **change)
 
 
-def _refused(feed: Feed, port: int) -> None:
+def _assert_port_refused(feed: Feed, port: int) -> None:
     for command in (
         c.DeployApp(spec("other", 1, ports=[Port(80, port)])),
         c.CreateService(name="other", ports=[ServicePort(port=80, host_port=port)]),
@@ -38,13 +38,13 @@ def _refused(feed: Feed, port: int) -> None:
 def test_no_other_app_can_publish_the_old_or_the_new_port_during_a_deployment(level: int, image: str) -> None:
     """Otherwise the deployment would fail at its end, or its rollback would publish one port for two apps."""
     feed, deployment_id = _from_8080_to_8081(level, image)
-    _refused(feed, 8081)
-    advance(feed, deployment_id, DeploymentAction.PROMOTE)
-    _refused(feed, 8080)
-    advance(feed, deployment_id, DeploymentAction.FAIL)
-    _refused(feed, 8080)
-    advance(feed, deployment_id, DeploymentAction.ROLLED_BACK)
-    _refused(feed, 8080)
+    _assert_port_refused(feed, 8081)
+    advance_deployment(feed, deployment_id, DeploymentAction.PROMOTE)
+    _assert_port_refused(feed, 8080)
+    advance_deployment(feed, deployment_id, DeploymentAction.FAIL)
+    _assert_port_refused(feed, 8080)
+    advance_deployment(feed, deployment_id, DeploymentAction.ROLLED_BACK)
+    _assert_port_refused(feed, 8080)
     feed.accepted(c.DeployApp(spec("other", 1, ports=[Port(80, 8081)])))
 
 

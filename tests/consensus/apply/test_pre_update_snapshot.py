@@ -1,4 +1,4 @@
-"""Which updates make a snapshot due, and which snapshots are deleted without a person's order."""
+"""Tests which updates trigger a volume snapshot, and which snapshots are deleted automatically."""
 
 from __future__ import annotations
 
@@ -168,7 +168,7 @@ def test_the_snapshot_from_before_a_failure_is_kept_until_an_ordinary_update(tro
     assert [site.update()] == site.snapshots
 
 
-def test_an_update_that_never_started_does_not_make_the_next_one_a_repair():
+def test_an_update_that_never_started_is_not_treated_as_a_failed_update():
     site = Site(keep=1)
     site.update(fails=True, starts=False)
     good = site.update(fails=True)

@@ -1,4 +1,4 @@
-"""Priority classes cannot be deleted while an app uses them."""
+"""Tests that a priority class cannot be deleted while an app uses it."""
 
 from __future__ import annotations
 

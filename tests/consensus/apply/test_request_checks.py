@@ -1,4 +1,4 @@
-"""Commands from users: idempotency keys, guards against concurrent changes, and audit records."""
+"""Tests the checks of user commands: idempotency keys, guards against concurrent changes, and audit records."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Restore tests that prove nothing raise an alert."""
+"""Tests the alerts about restore tests that fail to start the stack or are skipped."""
 
 from consensus import commands as c
 from consensus.model.alert import AlertKind
@@ -22,7 +22,7 @@ def run_tests(*results):
     return messages
 
 
-def test_only_a_stack_that_used_to_start_is_reported():
+def test_a_start_failure_is_reported_only_if_an_earlier_restore_test_started_the_stack():
     never, passed, broken, repaired = run_tests(BROKEN, PASSED, BROKEN, PASSED)
     assert (never, passed, repaired) == ("", "", "")
     assert "no longer does: web exits" in broken

@@ -1,4 +1,4 @@
-"""Services: ports, virtual addresses, and settings that an update omits."""
+"""Tests services: ports, virtual addresses, and settings that an update omits."""
 
 from __future__ import annotations
 

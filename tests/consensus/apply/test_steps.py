@@ -1,4 +1,4 @@
-"""The steps of a deployment: the number of replicas in each step, also after the app is scaled during it."""
+"""Tests the number of replicas in each deployment step, also when the app is scaled during the deployment."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from consensus import commands as c
 from consensus.model.deployment import DeploymentAction, compute_replicas_per_revision
 from consensus.model.update_strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Strategy, Variant
 from consensus.outcomes import Refusal
-from tests.consensus.apply.test_deployment import advance, begin, feed_with, get_deployment
+from tests.consensus.apply.test_deployment import advance_deployment, begin, feed_with, get_deployment
 from tests.consensus.making import Feed
 
 
@@ -51,7 +51,7 @@ def test_each_step_has_the_expected_replicas_of_each_revision(
     """The canary of an app with a single replica runs beside it, and every variant has at least one replica."""
     feed = feed_with(replicas)
     deployment_id = begin(feed, strategy)
-    advance(feed, deployment_id, *[DeploymentAction.STEP] * (step - 1))
+    advance_deployment(feed, deployment_id, *[DeploymentAction.STEP] * (step - 1))
     assert _shares(feed, deployment_id) == expected
 
 
@@ -81,13 +81,13 @@ def test_scaling_the_app_does_not_change_the_number_of_steps(replicas: int) -> N
     """Otherwise, scaling from ten to two replicas at step 8 would leave the deployment at step 8 of 2."""
     feed = feed_with(10)
     deployment_id = begin(feed, RollingUpdate(max_surge=1))
-    advance(feed, deployment_id, *[DeploymentAction.STEP] * 7)
+    advance_deployment(feed, deployment_id, *[DeploymentAction.STEP] * 7)
     feed.accepted(c.ScaleApp("web", replicas))
     assert (get_deployment(feed, deployment_id).step, get_deployment(feed, deployment_id).total_steps) == (8, 10)
     assert sum(_shares(feed, deployment_id)) == replicas
-    advance(feed, deployment_id, DeploymentAction.STEP, DeploymentAction.STEP)
+    advance_deployment(feed, deployment_id, DeploymentAction.STEP, DeploymentAction.STEP)
     assert _shares(feed, deployment_id) == [replicas] * bool(replicas)
-    advance(feed, deployment_id, DeploymentAction.PROMOTE)
+    advance_deployment(feed, deployment_id, DeploymentAction.PROMOTE)
     assert (get_deployment(feed, deployment_id).step, get_deployment(feed, deployment_id).total_steps) == (10, 10)
 
 
@@ -95,9 +95,9 @@ def test_scaling_during_a_deployment_applies_to_its_end_and_its_rollback() -> No
     feed = feed_with()
     deployment_id = begin(feed, RollingUpdate())
     feed.accepted(c.ScaleApp("web", 7))
-    advance(feed, deployment_id, DeploymentAction.PROMOTE)
+    advance_deployment(feed, deployment_id, DeploymentAction.PROMOTE)
     assert feed.state.apps["web"].spec.replicas == 7
-    advance(feed, deployment_id, DeploymentAction.FAIL)
+    advance_deployment(feed, deployment_id, DeploymentAction.FAIL)
     assert feed.state.apps["web"].spec.replicas == 7
     assert get_deployment(feed, deployment_id).previous_replicas == 7
 
@@ -106,7 +106,7 @@ def test_scaling_after_a_deployment_applies_to_its_rollback() -> None:
     """The rollback keeps the twenty replicas instead of returning to four."""
     feed = feed_with()
     deployment_id = begin(feed, BlueGreen(keep_old="1h"))
-    advance(feed, deployment_id, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
+    advance_deployment(feed, deployment_id, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
     feed.accepted(c.ScaleApp("web", 20))
     standby = feed.state.apps["web"].standby
     assert standby is not None

@@ -1,4 +1,4 @@
-"""Each node of the overlay has a subnet until it is removed; an alert reports that none is left."""
+"""Tests that each overlay node keeps a subnet until it is removed, and that an alert reports when none is left."""
 
 from __future__ import annotations
 
@@ -28,19 +28,19 @@ def _make_feed(cluster: object = CLUSTER) -> Feed:
     return feed
 
 
-def _subnets(feed: Feed) -> dict[str, str | None]:
+def _map_node_subnets(feed: Feed) -> dict[str, str | None]:
     return {node.id: node.subnet for node in feed.state.nodes.values()}
 
 
 def test_a_node_of_the_overlay_keeps_its_subnet_across_restarts() -> None:
     feed = _make_feed()
     feed.accepted(_add_overlay_node(1), c.AddNode("n2", facts(2)), _add_overlay_node(3))
-    assert _subnets(feed) == {"n1": "10.244.0.0/24", "n2": None, "n3": "10.244.1.0/24"}
+    assert _map_node_subnets(feed) == {"n1": "10.244.0.0/24", "n2": None, "n3": "10.244.1.0/24"}
     on, off = replace(facts(1), overlay=OverlayMode.HOST_GW), facts(1)
     feed.accepted(c.StartNode("n1", "b1", off), c.StartNode("n1", "b2", on), _add_overlay_node(3))
-    assert _subnets(feed) == {"n1": "10.244.0.0/24", "n2": None, "n3": "10.244.1.0/24"}
+    assert _map_node_subnets(feed) == {"n1": "10.244.0.0/24", "n2": None, "n3": "10.244.1.0/24"}
     feed.accepted(c.StartNode("n2", "b1", replace(facts(2), overlay=OverlayMode.VXLAN)))
-    assert _subnets(feed)["n2"] == "10.244.2.0/24"
+    assert _map_node_subnets(feed)["n2"] == "10.244.2.0/24"
 
 
 @pytest.mark.parametrize("level", [2, 3, LEVEL])
@@ -49,12 +49,12 @@ def test_removing_a_node_frees_its_subnet_for_a_node_without_one(level: int) -> 
     feed.accepted(_add_overlay_node(1), _add_overlay_node(2))
     assert not feed.state.alerts
     feed.accepted(_add_overlay_node(3))
-    assert _subnets(feed)["n3"] is None
+    assert _map_node_subnets(feed)["n3"] is None
     alert = feed.state.alerts[EXHAUSTED]
     assert "n3 got no subnet" in alert.message
     assert alert.kind == (EXHAUSTED if level >= 3 else None)
     feed.accepted(c.RemoveNode("n1"))
-    assert _subnets(feed) == {"n2": "10.244.1.0/24", "n3": "10.244.0.0/24"}
+    assert _map_node_subnets(feed) == {"n2": "10.244.1.0/24", "n3": "10.244.0.0/24"}
     assert not feed.state.alerts
 
 
@@ -63,7 +63,7 @@ def test_adding_a_range_gives_waiting_nodes_a_subnet() -> None:
     feed.accepted(_add_overlay_node(1), _add_overlay_node(2), _add_overlay_node(3), c.ExtendOverlay("10.246.0.0/16"))
     assert feed.state.cluster is not None
     assert feed.state.cluster.network.ranges == ("10.244.0.0/23", "10.246.0.0/16")
-    assert _subnets(feed)["n3"] == "10.246.0.0/24"
+    assert _map_node_subnets(feed)["n3"] == "10.246.0.0/24"
     assert not feed.state.alerts
 
 
@@ -120,9 +120,9 @@ def test_no_two_nodes_ever_share_a_subnet(seed: int) -> None:
                 feed(c.RemoveNode(f"n{number}"))
             case _ if rng.random() < 0.1:
                 feed(c.ExtendOverlay(next(extensions, "10.246.0.0/24")))
-        assigned = [subnet for subnet in _subnets(feed).values() if subnet is not None]
+        assigned = [subnet for subnet in _map_node_subnets(feed).values() if subnet is not None]
         assert len(assigned) == len(set(assigned))
-        assert (EXHAUSTED in feed.state.alerts) == (None in _subnets(feed).values())
+        assert (EXHAUSTED in feed.state.alerts) == (None in _map_node_subnets(feed).values())
 
 
 def test_an_ipv6_range_gives_each_node_a_second_subnet() -> None:
@@ -141,13 +141,13 @@ def test_an_ipv6_range_gives_each_node_a_second_subnet() -> None:
     feed.accepted(_add_overlay_node(3))
     assert feed.state.nodes["n3"].subnet6 is None
     assert "n3 got no IPv6 subnet" in feed.state.alerts[EXHAUSTED6].message
-    assert "overlaps with fd12:3456:789a::/63" in _refused(feed, "fd12:3456:789a:1::/64")
+    assert "overlaps with fd12:3456:789a::/63" in _get_refusal_message(feed, "fd12:3456:789a:1::/64")
     feed.accepted(c.ExtendOverlay("fd12:3456:789b::/48", ipv6=True))
     assert feed.state.nodes["n3"].subnet6 == "fd12:3456:789b::/64"
     assert EXHAUSTED6 not in feed.state.alerts
 
 
-def _refused(feed: Feed, text: str) -> str:
+def _get_refusal_message(feed: Feed, text: str) -> str:
     outcome = feed(c.ExtendOverlay(text, ipv6=":" in text))
     assert isinstance(outcome, Refusal)
     return outcome.message

@@ -1,4 +1,4 @@
-"""The kind and subject of an alert, from its fields or, before feature level 3, from its id."""
+"""Tests reading an alert's kind and subject from its fields or, before feature level 3, from its ID."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ RELEASED_IDS = [
 ]
 
 
-def _alert(alert_id: str) -> Alert:
+def _make_alert(alert_id: str) -> Alert:
     return Alert(id=alert_id, severity=Severity.WARNING, resource="cluster", message="m", created_at_s=1.0)
 
 
 @pytest.mark.parametrize(("alert_id", "kind", "subject"), RELEASED_IDS)
 def test_ids_of_released_versions_are_still_written_and_parsed(alert_id: str, kind: AlertKind, subject: str) -> None:
     assert kind.get_lifecycle_id(subject) == alert_id
-    assert _alert(alert_id).topic == (kind, subject)
+    assert _make_alert(alert_id).topic == (kind, subject)
 
 
 def test_ids_of_alerts_in_namespaces_fit_in_a_url() -> None:
@@ -34,11 +34,11 @@ def test_ids_of_alerts_in_namespaces_fit_in_a_url() -> None:
 
 
 def test_an_alert_of_unknown_kind_has_no_topic() -> None:
-    assert _alert("another-problem").topic == (None, "")
+    assert _make_alert("another-problem").topic == (None, "")
 
 
 def test_alerts_without_the_new_fields_are_encoded_as_before() -> None:
-    assert list(msgspec.to_builtins(_alert("mass-node-loss"))) == [
+    assert list(msgspec.to_builtins(_make_alert("mass-node-loss"))) == [
         "id",
         "severity",
         "resource",

@@ -1,4 +1,4 @@
-"""Requests and limits of a replica's resources."""
+"""Tests a replica's resource requests and limits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The checks of container settings at deploy name the field and what was expected."""
+"""Tests that validation errors for container settings name the field and the expected value."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from consensus.model.health_check import HealthCheck, HttpProbe
 from consensus.model.side_container import SideContainer
 
 
-def problems(**fields: Any) -> dict[str, str]:
+def map_validation_errors(**fields: Any) -> dict[str, str]:
     return dict(AppSpec(name="web", image="i", **fields).problems())
 
 
@@ -57,13 +57,13 @@ def problems(**fields: Any) -> dict[str, str]:
     ],
 )
 def test_an_invalid_value_is_reported(fields: dict[str, Any], path: str, text: str) -> None:
-    found = problems(**fields)
+    found = map_validation_errors(**fields)
     assert list(found) == [path]
     assert text in found[path]
 
 
 def test_dockers_spellings_are_valid() -> None:
-    assert not problems(
+    assert not map_validation_errors(
         cap_add=["net_admin", "CAP_SYS_TIME"],
         cap_drop=["ALL", "all"],
         devices=["/dev/fuse", "/dev/fuse:r", "/dev/a:/dev/b", "/dev/a:/dev/b:mrw"],

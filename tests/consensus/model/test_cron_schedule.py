@@ -1,4 +1,4 @@
-"""The times of cron schedules, also across changes to daylight saving time (Debian's rules, as in cronsim)."""
+"""Tests cron schedule times, also across daylight saving changes (Debian's rules, as in cronsim)."""
 
 from __future__ import annotations
 
@@ -21,32 +21,42 @@ from consensus.model.cron_schedule import (
 from consensus.model.job import JobSpec
 
 
-def at(text: str) -> float:
+def parse_utc_timestamp(text: str) -> float:
     return datetime.fromisoformat(text).replace(tzinfo=UTC).timestamp()
 
 
 def test_the_next_time_is_after_the_given_one_and_in_the_time_zone() -> None:
-    assert next_due_s("*/5 * * * *", "UTC", at("2026-01-01T10:00")) == at("2026-01-01T10:05")
-    assert next_due_s("30 9 * * MON", "Europe/Berlin", at("2026-01-01T00:00")) == at("2026-01-05T08:30")
-    assert next_due_s("@daily", "UTC", at("2026-01-01T10:00")) == at("2026-01-02T00:00")
-    assert next_due_s("*/10 * * * * *", "UTC", at("2026-01-01T10:00")) == at("2026-01-01T10:00:10")
+    assert next_due_s("*/5 * * * *", "UTC", parse_utc_timestamp("2026-01-01T10:00")) == parse_utc_timestamp(
+        "2026-01-01T10:05"
+    )
+    assert next_due_s("30 9 * * MON", "Europe/Berlin", parse_utc_timestamp("2026-01-01T00:00")) == parse_utc_timestamp(
+        "2026-01-05T08:30"
+    )
+    assert next_due_s("@daily", "UTC", parse_utc_timestamp("2026-01-01T10:00")) == parse_utc_timestamp(
+        "2026-01-02T00:00"
+    )
+    assert next_due_s("*/10 * * * * *", "UTC", parse_utc_timestamp("2026-01-01T10:00")) == parse_utc_timestamp(
+        "2026-01-01T10:00:10"
+    )
 
 
 def test_several_missed_times_are_due_only_once() -> None:
-    since, now = at("2026-01-01T10:01"), at("2026-01-01T12:34:56")
-    assert last_due_s("*/5 * * * *", "UTC", since, now) == at("2026-01-01T12:30")
-    assert last_due_s("*/5 * * * *", "UTC", at("2026-01-01T12:30"), now) is None
-    assert last_due_s("*/5 * * * *", "UTC", since, at("2026-01-01T10:05")) == at("2026-01-01T10:05")
+    since, now = parse_utc_timestamp("2026-01-01T10:01"), parse_utc_timestamp("2026-01-01T12:34:56")
+    assert last_due_s("*/5 * * * *", "UTC", since, now) == parse_utc_timestamp("2026-01-01T12:30")
+    assert last_due_s("*/5 * * * *", "UTC", parse_utc_timestamp("2026-01-01T12:30"), now) is None
+    assert last_due_s("*/5 * * * *", "UTC", since, parse_utc_timestamp("2026-01-01T10:05")) == parse_utc_timestamp(
+        "2026-01-01T10:05"
+    )
 
 
 def test_a_skipped_or_repeated_hour_is_due_once() -> None:
     """Berlin, 2026: 02:30 does not exist on 29 March, and comes twice on 25 October."""
-    spring = next_due_s("30 2 * * *", "Europe/Berlin", at("2026-03-28T12:00"))
-    assert spring == at("2026-03-29T01:00")
-    assert next_due_s("30 2 * * *", "Europe/Berlin", spring) == at("2026-03-30T00:30")
-    autumn = next_due_s("30 2 * * *", "Europe/Berlin", at("2026-10-24T12:00"))
-    assert autumn == at("2026-10-25T00:30")
-    assert next_due_s("30 2 * * *", "Europe/Berlin", autumn) == at("2026-10-26T01:30")
+    spring = next_due_s("30 2 * * *", "Europe/Berlin", parse_utc_timestamp("2026-03-28T12:00"))
+    assert spring == parse_utc_timestamp("2026-03-29T01:00")
+    assert next_due_s("30 2 * * *", "Europe/Berlin", spring) == parse_utc_timestamp("2026-03-30T00:30")
+    autumn = next_due_s("30 2 * * *", "Europe/Berlin", parse_utc_timestamp("2026-10-24T12:00"))
+    assert autumn == parse_utc_timestamp("2026-10-25T00:30")
+    assert next_due_s("30 2 * * *", "Europe/Berlin", autumn) == parse_utc_timestamp("2026-10-26T01:30")
 
 
 @pytest.mark.slow
@@ -102,7 +112,11 @@ def test_settings_for_schedules_are_refused_without_a_schedule() -> None:
     ],
 )
 def test_kubernetes_schedule_syntax_is_supported(schedule: str, first: str, second: str) -> None:
-    start_s, first_s, second_s = at("2026-01-01T10:00"), at(f"2026-{first}"), at(f"2026-{second}")
+    start_s, first_s, second_s = (
+        parse_utc_timestamp("2026-01-01T10:00"),
+        parse_utc_timestamp(f"2026-{first}"),
+        parse_utc_timestamp(f"2026-{second}"),
+    )
     assert list(schedule_problems(schedule, "UTC")) == []
     assert (next_due_s(schedule, "UTC", start_s), next_due_s(schedule, "UTC", first_s)) == (first_s, second_s)
     assert last_due_s(schedule, "UTC", start_s, second_s + 1) == second_s
@@ -130,7 +144,9 @@ def test_invalid_schedule_syntax_is_refused_with_the_reason(
 def test_a_day_step_and_weekdays_in_a_cron_job_are_combined_with_or() -> None:
     assert convert_kubernetes_to_debian_cron("0 0 */10 * *") == "0 0 */10 * *"
     schedule = convert_kubernetes_to_debian_cron("0 0 */10 * MON")
-    assert next_due_s(schedule, "UTC", at("2026-01-01T10:00")) == at("2026-01-05T00:00")
+    assert next_due_s(schedule, "UTC", parse_utc_timestamp("2026-01-01T10:00")) == parse_utc_timestamp(
+        "2026-01-05T00:00"
+    )
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""A database is recognised in the forms that frameworks use, whatever its credentials are."""
+"""Tests recognising database addresses in the formats that frameworks use, regardless of credentials."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def test_a_password_does_not_change_the_address(form, password):
         ("file:./dev.db?connection_limit=1", DatabaseAddress("", "", "./dev.db")),
     ],
 )
-def test_commands_and_secret_files_name_databases(text, address):
+def test_database_addresses_are_found_in_commands_and_secret_files(text, address):
     assert list_database_addresses({}, [text]) == [address]
 
 

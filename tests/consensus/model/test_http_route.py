@@ -1,4 +1,4 @@
-"""Which routes an app's spec may have."""
+"""Tests the validation of an app's HTTP routes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Image names (the reference grammar of the distribution project), and which images a deployment must resolve."""
+"""Tests image name parsing (the distribution project's grammar), and which images a deployment must resolve."""
 
 from __future__ import annotations
 
@@ -49,16 +49,21 @@ def test_a_digest_may_be_separate_or_part_of_the_name() -> None:
     assert pinned(f"nginx:1@{ONE}", "") == f"nginx:1@{ONE}"
 
 
-def _problems(image: str | None, digest: str, *architectures: str) -> list[tuple[str, str]]:
+def _list_digest_problems(image: str | None, digest: str, *architectures: str) -> list[tuple[str, str]]:
     return list(digest_problems(Change(image=image, image_digest=digest, image_architectures=[*architectures])))
 
 
 def test_contradictory_digests_are_reported() -> None:
     message = f"expected none, or the digest in the name of the image, got {TWO}"
-    assert _problems(f"nginx@{ONE}", TWO) == [("image_digest", message)]
+    assert _list_digest_problems(f"nginx@{ONE}", TWO) == [("image_digest", message)]
     without = "expected image, too"
-    assert _problems(None, TWO, "amd64") == [("image_digest", without), ("image_architectures", without)]
-    assert _problems(f"nginx@{ONE}", ONE, "amd64") == _problems("nginx", ONE) == _problems(None, "") == []
+    assert _list_digest_problems(None, TWO, "amd64") == [("image_digest", without), ("image_architectures", without)]
+    assert (
+        _list_digest_problems(f"nginx@{ONE}", ONE, "amd64")
+        == _list_digest_problems("nginx", ONE)
+        == _list_digest_problems(None, "")
+        == []
+    )
 
 
 def test_resolved_images_complete_a_change_without_replacing_its_digest() -> None:

@@ -1,4 +1,6 @@
-"""The sentences of older nodes are read as version 0.4.0 read them, and those of current nodes not at all."""
+"""Tests that status messages of older nodes are parsed as in version 0.4.0, and that those of current nodes are not
+parsed.
+"""
 
 from importlib import import_module
 from pathlib import Path
@@ -43,11 +45,11 @@ def test_a_status_without_findings_is_interpreted_as_in_the_released_version(rel
     assert (status.find(FindingKind.SLOW_START) is not None) is released.is_about_slow_start(message)
 
 
-def test_the_fence_of_an_older_node_is_recognised(released):
+def test_the_fencing_message_of_an_older_node_is_recognised(released):
     assert TaskStatus(message=released.FENCED).find(FindingKind.FENCED)
 
 
-def test_the_output_of_a_check_cannot_pose_as_a_finding():
+def test_health_check_output_is_not_parsed_as_a_finding():
     assert not TaskStatus(state=TaskState.RUNNING, message="keeps crashing: the cache", findings=()).keeps_crashing
 
 

@@ -1,4 +1,4 @@
-"""A record tells old versions of a migration from new ones, whatever order they were deployed in."""
+"""Tests that a migration record distinguishes old migration versions from new ones, in any deploy order."""
 
 from __future__ import annotations
 

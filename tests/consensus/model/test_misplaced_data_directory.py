@@ -1,4 +1,4 @@
-"""Data directories that a secret reference has moved out of their volumes."""
+"""Tests detecting database data directories that a secret reference has moved out of their volumes."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def make_server(mount=MOUNT, **fields):
     return AppSpec(name="db", image="db", volumes=[VolumeMount("data", mount)], **fields)
 
 
-def conceal(spec, value):
+def replace_with_secret_reference(spec, value):
     """Replace `value` as version 0.7.0 did."""
     env = {name: text.replace(value, f"$({NAME})") for name, text in spec.env.items()}
     args = spec.args and [word.replace(value, f"$({NAME})") for word in spec.args]
@@ -46,9 +46,9 @@ def list_words(path):
         (make_server("/srv/redis", args=["--dir", "/srv/redis"]), "/srv/redis"),
     ],
 )
-def test_each_concealed_part_of_the_mount_path_is_detected_when_its_value_changes(spec, mount):
+def test_a_secret_reference_in_the_data_path_is_detected_when_its_value_changes(spec, mount):
     for value in list_words(mount):
-        damaged = conceal(spec, value)
+        damaged = replace_with_secret_reference(spec, value)
         if re.search(f"{value}(_directory|dir)=", " ".join(spec.args or ())):
             continue  # The option itself would change, and the server would not start.
         assert find_misplaced_directory(damaged, lambda _, value=value: value.encode()) is None, value

@@ -1,4 +1,4 @@
-"""Errors in mounts are found at the deployment, and name the field."""
+"""Tests that invalid mounts are rejected at deploy time with the name of the field."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from consensus.model.app_spec import AppSpec
 
 
-def problems(**fields: Any) -> dict[str, str]:
+def map_validation_errors(**fields: Any) -> dict[str, str]:
     return dict(msgspec.convert({"name": "web", "image": "web:1", **fields}, AppSpec).problems())
 
 
@@ -46,13 +46,13 @@ DATA = {"name": "data", "mount_path": "/data"}
     ],
 )
 def test_an_invalid_mount_is_reported_with_its_field(fields: dict[str, Any], field: str, message: str) -> None:
-    found = problems(**fields)
+    found = map_validation_errors(**fields)
     assert list(found) == [field]
     assert message in found[field]
 
 
 def test_the_root_of_a_node_may_be_mounted() -> None:
     """As monitoring agents do."""
-    assert not problems(
+    assert not map_validation_errors(
         binds=[{"host_path": "/", "mount_path": "/host", "read_only": True}], scratch=[{"mount_path": "/t"}]
     )

@@ -1,4 +1,4 @@
-"""The values of `overlay.routed_from`."""
+"""Tests the validation of `overlay.routed_from`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``.dockerignore`` as Docker reads it: examples of its reference, and of moby/patternmatcher's own tests."""
+"""Tests ``.dockerignore`` matching, with examples from Docker's reference and from moby/patternmatcher's tests."""
 
 from __future__ import annotations
 

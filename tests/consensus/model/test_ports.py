@@ -1,4 +1,4 @@
-"""Which ports an app's spec may have."""
+"""Tests the validation of an app's ports."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Retention and selection of recovery points."""
+"""Tests the retention and selection of recovery points."""
 
 import random
 from datetime import UTC, datetime
@@ -24,12 +24,12 @@ DAY_S = 86_400
 START_S = datetime(2026, 1, 1, 3, tzinfo=UTC).timestamp()
 
 
-def make_point(day, *, complete=True):
+def make_recovery_point(day, *, complete=True):
     at_s = START_S + day * DAY_S + 0.5
     return RecoveryPoint(id=make_point_id(at_s, str(day)), incarnation="i", name="shop", at_s=at_s, complete=complete)
 
 
-def retain(oldest_first, **keep):
+def apply_retention(oldest_first, **keep):
     """Prune after each backup, as the leader does."""
     kept = []
     for point in oldest_first:
@@ -39,21 +39,25 @@ def retain(oldest_first, **keep):
 
 
 def test_nightly_backups_are_thinned_to_daily_weekly_and_monthly_points():
-    kept = retain(map(make_point, range(105)), daily=3, weekly=3, monthly=3)
+    kept = apply_retention(map(make_recovery_point, range(105)), daily=3, weekly=3, monthly=3)
     assert [each.id[4:8] for each in kept] == ["0415", "0414", "0413", "0412", "0405", "0331", "0228"]
 
 
-def test_incomplete_points_do_not_evict_complete_ones():
+def test_incomplete_recovery_points_do_not_evict_complete_ones():
     rng = random.Random(1)
-    points = [make_point(day / 2, complete=day < 40 and rng.random() < 0.5) for day in range(80)]
-    kept = retain(points)
-    assert all(each in kept for each in retain(each for each in points if each.complete))
+    points = [make_recovery_point(day / 2, complete=day < 40 and rng.random() < 0.5) for day in range(80)]
+    kept = apply_retention(points)
+    assert all(each in kept for each in apply_retention(each for each in points if each.complete))
     assert points[-1] in kept
     assert len(kept) < 25
 
 
-def test_a_point_is_selected_by_id_time_or_default():
-    points = broken, second, first = [make_point(2, complete=False), make_point(1), make_point(0)]
+def test_a_recovery_point_is_selected_by_id_time_or_default():
+    points = broken, second, first = [
+        make_recovery_point(2, complete=False),
+        make_recovery_point(1),
+        make_recovery_point(0),
+    ]
     for wanted, point in {
         None: second,
         "latest": second,
@@ -73,10 +77,10 @@ def test_a_point_is_selected_by_id_time_or_default():
 
 
 @pytest.mark.parametrize("days", [-400, -40, 40, 400])
-def test_a_point_with_a_wrong_date_evicts_no_other(days):
+def test_a_recovery_point_with_a_wrong_date_evicts_no_other(days):
     feed = Feed()
     feed.accepted(SetBackupPolicy(RepositoryAccess(target=DirectoryTarget(path="/b"), key_sealed=b""), "id"))
-    kept, wrong = retain(map(make_point, range(500))), make_point(499.01 + days)
+    kept, wrong = apply_retention(map(make_recovery_point, range(500))), make_recovery_point(499.01 + days)
     steps, points = ClockJumps().add(wrong.at_s - days * DAY_S, days * DAY_S, wrong.at_s), [wrong, *kept]
     expired = {each.id for each in list_expired_points(points, PointRetention())}
     assert expired - list_points_exempt_from_pruning(feed.state, "shop", points, wrong.at_s)

@@ -1,4 +1,4 @@
-"""Whether a spec allows other replicas to write to its volumes."""
+"""Tests whether a spec allows other replicas to write to its volumes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reasons why a task cannot start yet, and the messages that stored them before feature level 3."""
+"""Tests the reasons why a task cannot start yet, and the messages that stored them before feature level 3."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The parameters of deployment strategies and their validation."""
+"""Tests the parameters of deployment strategies and their validation."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The variables that real programs name when they exit."""
+"""Tests detecting missing or invalid environment variables in the exit output of real programs."""
 
 from __future__ import annotations
 

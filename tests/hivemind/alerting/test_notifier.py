@@ -1,4 +1,4 @@
-"""The leader sends each alert and its end once, in groups, whatever happens to receivers and leaders."""
+"""Tests that the leader sends each alert and its resolution once, in batches, despite receiver and leader failures."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def autojump_clock() -> trio.testing.MockClock:
     return trio.testing.MockClock(autojump_threshold=0)
 
 
-def alert(subject: str, kind: AlertKind = AlertKind.NODE_LOST, severity: Severity = Severity.CRITICAL) -> Alert:
+def make_alert(subject: str, kind: AlertKind = AlertKind.NODE_LOST, severity: Severity = Severity.CRITICAL) -> Alert:
     return Alert(
         id=kind.get_lifecycle_id(subject),
         severity=severity,
@@ -45,7 +45,7 @@ def alert(subject: str, kind: AlertKind = AlertKind.NODE_LOST, severity: Severit
     )
 
 
-class World:
+class NotifierCluster:
     """A cluster with notifiers, whose messages are recorded as (receiver, ids of new alerts, ids of ended ones)."""
 
     def __init__(self) -> None:
@@ -96,11 +96,11 @@ class World:
 
 
 async def test_simultaneous_alerts_are_batched_into_one_message(autojump_clock: trio.testing.MockClock) -> None:
-    world = World()
-    world.feed.accepted(c.CreateAlertReceiver(OPS), c.RaiseAlert(alert("n1")))
+    world = NotifierCluster()
+    world.feed.accepted(c.CreateAlertReceiver(OPS), c.RaiseAlert(make_alert("n1")))
 
     def during() -> None:
-        world.feed.accepted(c.RaiseAlert(alert("n2")), c.RaiseAlert(alert("n3")))
+        world.feed.accepted(c.RaiseAlert(make_alert("n2")), c.RaiseAlert(make_alert("n3")))
 
     await world.lead(60, during)
     assert world.sent == [("ops", ["node-lost.n1", "node-lost.n2", "node-lost.n3"], [])]
@@ -112,8 +112,8 @@ async def test_simultaneous_alerts_are_batched_into_one_message(autojump_clock: 
 
 
 async def test_heartbeats_continue_while_there_is_a_leader(autojump_clock: trio.testing.MockClock) -> None:
-    world = World()
-    world.feed.accepted(c.CreateAlertReceiver(OPS), c.RaiseAlert(alert("n1")))
+    world = NotifierCluster()
+    world.feed.accepted(c.CreateAlertReceiver(OPS), c.RaiseAlert(make_alert("n1")))
     beating = AlertReceiver(name="ops", heartbeat=HeartbeatTarget(secret="url"))
     world.feed.fsm.state = replace(
         world.feed.state, alert_receivers=world.feed.state.alert_receivers.set("ops", beating)
@@ -127,9 +127,9 @@ async def test_heartbeats_continue_while_there_is_a_leader(autojump_clock: trio.
 
 
 async def test_a_dead_receiver_delays_no_other(autojump_clock: trio.testing.MockClock) -> None:
-    world = World()
+    world = NotifierCluster()
     world.away.add("ops")
-    world.feed.accepted(c.CreateAlertReceiver(OPS), c.RaiseAlert(alert("n1")))
+    world.feed.accepted(c.CreateAlertReceiver(OPS), c.RaiseAlert(make_alert("n1")))
     world.feed.accepted(c.CreateAlertReceiver(AlertReceiver(name="dev", webhook=OPS.webhook)))
     await world.lead(600)
     assert world.sent == [("dev", ["node-lost.n1"], [])]
@@ -140,9 +140,9 @@ async def test_a_dead_receiver_delays_no_other(autojump_clock: trio.testing.Mock
 
 
 async def test_an_up_to_date_receiver_reports_no_problem(autojump_clock: trio.testing.MockClock) -> None:
-    world = World()
+    world = NotifierCluster()
     world.away.add("ops")
-    world.feed.accepted(c.CreateAlertReceiver(OPS), c.RaiseAlert(alert("n1")))
+    world.feed.accepted(c.CreateAlertReceiver(OPS), c.RaiseAlert(make_alert("n1")))
     notifier = world.notifier()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(notifier.run)
@@ -155,19 +155,19 @@ async def test_an_up_to_date_receiver_reports_no_problem(autojump_clock: trio.te
 
 
 async def test_an_unrecorded_message_is_not_repeated(autojump_clock: trio.testing.MockClock) -> None:
-    world = World()
+    world = NotifierCluster()
     world.record_failures = 5
-    world.feed.accepted(c.CreateAlertReceiver(OPS), c.RaiseAlert(alert("n1")))
+    world.feed.accepted(c.CreateAlertReceiver(OPS), c.RaiseAlert(make_alert("n1")))
     await world.lead(600)
     assert len(world.sent) == 1
     assert list(world.feed.state.sent_alerts) == ["ops/node-lost.n1"]
 
 
 async def test_silenced_alerts_are_sent_when_the_silence_ends(autojump_clock: trio.testing.MockClock) -> None:
-    world = World()
+    world = NotifierCluster()
     silence = Silence(name="work", subject="n1", until=format_utc(BEGIN_S + 300))
     world.feed.accepted(c.CreateAlertReceiver(OPS), c.CreateSilence(silence))
-    world.feed.accepted(c.RaiseAlert(alert("n1")), c.RaiseAlert(alert("n2")))
+    world.feed.accepted(c.RaiseAlert(make_alert("n1")), c.RaiseAlert(make_alert("n2")))
     await world.lead(280)
     assert world.sent == [("ops", ["node-lost.n2"], [])]
     await world.lead(60)
@@ -175,30 +175,30 @@ async def test_silenced_alerts_are_sent_when_the_silence_ends(autojump_clock: tr
 
 
 async def test_less_severe_alerts_and_other_namespaces_are_filtered_out(autojump_clock: trio.testing.MockClock) -> None:
-    world = World()
+    world = NotifierCluster()
     for receiver in (
         AlertReceiver(name="night", min_severity=Severity.CRITICAL, webhook=OPS.webhook),
         AlertReceiver(name="shop", namespaces=["shop"], webhook=OPS.webhook),
     ):
         world.feed.accepted(c.CreateAlertReceiver(receiver))
-    mild = alert("n2", AlertKind.DISK_FULL, Severity.WARNING)
-    world.feed.accepted(c.RaiseAlert(alert("n1")), c.RaiseAlert(mild))
+    mild = make_alert("n2", AlertKind.DISK_FULL, Severity.WARNING)
+    world.feed.accepted(c.RaiseAlert(make_alert("n1")), c.RaiseAlert(mild))
     await world.lead(60)
     assert world.sent == [("night", ["node-lost.n1"], [])]
 
 
 async def test_firing_alerts_are_resent_to_alertmanager(autojump_clock: trio.testing.MockClock) -> None:
-    world = World()
+    world = NotifierCluster()
     receiver = AlertReceiver(name="am", alertmanager=AlertmanagerTarget(url="http://alertmanager:9093"))
-    world.feed.accepted(c.CreateAlertReceiver(receiver), c.RaiseAlert(alert("n1")))
+    world.feed.accepted(c.CreateAlertReceiver(receiver), c.RaiseAlert(make_alert("n1")))
     await world.lead(330)
     assert world.sent == [("am", ["node-lost.n1"], []), *[("am", [], [])] * 5]
     assert world.lasting[1:] == [["node-lost.n1"]] * 5
 
 
 def test_a_deleted_receiver_is_forgotten() -> None:
-    world = World()
-    world.feed.accepted(c.CreateAlertReceiver(OPS), c.RaiseAlert(alert("n1")))
-    world.feed.accepted(c.RecordSentAlerts("ops", [alert("n1")]), c.DeleteAlertReceiver("ops"))
+    world = NotifierCluster()
+    world.feed.accepted(c.CreateAlertReceiver(OPS), c.RaiseAlert(make_alert("n1")))
+    world.feed.accepted(c.RecordSentAlerts("ops", [make_alert("n1")]), c.DeleteAlertReceiver("ops"))
     assert not world.feed.state.sent_alerts
-    assert isinstance(world.feed(c.RecordSentAlerts("ops", [alert("n1")])), Refusal)
+    assert isinstance(world.feed(c.RecordSentAlerts("ops", [make_alert("n1")])), Refusal)

@@ -1,4 +1,4 @@
-"""Mail with a token of OAuth 2, through servers that answer as those of Microsoft 365 do.
+"""Tests sending mail with an OAuth 2 token, against fake Microsoft 365 servers.
 
 Sources: RFC 6749, sections 4.4 and 5; the XOAUTH2 exchange as Microsoft and Google describe it.
 """
@@ -21,7 +21,7 @@ from consensus.commands import CreateAlertReceiver
 from consensus.log.feature_levels import compute_required_feature_level
 from consensus.model.alert_receiver import AlertReceiver, EmailTarget, OAuth2Client
 from runtime.ssrf_protection import UserUrlGuard
-from tests.hivemind.alerting.test_senders import senders
+from tests.hivemind.alerting.test_senders import make_sender
 from tests.support.git_server import write_certificate
 from tests.support.smtp_server import SmtpServer
 
@@ -88,7 +88,7 @@ def microsoft(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Micro
 
 @pytest.mark.slow
 async def test_mail_is_sent_with_a_token(microsoft: Microsoft) -> None:
-    own = senders(login=SECRET)
+    own = make_sender(login=SECRET)
     assert await own.test(microsoft.make_receiver()) == ""
     assert await own.test(microsoft.make_receiver("alias@example.com", user=SENDER)) == ""
     assert [message["From"] for message in microsoft.mail.messages] == [SENDER, "alias@example.com"]
@@ -103,11 +103,11 @@ async def test_a_rejected_password_suggests_oauth2(microsoft: Microsoft) -> None
     target = microsoft.make_receiver().email
     assert target is not None
     receiver = AlertReceiver(name="mail", email=replace(target, oauth2=None))
-    assert (await senders(login="ann:secret").test(receiver)).endswith("is disabled.; use `oauth2` instead")
+    assert (await make_sender(login="ann:secret").test(receiver)).endswith("is disabled.; use `oauth2` instead")
 
 
 async def test_token_errors_give_the_reason_without_leaking_secrets(microsoft: Microsoft) -> None:
-    receiver, own = microsoft.make_receiver(), senders(login="hidden-wrong")
+    receiver, own = microsoft.make_receiver(), make_sender(login="hidden-wrong")
     for microsoft.answer, expected in (
         (None, "responded with 401: invalid_client: AADSTS7000215: Invalid client secret provided."),
         ((503, "later"), "responded with 503: later"),
@@ -117,7 +117,7 @@ async def test_token_errors_give_the_reason_without_leaking_secrets(microsoft: M
         ((200, {"access_token": ["hidden"]}), "responded without an access token"),
     ):
         assert await own.test(receiver) == f"{microsoft.token_url} {expected}"
-    assert "URLs may not lead to the node itself" in await senders(UserUrlGuard(), login=SECRET).test(receiver)
+    assert "URLs may not lead to the node itself" in await make_sender(UserUrlGuard(), login=SECRET).test(receiver)
     assert microsoft.paths == ["/token"] * 6
     assert not microsoft.mail.messages
 

@@ -1,4 +1,4 @@
-"""What arrives at a webhook, Slack, Alertmanager and an SMTP server, and what users read if it does not."""
+"""Tests the payloads and error messages of the webhook, Slack, Alertmanager and SMTP senders."""
 
 from __future__ import annotations
 
@@ -34,12 +34,12 @@ from hivemind.alerting.senders import NotificationSender
 from runtime.registry.http import serve_connection
 from runtime.registry.messages import RegistryRequest, RegistryResponse
 from runtime.ssrf_protection import UserUrlGuard
-from tests.hivemind.alerting.test_notifier import BEGIN_S, alert
+from tests.hivemind.alerting.test_notifier import BEGIN_S, make_alert
 from tests.support.git_server import write_certificate
 from tests.support.smtp_server import SmtpServer
 
 LOCAL = UserUrlGuard([ip_network("127.0.0.0/8")])
-NEWS = AlertNotification([alert("n1")], [alert("n2")], [alert("n3")])
+NEWS = AlertNotification([make_alert("n1")], [make_alert("n2")], [make_alert("n3")])
 
 
 class Target:
@@ -67,7 +67,7 @@ async def target() -> AsyncIterator[Target]:
         nursery.cancel_scope.cancel()
 
 
-def senders(urls: UserUrlGuard = LOCAL, **secrets: str) -> NotificationSender:
+def make_sender(urls: UserUrlGuard = LOCAL, **secrets: str) -> NotificationSender:
     def secret(name: str) -> bytes:
         return f"{secrets[name]}\n".encode()
 
@@ -75,7 +75,7 @@ def senders(urls: UserUrlGuard = LOCAL, **secrets: str) -> NotificationSender:
 
 
 async def test_webhook_and_alertmanager_payloads(target: Target) -> None:
-    own = senders(login="ann:secret", url=f"{target.url}/hooks/t0ken")
+    own = make_sender(login="ann:secret", url=f"{target.url}/hooks/t0ken")
     await own.send(AlertReceiver(name="ops", webhook=WebhookTarget(url=f"{target.url}/in", secret="login")), NEWS)
     await own.send(AlertReceiver(name="ops", webhook=WebhookTarget(secret="url")), NEWS)
     await own.send(AlertReceiver(name="am", alertmanager=AlertmanagerTarget(url=f"{target.url}/")), NEWS)
@@ -98,7 +98,7 @@ async def test_webhook_and_alertmanager_payloads(target: Target) -> None:
 
 async def test_slack_payload_and_error_message(target: Target) -> None:
     own, receiver = (
-        senders(url=f"{target.url}/services/T0/B0/t0ken"),
+        make_sender(url=f"{target.url}/services/T0/B0/t0ken"),
         AlertReceiver(name="s", slack=SlackTarget(secret="url")),
     )
     await own.send(receiver, NEWS)
@@ -113,21 +113,21 @@ async def test_slack_payload_and_error_message(target: Target) -> None:
 
 
 def test_long_messages_to_slack_are_truncated() -> None:
-    text = message_formats.format_slack(AlertNotification([alert(f"<n{number}>") for number in range(30)], [], []))[
-        "text"
-    ]
+    text = message_formats.format_slack(
+        AlertNotification([make_alert(f"<n{number}>") for number in range(30)], [], [])
+    )["text"]
     assert text.startswith("*CRITICAL* Node &lt;n0&gt; is lost: &lt;n0&gt; does not respond\n")
     assert text.endswith("\nand 10 more: `hivemind alert ls`")
 
 
 def test_every_kind_of_alert_has_a_short_title_of_its_own() -> None:
-    titles = {make_title(alert("shop/web", kind)) for kind in AlertKind}
+    titles = {make_title(make_alert("shop/web", kind)) for kind in AlertKind}
     assert (len(titles), max(map(len, titles)) <= 60) == (len(AlertKind), True)
 
 
 @pytest.mark.slow
 async def test_discord_telegram_ntfy_and_heartbeat_payloads(target: Target) -> None:
-    own = senders(url=f"{target.url}/t0ken", bot="123:t0-ken", login="tk_abc")
+    own = make_sender(url=f"{target.url}/t0ken", bot="123:t0-ken", login="tk_abc")
     for kind, fields in {
         "discord": {"secret": "url"},
         "telegram": {"secret": "bot", "chat_id": -100, "url": target.url},
@@ -135,7 +135,7 @@ async def test_discord_telegram_ntfy_and_heartbeat_payloads(target: Target) -> N
         "heartbeat": {"secret": "url"},
     }.items():
         receiver, target.status = msgspec.convert({"name": "it", kind: fields}, AlertReceiver), 200
-        await own.send(receiver, AlertNotification([alert("n_1")], [], []))
+        await own.send(receiver, AlertNotification([make_alert("n_1")], [], []))
         target.status = 404
         refusal = await own.test(receiver)
         assert ("responded with 404" in refusal, "t0" in refusal) == (True, False)
@@ -155,7 +155,7 @@ async def test_discord_telegram_ntfy_and_heartbeat_payloads(target: Target) -> N
 @pytest.mark.parametrize("text", ["a", "*", "\U0001f600"])
 @pytest.mark.parametrize("count", [1, 200])
 def test_no_message_exceeds_the_limit_of_its_service(text: str, count: int) -> None:
-    notice = AlertNotification([replace(alert("n1"), message=text * 5000)] * count, [], [])
+    notice = AlertNotification([replace(make_alert("n1"), message=text * 5000)] * count, [], [])
     assert 0 < len(message_formats.format_discord(notice)["content"].encode()) <= 2000
     assert (
         0
@@ -167,10 +167,10 @@ def test_no_message_exceeds_the_limit_of_its_service(text: str, count: int) -> N
 
 async def test_errors_give_the_reason_without_leaking_secrets(target: Target) -> None:
     webhook = AlertReceiver(name="w", webhook=WebhookTarget(secret="url"))
-    refused = await senders(UserUrlGuard(), url=f"{target.url}/t0ken").test(webhook)
+    refused = await make_sender(UserUrlGuard(), url=f"{target.url}/t0ken").test(webhook)
     assert "127.0.0.1" in refused
     assert "t0ken" not in refused
-    assert await senders(url="t0ken").test(webhook) == "secret 'url' is not a URL"
+    assert await make_sender(url="t0ken").test(webhook) == "secret 'url' is not a URL"
     assert target.got == []
 
 
@@ -193,16 +193,16 @@ async def test_mail_has_the_recipients_subject_and_body(
         )
         receiver = AlertReceiver(name="mail", email=target)
         if tls != "off":
-            assert "its certificate is not trusted" in await senders(login=login).test(receiver)
+            assert "its certificate is not trusted" in await make_sender(login=login).test(receiver)
         monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
-        await senders(login=login).send(receiver, AlertNotification([alert("n1\nn2")], [], []))
+        await make_sender(login=login).send(receiver, AlertNotification([make_alert("n1\nn2")], [], []))
         if login:
-            assert "535 wrong password" in await senders(login="ann:wrong").test(receiver)
-        assert "127.0.0.1" in await senders(UserUrlGuard(), login=login).test(receiver)
+            assert "535 wrong password" in await make_sender(login="ann:wrong").test(receiver)
+        assert "127.0.0.1" in await make_sender(UserUrlGuard(), login=login).test(receiver)
         if tls == "off":
             for others, expected in ((["ann@example.com"], ""), ([], f"{target.server}: ")):
                 refusing = AlertReceiver(name="mail", email=replace(target, to=["nobody@example.com", *others]))
-                assert await senders().test(refusing) == f"{expected}nobody@example.com: 550 no such user"
+                assert await make_sender().test(refusing) == f"{expected}nobody@example.com: 550 no such user"
             del server.messages[1:], server.recipients[1:]
     (message,) = server.messages
     assert server.recipients == [["ops@example.com", "ann@example.com"]]
@@ -221,15 +221,15 @@ def _mail_to(server: SmtpServer, address: str = "ops@example.com") -> AlertRecei
 @pytest.mark.parametrize("mechanism", ["PLAIN", "LOGIN"])
 async def test_smtp_credentials_may_be_non_ascii(mechanism: str) -> None:
     with SmtpServer(login="jörg:pä:ss", mechanism=mechanism) as server:
-        assert await senders(login="jörg:pä:ss").test(_mail_to(server)) == ""
-        assert "535 wrong password" in await senders(login="jörg:wröng").test(_mail_to(server))
+        assert await make_sender(login="jörg:pä:ss").test(_mail_to(server)) == ""
+        assert "535 wrong password" in await make_sender(login="jörg:wröng").test(_mail_to(server))
     assert len(server.messages) == 1
 
 
 async def test_errors_after_a_mail_was_accepted_are_ignored() -> None:
     with SmtpServer(login="a:b") as server:
         server.farewell = "421 shutting down"
-        assert await senders(login="a:b").test(_mail_to(server)) == ""
+        assert await make_sender(login="a:b").test(_mail_to(server)) == ""
 
 
 def _is_parsed(address: str) -> bool:
@@ -246,12 +246,12 @@ async def test_an_unencodable_stored_address_gives_a_clear_error(address: str) -
     with SmtpServer() as server:
         receiver = _mail_to(server, address)
         assert "email.from" in dict(receiver.problems())
-        assert "an address that cannot be written" in await senders(login="a:b").test(receiver)
+        assert "an address that cannot be written" in await make_sender(login="a:b").test(receiver)
 
 
 @pytest.mark.parametrize("token", ["hidden\ntoken", "hiddenä"])
 async def test_a_token_that_cannot_be_sent_is_not_shown(target: Target, token: str) -> None:
     receiver = AlertReceiver(name="hook", webhook=WebhookTarget(url=target.url, secret="login"))
-    reason = await senders(login=token).test(receiver)
+    reason = await make_sender(login=token).test(receiver)
     assert "must be one line of ASCII" in reason
     assert "hidden" not in reason

@@ -1,4 +1,4 @@
-"""Compose files as text, from clients that cannot send the files beside them."""
+"""Tests loading Compose files that a client sends as text, without the files that they refer to."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which changes of an index or a manifest mean another image for an architecture, against a registry on loopback."""
+"""Tests which index or manifest changes count as a new image for an architecture, against a local registry."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The declarations of images, read from a registry on loopback."""
+"""Tests reading image metadata from a local registry."""
 
 from __future__ import annotations
 

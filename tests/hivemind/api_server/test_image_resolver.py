@@ -1,4 +1,4 @@
-"""Resolving an image waits for a silent registry once, for some seconds."""
+"""Tests that image resolution waits only once, for a few seconds, for an unresponsive registry."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ async def test_the_engines_result_is_returned(engine: FakeEngine, resolver: Imag
         assert isinstance(raised.value, ImageMissing) == isinstance(error, ImageNotFound)
 
 
-async def test_only_the_first_call_waits_for_a_unresponsive_registry(
+async def test_only_the_first_call_waits_for_an_unresponsive_registry(
     autojump_clock: trio.testing.MockClock, engine: FakeEngine, resolver: ImageResolver
 ) -> None:
     engine.registry["quay.io/web:1"] = None

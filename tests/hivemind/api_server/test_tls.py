@@ -1,4 +1,4 @@
-"""TLS for the API's port: certificates by the cluster's CA, and files that are replaced while the daemon runs."""
+"""Tests TLS on the API port: certificates from the cluster CA, and certificate files replaced at runtime."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ NOW = certificate.get_certificate_time()
 NAMES = certificate.list_subject_alt_names("node-1", ["127.8.8.8", "0.0.0.0"])
 
 
-def make(folder: Path, ca: ClusterCA, name: str = "api") -> CertificateFiles:
+def write_certificate_files(folder: Path, ca: ClusterCA, name: str = "api") -> CertificateFiles:
     files = CertificateFiles(folder / f"{name}.pem", folder / f"{name}-key.pem")
     certificate.write(files, ca, NAMES, now=NOW)
     return files
@@ -33,7 +33,7 @@ def ca() -> ClusterCA:
     return ClusterCA.generate("c1", now_s=NOW.timestamp())
 
 
-def handshake(server: ssl.SSLContext, client: ssl.SSLContext, name: str) -> bytes:
+def fetch_server_certificate(server: ssl.SSLContext, client: ssl.SSLContext, name: str) -> bytes:
     """The server's certificate (DER), as the client got it. Raises ssl.SSLError."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     ends = [
@@ -59,23 +59,25 @@ def make_trusting_context(ca: ClusterCA) -> ssl.SSLContext:
 def test_clients_that_trust_the_cluster_reach_the_node_by_all_its_names(
     tmp_path: Path, ca: ClusterCA, name: str
 ) -> None:
-    tls = ReloadingTlsContext(make(tmp_path, ca), None)
+    tls = ReloadingTlsContext(write_certificate_files(tmp_path, ca), None)
     tls.load()
-    assert handshake(tls.context(), make_trusting_context(ca), name)
+    assert fetch_server_certificate(tls.context(), make_trusting_context(ca), name)
     with pytest.raises(ssl.SSLCertVerificationError):
-        handshake(tls.context(), make_trusting_context(ca), "elsewhere")
+        fetch_server_certificate(tls.context(), make_trusting_context(ca), "elsewhere")
     with pytest.raises(ssl.SSLCertVerificationError):
-        handshake(tls.context(), make_trusting_context(ClusterCA.generate("c2", now_s=NOW.timestamp())), name)
+        fetch_server_certificate(
+            tls.context(), make_trusting_context(ClusterCA.generate("c2", now_s=NOW.timestamp())), name
+        )
 
 
 def test_the_certificate_is_not_valid_for_the_peer_channel(tmp_path: Path, ca: ClusterCA) -> None:
-    certificate = x509.load_pem_x509_certificate(make(tmp_path, ca).certificate.read_bytes())
+    certificate = x509.load_pem_x509_certificate(write_certificate_files(tmp_path, ca).certificate.read_bytes())
     with pytest.raises(CertificateInvalid):
         certificate_name(certificate)
 
 
 def test_a_certificate_is_renewed_before_expiry_and_for_new_names(tmp_path: Path, ca: ClusterCA) -> None:
-    files = make(tmp_path, ca)
+    files = write_certificate_files(tmp_path, ca)
     pem = ca.certificate_pem
     assert files.key.stat().st_mode & 0o777 == 0o600
     assert certificate.is_certificate_current(files, pem, NAMES, now=NOW)
@@ -88,7 +90,7 @@ def test_a_certificate_is_renewed_before_expiry_and_for_new_names(tmp_path: Path
 
 
 def test_a_renewal_keeps_the_key_that_install_commands_pin(tmp_path: Path, ca: ClusterCA) -> None:
-    files = make(tmp_path, ca)
+    files = write_certificate_files(tmp_path, ca)
     pin, later = certificate.public_key_pin(files.certificate), NOW + LIFETIME * 0.7
     certificate.write(files, ca, NAMES, now=later)
     assert certificate.is_certificate_current(files, ca.certificate_pem, NAMES, now=later)
@@ -99,12 +101,12 @@ def test_a_renewal_keeps_the_key_that_install_commands_pin(tmp_path: Path, ca: C
 
 def test_clients_that_pin_the_ca_get_its_certificate_despite_a_custom_one(tmp_path: Path, ca: ClusterCA) -> None:
     other = ClusterCA.generate("public", now_s=NOW.timestamp())
-    own = ReloadingTlsContext(make(tmp_path, ca), None)
-    given = ReloadingTlsContext(make(tmp_path, other, "given"), None, own.context)
+    own = ReloadingTlsContext(write_certificate_files(tmp_path, ca), None)
+    given = ReloadingTlsContext(write_certificate_files(tmp_path, other, "given"), None, own.context)
     own.load()
     given.load()
-    assert handshake(given.context(), pinned_context(ca.certificate_pem), "any.name")
-    assert handshake(given.context(), make_trusting_context(other), "localhost")
+    assert fetch_server_certificate(given.context(), pinned_context(ca.certificate_pem), "any.name")
+    assert fetch_server_certificate(given.context(), make_trusting_context(other), "localhost")
 
 
 @pytest.mark.parametrize(
@@ -117,7 +119,7 @@ def test_clients_that_pin_the_ca_get_its_certificate_despite_a_custom_one(tmp_pa
         *(({"tls": tls, "tls_cert": "c", "tls_key": "k"}, True, False) for tls in ("off", "optional", "required")),
     ],
 )
-def test_released_settings_keep_their_meaning(
+def test_tls_settings_of_released_versions_keep_their_meaning(
     tmp_path: Path, flags: dict[str, str], speaks_tls: bool, accepts_plain_http: bool
 ) -> None:
     config = load({"data_dir": str(tmp_path), "bind": "127.0.0.1", **flags}, {})
@@ -127,32 +129,32 @@ def test_released_settings_keep_their_meaning(
 def test_new_certificate_files_apply_to_new_connections_and_invalid_ones_are_ignored(
     tmp_path: Path, ca: ClusterCA
 ) -> None:
-    files = make(tmp_path, ca)
+    files = write_certificate_files(tmp_path, ca)
     tls = ReloadingTlsContext(files, None)
     tls.load()
-    before = handshake(tls.context(), make_trusting_context(ca), "localhost")
+    before = fetch_server_certificate(tls.context(), make_trusting_context(ca), "localhost")
     tls._reload_if_changed()
-    assert handshake(tls.context(), make_trusting_context(ca), "localhost") == before
-    make(tmp_path, ca)
+    assert fetch_server_certificate(tls.context(), make_trusting_context(ca), "localhost") == before
+    write_certificate_files(tmp_path, ca)
     tls._reload_if_changed()
-    after = handshake(tls.context(), make_trusting_context(ca), "localhost")
+    after = fetch_server_certificate(tls.context(), make_trusting_context(ca), "localhost")
     assert after != before
     files.certificate.write_text("rubbish")
     tls._reload_if_changed()
-    assert handshake(tls.context(), make_trusting_context(ca), "localhost") == after
+    assert fetch_server_certificate(tls.context(), make_trusting_context(ca), "localhost") == after
     with pytest.raises(StartupError, match="TLS: expected"):
         ReloadingTlsContext(files, None).load()
 
 
 def test_a_client_certificate_is_required_when_a_client_ca_is_set(tmp_path: Path, ca: ClusterCA) -> None:
-    files = make(tmp_path, ca)
+    files = write_certificate_files(tmp_path, ca)
     (tmp_path / "ca.pem").write_text(ca.certificate_pem)
     tls = ReloadingTlsContext(files, tmp_path / "ca.pem")
     tls.load()
     client = make_trusting_context(ca)
     client.maximum_version = ssl.TLSVersion.TLSv1_2
     with pytest.raises(ssl.SSLError):
-        handshake(tls.context(), client, "localhost")
+        fetch_server_certificate(tls.context(), client, "localhost")
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""The choice of a method, for every mix of volumes and every way in which a freeze can end."""
+"""Tests the choice of a backup capture method for every mix of volumes and every outcome of a freeze."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from runtime.volumes.results import DumpFailed
 KINDS = list(product(["files", "sqlite", "server", "broken server"], [False, True], ["n1", "n2"]))
 
 
-class Nodes:
+class FakeNodes:
     """Records the last way in which each volume was read, in their order."""
 
     def __init__(self, kinds, problems):
@@ -43,7 +43,7 @@ class Nodes:
 @pytest.mark.parametrize("problems", [{}, {"n1": "too slow"}, dict.fromkeys(["n1", "n2"], rpcs.NO_FREEZER)])
 async def test_databases_are_captured_first_and_a_live_copy_is_never_consistent(problems, autojump_clock):
     for pair in product(KINDS, repeat=2):
-        nodes = Nodes(kinds := dict(zip("ab", pair, strict=True)), problems)
+        nodes = FakeNodes(kinds := dict(zip("ab", pair, strict=True)), problems)
         dumps = {name: Dump(preset="mysql") for name, kind in kinds.items() if "server" in kind[0]}
         capture = StackCapture(nodes, "shop", "1", {name: kind[2] for name, kind in kinds.items()}, dumps, 2.0)
         await capture.open()

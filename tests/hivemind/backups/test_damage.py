@@ -1,4 +1,4 @@
-"""Enumerates damage: every object of a repository, in both formats, with every kind of damage and every operation.
+"""Tests every backup operation against every kind of damage to every repository object, in both repository formats.
 
 The objects are listed from the disk, so a new kind is included automatically.
 """
@@ -41,34 +41,34 @@ ONE = PointRetention(last=1, daily=0, weekly=0, monthly=0)
 CONTENTS = encode_contents(msgspec.convert(SHOP, StackContents))
 
 
-def generate(seed):
+def make_random_bytes(seed):
     return random.Random(seed).randbytes(3000)
 
 
 def list_files(number):
     """Return the volume of a point. One pack has both a file that later points share, and one that they do not."""
-    return {"shared/file": generate("shared"), "own": generate(number)}
+    return {"shared/file": make_random_bytes("shared"), "own": make_random_bytes(number)}
 
 
 def read_files(root):
     return {str(path.relative_to(root)): path.read_bytes() for path in Path(root).rglob("*") if path.is_file()}
 
 
-def stream(data):
+def stream_chunks(data):
     async def pieces():
         yield data
 
     return aclosing(pieces())
 
 
-class Site:
+class BackedUpStack:
     """A stack with a volume, a dump, a project folder's checksums and an image."""
 
     def __init__(self, repository, home, writes_restic):
         self.repository, self.home, self.writes_restic = repository, home, writes_restic
         self.target, self.restic = home / "target", home / "target/clusters/first/restic/shop"
         (home / "volume/shared").mkdir(parents=True)
-        (home / "volume/shared/file").write_bytes(generate("shared"))
+        (home / "volume/shared/file").write_bytes(make_random_bytes("shared"))
         self.restart()
 
     def restart(self):
@@ -80,17 +80,20 @@ class Site:
 
     async def back_up(self, number, *, after_failed_test=False):
         repository, run = self.repository, make_point_id(number * 60, "")
-        (self.home / "volume/own").write_bytes(generate(number))
+        (self.home / "volume/own").write_bytes(make_random_bytes(number))
         previous = await repository.find_previous("shop", "files")
         # In restic's format, the marks of the failed test must be enough.
         is_doubtful = after_failed_test and not self.writes_restic
         async with repository.begin_files("shop", run, previous, volume="files", is_doubtful=is_doubtful) as backup:
             await backup.upload(self.home / "volume")
             files = await backup.finish()
-        async with stream(DumpPacker("zstd").pack(generate("dump"), is_last=True)) as pieces:
+        async with stream_chunks(DumpPacker("zstd").pack(make_random_bytes("dump"), is_last=True)) as pieces:
             dump = await repository.write_dump("shop", run, pieces, volume="rows")
-        image, folder = generate("image")[:2000] + generate(number)[:1000], await BlobFolder.open(repository)
-        async with stream(image) as pieces:
+        image, folder = (
+            make_random_bytes("image")[:2000] + make_random_bytes(number)[:1000],
+            await BlobFolder.open(repository),
+        )
+        async with stream_chunks(image) as pieces:
             await folder.write_with_digest(pieces, compute_digest(image), len(image))
         sync = await repository.write_record("shop", run, "sync", b"checksums")
         volumes = (
@@ -148,7 +151,7 @@ class Site:
         export.salvages = salvages
         await export.extract(root := self.make_directory() / "export")
         expected = {f"volumes/files/{path}": data for path, data in list_files(point.number).items()}
-        expected |= {"dumps/rows.sql": generate("dump")}
+        expected |= {"dumps/rows.sql": make_random_bytes("dump")}
         expected |= {} if "compose.yaml" in export.damaged_files else {"stack.json": CONTENTS}
         found = read_files(root)
         for path, data in expected.items():
@@ -157,7 +160,7 @@ class Site:
 
 
 @pytest.fixture
-async def site(request, tmp_path, monkeypatch):
+async def backed_up_stack(request, tmp_path, monkeypatch):
     monkeypatch.setattr(encryption, "MEMORY_BYTES", 8192)
     monkeypatch.setattr(os, "fsync", lambda _: None)
     monkeypatch.setattr(increment_format, "SETTLED_S", 60)
@@ -165,7 +168,7 @@ async def site(request, tmp_path, monkeypatch):
     if request.param == "large":
         monkeypatch.setattr(integrity_check_cache, "SMALL_COST", 0)
     emulate_bad_sectors(monkeypatch, tmp_path / "target")
-    return Site(await make_repository(tmp_path / "target"), tmp_path, request.param != "old")
+    return BackedUpStack(await make_repository(tmp_path / "target"), tmp_path, request.param != "old")
 
 
 async def check_key_file(site, damage):
@@ -239,23 +242,27 @@ def list_cases():
         yield from (pytest.param(kind, damage, "", marks=pytest.mark.soak) for damage in DAMAGES)
 
 
-@pytest.mark.parametrize(("site", "damage", "sample"), list(list_cases()), indirect=["site"])
-async def test_damage_is_isolated_and_reported(site, damage, sample):
-    pinned = await site.back_up(1)
-    await site.repository.set_pinned(pinned, is_pinned=True)
-    paths = sorted(path for path in site.target.rglob(sample or "*") if path.is_file())
-    assert (pinned.project is not None) == site.writes_restic
-    await site.back_up(2)
-    shutil.copytree(site.target, site.home / "intact")
+@pytest.mark.parametrize(("backed_up_stack", "damage", "sample"), list(list_cases()), indirect=["backed_up_stack"])
+async def test_repository_damage_is_isolated_and_reported(backed_up_stack, damage, sample):
+    pinned = await backed_up_stack.back_up(1)
+    await backed_up_stack.repository.set_pinned(pinned, is_pinned=True)
+    paths = sorted(path for path in backed_up_stack.target.rglob(sample or "*") if path.is_file())
+    assert (pinned.project is not None) == backed_up_stack.writes_restic
+    await backed_up_stack.back_up(2)
+    shutil.copytree(backed_up_stack.target, backed_up_stack.home / "intact")
     failures = []
     for path in [max(paths, key=os.path.getsize)] if sample else paths:
-        shutil.rmtree(site.target)
-        shutil.copytree(site.home / "intact", site.target)
-        site.restart()
+        shutil.rmtree(backed_up_stack.target)
+        shutil.copytree(backed_up_stack.home / "intact", backed_up_stack.target)
+        backed_up_stack.restart()
         try:
-            await (check_key_file(site, damage) if path.name == KEY_FILE else check_object(site, pinned, path, damage))
+            await (
+                check_key_file(backed_up_stack, damage)
+                if path.name == KEY_FILE
+                else check_object(backed_up_stack, pinned, path, damage)
+            )
         except Exception as error:
-            error.add_note(f"{path.relative_to(site.target)} is {damage}")
+            error.add_note(f"{path.relative_to(backed_up_stack.target)} is {damage}")
             failures.append(error)
     if failures:
         raise ExceptionGroup("damage was mishandled", failures)

@@ -1,4 +1,4 @@
-"""One inventory decides whether a repository is complete. Copies are generated that lack any object or any folder."""
+"""Tests that the inventory shows whether a repository is complete, using copies that lack an object or folder."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ UNLISTED = re.compile(r"clusters/[^/]+/state/(lineage|order)|restic(/passkey)?")
 """The objects that no restore needs."""
 
 
-class Copy:
+class RepositoryCopy:
     """A copy of a repository with a lost cluster and its successor, whose part the test continues to write."""
 
     def __init__(self, home: Path):
@@ -126,7 +126,7 @@ class Copy:
 
 
 @pytest.fixture(scope="module")
-def original(tmp_path_factory):
+def original_repository(tmp_path_factory):
     home = tmp_path_factory.mktemp("original")
     with SimulatedCluster(data_dir=tmp_path_factory.mktemp("cluster"), nodes=1) as cluster:
         site = Site(cluster, home)
@@ -141,35 +141,35 @@ def original(tmp_path_factory):
 
 
 @pytest.fixture
-def copy(original, tmp_path, monkeypatch):
-    monkeypatch.setattr(encryption, "MEMORY_BYTES", original[1])
+def repository_copy(original_repository, tmp_path, monkeypatch):
+    monkeypatch.setattr(encryption, "MEMORY_BYTES", original_repository[1])
     monkeypatch.setattr(os, "fsync", lambda _: None)
-    made = Copy(shutil.copytree(original[0], tmp_path / "copy"))
+    made = RepositoryCopy(shutil.copytree(original_repository[0], tmp_path / "copy"))
     monkeypatch.setattr(clock, "now_s", lambda: made.now_s)
     return made
 
 
-def run(function, *arguments, **options):
+def run_async(function, *arguments, **options):
     return trio.run(partial(function, *arguments, **options))
 
 
-def test_a_copy_that_lacks_any_object_or_folder_fails_and_the_newest_complete_inventory_is_reported(copy):
+def test_verify_fails_for_any_missing_object_and_reports_the_newest_complete_inventory(repository_copy):
     """An object is first needed by the inventory that follows it, so the one before that is still complete."""
-    complete_without, before = {}, copy.list_files()
+    complete_without, before = {}, repository_copy.list_files()
     for _ in range(2):
-        number = len(copy.list_inventories())
-        run(copy.back_up, "db", with_wal=True)
-        complete_without |= dict.fromkeys(copy.list_files() - before, number)
-        before = copy.list_files()
-    assert len(re.findall(r"complete as of [0-9-]+ [0-9:]+ UTC", copy.verify())) == 2
-    own, wrong = copy.root / INVENTORIES / copy.cluster, []
-    for path in sorted(copy.root.rglob("*")):
-        name = path.relative_to(copy.root).as_posix()
+        number = len(repository_copy.list_inventories())
+        run_async(repository_copy.back_up, "db", with_wal=True)
+        complete_without |= dict.fromkeys(repository_copy.list_files() - before, number)
+        before = repository_copy.list_files()
+    assert len(re.findall(r"complete as of [0-9-]+ [0-9:]+ UTC", repository_copy.verify())) == 2
+    own, wrong = repository_copy.root / INVENTORIES / repository_copy.cluster, []
+    for path in sorted(repository_copy.root.rglob("*")):
+        name = path.relative_to(repository_copy.root).as_posix()
         if name.startswith(INVENTORIES) and path.is_file():
             continue
         numbers = [complete_without.get(each) for each in (path, *path.rglob("*")) if each.is_file()]
-        with copy.without(path):
-            done = copy.run("export", "--verify")
+        with repository_copy.without(path):
+            done = repository_copy.run("export", "--verify")
         if path in (own, own.parent):
             expected = 0, "not provably complete"
         elif UNLISTED.fullmatch(name) or not numbers:
@@ -184,153 +184,168 @@ def test_a_copy_that_lacks_any_object_or_folder_fails_and_the_newest_complete_in
 
 
 @pytest.mark.parametrize("pattern", ["state/2*", "wal/*/*/*.base.*", "wal/*/*/*.wal.*"])
-def test_an_object_that_is_listed_but_unreadable_fails(copy, pattern):
+def test_verify_fails_for_a_listed_but_unreadable_object(repository_copy, pattern):
     for _ in range(2):
-        run(copy.back_up, "db", with_wal=True)
-    for path in (copy.root / "clusters" / copy.cluster).glob(pattern):
+        run_async(repository_copy.back_up, "db", with_wal=True)
+    for path in (repository_copy.root / "clusters" / repository_copy.cluster).glob(pattern):
         path.write_bytes((intact := path.read_bytes())[:-1])
-        assert "are incomplete" in copy.verify(passes=False), path
+        assert "are incomplete" in repository_copy.verify(passes=False), path
         path.write_bytes(intact)
 
 
-def test_a_missing_or_damaged_inventory_leaves_the_earlier_one(copy):
-    run(copy.back_up, "db")
-    *_, earlier, newest = copy.list_inventories()
-    with copy.without(newest):
-        assert f"(inventory {int(earlier.name[:10])})" in copy.verify()
+def test_a_missing_or_damaged_inventory_falls_back_to_the_previous_one(repository_copy):
+    run_async(repository_copy.back_up, "db")
+    *_, earlier, newest = repository_copy.list_inventories()
+    with repository_copy.without(newest):
+        assert f"(inventory {int(earlier.name[:10])})" in repository_copy.verify()
     for data in (newest.read_bytes()[:-1], earlier.read_bytes()):
         newest.write_bytes(data)
-        assert f"complete inventory is number {int(earlier.name[:10])}," in copy.verify(passes=False)
-    run(record_inventory, copy.open(), copy.state)
-    copy.verify()
+        assert f"complete inventory is number {int(earlier.name[:10])}," in repository_copy.verify(passes=False)
+    run_async(record_inventory, repository_copy.open(), repository_copy.state)
+    repository_copy.verify()
 
 
-def test_a_fully_missing_point_is_reported_until_a_user_accepts_the_loss(copy):
-    older, before = run(copy.back_up, "shop"), copy.list_files()
-    lost = run(copy.back_up, "shop")
-    for path in copy.list_files() - before - set(copy.list_inventories()):
+def test_a_missing_recovery_point_is_reported_until_a_user_accepts_the_loss(repository_copy):
+    older, before = run_async(repository_copy.back_up, "shop"), repository_copy.list_files()
+    lost = run_async(repository_copy.back_up, "shop")
+    for path in repository_copy.list_files() - before - set(repository_copy.list_inventories()):
         path.unlink()
-    run(record_inventory, copy.open(), copy.state)
+    run_async(record_inventory, repository_copy.open(), repository_copy.state)
     for options in ((), ("shop",)):
-        assert f"recovery point {lost.id} of stack shop is missing" in copy.verify(*options, passes=False)
-    copy.verify("--point", older.id)
-    assert list(run(copy.open().survey, "shop", before_s=copy.now_s).damaged) == [lost.id]
-    plan = run(plan_cluster_restore, copy.open(), point=None, cluster=None)
+        assert f"recovery point {lost.id} of stack shop is missing" in repository_copy.verify(*options, passes=False)
+    repository_copy.verify("--point", older.id)
+    assert list(run_async(repository_copy.open().survey, "shop", before_s=repository_copy.now_s).damaged) == [lost.id]
+    plan = run_async(plan_cluster_restore, repository_copy.open(), point=None, cluster=None)
     assert not plan.stacks
     assert [(each.fallback.point, f"{lost.id} of stack shop is missing" in each.problem) for each in plan.damaged] == [
         (older.id, True)
     ]
-    plan = run(plan_cluster_restore, copy.open(), point=older.id, cluster=None)
+    plan = run_async(plan_cluster_restore, repository_copy.open(), point=older.id, cluster=None)
     assert [each.point for each in plan.stacks] == [older]
-    assert copy.run("prune", "--delete", lost.id).exit_code == 0
-    copy.verify()
+    assert repository_copy.run("prune", "--delete", lost.id).exit_code == 0
+    repository_copy.verify()
 
 
-def test_a_manifest_that_was_damaged_before_any_inventory_named_it_fails(copy):
-    point = run(copy.back_up, "shop", records=False)
-    next(copy.root.rglob(f"shop.{point.id}")).write_bytes(b"damaged")
+def test_verify_fails_for_a_manifest_damaged_before_the_first_inventory_listed_it(repository_copy):
+    point = run_async(repository_copy.back_up, "shop", records=False)
+    next(repository_copy.root.rglob(f"shop.{point.id}")).write_bytes(b"damaged")
     for _ in range(2):
-        run(record_inventory, copy.open(), copy.state)
-        assert copy.verify(passes=False).count(f"recovery point {point.id} of stack shop is damaged") == 1
-    assert copy.run("prune", "--delete", point.id).exit_code == 0
-    copy.verify()
+        run_async(record_inventory, repository_copy.open(), repository_copy.state)
+        assert repository_copy.verify(passes=False).count(f"recovery point {point.id} of stack shop is damaged") == 1
+    assert repository_copy.run("prune", "--delete", point.id).exit_code == 0
+    repository_copy.verify()
 
 
-def test_lost_states_wal_and_clusters_stay_in_later_inventories_until_the_loss_is_accepted(copy):
-    run(copy.back_up, "db", with_wal=True)
-    own, lost = copy.root / "clusters" / copy.cluster, copy.lineage.earlier_ids[0]
+def test_missing_cluster_states_and_wal_are_reported_until_the_loss_is_accepted(repository_copy):
+    run_async(repository_copy.back_up, "db", with_wal=True)
+    own, lost = repository_copy.root / "clusters" / repository_copy.cluster, repository_copy.lineage.earlier_ids[0]
     max(own.glob("wal/*/*/*.wal.*")).unlink()
     min(own.glob("state/2*")).write_bytes(b"damaged")
     for folder in ("clusters", INVENTORIES):
-        shutil.rmtree(copy.root / folder / lost)
+        shutil.rmtree(repository_copy.root / folder / lost)
     for options in ((), ("--accept-loss", "--dry-run")):
-        assert copy.run("prune", *options).exit_code == 0
-        said = copy.verify(passes=False)
+        assert repository_copy.run("prune", *options).exit_code == 0
+        said = repository_copy.verify(passes=False)
         assert all(text in said for text in ("the cluster state of", "lacks the WAL from position", lost)), said
-    assert copy.run("prune", "--accept-loss").stderr.count("gave up") == 3
-    copy.now_s += 7 * 86400
-    run(record_inventory, copy.open(), copy.state)
-    copy.verify()
+    assert repository_copy.run("prune", "--accept-loss").stderr.count("gave up") == 3
+    repository_copy.now_s += 7 * 86400
+    run_async(record_inventory, repository_copy.open(), repository_copy.state)
+    repository_copy.verify()
 
 
-def test_lost_wal_leaves_the_inventory_with_the_next_base_backup(copy):
-    run(copy.back_up, "db", with_wal=True)
-    shutil.rmtree(copy.root / "clusters" / copy.cluster / "wal")
-    run(copy.back_up, "db")
-    copy.verify(passes=False)
-    run(copy.back_up, "db", with_wal=True)
-    copy.verify()
+def test_missing_wal_is_dropped_from_the_inventory_after_the_next_base_backup(repository_copy):
+    run_async(repository_copy.back_up, "db", with_wal=True)
+    shutil.rmtree(repository_copy.root / "clusters" / repository_copy.cluster / "wal")
+    run_async(repository_copy.back_up, "db")
+    repository_copy.verify(passes=False)
+    run_async(repository_copy.back_up, "db", with_wal=True)
+    repository_copy.verify()
 
 
-def test_a_replay_reports_the_loss_of_the_newest_wal(copy):
-    point = run(copy.back_up, "db", with_wal=True)
-    assert run(plan_replay, copy.open(), point, point.volumes[0])[1] == []
-    max(copy.root.glob("clusters/*/wal/*/*/*.wal.*")).unlink()
-    (warning,) = run(plan_replay, copy.open(), point, point.volumes[0])[1]
+def test_a_replay_plan_warns_about_missing_recent_wal(repository_copy):
+    point = run_async(repository_copy.back_up, "db", with_wal=True)
+    assert run_async(plan_replay, repository_copy.open(), point, point.volumes[0])[1] == []
+    max(repository_copy.root.glob("clusters/*/wal/*/*/*.wal.*")).unlink()
+    (warning,) = run_async(plan_replay, repository_copy.open(), point, point.volumes[0])[1]
     assert "but the repository lacks those after" in warning
 
 
-def test_wal_is_required_before_its_first_base_backup_entry_is_archived(copy):
-    run(copy.archive_wal)
-    run(copy.back_up, "db")
-    copy.verify()
-    with copy.without(copy.root / "clusters" / copy.cluster / "wal"):
-        copy.verify(passes=False)
+def test_wal_is_required_before_its_first_base_backup_entry_is_archived(repository_copy):
+    run_async(repository_copy.archive_wal)
+    run_async(repository_copy.back_up, "db")
+    repository_copy.verify()
+    with repository_copy.without(repository_copy.root / "clusters" / repository_copy.cluster / "wal"):
+        repository_copy.verify(passes=False)
 
 
-def test_a_live_copy_may_lack_any_object_that_is_newer_than_its_inventory(copy):
-    run(copy.back_up, "db", with_wal=True)
-    listed, before = run(copy.back_up, "shop"), copy.list_files()
-    newer = run(copy.back_up, "shop", with_wal=False, records=False)
+def test_a_copy_of_a_live_repository_may_lack_objects_newer_than_its_inventory(repository_copy):
+    run_async(repository_copy.back_up, "db", with_wal=True)
+    listed, before = run_async(repository_copy.back_up, "shop"), repository_copy.list_files()
+    newer = run_async(repository_copy.back_up, "shop", with_wal=False, records=False)
     for _ in range(3):
-        run(copy.archive_wal)
-    for path in sorted(copy.list_files() - before):
-        with copy.without(path):
-            assert "complete as of" in copy.verify(), path
-            plan = run(plan_cluster_restore, copy.open(), point=None, cluster=None)
+        run_async(repository_copy.archive_wal)
+    for path in sorted(repository_copy.list_files() - before):
+        with repository_copy.without(path):
+            assert "complete as of" in repository_copy.verify(), path
+            plan = run_async(plan_cluster_restore, repository_copy.open(), point=None, cluster=None)
             (chosen,) = (each.point for each in plan.stacks if each.point.name == "shop")
-            run(copy.open().check_point, chosen)
+            run_async(repository_copy.open().check_point, chosen)
             assert chosen in (listed, newer)
 
 
 @pytest.mark.needs("restic")
-def test_restic_does_not_notice_inventories(copy):
-    restic, passphrase = copy.root / "clusters" / copy.cluster / "restic/shop", (copy.home / "passphrase").read_text()
+def test_restic_check_ignores_inventory_files(repository_copy):
+    restic, passphrase = (
+        repository_copy.root / "clusters" / repository_copy.cluster / "restic/shop",
+        (repository_copy.home / "passphrase").read_text(),
+    )
     assert "no errors" in run_restic(restic, "check", "--read-data", passphrase=passphrase.strip())
-    assert min(copy.root.iterdir()).name == INVENTORIES
+    assert min(repository_copy.root.iterdir()).name == INVENTORIES
 
 
-def test_the_prune_of_an_older_version_is_not_damage(copy):
-    copy.keep(ONE)
+def test_pruning_by_an_older_version_is_not_reported_as_damage(repository_copy):
+    repository_copy.keep(ONE)
     for _ in range(3):
-        run(copy.back_up, "shop")
+        run_async(repository_copy.back_up, "shop")
     for _ in range(12):
-        copy.now_s += 1
-        run(saved_states.write_state, copy.open(), copy.lineage, copy.saved, copy.now_s)
-        run(record_inventory, copy.open(), copy.state)
-    before = copy.list_files()
+        repository_copy.now_s += 1
+        run_async(
+            saved_states.write_state,
+            repository_copy.open(),
+            repository_copy.lineage,
+            repository_copy.saved,
+            repository_copy.now_s,
+        )
+        run_async(record_inventory, repository_copy.open(), repository_copy.state)
+    before = repository_copy.list_files()
     # That version neither reads nor writes inventories.
-    with copy.without(copy.root / INVENTORIES):
-        points = run(copy.open().list_points, "shop", copy.cluster).points
-        protect = list_points_exempt_from_pruning(copy.state, "shop", points, copy.now_s)
-        assert run(copy.open().prune, "shop", ONE, before_s=copy.now_s, protect=protect).points
-        run(saved_states.prune_states, copy.open(), [each.at_s for each in run(copy.open().list_points).points])
-    assert {"points", "state"} <= {each.parent.name for each in before - copy.list_files()}
-    copy.verify()
-    assert not run(copy.open().survey, "shop", before_s=copy.now_s).damaged
+    with repository_copy.without(repository_copy.root / INVENTORIES):
+        points = run_async(repository_copy.open().list_points, "shop", repository_copy.cluster).points
+        protect = list_points_exempt_from_pruning(repository_copy.state, "shop", points, repository_copy.now_s)
+        assert run_async(
+            repository_copy.open().prune, "shop", ONE, before_s=repository_copy.now_s, protect=protect
+        ).points
+        run_async(
+            saved_states.prune_states,
+            repository_copy.open(),
+            [each.at_s for each in run_async(repository_copy.open().list_points).points],
+        )
+    assert {"points", "state"} <= {each.parent.name for each in before - repository_copy.list_files()}
+    repository_copy.verify()
+    assert not run_async(repository_copy.open().survey, "shop", before_s=repository_copy.now_s).damaged
 
 
-def test_a_cluster_with_older_nodes_gets_no_inventory(copy):
-    shutil.rmtree(copy.root / INVENTORIES)
-    cluster = replace(copy.state.cluster, feature_level=INVENTORY_LEVEL - 1)
-    copy.state = replace(copy.state, cluster=cluster)
-    run(copy.open().remove_point, run(copy.back_up, "shop"))
-    assert copy.verify().count("not provably complete") == 2
+def test_a_cluster_with_older_nodes_gets_no_inventory(repository_copy):
+    shutil.rmtree(repository_copy.root / INVENTORIES)
+    cluster = replace(repository_copy.state.cluster, feature_level=INVENTORY_LEVEL - 1)
+    repository_copy.state = replace(repository_copy.state, cluster=cluster)
+    run_async(repository_copy.open().remove_point, run_async(repository_copy.back_up, "shop"))
+    assert repository_copy.verify().count("not provably complete") == 2
 
 
 @pytest.mark.parametrize("is_full", [False, True])
-def test_a_prune_writes_the_inventory_before_it_deletes_and_a_full_store_is_still_pruned(copy, monkeypatch, is_full):
-    point, _ = run(copy.back_up, "shop"), run(copy.back_up, "shop")
+def test_prune_writes_the_inventory_before_deleting_and_works_on_a_full_store(repository_copy, monkeypatch, is_full):
+    point, _ = run_async(repository_copy.back_up, "shop"), run_async(repository_copy.back_up, "shop")
     put, remove_many, is_listed = EncryptedStore.put, EncryptedStore.remove_many, []
 
     async def put_unless_full(store, name, data):
@@ -340,26 +355,26 @@ def test_a_prune_writes_the_inventory_before_it_deletes_and_a_full_store_is_stil
 
     async def observe(store, names):
         if f"shop.{point.id}" in names:
-            newest = await copy.open().open_inventories(copy.cluster).read_newest()
+            newest = await repository_copy.open().open_inventories(repository_copy.cluster).read_newest()
             is_listed.append(newest.inventory.lists_point("shop", point.id))
         await remove_many(store, names)
 
     monkeypatch.setattr(EncryptedStore, "put", put_unless_full)
     monkeypatch.setattr(EncryptedStore, "remove_many", observe)
-    run(copy.open().remove_point, point)
-    run(copy.open().prune, "shop", PointRetention(last=9), before_s=copy.now_s + 1)
+    run_async(repository_copy.open().remove_point, point)
+    run_async(repository_copy.open().prune, "shop", PointRetention(last=9), before_s=repository_copy.now_s + 1)
     assert is_listed == [is_full]
-    copy.verify()
+    repository_copy.verify()
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_concurrent_writers_neither_hide_nor_revive_anything(copy, monkeypatch, seed):
+def test_concurrent_inventory_writers_neither_lose_nor_restore_entries(repository_copy, monkeypatch, seed):
     """Each writer is held between its listing and its write, while a random number of the others finish."""
-    doomed = [run(copy.back_up, "old") for _ in range(3)]
-    kept = [run(copy.back_up, f"new-{number}", records=False) for number in range(3)]
+    doomed = [run_async(repository_copy.back_up, "old") for _ in range(3)]
+    kept = [run_async(repository_copy.back_up, f"new-{number}", records=False) for number in range(3)]
     chance, put, held = random.Random(seed), EncryptedStore.put, []
-    writers = [partial(copy.open().remove_point, each) for each in doomed]
-    writers += [partial(record_inventory, copy.open(), copy.state) for _ in kept]
+    writers = [partial(repository_copy.open().remove_point, each) for each in doomed]
+    writers += [partial(record_inventory, repository_copy.open(), repository_copy.state) for _ in kept]
     chance.shuffle(writers)
 
     async def put_late(store, name, data):
@@ -371,20 +386,20 @@ def test_concurrent_writers_neither_hide_nor_revive_anything(copy, monkeypatch, 
 
     monkeypatch.setattr(EncryptedStore, "put", put_late)
     while writers:
-        run(writers.pop())
-    assert set(held) <= {each.name for each in copy.list_inventories()}
+        run_async(writers.pop())
+    assert set(held) <= {each.name for each in repository_copy.list_inventories()}
     assert len({name[:10] for name in held}) < len(held) == 6
     for _ in range(2):
-        inventory = run(copy.open().open_inventories(copy.cluster).read_newest).inventory
+        inventory = run_async(repository_copy.open().open_inventories(repository_copy.cluster).read_newest).inventory
         assert [inventory.lists_point(each.name, each.id) for each in (*doomed, *kept)] == [False] * 3 + [True] * 3
-        assert run(copy.list_losses) == []
-        run(record_inventory, copy.open(), copy.state)
+        assert run_async(repository_copy.list_losses) == []
+        run_async(record_inventory, repository_copy.open(), repository_copy.state)
 
 
-def test_a_backup_reads_one_inventory_and_a_prune_bounds_their_number(copy, monkeypatch):
-    repository, read, names = copy.open(), InventoryStore.read, []
+def test_a_backup_reads_one_inventory_and_a_prune_bounds_their_number(repository_copy, monkeypatch):
+    repository, read, names = repository_copy.open(), InventoryStore.read, []
     for _ in range(KEPT + 5):
-        run(record_inventory, repository, copy.state, wal_of=())
+        run_async(record_inventory, repository, repository_copy.state, wal_of=())
 
     async def count(store, name):
         names.append(name)
@@ -392,8 +407,8 @@ def test_a_backup_reads_one_inventory_and_a_prune_bounds_their_number(copy, monk
 
     with monkeypatch.context() as patch:
         patch.setattr(InventoryStore, "read", count)
-        run(copy.back_up, "shop")
+        run_async(repository_copy.back_up, "shop")
     assert len(names) == 1
-    assert copy.run("prune").exit_code == 0
-    assert len(copy.list_inventories()) == KEPT + 1
-    copy.verify()
+    assert repository_copy.run("prune").exit_code == 0
+    assert len(repository_copy.list_inventories()) == KEPT + 1
+    repository_copy.verify()

@@ -1,4 +1,4 @@
-"""The download budget of restore tests, their rotation through all data, and the WAL that they read."""
+"""Tests restore test verification: the download budget, the rotation through all data, and WAL and image checks."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def test_rotation_covers_every_object_while_others_are_added_and_removed(seed):
 
 
 @pytest.mark.parametrize("fault", ["none", "changed", "deleted"])
-async def test_the_wal_after_a_point_is_read(tmp_path, monkeypatch, fault):
+async def test_verification_reads_the_wal_after_the_recovery_point(tmp_path, monkeypatch, fault):
     monkeypatch.setattr(encryption, "MEMORY_BYTES", 8192)
     monkeypatch.setattr(recovery_point_verifier, "archives_wal", lambda *_: True)
     repository = await make_repository(tmp_path / "repository")
@@ -98,7 +98,7 @@ async def test_the_wal_after_a_point_is_read(tmp_path, monkeypatch, fault):
             await reader.verify_images_and_wal(reader.sizes)
 
 
-async def test_a_lost_clusters_damaged_wal_leaves_the_ranges_once_it_is_read(tmp_path, monkeypatch):
+async def test_damaged_wal_of_a_lost_cluster_is_excluded_from_restorable_ranges(tmp_path, monkeypatch):
     async def back_up_database(repository, line):
         first = await back_up(repository, "shop", {"pg": tmp_path / "pg"}, at_s=NOW_S)
         volume = replace(first.volumes[0], consistency="snapshot", app="db", line=line)
@@ -135,7 +135,7 @@ async def test_a_lost_clusters_damaged_wal_leaves_the_ranges_once_it_is_read(tmp
     await verify()
 
 
-async def test_a_damaged_image_is_found_and_the_offline_removal_spares_other_blobs(tmp_path, monkeypatch):
+async def test_a_damaged_image_is_detected_and_offline_removal_keeps_other_blobs(tmp_path, monkeypatch):
     async def store(data):
         async def pieces():
             yield data
@@ -159,7 +159,7 @@ async def test_a_damaged_image_is_found_and_the_offline_removal_spares_other_blo
         await reader.verify_images_and_wal(reader.sizes)
 
 
-async def test_the_registry_is_asked_for_the_images_that_a_point_lacks():
+async def test_images_missing_from_a_recovery_point_are_checked_in_the_registry():
     async def is_in_registry(image, _namespace):
         if image == "down":
             raise EngineError("503")
@@ -183,7 +183,7 @@ async def test_the_registry_is_asked_for_the_images_that_a_point_lacks():
         await ask("kept", "dropped")
 
 
-def test_an_offline_prune_keeps_the_wal_of_base_backups_and_of_what_may_be_the_present_data():
+def test_offline_prune_keeps_wal_of_base_backups_and_the_current_lineage():
     saved_ms, owner = int(NOW_S * 1000), make_wal_owner_prefix("first")
     present, replaced, newer = (History(owner, line, "7") for line in ("a1", "b2", "c3"))
     point = RecoveryPoint(id="point", incarnation="first", name="shop", at_s=NOW_S, number=2)

@@ -1,4 +1,4 @@
-"""The client of ACME servers, against answers that Pebble does not give."""
+"""Tests the ACME client against responses that Pebble does not produce."""
 
 from __future__ import annotations
 

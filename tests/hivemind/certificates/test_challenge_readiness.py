@@ -1,4 +1,4 @@
-"""The leader waits until the nodes answer, before the ACME server asks them."""
+"""Tests that the leader waits until the nodes serve an ACME challenge before requesting its validation."""
 
 from __future__ import annotations
 

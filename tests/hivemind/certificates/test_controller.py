@@ -1,4 +1,4 @@
-"""The leader's orders: proofs by DNS, external accounts, refusals and limits of the server, and names of its own CA."""
+"""Tests the certificate controller: DNS challenges, external accounts, rejections, rate limits and the cluster CA."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from tests.support.pebble import Pebble, pebble
 
 
 @pytest.fixture
-def records(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+def awaited_records(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """The names of the records that were awaited. Pebble's DNS server has no zones, and so no name servers to ask."""
     names: list[str] = []
 
@@ -66,7 +66,9 @@ def dns_hook(server: Pebble, login: str) -> Iterator[str]:
 
 
 @pytest.mark.pebble
-async def test_wildcards_use_dns_challenges_also_with_an_external_account(tmp_path: Path, records: list[str]) -> None:
+async def test_wildcards_use_dns_challenges_also_with_an_external_account(
+    tmp_path: Path, awaited_records: list[str]
+) -> None:
     key = "zWNDZM6eQGHWpSRTPal5eIUYFTu7EajVIoguysqZ9wG44nMEtx3MUAsUDkMTQ12W"
     settings = {"externalAccountBindingRequired": True, "externalAccountMACKeys": {"kid-1": key}}
     with pebble(tmp_path / "pebble", settings=settings) as server, dns_hook(server, "bob:pass") as url:
@@ -94,7 +96,7 @@ async def test_wildcards_use_dns_challenges_also_with_an_external_account(tmp_pa
         bundle = decrypt_certificate(world.keys, world.feed.state, row.issued)
         leaf, *others = x509.load_pem_x509_certificates(bundle.chain.encode())
         assert leaf.issuer == others[0].subject
-        assert set(records) == {"_acme-challenge.example.com."}
+        assert set(awaited_records) == {"_acme-challenge.example.com."}
         assert row.directory == server.directory
 
         world.use(server, email="new@example.com")
@@ -110,7 +112,7 @@ async def test_wildcards_use_dns_challenges_also_with_an_external_account(tmp_pa
 
 
 @pytest.mark.pebble
-async def test_the_hook_sets_a_delegated_record_at_its_target(tmp_path: Path, records: list[str]) -> None:
+async def test_the_hook_sets_a_delegated_record_at_its_target(tmp_path: Path, awaited_records: list[str]) -> None:
     """As lego's `httpreq` does."""
     with pebble(tmp_path / "pebble") as server, dns_hook(server, "bob:pass") as url:
         server.configure_dns("set-cname", host="_acme-challenge.example.com.", target="shop.proofs.example.net.")
@@ -119,7 +121,7 @@ async def test_the_hook_sets_a_delegated_record_at_its_target(tmp_path: Path, re
         world.use(server, dns_hook=url, dns_secret="login")
         world.deploy("*.example.com")
         await world.lead_until(world.has("*.example.com"))
-    assert records == ["shop.proofs.example.net."]
+    assert awaited_records == ["shop.proofs.example.net."]
 
 
 @pytest.mark.pebble

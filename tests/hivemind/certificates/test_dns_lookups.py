@@ -1,4 +1,4 @@
-"""Aliases of DNS records, and the wait for a record at a name server that gets it late."""
+"""Tests resolving DNS aliases, and waiting for a record to propagate to a name server."""
 
 from __future__ import annotations
 

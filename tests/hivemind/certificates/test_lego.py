@@ -1,4 +1,4 @@
-"""Certificates by DNS providers: the real lego sets records at Knot, where Pebble looks for them."""
+"""Tests DNS challenges with real servers: lego sets records in Knot, and Pebble validates them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The real keeper for months of simulated time: whatever fails, it keeps within the limits of Let's Encrypt."""
+"""Tests that the certificate controller respects Let's Encrypt's rate limits during months of simulated faults."""
 
 from __future__ import annotations
 

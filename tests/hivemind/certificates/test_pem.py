@@ -1,4 +1,4 @@
-"""Uploaded certificates: what users' files look like, and what is refused with which reason."""
+"""Tests parsing and validation of uploaded PEM certificates."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ OTHER = make_certificate("other", ROOT, "other.example.com", now_s=NOW_S)
 AIA = "http://ca.example.com/middle.der"
 
 
-def leaf(*domains: str, **options: Any) -> KeyedCertificate:
+def make_leaf_certificate(*domains: str, **options: Any) -> KeyedCertificate:
     return make_certificate("leaf", MIDDLE, *(domains or ("shop.example.com",)), now_s=NOW_S, **options)
 
 
-LEAF = leaf("Shop.example.com", "*.shop.example.com", aia=AIA)
+LEAF = make_leaf_certificate("Shop.example.com", "*.shop.example.com", aia=AIA)
 
 
 def test_block_order_and_extra_content_of_a_pem_file_do_not_matter() -> None:
@@ -62,10 +62,13 @@ def test_unusable_files_are_refused_with_the_reason(chain: str, key: str, messag
 
 
 def test_expired_certificates_and_keys_unsupported_by_browsers_are_rejected() -> None:
-    old = leaf(days=-2)
+    old = make_leaf_certificate(days=-2)
     with pytest.raises(pem.Unusable, match="certificate: it expired on 2025-06-13"):
         pem.parse_chain_and_key(old.pem + MIDDLE.pem, old.key_pem(), NOW_S)
-    short, modern = leaf(key=rsa.generate_private_key(65537, 1024)), leaf(key=ed25519.Ed25519PrivateKey.generate())
+    short, modern = (
+        make_leaf_certificate(key=rsa.generate_private_key(65537, 1024)),
+        make_leaf_certificate(key=ed25519.Ed25519PrivateKey.generate()),
+    )
     for one, message in ((short, "2048 bits at least, got 1024"), (modern, "expected an RSA or EC key")):
         with pytest.raises(pem.Unusable, match=message):
             pem.parse_chain_and_key(one.pem, one.key_pem(), NOW_S)

@@ -1,4 +1,4 @@
-"""What the leader does about certificates at a time, and whom it warns."""
+"""Tests when the leader orders, renews and deletes certificates, and when it warns about expiry."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ NOW_S = 100 * DAY_S
 KEY = DataKey(id="k", key_sealed=b"", created_at_s=1.0)
 
 
-def issued(domain: str = "a.dev", *, since: float = 0, days: float = 90) -> IssuedCertificate:
+def make_issued_certificate(domain: str = "a.dev", *, since: float = 0, days: float = 90) -> IssuedCertificate:
     """Valid from `since` days before NOW_S, for `days`."""
     begin_s = NOW_S - since * DAY_S
     return IssuedCertificate(
@@ -43,19 +43,19 @@ def feed() -> Feed:
     return feed
 
 
-def deploy(feed: Feed, *domains: str, **of_route: Any) -> None:
+def deploy_with_domains(feed: Feed, *domains: str, **of_route: Any) -> None:
     routes = [HttpRoute(domain=domain, **of_route) for domain in domains]
     feed.accepted(c.DeployApp(spec(ports=[Port(80)], routes=routes)))
 
 
-def obtained(feed: Feed, domain: str = "a.dev", source: Source = "acme", **of_issued: float) -> None:
+def record_issued_certificate(feed: Feed, domain: str = "a.dev", source: Source = "acme", **of_issued: float) -> None:
     if domain not in feed.state.certificates:
         feed.accepted(c.RequestCertificate(domain, "default", source))
-    feed.accepted(c.IssueCertificate(domain, source, issued(domain, **of_issued), KEY))
+    feed.accepted(c.IssueCertificate(domain, source, make_issued_certificate(domain, **of_issued), KEY))
 
 
-def test_domains_get_one_certificate_each_which_is_renewed_after_two_thirds(feed: Feed) -> None:
-    deploy(feed, "a.dev", "b.test")
+def test_each_domain_gets_one_certificate_renewed_after_two_thirds_of_its_lifetime(feed: Feed) -> None:
+    deploy_with_domains(feed, "a.dev", "b.test")
     requests = plan_certificates(feed.state, NOW_S).commands
     assert requests == [
         c.RequestCertificate("a.dev", "default", "acme"),
@@ -64,17 +64,17 @@ def test_domains_get_one_certificate_each_which_is_renewed_after_two_thirds(feed
     feed.accepted(*requests)
     todo = plan_certificates(feed.state, NOW_S)
     assert (todo.commands, todo.due) == ([], ["a.dev", "b.test"])
-    obtained(feed, since=0)
-    obtained(feed, "b.test", "cluster", since=61)
+    record_issued_certificate(feed, since=0)
+    record_issued_certificate(feed, "b.test", "cluster", since=61)
     todo = plan_certificates(feed.state, NOW_S)
     assert (todo.due, todo.next_s) == (["b.test"], NOW_S + 14 * DAY_S)
-    obtained(feed, "b.test", "cluster")
+    record_issued_certificate(feed, "b.test", "cluster")
     todo = plan_certificates(feed.state, NOW_S)
     assert (todo.due, todo.next_s) == ([], NOW_S + 60 * DAY_S)
 
 
 def test_a_failure_is_retried_after_its_backoff_or_a_settings_change(feed: Feed) -> None:
-    deploy(feed, "a.dev")
+    deploy_with_domains(feed, "a.dev")
     feed.accepted(*plan_certificates(feed.state, NOW_S).commands)
     feed(c.ReportOrder("a.dev", failure="no address", retry_at_s=NOW_S + 60), time_s=NOW_S)
     todo = plan_certificates(feed.state, NOW_S)
@@ -89,7 +89,7 @@ def test_a_failure_is_retried_after_its_backoff_or_a_settings_change(feed: Feed)
     assert alert.alert.message == "a.dev has no certificate: no address"
     feed.accepted(alert)
     assert plan_certificates(feed.state, NOW_S + 4).commands == []
-    obtained(feed)
+    record_issued_certificate(feed)
     assert plan_certificates(feed.state, NOW_S).commands == [c.ResolveAlert("certificate-problem.a.dev")]
 
 
@@ -103,7 +103,7 @@ def test_a_failure_is_retried_after_its_backoff_or_a_settings_change(feed: Feed)
     ],
 )
 def test_only_settings_that_affect_orders_reset_the_backoff(feed: Feed, command: Any, is_due: bool) -> None:
-    deploy(feed, "a.dev")
+    deploy_with_domains(feed, "a.dev")
     feed.accepted(c.SetSetting("domains.email", "a@b.dev"), *plan_certificates(feed.state, NOW_S).commands)
     feed(c.ReportOrder("a.dev", failure="no address", retry_at_s=NOW_S + 600), time_s=NOW_S)
     feed(command, time_s=NOW_S + 1)
@@ -113,7 +113,7 @@ def test_only_settings_that_affect_orders_reset_the_backoff(feed: Feed, command:
 def test_during_an_upgrade_a_setting_changes_no_certificate_and_still_resets_its_backoff() -> None:
     feed = Feed(level=3)
     feed.add_nodes(1, feature_level=3)
-    deploy(feed, "a.dev")
+    deploy_with_domains(feed, "a.dev")
     feed.accepted(*plan_certificates(feed.state, NOW_S).commands)
     feed(c.ReportOrder("a.dev", failure="no address", retry_at_s=NOW_S + 600), time_s=NOW_S)
     before = feed.state.certificates["a.dev"]
@@ -128,12 +128,12 @@ ISSUERS = {LETS_ENCRYPT: "Let's Encrypt", STAGING: "(STAGING) Let's Encrypt", OW
 
 @pytest.mark.parametrize("is_recorded", [True, False], ids=["recorded", "stored by a release"])
 @pytest.mark.parametrize(("first", "second"), list(product(ISSUERS, repeat=2)))
-def test_another_server_replaces_certificates_once_unless_it_is_for_staging(
+def test_changing_the_acme_server_replaces_certificates_once_unless_it_is_staging(
     feed: Feed, first: str, second: str, is_recorded: bool
 ) -> None:
     def obtain(directory: str, recorded: str) -> None:
         account = AcmeAccount(directory=directory, url="u", key=b"", data_key="k")
-        certificate = replace(issued(), chain=make_chain(ISSUERS[directory]))
+        certificate = replace(make_issued_certificate(), chain=make_chain(ISSUERS[directory]))
         feed.accepted(
             c.RecordAcmeAccount(account, KEY), c.IssueCertificate("a.dev", "acme", certificate, KEY, recorded)
         )
@@ -141,7 +141,7 @@ def test_another_server_replaces_certificates_once_unless_it_is_for_staging(
     def choose(directory: str) -> None:
         feed.accepted(c.ChangeSettings({"domains.acme_directory": None if directory == LETS_ENCRYPT else directory}))
 
-    deploy(feed, "a.dev")
+    deploy_with_domains(feed, "a.dev")
     choose(first)
     feed.accepted(*plan_certificates(feed.state, NOW_S).commands)
     obtain(first, first if is_recorded else "")
@@ -152,15 +152,15 @@ def test_another_server_replaces_certificates_once_unless_it_is_for_staging(
     assert plan_certificates(feed.state, NOW_S).due == []
 
 
-def test_lets_encrypt_signs_public_addresses_only_in_its_profile_for_them() -> None:
+def test_public_ip_addresses_use_lets_encrypt_only_with_the_short_lived_profile() -> None:
     short_lived = DomainSettings(acme_profile="shortlived")
     assert [choose_issuer(name, short_lived) for name in ("9.9.9.9", "10.0.0.1")] == ["acme", "cluster"]
     assert choose_issuer("9.9.9.9", DomainSettings(acme_profile="tlsserver")) == "cluster"
 
 
 def test_unused_certificates_are_kept_until_they_expire(feed: Feed) -> None:
-    deploy(feed, "a.dev", "b.dev")
-    obtained(feed, since=80)
+    deploy_with_domains(feed, "a.dev", "b.dev")
+    record_issued_certificate(feed, since=80)
     feed.accepted(c.RequestCertificate("b.dev", "default", "acme"))
     refusal = feed(c.DeleteCertificate("a.dev"))
     assert isinstance(refusal, Refusal)
@@ -175,9 +175,9 @@ def test_unused_certificates_are_kept_until_they_expire(feed: Feed) -> None:
 
 
 def test_custom_certificates_replace_the_cluster_ones_and_warn_before_expiry(feed: Feed) -> None:
-    deploy(feed, "a.dev")
-    obtained(feed)
-    row = Certificate(name="own", issued=issued("*.dev", since=70), created_at_s=1, updated_at_s=1)
+    deploy_with_domains(feed, "a.dev")
+    record_issued_certificate(feed)
+    row = Certificate(name="own", issued=make_issued_certificate("*.dev", since=70), created_at_s=1, updated_at_s=1)
     feed.accepted(c.CreateCertificate(row, KEY))
     assert plan_certificates(feed.state, NOW_S).due == []
     (alert,) = plan_certificates(feed.state, NOW_S + 7 * DAY_S).commands
@@ -186,7 +186,7 @@ def test_custom_certificates_replace_the_cluster_ones_and_warn_before_expiry(fee
     assert "`hivemind certificate update own -n default CERTIFICATE KEY` replaces it" in alert.alert.message
     # Only a route that names it keeps it.
     feed.accepted(c.DeleteCertificate("own"), c.CreateCertificate(row, KEY), c.DeleteApp("web"))
-    deploy(feed, "a.dev", tls="own")
+    deploy_with_domains(feed, "a.dev", tls="own")
     assert isinstance(feed(c.DeleteCertificate("own")), Refusal)
 
 
@@ -197,14 +197,14 @@ def test_names_eligible_for_a_public_ca_are_recognized() -> None:
 
 
 def test_a_certificate_that_begins_in_the_future_is_renewed_at_once(feed: Feed) -> None:
-    deploy(feed, "b.test")
-    obtained(feed, "b.test", "cluster", since=-365)
+    deploy_with_domains(feed, "b.test")
+    record_issued_certificate(feed, "b.test", "cluster", since=-365)
     assert plan_certificates(feed.state, NOW_S).due == ["b.test"]
 
 
 def test_a_rehearsal_orders_no_certificate_from_an_acme_server() -> None:
     feed = Feed(rehearsal=True)
-    deploy(feed, "new.dev", "expiring.dev", "b.test")
+    deploy_with_domains(feed, "new.dev", "expiring.dev", "b.test")
     feed.accepted(*plan_certificates(feed.state, NOW_S).commands)
-    obtained(feed, "expiring.dev", since=89)
+    record_issued_certificate(feed, "expiring.dev", since=89)
     assert plan_certificates(feed.state, NOW_S).due == ["b.test"]

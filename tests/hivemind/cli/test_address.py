@@ -1,4 +1,4 @@
-"""Floating addresses from the command line."""
+"""Tests the CLI commands for floating addresses."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ async def test_a_used_address_is_a_conflict(world: Any, hivemind: Hivemind) -> N
 
 
 @pytest.mark.slow
-async def test_an_address_that_no_node_takes_fails_unless_detached(world: Any, hivemind: Hivemind) -> None:
+async def test_creating_an_unassigned_address_fails_unless_detached(world: Any, hivemind: Hivemind) -> None:
     world.addresses.statuses["node-1"] = {"10.0.0.50": AddressStatus(problem="eth0 is down")}
     failed = await hivemind("address", "create", "10.0.0.50", "--timeout", "0.5")
     assert (failed.exit_code, "10.0.0.50 was created, but is" in failed.stderr) == (1, True)

@@ -1,4 +1,4 @@
-"""Silences and tests of receivers from the command line."""
+"""Tests the CLI commands that silence alerts and send test messages to receivers."""
 
 from __future__ import annotations
 

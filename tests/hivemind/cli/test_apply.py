@@ -1,4 +1,4 @@
-"""``hivemind apply``: which files it reads."""
+"""Tests which files ``hivemind apply`` reads."""
 
 from __future__ import annotations
 

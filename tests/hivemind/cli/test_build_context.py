@@ -1,4 +1,4 @@
-"""The files that a build gets."""
+"""Tests which files are included in a build context."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from runtime.builds.added_dockerfile import is_added_dockerfile
 from tests.support.unprivileged import call_unprivileged
 
 
-def _packed(context: BuildContext) -> dict[str, tarfile.TarInfo]:
+def _list_archive_entries(context: BuildContext) -> dict[str, tarfile.TarInfo]:
     archive = io.BytesIO()
     context.write(lambda piece: archive.write(piece) and None)
     archive.seek(0)
@@ -37,21 +37,21 @@ def folder(tmp_path: Path) -> Path:
 
 def test_the_archive_omits_ignored_files(folder: Path) -> None:
     (folder / ".dockerignore").write_bytes(".git\r\ndocs/*.log\r\nDockerfile\r\n".encode("utf-16"))
-    entries = _packed(read_build_context(folder))
+    entries = _list_archive_entries(read_build_context(folder))
     assert set(entries) == {".", "Dockerfile", ".dockerignore", "main.py", "docs", "docs/b.txt", "link"}
     assert [name for name, entry in entries.items() if is_added_dockerfile(entry)] == ["Dockerfile"]
     assert entries["link"].linkname == "main.py"
     assert {(entry.uid, entry.uname) for entry in entries.values()} == {(0, "")}
     (folder / "Dockerfile.dockerignore").write_text("docs\nlink")
-    assert set(_packed(read_build_context(folder))) >= {".git", ".git/config"}
-    assert "docs" not in _packed(read_build_context(folder))
+    assert set(_list_archive_entries(read_build_context(folder))) >= {".git", ".git/config"}
+    assert "docs" not in _list_archive_entries(read_build_context(folder))
 
 
 def test_a_dockerfile_may_be_elsewhere(folder: Path) -> None:
     other = folder.parent / "Dockerfile.prod"
     other.write_text("FROM a")
     context = read_build_context(folder, str(other))
-    assert _packed(context)[context.dockerfile].size == 6
+    assert _list_archive_entries(context)[context.dockerfile].size == 6
     assert read_build_context(folder, inline="FROM b").added == b"FROM b"
     (folder / "Dockerfile").write_text("FROM ä", encoding="utf-16")
     assert read_build_context(folder).added == "FROM ä".encode()
@@ -101,7 +101,7 @@ def test_the_dockerfile_is_sent_from_ignored_folders_and_through_links(folder: P
     (folder / "Dockerfile.link").symlink_to("docs/Dockerfile")
     (folder / ".dockerignore").write_text(ignored)
     context = read_build_context(folder, name)
-    entries = _packed(context)
+    entries = _list_archive_entries(context)
     assert (entries[context.dockerfile].size, is_added_dockerfile(entries[context.dockerfile])) == (6, bool(ignored))
     assert any(each.startswith("docs") for each in entries) != bool(ignored)
 
@@ -140,7 +140,7 @@ def test_only_what_the_build_uses_must_be_readable(folder: Path, ignored: str, s
             call_unprivileged(context.fingerprint)
         return
     call_unprivileged(context.fingerprint)
-    entries = call_unprivileged(lambda: _packed(context))
+    entries = call_unprivileged(lambda: _list_archive_entries(context))
     assert "main.py" in entries
     assert "acme.json" not in entries
     assert not ignored or "pgdata" not in entries
@@ -149,5 +149,5 @@ def test_only_what_the_build_uses_must_be_readable(folder: Path, ignored: str, s
 def test_an_ignore_exception_includes_its_parent_folders_but_not_their_ignored_files(folder: Path) -> None:
     (folder / ".dockerignore").write_bytes(b"# caf\xe9\n.git\n!.git/config\n**.log\n!docs")
     (folder / ".git").chmod(0o700)
-    entries = _packed(read_build_context(folder))
+    entries = _list_archive_entries(read_build_context(folder))
     assert (entries[".git"].mode, ".git/config" in entries, "docs/a.log" in entries) == (0o700, True, False)

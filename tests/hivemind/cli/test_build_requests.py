@@ -1,4 +1,4 @@
-"""How the command line sends the options of a build, and which secret variables a lone Dockerfile gets."""
+"""Tests how the CLI sends build options, and which secret variables a standalone Dockerfile gets."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class Node:
         yield answer()
 
 
-async def send(folder: Path, node: Any, size: int) -> None:
+async def send_build_request(folder: Path, node: Any, size: int) -> None:
     await run_build(
         read_build_context(folder, inline="FROM scratch"), ["web"], {"args": {"A": "x" * size}}, ignore_event, node
     )
@@ -59,13 +59,13 @@ async def test_long_options_are_in_the_body_if_the_node_supports_it(
     tmp_path: Path, size: int, is_old: bool, place: str
 ) -> None:
     node = Node(is_old=is_old)
-    await send(tmp_path, node, size)
+    await send_build_request(tmp_path, node, size)
     assert [(where, len(options["args"]["A"])) for where, options in node.received] == [(place, size)]
 
 
 async def test_options_that_an_older_node_cannot_receive_are_refused(tmp_path: Path) -> None:
     with pytest.raises(DeployError, match="upgrade the cluster, or shorten them"):
-        await send(tmp_path, Node(is_old=True), 100_000)
+        await send_build_request(tmp_path, Node(is_old=True), 100_000)
 
 
 def test_a_dockerfile_without_an_ignore_file_warns_about_sending_git_secrets(tmp_path: Path, monkeypatch: Any) -> None:

@@ -1,4 +1,4 @@
-"""Files with certificates and keys as other systems write them."""
+"""Tests reading certificate and key files in the formats of other systems."""
 
 from __future__ import annotations
 

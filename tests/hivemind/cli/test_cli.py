@@ -1,4 +1,4 @@
-"""The command line as users see it: options, wrong input and output. A mock answers for the API."""
+"""Tests the CLI's options, input validation and output against a mock API."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Machines in a cloud, and join tokens for one machine, from the command line."""
+"""Tests the CLI commands for cloud machines and single-use join tokens."""
 
 from __future__ import annotations
 

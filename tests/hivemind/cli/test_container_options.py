@@ -1,4 +1,4 @@
-"""The flags for the settings of containers, which are those of ``docker run``, and the short forms of compose files."""
+"""Tests the ``docker run`` style flags for container settings, and the short syntax of Compose files."""
 
 from __future__ import annotations
 

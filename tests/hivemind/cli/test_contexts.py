@@ -1,4 +1,4 @@
-"""`login` saves clusters, and `context` changes between them."""
+"""Tests saving clusters with `login` and switching between them with `context`."""
 
 from __future__ import annotations
 

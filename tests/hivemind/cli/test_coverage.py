@@ -1,4 +1,4 @@
-"""Every operation in the API's route table has a command, or a reason to have none."""
+"""Tests that every API operation has a CLI command or a recorded reason to have none."""
 
 from __future__ import annotations
 
@@ -60,13 +60,13 @@ def test_each_container_stream_endpoint_has_a_command() -> None:
         assert is_requested(socket.path), socket.path
 
 
-def flags(command: click.Command, path: str = "hivemind") -> Iterator[tuple[str, str]]:
+def list_flags(command: click.Command, path: str = "hivemind") -> Iterator[tuple[str, str]]:
     yield from ((path, flag) for each in command.params for flag in each.opts)
     if isinstance(command, click.Group):
         for name, each in command.commands.items():
-            yield from flags(each, f"{path} {name}")
+            yield from list_flags(each, f"{path} {name}")
 
 
 def test_no_command_has_a_flag_twice() -> None:
     """Only one of them would reach the command."""
-    assert not [flag for flag, times in Counter(flags(cli)).items() if times > 1]
+    assert not [flag for flag, times in Counter(list_flags(cli)).items() if times > 1]

@@ -1,4 +1,4 @@
-"""`hivemind cp` chooses the same targets as `docker cp`. The API's containers have files in a directory of the test."""
+"""Tests that `hivemind cp` resolves paths like `docker cp`. Container files are simulated by a local directory."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Commands that delete data name it and accept --yes, and `env set` warns about likely secrets."""
+"""Tests that destructive commands name the data and accept --yes, and that `env set` warns about likely secrets."""
 
 from __future__ import annotations
 

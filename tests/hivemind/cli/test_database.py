@@ -1,4 +1,4 @@
-"""``hivemind database``, and the flags that make an app one. tests/e2e/test_postgres_manual.py has real servers."""
+"""Tests ``hivemind database`` and the database flags of apps. tests/e2e/test_postgres_manual.py uses real servers."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def east_of_utc() -> Iterator[None]:
     time.tzset()
 
 
-def run(command: str, typed: str | None = None) -> Result:
+def run_cli(command: str, typed: str | None = None) -> Result:
     return CliRunner().invoke(cli, ["--server", "http://127.0.0.1:9", *shlex.split(command)], input=typed)
 
 
@@ -94,7 +94,7 @@ def test_info_names_the_storage_pool_only_for_a_volume_outside_it(
     }
     monkeypatch.setattr(server, "answer", lambda method, path, *_: responses[path])
     monkeypatch.setattr(database, "fetch_database_login", lambda *_, show_url: None)
-    done = run("database info db")
+    done = run_cli("database info db")
     assert "hivemind backup init" in done.stdout, done.output
     assert ("storage pool" in done.stdout) is not in_pool
 
@@ -102,7 +102,7 @@ def test_info_names_the_storage_pool_only_for_a_volume_outside_it(
 @pytest.mark.usefixtures("east_of_utc")
 @pytest.mark.parametrize("text", ["2026-03-01 14:02", "2026-03-01T13:02:00Z", "2026-03-01 13:02:00 UTC"])
 def test_a_restore_shows_its_time_in_utc_and_has_no_short_timeout(server: Server, text: str) -> None:
-    done = run(f"database restore db --to '{text}' --replace")
+    done = run_cli(f"database restore db --to '{text}' --replace")
     assert done.exit_code == 0, done.output
     assert "2026-03-01 13:02:00 UTC" in done.stderr
     assert [(body["to"], body.get("dry_run")) for body, _ in server.posts] == [
@@ -113,7 +113,7 @@ def test_a_restore_shows_its_time_in_utc_and_has_no_short_timeout(server: Server
 
 def test_a_restore_waits_until_a_new_database_has_reported_its_volume(server: Server) -> None:
     server.reads_before_start = 3
-    done = run("database restore db --to latest --replace")
+    done = run_cli("database restore db --to latest --replace")
     assert done.exit_code == 0, done.output
     assert [body["to"] for body, _ in server.posts] == ["latest", "latest"]
 
@@ -134,13 +134,13 @@ def test_the_python_client_waits_for_a_restore(server: Server) -> None:
     ],
 )
 def test_an_invalid_value_names_its_flag(server: Server, command: str, named: str) -> None:
-    done = run(f"database {command}")
+    done = run_cli(f"database {command}")
     assert (done.exit_code, server.posts) == (2, [])
     assert named in done.stderr
 
 
 def test_an_upgrade_prints_the_lines_to_change(server: Server) -> None:
-    done = run("database upgrade db --image pg:18")
+    done = run_cli("database upgrade db --image pg:18")
     assert done.exit_code == 0, done.output
     assert done.output.endswith("before the next deploy:\n  image: pg:18\n  volumes: data:/a\n")
 
@@ -148,7 +148,7 @@ def test_an_upgrade_prints_the_lines_to_change(server: Server) -> None:
 @pytest.mark.parametrize("flags", ["", "--check", "--yes"])
 def test_a_non_interactive_upgrade_warns_about_what_it_drops(server: Server, flags: str) -> None:
     server.warnings = ["Slots are dropped"]
-    done = run(f"database upgrade db --image pg:18 {flags}")
+    done = run_cli(f"database upgrade db --image pg:18 {flags}")
     assert (done.exit_code, len(server.posts), done.stderr.count("warning: Slots are dropped")) == (0, 1, 1)
 
 
@@ -160,7 +160,7 @@ def test_an_interactive_upgrade_asks_for_confirmation_after_the_check(
     for module in (database, data_loss):
         monkeypatch.setattr(module, "may_ask", lambda yes: not yes)
     server.warnings = ["Slots are dropped"]
-    done = run(f"database upgrade db --image pg:18 {flags}", typed)
+    done = run_cli(f"database upgrade db --image pg:18 {flags}", typed)
     assert [body["check"] for body, _ in server.posts] == checks
     before, question, after = done.stderr.partition("despite these warnings?")
     assert (before.count("Slots are dropped"), bool(question), after.count("Slots")) == (1, True, 0)
@@ -168,7 +168,7 @@ def test_an_interactive_upgrade_asks_for_confirmation_after_the_check(
 
 def test_a_failed_upgrade_exits_with_its_reason(server: Server) -> None:
     server.stage = "failed"
-    done = run("database upgrade db --image pg:18")
+    done = run_cli("database upgrade db --image pg:18")
     assert (done.exit_code, done.stderr) == (1, "hivemind: the upgrade of db has failed: The result\n")
 
 
@@ -188,5 +188,5 @@ def test_an_update_changes_the_fields(monkeypatch: pytest.MonkeyPatch, flags: st
 
     monkeypatch.setattr(Client, "app_spec", read_spec)
     monkeypatch.setattr(update, "update_app_and_wait", lambda session, body, *_, pulls: bodies.append(body))
-    done = run(f"app update db {flags}")
+    done = run_cli(f"app update db {flags}")
     assert bodies == [{"name": "db", "image": "pg:17", **fields}], done.output

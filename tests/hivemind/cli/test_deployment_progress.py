@@ -1,4 +1,4 @@
-"""Undoing a deployment, as `helm upgrade --atomic` does."""
+"""Tests how the CLI reports an automatic rollback, as with `helm upgrade --atomic`."""
 
 from __future__ import annotations
 

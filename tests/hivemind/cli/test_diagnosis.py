@@ -1,4 +1,4 @@
-"""What people read when an app does not start."""
+"""Tests the CLI's diagnostics for an app that does not start."""
 
 from __future__ import annotations
 

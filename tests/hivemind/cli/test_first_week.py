@@ -1,4 +1,4 @@
-"""Commands and files as new users type them."""
+"""Tests CLI handling of commands and files that new users typically write."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The process that deploys a stack from git reads only its checkout, and finds the files of each format."""
+"""Tests that the git stack deploy process reads only its checkout and detects the format of the files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The commands for stacks that follow a repository, against the real API."""
+"""Tests the CLI commands for git stacks, against the real API."""
 
 from __future__ import annotations
 

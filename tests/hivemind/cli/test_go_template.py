@@ -1,4 +1,4 @@
-"""kubectl's ``-o go-template``. The answers are those of kubectl 1.34."""
+"""Tests kubectl's ``-o go-template`` output. The expected results come from kubectl 1.34."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Commands that users of Docker, Compose, Swarm and kubectl type by habit. The API has a replica of its own."""
+"""Tests that the CLI accepts commands and flags from Docker, Compose, Swarm and kubectl, against an in-process API."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Commands as people type them for Helm. The API has a replica of its own, and charts without a repository."""
+"""Tests Helm-style commands against an in-process API, with charts that need no repository."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The help shows one way for each task, and leads to it from the others."""
+"""Tests that the help recommends one command per task, and that the alternatives point to it."""
 
 import re
 import shlex

@@ -1,4 +1,4 @@
-"""All commands that messages suggest exist, and those about a row of a namespace say which namespace."""
+"""Tests that commands suggested in messages exist and include the resource's namespace."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ NOT_COMMANDS = re.compile(r"cluster ca$|(program|progress|vouch) 1|helm repo ind
 """The name of the CA, the prefixes of signed messages, and a command of Helm itself."""
 
 
-def render(node):
+def render_string_literal(node):
     """Return the text of a string, with ``<expression>`` for each value."""
     if isinstance(node, ast.JoinedStr):
-        return "".join(map(render, node.values))
+        return "".join(map(render_string_literal, node.values))
     if isinstance(node, ast.FormattedValue):
         return f"<{ast.unparse(node.value)}>"
     return re.sub(r"\{(\w*)}", r"<\1>", node.value)
@@ -40,7 +40,7 @@ def render(node):
 def list_texts():
     """Return the file and the text of each string that may have a command."""
     return [
-        (name, render(node))
+        (name, render_string_literal(node))
         for name, source in read_texts(*PACKAGES)
         if re.search(r"hivemind [a-z{]|[^`]`[a-z-]+ [a-z]", source)
         for node in ast.walk(ast.parse(source))

@@ -1,4 +1,4 @@
-"""The registry that `image push` uses: that of the first server that answers."""
+"""Tests that `image push` uses the registry of the first server that responds."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Ctrl-C ends a command, at whichever line it comes."""
+"""Tests that Ctrl-C ends a command at any line of code."""
 
 import itertools
 import re
@@ -43,21 +43,21 @@ def _default_handler():
     signal.signal(signal.SIGINT, before)
 
 
-async def serve(task_status=trio.TASK_STATUS_IGNORED):
+async def sleep_forever(task_status=trio.TASK_STATUS_IGNORED):
     sys.settrace(None)  # The task runs, so its start is over.
     task_status.started()
     await trio.sleep_forever()
 
 
 async def start_soon(nursery):
-    nursery.start_soon(serve)
+    nursery.start_soon(sleep_forever)
 
 
-async def start(nursery):
-    await nursery.start(serve)
+async def start_task(nursery):
+    await nursery.start(sleep_forever)
 
 
-@pytest.mark.parametrize("begin", [start_soon, start])
+@pytest.mark.parametrize("begin", [start_soon, start_task])
 def test_ctrl_c_while_a_task_starts_ends_the_command(begin):
     """A nursery that waits for a half-started task cannot be cancelled, so the fault shows as a timeout."""
 

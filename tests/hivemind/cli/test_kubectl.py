@@ -1,4 +1,4 @@
-"""Output formats and lists of several kinds, as kubectl has them. The API has a replica of its own."""
+"""Tests kubectl-style output formats and commands on several resource types, against an in-process API."""
 
 from __future__ import annotations
 

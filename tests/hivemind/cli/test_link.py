@@ -1,4 +1,4 @@
-"""The command line pins the cluster's CA at the first login, and never goes on without it."""
+"""Tests that the CLI pins the cluster CA at the first login and enforces the pin afterwards."""
 
 from __future__ import annotations
 
@@ -41,14 +41,14 @@ def node(tmp_path: Path) -> Iterator[Server]:
         yield server
 
 
-def login(url: str, *more: str) -> tuple[str, ...]:
+def make_login_args(url: str, *more: str) -> tuple[str, ...]:
     return ("login", "--server", url, "--password", "x", *more)
 
 
 def test_a_login_with_http_pins_and_uses_tls(hivemind: Any, node: Server, remote_servers: None) -> None:
-    done = hivemind(*login(node.url))
+    done = hivemind(*make_login_args(node.url))
     assert (CA.fingerprint in done.stderr, node.secure_url in done.stdout) == (True, True)
-    assert hivemind(*login(node.url)).stderr == ""
+    assert hivemind(*make_login_args(node.url)).stderr == ""
     assert hivemind(*STATUS).stderr == ""
     assert hivemind(*STATUS, HIVEMIND_TOKEN="another").exit_code == 0
     assert node.requests == ["https"] * 4
@@ -58,26 +58,26 @@ def test_a_login_with_http_pins_and_uses_tls(hivemind: Any, node: Server, remote
 def test_no_request_is_sent_to_a_pinned_server_whose_certificate_changed(
     hivemind: Any, node: Server, remote_servers: None, tmp_path: Path, becomes: str
 ) -> None:
-    hivemind(*login(node.url))
+    hivemind(*make_login_args(node.url))
     node.tls = None if becomes == "plain" else server_context(tmp_path, OTHER)
     for env in ({}, {"HIVEMIND_TOKEN": "another"}, {"HIVEMIND_USERNAME": "a", "HIVEMIND_PASSWORD": "b"}):
-        for command in (STATUS, login(node.url), ("logout",)):
+        for command in (STATUS, make_login_args(node.url), ("logout",)):
             done = hivemind(*command, **env)
             assert (done.exit_code, "login --ca-fingerprint" in done.stderr) == (ExitCode.CONNECTION, True), done.output
     assert node.requests == ["https"]
 
 
 def test_a_fingerprint_replaces_the_pin(hivemind: Any, node: Server, remote_servers: None, tmp_path: Path) -> None:
-    hivemind(*login(node.url))
+    hivemind(*make_login_args(node.url))
     node.tls = server_context(tmp_path, OTHER)
-    assert hivemind(*login(node.url, "--ca-fingerprint", "abc")).exit_code == ExitCode.USAGE
-    assert hivemind(*login(node.url, "--ca-fingerprint", CA.fingerprint)).exit_code == ExitCode.CONNECTION
-    assert hivemind(*login(node.url, "--ca-fingerprint", OTHER.fingerprint)).exit_code == 0
+    assert hivemind(*make_login_args(node.url, "--ca-fingerprint", "abc")).exit_code == ExitCode.USAGE
+    assert hivemind(*make_login_args(node.url, "--ca-fingerprint", CA.fingerprint)).exit_code == ExitCode.CONNECTION
+    assert hivemind(*make_login_args(node.url, "--ca-fingerprint", OTHER.fingerprint)).exit_code == 0
     assert hivemind(*STATUS).exit_code == 0
 
 
 def test_the_token_of_a_pinned_cluster_is_never_sent_in_plain_text(hivemind: Any, node: Server) -> None:
-    hivemind(*login(node.url))
+    hivemind(*make_login_args(node.url))
     with serving(None) as plain:
         assert hivemind(*STATUS, "--server", plain.url).exit_code == ExitCode.CONNECTION
         assert hivemind(*STATUS, "--server", f"{plain.url},{node.url}").exit_code == 0
@@ -88,24 +88,24 @@ def test_the_token_of_a_pinned_cluster_is_never_sent_in_plain_text(hivemind: Any
 def test_an_unknown_https_server_needs_confirmation_or_a_fingerprint(
     hivemind: Any, node: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    done = hivemind(*login(node.secure_url))
+    done = hivemind(*make_login_args(node.secure_url))
     assert (done.exit_code, CA.fingerprint in done.stderr) == (ExitCode.CONNECTION, True)
     monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda self: True, raising=False)
-    assert hivemind(*login(node.secure_url), typed="n\n").exit_code == 1
+    assert hivemind(*make_login_args(node.secure_url), typed="n\n").exit_code == 1
     assert node.requests == []
-    assert hivemind(*login(node.secure_url), typed="y\n").exit_code == 0
+    assert hivemind(*make_login_args(node.secure_url), typed="y\n").exit_code == 0
     assert hivemind(*STATUS).exit_code == 0
 
 
-def test_a_released_node_works_with_a_warning(hivemind: Any, remote_servers: None) -> None:
+def test_login_to_a_node_without_tls_works_with_a_warning(hivemind: Any, remote_servers: None) -> None:
     with serving(None) as plain:
-        for command in (login(plain.url), STATUS):
+        for command in (make_login_args(plain.url), STATUS):
             done = hivemind(*command)
             assert (done.exit_code, done.stderr.count("clear text")) == (0, 1)
         assert plain.requests == ["http", "http"]
 
 
-def test_a_released_login_is_pinned_once_its_node_speaks_tls(
+def test_a_login_saved_by_an_older_version_is_pinned_once_the_node_supports_tls(
     hivemind: Any, node: Server, remote_servers: None, tmp_path: Path
 ) -> None:
     (tmp_path / ".hivemind").mkdir()
@@ -134,10 +134,10 @@ def test_scripts_without_a_login_use_tls(hivemind: Any, node: Server, remote_ser
 
 
 def test_a_new_cluster_on_loopback_replaces_the_pin(hivemind: Any, node: Server, tmp_path: Path) -> None:
-    hivemind(*login(node.url))
+    hivemind(*make_login_args(node.url))
     node.tls = server_context(tmp_path, OTHER)
-    assert hivemind(*login(node.secure_url)).exit_code == ExitCode.CONNECTION
-    assert OTHER.fingerprint in hivemind(*login(node.url)).stderr
+    assert hivemind(*make_login_args(node.secure_url)).exit_code == ExitCode.CONNECTION
+    assert OTHER.fingerprint in hivemind(*make_login_args(node.url)).stderr
     assert hivemind(*STATUS).exit_code == 0
 
 
@@ -148,7 +148,7 @@ def test_wait_follows_a_restored_cluster_only_on_loopback(
 ) -> None:
     if not is_local:
         request.getfixturevalue("remote_servers")
-    hivemind(*login(node.url))
+    hivemind(*make_login_args(node.url))
     node.tls = server_context(tmp_path, OTHER)
     assert hivemind("wait", "--timeout", "60" if is_local else "1").exit_code == (0 if is_local else ExitCode.GENERAL)
     assert (node.requests[1:], node.tokens_in_clear) == (["http"] if is_local else [], 0)

@@ -1,4 +1,4 @@
-"""The engine of the user's machine: its errors, and the names of an image that is pushed."""
+"""Tests the CLI's client for the local container engine: errors, and image tags during a push."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A command that fails leaves the user's earlier file as it was."""
+"""Tests that a failed command leaves the user's existing file unchanged."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def test_a_failed_download_keeps_the_earlier_file(tmp_path: Path) -> None:
     assert [path.read_bytes() for path in target.iterdir()] == [b"earlier"]
 
 
-def _chart(file: Path, folder: str, name: str) -> str:
+def _write_chart(file: Path, folder: str, name: str) -> str:
     with tarfile.open(file, "w:gz") as tar:
         for path, text in (("Chart.yaml", f"{{name: '{name}', version: '1'}}"), ("values.yaml", "theirs")):
             member = tarfile.TarInfo(f"{folder}/{path}")
@@ -89,13 +89,17 @@ def _chart(file: Path, folder: str, name: str) -> str:
 async def test_a_pulled_chart_replaces_no_folder_of_another_name(hivemind: Hivemind, tmp_path: Path) -> None:
     (tmp_path / "mine").mkdir()
     (tmp_path / "mine/values.yaml").write_text("mine")
-    done = await hivemind("helm", "pull", _chart(tmp_path / "a.tgz", "mine", "web"), "--untar", "-d", str(tmp_path))
+    done = await hivemind(
+        "helm", "pull", _write_chart(tmp_path / "a.tgz", "mine", "web"), "--untar", "-d", str(tmp_path)
+    )
     assert (tmp_path / "mine/values.yaml").read_text() == "mine"
     assert (done.exit_code, (tmp_path / "web/values.yaml").read_text()) == (0, "theirs")
 
 
 async def test_a_pulled_chart_stays_in_its_destination(hivemind: Hivemind, tmp_path: Path) -> None:
     (tmp_path / "web-1.tgz").write_text("mine")
-    done = await hivemind("helm", "pull", _chart(tmp_path / "a.tgz", "web", "../web"), "-d", str(tmp_path / "charts"))
+    done = await hivemind(
+        "helm", "pull", _write_chart(tmp_path / "a.tgz", "web", "../web"), "-d", str(tmp_path / "charts")
+    )
     assert (tmp_path / "web-1.tgz").read_text() == "mine"
     assert (done.exit_code, "Chart.yaml: expected a name and a version" in done.output) == (2, True)

@@ -1,11 +1,11 @@
-"""Lines of several logs beside each other."""
+"""Tests merging the log lines of several containers."""
 
 from __future__ import annotations
 
 from hivemind.cli.output.log_lines import LinePrefixer, LogMerger
 
 
-def test_lines_of_several_containers_stay_whole() -> None:
+def test_lines_of_several_containers_are_not_interleaved() -> None:
     written: list[tuple[str, bytes]] = []
     logs = [LinePrefixer(name, lambda stream, data: written.append((stream, data))) for name in ("web-1", "")]
     logs[0].feed("stdout", b"one\ntw")

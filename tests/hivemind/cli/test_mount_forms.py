@@ -1,4 +1,4 @@
-"""Anonymous volumes in flags and app files, and the warning about them."""
+"""Tests anonymous volumes in flags and app files, and the warning about them."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_an_app_file_accepts_both_mount_syntaxes() -> None:
     assert body == {"volumes": [], "anonymous_volumes": ["/logs", "/data"]}
 
 
-async def test_a_wait_warns_of_volumes_that_only_the_node_has_found(world: Any, hivemind: Hivemind) -> None:
+async def test_wait_warns_about_volumes_detected_only_by_the_node(world: Any, hivemind: Hivemind) -> None:
     (task_id,) = await world.deploy("db", replicas=1, image="postgres")
     assert "warning" not in (await hivemind("wait", "db")).output
     await world.propose(ClaimAnonymousVolumes("node-1", task_id, "", ["/rows"]))

@@ -1,4 +1,4 @@
-"""Commands that take a name find its row in the namespace that the user gives. The API has a replica of its own."""
+"""Tests that commands resolve resource names in the given namespace, against an in-process API."""
 
 from __future__ import annotations
 

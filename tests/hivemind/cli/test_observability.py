@@ -1,4 +1,4 @@
-"""Exports to other systems from the command line."""
+"""Tests the CLI commands for observability exports."""
 
 from __future__ import annotations
 

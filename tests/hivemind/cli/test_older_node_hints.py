@@ -1,4 +1,4 @@
-"""The CLI explains a rejection by a node that is older than itself."""
+"""Tests that the CLI explains a rejection by a node of an older version."""
 
 import pytest
 
@@ -19,16 +19,16 @@ def own_version(monkeypatch):
     monkeypatch.setattr(older_node_hints, "read_installed_version", lambda: "0.10.0")
 
 
-def refuse():
+def raise_forbidden():
     raise ApiError(403, "forbidden", "cluster:read is required")
 
 
 @pytest.mark.parametrize("error", REJECTIONS, ids=str)
-def test_only_an_older_node_is_blamed(error):
+def test_the_version_hint_appears_only_for_an_older_node(error):
     assert "node n1 runs version 0.9.0" in explain_older_node(error, lambda: ("n1", "0.9.0"))
     for version in ("0.10.0", "0.10.1", "1.0.0"):
         assert explain_older_node(error, lambda version=version: ("n1", version)) is None
-    assert explain_older_node(error, refuse) is None
+    assert explain_older_node(error, raise_forbidden) is None
 
 
 def test_other_errors_cause_no_version_request():

@@ -1,4 +1,4 @@
-"""The command line needs nothing that macOS or Windows lack.
+"""Tests that the CLI uses no API that is unavailable on macOS or Windows.
 
 tests/integration/test_guide_laptop.py uses it on a cluster that way.
 """
@@ -104,7 +104,7 @@ def exits_early_on(statements: list[ast.stmt], system: str) -> bool:
     )
 
 
-def walk(nodes: Iterable[ast.AST], system: str, skipped: Iterable[str] = ()) -> Iterator[ast.AST]:
+def walk_reachable_code(nodes: Iterable[ast.AST], system: str, skipped: Iterable[str] = ()) -> Iterator[ast.AST]:
     """Yield the code that may run on `system`, without annotations and the functions `skipped`."""
     for node in nodes:
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and node.name in skipped:
@@ -118,7 +118,7 @@ def walk(nodes: Iterable[ast.AST], system: str, skipped: Iterable[str] = ()) -> 
             fields = {name: fields[name] for name in {None: fields, True: ["body"], False: ["orelse"]}[value]}
         for field in fields.values():
             inner = field if isinstance(field, list) else [field]
-            yield from walk((each for each in inner if isinstance(each, ast.AST)), system, skipped)
+            yield from walk_reachable_code((each for each in inner if isinstance(each, ast.AST)), system, skipped)
         if isinstance(node, ast.stmt) and exits_early_on([node], system):
             return
 
@@ -132,7 +132,7 @@ def list_imports(node: ast.AST, package: str) -> list[str]:
     return [alias.name for alias in node.names] if isinstance(node, ast.Import) else []
 
 
-def find_lacking(node: ast.AST, system: str) -> list[str]:
+def find_unavailable_apis(node: ast.AST, system: str) -> list[str]:
     if not isinstance(node, ast.Import | ast.ImportFrom | ast.Attribute):
         return []
     names = list_imports(node, "")
@@ -155,13 +155,17 @@ def read_code(system: str) -> dict[str, list[ast.AST]]:
     code: dict[str, list[ast.AST]] = {}
     for module in waiting:
         if module not in code and (file := find_file(module)) is not None:
-            code[module] = list(walk(ast.parse(file.read_text()).body, system, NOT_CALLED.get(module, ())))
+            code[module] = list(
+                walk_reachable_code(ast.parse(file.read_text()).body, system, NOT_CALLED.get(module, ()))
+            )
             package = module if file.stem == "__init__" else module.rpartition(".")[0]
             waiting += [package, *(name for node in code[module] for name in list_imports(node, package))]
     return code
 
 
-def run(*arguments: str, folder: Path, stdin: bytes = b"", **variables: str) -> subprocess.CompletedProcess[bytes]:
+def run_subprocess(
+    *arguments: str, folder: Path, stdin: bytes = b"", **variables: str
+) -> subprocess.CompletedProcess[bytes]:
     environment = {**clean_environment(), "HOME": str(folder), "PYTHONPATH": str(ROOT), **variables}
     command = [sys.executable, *arguments]
     return subprocess.run(command, cwd=folder, env=environment, input=stdin, capture_output=True, timeout=120)
@@ -181,7 +185,7 @@ def test_no_code_uses_apis_missing_on_other_operating_systems(system: str) -> No
         for module, nodes in code.items()
         if not module.startswith(ONLY_IMPORTED)
         for node in nodes
-        for name in find_lacking(node, system)
+        for name in find_unavailable_apis(node, system)
     ]
     assert not found, "\n".join(found)
 
@@ -205,7 +209,11 @@ def test_each_exempted_function_exists() -> None:
 )
 def test_the_check_detects_unavailable_apis(code: str, on_macos: list[str], on_windows: list[str]) -> None:
     for system, expected in zip(SYSTEMS, (on_macos, on_windows), strict=True):
-        assert [name for node in walk(ast.parse(code).body, system) for name in find_lacking(node, system)] == expected
+        assert [
+            name
+            for node in walk_reachable_code(ast.parse(code).body, system)
+            for name in find_unavailable_apis(node, system)
+        ] == expected
 
 
 @pytest.mark.slow
@@ -223,7 +231,7 @@ def show(command):
         show(inner)
 show(sys.modules["hivemind.cli.main"].cli)
 """
-    done = run("-c", program, folder=tmp_path, stdin=" ".join(read_code(system)).encode())
+    done = run_subprocess("-c", program, folder=tmp_path, stdin=" ".join(read_code(system)).encode())
     assert done.returncode == 0, done.stderr.decode()
     assert len(done.stdout.splitlines()) > 300
 
@@ -242,7 +250,7 @@ def test_a_node_only_command_fails_with_one_line(command: str, monkeypatch: pyte
 @pytest.mark.slow
 def test_a_pipe_on_windows_gets_utf_8(tmp_path: Path) -> None:
     arguments = ("-m", "tests.support.other_systems", "win32", "help", "laptop")
-    done = run(*arguments, folder=tmp_path, PYTHONIOENCODING="cp1252")
+    done = run_subprocess(*arguments, folder=tmp_path, PYTHONIOENCODING="cp1252")
     assert "…" in done.stdout.decode(), done.stderr
 
 

@@ -1,4 +1,4 @@
-"""Tables and details for people, wrapped to the width of the terminal."""
+"""Tests human-readable tables and details, wrapped to the terminal width."""
 
 from __future__ import annotations
 

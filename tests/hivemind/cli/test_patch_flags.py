@@ -1,4 +1,4 @@
-"""The flags of `hivemind set` change only the fields that they name."""
+"""Tests that the flags of `hivemind set` change only the specified fields."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ CURRENT = {
 _OF_THE_COMMAND = ("name", "stack", "detach", "timeout", "server", "token", "context", "namespace", "output")
 
 
-def read(flags):
+def parse_flags(flags):
     options = set_fields.make_context("set", ["web", *shlex.split(flags)]).params
     return make_service_change(
         CURRENT, **{name: value for name, value in options.items() if name not in _OF_THE_COMMAND}
@@ -54,11 +54,13 @@ def test_set_has_the_flags_of_app_update():
     ],
 )
 def test_flags_become_a_patch(flags, patch):
-    assert read(flags) == {"patch": patch}
+    assert parse_flags(flags) == {"patch": patch}
 
 
 def test_domains_keep_their_access_rules_and_redirects_get_a_scheme():
-    change = read("--domain example.com=81 --redirect www.example.com=example.com --redirect http://a.test=b.test/x")
+    change = parse_flags(
+        "--domain example.com=81 --redirect www.example.com=example.com --redirect http://a.test=b.test/x"
+    )
     assert change["routes"][0] == CURRENT["routes"][0] | {"port": 81}
     assert [each["redirect"] for each in change["routes"][1:]] == ["https://example.com", "http://b.test/x"]
 
@@ -76,5 +78,5 @@ def test_domains_keep_their_access_rules_and_redirects_get_a_scheme():
 )
 def test_bad_flags_name_the_field(flags, message):
     with pytest.raises(click.UsageError) as error:
-        read(flags)
+        parse_flags(flags)
     assert message in error.value.message

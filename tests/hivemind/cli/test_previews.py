@@ -1,4 +1,4 @@
-"""The commands for previews, against the real API."""
+"""Tests the CLI commands for previews, against the real API."""
 
 from __future__ import annotations
 

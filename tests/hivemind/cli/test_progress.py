@@ -1,4 +1,4 @@
-"""What a wait prints without a terminal."""
+"""Tests the progress output of waiting commands without a terminal."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ async def test_progress_shows_the_command_that_a_deployment_waits_for(capsys: py
     assert "; `hivemind deployment promote d1` continues\n" in capsys.readouterr().err
 
 
-def test_a_pull_that_has_ended_still_counts() -> None:
+def test_finished_pulls_still_count_in_the_total_progress() -> None:
     first, second = ({"node_id": node, "image": "web:1", "current": 10, "total": 50} for node in ("n1", "n2"))
     sizes: dict[tuple[str, str], int] = {}
     assert sum_pull_progress([first, second], sizes) == (20, 100)

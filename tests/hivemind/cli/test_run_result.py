@@ -1,4 +1,4 @@
-"""The CLI's last line about a pipeline run."""
+"""Tests the CLI's result line for a pipeline run."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`-n` applies to a bare name also if another name of the command has a namespace of its own."""
+"""Tests that `-n` applies to an unqualified name even if another argument includes its own namespace."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def test_every_command_with_two_name_arguments_is_classified() -> None:
         ("nightly", "", None, "copy/nightly"),
     ],
 )
-def test_each_request_names_the_schedule_that_the_user_means(
+def test_each_request_targets_the_schedule_in_the_intended_namespace(
     monkeypatch: pytest.MonkeyPatch, command: str, schedule: str, flag: str, variable: str | None, meant: str
 ) -> None:
     named = set()

@@ -1,4 +1,4 @@
-"""What the command line sends as the value of a secret."""
+"""Tests how the CLI reads and sends secret values."""
 
 from __future__ import annotations
 

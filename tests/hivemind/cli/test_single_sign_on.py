@@ -1,4 +1,7 @@
-"""`hivemind login --sso` between a cluster and a browser. tests/dashboard/test_single_sign_on.py has the real ones."""
+"""Tests `hivemind login --sso` with a fake cluster and browser.
+
+tests/dashboard/test_single_sign_on.py uses real ones.
+"""
 
 from __future__ import annotations
 

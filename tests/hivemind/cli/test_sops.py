@@ -1,4 +1,4 @@
-"""Encrypted files. `sops_files` was written by sops 3.13.1; tests marked `sops` run it."""
+"""Tests reading SOPS-encrypted files. `sops_files` was written by sops 3.13.1; tests marked `sops` run that program."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def project(tmp_path):
     return tmp_path
 
 
-def read(folder, environment=KEY):
+def load_project(folder, environment=KEY):
     return read_project("shop", [folder / "compose.yaml"], (), (), report=print_event, environment=environment)[
         0
     ].document
@@ -46,7 +46,7 @@ def read(folder, environment=KEY):
 def test_a_project_gets_the_decrypted_values(project, newline):
     for name in (".env", "app.env", "password.txt"):
         (project / name).write_bytes((project / name).read_bytes().replace(b"\n", newline))
-    document = read(project)
+    document = load_project(project)
     expected = {"A": "b c", "Q": "x y", "E": "", "N_unencrypted": "1", "M": "a\\nb", "TWICE": "b cb c"}
     assert document["services"]["web"]["environment"] == expected
     assert document["secrets"]["password"]["content"] == "pw\n"
@@ -73,7 +73,7 @@ def test_no_file_is_deployed_without_its_key(project, name, environment, reason)
     for other in {".env", "app.env", "password.txt"} - {name}:
         (project / other).write_text("A=1")
     with pytest.raises(InvalidInput, match=reason):
-        read(project, environment)
+        load_project(project, environment)
 
 
 @pytest.mark.parametrize("name", ["app.env", "values.yaml", "password.txt", "settings.ini"])

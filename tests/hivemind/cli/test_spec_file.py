@@ -1,4 +1,4 @@
-"""Specs in files, with the encodings and short forms that users write."""
+"""Tests reading spec files in various encodings and with short syntax."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ ENV = {
 SPEC = {"name": "web", "env": ENV, "resources": {"cpu": 0.5}, "replicas": 2}
 
 
-def read(folder: Path, content: str | bytes) -> dict[str, Any]:
+def read_spec_file(folder: Path, content: str | bytes) -> dict[str, Any]:
     file = folder / "spec.yaml"
     file.write_bytes(content if isinstance(content, bytes) else content.encode())
     return expand_short_forms(read_body(file))
@@ -51,14 +51,19 @@ def read(folder: Path, content: str | bytes) -> dict[str, Any]:
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("line_end", ["\n", "\r\n"])
 def test_the_environment_keeps_its_text_in_all_encodings(tmp_path: Path, encoding: str, line_end: str) -> None:
-    assert read(tmp_path, NUMBERS.replace("\n", line_end).encode(encoding)) == SPEC
+    assert read_spec_file(tmp_path, NUMBERS.replace("\n", line_end).encode(encoding)) == SPEC
 
 
 def test_json_may_have_tabs_escaped_pairs_and_numbers(tmp_path: Path) -> None:
     content = '{\n\t"name": "web",\n\t"env": {"A": "\\ud83d\\ude00", "B": 1.10, "C": true, "D": 8080, "E": null},'
     content += '\n\t"resources": {"cpu": 5e-2}, "replicas": 2}'
     expected = {"A": "😀", "B": "1.10", "C": "true", "D": "8080", "E": ""}
-    assert read(tmp_path, content) == {"name": "web", "env": expected, "resources": {"cpu": 0.05}, "replicas": 2}
+    assert read_spec_file(tmp_path, content) == {
+        "name": "web",
+        "env": expected,
+        "resources": {"cpu": 0.05},
+        "replicas": 2,
+    }
 
 
 def test_short_syntax_is_parsed_like_docker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -75,7 +80,7 @@ env: ["A=1", "B=two words", "C=a=b", "D=", FROM_HERE, NOT_HERE]
 labels: [tier=front]
 restart: unless-stopped
 """
-    assert read(tmp_path, content) == {
+    assert read_spec_file(tmp_path, content) == {
         "ports": [
             {"container_port": 80, "host_port": 18088},
             {"container_port": 443},
@@ -125,7 +130,7 @@ def test_timestamps_stay_strings(tmp_path: Path, time: str) -> None:
 
 def test_anchors_and_merges_work(tmp_path: Path) -> None:
     content = "x: &common {A: 1, B: 2}\nenv:\n  <<: *common\n  B: 03\n"
-    assert read(tmp_path, content)["env"] == {"A": "1", "B": "03"}
+    assert read_spec_file(tmp_path, content)["env"] == {"A": "1", "B": "03"}
 
 
 @pytest.mark.parametrize(
@@ -149,7 +154,7 @@ def test_anchors_and_merges_work(tmp_path: Path) -> None:
 )
 def test_an_error_names_the_malformed_part(tmp_path: Path, content: str | bytes, message: str) -> None:
     with pytest.raises(click.UsageError) as refused:
-        read(tmp_path, content)
+        read_spec_file(tmp_path, content)
     assert message in refused.value.message
 
 
@@ -166,7 +171,9 @@ def test_a_domain_keeps_the_other_settings_of_its_route() -> None:
 
 
 def test_enum_values_stay_strings(tmp_path: Path) -> None:
-    assert read(tmp_path, "{tls: off, restart: no, depends_on: [{restart: no}], labels: {on: 1, 0755: 2}}") == {
+    assert read_spec_file(
+        tmp_path, "{tls: off, restart: no, depends_on: [{restart: no}], labels: {on: 1, 0755: 2}}"
+    ) == {
         "labels": {"on": "1", "0755": "2"},
         "tls": "off",
         "restart": {"policy": "no"},

@@ -1,4 +1,4 @@
-"""Images that `hivemind stack` builds."""
+"""Tests the image builds of `hivemind stack`."""
 
 from __future__ import annotations
 
@@ -87,30 +87,34 @@ def git(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[GitServer]:
         yield server
 
 
-def inline(dockerfile: str, **keys: Any) -> dict[str, Any]:
+def make_inline_build(dockerfile: str, **keys: Any) -> dict[str, Any]:
     return {"build": {"context": "empty", "dockerfile_inline": dockerfile.replace("$", "$$"), **keys}}
 
 
 @pytest.mark.parametrize(
     "app",
     [
-        inline("FROM shop-base"),
-        inline("FROM docker.io/library/shop-base:latest AS a\nFROM a"),
-        inline("FROM base:stable"),
-        inline("ARG B=other\nFROM ${B}", args={"B": "shop-base"}),
-        inline("FROM scratch\nCOPY --from=shop-base /a /a"),
-        inline("FROM shop-base\nRUN python <<END\nfrom os import path\nEND"),
-        inline("FROM x AS a\nRUN --mount=from=shop-base,target=/a true\nFROM y\nCOPY --from=0 /a /a"),
-        inline("FROM parent", additional_contexts={"parent": "service:base"}),
-        inline("FROM parent", additional_contexts=["parent=docker-image://shop-base"]),
+        make_inline_build("FROM shop-base"),
+        make_inline_build("FROM docker.io/library/shop-base:latest AS a\nFROM a"),
+        make_inline_build("FROM base:stable"),
+        make_inline_build("ARG B=other\nFROM ${B}", args={"B": "shop-base"}),
+        make_inline_build("FROM scratch\nCOPY --from=shop-base /a /a"),
+        make_inline_build("FROM shop-base\nRUN python <<END\nfrom os import path\nEND"),
+        make_inline_build("FROM x AS a\nRUN --mount=from=shop-base,target=/a true\nFROM y\nCOPY --from=0 /a /a"),
+        make_inline_build("FROM parent", additional_contexts={"parent": "service:base"}),
+        make_inline_build("FROM parent", additional_contexts=["parent=docker-image://shop-base"]),
     ],
 )
 def test_images_are_rebuilt_when_their_base_changes(builder: Builder, app: Any) -> None:
     def describe(release: int) -> dict[str, Any]:
-        return {"base": inline(f"FROM x:{release}", tags=["base:stable"]), "app": app, "top": inline("FROM shop-app")}
+        return {
+            "base": make_inline_build(f"FROM x:{release}", tags=["base:stable"]),
+            "app": app,
+            "top": make_inline_build("FROM shop-app"),
+        }
 
     for release, order in enumerate(permutations(describe(0))):
-        services = {**{name: describe(release)[name] for name in order}, "other": inline("FROM x")}
+        services = {**{name: describe(release)[name] for name in order}, "other": make_inline_build("FROM x")}
         assert builder.deploy(services) == ["base", "app", "top", *(["other"] if release == 0 else [])]
         assert builder.deploy(services) == []
     assert builder.deploy(services, only=["base"], again=True) == ["base"]
@@ -118,15 +122,15 @@ def test_images_are_rebuilt_when_their_base_changes(builder: Builder, app: Any) 
     assert builder.deploy(describe(9), only=["app"]) == ["base", "app"]
 
 
-def test_a_new_commit_outdates_only_the_images_that_ask_for_it(builder: Builder) -> None:
+def test_a_new_commit_rebuilds_only_the_images_that_use_the_commit(builder: Builder) -> None:
     stages = "FROM x AS worker\nFROM worker AS web\nARG COMMIT"
     services = {
-        "plain": inline("FROM x"),
-        "pinned": inline("ARG COMMIT=abc\nFROM x\nARG COMMIT"),
-        "own": inline("FROM x\nARG COMMIT", args={"COMMIT": "abc"}),
-        "worker": inline(stages, target="worker"),
-        "web": inline(stages, target="web"),
-        "based": inline("ARG COMMIT\nFROM x:${COMMIT}"),
+        "plain": make_inline_build("FROM x"),
+        "pinned": make_inline_build("ARG COMMIT=abc\nFROM x\nARG COMMIT"),
+        "own": make_inline_build("FROM x\nARG COMMIT", args={"COMMIT": "abc"}),
+        "worker": make_inline_build(stages, target="worker"),
+        "web": make_inline_build(stages, target="web"),
+        "based": make_inline_build("ARG COMMIT\nFROM x:${COMMIT}"),
     }
     assert builder.deploy(services, COMMIT="1") == list(services)
     assert builder.deploy(services, COMMIT="1") == []
@@ -134,21 +138,25 @@ def test_a_new_commit_outdates_only_the_images_that_ask_for_it(builder: Builder)
 
 
 def test_identical_builds_run_once(builder: Builder) -> None:
-    services = {"web": inline("FROM x"), "other": inline("FROM x", args=["A=1"]), "worker": inline("FROM x")}
+    services = {
+        "web": make_inline_build("FROM x"),
+        "other": make_inline_build("FROM x", args=["A=1"]),
+        "worker": make_inline_build("FROM x"),
+    }
     assert (builder.deploy(services), builder.count) == (list(services), 2)
     assert builder.deploy(services) == []
 
 
 def test_builds_run_in_dependency_order(builder: Builder) -> None:
-    first, between = inline("FROM x"), {"image": "x", "depends_on": ["b"]}
+    first, between = make_inline_build("FROM x"), {"image": "x", "depends_on": ["b"]}
     assert builder.deploy({"a": {**first, "depends_on": ["c"]}, "b": first, "c": between}) == ["b", "a"]
-    assert builder.deploy({"d": {**first, "depends_on": ["e"]}, "e": inline("FROM shop-d")}) == ["d", "e"]
+    assert builder.deploy({"d": {**first, "depends_on": ["e"]}, "e": make_inline_build("FROM shop-d")}) == ["d", "e"]
     stages = "FROM x AS f\nFROM shop-f AS g\nFROM shop-g AS h"
-    assert builder.deploy({name: inline(stages, target=name) for name in "hgf"}) == ["f", "g", "h"]
-    own_name = {"web": {**inline("FROM nginx"), "image": "nginx"}}
+    assert builder.deploy({name: make_inline_build(stages, target=name) for name in "hgf"}) == ["f", "g", "h"]
+    own_name = {"web": {**make_inline_build("FROM nginx"), "image": "nginx"}}
     assert (builder.deploy(own_name), builder.deploy(own_name)) == (["web"], [])
     with pytest.raises(InvalidInput, match="build on each other: i on shop-j:latest, j on shop-i:latest"):
-        builder.deploy({"i": inline("FROM shop-j"), "j": inline("FROM shop-i")})
+        builder.deploy({"i": make_inline_build("FROM shop-j"), "j": make_inline_build("FROM shop-i")})
 
 
 def test_named_contexts_replace_only_images(builder: Builder) -> None:
@@ -156,11 +164,13 @@ def test_named_contexts_replace_only_images(builder: Builder) -> None:
         "ARG A=base\nFROM --platform=linux/amd64 \\\n {0} AS a\r\nfrom {1}\nCOPY --from={0} /base /base\n"
         "RUN --mount=type=bind,from={0},target=/base python <<END\nfrom base import a\nEND\nCOPY --from=a /a /a\n"
     )
-    builder.deploy({"app": inline(text.format("base", "$A"), additional_contexts={"base": "docker-image://b:1"})})
+    builder.deploy(
+        {"app": make_inline_build(text.format("base", "$A"), additional_contexts={"base": "docker-image://b:1"})}
+    )
     assert builder.dockerfiles["shop-app"] == text.format("b:1", "b:1")
     for value, reason in (("../missing", "there is no directory"), ("service:none", "there is no service 'none'")):
         with pytest.raises(InvalidInput, match=f"services.app.build.additional_contexts.base: {reason}"):
-            builder.deploy({"app": inline("FROM base", additional_contexts={"base": value})})
+            builder.deploy({"app": make_inline_build("FROM base", additional_contexts={"base": value})})
 
 
 @pytest.mark.soak

@@ -1,4 +1,4 @@
-"""The files of a compose project, and those of its folders in new volumes."""
+"""Tests finding the files of a Compose project and copying its folders into new volumes."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def project(tmp_path: Path) -> Project:
     )
 
 
-async def test_only_missing_volumes_are_filled_alongside_those_of_the_same_service(
+async def test_only_missing_volumes_are_filled_on_the_node_of_the_services_other_volumes(
     project: Project, tmp_path: Path
 ) -> None:
     client: Any = FakeClient()

@@ -1,4 +1,4 @@
-"""What `stack deploy` sends is judged by the types of the released daemon."""
+"""Tests that `stack deploy` requests are valid for the types of the released daemon."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def release(tmp_path_factory):
 
 
 @pytest.fixture
-def node(monkeypatch, release):
+def released_node(monkeypatch, release):
     """Stands for the client of a released node, and records what that would accept or refuse."""
 
     def load(name):
@@ -78,7 +78,7 @@ def write_project(folder, volumes, mode=0o644):
     return folder / "compose.yaml"
 
 
-async def deploy(node, file):
+async def deploy_and_count_requests(node, file):
     """Return the number of requests."""
     project, source = read_project(None, [file], (), (), report=print_event)
     node.bodies.clear()
@@ -87,20 +87,25 @@ async def deploy(node, file):
 
 
 @pytest.mark.slow
-async def test_new_fields_are_sent_only_when_set_and_dropped_if_rejected(node, tmp_path, capsys):
+async def test_new_fields_are_sent_only_when_set_and_dropped_if_rejected(released_node, tmp_path, capsys):
     for source, suffix, mode in product(SOURCES, (":ro", ""), (0o644, 0o664, 0o600)):
         is_writable_file = source in ("./a.conf", "./run.sh") and not suffix
-        requests = await deploy(node, write_project(tmp_path, [f"{source}:/mounted{suffix}"], mode))
+        requests = await deploy_and_count_requests(
+            released_node, write_project(tmp_path, [f"{source}:/mounted{suffix}"], mode)
+        )
         assert requests == (2 if is_writable_file or mode != 0o644 else 1), (source, suffix, mode)
         assert ("read-only until the nodes are upgraded" in capsys.readouterr().err) is is_writable_file
 
 
-async def test_the_owner_of_world_readable_files_is_not_sent(node, tmp_path, monkeypatch):
+async def test_the_owner_of_world_readable_files_is_not_sent(released_node, tmp_path, monkeypatch):
     def read_access(path):
         return FileAccess(mode=f"0{path.stat().st_mode & 0o777:o}", uid=1000, gid=1000)
 
     monkeypatch.setattr("api.formats.compose.loader.source_files.read_mode_and_owner", read_access)
-    assert await deploy(node, write_project(tmp_path, ["./a.conf:/a:ro", "./site:/site:ro"])) == 1
+    assert (
+        await deploy_and_count_requests(released_node, write_project(tmp_path, ["./a.conf:/a:ro", "./site:/site:ro"]))
+        == 1
+    )
 
 
 @pytest.mark.soak

@@ -1,4 +1,4 @@
-"""Which services of a compose project are deployed."""
+"""Tests the selection of Compose services to deploy."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Frequent commands import only what they need: libraries take longer to import than a request takes."""
+"""Tests that frequent commands import few modules, because imports take longer than a request."""
 
 from __future__ import annotations
 
@@ -91,7 +91,7 @@ def test_frequent_commands_import_little(command: str, server: str, tmp_path: Pa
 
 
 @pytest.mark.slow
-def test_a_full_disk_is_an_error_of_one_line(server: str, tmp_path: Path) -> None:
+def test_a_full_disk_gives_a_one_line_error(server: str, tmp_path: Path) -> None:
     with Path("/dev/full").open("w") as full:
         environment = {"HIVEMIND_SERVER": server, "HOME": str(tmp_path)}
         argv = [sys.executable, "-m", "hivemind", "ps"]

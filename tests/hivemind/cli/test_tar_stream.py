@@ -1,4 +1,4 @@
-"""Archives of `hivemind cp`: from this machine's files and back, under other names."""
+"""Tests packing, renaming and unpacking the tar archives of `hivemind cp`."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def open_archive(pieces: Iterable[bytes]) -> tuple[tarfile.TarFile, tarfile.TarI
     return archive, root
 
 
-def tree(folder: Path) -> dict[str, object]:
+def read_tree(folder: Path) -> dict[str, object]:
     """The files below `folder`: their contents, or the targets of links."""
     return {
         path.relative_to(folder).as_posix(): os.readlink(path) if path.is_symlink() else path.read_bytes()
@@ -54,7 +54,7 @@ def test_a_directory_keeps_its_files_modes_and_links(source: Path, tmp_path: Pat
     archive, root = open_archive(tar_stream.repack_with_renamed_root(archive, root, "between"))
     tar_stream.unpack(archive, root, name, target)
     made = target / name
-    assert {key: value for key, value in tree(made).items() if not key.startswith("copy/")} == tree(source)
+    assert {key: value for key, value in read_tree(made).items() if not key.startswith("copy/")} == read_tree(source)
     assert (made / "a").samefile(made / "same")
     assert (made / "a").stat().st_mode == (source / "a").stat().st_mode
     assert (made / "locked").stat().st_mode & 0o777 == 0o555
@@ -65,7 +65,7 @@ def test_a_single_file_and_a_followed_link_are_archived(source: Path, tmp_path: 
     for follow, expected in ((False, "a"), (True, b"x" * 700_000)):
         archive, root = open_archive(tar_stream.pack(source / "link", "c", follow=follow))
         tar_stream.unpack(archive, root, "c", tmp_path)
-        assert tree(tmp_path)["c"] == expected
+        assert read_tree(tmp_path)["c"] == expected
 
 
 def make_malicious_archive(*members: tuple[str, bytes, str]) -> Iterable[bytes]:

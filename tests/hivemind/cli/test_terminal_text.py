@@ -1,4 +1,4 @@
-"""No text of others controls the terminal, whichever command prints it."""
+"""Tests that untrusted text cannot send control sequences to the terminal."""
 
 import io
 import os

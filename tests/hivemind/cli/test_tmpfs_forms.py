@@ -1,4 +1,4 @@
-"""The command line and compose files read the options of a tmpfs alike."""
+"""Tests that the CLI and Compose files parse tmpfs options in the same way."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every command that takes a command line reads its own flags, ``--`` and that line in the same way."""
+"""Tests that all commands with a trailing command line parse flags and ``--`` in the same way."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def find_command(path):
     return command
 
 
-def parse(command, words, **outer):
+def parse_namespace_and_command(command, words, **outer):
     values = command.make_context("test", words.split(), obj=outer).params
     return values["namespace"], " ".join(values.get("command") or values["args"])
 
@@ -36,7 +36,10 @@ def test_a_namespace_and_a_delimiter_may_follow_the_target():
         if arguments and arguments[-1].nargs == -1 and arguments[-1].name in ("args", "command"):
             target = " web" * len(arguments[1:])
             for words in (f"{target} -n shop --", f"-n shop {target} --"):
-                assert parse(command, f"{words} head -n 5 -- file") == ("shop", "head -n 5 -- file"), path
+                assert parse_namespace_and_command(command, f"{words} head -n 5 -- file") == (
+                    "shop",
+                    "head -n 5 -- file",
+                ), path
             checked.add(path)
     assert checked >= {"run", "exec", "set", "stack run", "app update", "job create"}
 
@@ -61,8 +64,8 @@ def test_a_namespace_and_a_delimiter_may_follow_the_target():
     ],
 )
 def test_a_service_command_keeps_the_flags_of_its_entrypoint(path, words, expected):
-    assert parse(find_command(path), words) == expected
+    assert parse_namespace_and_command(find_command(path), words) == expected
 
 
 def test_a_namespace_before_the_command_name_counts_as_given():
-    assert parse(find_command("stack run"), "web -n 5", namespace="shop") == (None, "-n 5")
+    assert parse_namespace_and_command(find_command("stack run"), "web -n 5", namespace="shop") == (None, "-n 5")

@@ -1,4 +1,4 @@
-"""`hivemind usage` against the real API."""
+"""Tests `hivemind usage` against the real API."""
 
 from __future__ import annotations
 

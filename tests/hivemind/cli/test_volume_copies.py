@@ -1,4 +1,4 @@
-"""The commands for copies of volumes, against the real API."""
+"""Tests the CLI commands for replicated volumes, against the real API."""
 
 from __future__ import annotations
 
@@ -218,7 +218,7 @@ async def test_data_loss_prompts_for_confirmation_only_when_interactive(
     assert (done.exit_code, "[y/N]" in done.output, is_changed()) == (0, False, True), done.output
 
 
-def test_a_lossless_failover_gives_the_lag_only_for_other_files() -> None:
+def test_a_lossless_database_failover_reports_data_loss_only_for_other_files() -> None:
     last = {"former_node_id": "n3", "data_at": "2025-06-15T15:06:39Z", "lag_s": 2.0, "most_lost_s": 11.0}
     assert describe_failover_data_loss({**last, "lossless_databases": ["db"]}) == (
         "database db lost no acknowledged commit; any other files are as of 2025-06-15T15:06:39Z (up to 11s behind)"
@@ -247,7 +247,7 @@ async def test_an_update_waits_for_its_replica(world: Any, hivemind: Any, monkey
 
 async def test_a_manual_backup_follows_the_automatic_first_one(world: Any, hivemind: Any, monkeypatch: Any) -> None:
     await world.fill("data")
-    await world.do(CreateBackupSchedule(test_volume_backup.spec(volume="data"), run_now=True))
+    await world.do(CreateBackupSchedule(test_volume_backup.make_backup_spec(volume="data"), run_now=True))
     await world.do(TriggerBackup("nightly"))
 
     async def end_first(look: Any) -> None:

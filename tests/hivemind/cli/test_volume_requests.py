@@ -1,4 +1,4 @@
-"""Commands that copy the data of volumes wait for the end."""
+"""Tests that commands that copy volume data wait for completion."""
 
 from __future__ import annotations
 

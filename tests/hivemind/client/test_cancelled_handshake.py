@@ -1,4 +1,4 @@
-"""A request that is cancelled during its TLS handshake."""
+"""Tests cancelling a request during its TLS handshake."""
 
 from functools import partial
 

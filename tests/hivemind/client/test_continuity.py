@@ -1,4 +1,4 @@
-"""Clients prefer a current node, and those of a command wait through outages."""
+"""Tests that clients prefer an up-to-date node, and that CLI clients wait through outages."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from hivemind.client.multiplexed import CONTENT_TYPE
 REFUSED = httpx2.ConnectError("refused")
 
 
-def respond(status=200, *, index=5, leader="a", headers=None):
+def make_response(status=200, *, index=5, leader="a", headers=None):
     headers = {"X-Hivemind-Index": str(index), "X-Hivemind-Leader": leader, **(headers or {})}
     return httpx2.Response(status, json={"success": status == 200, "data": index}, headers=headers)
 
@@ -42,25 +42,28 @@ class ScriptedServer(SyncClient):
 
 @pytest.mark.parametrize("status", [200, 401, 404, 503])
 def test_an_up_to_date_node_is_preferred(status):
-    client = ScriptedServer(respond(status, leader=""), REFUSED, respond(index=9), hosts="abc")
+    client = ScriptedServer(make_response(status, leader=""), REFUSED, make_response(index=9), hosts="abc")
     assert (client.get("/apps"), client.server) == (9, "http://c")
 
 
 def test_stale_reads_remain_available():
     remarks = []
     assert (
-        ScriptedServer(respond(leader=""), hosts="ab", continuity=Continuity(remarks.append))
+        ScriptedServer(make_response(leader=""), hosts="ab", continuity=Continuity(remarks.append))
         .request("GET", "/apps")
         .stale
     )
     assert remarks == ["warning: http://a has no leader, so its state may be stale"]
     with pytest.raises(ApiError) as missing:
-        ScriptedServer(respond(404, leader=""), hosts="ab").get("/apps/web")
+        ScriptedServer(make_response(404, leader=""), hosts="ab").get("/apps/web")
     assert missing.value.stale
 
 
 def test_a_stale_node_cannot_refuse_a_write_that_may_have_succeeded():
-    assert ScriptedServer(httpx2.ReadError("reset"), respond(404, leader=""), respond()).delete("/apps/web") == 5
+    assert (
+        ScriptedServer(httpx2.ReadError("reset"), make_response(404, leader=""), make_response()).delete("/apps/web")
+        == 5
+    )
 
 
 @pytest.mark.parametrize(
@@ -69,20 +72,22 @@ def test_a_stale_node_cannot_refuse_a_write_that_may_have_succeeded():
         REFUSED,
         httpx2.ReadTimeout("frozen"),
         httpx2.Response(502, text="from a proxy"),
-        respond(429, headers={"Retry-After": "12", "X-RateLimit-Remaining": "0"}),
-        respond(404, leader=""),
-        respond(leader=""),
-        respond(index=4),
+        make_response(429, headers={"Retry-After": "12", "X-RateLimit-Remaining": "0"}),
+        make_response(404, leader=""),
+        make_response(leader=""),
+        make_response(index=4),
     ],
 )
 def test_a_command_waits_and_prints_one_notice(setback):
     remarks = []
-    client = ScriptedServer(respond(), *[setback] * 20, respond(index=9), continuity=Continuity(remarks.append))
+    client = ScriptedServer(
+        make_response(), *[setback] * 20, make_response(index=9), continuity=Continuity(remarks.append)
+    )
     assert ([client.get("/apps"), client.get("/apps")], len(remarks)) == ([5, 9], 1)
 
 
 def test_a_command_times_out_and_does_not_wait_twice():
-    client = ScriptedServer(respond(), REFUSED, continuity=Continuity(print))
+    client = ScriptedServer(make_response(), REFUSED, continuity=Continuity(print))
     client.get("/apps")
     for _ in range(2):
         with pytest.raises(ServerUnreachable):
@@ -91,18 +96,18 @@ def test_a_command_times_out_and_does_not_wait_twice():
 
 
 def test_a_lockout_is_not_retried():
-    locked = respond(429, headers={"Retry-After": "60", "X-RateLimit-Remaining": "90"})
+    locked = make_response(429, headers={"Retry-After": "60", "X-RateLimit-Remaining": "90"})
     with pytest.raises(ApiError):
-        ScriptedServer(locked, respond(), continuity=Continuity(print)).post("/auth/login")
+        ScriptedServer(locked, make_response(), continuity=Continuity(print)).post("/auth/login")
 
 
 def test_a_command_moves_to_a_saved_node_and_stays_there():
     continuity = Continuity(print, lambda: ["http://b"])
-    client = ScriptedServer(respond(), REFUSED, respond(), continuity=continuity)
+    client = ScriptedServer(make_response(), REFUSED, make_response(), continuity=continuity)
     client.get("/apps")
     client.post("/scale")
     assert client.sent[1].headers["Idempotency-Key"] == client.sent[-1].headers["Idempotency-Key"]
-    assert ScriptedServer(respond(), continuity=continuity).server == "http://b"
+    assert ScriptedServer(make_response(), continuity=continuity).server == "http://b"
 
 
 def test_every_command_gets_its_clients_from_the_session():
@@ -119,7 +124,7 @@ def test_every_command_gets_its_clients_from_the_session():
     }
 
 
-def frame(channel, payload):
+def make_log_frame(channel, payload):
     return bytes([channel, 0, 0, 0, 0, 0, 0, len(payload)]) + payload
 
 
@@ -127,17 +132,17 @@ def send_log(*frames):
     return httpx2.Response(200, content=b"".join(frames), headers={"Content-Type": CONTENT_TYPE})
 
 
-BEGIN = frame(4, b'{"cursor":{"":0}}')
+BEGIN = make_log_frame(4, b'{"cursor":{"":0}}')
 BATCHES = [
-    frame(1, b"one\n") + frame(4, b'{"cursor":{"":1}}'),
-    frame(2, b"two\n") + frame(4, b'{"cursor":{},"end":true}'),
+    make_log_frame(1, b"one\n") + make_log_frame(4, b'{"cursor":{"":1}}'),
+    make_log_frame(2, b"two\n") + make_log_frame(4, b'{"cursor":{},"end":true}'),
 ]
 
 
 def test_a_log_is_resumed_wherever_it_breaks():
     def resume(request):
         return send_log(
-            frame(4, b'{"cursor":{}}'), *BATCHES[json.loads(request.headers["X-Hivemind-Log-Cursor"])[""] :]
+            make_log_frame(4, b'{"cursor":{}}'), *BATCHES[json.loads(request.headers["X-Hivemind-Log-Cursor"])[""] :]
         )
 
     whole, client = b"".join(BATCHES), ScriptedServer(hosts="ab")
@@ -148,6 +153,6 @@ def test_a_log_is_resumed_wherever_it_breaks():
 
 
 def test_an_older_node_does_not_repeat_a_log():
-    client = ScriptedServer(send_log(BEGIN, BATCHES[0]), send_log(frame(1, b"one\n")))
+    client = ScriptedServer(send_log(BEGIN, BATCHES[0]), send_log(make_log_frame(1, b"one\n")))
     with pytest.raises(UnexpectedAnswer, match="too old"), client.follow_logs("c") as lines:
         list(lines)

@@ -1,4 +1,4 @@
-"""Leaving `open_exec` while the server still sends."""
+"""Tests closing `open_exec` while the server is still sending."""
 
 import gc
 from contextlib import suppress

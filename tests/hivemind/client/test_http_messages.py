@@ -1,4 +1,4 @@
-"""Requests and answers are the same as with h11, which httpx uses."""
+"""Tests that the client's HTTP encoding and parsing match h11, which httpx uses."""
 
 from __future__ import annotations
 

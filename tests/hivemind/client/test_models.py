@@ -1,4 +1,4 @@
-"""The models decode every response that the server's types allow, including those of rare states."""
+"""Tests that the client models decode every response that the server's types allow."""
 
 import pytest
 

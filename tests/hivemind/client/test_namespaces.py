@@ -1,4 +1,4 @@
-"""How a client says the namespace of the names in a request."""
+"""Tests how the client sends the namespace of a request."""
 
 from __future__ import annotations
 

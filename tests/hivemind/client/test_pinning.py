@@ -1,4 +1,4 @@
-"""Clients that pin a cluster's CA send requests only to its nodes, and only by TLS."""
+"""Tests that clients with a pinned CA send requests only to the cluster's nodes, and only over TLS."""
 
 from __future__ import annotations
 
@@ -23,17 +23,17 @@ from tests.support.tls_servers import DATA, make_ca, server_context, serving
 CA = make_ca()
 
 
-def by_plain(servers: Sequence[str]) -> object:
+def request_with_plain_client(servers: Sequence[str]) -> object:
     with PlainClient(*servers, ca=CA.certificate_pem) as client:
         return finished(client.get("/cluster"))
 
 
-def by_sync(servers: Sequence[str]) -> object:
+def request_with_sync_client(servers: Sequence[str]) -> object:
     with SyncClient(*servers, ca=CA.certificate_pem) as client:
         return client.get("/cluster")
 
 
-def by_async(servers: Sequence[str]) -> object:
+def request_with_async_client(servers: Sequence[str]) -> object:
     async def get() -> object:
         async with Client(*servers, ca=CA.certificate_pem) as client:
             return await client.get("/cluster")
@@ -41,7 +41,7 @@ def by_async(servers: Sequence[str]) -> object:
     return trio.run(get)
 
 
-def by_events(servers: Sequence[str]) -> None:
+def request_events(servers: Sequence[str]) -> None:
     async def first() -> None:
         async with aclosing(follow(servers[0], None, {}, None, ca=CA.certificate_pem)) as events:
             await anext(events)
@@ -49,7 +49,7 @@ def by_events(servers: Sequence[str]) -> None:
     trio.run(first)
 
 
-def by_exec(servers: Sequence[str]) -> None:
+def request_exec(servers: Sequence[str]) -> None:
     async def run() -> None:
         async with open_exec(servers, None, "web-1", ["true"], ca=CA.certificate_pem):
             pytest.fail("connected")
@@ -57,7 +57,7 @@ def by_exec(servers: Sequence[str]) -> None:
     trio.run(run)
 
 
-def by_port(servers: Sequence[str]) -> None:
+def request_port_forward(servers: Sequence[str]) -> None:
     async def run() -> None:
         async with open_port(servers, None, "web-1", 80, ca=CA.certificate_pem):
             pytest.fail("connected")
@@ -81,7 +81,17 @@ UNTRUSTED_SERVERS: dict[str, Callable[[Path], ssl.SSLContext | None]] = {
 
 
 @pytest.mark.parametrize("stranger", UNTRUSTED_SERVERS)
-@pytest.mark.parametrize("ask", [by_plain, by_sync, by_async, by_events, by_exec, by_port])
+@pytest.mark.parametrize(
+    "ask",
+    [
+        request_with_plain_client,
+        request_with_sync_client,
+        request_with_async_client,
+        request_events,
+        request_exec,
+        request_port_forward,
+    ],
+)
 def test_no_request_reaches_a_server_with_another_certificate(
     tmp_path: Path, ask: Callable[..., object], stranger: str
 ) -> None:
@@ -91,7 +101,7 @@ def test_no_request_reaches_a_server_with_another_certificate(
         assert server.requests == []
 
 
-@pytest.mark.parametrize("ask", [by_plain, by_sync, by_async])
+@pytest.mark.parametrize("ask", [request_with_plain_client, request_with_sync_client, request_with_async_client])
 def test_failover_skips_a_server_without_tls(tmp_path: Path, ask: Callable[..., object]) -> None:
     """The node's certificate has neither its address nor its name."""
     with serving(None) as plain, serving(server_context(tmp_path, CA)) as node:
@@ -132,5 +142,5 @@ def test_no_app_can_have_the_name_of_the_api(domain: str) -> None:
     ("given", "used"),
     [("http://a:4483", "https://a:4483"), ("http://[::1]/x", "https://[::1]:80/x"), ("https://a", "https://a")],
 )
-def test_tls_uses_the_same_port(given: str, used: str) -> None:
+def test_tls_uses_the_same_port_as_plain_http(given: str, used: str) -> None:
     assert pinning.secured(given) == used

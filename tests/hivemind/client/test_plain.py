@@ -1,4 +1,4 @@
-"""The client of short commands sends what `Client` sends, and understands the same answers."""
+"""Tests that the lightweight CLI client sends the same requests and parses the same responses as `Client`."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ BAD = b'{"success": false, "error": {"code": "not_found", "message": "no"}}'
 FRAME = b"\x02\x00\x00\x00\x00\x00\x00\x03out"
 
 
-def answer(status: str = "200 OK", body: bytes = GOOD, *headers: str) -> bytes:
+def make_raw_response(status: str = "200 OK", body: bytes = GOOD, *headers: str) -> bytes:
     lines = [f"HTTP/1.1 {status}", f"Content-Length: {len(body)}", *headers, "", ""]
     return "\r\n".join(lines).encode() + body
 
 
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n%s\r\n0\r\n\r\n" % (len(GOOD), GOOD)
 BROKEN = b""
-CLOSED = answer("200 OK", GOOD, "Connection: close")
+CLOSED = make_raw_response("200 OK", GOOD, "Connection: close")
 
 
 class Server:
@@ -99,11 +99,11 @@ def run_with_async_client(work: Callable[[Any], Any], *servers: str, **settings:
     return trio.run(main)
 
 
-async def twice(client: Any) -> Any:
+async def get_twice(client: Any) -> Any:
     return await client.get("/apps", limit=3, deep=True), await client.get("/apps/web")
 
 
-async def write(client: Any) -> Any:
+async def post_deploy(client: Any) -> Any:
     return await client.post("/deploy", {"name": "ü"})
 
 
@@ -111,31 +111,38 @@ async def odd_path(client: Any) -> Any:
     return await client.get("/nodes/a b%2Fü/labels?x=1&y=[a]", z="a b")
 
 
-async def output(client: Any) -> Any:
+async def read_logs(client: Any) -> Any:
     async with client.output("/apps/web/logs", tail=3) as pieces:
         return [piece async for piece in pieces]
 
 
-async def text(client: Any) -> Any:
+async def get_metrics(client: Any) -> Any:
     return await client.raw("GET", "/metrics")
 
 
 CASES: dict[str, tuple[Callable[[Any], Any], tuple[bytes, ...]]] = {
-    "one connection for several requests": (twice, (answer(), CHUNKED)),
-    "closed after each answer": (twice, (CLOSED, CLOSED)),
-    "compressed": (text, (answer("200 OK", gzip.compress(GOOD), "Content-Encoding: gzip"),)),
-    "an interim answer": (text, (b"HTTP/1.1 102 Processing\r\n\r\n" + answer(),)),
-    "a write that is repeated": (write, (BROKEN, answer("503 Busy", BAD), answer("429 Later", BAD), answer())),
-    "a path as typed": (odd_path, (answer(),)),
-    "refused": (write, (answer("404 Not Found", BAD),)),
-    "not JSON": (write, (answer("500 Error", b"<html>"),)),
-    "output of containers": (output, (answer("200 OK", FRAME, f"Content-Type: {CONTENT_TYPE}"),)),
-    "output of older nodes": (output, (answer("200 OK", b"out", "Content-Type: text/plain"),)),
-    "output when the server is less busy": (
-        output,
-        (answer("429 Later", BAD), answer("503 Busy", BAD), answer("200 OK", FRAME, f"Content-Type: {CONTENT_TYPE}")),
+    "one connection for several requests": (get_twice, (make_raw_response(), CHUNKED)),
+    "closed after each answer": (get_twice, (CLOSED, CLOSED)),
+    "compressed": (get_metrics, (make_raw_response("200 OK", gzip.compress(GOOD), "Content-Encoding: gzip"),)),
+    "an interim answer": (get_metrics, (b"HTTP/1.1 102 Processing\r\n\r\n" + make_raw_response(),)),
+    "a write that is repeated": (
+        post_deploy,
+        (BROKEN, make_raw_response("503 Busy", BAD), make_raw_response("429 Later", BAD), make_raw_response()),
     ),
-    "refused output": (output, (answer("404 Not Found", BAD),)),
+    "a path as typed": (odd_path, (make_raw_response(),)),
+    "refused": (post_deploy, (make_raw_response("404 Not Found", BAD),)),
+    "not JSON": (post_deploy, (make_raw_response("500 Error", b"<html>"),)),
+    "output of containers": (read_logs, (make_raw_response("200 OK", FRAME, f"Content-Type: {CONTENT_TYPE}"),)),
+    "output of older nodes": (read_logs, (make_raw_response("200 OK", b"out", "Content-Type: text/plain"),)),
+    "output when the server is less busy": (
+        read_logs,
+        (
+            make_raw_response("429 Later", BAD),
+            make_raw_response("503 Busy", BAD),
+            make_raw_response("200 OK", FRAME, f"Content-Type: {CONTENT_TYPE}"),
+        ),
+    ),
+    "refused output": (read_logs, (make_raw_response("404 Not Found", BAD),)),
 }
 
 
@@ -154,18 +161,18 @@ def test_plain_and_httpx_clients_behave_the_same(case: str) -> None:
 
 
 def test_requests_fail_over_from_an_unreachable_server() -> None:
-    server = Server(answer())
+    server = Server(make_raw_response())
     with refusing_server() as gone:
         url = f"http://{gone}"
-        assert run_with_plain_client(text, url, server.url) == GOOD.decode()
+        assert run_with_plain_client(get_metrics, url, server.url) == GOOD.decode()
         with pytest.raises(ServerUnreachable, match=f"{url}: all attempts to connect to .* failed"):
-            run_with_plain_client(text, url)
+            run_with_plain_client(get_metrics, url)
 
 
 @pytest.mark.parametrize("run", [run_with_async_client, run_with_plain_client])
 def test_a_server_with_tls_closes_the_connection(run: Callable[..., Any]) -> None:
     with pytest.raises(ServerUnreachable, match=r"without sending a response\. Does it use TLS\?"):
-        run(output, Server(BROKEN).url, retry_for_s=0)
+        run(read_logs, Server(BROKEN).url, retry_for_s=0)
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""Programs that were written against the released client run unchanged."""
+"""Tests that programs written for the released client run unchanged."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ METHODS = (Path(__file__).parent / "published_methods.txt").read_text().splitlin
 @pytest.mark.parametrize("line", METHODS, ids=lambda line: line.partition("(")[0])
 def test_each_published_method_call_is_still_accepted(line: str) -> None:
     name = line.partition("(")[0]
-    released = _parameters(_function(line))
-    present = _parameters(getattr(Client, name))
+    released = _list_parameters(_resolve_function(line))
+    present = _list_parameters(getattr(Client, name))
     takes_all = any(each.kind is each.VAR_KEYWORD for each in present)
     by_name = {each.name: each for each in present}
     for place, old in enumerate(released):
@@ -36,14 +36,14 @@ def test_each_published_method_call_is_still_accepted(line: str) -> None:
     assert all(each.default is not each.empty or each.name in known for each in present if each.kind < each.VAR_KEYWORD)
 
 
-def _function(line: str) -> Callable[..., Any]:
+def _resolve_function(line: str) -> Callable[..., Any]:
     scope: dict[str, Any] = {}
     exec(f"def {line}: ...", scope)
     function: Callable[..., Any] = scope[line.partition("(")[0]]
     return function
 
 
-def _parameters(function: Callable[..., Any]) -> list[inspect.Parameter]:
+def _list_parameters(function: Callable[..., Any]) -> list[inspect.Parameter]:
     return list(inspect.signature(function).parameters.values())
 
 

@@ -1,4 +1,4 @@
-"""Each public name and parameter that `hivemind.client` and `membership` had in a release is still there."""
+"""Tests that all released public names and parameters of `hivemind.client` and `membership` still exist."""
 
 import ast
 import importlib
@@ -21,7 +21,7 @@ def released_modules(release):
                 yield name, ast.parse(files.extractfile(file).read())
 
 
-def find_lost(body, owner, prefix):
+def find_removed_names(body, owner, prefix):
     for node in body:
         targets = [*getattr(node, "targets", ()), getattr(node, "target", None)]
         names = [node.name] if hasattr(node, "name") else [each.id for each in targets if isinstance(each, ast.Name)]
@@ -30,14 +30,14 @@ def find_lost(body, owner, prefix):
                 if not any(name in vars(each).get("__annotations__", ()) for each in getattr(owner, "__mro__", ())):
                     yield f"{prefix}.{name}"
             elif isinstance(node, ast.ClassDef):
-                yield from find_lost(node.body, getattr(owner, name), f"{prefix}.{name}")
+                yield from find_removed_names(node.body, getattr(owner, name), f"{prefix}.{name}")
             elif isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and callable(getattr(owner, name)):
                 yield from (
-                    f"{prefix}.{name}({each})" for each in find_lost_parameters(node.args, getattr(owner, name))
+                    f"{prefix}.{name}({each})" for each in find_removed_parameters(node.args, getattr(owner, name))
                 )
 
 
-def find_lost_parameters(released, function):
+def find_removed_parameters(released, function):
     present = inspect.signature(function).parameters
     former = getattr(function, "former_names", {})
     places = [name for name, each in present.items() if each.kind < each.VAR_POSITIONAL and name not in ("self", "cls")]
@@ -49,13 +49,15 @@ def find_lost_parameters(released, function):
 
 
 @pytest.mark.parametrize("release", RELEASES.values())
-def test_no_released_name_is_lost(release):
+def test_no_released_name_is_removed(release):
     modules = list(released_modules(release))
     assert len(modules) > 50
-    assert [lost for name, tree in modules for lost in find_lost(tree.body, importlib.import_module(name), name)] == []
+    assert [
+        lost for name, tree in modules for lost in find_removed_names(tree.body, importlib.import_module(name), name)
+    ] == []
 
 
-def test_an_argument_is_taken_under_either_name_but_not_both():
+def test_a_renamed_argument_is_accepted_under_either_name_but_not_both():
     double = accept_former(old="new")(lambda new: 2 * new)
     assert [double(1), double(new=1), double(old=1)] == [2, 2, 2]
     with pytest.raises(TypeError, match="both 'new' and its former name 'old'"):

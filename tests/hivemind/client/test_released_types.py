@@ -1,4 +1,4 @@
-"""New fields of the clients' types break no program that was written for the last release."""
+"""Tests that new fields in the clients' types break no program written for the last release."""
 
 import ast
 import re

@@ -1,4 +1,4 @@
-"""Server-Sent Events (WHATWG HTML, 9.2.6), as far as our server writes them."""
+"""Tests parsing the subset of Server-Sent Events (WHATWG HTML, 9.2.6) that the server sends."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ def _parse_events(lines: Lines, text: str) -> list[ClientEvent]:
     return [event for line in text.split("\n") if (event := lines.take(line)) is not None]
 
 
-def test_events_have_the_websockets_names() -> None:
+def test_events_have_the_same_names_as_on_the_websocket() -> None:
     text = 'event: container.health_changed\nid: e.7.1\ndata: {"id": "c"}\n\n'
     assert _parse_events(Lines(None), text) == [ClientEvent("e.7.1", "container_health_changed", {"id": "c"})]
 

@@ -1,4 +1,4 @@
-"""The client that waits is the async one, made over."""
+"""Tests that the synchronous client matches the code generated from the async client."""
 
 from __future__ import annotations
 
@@ -13,11 +13,15 @@ from scripts.sync_client import targets
 @pytest.mark.slow
 def test_the_generated_sync_client_is_up_to_date() -> None:
     """But for its format, which is another with another release of ruff."""
-    stale = [path.name for path, text in targets().items() if not path.exists() or tree(path.read_text()) != tree(text)]
+    stale = [
+        path.name
+        for path, text in targets().items()
+        if not path.exists() or dump_ast(path.read_text()) != dump_ast(text)
+    ]
     assert not stale, "run scripts/sync_client.py"
 
 
-def tree(source: str) -> str:
+def dump_ast(source: str) -> str:
     return ast.dump(ast.parse(source))
 
 

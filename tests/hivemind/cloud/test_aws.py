@@ -1,4 +1,4 @@
-"""EC2's driver against moto. moto ignores ClientToken and accepts wrong types, so the requests are checked, too."""
+"""Tests the EC2 driver against moto. moto ignores ClientToken and accepts wrong types, so requests are checked too."""
 
 from __future__ import annotations
 
@@ -107,7 +107,7 @@ async def test_a_machine_is_created_and_deleted(account: Account) -> None:
     assert await driver.instances() == []
 
 
-async def make(account: Account, action: str, path: str = "", **asked: str) -> str:
+async def create_aws_resource(account: Account, action: str, path: str = "", **asked: str) -> str:
     """Set up something at moto, and return its id."""
     return (await account.driver._ask(action, asked)).findtext(f".//{path or 'none'}", "")
 
@@ -116,18 +116,22 @@ async def make(account: Account, action: str, path: str = "", **asked: str) -> s
 @pytest.mark.parametrize("table", ["main", "own", "without a gateway"])
 async def test_a_machine_behind_an_internet_gateway_gets_a_public_address(account: Account, table: str) -> None:
     """Only default subnets give one by themselves. Elsewhere it would be billed, and lead nowhere."""
-    vpc = await make(account, "CreateVpc", "vpcId", CidrBlock="10.1.0.0/16")
-    subnet = await make(account, "CreateSubnet", "subnetId", VpcId=vpc, CidrBlock="10.1.0.0/24")
-    group = await make(account, "CreateSecurityGroup", "groupId", VpcId=vpc, GroupName="g", GroupDescription="g")
-    gateway = await make(account, "CreateInternetGateway", "internetGatewayId")
-    await make(account, "AttachInternetGateway", VpcId=vpc, InternetGatewayId=gateway)
+    vpc = await create_aws_resource(account, "CreateVpc", "vpcId", CidrBlock="10.1.0.0/16")
+    subnet = await create_aws_resource(account, "CreateSubnet", "subnetId", VpcId=vpc, CidrBlock="10.1.0.0/24")
+    group = await create_aws_resource(
+        account, "CreateSecurityGroup", "groupId", VpcId=vpc, GroupName="g", GroupDescription="g"
+    )
+    gateway = await create_aws_resource(account, "CreateInternetGateway", "internetGatewayId")
+    await create_aws_resource(account, "AttachInternetGateway", VpcId=vpc, InternetGatewayId=gateway)
     of_vpc = {"Filter.1.Name": "vpc-id", "Filter.1.Value.1": vpc}
-    routed = await make(account, "DescribeRouteTables", "routeTableId", **of_vpc)
+    routed = await create_aws_resource(account, "DescribeRouteTables", "routeTableId", **of_vpc)
     if table != "main":
-        own = await make(account, "CreateRouteTable", "routeTableId", VpcId=vpc)
-        await make(account, "AssociateRouteTable", RouteTableId=own, SubnetId=subnet)
+        own = await create_aws_resource(account, "CreateRouteTable", "routeTableId", VpcId=vpc)
+        await create_aws_resource(account, "AssociateRouteTable", RouteTableId=own, SubnetId=subnet)
         routed = own if table == "own" else routed
-    await make(account, "CreateRoute", RouteTableId=routed, DestinationCidrBlock="0.0.0.0/0", GatewayId=gateway)
+    await create_aws_resource(
+        account, "CreateRoute", RouteTableId=routed, DestinationCidrBlock="0.0.0.0/0", GatewayId=gateway
+    )
 
     made = await account.driver.create(make_aws_request(network=subnet, firewalls=[group]))
     asked = account.sent[-1]
@@ -185,7 +189,7 @@ async def test_errors_contain_the_providers_message(account: Account) -> None:
     assert await driver.instances() == []
 
 
-def answer(status: int, code: str, **headers: str) -> httpx2.Response:
+def make_response(status: int, code: str, **headers: str) -> httpx2.Response:
     body = f"<Response><Errors><Error><Code>{code}</Code><Message>words</Message></Error></Errors></Response>"
     return httpx2.Response(status, text=body, headers=headers)
 
@@ -208,7 +212,7 @@ async def test_a_creation_is_sent_once(status: int, code: str, kind: type[Except
         action = dict(parse_qsl(request.content.decode()))["Action"]
         sent.append(action)
         image = "<A><imagesSet><item><imageId>ami-1</imageId></item></imagesSet></A>"
-        return httpx2.Response(200, text=image) if action == "DescribeImages" else answer(status, code)
+        return httpx2.Response(200, text=image) if action == "DescribeImages" else make_response(status, code)
 
     async with httpx2.AsyncClient(transport=httpx2.MockTransport(serve)) as client:
         with pytest.raises(kind, match=f"AWS: {code}: words") as raised:

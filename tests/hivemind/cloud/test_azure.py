@@ -1,4 +1,4 @@
-"""Azure's driver against answers made from the reference of its Resource Manager."""
+"""Tests the Azure driver against responses based on the Resource Manager reference."""
 
 from __future__ import annotations
 
@@ -181,7 +181,7 @@ async def test_the_image_matches_the_machine_size(
 
 
 @pytest.mark.slow
-async def test_a_role_in_the_group_alone_is_refused_but_finds_its_machines(
+async def test_a_role_limited_to_the_resource_group_is_refused_but_lists_its_machines(
     server: FakeResourceManager, driver: Azure, autojump_clock: trio.testing.MockClock
 ) -> None:
     server.reads_subscription = False
@@ -216,7 +216,7 @@ async def test_a_dry_run_finds_invalid_settings(driver: Azure) -> None:
             await driver.perform_dry_run(make_instance_request(**change))
 
 
-def machine(state: str, code: str = "", message: str = "") -> dict[str, Any]:
+def make_vm_json(state: str, code: str = "", message: str = "") -> dict[str, Any]:
     statuses = [{"code": f"ProvisioningState/{state.lower()}/{code}", "message": message}]
     return {
         "id": "/m1",
@@ -242,9 +242,9 @@ async def test_errors_contain_azures_message(
         await driver.create(asked)
 
     server.next = [
-        httpx2.Response(201, json=machine("Creating")),
-        httpx2.Response(200, json=machine("Creating")),
-        httpx2.Response(200, json=machine("Failed", "AllocationFailed", "We do not have sufficient capacity.")),
+        httpx2.Response(201, json=make_vm_json("Creating")),
+        httpx2.Response(200, json=make_vm_json("Creating")),
+        httpx2.Response(200, json=make_vm_json("Failed", "AllocationFailed", "We do not have sufficient capacity.")),
     ]
     with pytest.raises(BrokenMachine, match=r"We do not have sufficient capacity. \(AllocationFailed\)") as raised:
         await driver.create(asked)

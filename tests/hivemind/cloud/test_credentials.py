@@ -1,4 +1,4 @@
-"""Logins of secrets, as people have them, and of the machine's role."""
+"""Tests cloud credentials from secrets and from the machine's instance role."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def own_server() -> Iterator[tuple[str, list[str]]]:
         yield url, asked
 
 
-def drivers(secret: str = "", metadata_url: str | None = None) -> DriverCache:
+def make_driver_cache(secret: str = "", metadata_url: str | None = None) -> DriverCache:
     return DriverCache(
         UserUrlGuard([ip_network("127.0.0.0/8")]),
         secret=lambda name: secret.encode(),
@@ -66,7 +66,7 @@ def drivers(secret: str = "", metadata_url: str | None = None) -> DriverCache:
 async def test_credentials_come_from_the_instance_role(own_server: tuple[str, list[str]]) -> None:
     url, asked = own_server
     provider = CloudProvider(name="aws", provider_type="aws", region="eu-west-1", endpoint=url)
-    made = drivers(metadata_url=url)
+    made = make_driver_cache(metadata_url=url)
     for _ in range(2):
         await (await made.get_driver(provider)).check()
     await made.aclose()
@@ -80,7 +80,7 @@ async def test_a_malformed_response_is_a_provider_error() -> None:
         return {"servers": [{"id": 1}]}
 
     with served(Server({"GET /v1/servers": page}), "127.0.0.1") as url:
-        made = drivers("token")
+        made = make_driver_cache("token")
         provider = CloudProvider(name="h", provider_type="hetzner", region="fsn1", secret="s", endpoint=url)
         with pytest.raises(CloudAway, match="unexpected response from provider 'h': KeyError"):
             await (await made.get_driver(provider)).instances()
@@ -167,7 +167,7 @@ async def test_unreadable_secrets_are_refused(kind: Any, secret: str, expected: 
     provider = CloudProvider(
         name="x", provider_type=kind, region="r", secret="s" if secret else "", project="g", endpoint=URL
     )
-    made = drivers(secret)
+    made = make_driver_cache(secret)
     with pytest.raises(CloudRefusal, match=expected) as raised:
         await made.get_driver(provider)
     assert "AKIA" not in str(raised.value)

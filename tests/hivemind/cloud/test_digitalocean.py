@@ -1,5 +1,7 @@
-"""DigitalOcean's driver. Requests and answers must match the schemas of its OpenAPI document (Apache License 2.0), in
-digitalocean.json."""
+"""Tests the DigitalOcean driver.
+
+Requests and responses must match the schemas of its OpenAPI document (Apache License 2.0), in digitalocean.json.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What holds for each provider with a JSON API. test_aws.py has the same for EC2."""
+"""Tests behaviour common to all cloud drivers with a JSON API. test_aws.py covers the same for EC2."""
 
 from __future__ import annotations
 

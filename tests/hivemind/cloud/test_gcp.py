@@ -1,4 +1,4 @@
-"""Google's driver against answers made from the reference of Compute Engine's REST API."""
+"""Tests the Google Cloud driver against responses based on the Compute Engine REST API reference."""
 
 from __future__ import annotations
 

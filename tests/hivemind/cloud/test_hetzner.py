@@ -1,4 +1,4 @@
-"""Hetzner's driver. The answers have the shape of those in Hetzner's own clients, hcloud-python and hcloud-go."""
+"""Tests the Hetzner driver against responses modelled on Hetzner's own clients, hcloud-python and hcloud-go."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ class Servers(Server):
 
         def one(request: httpx2.Request, match: re.Match[str]) -> Any:
             found = [row for row in lists[f"{match[1]}s"] if row["id"] == int(match[2])]
-            return {match[1]: found[0]} if found else error(404, "not_found")
+            return {match[1]: found[0]} if found else error_response(404, "not_found")
 
         def page(request: httpx2.Request, match: re.Match[str]) -> dict[str, Any]:
             asked, number = request.url.params, int(request.url.params.get("page", 1))
@@ -201,7 +201,7 @@ async def test_a_dry_run_finds_invalid_settings(driver: Hetzner, change: dict[st
         await driver.perform_dry_run(make_instance_request(**{"instance_type": "cx11", **change}))
 
 
-def error(status: int, code: str, **headers: str) -> httpx2.Response:
+def error_response(status: int, code: str, **headers: str) -> httpx2.Response:
     return httpx2.Response(status, json={"error": {"code": code, "message": "words"}}, headers=headers)
 
 
@@ -210,12 +210,12 @@ async def test_conflicts_are_retried_and_limit_errors_are_not(
 ) -> None:
     # When all requests of the hour are free again, which is long after the next one is.
     full = {"RateLimit-Remaining": "0", "RateLimit-Reset": str(int(time.time()) + 3600)}
-    server.next = [error(409, "conflict"), error(429, "rate_limit_exceeded", **full)]
+    server.next = [error_response(409, "conflict"), error_response(429, "rate_limit_exceeded", **full)]
     assert len(await driver.instances()) == 2
-    server.next = [error(403, "resource_limit_exceeded")]
+    server.next = [error_response(403, "resource_limit_exceeded")]
     with pytest.raises(CloudRefusal, match=r"words \(resource_limit_exceeded\)"):
         await driver.create(make_instance_request(image="1"))
-    server.next = [error(409, "conflict")]
+    server.next = [error_response(409, "conflict")]
     with pytest.raises(CloudAway) as raised:
         await driver.create(make_instance_request(image="1"))
     assert raised.value.refused, "the server was not created"

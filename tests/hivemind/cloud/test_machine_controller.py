@@ -1,4 +1,6 @@
-"""The leader creates each machine once and deletes nothing that still runs a container, whatever providers answer."""
+"""Tests that the leader creates each cloud machine once and deletes none that runs a container, despite provider
+faults.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +36,7 @@ BEGIN_S = 5000.0
 SPEC = MachineSpec(provider="cloud", instance_type="small")
 
 
-class World:
+class CloudCluster:
     """A cluster and its provider, whose list is `late_s` behind.
 
     `answers`: what happens to the next creations: an error that the leader gets, and whether the machine exists all the
@@ -138,7 +140,7 @@ class World:
 
 
 async def test_a_machine_is_created_and_joins(autojump_clock: trio.testing.MockClock) -> None:
-    world = World()
+    world = CloudCluster()
     await world.lead(60, world.request_machine)
     assert (world.fsm().phase, world.fsm().instance_id) == (MachinePhase.CREATED, "i-0")
     (_, _, order) = world.made[0]
@@ -159,7 +161,7 @@ async def test_a_lost_response_creates_no_second_machine(
     autojump_clock: trio.testing.MockClock, late_s: float, leaders: int
 ) -> None:
     """A provider's list may lack a new machine for some seconds, and the next leader knows nothing of the first."""
-    world = World(late_s)
+    world = CloudCluster(late_s)
     world.answers = [(CloudAway("no answer"), True)]
     await world.lead(1.5 if leaders == 2 else 300, world.request_machine)
     assert len(world.made) == 1
@@ -169,7 +171,7 @@ async def test_a_lost_response_creates_no_second_machine(
 
 
 async def test_a_request_without_effect_is_retried(autojump_clock: trio.testing.MockClock) -> None:
-    world = World()
+    world = CloudCluster()
     world.answers = [
         (CloudAway("slow down", retry_after_s=40, refused=True), False),
         (CloudAway("no answer"), False),
@@ -180,7 +182,7 @@ async def test_a_request_without_effect_is_retried(autojump_clock: trio.testing.
 
 
 async def test_a_machine_is_not_created_when_its_token_expires_soon(autojump_clock: trio.testing.MockClock) -> None:
-    world = World()
+    world = CloudCluster()
     world.answers = [(CloudAway("maintenance", refused=True), False)] * 100
     await world.lead(JOIN_WITHIN_S, world.request_machine)
     tries = len(world.asked)
@@ -194,7 +196,7 @@ async def test_a_machine_is_not_created_when_its_token_expires_soon(autojump_clo
 
 @pytest.mark.slow
 async def test_a_quota_error_is_reported_and_never_retried(autojump_clock: trio.testing.MockClock) -> None:
-    world = World()
+    world = CloudCluster()
     world.answers = [(CloudRefusal("AWS: VcpuLimitExceeded: your limit of 5"), False)]
     await world.lead(300, world.request_machine)
     assert len(world.asked) == 1
@@ -211,7 +213,7 @@ async def test_a_quota_error_is_reported_and_never_retried(autojump_clock: trio.
 
 
 async def test_a_machine_that_never_joins_is_reported_and_deleted(autojump_clock: trio.testing.MockClock) -> None:
-    world = World()
+    world = CloudCluster()
     await world.lead(JOIN_WITHIN_S + 120, world.request_machine)
     assert list(world.deleted) == ["i-0"]
     assert world.deleted["i-0"] >= JOIN_WITHIN_S
@@ -219,7 +221,7 @@ async def test_a_machine_that_never_joins_is_reported_and_deleted(autojump_clock
     assert "machine m1: the machine did not join within 20 min: it has not reported to any node" in alert.message
 
 
-def report(world: World, stage: MachineJoinStage | None, text: str = "") -> None:
+def report_stage(world: CloudCluster, stage: MachineJoinStage | None, text: str = "") -> None:
     if stage is not None:
         world.feed.accepted(make_stage_report(world.feed.state, world.fsm(), stage, text))
 
@@ -247,11 +249,11 @@ async def test_the_reason_for_a_missing_node_matches_the_reported_progress(
     cause: str,
     no_cause: str,
 ) -> None:
-    world = World()
+    world = CloudCluster()
     await world.lead(10, world.request_machine)
     at, instance, order = world.made[0]
     world.made[0] = (at, replace(instance, **listed), order)
-    report(world, reported, "no pip" if reported is MachineJoinStage.INSTALL_FAILED else "")
+    report_stage(world, reported, "no pip" if reported is MachineJoinStage.INSTALL_FAILED else "")
     await world.lead(JOIN_WITHIN_S + 120)
     assert world.fsm().phase is MachinePhase.FAILED
     assert cause in world.fsm().message
@@ -259,9 +261,9 @@ async def test_the_reason_for_a_missing_node_matches_the_reported_progress(
 
 
 async def test_a_machine_that_has_joined_shows_no_earlier_error(autojump_clock: trio.testing.MockClock) -> None:
-    world = World()
-    await _joined(world)
-    report(world, MachineJoinStage.INSTALL_FAILED, "apt is locked")
+    world = CloudCluster()
+    await _join_machine(world)
+    report_stage(world, MachineJoinStage.INSTALL_FAILED, "apt is locked")
     await world.lead(10)
     assert (world.fsm().message, world.fsm().stage) == ("it has joined", MachineJoinStage.JOINED)
 
@@ -269,7 +271,7 @@ async def test_a_machine_that_has_joined_shows_no_earlier_error(autojump_clock: 
 async def test_a_broken_machine_is_deleted_and_a_failed_deletion_is_shown(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    world = World()
+    world = CloudCluster()
     world.is_broken, world.refusal = True, CloudRefusal("it is protected")
     await world.lead(3600, world.request_machine)
     assert (world.fsm().phase, world.fsm().instance_id) == (MachinePhase.DELETING, "i-0")
@@ -283,7 +285,7 @@ async def test_a_broken_machine_is_deleted_and_a_failed_deletion_is_shown(
 
 async def test_a_machine_is_forgotten_only_when_it_is_gone(autojump_clock: trio.testing.MockClock) -> None:
     """The provider accepts the deletion, which then fails."""
-    world = World()
+    world = CloudCluster()
     await world.lead(10, world.request_machine)
     world.feed.accepted(c.DeleteCloudMachine(name="m1"))
     await world.lead(8)
@@ -295,7 +297,7 @@ async def test_a_machine_is_forgotten_only_when_it_is_gone(autojump_clock: trio.
 
 
 async def test_a_machine_that_has_lost_its_tags_is_deleted(autojump_clock: trio.testing.MockClock) -> None:
-    world = World()
+    world = CloudCluster()
     await world.lead(10, world.request_machine)
     at, instance, order = world.made[0]
     bare = replace(instance, cluster="", operation="")
@@ -307,7 +309,7 @@ async def test_a_machine_that_has_lost_its_tags_is_deleted(autojump_clock: trio.
 
 
 async def test_a_node_is_drained_before_its_machine_is_deleted(autojump_clock: trio.testing.MockClock) -> None:
-    world = World()
+    world = CloudCluster()
     await world.lead(10, world.request_machine)
     joining = world.fsm().joining
     assert joining is not None
@@ -332,7 +334,7 @@ async def test_a_node_is_drained_before_its_machine_is_deleted(autojump_clock: t
 
 async def test_only_machines_of_this_cluster_are_deleted(autojump_clock: trio.testing.MockClock) -> None:
     """Another cluster's machine may have the same operation after a backup was restored."""
-    world = World()
+    world = CloudCluster()
     await world.lead(10, world.request_machine)
     at, instance, order = world.made[0]
     world.made[0] = (at, replace(instance, cluster="another"), order)
@@ -342,7 +344,7 @@ async def test_only_machines_of_this_cluster_are_deleted(autojump_clock: trio.te
     assert not world.feed.state.cloud_machines
 
 
-async def _joined(world: World) -> None:
+async def _join_machine(world: CloudCluster) -> None:
     """Machine m1 is node n9."""
     await world.lead(10, world.request_machine)
     joining = world.fsm().joining
@@ -372,8 +374,8 @@ async def test_a_machine_with_data_is_deleted_only_by_force(
     autojump_clock: trio.testing.MockClock, data: str, fate: str
 ) -> None:
     """The node that is ready leaves without finding a node that takes its image."""
-    world = World()
-    await _joined(world)
+    world = CloudCluster()
+    await _join_machine(world)
     world.feed.accepted(_DATA[data], *_FATES[fate], c.DeleteCloudMachine(name="m1"))
     await world.lead(600)
     assert not world.deleted
@@ -385,8 +387,8 @@ async def test_a_machine_with_data_is_deleted_only_by_force(
 
 async def test_a_machine_with_the_volume_of_a_global_app_stays(autojump_clock: trio.testing.MockClock) -> None:
     """Each node has its own data in such a volume, and the volume's row names only one of them."""
-    world = World()
-    await _joined(world)
+    world = CloudCluster()
+    await _join_machine(world)
     world.feed.accepted(c.CreateVolume(Volume(name="spool", created_at_s=0.0, node_id="n1")))
     copy = LiveCopy(id="spool@n9", volume="spool", node_id="n9", engine_name="spool-9", status="present")
     state = replace(world.feed.state, live_copies=world.feed.state.live_copies.set(copy.id, copy))
@@ -396,8 +398,8 @@ async def test_a_machine_with_the_volume_of_a_global_app_stays(autojump_clock: t
 async def test_a_machine_with_a_volume_replica_stays_until_another_node_has_one(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    world = World()
-    await _joined(world)
+    world = CloudCluster()
+    await _join_machine(world)
     feed = world.feed
     feed.accepted(*(c.ReportPool(StoragePoolReport(node_id=each, kind="file")) for each in feed.state.nodes))
     volume = Volume(name="db", created_at_s=0.0, node_id="n1")

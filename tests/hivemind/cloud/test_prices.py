@@ -1,4 +1,4 @@
-"""Price lists of AWS and Azure, against answers made from the documents of their APIs."""
+"""Tests reading AWS and Azure price lists, against responses based on their API documentation."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from tests.hivemind.cloud.servers import URL, Server, served
 TYPES = [InstanceType(name=name, cpu_cores=2, memory_bytes=1 << 30) for name in ("small", "large")]
 
 
-def offer(instance_type: str, price: str, *, unit: str = "Hrs", currency: str = "USD") -> str:
+def make_aws_offer(instance_type: str, price: str, *, unit: str = "Hrs", currency: str = "USD") -> str:
     """A product as GetProducts has it: JSON in a string."""
     rate = {"unit": unit, "beginRange": "0", "endRange": "Inf", "pricePerUnit": {currency: price}, "appliesTo": []}
     term = {"offerTermCode": "JRTCKXETXF", "priceDimensions": {"SKU.JRTCKXETXF.6YS6EN2CT7": rate}}
@@ -52,12 +52,16 @@ async def test_aws_prices_are_parsed() -> None:
         assert (wanted["regionCode"], wanted["operatingSystem"]) == ("eu-west-1", "Linux")
         if wanted["tenancy"] == "Dedicated":
             assert wanted["productFamily"] == "Compute Instance (bare metal)", "others are dearer if dedicated"
-            return {"FormatVersion": "aws_v1", "PriceList": [offer("m5.metal", "5.1360000000")]}
+            return {"FormatVersion": "aws_v1", "PriceList": [make_aws_offer("m5.metal", "5.1360000000")]}
         if "NextToken" not in asked:
-            return {"FormatVersion": "aws_v1", "NextToken": "b", "PriceList": [offer("t3.micro", "0.0114000000")]}
+            return {
+                "FormatVersion": "aws_v1",
+                "NextToken": "b",
+                "PriceList": [make_aws_offer("t3.micro", "0.0114000000")],
+            }
         assert asked["NextToken"] == "b"
-        others = [offer("p5.48xlarge", "0.0000000000"), offer("m5.large", "9", unit="Quantity")]
-        return {"FormatVersion": "aws_v1", "PriceList": [offer("m5.large", "0.1070000000"), *others]}
+        others = [make_aws_offer("p5.48xlarge", "0.0000000000"), make_aws_offer("m5.large", "9", unit="Quantity")]
+        return {"FormatVersion": "aws_v1", "PriceList": [make_aws_offer("m5.large", "0.1070000000"), *others]}
 
     async def key() -> AwsKey:
         return AwsKey("id", "secret")
@@ -87,7 +91,7 @@ def test_the_aws_pricing_api_is_called_in_a_supported_region(region: str, url: s
     assert make_endpoint_url(provider, "api.pricing", aws_prices.choose_pricing_region(region)) == url
 
 
-def item(name: str, price: float, **more: Any) -> dict[str, Any]:
+def make_azure_item(name: str, price: float, **more: Any) -> dict[str, Any]:
     """As in the examples of the Retail Prices API."""
     return {
         "currencyCode": "USD",
@@ -114,18 +118,21 @@ async def test_azure_prices_are_parsed() -> None:
     def page(request: httpx2.Request, match: Any) -> dict[str, Any]:
         assert "authorization" not in request.headers
         if request.url.params.get("$skip") == "1000":
-            return {"Items": [item("F4s", 0.25), item("F4s", 1.0, unitOfMeasure="1 Day")], "NextPageLink": None}
+            return {
+                "Items": [make_azure_item("F4s", 0.25), make_azure_item("F4s", 1.0, unitOfMeasure="1 Day")],
+                "NextPageLink": None,
+            }
         assert request.url.params["$filter"] == (
             "serviceName eq 'Virtual Machines' and priceType eq 'Consumption' and armRegionName eq 'westeurope'"
         )
         items = [
-            item("F2s", 0.2, productName="Virtual Machines FS Series Windows"),
-            item("F2s", 0.3, productName="FS Series Cloud Services"),
-            item("F2s", 0.3, productName="Virtual Machines FS Series CloudServices"),
-            item("F2s", 0.119),
-            item("F2s Spot", 0.03),
-            item("F2s Low Priority", 0.02),
-            item("Disk", 5.0, armSkuName=""),
+            make_azure_item("F2s", 0.2, productName="Virtual Machines FS Series Windows"),
+            make_azure_item("F2s", 0.3, productName="FS Series Cloud Services"),
+            make_azure_item("F2s", 0.3, productName="Virtual Machines FS Series CloudServices"),
+            make_azure_item("F2s", 0.119),
+            make_azure_item("F2s Spot", 0.03),
+            make_azure_item("F2s Low Priority", 0.02),
+            make_azure_item("Disk", 5.0, armSkuName=""),
         ]
         return {"Items": items, "NextPageLink": f"{URL}/api/retail/prices?$skip=1000", "Count": 1000}
 
@@ -199,7 +206,7 @@ async def nursery(autojump_clock: trio.testing.MockClock) -> AsyncIterator[trio.
 
 
 @asynccontextmanager
-async def drivers(secret: str) -> AsyncIterator[DriverCache]:
+async def open_drivers(secret: str) -> AsyncIterator[DriverCache]:
     made = DriverCache(
         UserUrlGuard([ip_network("127.0.0.0/8")]),
         secret=lambda name: secret.encode(),
@@ -220,12 +227,12 @@ async def test_types_have_prices_if_the_account_may_ask_for_them(may: bool) -> N
             kind = "<item><instanceType>t3.micro</instanceType></item>"
             return httpx2.Response(200, text=f"<A><instanceTypeSet>{kind}</instanceTypeSet></A>")
         if may:
-            return {"PriceList": [offer("t3.micro", "0.0114000000")]}
+            return {"PriceList": [make_aws_offer("t3.micro", "0.0114000000")]}
         words = "User: arn:aws:iam::1:user/ann is not authorized to perform: pricing:GetProducts"
         return httpx2.Response(400, json={"__type": "AccessDeniedException", "Message": words})
 
     with served(Server({"POST /": answer}), "127.0.0.1") as url:
-        async with drivers("id:secret") as made:
+        async with open_drivers("id:secret") as made:
             provider = CloudProvider(name="a", provider_type="aws", region="eu-west-1", secret="s", endpoint=url)
             offered = await made.types(provider, patience_s=PRICE_WAIT_S)
     (kind,) = offered.types

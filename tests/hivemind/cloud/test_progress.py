@@ -1,4 +1,4 @@
-"""A new machine's script reports to a node, and advertises an address that the cluster reaches."""
+"""Tests that a new machine's setup script reports its progress and advertises a reachable address."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""User data is valid, and its script installs from a node that answers."""
+"""Tests that cloud-init user data is valid and that its script installs from a reachable node."""
 
 from __future__ import annotations
 

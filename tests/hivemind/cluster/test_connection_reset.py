@@ -1,4 +1,4 @@
-"""The resets of connections to a writer that a copy replaces, and to replicas that lose their network."""
+"""Tests resetting client connections to a replaced volume writer and to replicas that lose their network."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def make_serving(**policy):
     return cluster
 
 
-def promote(cluster):
+def promote_replica(cluster):
     cluster.accepted(c.PromoteCopy("data"))
     cluster.finish(cluster.choose(n2=12))
     cluster.settle()
@@ -58,13 +58,13 @@ def restore_node(cluster):
     cluster.set_status("n1", NodeStatus.READY)
 
 
-def regroup(cluster):
+def change_volume_group(cluster):
     before = cluster.group.id
     cluster.deploy("worker", ["data", "wal"])
     assert cluster.group.id != before
 
 
-STEPS = [lambda cluster: cluster.lose_writer(), promote, restore_node, regroup]
+STEPS = [lambda cluster: cluster.lose_writer(), promote_replica, restore_node, change_volume_group]
 
 
 @pytest.mark.parametrize("failover", ["auto", "manual"])
@@ -156,7 +156,7 @@ async def test_a_starting_daemon_resets_clients_of_addresses_that_no_replica_has
 async def test_a_node_resets_the_clients_of_its_own_replaced_writers(node_id, reset):
     cluster, found = make_serving(), set()
     cluster.lose_writer()
-    promote(cluster)
+    promote_replica(cluster)
 
     async def note(subnets, spared):
         found.update(str(each.network_address) for each in subnets)
@@ -166,7 +166,7 @@ async def test_a_node_resets_the_clients_of_its_own_replaced_writers(node_id, re
     assert found == reset
 
 
-async def test_clients_are_tickled_when_a_replica_is_back_at_the_address_of_its_holder(autojump_clock, nursery):
+async def test_tickle_acks_are_sent_when_a_replica_regains_its_address(autojump_clock, nursery):
     cluster = make_serving()
     (task,) = cluster.tasks("db")
     cluster.accepted(

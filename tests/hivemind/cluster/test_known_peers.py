@@ -1,4 +1,4 @@
-"""The file of addresses by which nodes find each other when all of them start at once."""
+"""Tests the file of known peer addresses, which nodes use when all of them start at once."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from tests.consensus.making import founded_machine
 from tests.support.waiting import wait_until_async
 
 
-def facts(address: str) -> NodeFacts:
+def make_node_facts(address: str) -> NodeFacts:
     return NodeFacts(
         address=address, api_port=4483, peer_port=7946, cpu_cores=1.0, memory_bytes=1, disk_bytes=1, feature_level=LEVEL
     )
 
 
-async def kept(folder: Path, peers: list[tuple[str, str, int]]) -> None:
+async def wait_until_saved(folder: Path, peers: list[tuple[str, str, int]]) -> None:
     """Writing them takes a thread, and as long as the disk does."""
 
     async def are_kept() -> bool:
@@ -39,12 +39,12 @@ async def test_startup_addresses_are_replaced_by_those_from_the_cluster_state(tm
     async with trio.open_nursery() as nursery:
         await nursery.start(KnownPeersWriter(tmp_path, fsm, at_start).run)
         assert known_peers.load(tmp_path) == at_start
-        await proposer.propose(AddNode(node_id="n1", facts=facts("192.0.2.1")))
-        await proposer.propose(AddNode(node_id="n2", facts=facts("192.0.2.2")))
-        await proposer.propose(StartNode(node_id="n2", boot_id="b", facts=facts("192.0.2.22")))
-        await kept(tmp_path, [("n1", "192.0.2.1", 7946), ("n2", "192.0.2.22", 7946)])
+        await proposer.propose(AddNode(node_id="n1", facts=make_node_facts("192.0.2.1")))
+        await proposer.propose(AddNode(node_id="n2", facts=make_node_facts("192.0.2.2")))
+        await proposer.propose(StartNode(node_id="n2", boot_id="b", facts=make_node_facts("192.0.2.22")))
+        await wait_until_saved(tmp_path, [("n1", "192.0.2.1", 7946), ("n2", "192.0.2.22", 7946)])
         await proposer.propose(RemoveNode(node_id="n2", force=True))
-        await kept(tmp_path, [("n1", "192.0.2.1", 7946)])
+        await wait_until_saved(tmp_path, [("n1", "192.0.2.1", 7946)])
         nursery.cancel_scope.cancel()
     assert (tmp_path / known_peers.FILE).stat().st_mode & 0o777 == 0o600
     book = AddressBook(founded_machine(), known_peers.load(tmp_path))

@@ -1,4 +1,4 @@
-"""When a broken link moves the leadership."""
+"""Tests when a partial network partition triggers a leadership transfer."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from hivemind.cluster.partition_watch import should_transfer_leadership
         (("b", "a"), "backup", "b", True),
     ],
 )
-def test_a_move_waits_for_backups_unless_a_lease_depends_on_it(link, work, writer, moves):
+def test_a_leadership_transfer_waits_for_backups_unless_a_lease_depends_on_it(link, work, writer, moves):
     row = SimpleNamespace(running=work == "backup", tests=SimpleNamespace(namespace="test" * (work == "restore test")))
     group = SimpleNamespace(writer=writer, fence="armed")
     assert (

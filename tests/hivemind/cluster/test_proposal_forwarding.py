@@ -1,4 +1,4 @@
-"""Forwarded proposals: which failures are certain, and after which ones the proposal may still be applied."""
+"""Tests forwarding proposals to the leader, and classifying failures as definite or ambiguous."""
 
 from __future__ import annotations
 
@@ -77,19 +77,19 @@ class FakeCalls:
         return {}
 
 
-def forwarding(raft: FakeRaft, calls: FakeCalls | None = None) -> ProposalForwarder:
+def make_forwarder(raft: FakeRaft, calls: FakeCalls | None = None) -> ProposalForwarder:
     return ProposalForwarder(raft, calls or FakeCalls())  # type: ignore[arg-type]
 
 
 async def test_the_leader_proposes_each_chunk_itself_in_order() -> None:
     raft = FakeRaft(leader_id="n1", leads=True)
-    await forwarding(raft).submit([b"1", b"2"], 1.0)
+    await make_forwarder(raft).submit([b"1", b"2"], 1.0)
     assert raft.proposed == [b"1", b"2"]
 
 
 async def test_other_nodes_send_to_the_leader() -> None:
     calls = FakeCalls()
-    await forwarding(FakeRaft(leader_id="n2"), calls).submit([b"1"], 1.5)
+    await make_forwarder(FakeRaft(leader_id="n2"), calls).submit([b"1"], 1.5)
     assert calls.calls == [("n2", SERVICE, {"pieces": [b"1"], "timeout_s": pytest.approx(1.5, abs=0.5)})]
 
 
@@ -97,7 +97,7 @@ async def test_a_proposal_rejected_by_an_old_leader_is_retried_at_the_new_one(au
     calls, raft = FakeCalls(PeerRefusal("not_leader", "n2 hands over")), FakeRaft(leader_id="n2")
     calls.answers["n3"] = {}
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(forwarding(raft, calls).submit, [b"1"], 5.0)
+        nursery.start_soon(make_forwarder(raft, calls).submit, [b"1"], 5.0)
         await trio.sleep(0.05)
         raft.follow("n3")
         since_s = trio.current_time()
@@ -107,7 +107,7 @@ async def test_a_proposal_rejected_by_an_old_leader_is_retried_at_the_new_one(au
 
 async def test_a_rejection_is_raised_quickly_if_the_leader_is_unchanged(autojump_clock: Any) -> None:
     with pytest.raises(NotAccepted):
-        await forwarding(FakeRaft(leader_id="n2"), FakeCalls(PeerRefusal("not_leader", "no"))).submit([b"1"], 5.0)
+        await make_forwarder(FakeRaft(leader_id="n2"), FakeCalls(PeerRefusal("not_leader", "no"))).submit([b"1"], 5.0)
     assert trio.current_time() < 1
 
 
@@ -124,7 +124,7 @@ async def test_a_rejection_is_raised_quickly_if_the_leader_is_unchanged(autojump
 )
 async def test_channel_failures_are_classified_as_ambiguous_or_definite(failure: Exception, ambiguous: bool) -> None:
     with pytest.raises(NotAccepted) as caught:
-        await forwarding(FakeRaft(leader_id="n2"), FakeCalls(failure)).submit([b"1"], 1.0)
+        await make_forwarder(FakeRaft(leader_id="n2"), FakeCalls(failure)).submit([b"1"], 1.0)
     assert caught.value.ambiguous is ambiguous
 
 
@@ -132,7 +132,7 @@ async def test_without_a_leader_nothing_is_sent() -> None:
     calls, raft = FakeCalls(), FakeRaft(leader_id=None)
     raft.failures = [NotLeader(None)]
     with pytest.raises(NotAccepted, match="the leader is unknown") as caught:
-        await forwarding(raft, calls).submit([b"1"], 1.0)
+        await make_forwarder(raft, calls).submit([b"1"], 1.0)
     assert not caught.value.ambiguous
     assert calls.calls == []
 
@@ -152,13 +152,13 @@ async def test_the_leader_says_whether_a_failed_proposal_may_be_applied(
     raft = FakeRaft(leader_id="n1", leads=True)
     raft.failures = list(failures)
     with pytest.raises(PeerRefusal) as caught:
-        await forwarding(raft).serve_forwarded_proposal("n2", {"pieces": [b"1", b"2"], "timeout_s": 1.0})
+        await make_forwarder(raft).serve_forwarded_proposal("n2", {"pieces": [b"1", b"2"], "timeout_s": 1.0})
     assert caught.value.code == ("unknown" if ambiguous else "not_leader")
 
 
 async def test_the_node_that_forwarded_learns_of_the_commit_at_once() -> None:
     raft = FakeRaft(leader_id="n1", leads=True)
-    assert await forwarding(raft).serve_forwarded_proposal("n2", {"pieces": [b"1"], "timeout_s": 1.0}) == {}
+    assert await make_forwarder(raft).serve_forwarded_proposal("n2", {"pieces": [b"1"], "timeout_s": 1.0}) == {}
     assert raft.informed == ["n2"]
 
 
@@ -178,7 +178,7 @@ async def test_the_node_that_forwarded_learns_of_the_commit_at_once() -> None:
 async def test_a_malformed_proposal_is_certainly_not_applied(handler: Any, body: Any) -> None:
     raft = FakeRaft(leader_id="n1", leads=True)
     with pytest.raises(PeerRefusal) as caught:
-        await handler(forwarding(raft), "n2", body)
+        await handler(make_forwarder(raft), "n2", body)
     assert caught.value.code == "not_leader"
     assert raft.proposed == []
 
@@ -188,7 +188,7 @@ class Leader:
 
     def __init__(self, *, leads: bool = True, has_batches: bool = True) -> None:
         self.raft = FakeRaft(leader_id="n2", leads=leads)
-        serving = forwarding(self.raft)
+        serving = make_forwarder(self.raft)
         self.handlers: dict[str, Any] = {SERVICE: serving.serve_forwarded_proposal}
         if has_batches:
             self.handlers[BATCH_SERVICE] = serving.serve_forwarded_batch

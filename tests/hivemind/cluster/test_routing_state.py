@@ -1,4 +1,4 @@
-"""The state by which a node without a leader directs traffic."""
+"""Tests the routing state of a node, with and without a leader."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.consensus.making import Feed, facts, spec
 RUNNING = TaskStatus(state=TaskState.RUNNING, health=Health.HEALTHY)
 
 
-def running(feed: Feed, app: str, **addresses: str) -> dict[str, str]:
+def run_replicas(feed: Feed, app: str, **addresses: str) -> dict[str, str]:
     """Runs a replica of `app` on each node at its address. Returns the ids by node."""
     feed.accepted(c.DeployApp(spec(app, replicas=len(addresses))))
     ids = dict(zip(addresses, (task.id for task in feed.state.list_app_tasks(app)), strict=True))
@@ -40,19 +40,19 @@ def two_nodes() -> tuple[Feed, dict[str, c.TaskReport]]:
     for number, node in enumerate("ab", 1):
         feed.accepted(c.AddNode(node_id=node, facts=facts(number)))
         feed.accepted(c.StartNode(node_id=node, boot_id="1", facts=facts(number)))
-    own = running(feed, "web", a="10.0.1.2", b="10.0.2.2")["a"]
-    running(feed, "db", b="10.0.2.3")
+    own = run_replicas(feed, "web", a="10.0.1.2", b="10.0.2.2")["a"]
+    run_replicas(feed, "db", b="10.0.2.3")
     return feed, {own: c.TaskReport(own, replace(RUNNING, ip_address="10.0.1.9", restart_count=1))}
 
 
-def endpoints(state: State) -> set[str | None]:
+def list_serving_addresses(state: State) -> set[str | None]:
     return {task.status.ip_address for task in state.tasks.values() if state.takes_traffic(task)}
 
 
-def test_replicas_on_unresponsive_nodes_get_traffic_only_if_there_are_not_others() -> None:
+def test_replicas_on_unresponsive_nodes_get_traffic_only_if_there_are_no_others() -> None:
     feed, reports = two_nodes()
-    assert endpoints(apply_local_observations(feed.state, "a", reports, {"a"})) == {"10.0.1.9", "10.0.2.3"}
-    assert endpoints(apply_local_observations(feed.state, "a", reports, {"a", "b"})) == {
+    assert list_serving_addresses(apply_local_observations(feed.state, "a", reports, {"a"})) == {"10.0.1.9", "10.0.2.3"}
+    assert list_serving_addresses(apply_local_observations(feed.state, "a", reports, {"a", "b"})) == {
         "10.0.1.9",
         "10.0.2.2",
         "10.0.2.3",
@@ -94,7 +94,7 @@ async def test_with_a_leader_routing_uses_the_replicated_state(autojump_clock, n
     has_leader.set()
     nursery.start_soon(traffic.run)
     await trio.sleep(120)
-    running(feed, "new", a="10.0.1.3")
+    run_replicas(feed, "new", a="10.0.1.3")
     assert (traffic.state is feed.state, traffic.watch.index, touched) == (True, feed.fsm.index, {"new"})
 
 
@@ -103,16 +103,16 @@ async def test_local_observations_apply_until_the_leader_has_them(autojump_clock
     traffic = make_routing_view(feed.fsm, reports, has_leader)
     nursery.start_soon(traffic.run)
     await traffic.watch.wait_past_index(traffic.watch.index)
-    assert (trio.current_time() >= 60, endpoints(traffic.state)) == (True, {"10.0.1.9", "10.0.2.3"})
+    assert (trio.current_time() >= 60, list_serving_addresses(traffic.state)) == (True, {"10.0.1.9", "10.0.2.3"})
     has_leader.set()
     await traffic.watch.wait_past_index(traffic.watch.index)
-    assert endpoints(traffic.state) == {"10.0.1.9", "10.0.2.2", "10.0.2.3"}
+    assert list_serving_addresses(traffic.state) == {"10.0.1.9", "10.0.2.2", "10.0.2.3"}
     feed.accepted(c.ReportTasks(node_id="a", reports=list(reports.values())))
     reports.clear()
     await trio.sleep(2 * POLL_S)
     assert traffic.state is feed.state
     index = traffic.watch.index
-    running(feed, "new", a="10.0.1.3")
+    run_replicas(feed, "new", a="10.0.1.3")
     assert (traffic.state is feed.state, traffic.watch.index > index) == (True, True)
 
 
@@ -134,10 +134,10 @@ async def test_a_suspected_node_gets_no_traffic_until_it_responds_again(autojump
     feed, gossip, traffic = await start_watching(nursery)
     for state in (MemberState.SUSPECT, MemberState.DEAD):
         await gossip.tell(state)
-        assert endpoints(traffic.state) == WITHOUT_B
-    running(feed, "new", a="10.0.1.3")
+        assert list_serving_addresses(traffic.state) == WITHOUT_B
+    run_replicas(feed, "new", a="10.0.1.3")
     await trio.sleep(2 * POLL_S)
-    assert endpoints(traffic.state) == {*WITHOUT_B, "10.0.1.3"}
+    assert list_serving_addresses(traffic.state) == {*WITHOUT_B, "10.0.1.3"}
     await gossip.tell(MemberState.ALIVE)
     assert traffic.state is feed.state
 
@@ -147,9 +147,9 @@ async def test_a_rebooted_machine_gets_time_to_report(autojump_clock, nursery) -
     feed, gossip, traffic = await start_watching(nursery)
     await gossip.tell(MemberState.DEAD)
     await gossip.tell(MemberState.ALIVE, boot_id="2")
-    assert endpoints(traffic.state) == WITHOUT_B
+    assert list_serving_addresses(traffic.state) == WITHOUT_B
     await trio.sleep(10 * SETTLE_S)
-    assert endpoints(traffic.state) == WITHOUT_B, "it has not reached a leader yet"
+    assert list_serving_addresses(traffic.state) == WITHOUT_B, "it has not reached a leader yet"
     feed.accepted(c.StartNode(node_id="b", boot_id="2", facts=facts(2)))
     await trio.sleep(2 * POLL_S)
     assert traffic.state is feed.state
@@ -159,12 +159,12 @@ def test_a_lost_node_gets_no_traffic_for_the_replicas_that_ended_with_it() -> No
     feed, _ = two_nodes()
     (web,) = (task.id for task in feed.state.list_node_tasks("b") if task.app == "web")
     feed.accepted(c.StartNode("b", "2", facts(2), not_serving=(web,)))
-    assert endpoints(feed.state) == ALL, "a node that is not lost has its reports accepted"
+    assert list_serving_addresses(feed.state) == ALL, "a node that is not lost has its reports accepted"
     feed.accepted(c.SetNodeStatus(node_id="b", expected=NodeStatus.READY, status=NodeStatus.LOST))
     feed.accepted(c.StartNode("b", "3", facts(2), not_serving=(web,)))
-    assert endpoints(feed.state) == WITHOUT_B
+    assert list_serving_addresses(feed.state) == WITHOUT_B
     feed.accepted(c.ReportTasks("b", [c.TaskReport(web, replace(RUNNING, ip_address="10.0.2.2", restart_count=1))]))
-    assert endpoints(feed.state) == ALL
+    assert list_serving_addresses(feed.state) == ALL
 
 
 async def test_the_leaders_decision_replaces_the_local_observation(autojump_clock, nursery) -> None:
@@ -179,9 +179,9 @@ async def test_a_restarting_daemon_keeps_its_traffic_for_the_grace_period(autoju
     _, gossip, traffic = await start_watching(nursery)
     await gossip.tell(MemberState.DEAD, DaemonIntent.RESTARTING)
     await trio.sleep(58)
-    assert endpoints(traffic.state) == ALL
+    assert list_serving_addresses(traffic.state) == ALL
     await trio.sleep(3)
-    assert endpoints(traffic.state) == WITHOUT_B
+    assert list_serving_addresses(traffic.state) == WITHOUT_B
 
 
 async def test_without_a_floating_address_only_the_leader_decides(autojump_clock, nursery) -> None:

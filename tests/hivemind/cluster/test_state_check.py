@@ -1,4 +1,4 @@
-"""Which state is right: that of most voters, and in a tie that of the leader."""
+"""Tests that the state check trusts the majority of voters, and the leader in a tie."""
 
 from __future__ import annotations
 

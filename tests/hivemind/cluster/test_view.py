@@ -1,4 +1,4 @@
-"""A node that has lost the leadership refuses requests for its log index, so that the peer channel logs no error."""
+"""Tests that a former leader rejects requests for its log index, so that the peer channel logs no error."""
 
 from unittest.mock import AsyncMock, Mock
 

@@ -1,4 +1,4 @@
-"""A node renews its certificate after two thirds of the lifetime."""
+"""Tests the automatic renewal of node certificates."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A new member key reaches all nodes, and everything that the old one sealed can be opened with it."""
+"""Tests that a rotated member key reaches all nodes and decrypts everything that the old key encrypted."""
 
 from __future__ import annotations
 

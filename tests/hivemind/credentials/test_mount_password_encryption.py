@@ -1,4 +1,4 @@
-"""Passwords of volumes that earlier versions have stored in clear text are encrypted after the upgrade."""
+"""Tests that volume passwords stored in plain text by earlier versions are encrypted after the upgrade."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ FILMS = Volume(
 )
 
 
-async def test_backups_lose_the_password_and_the_engine_keeps_it(autojump_clock):
+async def test_the_password_is_absent_from_backups_but_still_passed_to_the_engine(autojump_clock):
     world = World()
     await world.found(feature_level=3)
     photos = replace(FILMS, name="photos", mount_options="guest")
@@ -48,7 +48,7 @@ async def test_backups_lose_the_password_and_the_engine_keeps_it(autojump_clock)
     assert (volumes["photos"], world.fsm.index) == (photos, index)
 
 
-async def test_a_new_volume_of_the_name_does_not_get_the_old_password():
+async def test_a_new_volume_with_the_same_name_does_not_inherit_the_password():
     world = World()
     await world.found()
     await world.propose(c.CreateVolume(replace(FILMS, created_at_s=2.0)))

@@ -1,4 +1,4 @@
-"""`admin reset-password`, without a cluster."""
+"""Tests `admin reset-password` without a real cluster."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from runtime.peers.errors import PeerRefusal
 from tests.consensus.making import ADMIN, CLUSTER, Feed
 
 
-async def reset(feed: Feed, catch_up: Callable[[], Awaitable[None]]) -> None:
+async def reset_user_password(feed: Feed, catch_up: Callable[[], Awaitable[None]]) -> None:
     class Proposer:
         async def propose(self, command: Any, **_: Any) -> CommittedCommand:
             feed.accepted(command)
@@ -50,7 +50,7 @@ async def test_a_user_that_another_node_has_just_created_is_found() -> None:
     async def catch_up() -> None:
         feed.accepted(c.CreateUser(ADMIN))
 
-    await reset(feed, catch_up)
+    await reset_user_password(feed, catch_up)
     assert feed.state.users[ADMIN.id].password_hash == "hash of new"
 
 
@@ -58,7 +58,7 @@ async def test_a_password_reset_also_removes_2fa() -> None:
     feed = Feed()
     feed.accepted(c.BeginSecondFactor(ADMIN.id, "f", b"sealed"))
     feed.accepted(c.ConfirmSecondFactor(ADMIN.id, Proof(factor_id="f", step=1), ()))
-    await reset(feed, trio.lowlevel.checkpoint)
+    await reset_user_password(feed, trio.lowlevel.checkpoint)
     assert not feed.state.second_factors
 
 
@@ -67,4 +67,4 @@ async def test_an_unknown_user_is_refused_even_without_a_leader() -> None:
         raise Unavailable("no leader")
 
     with pytest.raises(PeerRefusal, match="there is no user"):
-        await reset(without_the_user(), catch_up)
+        await reset_user_password(without_the_user(), catch_up)

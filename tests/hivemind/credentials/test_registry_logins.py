@@ -1,4 +1,4 @@
-"""Logins from credential helpers, which are scripts here."""
+"""Tests registry credentials from credential helpers, using scripts as fake helpers."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ async def test_credentials_come_from_a_credential_helper(
     assert (login.place, login.username, login.password) == (HOST, result, f"{HOST}!")
 
 
-def _secret(namespace: str, name: str, host: str, username: str | None = None) -> Secret:
+def _make_secret(namespace: str, name: str, host: str, username: str | None = None) -> Secret:
     return Secret(
         name=name,
         namespace=namespace,
@@ -69,10 +69,10 @@ def _secret(namespace: str, name: str, host: str, username: str | None = None) -
 
 async def test_a_secret_applies_to_its_own_namespace() -> None:
     rows = [
-        _secret("default", "hub", "https://index.docker.io/v1/", "ann"),
-        _secret("shop", "shop/ghcr", "ghcr.io"),
-        _secret("shop", "shop/team", "ghcr.io/team", "bob"),
-        _secret("shop", "ecr", HOST),
+        _make_secret("default", "hub", "https://index.docker.io/v1/", "ann"),
+        _make_secret("shop", "shop/ghcr", "ghcr.io"),
+        _make_secret("shop", "shop/team", "ghcr.io/team", "bob"),
+        _make_secret("shop", "ecr", HOST),
     ]
     state = rebuild_indexes(State(cluster=CLUSTER, secrets=Map({row.name: row for row in rows})))
     logins = RegistryCredentialResolver(

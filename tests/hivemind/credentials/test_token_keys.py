@@ -1,4 +1,4 @@
-"""The leader replaces an old key for tokens once, and tokens that the old key has signed stay valid."""
+"""Tests that the leader rotates an old token signing key once, and that existing tokens stay valid."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Joined modules run as browsers run them one by one."""
+"""Tests that bundled JavaScript modules behave like separately loaded ones."""
 
 from __future__ import annotations
 

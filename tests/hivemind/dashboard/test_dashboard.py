@@ -1,4 +1,4 @@
-"""The dashboard's files fit together, and what they ask for is there."""
+"""Tests that the dashboard's static files are consistent and refer only to existing assets and endpoints."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""Only hivemind/dashboard/static/parts/workloads.js, which saves a setting in a stack, changes a workload's spec."""
+"""Tests that only hivemind/dashboard/static/parts/workloads.js, which saves settings in a stack, changes workload
+specs.
+"""
 
 from __future__ import annotations
 
@@ -27,14 +29,20 @@ METHODS = {"post": "POST", "put": "PUT", "patch": "PATCH", "del": "DELETE", "rep
 ARGUMENT = r"""(`[^`]*`|"[^"]*"|\w+)"""
 
 
-def resolve(script: str, expression: str) -> list[str]:
+def list_possible_paths(script: str, expression: str) -> list[str]:
     """Return the paths that an expression can have, with `x` for the parts that are only known at run time."""
     if expression[0] not in '`"':
         found = re.search(rf"\bconst {expression} = {ARGUMENT}", script)
-        return resolve(script, found[1]) if found else ["x"]
+        return list_possible_paths(script, found[1]) if found else ["x"]
     paths = [""]
     for i, part in enumerate(re.split(r"\$\{([^}]*)\}", expression[1:-1])):
-        values = [part] if i % 2 == 0 else resolve(script, part) if part.isidentifier() else re.findall('"(.*?)"', part)
+        values = (
+            [part]
+            if i % 2 == 0
+            else list_possible_paths(script, part)
+            if part.isidentifier()
+            else re.findall('"(.*?)"', part)
+        )
         paths = [path + value for path in paths for value in values or ["x"]]
     return paths
 
@@ -44,7 +52,7 @@ def list_edits(script: str) -> Iterator[str]:
     calls = re.findall(rf"(?<![.\w])(post|put|patch|del|replace)\({ARGUMENT}", script)
     calls += re.findall(rf"(?s)<\$\{{(Delete)\}}.*?path=\$\{{{ARGUMENT}", script)
     for call, expression in calls:
-        for path in resolve(script, expression):
+        for path in list_possible_paths(script, expression):
             if re.match(WORKLOADS, path):
                 url = path.partition("?")[0].split("/")
                 (name,) = {

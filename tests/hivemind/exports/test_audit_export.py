@@ -1,4 +1,4 @@
-"""The audit log reaches the target of the logs once, also across leaders."""
+"""Tests that audit records are exported exactly once, also across leader changes."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from tests.consensus.making import ADMIN, CLUSTER
 BEGIN_S = 1000.0
 
 
-class Site:
+class AuditExportCluster:
     """A cluster, and a target that notes the id of each document with the number of its record."""
 
     def __init__(self) -> None:
@@ -57,14 +57,14 @@ class Site:
         return [number for _, number in self.documents]
 
 
-async def bootstrap(level: int = LEVEL) -> Site:
-    site = Site()
+async def make_cluster(level: int = LEVEL) -> AuditExportCluster:
+    site = AuditExportCluster()
     await site.proposer.propose(c.FoundCluster(replace(CLUSTER, feature_level=level), ADMIN))
     return site
 
 
 async def test_each_leader_continues_where_the_last_one_stopped(autojump_clock: MockClock) -> None:
-    site = await bootstrap()
+    site = await make_cluster()
     await site.note(2, BEGIN_S - 1)
     await site.note(600)
     assert await site.lead() == list(range(3, 603))
@@ -83,7 +83,7 @@ async def test_pruned_records_are_counted_as_dropped(
     monkeypatch: pytest.MonkeyPatch, autojump_clock: MockClock
 ) -> None:
     monkeypatch.setattr("consensus.apply.draft.MAX_AUDIT_RECORDS", 10)
-    site = await bootstrap()
+    site = await make_cluster()
     await site.note(1)
     await site.lead()
     await site.note(13)
@@ -91,6 +91,6 @@ async def test_pruned_records_are_counted_as_dropped(
 
 
 async def test_nothing_is_sent_while_the_position_cannot_be_stored(autojump_clock: MockClock) -> None:
-    site = await bootstrap(3)
+    site = await make_cluster(3)
     await site.note(1)
     assert await site.lead() == []

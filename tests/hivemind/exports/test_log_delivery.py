@@ -1,4 +1,4 @@
-"""Logs on their way to a target that is away or slow, under virtual time."""
+"""Tests log delivery to an unreachable or slow target, under virtual time."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class Target:
         return RejectedItems()
 
 
-async def _write(logs: FakeLogs, seconds: int) -> None:
+async def _write_log(logs: FakeLogs, seconds: int) -> None:
     begin_s = trio.current_time()
     for number in range(seconds * LINES_PER_S):
         if number % 100 == 0:
@@ -83,7 +83,7 @@ async def test_no_line_is_lost_or_duplicated_and_memory_is_bounded(
         nursery.start_soon(courier.run)
         nursery.start_soon(watch)
         logs.write("t1")
-        nursery.start_soon(_write, logs, 60)
+        nursery.start_soon(_write_log, logs, 60)
         await ContainerLogForwarder(ORIGIN, logs, courier, positions, begin_s=0.0).forward_until_end()  # type: ignore[arg-type]
         while delivery.sent < 60 * LINES_PER_S:  # noqa: ASYNC110 - virtual time
             await trio.sleep(1)

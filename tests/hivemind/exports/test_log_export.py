@@ -1,4 +1,4 @@
-"""The export of logs as a whole, to a real server."""
+"""Tests log export end to end, against a real HTTP server."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ async def target() -> AsyncIterator[FakeElasticsearch]:
         yield target
 
 
-def _start(feed: Feed) -> str:
+def _start_container(feed: Feed) -> str:
     """Places the container, and returns its id."""
     (task,) = feed.tasks()
     feed.accepted(c.PlaceTasks([c.Placement(task.id, "n1")]))
@@ -50,7 +50,7 @@ async def _never_lead(work: object) -> None:
     await trio.sleep_forever()
 
 
-def _export(feed: Feed, logs: FakeLogs, own: DaemonLogBuffer, folder: Path) -> LogExport:
+def _make_log_export(feed: Feed, logs: FakeLogs, own: DaemonLogBuffer, folder: Path) -> LogExport:
     return LogExport(
         "n1",
         feed.fsm,
@@ -76,8 +76,8 @@ async def test_lines_of_containers_and_of_the_daemon_arrive_once(
     feed: Feed, target: FakeElasticsearch, tmp_path: Path
 ) -> None:
     logs, own = FakeLogs(), DaemonLogBuffer()
-    export = _export(feed, logs, own, tmp_path)
-    task = _start(feed)
+    export = _make_log_export(feed, logs, own, tmp_path)
+    task = _start_container(feed)
     logs.write(task, LogLine("stdout", 10.0, b"before the export"))
     async with trio.open_nursery() as nursery:
         nursery.start_soon(export.run)
@@ -107,7 +107,7 @@ async def test_lines_of_containers_and_of_the_daemon_arrive_once(
 
     # After a restart of the daemon, it goes on where it was.
     logs.write(task, LogLine("stdout", 1e9 + 2, b"four"))
-    again = _export(feed, logs, own, tmp_path)
+    again = _make_log_export(feed, logs, own, tmp_path)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(again.run)
         await _wait_for_messages(target, "four")
@@ -128,8 +128,8 @@ async def test_the_status_shows_why_a_target_accepts_nothing(
     feed: Feed, target: FakeElasticsearch, tmp_path: Path
 ) -> None:
     logs = FakeLogs()
-    export = _export(feed, logs, DaemonLogBuffer(), tmp_path)
-    task = _start(feed)
+    export = _make_log_export(feed, logs, DaemonLogBuffer(), tmp_path)
+    task = _start_container(feed)
     target.answer = (401, b"missing authentication credentials\n")
     feed.accepted(c.ChangeSettings({"logging.endpoint": target.url, "logging.secret": "gone"}))
     logs.write(task, LogLine("stdout", 1e9, b"one"))
@@ -156,8 +156,8 @@ async def test_a_stored_endpoint_with_an_invalid_url_fails_until_it_is_corrected
     feed: Feed, target: FakeElasticsearch, tmp_path: Path, endpoint: str
 ) -> None:
     logs = FakeLogs()
-    export = _export(feed, logs, DaemonLogBuffer(), tmp_path)
-    task = _start(feed)
+    export = _make_log_export(feed, logs, DaemonLogBuffer(), tmp_path)
+    task = _start_container(feed)
     feed.accepted(c.ChangeSettings({"logging.endpoint": endpoint}))
     logs.write(task, LogLine("stdout", 1e9, b"one"))
     async with trio.open_nursery() as nursery:
@@ -177,7 +177,7 @@ async def test_a_stored_endpoint_with_an_invalid_url_fails_until_it_is_corrected
 async def test_an_export_can_be_stopped_before_it_has_started(
     feed: Feed, target: FakeElasticsearch, tmp_path: Path
 ) -> None:
-    export = _export(feed, FakeLogs(), DaemonLogBuffer(), tmp_path)
+    export = _make_log_export(feed, FakeLogs(), DaemonLogBuffer(), tmp_path)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(export.run)
         for _ in range(10):
@@ -199,7 +199,7 @@ def test_daemon_lines_that_overflow_the_buffer_are_counted() -> None:
 
 
 async def test_a_tenant_is_named_only_if_it_is_set(feed: Feed, target: FakeElasticsearch, tmp_path: Path) -> None:
-    export = _export(feed, FakeLogs(), DaemonLogBuffer(), tmp_path)
+    export = _make_log_export(feed, FakeLogs(), DaemonLogBuffer(), tmp_path)
     for tenant_id in (None, "team-a"):
         feed.accepted(c.ChangeSettings({"logging.endpoint": target.url, "logging.tenant_id": tenant_id}))
         assert (await export.send_test_item(), target.tenant_id) == ("", tenant_id)

@@ -1,4 +1,4 @@
-"""The bodies of log exports, read as the targets read them."""
+"""Tests the request bodies of log exports for Elasticsearch, Loki, OTLP and syslog."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Positions in logs: a log that is read in pieces, from any of them on, gives each line once."""
+"""Tests that reading a log in chunks from any position returns each line once."""
 
 from __future__ import annotations
 

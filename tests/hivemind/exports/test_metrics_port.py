@@ -1,4 +1,4 @@
-"""The metrics at a port of their own, with a real socket."""
+"""Tests the dedicated metrics port, with a real socket."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def feed() -> Feed:
     return Feed()
 
 
-async def test_the_port_follows_the_settings(feed: Feed, nursery: trio.Nursery) -> None:
+async def test_the_metrics_port_is_opened_as_configured(feed: Feed, nursery: trio.Nursery) -> None:
     port = free_port("127.0.0.1")
     served = MetricsServer(feed.fsm, _render, bind="127.0.0.1")
     nursery.start_soon(served.run)

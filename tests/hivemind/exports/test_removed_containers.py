@@ -1,4 +1,4 @@
-"""The log of a container is exported to its end, also if the container is removed while the target is slow."""
+"""Tests that a container's log is exported completely even if the container is removed while the target is slow."""
 
 from __future__ import annotations
 

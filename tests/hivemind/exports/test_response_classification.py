@@ -1,4 +1,4 @@
-"""The documented answers of each target, against what becomes of the lines.
+"""Tests how each log target's documented responses are classified as accepted, retried or dropped.
 
 Sources: OTLP/HTTP's "Failures"; the Collector's `receiver/otlpreceiver/internal/errors`; Loki's `pkg/validation`,
 `pkg/distributor` and `pkg/ingester/stream.go`; elastic/integrations#11768, elastic/elasticsearch#53013.
@@ -49,7 +49,7 @@ def _make_chunk(container: str, *texts: str) -> LogChunk:
     return LogChunk(LogOrigin(node="n", container=container, id=container), START, lines)
 
 
-async def _classify(target: Any, answer: httpx2.Response) -> tuple[str, str]:
+async def _classify_response(target: Any, answer: httpx2.Response) -> tuple[str, str]:
     """What becomes of two lines that get `answer`, and the reason."""
     try:
         refused = await target(Http(lambda body: answer), "logs").send([_make_chunk("web", "a", "b")])
@@ -64,7 +64,9 @@ async def _classify(target: Any, answer: httpx2.Response) -> tuple[str, str]:
     ("target", "final"), [(ElasticsearchTarget, set()), (LokiTarget, {400, 422}), (OtlpTarget, {400, 422, 500})]
 )
 async def test_only_statuses_that_reject_the_lines_drop_them(target: Any, final: set[int]) -> None:
-    found = {status: await _classify(target, httpx2.Response(status, text="why")) for status in range(300, 600)}
+    found = {
+        status: await _classify_response(target, httpx2.Response(status, text="why")) for status in range(300, 600)
+    }
     expected = dict.fromkeys(found, WAIT) | dict.fromkeys(final, DROP) | {413: SPLIT}
     assert {status: fate for status, (fate, _) in found.items()} == expected
     assert all(reason.endswith(f"responded with {status}: why") for status, (_, reason) in found.items())
@@ -88,7 +90,7 @@ async def test_only_statuses_that_reject_the_lines_drop_them(target: Any, final:
 async def test_responses_of_servers_and_proxies_are_classified(
     target: Any, status: int, body: Any, fate: str, reason: str
 ) -> None:
-    found, text = await _classify(target, httpx2.Response(status, **body))
+    found, text = await _classify_response(target, httpx2.Response(status, **body))
     assert found == fate
     assert text.endswith(reason)
 
@@ -96,7 +98,7 @@ async def test_responses_of_servers_and_proxies_are_classified(
 async def test_the_collector_gives_its_reason_in_protobuf() -> None:
     body = b"\x08\x0d\x12\x19Permanent error: bad line"  # google.rpc.Status with the code INTERNAL
     answer = httpx2.Response(500, headers={"content-type": PROTOBUF}, content=body)
-    assert await _classify(OtlpTarget, answer) == (
+    assert await _classify_response(OtlpTarget, answer) == (
         DROP,
         "http://logs.test responded with 500: Permanent error: bad line",
     )
@@ -137,14 +139,16 @@ def test_every_reason_is_a_printable_line(body: bytes, kind: str) -> None:
 async def test_elasticsearch_bulk_items_are_classified(status: int, kind: str, reason: str, fate: str) -> None:
     items = [{"create": {"status": status, "error": {"type": kind, "reason": reason}}}] * 2
     expected = "" if fate == SENT else f"http://logs.test: {kind}: {reason}"
-    assert await _classify(ElasticsearchTarget, httpx2.Response(200, json={"errors": True, "items": items})) == (
+    assert await _classify_response(
+        ElasticsearchTarget, httpx2.Response(200, json={"errors": True, "items": items})
+    ) == (
         fate,
         expected,
     )
 
 
 async def test_json_from_another_server_is_not_an_elasticsearch_success() -> None:
-    assert (await _classify(ElasticsearchTarget, httpx2.Response(200, json={"status": "ok"})))[0] == WAIT
+    assert (await _classify_response(ElasticsearchTarget, httpx2.Response(200, json={"status": "ok"})))[0] == WAIT
 
 
 class FakeLoki:

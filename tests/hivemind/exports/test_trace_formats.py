@@ -1,4 +1,4 @@
-"""Spans, read with the formats' own descriptions."""
+"""Tests span encoding against the schemas of the trace formats."""
 
 from __future__ import annotations
 

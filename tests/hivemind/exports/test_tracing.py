@@ -1,4 +1,4 @@
-"""A request and the containers that it starts are one trace."""
+"""Tests that a request and the containers that it starts form one trace."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def node() -> Node:
     return Node()
 
 
-def _tree(spans: list[Span]) -> dict[str, str]:
+def _map_span_parents(spans: list[Span]) -> dict[str, str]:
     """Name → name of the parent."""
     names = {span.id.span: span.name for span in spans}
     return {span.name: names.get(span.parent, "") for span in spans}
@@ -73,7 +73,7 @@ def test_a_deploy_is_one_trace_until_its_replica_serves(node: Node) -> None:
     ):
         node.containers.on_status_change(own, status)
         node.containers.on_status_change(other, status)  # not of this node
-    assert _tree(node.spans) == {
+    assert _map_span_parents(node.spans) == {
         "commit": "POST /deploy",
         "POST /deploy": "",
         "container web-1": "POST /deploy",

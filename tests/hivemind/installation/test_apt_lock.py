@@ -1,4 +1,4 @@
-"""The installers wait while another program has one of apt's locks."""
+"""Tests that the installers wait while another process holds an apt lock."""
 
 from __future__ import annotations
 

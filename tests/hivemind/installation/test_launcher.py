@@ -1,4 +1,7 @@
-"""An installation whose Python is removed, as by a distribution upgrade. The Python is a copy in a temporary folder."""
+"""Tests that the launcher survives the removal of its Python, as in a distribution upgrade.
+
+Uses a temporary copy of Python.
+"""
 
 from __future__ import annotations
 
@@ -98,7 +101,7 @@ def test_the_command_runs_whichever_part_of_its_python_is_removed(node: Node, tm
     assert node.machine.list_changes()[0] == "hivemind leave --yes --server https://own"
 
 
-def test_the_daemon_completes_an_installation_by_an_older_version_and_follows_updates(node: Node) -> None:
+def test_the_daemon_adds_a_missing_spare_python_and_keeps_it_updated(node: Node) -> None:
     shutil.rmtree(node.home / "spare")
     (node.home / "bin/hivemind").write_text(f"#!{node.home}/bin/python\nfrom hivemind.__main__ import main\n\nmain()\n")
     assert "no copy" in node.call("explain_missing_spare")

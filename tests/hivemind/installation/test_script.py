@@ -1,4 +1,4 @@
-"""What the install script does on a machine. tests/integration/test_new_machine.py has the program itself."""
+"""Tests the install script's effects on a machine. tests/integration/test_new_machine.py runs the real program."""
 
 from __future__ import annotations
 

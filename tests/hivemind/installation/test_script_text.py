@@ -1,4 +1,4 @@
-"""Values in the install script reach sh as they are."""
+"""Tests the shell quoting of values in the install script."""
 
 from __future__ import annotations
 

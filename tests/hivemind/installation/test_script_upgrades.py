@@ -1,4 +1,4 @@
-"""When the install script hands an upgrade to a watcher, and to which. The watchers here only record their calls."""
+"""Tests when the install script hands an upgrade to a watcher, and to which one. Fake watchers record their calls."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ sys.exit(sys.argv[1] == "wait" and os.path.exists(os.environ["ROOT"] + "/rolled-
 """
 
 
-def offer(machine, name, *, has_watcher=True):
+def write_program_archive(machine, name, *, has_watcher=True):
     files = {"program/hivemind/installation/program.py": f"print('digest-{name}')"}
     if has_watcher:
         files["program/hivemind/installation/watcher.py"] = _WATCHER.format(name=name)
@@ -30,11 +30,11 @@ def offer(machine, name, *, has_watcher=True):
 def make_member(root, *, has_watcher=True):
     """Return a machine whose daemon runs the program `old`, and which is offered `new`."""
     machine = Machine(root, "Debian 12", ["python3"])
-    offer(machine, "old", has_watcher=has_watcher)
+    write_program_archive(machine, "old", has_watcher=has_watcher)
     assert machine.run("--found", "--no-engine").returncode == 0
     for path in ("var/lib/hivemind/identity/key", "active/hivemind.service", "changes"):
         machine.write(path, "")
-    offer(machine, "new")
+    write_program_archive(machine, "new")
     return machine
 
 
@@ -57,9 +57,9 @@ def test_without_a_rollback_version_the_daemon_is_only_restarted(case, tmp_path)
     machine = make_member(tmp_path)
     match case:
         case "same program":
-            offer(machine, "old")
+            write_program_archive(machine, "old")
         case "new cannot report":
-            offer(machine, "new", has_watcher=False)
+            write_program_archive(machine, "new", has_watcher=False)
         case "daemon is down":
             (tmp_path / "active/hivemind.service").unlink()
         case _:

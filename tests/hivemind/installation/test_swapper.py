@@ -1,4 +1,4 @@
-"""What a daemon does before it hands a program to the watcher, and what it reports while it is on trial."""
+"""Tests the daemon's checks before it hands a new version to the upgrade watcher, and its reports during the trial."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from runtime.container_access import GatewayError, NodeUnreachable
 REQUEST = SwapRequest(source="n1", digest="new")
 
 
-def pack(source):
+def make_program_archive(source):
     """An archive of a program that runs `source` when it is asked for its digest."""
     about = json.dumps({"version": "2.0", "abi": sysconfig.get_config_var("SOABI")})
     packed = io.BytesIO()
@@ -44,7 +44,12 @@ class Node:
     """A daemon in the folder `old`. Its source sends `archive`, and its watcher only records the swap."""
 
     def __init__(self, folder, monkeypatch):
-        self.folder, self.archive, self.begun, self.main_pid = folder, pack("print('new')"), [], os.getpid()
+        self.folder, self.archive, self.begun, self.main_pid = (
+            folder,
+            make_program_archive("print('new')"),
+            [],
+            os.getpid(),
+        )
         (folder / "old/bin").mkdir(parents=True)
         self.swapper = swapper.Swapper(self, "1.0", folder / "old")
         run = swapper._run_command
@@ -95,9 +100,9 @@ async def test_a_verified_version_is_handed_to_the_watcher_once(node):
     ("archive", "problem"),
     [
         (None, "cannot be downloaded: node n1 does not respond"),
-        (pack("print('new')")[:-60], "not a Hivemind archive"),
-        (pack("print('other')"), "expected build new from node n1, got other"),
-        (pack("import missing"), "does not run on this machine: ModuleNotFoundError"),
+        (make_program_archive("print('new')")[:-60], "not a Hivemind archive"),
+        (make_program_archive("print('other')"), "expected build new from node n1, got other"),
+        (make_program_archive("import missing"), "does not run on this machine: ModuleNotFoundError"),
     ],
     ids=["away", "cut", "other", "broken"],
 )

@@ -1,4 +1,4 @@
-"""The install script on stand-ins for the supported systems, and for those that it must refuse."""
+"""Tests the install script on simulated supported and unsupported systems."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ OTHER_ABI = "cpython-313-riscv64-linux-gnu"
 soak = partial(pytest.param, marks=pytest.mark.soak)
 
 
-def succeed(machine, *options):
+def assert_succeeded(machine, *options):
     done = machine.run(*options)
     assert done.returncode == 0, done.stderr
     return done.stderr
@@ -50,7 +50,7 @@ def list_installed(machine):
 )
 def test_a_new_node_gets_its_packages_and_a_running_engine(system, present, packages, engine, tmp_path):
     machine = Machine(tmp_path, system, present)
-    warnings = re.findall("warning: ([^,;]*)", succeed(machine, "--token", "hm1.a.b"))
+    warnings = re.findall("warning: ([^,;]*)", assert_succeeded(machine, "--token", "hm1.a.b"))
     assert warnings == (["with Podman"] if engine == "podman.socket" else [])
     btrfs = [] if system == "Rocky 9.7" else ["btrfs-progs"]
     assert list_installed(machine) == {"git", "nftables", "haproxy", "keepalived", *btrfs, *packages.split()}
@@ -60,11 +60,11 @@ def test_a_new_node_gets_its_packages_and_a_running_engine(system, present, pack
     assert (config.runtime, config.docker_host, config.token) == ("docker", podman, "hm1.a.b")
 
 
-def test_a_running_docker_outside_of_the_path_wins_over_podman(tmp_path):
+def test_a_running_docker_outside_the_path_is_preferred_to_podman(tmp_path):
     machine = Machine(tmp_path, "Rocky 9.7", ["podman"])
     machine.write("units/docker.service", "")
     os.mknod(tmp_path / "run/docker.sock", stat.S_IFSOCK)
-    assert "systemctl enable --now docker.service" in succeed(machine, "--found", "--dry-run")
+    assert "systemctl enable --now docker.service" in assert_succeeded(machine, "--found", "--dry-run")
 
 
 def test_an_engine_that_does_not_start_aborts_the_installation(tmp_path):
@@ -79,7 +79,7 @@ def test_an_engine_that_does_not_start_aborts_the_installation(tmp_path):
 def test_a_node_that_wants_no_engine_gets_none(by_settings, tmp_path):
     machine = Machine(tmp_path, "Rocky 9.7")
     own = str(machine.write("own.yaml", "runtime: 'process'\n"))
-    succeed(machine, *(["--config", own] if by_settings else ["--found", "--no-engine"]))
+    assert_succeeded(machine, *(["--config", own] if by_settings else ["--found", "--no-engine"]))
     assert not [change for change in machine.list_changes() if "enable" in change or "docker" in change]
     assert load({}, {}, tmp_path / "etc/hivemind/config.yaml").runtime == ("process" if by_settings else "auto")
 
@@ -109,7 +109,7 @@ def inject_fault(machine, path, text):
 
 
 @pytest.mark.parametrize("message", FAULTS)
-def test_a_fault_is_named_before_anything_changes(message, tmp_path):
+def test_a_failed_preflight_check_is_reported_before_anything_changes(message, tmp_path):
     machine = Machine(tmp_path, "Debian 12")
     inject_fault(machine, *FAULTS[message])
     done = machine.run("--found")
@@ -141,7 +141,9 @@ def test_faults_are_only_warnings_for_members_and_with_skipped_checks(is_member,
     inject_fault(machine, "var/snap/docker/current", "")
     if is_member:
         machine.write(UNIT, "")
-    assert "warning: expected Docker from" in succeed(machine, "--found", *([] if is_member else ["--skip-checks"]))
+    assert "warning: expected Docker from" in assert_succeeded(
+        machine, "--found", *([] if is_member else ["--skip-checks"])
+    )
     assert machine.list_changes()[-1] == SERVICE
 
 
@@ -150,7 +152,7 @@ def test_check_only_mode_warns_and_changes_nothing(tmp_path):
     machine.write("ports/tcp80", NGINX)
     machine.write("lib/modules/6.1.0-28-amd64/modules.dep", "")
     machine.add_program("modprobe", '[ "$2" = vxlan ]')
-    output = succeed(machine, "--check", "--found")
+    output = assert_succeeded(machine, "--check", "--found")
     assert re.findall(r"warning: (?:the kernel lacks the module )?(\w+)", output) == ["br_netfilter", "nginx"]
     assert machine.list_changes() == []
 
@@ -159,13 +161,13 @@ def test_settings_with_other_ports_pass_alongside_a_swarm(tmp_path):
     machine = Machine(tmp_path, "Debian 12")
     machine.write("ports/tcp7946", NGINX)
     assert machine.run("--check", "--config", str(machine.write("own.yaml", "# peer_port: 7947\n"))).returncode == 1
-    succeed(machine, "--check", "--config", str(machine.write("own.yaml", "peer_port: 7947\n")))
+    assert_succeeded(machine, "--check", "--config", str(machine.write("own.yaml", "peer_port: 7947\n")))
 
 
 def test_the_check_does_not_consume_settings_from_a_pipe(tmp_path):
     machine = Machine(tmp_path, "Debian 12")
     with subprocess.Popen(["echo", "join: 10.0.0.1"], stdout=subprocess.PIPE) as writer:
-        succeed(machine, "--check", "--config", f"/proc/{os.getpid()}/fd/{writer.stdout.fileno()}")
+        assert_succeeded(machine, "--check", "--config", f"/proc/{os.getpid()}/fd/{writer.stdout.fileno()}")
         assert writer.stdout.read() == b"join: 10.0.0.1\n"
 
 
@@ -179,7 +181,7 @@ def test_the_script_agrees_with_doctor_and_the_unpacker():
 def test_another_python_or_processor_gets_pip_and_its_own_libraries(system, package, tmp_path):
     machine = Machine(tmp_path, system)
     (tmp_path / "program.tar").write_bytes(pack_program(OTHER_ABI))
-    succeed(machine)
+    assert_succeeded(machine)
     # This release of Quart needs Python 3.13.
     assert machine.list_changes()[-2:] == [f"install {package}", "pip quart>=0.20 within quart<=0.23.1"]
 
@@ -196,12 +198,12 @@ def test_a_machine_without_pypi_gets_an_error_and_no_partial_installation(tmp_pa
 def test_selinux_labels_are_restored_before_the_service_starts(tmp_path):
     machine = Machine(tmp_path, "Fedora 43")
     machine.add_program("restorecon", 'echo restorecon "$@" >>"$ROOT/changes"')
-    succeed(machine, "--found")
+    assert_succeeded(machine, "--found")
     assert machine.list_changes()[-2:] == [f"restorecon -R /{FOLDER}", SERVICE]
 
 
 @pytest.fixture
-def upgraded(tmp_path):
+def node_after_distribution_upgrade(tmp_path):
     """A node whose distribution was upgraded: the Python of its program is gone."""
     machine = Machine(tmp_path, "Debian 12", ["python3"])
     command = (tmp_path / "bin/python3").read_text()
@@ -209,7 +211,7 @@ def upgraded(tmp_path):
     old.write_bytes(Path(re.search(r"exec (\S+)", command)[1]).read_bytes())
     old.chmod(0o755)
     (tmp_path / "bin/python3").write_text(re.sub(r"exec \S+", f"exec {old}", command))
-    succeed(machine, "--found")
+    assert_succeeded(machine, "--found")
     old.unlink()
     (tmp_path / "bin/python3").write_text(command)
     machine.write("var/lib/hivemind/identity/key", "")
@@ -219,24 +221,27 @@ def upgraded(tmp_path):
     return machine
 
 
-def test_the_same_program_is_repaired_after_an_upgrade_of_the_distribution(upgraded):
-    succeed(upgraded)
-    assert upgraded.list_changes() == [SERVICE]
-    upgraded.write("active/hivemind.service", "")
-    succeed(upgraded, "--uninstall")
-    assert upgraded.list_changes()[1:] == [
+def test_the_same_program_is_repaired_after_an_upgrade_of_the_distribution(node_after_distribution_upgrade):
+    assert_succeeded(node_after_distribution_upgrade)
+    assert node_after_distribution_upgrade.list_changes() == [SERVICE]
+    node_after_distribution_upgrade.write("active/hivemind.service", "")
+    assert_succeeded(node_after_distribution_upgrade, "--uninstall")
+    assert node_after_distribution_upgrade.list_changes()[1:] == [
         "hivemind leave --yes --server https://own",
         "hivemind admin uninstall-service",
     ]
 
 
-def test_a_program_that_does_not_run_is_uninstalled(upgraded, tmp_path):
-    upgraded.write("active/hivemind.service", "")
-    done = upgraded.run("--uninstall")
+def test_a_program_that_does_not_run_is_uninstalled(node_after_distribution_upgrade, tmp_path):
+    node_after_distribution_upgrade.write("active/hivemind.service", "")
+    done = node_after_distribution_upgrade.run("--uninstall")
     assert (done.returncode, "install again to repair it" in done.stderr) == (1, True)
     (tmp_path / "active/hivemind.service").unlink()
-    assert "does not leave its cluster" in succeed(upgraded, "--uninstall")
-    assert upgraded.list_changes() == ["systemctl disable --now hivemind.service", "systemctl daemon-reload"]
+    assert "does not leave its cluster" in assert_succeeded(node_after_distribution_upgrade, "--uninstall")
+    assert node_after_distribution_upgrade.list_changes() == [
+        "systemctl disable --now hivemind.service",
+        "systemctl daemon-reload",
+    ]
     assert not (tmp_path / UNIT).exists()
     assert not (tmp_path / FOLDER).exists()
     assert (tmp_path / "var/lib/hivemind/identity/key").exists()
@@ -248,7 +253,7 @@ def test_an_upgrade_installs_btrfs_where_possible(is_offered, tmp_path):
     machine.write(UNIT, "")
     if not is_offered:
         (tmp_path / "offers/btrfs-progs").unlink()
-    assert ("no storage pool" in succeed(machine)) != is_offered
+    assert ("no storage pool" in assert_succeeded(machine)) != is_offered
     assert machine.list_changes() == [*(["install btrfs-progs"] if is_offered else []), "install keepalived", SERVICE]
 
 
@@ -273,6 +278,6 @@ def test_a_purge_leaves_the_storage_pool_and_nothing_else(kept, by_package, tmp_
     if by_package:
         purge_package(machine)
     else:
-        assert ("storage pool stay" in succeed(machine, "--purge")) == bool(kept)
+        assert ("storage pool stay" in assert_succeeded(machine, "--purge")) == bool(kept)
     assert [file for file in data.rglob("*") if file.is_file()] == ([data / kept] if kept else [])
     assert (data.exists(), (tmp_path / "etc/hivemind").exists()) == (bool(kept), False)

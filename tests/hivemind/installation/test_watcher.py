@@ -1,4 +1,4 @@
-"""The watcher on a model of a machine, with each kind of new version and a power cut at each of its steps.
+"""Tests the upgrade watcher on a simulated machine, with good and bad versions and a power cut at each step.
 
 tests/e2e/test_swap.py has it under a real systemd.
 """

@@ -1,4 +1,4 @@
-"""Machines with the same settings found exactly one cluster, whatever the order of their starts and crashes."""
+"""Tests that machines with the same settings bootstrap exactly one cluster, in any order of starts and crashes."""
 
 from __future__ import annotations
 

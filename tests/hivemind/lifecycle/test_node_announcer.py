@@ -1,4 +1,4 @@
-"""What a daemon reports about itself, and when."""
+"""Tests what a daemon announces about its node, and when."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The file of what a new node must still do."""
+"""Tests the file that records a new node's pending post-join steps."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node that leaves, or whose machine shuts down, while it has volumes with copies. The tests play the other parts."""
+"""Tests volume handover when a node leaves or shuts down. The other components are simulated."""
 
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
@@ -28,7 +28,7 @@ def make_proposer(cluster):
 
 
 @asynccontextmanager
-async def running(work):
+async def run_in_background(work):
     """Yields an event that is set when `work` has returned."""
     done = trio.Event()
 
@@ -43,7 +43,7 @@ async def running(work):
         nursery.cancel_scope.cancel()
 
 
-async def is_over(done, within_s=1.0):
+async def finishes_within(done, within_s=1.0):
     with trio.move_on_after(within_s):
         await done.wait()
     return done.is_set()
@@ -65,13 +65,13 @@ async def test_a_node_leaves_only_when_its_volume_has_moved_and_is_fully_replica
     cluster = make_replicated(app={"replicas": replicas})
     leaving = make_leaving(cluster)
     await leaving.serve("", None)
-    async with running(leaving.run) as left:
+    async with run_in_background(leaving.run) as left:
         cluster.settle()
-        assert not await is_over(left, 3 * DRAIN_TIMEOUT_S)
+        assert not await finishes_within(left, 3 * DRAIN_TIMEOUT_S)
         cluster.hand_over()
-        assert not await is_over(left, 3 * DRAIN_TIMEOUT_S)
+        assert not await finishes_within(left, 3 * DRAIN_TIMEOUT_S)
         cluster.complete()
-        assert await is_over(left)
+        assert await finishes_within(left)
     assert "n1" not in cluster.state.nodes
     assert (cluster.group.writer, cluster.group.mirror_ids) == ("n2", ["n3"])
 
@@ -81,8 +81,8 @@ async def test_a_volume_replica_waits_for_its_replacement_if_one_is_possible(aut
     """The leader has not chosen the replacement yet."""
     leaving = make_leaving(make_replicated(nodes), "n2")
     await leaving.serve("", None)
-    async with running(leaving.run) as left:
-        assert await is_over(left, 3 * DRAIN_TIMEOUT_S) is not waits
+    async with run_in_background(leaving.run) as left:
+        assert await finishes_within(left, 3 * DRAIN_TIMEOUT_S) is not waits
 
 
 async def test_the_last_volume_replica_stays_until_a_user_activates_its_node(autojump_clock):
@@ -90,11 +90,11 @@ async def test_the_last_volume_replica_stays_until_a_user_activates_its_node(aut
     cluster.lose_writer()
     leaving = make_leaving(cluster, "n2")
     await leaving.serve("", None)
-    async with running(leaving.run) as left:
-        assert not await is_over(left, 3 * DRAIN_TIMEOUT_S)
+    async with run_in_background(leaving.run) as left:
+        assert not await finishes_within(left, 3 * DRAIN_TIMEOUT_S)
         cluster.accepted(c.SetMaintenance(node_id="n2", enable=False))
         cluster.set_status("n1", NodeStatus.READY)
-        assert not await is_over(left, 3 * DRAIN_TIMEOUT_S)
+        assert not await finishes_within(left, 3 * DRAIN_TIMEOUT_S)
         assert not leaving.under_way
         assert cluster.state.nodes["n2"].schedulable
 
@@ -122,16 +122,16 @@ def make_shutdown(cluster, *, is_stopping=True, has_leader=True, is_replaced=Fal
 
 async def test_a_shutdown_waits_for_the_handover_and_tries_the_next_replica(autojump_clock):
     cluster = make_replicated(copies=3)
-    async with running(make_shutdown(cluster).hand_over) as done:
+    async with run_in_background(make_shutdown(cluster).hand_over) as done:
         first = cluster.group.handover
         assert (first.to, first.reason) == ("n2", "shutdown")
         cluster.accepted(c.CancelHandover("data", first.since_s, "its disk is full"))
-        assert not await is_over(done)
+        assert not await finishes_within(done)
         cluster.hand_over()
-        assert not await is_over(done), "after the reboot, the old data would be a kept copy"
+        assert not await finishes_within(done), "after the reboot, the old data would be a kept copy"
         [old] = cluster.state.discarded_copies.values()
         cluster.accepted(c.ReportCopies("n1", absent=(CopyName("data", old.engine_name),)))
-        assert await is_over(done)
+        assert await finishes_within(done)
     assert cluster.group.writer == "n3"
 
 
@@ -144,9 +144,9 @@ async def test_a_restart_of_the_daemon_moves_nothing(autojump_clock):
 
 
 @pytest.mark.parametrize(("failover", "moves"), [("auto", True), ("manual", False)])
-async def test_a_restart_into_another_version_moves_what_could_fail_over(autojump_clock, failover, moves):
+async def test_an_upgrade_restart_moves_volumes_that_could_fail_over(autojump_clock, failover, moves):
     cluster = make_replicated(failover=failover)
-    async with running(make_shutdown(cluster, is_stopping=False, is_replaced=True).hand_over) as done:
+    async with run_in_background(make_shutdown(cluster, is_stopping=False, is_replaced=True).hand_over) as done:
         assert (cluster.group.handover is not None, done.is_set()) == (moves, not moves)
 
 
@@ -160,10 +160,10 @@ async def test_a_cancelled_upgrade_cancels_only_its_own_move(autojump_clock, is_
     cluster, limit = make_replicated(), trio.move_on_after(900)
     if is_users:
         cluster.accepted(c.BeginHandover("data", "n2"))
-    async with running(lambda: make_upgrade_handover(cluster).hand_over([cluster.group], limit)) as done:
+    async with run_in_background(lambda: make_upgrade_handover(cluster).hand_over([cluster.group], limit)) as done:
         assert cluster.group.handover is not None
         limit.cancel()
-        assert await is_over(done)
+        assert await finishes_within(done)
     assert (cluster.group.handover is not None) == is_users
 
 
@@ -171,7 +171,7 @@ async def test_only_a_shutdown_overrides_min_available(autojump_clock):
     cluster = make_replicated(app={"min_available": 1})
     problems = await make_upgrade_handover(cluster).hand_over([cluster.group], trio.move_on_after(900))
     assert ("min_available" in problems["data"], cluster.group.handover) == (True, None)
-    async with running(make_shutdown(cluster).hand_over):
+    async with run_in_background(make_shutdown(cluster).hand_over):
         assert cluster.group.handover is not None
 
 
@@ -189,9 +189,9 @@ async def test_a_shutdown_does_not_wait_for_a_full_sync(autojump_clock):
 )
 async def test_a_shutdown_stops_waiting_in_time(autojump_clock, cause, limit_s):
     cluster = make_replicated()
-    async with running(make_shutdown(cluster, has_leader=cause != "no leader").hand_over) as done:
+    async with run_in_background(make_shutdown(cluster, has_leader=cause != "no leader").hand_over) as done:
         if cause == "stopping, too":
             cluster.set_status("n2", NodeStatus.RESTARTING)
-        assert await is_over(done, limit_s)
+        assert await finishes_within(done, limit_s)
     assert cluster.group.handover is None
     assert cause in cluster.group.setback.problem

@@ -1,4 +1,4 @@
-"""`hivemind doctor` on this machine, with ports of this test."""
+"""Tests `hivemind doctor` on the local machine, with temporary ports."""
 
 from __future__ import annotations
 

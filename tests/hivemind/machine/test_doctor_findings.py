@@ -1,4 +1,4 @@
-"""What `hivemind doctor` concludes from its measurements."""
+"""Tests the findings that `hivemind doctor` derives from its measurements."""
 
 from __future__ import annotations
 

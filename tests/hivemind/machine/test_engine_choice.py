@@ -1,4 +1,4 @@
-"""A service starts the machine's engine, and never takes the process engine in its place without a word."""
+"""Tests that the systemd service starts the container engine and never silently falls back to the process engine."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ DOCKER, PODMAN = "unix:///var/run/docker.sock", "unix:///run/podman/podman.sock"
 
 
 @pytest.fixture
-def programs(monkeypatch):
+def installed_programs(monkeypatch):
     """The names of the programs that the machine has. Its engine does not run."""
     names, exists = set(), os.path.exists
     monkeypatch.setattr(shutil, "which", lambda name, **_: name if name in names else None)
@@ -47,8 +47,10 @@ def programs(monkeypatch):
         ("dockerd", "runtime: docker", "", ["docker.service"], False),
     ],
 )
-def test_the_unit_wants_the_engine(installed, settings, remembered, wanted, warns, programs, tmp_path, monkeypatch):
-    programs.update(installed.split())
+def test_the_systemd_unit_depends_on_the_engine(
+    installed, settings, remembered, wanted, warns, installed_programs, tmp_path, monkeypatch
+):
+    installed_programs.update(installed.split())
     monkeypatch.setattr(systemd_service, "UNITS", tmp_path)
     monkeypatch.setattr(systemd_service, "_SYSTEMD_RUNTIME_DIR", tmp_path)
     monkeypatch.setattr(systemd_service, "_systemctl", lambda *_: "")
@@ -64,8 +66,10 @@ def test_the_unit_wants_the_engine(installed, settings, remembered, wanted, warn
 
 
 @pytest.mark.parametrize("installed", ["dockerd", "podman", None])
-async def test_a_new_service_refuses_to_replace_an_engine_that_is_down(installed, programs, tmp_path, monkeypatch):
-    programs.add(installed)
+async def test_a_new_service_refuses_to_replace_an_engine_that_is_down(
+    installed, installed_programs, tmp_path, monkeypatch
+):
+    installed_programs.add(installed)
     monkeypatch.setattr(local_engine, "DOCKER_SOCKET", str(tmp_path / "dockerd.sock"))
     monkeypatch.setattr(local_engine, "PODMAN_SOCKET", str(tmp_path / "podman.sock"))
     monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))

@@ -1,4 +1,4 @@
-"""`doctor` reads firewalls from the kernel, and its verdicts are compared with the fate of real packets.
+"""Tests the firewall verdicts of `doctor` against the kernel's handling of real packets.
 
 The files in `rulesets` are what firewalld 1.3.3 and ufw 0.36.2 of Debian 12 have put into the kernel:
 
@@ -40,16 +40,16 @@ SENDERS = (NEIGHBOUR, STRANGER, CONTAINER)
 _LOADERS = {".nft": "nft -f -", ".rules": "iptables-restore", ".rules6": "ip6tables-restore"}
 
 
-def sh(script, stdin="", **options):
+def run_shell(script, stdin="", **options):
     subprocess.run(["sh", "-ec", script], input=stdin, text=True, check=True, **options)
 
 
-def load(name):
-    sh(_LOADERS[Path(name).suffix], (RULESETS / name).read_text())
+def load_ruleset(name):
+    run_shell(_LOADERS[Path(name).suffix], (RULESETS / name).read_text())
 
 
 def add_link(link="eth0", address=NODE):
-    sh(
+    run_shell(
         f"ip link add {link} type veth peer name far; ip address add {address}/24 dev {link}; ip link set {link} up;"
         f" ip link set far up; ip route add default dev {link}"
     )
@@ -60,7 +60,7 @@ def check_firewall(*, advertise=NODE, join=(), has_overlay=True, data_dir=Path("
     return inspection.check_firewall(config, has_overlay=has_overlay)
 
 
-def summarise(found):
+def summarise_findings(found):
     return [(each.level.value, each.text, each.advice) for each in found if each.level is not FindingSeverity.OK]
 
 
@@ -86,7 +86,7 @@ def passes_firewall():
             return stack.enter_context(socket.socket(type=kind, proto=socket.getprotobyname(protocol)))
 
         def set_up():
-            sh(
+            run_shell(
                 f"ip link add far type veth peer name eth0 address 02:00:00:00:00:07 netns /proc/self/fd/{home};"
                 + "".join(f"ip address add {sender}/32 dev far;" for sender in SENDERS)
                 + f"ip link set lo up; ip link set far up; ip route add {NODE} dev far;"
@@ -102,7 +102,7 @@ def passes_firewall():
             return marker
 
         marker = run_in_new_netns(set_up)
-        sh(f"ip address add {NODE}/24 dev eth0; ip link set eth0 up; ip route add default dev eth0")
+        run_shell(f"ip address add {NODE}/24 dev eth0; ip link set eth0 up; ip route add default dev eth0")
         receivers = {protocol: open_raw(protocol) for protocol in ("tcp", "udp")}
 
         def send(sender, protocol, port):
@@ -121,7 +121,7 @@ def passes_firewall():
         yield send
 
 
-def compare(arrives, ports, context=""):
+def assert_verdicts_match_kernel(arrives, ports, context=""):
     """Assert that no verdict contradicts the kernel. Return the verdicts: open, closed or doubt."""
     tables, verdicts = inspection._read_firewall_tables(), []
     for sender, protocol, port in product(SENDERS, ("tcp", "udp"), ports):
@@ -137,8 +137,10 @@ def compare(arrives, ports, context=""):
 
 @pytest.mark.parametrize("name", sorted(path.name for path in RULESETS.iterdir()))
 def test_verdicts_on_real_firewalls_are_definite_and_correct(passes_firewall, name):
-    load(name)
-    verdicts = compare(passes_firewall, (22, 53, 80, 137, 443, 2222, 4483, 4789, 7946, 8080, 51843))
+    load_ruleset(name)
+    verdicts = assert_verdicts_match_kernel(
+        passes_firewall, (22, 53, 80, 137, 443, 2222, 4483, 4789, 7946, 8080, 51843)
+    )
     assert set(verdicts) == ({"open"} if name in ("ufw-off.rules", "ufw-open.rules6") else {"open", "closed"})
 
 
@@ -201,8 +203,8 @@ def test_verdicts_on_random_rules_never_contradict_the_kernel(passes_firewall, g
     verdicts = []
     for seed in range(rounds):
         loader, rules = generate(random.Random(seed))
-        sh(f"nft flush ruleset; iptables-legacy -F; iptables-legacy -P INPUT ACCEPT; {loader}", rules)
-        verdicts += compare(passes_firewall, (80, 81, 443), f"{loader}\n{rules}")
+        run_shell(f"nft flush ruleset; iptables-legacy -F; iptables-legacy -P INPUT ACCEPT; {loader}", rules)
+        verdicts += assert_verdicts_match_kernel(passes_firewall, (80, 81, 443), f"{loader}\n{rules}")
     assert min(verdicts.count("open"), verdicts.count("closed")) > verdicts.count("doubt")
 
 
@@ -212,10 +214,10 @@ TRUST = "`firewall-cmd --permanent --zone=trusted --add-source=10.244.0.0/16 && 
 
 def test_firewalld_is_closed_although_its_policy_accepts():
     add_link()
-    load("firewalld-closed.nft")
+    load_ruleset("firewalld-closed.nft")
     opening = "`firewall-cmd --permanent --zone=public {} && firewall-cmd --reload`".format
     rule = "--add-rich-rule='rule family=ipv4 source address=ADDRESS port port={} protocol={} accept'".format
-    assert summarise(check_firewall(join=[NEIGHBOUR])) == [
+    assert summarise_findings(check_firewall(join=[NEIGHBOUR])) == [
         (
             "problem",
             f"firewalld drops 7946/tcp, 7946/udp, 4789/udp from other nodes ({NEIGHBOUR}) on eth0",
@@ -237,19 +239,19 @@ def test_firewalld_is_closed_although_its_policy_accepts():
 
 def test_open_ports_are_not_enough_for_firewalld():
     add_link()
-    load("firewalld-ports.nft")
-    assert [(level, advice) for level, _, advice in summarise(check_firewall())] == [("problem", TRUST)]
-    assert not summarise(check_firewall(has_overlay=False))
-    sh("nft flush ruleset")
-    load("firewalld-trusted.nft")
+    load_ruleset("firewalld-ports.nft")
+    assert [(level, advice) for level, _, advice in summarise_findings(check_firewall())] == [("problem", TRUST)]
+    assert not summarise_findings(check_firewall(has_overlay=False))
+    run_shell("nft flush ruleset")
+    load_ruleset("firewalld-trusted.nft")
     (finding,) = check_firewall()
     assert finding.text == "this machine's rules accept 7946/tcp, 7946/udp, 4789/udp, 4483/tcp, 80/tcp, 443/tcp"
 
 
 def test_ports_count_only_in_the_zone_of_the_link():
     add_link("eth1")
-    load("firewalld-trusted.nft")
-    found = summarise(check_firewall(join=[NEIGHBOUR]))
+    load_ruleset("firewalld-trusted.nft")
+    found = summarise_findings(check_firewall(join=[NEIGHBOUR]))
     assert [level for level, _, _ in found] == ["problem", "problem", "note"]
     for (_, _, advice), option in zip(found, ("--add-rich-rule", "--add-rich-rule", "--add-port"), strict=True):
         assert f"--zone=internal {option}" in advice
@@ -257,53 +259,55 @@ def test_ports_count_only_in_the_zone_of_the_link():
 
 def test_the_overlay_has_the_ranges_and_the_tunnel_of_the_running_daemon():
     add_link()
-    load("firewalld-trusted.nft")
-    sh("iptables -N HIVEMIND-OVERLAY; iptables -A HIVEMIND-OVERLAY -s 10.99.0.0/16 -j ACCEPT")
-    sh("ip link add hivemind-wg type bridge")
-    port, trust = (advice for _, _, advice in summarise(check_firewall(join=[NEIGHBOUR])))
+    load_ruleset("firewalld-trusted.nft")
+    run_shell("iptables -N HIVEMIND-OVERLAY; iptables -A HIVEMIND-OVERLAY -s 10.99.0.0/16 -j ACCEPT")
+    run_shell("ip link add hivemind-wg type bridge")
+    port, trust = (advice for _, _, advice in summarise_findings(check_firewall(join=[NEIGHBOUR])))
     assert "port=51842 protocol=udp " in port
     assert trust == TRUST.replace("244", "99")
 
 
 def test_ufw_needs_ports_only(monkeypatch):
     add_link()
-    load("ufw-closed.rules")
+    load_ruleset("ufw-closed.rules")
     allow = "ufw allow from ADDRESS to any port {} proto {}".format
-    assert [(level, advice) for level, _, advice in summarise(check_firewall(join=[NEIGHBOUR]))] == [
+    assert [(level, advice) for level, _, advice in summarise_findings(check_firewall(join=[NEIGHBOUR]))] == [
         ("problem", f"{EACH}`{allow(7946, 'tcp')} && {allow(7946, 'udp')} && {allow(4789, 'udp')}`"),
         ("problem", f"{EACH}`{allow(4483, 'tcp')}`"),
         ("note", "`ufw allow 80/tcp && ufw allow 443/tcp`"),
     ]
     monkeypatch.setattr(inspection, "_find_proxy_ports", lambda: [8443])
-    assert summarise(check_firewall())[-1][::2] == ("problem", "`ufw allow 8443/tcp`")
+    assert summarise_findings(check_firewall())[-1][::2] == ("problem", "`ufw allow 8443/tcp`")
 
 
 def test_closed_ports_become_a_problem_when_another_machine_has_joined(tmp_path):
     add_link()
-    load("ufw-closed.rules")
+    load_ruleset("ufw-closed.rules")
     for members, level in (([NODE], "note"), ([NODE, NEIGHBOUR], "problem")):
         (tmp_path / known_peers.FILE).write_bytes(msgspec.msgpack.encode([(each, each, 7946) for each in members]))
-        assert [each[0] for each in summarise(check_firewall(data_dir=tmp_path))] == [level, level, "note"]
+        assert [each[0] for each in summarise_findings(check_firewall(data_dir=tmp_path))] == [level, level, "note"]
 
 
 def test_rules_for_some_senders_are_judged_by_the_nodes_to_join():
     add_link()
-    load("ufw-open.rules")
-    assert [text for _, text, _ in summarise(check_firewall(has_overlay=False))] == [
+    load_ruleset("ufw-open.rules")
+    assert [text for _, text, _ in summarise_findings(check_firewall(has_overlay=False))] == [
         "cannot tell whether other nodes reach 7946/tcp, 7946/udp: the rules admit only 192.0.2.0/24"
     ]
-    assert not summarise(check_firewall(join=[NEIGHBOUR], has_overlay=False))
-    assert [text for _, text, _ in summarise(check_firewall(join=[NEIGHBOUR, STRANGER], has_overlay=False))] == [
-        f"ufw drops 7946/tcp, 7946/udp from other nodes ({STRANGER}) on eth0"
-    ]
+    assert not summarise_findings(check_firewall(join=[NEIGHBOUR], has_overlay=False))
+    assert [
+        text for _, text, _ in summarise_findings(check_firewall(join=[NEIGHBOUR, STRANGER], has_overlay=False))
+    ] == [f"ufw drops 7946/tcp, 7946/udp from other nodes ({STRANGER}) on eth0"]
 
 
 def test_nodes_arrive_by_the_link_of_the_advertised_address():
     add_link()
-    load("ufw-open.rules")
-    sh("ip link add tailscale0 type bridge; ip address add 100.64.0.7/32 dev tailscale0")
-    assert not summarise(check_firewall(advertise="100.64.0.7"))
-    assert "4789/udp from other nodes on eth0" in summarise(check_firewall(advertise="203.0.113.7"))[0][1], "behind NAT"
+    load_ruleset("ufw-open.rules")
+    run_shell("ip link add tailscale0 type bridge; ip address add 100.64.0.7/32 dev tailscale0")
+    assert not summarise_findings(check_firewall(advertise="100.64.0.7"))
+    assert "4789/udp from other nodes on eth0" in summarise_findings(check_firewall(advertise="203.0.113.7"))[0][1], (
+        "behind NAT"
+    )
 
 
 @pytest.mark.parametrize(
@@ -317,15 +321,17 @@ def test_nodes_arrive_by_the_link_of_the_advertised_address():
     ],
 )
 def test_the_advised_commands_open_other_firewalls_but_no_private_port_to_the_public(passes_firewall, closing):
-    sh(closing)
+    run_shell(closing)
     private = (("udp", 4789), ("tcp", 7946), ("tcp", 4483))
     before = [passes_firewall(STRANGER, *port) for port in private]
-    found = summarise(check_firewall(join=[NEIGHBOUR]))
+    found = summarise_findings(check_firewall(join=[NEIGHBOUR]))
     assert "problem" in [level for level, _, _ in found]
     for _, _, advice in found:
-        sh(advice.split("`")[1].replace("ADDRESS", NEIGHBOUR))
+        run_shell(advice.split("`")[1].replace("ADDRESS", NEIGHBOUR))
     doubt = f"cannot tell whether clients of the API reach 4483/tcp: the rules admit only {NEIGHBOUR}"
-    assert [text for _, text, _ in summarise(check_firewall(join=[NEIGHBOUR]))] == ([] if before[-1] else [doubt])
+    assert [text for _, text, _ in summarise_findings(check_firewall(join=[NEIGHBOUR]))] == (
+        [] if before[-1] else [doubt]
+    )
     assert all(passes_firewall(NEIGHBOUR, *port) for port in private)
     assert [passes_firewall(STRANGER, *port) for port in private] == before
     assert passes_firewall(STRANGER, "tcp", 443)
@@ -333,14 +339,14 @@ def test_the_advised_commands_open_other_firewalls_but_no_private_port_to_the_pu
 
 def test_an_unknown_rule_condition_is_reported():
     add_link()
-    sh("iptables -A INPUT -p tcp --dport 4483 -m mark --mark 7 -j DROP")
+    run_shell("iptables -A INPUT -p tcp --dport 4483 -m mark --mark 7 -j DROP")
     text = "cannot tell whether clients of the API reach 4483/tcp: it depends on `--mark 0x7` in the chain INPUT"
-    assert [each[:2] for each in summarise(check_firewall())] == [("note", text)]
+    assert [each[:2] for each in summarise_findings(check_firewall())] == [("note", text)]
 
 
 def test_unreadable_rules_are_not_reported_as_open(monkeypatch):
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
-    assert summarise(check_firewall()) == [
+    assert summarise_findings(check_firewall()) == [
         ("note", "cannot tell which ports are open: only root can read the rules", "")
     ]
 
@@ -355,12 +361,14 @@ def test_unreadable_rules_are_not_reported_as_open(monkeypatch):
 )
 def test_vrrp_is_traced_while_the_node_runs_keepalived(closing, monkeypatch):
     add_link()
-    sh(closing)
+    run_shell(closing)
     assert "VRRP" not in str(check_firewall())
     monkeypatch.setattr(inspection, "is_keepalived_running", lambda _: True)
-    [advice] = [advice for _, text, advice in summarise(check_firewall()) if "drops VRRP from other holders" in text]
-    sh(advice.split("`")[1].replace("ADDRESS", NEIGHBOUR))
-    assert "VRRP" not in str(summarise(check_firewall(join=[NEIGHBOUR])))
+    [advice] = [
+        advice for _, text, advice in summarise_findings(check_firewall()) if "drops VRRP from other holders" in text
+    ]
+    run_shell(advice.split("`")[1].replace("ADDRESS", NEIGHBOUR))
+    assert "VRRP" not in str(summarise_findings(check_firewall(join=[NEIGHBOUR])))
 
 
 @pytest.mark.parametrize(
@@ -372,6 +380,6 @@ def test_vrrp_is_traced_while_the_node_runs_keepalived(closing, monkeypatch):
 )
 def test_vrrp_advice_uses_the_firewalls_own_syntax(ruleset, command, monkeypatch):
     add_link()
-    load(ruleset)
+    load_ruleset(ruleset)
     monkeypatch.setattr(inspection, "is_keepalived_running", lambda _: True)
-    assert [command in advice for _, text, advice in summarise(check_firewall()) if "VRRP" in text] == [True]
+    assert [command in advice for _, text, advice in summarise_findings(check_firewall()) if "VRRP" in text] == [True]

@@ -1,4 +1,4 @@
-"""How commands outside of the daemon find its keepalived."""
+"""Tests how commands outside the daemon locate its keepalived."""
 
 from __future__ import annotations
 

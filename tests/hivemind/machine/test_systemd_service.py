@@ -1,4 +1,4 @@
-"""The systemd unit, and what the daemon tells systemd."""
+"""Tests the systemd unit and the daemon's notifications to systemd."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Any path stays one word of the unit's command, as systemd reads it."""
+"""Tests that any path is quoted as a single argument in the systemd unit's command."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""When the installer of a new version stops the previous daemon, and when it refuses to start the new one."""
+"""Tests when the installer stops the previous daemon, and when it refuses to start the new version."""
 
 from types import SimpleNamespace
 
@@ -55,7 +55,7 @@ def test_only_an_upgrade_stops_a_writer_that_can_fail_over(
 
 
 @pytest.mark.parametrize("has_replica", [False, True])
-def test_a_trial_is_refused_if_the_volume_stays(data_dir, monkeypatch, has_replica):
+def test_a_trial_upgrade_is_refused_if_the_volume_cannot_move(data_dir, monkeypatch, has_replica):
     cluster = make_replicated()
     cluster.accepted(c.ReportMirror(cluster.group.id, cluster.group.epoch, "n2", current=has_replica))
     machine = Machine(monkeypatch, cluster, hands_over=False)
@@ -64,7 +64,7 @@ def test_a_trial_is_refused_if_the_volume_stays(data_dir, monkeypatch, has_repli
     assert machine.is_stopped == has_replica
 
 
-def test_without_a_trial_there_is_no_refusal(data_dir, monkeypatch):
+def test_an_upgrade_without_a_trial_is_not_refused(data_dir, monkeypatch):
     machine = Machine(monkeypatch, make_replicated(), is_on_trial=False, hands_over=False)
     upgrade_restart.stop_writer_for_upgrade(data_dir)
     assert machine.is_stopped

@@ -1,4 +1,4 @@
-"""A daemon imports optional features and their libraries on first use."""
+"""Tests that a daemon imports optional features and their libraries on first use."""
 
 from __future__ import annotations
 

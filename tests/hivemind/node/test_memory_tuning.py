@@ -1,4 +1,4 @@
-"""The garbage collector's settings, each in a process of its own because they are global."""
+"""Tests the garbage collector settings, each in a separate process because they are global."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a daemon knows before it starts."""
+"""Tests the daemon's startup preconditions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A resolver's counters in Prometheus' format."""
+"""Tests the DNS resolver's counters in Prometheus format."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from hivemind.observability.metrics import MetricsRegistry
 from runtime.network.dns.server import DnsCounters
 
 
-def test_counters_are_read_again_and_codes_have_names() -> None:
+def test_counters_are_refreshed_and_response_codes_are_named() -> None:
     counters, metrics = DnsCounters(), MetricsRegistry()
     metrics.add("network", make_dns_metrics_source(counters))
     counters.queries, counters.hits, counters.answers[3], counters.answers[5] = 7, 4, 2, 1

@@ -1,4 +1,4 @@
-"""Exports in the metrics."""
+"""Tests the metrics about observability exports."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The daemon's own log: its level may change, and writing it may fail."""
+"""Tests the daemon's own logging: level changes, write failures and formatting."""
 
 from __future__ import annotations
 

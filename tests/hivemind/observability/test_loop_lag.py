@@ -1,4 +1,4 @@
-"""Which steps of the event loop count."""
+"""Tests the measurement of event loop lag."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The alert about a damaged replica outlasts its repair, so that receivers get it."""
+"""Tests that the alert about a damaged volume replica stays active after the repair, so that receivers get it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from hivemind.orchestrator.volumes.controller import VolumeController
 from tests.consensus.making import Feed
 
 
-async def plan(alert, now_s):
+async def plan_alerts(alert, now_s):
     keeper = VolumeController(Mock(), Mock(), Mock(), Mock(), lambda: now_s)
     (feed := Feed()).accepted(RaiseAlert(alert))
     return await keeper._plan_groups_and_alerts(feed.state, Mock())
@@ -22,11 +22,11 @@ async def test_a_repaired_replica_is_reported_for_a_minute():
     kind, message = AlertKind.VOLUME_DAMAGED, "the replica of volume shop/data on node b has unreadable files: photo"
     fields = {"severity": Severity.WARNING, "resource": "volume/data", "created_at_s": 100.0}
     alert = Alert(id=kind.get_lifecycle_id("data@b"), kind=kind, subject="data@b", message=message, **fields)
-    (command,), due_at_s = await plan(alert, 101.0)
+    (command,), due_at_s = await plan_alerts(alert, 101.0)
     assert isinstance(command, RaiseAlert)
     assert command.alert.message.endswith("was rebuilt or removed. Check that node's disk")
     assert (
         due_at_s == 100.0 + MIN_ALERT_DURATION_S > 100.0 + NotificationTiming().gather_s + NotificationTiming().pause_s
     )
-    assert (await plan(command.alert, 102.0))[0] == []
-    assert (await plan(command.alert, due_at_s))[0] == [ResolveAlert(alert.id)]
+    assert (await plan_alerts(command.alert, 102.0))[0] == []
+    assert (await plan_alerts(command.alert, due_at_s))[0] == [ResolveAlert(alert.id)]

@@ -1,4 +1,4 @@
-"""Rollouts with replicas that may fail, by `max_failure_ratio`."""
+"""Tests rollouts that tolerate failing replicas up to `max_failure_ratio`."""
 
 from __future__ import annotations
 

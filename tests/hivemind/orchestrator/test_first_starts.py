@@ -1,4 +1,6 @@
-"""Volumes are in their final place before the first container starts, and no move stops one that was never ready."""
+"""Tests that volumes are in their final location before the first container starts, and that no move stops a replica
+that was never ready.
+"""
 
 from itertools import product
 
@@ -27,7 +29,7 @@ from hivemind.orchestrator.reconciler_stages import ReconcilerStages
 from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
 from hivemind.orchestrator.volumes.group_planning import plan_volume_groups
 from tests.consensus.making import Feed, running, spec
-from tests.hivemind.reboots.test_stages import begin, decide
+from tests.hivemind.reboots.test_stages import begin_reboot, decide_next_stage
 
 NOT_READY = {
     "assigned": TaskStatus(state=TaskState.ASSIGNED),
@@ -93,7 +95,7 @@ class Cluster(Feed):
         return is_pooled(find_live_copy(self.state, name, self.state.volumes[name].node_id).engine_name)
 
 
-def mounting(*volumes, name="db", **fields):
+def make_spec_with_volumes(*volumes, name="db", **fields):
     return spec(name, volumes=[VolumeMount(each, f"/{each}") for each in volumes], **fields)
 
 
@@ -116,9 +118,9 @@ def test_no_container_starts_before_its_volumes_are_in_the_pool(reason, is_fille
     cluster.create("data", **of_data)
     if of_folder is not None:
         cluster.accepted(c.SetVolumePolicy(VolumePolicy(volume="init", **of_folder)))
-    cluster.accepted(c.DeployApp(mounting("data", "init", **fields)))
+    cluster.accepted(c.DeployApp(make_spec_with_volumes("data", "init", **fields)))
     if "mode" not in fields:
-        cluster.accepted(c.DeployApp(mounting("data", name="exporter")))
+        cluster.accepted(c.DeployApp(make_spec_with_volumes("data", name="exporter")))
     cluster.settle()
     if is_filled:
         assert {(task.node_id, task.wait) for task in cluster.state.tasks.values()} == {(None, AwaitsMove("init"))}
@@ -132,7 +134,7 @@ def test_no_container_starts_before_its_volumes_are_in_the_pool(reason, is_fille
 def test_a_first_start_does_not_wait_for_a_move_that_has_failed():
     cluster = Cluster()
     cluster.fill("init")
-    cluster.accepted(c.DeployApp(mounting("init", database="postgres")))
+    cluster.accepted(c.DeployApp(make_spec_with_volumes("init", database="postgres")))
     cluster.settle()
     (group,) = cluster.list_moving()
     cluster.accepted(c.CancelHandover("init", group.handover.since_s, "the disk is full"))
@@ -143,7 +145,7 @@ def test_a_first_start_does_not_wait_for_a_move_that_has_failed():
 def test_an_anonymous_volume_is_created_in_the_pool_of_its_replicated_companion():
     cluster = Cluster()
     cluster.create("data", copies=2)
-    cluster.accepted(c.DeployApp(mounting("data")))
+    cluster.accepted(c.DeployApp(make_spec_with_volumes("data")))
     cluster.settle()
     (task,) = cluster.tasks("db")
     cluster.accepted(c.ClaimAnonymousVolumes(task.node_id, task.id, "", ["/data/configdb"]))
@@ -158,7 +160,7 @@ def start_serving(cluster, app):
 
 def test_a_replica_of_a_running_app_does_not_wait_for_the_copying():
     cluster = Cluster()
-    start_serving(cluster, mounting("data"))
+    start_serving(cluster, make_spec_with_volumes("data"))
     cluster.accepted(c.RemoveTasks([cluster.tasks("db")[0].id]))
     cluster.accepted(c.SetVolumePolicy(VolumePolicy(volume="data", pooled=True)))
     cluster.settle()
@@ -175,9 +177,9 @@ def update(cluster, app):
 def test_an_update_that_adds_a_folder_starts_once_that_is_in_the_pool(before):
     cluster = Cluster()
     cluster.create("data", node_id="n1", copies=2)
-    start_serving(cluster, mounting(*before))
+    start_serving(cluster, make_spec_with_volumes(*before))
     cluster.fill("init")
-    update(cluster, mounting("data", "init"))
+    update(cluster, make_spec_with_volumes("data", "init"))
     assert [task.serving for task in cluster.tasks("db") if task.node_id] == [True]
     cluster.finish_moves()
     assert cluster.is_in_pool("init")
@@ -271,7 +273,7 @@ def test_a_replica_that_has_failed_delays_no_move(move):
 
 
 @pytest.mark.parametrize("move", ["drain", "pool move"])
-def test_entries_keep_their_effect_below_level_7(move):
+def test_moves_do_not_wait_for_readiness_below_feature_level_7(move):
     assert is_stopped(*trigger_move(move, NOT_READY["starting"], level=6))
 
 
@@ -283,10 +285,10 @@ def test_entries_keep_their_effect_below_level_7(move):
         ({}, False),
     ],
 )
-def test_a_managed_database_that_passes_its_check_must_also_have_listened(fields, waits):
+def test_a_move_waits_until_a_healthy_managed_database_has_accepted_connections(fields, waits):
     cluster = Cluster()
     cluster.create("data", copies=2)
-    cluster.accepted(c.DeployApp(mounting("data", **fields)))
+    cluster.accepted(c.DeployApp(make_spec_with_volumes("data", **fields)))
     cluster.settle()
     (task,) = cluster.tasks("db")
     cluster.report(replace(running(), ports=()), task.id)
@@ -319,7 +321,7 @@ def test_a_drain_says_what_it_waits_for(move, status):
 
 def test_an_update_repairs_a_replica_for_which_a_move_waits():
     cluster = Cluster()
-    cluster.accepted(c.DeployApp(mounting("data")))
+    cluster.accepted(c.DeployApp(make_spec_with_volumes("data")))
     cluster.settle()
     (task,) = cluster.tasks("db")
     cluster.report(NOT_READY["unhealthy"], task.id)
@@ -346,12 +348,12 @@ def test_a_shutdown_hands_the_volume_over_anyway():
 def test_a_reboot_waits_although_downtime_is_accepted(status):
     cluster = Cluster()
     cluster.create("data", node_id="n1")
-    cluster.accepted(c.DeployApp(mounting("data")))
+    cluster.accepted(c.DeployApp(make_spec_with_volumes("data")))
     cluster.settle()
     (task,) = cluster.tasks("db")
     cluster.report(NOT_READY[status], task.id)
-    begin(cluster, accept_gap=True)
-    assert "has never been ready" in str(decide(cluster))
+    begin_reboot(cluster, accept_gap=True)
+    assert "has never been ready" in str(decide_next_stage(cluster))
     cluster.report(running(), task.id)
     cluster.settle()
-    assert isinstance(decide(cluster), c.AdvanceReboot)
+    assert isinstance(decide_next_stage(cluster), c.AdvanceReboot)

@@ -1,4 +1,4 @@
-"""Updates in a cluster without room for an additional replica."""
+"""Tests updates in a cluster without capacity for an additional replica."""
 
 from __future__ import annotations
 
@@ -60,21 +60,21 @@ def _run_update(feed: Feed) -> tuple[str, set[int]]:
     ],
     ids=str,
 )
-def test_old_replicas_make_room_within_max_unavailable(strategy: RollingUpdate, least: int) -> None:
+def test_old_replicas_free_capacity_within_max_unavailable(strategy: RollingUpdate, least: int) -> None:
     """The update once waited for the unplaced successor until the deadline, although a replica could be missing."""
     status, serving = _run_update(_start_update_on_full_nodes(strategy, spec("web", 4, cpu=3)))
     assert status == DeploymentStatus.COMPLETED
     assert min(serving) == least
 
 
-def test_the_only_replica_makes_room_if_it_may_be_missing() -> None:
+def test_the_only_replica_is_stopped_first_if_it_may_be_unavailable() -> None:
     status, serving = _run_update(
         _start_update_on_full_nodes(RollingUpdate(max_unavailable=1, max_surge=1), spec("web", 1, cpu=4), nodes=1)
     )
     assert (status, serving) == (DeploymentStatus.COMPLETED, {0, 1})
 
 
-def test_no_replica_makes_room_if_none_may_be_missing() -> None:
+def test_no_replica_is_stopped_if_none_may_be_unavailable() -> None:
     for app in (spec("web", 4, cpu=3), spec("web", 4, cpu=3, min_available=4)):
         status, serving = _run_update(_start_update_on_full_nodes(RollingUpdate(max_unavailable=0, max_surge=1), app))
         assert (status, serving) == (DeploymentStatus.IN_PROGRESS, {4})
@@ -96,7 +96,7 @@ def test_no_replica_makes_room_if_none_may_be_missing() -> None:
         (BlueGreen(progress_deadline="10m"), {}, ""),
     ],
 )
-def test_the_deployment_says_at_once_what_it_waits_for(
+def test_the_deployment_reports_at_once_why_it_waits(
     strategy: RollingUpdate | BlueGreen, app: dict[str, Any], reason: str
 ) -> None:
     feed = _start_update_on_full_nodes(strategy, spec("web", 4, cpu=3, **app))
@@ -112,7 +112,7 @@ def test_the_deployment_says_at_once_what_it_waits_for(
     )
 
 
-def test_no_old_replica_stops_for_one_that_waits_for_another_app() -> None:
+def test_no_old_replica_stops_while_the_new_one_waits_for_a_dependency() -> None:
     """The old replica was once stopped although its room did not help the successor."""
     strategy = RollingUpdate(max_unavailable=1, max_surge=4)
     feed = _start_update_on_full_nodes(strategy, spec("web", 4, cpu=3), depends_on=[Dependency(app="db")])
@@ -122,7 +122,7 @@ def test_no_old_replica_stops_for_one_that_waits_for_another_app() -> None:
     assert "waits for db, which does not exist; awaited until " in message
 
 
-def test_no_old_replica_stops_if_less_important_tasks_make_room() -> None:
+def test_no_old_replica_stops_if_preemption_can_free_capacity() -> None:
     feed = cluster(2)
     feed.accepted(c.DeployApp(spec("low", 2, cpu=3, priority_class="low-priority")))
     feed.accepted(c.DeployApp(spec("web", 2, cpu=3)))
@@ -133,7 +133,7 @@ def test_no_old_replica_stops_if_less_important_tasks_make_room() -> None:
     assert (status, min(serving)) == (DeploymentStatus.COMPLETED, 2)
 
 
-def test_old_replicas_that_do_not_serve_make_room_for_the_update() -> None:
+def test_old_replicas_that_are_not_serving_free_capacity_for_the_update() -> None:
     feed = _start_update_on_full_nodes(RollingUpdate(max_surge=1), spec("web", 4, cpu=3), failing=2)
     feed.accepted(*rolling_replacement.plan(feed.state, ["web"]))
     place_all(feed)

@@ -1,4 +1,4 @@
-"""Workloads that someone has asked to guard stay off nodes that cannot guard them."""
+"""Tests that workloads that require network isolation are not placed on nodes that cannot enforce it."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def cluster(*overlays, level=LEVEL):
     return feed
 
 
-def settle(feed):
+def reconcile_until_stable(feed):
     """Returns the wanted tasks of `shop/db` once the leader has nothing left to do."""
     for _ in range(10):
         state = feed.state
@@ -63,12 +63,12 @@ def deploy(feed, guard, **fields):
         about = {"owner_id": "u1", "namespaces": ["shop"], "isolation_level": "network_only"}
         feed.accepted(c.CreateTenant(Tenant(id="t", name="t", created_at_s=1.0, updated_at_s=1.0, **about)))
     feed.accepted(c.DeployApp(replace(spec("db", 1), namespace="shop", internal=guard == "internal", **fields)))
-    return settle(feed)
+    return reconcile_until_stable(feed)
 
 
 def replace_replicas(feed):
     feed.accepted(c.RemoveTasks([task.id for task in feed.state.list_app_tasks("shop/db")]))
-    return settle(feed)
+    return reconcile_until_stable(feed)
 
 
 @pytest.mark.parametrize("guard", [*GUARDS, "tenant"])
@@ -79,7 +79,7 @@ def test_a_node_without_the_overlay_needs_an_admins_approval(guard):
     assert task.node_id is None
     assert all(part in task.placement_message for part in ("(n1: ", "overlay", "shop", "hivemind.unguarded"))
     feed.accepted(c.LabelNode("n1", {"hivemind.unguarded": "blog+shop"}, []))
-    assert [task.node_id for task in settle(feed)] == ["n1"]
+    assert [task.node_id for task in reconcile_until_stable(feed)] == ["n1"]
 
 
 def test_plain_networks_run_everywhere():
@@ -95,7 +95,7 @@ def test_a_new_policy_stops_no_replica():
     feed = cluster(OFF)
     before = deploy(feed, "", mode="global")
     feed.accepted(c.CreateNetworkPolicy(policy(namespace="shop")))
-    assert settle(feed) == before != []
+    assert reconcile_until_stable(feed) == before != []
 
 
 @pytest.mark.parametrize("guard", GUARDS)
@@ -140,5 +140,5 @@ def test_a_waiting_task_leaves_a_node_that_cannot_isolate_unless_it_is_pinned(ca
         add_node(feed, 2, VXLAN)
     condition = NodeCondition(kind=ConditionKind.NO_ISOLATION, message="there is no nft")
     feed.accepted(c.ReportConditions("n1", "b", (condition,)))
-    (after,) = settle(feed)
+    (after,) = reconcile_until_stable(feed)
     assert (after.node_id, after.id == task.id) == (("n2", False) if case == "waits" else ("n1", True))

@@ -1,4 +1,4 @@
-"""Seeded histories of services with host paths, checked against a model in which each node has its own disk."""
+"""Tests seeded random histories of services with host paths, against a model in which each node has its own disk."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A service stays with the files of its host paths, except in a failover, which raises an alert."""
+"""Tests that a service stays on the node with its host path's files, except in a failover, which raises an alert."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def site() -> Site:
         [c.DeleteApp("web"), deploy("web", "/media:ro")],
     ],
 )
-def test_a_service_stays_with_its_files(site: Site, steps: list[c.AnyCommand]) -> None:
+def test_a_service_stays_on_the_node_of_its_host_path(site: Site, steps: list[c.AnyCommand]) -> None:
     before = site.tasks()[0].id
     for step in steps:
         site.run(step)
@@ -58,14 +58,14 @@ def test_a_service_stays_with_its_files(site: Site, steps: list[c.AnyCommand]) -
 
 
 @pytest.mark.parametrize("path", ["/media", "/media:ro", "/media/films:ro", "/media//films/"])
-def test_other_stacks_are_placed_at_the_files(site: Site, path: str) -> None:
+def test_other_stacks_are_placed_on_the_node_of_the_host_path(site: Site, path: str) -> None:
     site.run(deploy("other", path, namespace="b"))
     assert site.nodes_of("b/other") == ["n3"]
     assert find_home_node(site.state, "/media/films") == "n3"
     assert find_home_node(site.state, "/media2") is None
 
 
-def test_parents_volumes_and_jobs_are_placed_at_the_files() -> None:
+def test_parent_paths_volumes_and_jobs_are_placed_on_the_node_of_the_host_path() -> None:
     site = Site()
     site.start_on("n3", deploy("web", "/srv/a/b"))
     site.run(
@@ -96,7 +96,7 @@ def test_the_first_placement_waits_for_the_node_that_has_files(path: str) -> Non
     assert site.nodes_of("web") == ["n3"]
 
 
-def test_a_new_writer_joins_a_reader() -> None:
+def test_a_new_writer_is_placed_on_the_node_of_an_existing_reader() -> None:
     site = Site()
     site.start_on("n3", deploy("player", "/media:ro"))
     site.run(deploy("web", "/media/new"))
@@ -124,7 +124,7 @@ def test_a_preempted_service_waits_for_its_node() -> None:
     assert site.nodes_of("web") == ["n3"]
 
 
-def test_a_drain_and_a_leave_name_the_path(site: Site) -> None:
+def test_drain_and_leave_messages_name_the_host_path(site: Site) -> None:
     site.run(c.SetMaintenance("n3", enable=True, drain=True))
     assert site.nodes_of("web") == [None, "n3"]
     (item,) = measure_drain_progress(site.state, site.state.nodes["n3"]).remaining
@@ -134,7 +134,7 @@ def test_a_drain_and_a_leave_name_the_path(site: Site) -> None:
 
 
 @pytest.mark.parametrize("step", [None, c.RestartApp("web"), update("web")])
-def test_a_lost_node_is_left_only_after_the_delay(site: Site, step: c.AnyCommand | None) -> None:
+def test_a_service_fails_over_from_a_lost_node_only_after_the_delay(site: Site, step: c.AnyCommand | None) -> None:
     site.run(deploy("player", "/media:ro"))
     site.lose("n3")
     site.run(*filter(None, [step]))
@@ -151,7 +151,7 @@ def test_a_lost_node_is_left_only_after_the_delay(site: Site, step: c.AnyCommand
     assert site.nodes_of("web") == [home], "it has written there meanwhile"
 
 
-def test_a_failover_does_not_strand_a_writer_that_stays(site: Site) -> None:
+def test_a_failover_keeps_the_path_on_the_node_of_a_writer_that_cannot_move(site: Site) -> None:
     site.run(deploy("db", "/media", volumes=[VolumeMount("data", "/data")]))
     site.lose("n3")
     site.run(after_s=rescheduling.GRACE_S)
@@ -177,7 +177,7 @@ def test_a_service_moves_with_its_replicated_volume() -> None:
     assert "/media behind on node n3" in site.list_alerts()[0]
 
 
-def test_several_replicas_spread_with_an_alert(site: Site) -> None:
+def test_spreading_replicas_over_several_nodes_raises_an_alert(site: Site) -> None:
     site.run(c.ScaleApp("web", 3))
     assert site.nodes_of("web") == ["n1", "n2", "n3"]
     assert "host path /media is used on several nodes" in site.list_alerts()[0]
@@ -223,7 +223,7 @@ def test_removing_the_node_unpins_the_path(site: Site) -> None:
     assert "/media, used by default/web, were left behind on the removed node n3" in site.list_alerts()[0]
 
 
-def test_the_upgrade_records_path_nodes_and_splits_and_restarts_nothing() -> None:
+def test_an_upgrade_records_path_nodes_and_reports_splits_without_restarts() -> None:
     site = Site(level=HOST_PATH_HOMES - 1)
     site.start_on("n3", deploy("web", "/media"), deploy("one", "/srv"), deploy("a", "/nas"))
     site.start_on("n2", deploy("two", "/srv"), deploy("b", "/nas"), deploy("many", "/www", replicas=2))
@@ -265,7 +265,7 @@ def test_a_node_pool_keeps_the_node_that_holds_a_path(site: Site) -> None:
 
 
 @pytest.mark.parametrize(("kind", "node_id"), [("empty", "n3"), ("files", "n1")])
-def test_an_earlier_reader_joins_the_writer_unless_it_has_files(kind: PathKind, node_id: str) -> None:
+def test_an_existing_reader_moves_to_the_writers_node_unless_it_has_files(kind: PathKind, node_id: str) -> None:
     site = Site()
     site.kinds["n1", "/media"] = kind
     site.start_on("n1", deploy("backup", "/media:ro"))

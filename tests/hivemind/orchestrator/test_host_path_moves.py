@@ -1,4 +1,4 @@
-"""The move of a host path takes its users in all stacks along, or names those that stay."""
+"""Tests that moving a host path moves the apps that use it in all stacks, or reports those that cannot move."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def get_rejection_message(site: Site, command: c.AnyCommand) -> str:
     return outcome.message
 
 
-def test_a_path_moves_once_its_users_are_stopped() -> None:
+def test_a_path_moves_once_the_apps_using_it_are_stopped() -> None:
     site, names = Site(), ("web", "b/player", "backup")
     site.start_on("n3", deploy("web", "/srv/media"), deploy("player", "/srv/media/films", namespace="b"))
     site.run(deploy("backup", "/srv:ro"))
@@ -46,7 +46,7 @@ def test_a_path_moves_once_its_users_are_stopped() -> None:
     assert not site.list_alerts()
 
 
-def test_a_move_names_the_users_that_stay_until_their_volumes_have_moved() -> None:
+def test_a_move_reports_the_apps_that_stay_until_their_volumes_have_moved() -> None:
     site = Site()
     site.start_on("n3", deploy("web", "/media"), deploy("db", "/media", volumes=[DATA]))
     site.run(c.StopApp("web"))
@@ -62,7 +62,7 @@ def test_a_move_names_the_users_that_stay_until_their_volumes_have_moved() -> No
     assert not site.list_alerts()
 
 
-def test_a_move_ends_the_split_of_a_failover() -> None:
+def test_a_move_reunites_a_path_split_by_a_failover() -> None:
     site = Site()
     site.start_on("n3", deploy("web", "/media"))
     site.lose("n3")

@@ -1,4 +1,4 @@
-"""Apps that share a tag get its new image together, whenever each of them was last checked."""
+"""Tests that apps that share an image tag get its new image together, regardless of when each was last checked."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The driver acts only while its node leads and its replica is up to date, and repeats what fails."""
+"""Tests that the orchestrator loop acts only on an up-to-date leader and retries failed steps."""
 
 from __future__ import annotations
 

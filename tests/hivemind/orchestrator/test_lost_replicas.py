@@ -1,4 +1,4 @@
-"""A lost node may only lack its daemon, so no container that serves is given up before its successor serves."""
+"""Tests that a replica on a lost node is kept until its successor serves, because only the daemon may be down."""
 
 import pytest
 

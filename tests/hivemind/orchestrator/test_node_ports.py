@@ -1,4 +1,4 @@
-"""Replicas with the network of their node: two with the same port never share one, and updates need no spare node."""
+"""Tests host network replicas: two with the same port never share a node, and updates need no spare node."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ def cluster(nodes: int = 3, **facts: Any) -> Feed:
     return feed
 
 
-def messages(feed: Feed) -> set[str]:
+def list_placement_messages(feed: Feed) -> set[str]:
     return {task.placement_message for task in feed.state.tasks.values() if task.node_id is None}
 
 
-def rounds(feed: Feed, app: str, count: int = 40, *, apart: bool = True) -> int:
+def run_reconcile_rounds(feed: Feed, app: str, count: int = 40, *, apart: bool = True) -> int:
     """Run the leader and the agents. Returns the lowest number of serving replicas."""
     least = 99
     for _ in range(count):
@@ -53,17 +53,17 @@ def rounds(feed: Feed, app: str, count: int = 40, *, apart: bool = True) -> int:
     return least
 
 
-def test_a_port_is_taken_once_on_each_node() -> None:
+def test_a_port_is_used_by_one_replica_per_node() -> None:
     feed = cluster()
     feed.accepted(c.DeployApp(spec("web", 4, network_mode="host", ports=[Port(80)])))
     feed.accepted(c.DeployApp(spec("dns", 1, network_mode="host", ports=[Port(80, protocol="udp")])))
     feed.accepted(*placement.plan(feed.state, SILENCE))
     assert sorted(str(task.node_id) for task in feed.tasks("web")) == ["None", "n1", "n2", "n3"]
     assert all(task.node_id for task in feed.tasks("dns"))
-    assert messages(feed) == {"no node fits: 3 nodes where another replica has port 80/tcp"}
+    assert list_placement_messages(feed) == {"no node fits: 3 nodes where another replica has port 80/tcp"}
     feed.accepted(c.DeployApp(spec("other", 1, network_mode="host", ports=[Port(80)])))
     feed.accepted(*placement.plan(feed.state, SILENCE))
-    assert messages(feed) == {"no node fits: 3 nodes where another replica has port 80/tcp"}
+    assert list_placement_messages(feed) == {"no node fits: 3 nodes where another replica has port 80/tcp"}
 
 
 def test_a_successor_reuses_the_capacity_of_all_containers_of_its_predecessor() -> None:
@@ -71,7 +71,7 @@ def test_a_successor_reuses_the_capacity_of_all_containers_of_its_predecessor() 
     side = SideContainer(name="side", image="busybox", resources=Resources(memory="6G"))
     app = spec("web", network_mode="host", ports=[Port(80)], sidecars=[side])
     feed.accepted(c.DeployApp(app))
-    rounds(feed, "web", 5)
+    run_reconcile_rounds(feed, "web", 5)
     feed.accepted(c.CreateDeployment("web", Change(spec=replace(app, env={"NEW": "1"})), execute=True))
     (old,) = feed.tasks("web")
     for _ in range(3):
@@ -88,10 +88,10 @@ def test_an_update_on_all_nodes_replaces_one_replica_after_the_other(mode: str) 
     feed = cluster()
     app = spec("web", 3 if mode == "replicated" else 1, network_mode="host", ports=[Port(80)], mode=mode)
     feed.accepted(c.DeployApp(app))
-    rounds(feed, "web", 10)
+    run_reconcile_rounds(feed, "web", 10)
     assert len(feed.tasks("web")) == 3
     feed.accepted(c.CreateDeployment("web", Change(spec=replace(app, env={"NEW": "1"})), execute=True))
-    assert rounds(feed, "web") == 2
+    assert run_reconcile_rounds(feed, "web") == 2
     assert {feed.state.resolve_task_spec(task).env.get("NEW") for task in feed.tasks("web")} == {"1"}
     assert not feed.state.changing_apps
 
@@ -100,7 +100,7 @@ def test_an_app_may_publish_the_port_that_its_replicas_had() -> None:
     feed = cluster()
     app = spec("web", 3, network_mode="host", ports=[Port(80)])
     feed.accepted(c.DeployApp(app))
-    rounds(feed, "web", 10)
+    run_reconcile_rounds(feed, "web", 10)
     published = replace(app, network_mode=None, ports=[Port(80, host_port=80)])
     feed.accepted(c.CreateDeployment("web", Change(spec=published), execute=True))
     for _ in range(40):
@@ -111,7 +111,7 @@ def test_an_app_may_publish_the_port_that_its_replicas_had() -> None:
                 for port in feed.state.resolve_task_spec(task).bound_ports
             ]
             feed.accepted(c.ReportPorts(name, boot_id=f"{name}-1", taken=tuple(bound)))
-        rounds(feed, "web", 1, apart=False)
+        run_reconcile_rounds(feed, "web", 1, apart=False)
     assert [feed.state.resolve_task_spec(task).network_mode for task in feed.tasks("web")] == [None] * 3
     assert not feed.state.changing_apps
 
@@ -120,9 +120,9 @@ def test_nothing_stops_for_a_successor_that_no_node_could_run() -> None:
     feed = cluster()
     app = spec("web", 3, network_mode="host", ports=[Port(80)])
     feed.accepted(c.DeployApp(app))
-    rounds(feed, "web", 10)
+    run_reconcile_rounds(feed, "web", 10)
     feed.accepted(c.CreateDeployment("web", Change(spec=replace(app, node_affinity="disk=none")), execute=True))
-    assert rounds(feed, "web") == 3
+    assert run_reconcile_rounds(feed, "web") == 3
 
 
 def test_a_published_port_cannot_be_taken() -> None:
@@ -138,5 +138,7 @@ def test_nodes_whose_engine_lacks_a_setting_are_avoided() -> None:
     feed.accepted(c.DeployApp(spec("web", 1, command=["web"], read_only=True, cap_drop=["ALL"])))
     feed.accepted(c.DeployApp(spec("plain", 1, command=["plain"], user="1")))
     feed.accepted(*placement.plan(feed.state, SILENCE))
-    assert messages(feed) == {"no node fits: 2 nodes with the process engine, which has no read_only and no cap_drop"}
+    assert list_placement_messages(feed) == {
+        "no node fits: 2 nodes with the process engine, which has no read_only and no cap_drop"
+    }
     assert all(task.node_id for task in feed.tasks("plain"))

@@ -1,4 +1,4 @@
-"""Messages, events and alerts of preemption."""
+"""Tests the messages, events and alerts of preemption."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ def cluster(level: int = LEVEL) -> Feed:
     feed = Feed(level=level)
     feed.add_nodes(1, cpu=2.0)
     feed.accepted(c.DeployApp(spec("low", 3, cpu=1, priority_class="low-priority")))
-    place(feed)
+    reconcile_until_stable(feed)
     return feed
 
 
-def place(feed: Feed) -> None:
+def reconcile_until_stable(feed: Feed) -> None:
     """Plan until nothing is left to do. Placed tasks begin to serve."""
     for _ in range(4):
         feed.accepted(*replicas.plan(feed.state, feed.state.apps), *placement.plan(feed.state, IDLE))
@@ -39,7 +39,7 @@ def test_messages_name_both_sides_and_preempted_tasks_come_back(level: int) -> N
     feed = cluster(level)
     feed.accepted(c.DeployApp(spec("vip", 1, cpu=2, priority_class="high-priority")))
     before = feed.fsm.events.newest
-    place(feed)
+    reconcile_until_stable(feed)
 
     gone = [task for task in feed.tasks("low") if not task.wanted]
     words = "preempted: it makes room for vip, which is more important"
@@ -58,19 +58,19 @@ def test_messages_name_both_sides_and_preempted_tasks_come_back(level: int) -> N
     feed.accepted(c.ReportTasks("n1", [], [gone[0].id]))
     assert placement.plan(feed.state, IDLE) == []
     feed.accepted(c.ReportTasks("n1", [], [gone[1].id]))
-    place(feed)
+    reconcile_until_stable(feed)
     (vip,) = feed.tasks("vip")
     assert (vip.node_id, vip.placement_message, vip.waits_for, vip.serving) == ("n1", "", None, True)
     assert sum(task.serving for task in feed.tasks("low")) == 1
     feed.accepted(c.DeleteApp("vip"), c.ReportTasks("n1", [], [vip.id]))
-    place(feed)
+    reconcile_until_stable(feed)
     assert sum(task.serving for task in feed.tasks("low")) == len(feed.tasks("low")) == 3
 
 
-def test_a_task_that_waits_for_room_keeps_its_message_while_others_are_placed() -> None:
+def test_a_task_that_waits_for_capacity_keeps_its_message_while_others_are_placed() -> None:
     feed = cluster()
     feed.accepted(c.DeployApp(spec("vip", 1, cpu=2, priority_class="high-priority")))
-    place(feed)
+    reconcile_until_stable(feed)
     feed.accepted(c.DeployApp(spec("idle", 1, priority_class="low-priority")))
     (command,) = placement.plan(feed.state, IDLE)
     assert isinstance(command, c.PlaceTasks)

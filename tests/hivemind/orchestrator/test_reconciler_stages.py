@@ -1,4 +1,4 @@
-"""The stages of a round: each keeps its own record of what it has seen."""
+"""Tests that each reconciler stage tracks state changes independently of the others."""
 
 from __future__ import annotations
 
@@ -26,13 +26,15 @@ def _cluster() -> Feed:
     return feed
 
 
-def _plans(state: State) -> ReconcilerStages:
+def _make_stages(state: State) -> ReconcilerStages:
     return ReconcilerStages(
         NodeObserver("n1", OrchestratorConfig()), OrchestratorConfig(), NodeLoadAndCoordinates, state
     )
 
 
-def _planned(plans: ReconcilerStages, state: State, wall_s: float = 1000.0, *, order: int = 1) -> list[c.AnyCommand]:
+def _plan_all_stages(
+    plans: ReconcilerStages, state: State, wall_s: float = 1000.0, *, order: int = 1
+) -> list[c.AnyCommand]:
     """The commands of all stages for one State, with `order` -1 from the last stage to the first."""
     planned: list[c.AnyCommand] = []
     for stage in plans.list_stages()[::order]:
@@ -41,7 +43,7 @@ def _planned(plans: ReconcilerStages, state: State, wall_s: float = 1000.0, *, o
     return planned
 
 
-def _names(commands: Iterable[c.AnyCommand]) -> set[str]:
+def _list_command_types(commands: Iterable[c.AnyCommand]) -> set[str]:
     return {type(command).__name__ for command in commands}
 
 
@@ -59,22 +61,22 @@ def test_the_order_of_the_stages_does_not_decide_what_a_stage_sees(order: int) -
     feed = _cluster()
     feed.accepted(c.DeployApp(spec("web", 2)))
     feed.accepted(c.RemoveTasks([feed.tasks("web")[0].id]))
-    plans = _plans(feed.state)
-    assert "CreateTasks" in _names(_planned(plans, feed.state, order=order))
-    assert _planned(plans, feed.state, order=order) == []
+    plans = _make_stages(feed.state)
+    assert "CreateTasks" in _list_command_types(_plan_all_stages(plans, feed.state, order=order))
+    assert _plan_all_stages(plans, feed.state, order=order) == []
     plans.mark_apps_changed({"web"})
-    assert "CreateTasks" in _names(_planned(plans, feed.state, order=order))
+    assert "CreateTasks" in _list_command_types(_plan_all_stages(plans, feed.state, order=order))
 
 
 @pytest.mark.parametrize("order", [1, -1])
 def test_a_job_is_due_until_its_run_is_scheduled(order: int) -> None:
     feed = _cluster()
     feed.accepted(c.CreateJob(JobSpec(name="report", image="report:1", schedule="0 * * * *")))
-    plans = _plans(feed.state)
-    assert _planned(plans, feed.state, 1000.0, order=order) == []
+    plans = _make_stages(feed.state)
+    assert _plan_all_stages(plans, feed.state, 1000.0, order=order) == []
     assert plans.due_at_s == 3600.0
     for _ in range(2):
-        assert _names(_planned(plans, feed.state, 3600.0, order=order)) == {"ScheduleRun"}
+        assert _list_command_types(_plan_all_stages(plans, feed.state, 3600.0, order=order)) == {"ScheduleRun"}
         assert plans.due_at_s <= 3600.0
 
 

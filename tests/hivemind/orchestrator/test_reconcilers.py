@@ -1,4 +1,4 @@
-"""Reconcilers: single steps, and idempotence on random states."""
+"""Tests single steps of the reconcilers, and their idempotence on random states."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def serve_all(feed: Feed) -> None:
             feed.report(running(), task.id)
 
 
-def spread(feed: Feed, app: str = "web") -> dict[str | None, int]:
+def count_replicas_per_node(feed: Feed, app: str = "web") -> dict[str | None, int]:
     counts: dict[str | None, int] = {}
     for task in feed.tasks(app):
         counts[task.node_id] = counts.get(task.node_id, 0) + 1
@@ -170,7 +170,7 @@ class TestPlacement:
         (command,) = placement.plan(feed.state, SILENCE)
         assert isinstance(command, c.PlaceTasks)
         feed.accepted(command)
-        assert spread(feed) == {"n1": 10, "n2": 10, "n3": 10}
+        assert count_replicas_per_node(feed) == {"n1": 10, "n2": 10, "n3": 10}
 
     def test_large_plans_are_split_into_small_commands(self) -> None:
         feed = cluster(3)
@@ -207,10 +207,10 @@ class TestPlacement:
         place_all(feed)
         feed.accepted(c.DeployApp(spec("db", 1, volumes=[VolumeMount("data", "/data")])))
         place_all(feed)
-        (home,) = spread(feed, "db")
+        (home,) = count_replicas_per_node(feed, "db")
         feed.accepted(c.DeployApp(spec("backup", 2, volumes=[VolumeMount("data", "/data")])))
         place_all(feed)
-        assert spread(feed, "backup") == {home: 2}
+        assert count_replicas_per_node(feed, "backup") == {home: 2}
 
     def test_the_cache_gives_the_same_sums_as_a_new_count(self) -> None:
         rng, feed, cache = random.Random(7), Feed(), ReservedResourcesCache()
@@ -348,7 +348,7 @@ class TestLost:
         feed.accepted(c.SetNodeStatus("n2", NodeStatus.RESTARTING, NodeStatus.LOST))
         feed.accepted(*rescheduling.plan(feed.state, 2000.0))
         place_all(feed)
-        assert spread(feed) == ({"n1": 4, "n2": 2} if level >= AWAITED_REPLICAS else {"n1": 4})
+        assert count_replicas_per_node(feed) == ({"n1": 4, "n2": 2} if level >= AWAITED_REPLICAS else {"n1": 4})
         assert sorted(task.slot for task in feed.tasks() if task.node_id == "n1") == [1, 2, 3, 4]
 
     def test_tasks_that_must_not_run_twice_stay_until_their_node_is_removed(self) -> None:
@@ -361,7 +361,7 @@ class TestLost:
         assert [feed.state.takes_traffic(task) for task in feed.tasks("db")].count(True) == 1
         feed.accepted(c.RemoveNode("n2", force=True))
         place_all(feed)
-        assert spread(feed, "db") == {"n1": 2}
+        assert count_replicas_per_node(feed, "db") == {"n1": 2}
 
     def test_no_task_is_rescheduled_during_a_mass_loss(self) -> None:
         feed = cluster(2)
@@ -403,7 +403,7 @@ class TestRolling:
         serve_all(feed)
         assert self.step(feed) == []
         assert {task.generation for task in feed.tasks()} == {2}
-        assert spread(feed) == {"n1": 2, "n2": 2, "n3": 2}
+        assert count_replicas_per_node(feed) == {"n1": 2, "n2": 2, "n3": 2}
 
     def test_no_healthy_replica_stops_for_a_replacement_without_a_node(self) -> None:
         feed = cluster(1)
@@ -462,8 +462,8 @@ class TestRolling:
         for _ in range(4):
             feed.accepted(*rolling_replacement.plan(feed.state, feed.state.apps))
             serve_all(feed)
-        assert spread(feed) == {"n1": 2}
-        assert spread(feed, "agent") == {"n1": 1, "n2": 1}
+        assert count_replicas_per_node(feed) == {"n1": 2}
+        assert count_replicas_per_node(feed, "agent") == {"n1": 1, "n2": 1}
         assert rolling_replacement.plan(feed.state, feed.state.apps) == []
 
     def test_a_second_restart_supersedes_the_first_one(self) -> None:
@@ -518,7 +518,7 @@ class TestAlerts:
         self.lose(feed, "n1", "n2")
         assert self.plan(feed, after_s=60.0) == []
 
-    def test_silent_nodes_count_before_they_are_lost(self) -> None:
+    def test_unresponsive_nodes_count_towards_a_mass_loss_before_they_are_marked_lost(self) -> None:
         feed = cluster(4)
         self.lose(feed, "n1")
         doubt = LivenessEvidence(view=MemberView("n2", MemberState.SUSPECT), silent_s=1.2)

@@ -1,4 +1,6 @@
-"""Volumes get a replica with the third node unless a user chose their copies, and protection costs one restart."""
+"""Tests that volumes with a default replica count gain a replica when a third node joins, and that enabling replication
+costs one restart.
+"""
 
 import itertools
 
@@ -134,7 +136,7 @@ async def test_growth_exceeds_no_quota_and_stalls_no_commit(world, admin):
 # -- one restart
 
 
-def update(cluster, **changes):
+def start_update(cluster, **changes):
     spec = replace(cluster.state.apps["db"].spec, **changes)
     cluster.accepted(c.CreateDeployment("db", Change(spec=spec), execute=True))
 
@@ -142,7 +144,7 @@ def update(cluster, **changes):
 def begin_protecting():
     cluster = Cluster()
     cluster.deploy()
-    update(cluster, database="postgres")
+    start_update(cluster, database="postgres")
     assert rolling_replacement.plan(cluster.state, ["db"]) == [], "the move is about to begin"
     cluster.settle()
     assert rolling_replacement.plan(cluster.state, ["db"]) == []
@@ -173,5 +175,5 @@ def test_an_earlier_move_delays_no_rollout():
     cluster.deploy()
     cluster.accepted(c.SetVolumePolicy(VolumePolicy(volume="data", copies=2)))
     cluster.settle()
-    update(cluster, env={"FIX": "1"})
+    start_update(cluster, env={"FIX": "1"})
     assert rolling_replacement.plan(cluster.state, ["db"])

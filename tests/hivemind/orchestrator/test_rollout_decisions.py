@@ -1,4 +1,4 @@
-"""The leader's decisions about deployments, and when it makes the next one."""
+"""Tests the leader's rollout decisions and their timing."""
 
 from __future__ import annotations
 
@@ -37,14 +37,14 @@ def _start_rollout(strategy: Strategy, app: AppSpec, nodes: int = 3, **change: o
     return feed
 
 
-def _settle(feed: Feed) -> None:
+def _replace_replicas(feed: Feed) -> None:
     """Replace the replicas and let all of them serve, without a move of the deployment."""
     for _ in range(20):
         feed.accepted(*replicas.plan(feed.state, ["web"]), *rolling_replacement.plan(feed.state, ["web"]))
         serve_all(feed)
 
 
-def _deployment(feed: Feed) -> Deployment:
+def _get_latest_deployment(feed: Feed) -> Deployment:
     return max(feed.state.deployments.values(), key=lambda deployment: deployment.created_at_s)
 
 
@@ -60,9 +60,9 @@ def _list_moves(feed: Feed, wall_s: float) -> list[DeploymentAction]:
 def test_a_step_waits_for_its_interval_unless_a_user_promotes() -> None:
     """A manual promotion once restarted the interval."""
     feed = _start_rollout(Canary(percentage=25, interval="10m"), spec("web", 4))
-    _settle(feed)
+    _replace_replicas(feed)
     assert _list_moves(feed, _now_s(feed) + 60) == []
-    feed.accepted(c.PromoteDeployment(_deployment(feed).id))
+    feed.accepted(c.PromoteDeployment(_get_latest_deployment(feed).id))
     assert _list_moves(feed, _now_s(feed) + 1) == [DeploymentAction.STEP]
 
 
@@ -102,7 +102,7 @@ def test_a_replica_on_a_lost_node_does_not_count_as_serving() -> None:
 def test_a_clock_that_is_far_ahead_does_not_delay_a_deployment() -> None:
     """The leader once waited until its own clock had reached the time of the other node's clock."""
     feed = _start_rollout(RollingUpdate(max_surge="100%", monitor=0, min_healthy="1s"), spec("web", 2))
-    _settle(feed)
+    _replace_replicas(feed)
     made_s = max(task.created_at_s for task in feed.tasks())
     for ahead_s, expected in ((300.0, [DeploymentAction.PROMOTE]), (1.0, [])):
         for task in feed.tasks():
@@ -115,17 +115,17 @@ def test_a_clock_that_is_far_ahead_does_not_delay_a_deployment() -> None:
 def test_the_standby_set_takes_over_at_once_only_if_it_serves() -> None:
     """A standby set that had crashed once got all requests."""
     feed = _start_rollout(BlueGreen(keep_old="1h"), spec("web", 2))
-    _settle(feed)
+    _replace_replicas(feed)
     for _ in range(2):
         feed.accepted(*deployment_transitions.plan_transitions(feed.state, _now_s(feed) + 60))
     old = [task for task in feed.tasks() if feed.state.is_on_standby(task)]
     feed.report(running(health=Health.UNHEALTHY), *(task.id for task in old))
-    feed.accepted(c.RollbackDeployment(_deployment(feed).id))
+    feed.accepted(c.RollbackDeployment(_get_latest_deployment(feed).id))
     feed.accepted(*replicas.plan(feed.state, ["web"]), *rolling_replacement.plan(feed.state, ["web"]))
     taking = [feed.state.resolve_task_spec(task).image for task in feed.tasks() if feed.state.takes_traffic(task)]
     assert taking == ["new", "new"]
     feed.report(running(), *(task.id for task in old))
-    _settle(feed)
+    _replace_replicas(feed)
     assert [feed.state.resolve_task_spec(task).image for task in feed.tasks()] == ["busybox", "busybox"]
 
 
@@ -133,7 +133,7 @@ def test_a_variant_without_replicas_does_not_win() -> None:
     variants = [Variant(image="a", percentage=50), Variant(image="b", percentage=50)]
     feed = _start_rollout(ABTesting(variants=variants, duration=0), spec("web", 2))
     feed.accepted(c.ScaleApp("web", 1))
-    _settle(feed)
+    _replace_replicas(feed)
     (task,) = feed.tasks()
     feed.report(running(restart_count=3), task.id)
     (command,) = deployment_transitions.plan_transitions(feed.state, _now_s(feed) + 60)
@@ -165,7 +165,7 @@ def test_no_move_happens_before_the_announced_time(seed: int, steps: int) -> Non
 def test_a_round_makes_one_decision_per_rollout(monkeypatch: pytest.MonkeyPatch) -> None:
     """It once decided twice, for the move and for the next deadline, and changes in between made the two differ."""
     feed = _start_rollout(Canary(percentage=25, interval="10m"), spec("web", 4))
-    _settle(feed)
+    _replace_replicas(feed)
     judged: list[str] = []
     decide = deployment_transitions._decide_app_deployment_command
 

@@ -1,4 +1,4 @@
-"""When a rollback is complete."""
+"""Tests when a rollback counts as complete."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Drains, removals and the scale-in of nodes that have volumes with copies."""
+"""Tests draining, removing and scaling in nodes with replicated volumes."""
 
 import pytest
 
@@ -87,7 +87,7 @@ def test_a_drain_reports_why_no_move_starts_and_can_target_a_node_without_a_repl
     assert cluster.group.handover.to == "n3"
 
 
-def test_a_drain_that_is_repeated_does_not_wait_for_the_end_of_the_first():
+def test_a_repeated_drain_starts_a_new_move_without_delay():
     cluster = make_replicated()
     drain(cluster)
     drain(cluster, enable=False)

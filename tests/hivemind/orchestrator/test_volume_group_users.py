@@ -1,4 +1,4 @@
-"""Volumes with copies beside anonymous volumes, global apps, snapshots and drained nodes."""
+"""Tests replicated volumes combined with anonymous volumes, global apps, snapshots and drained nodes."""
 
 import pytest
 
@@ -95,7 +95,7 @@ def test_the_default_policy_does_not_replicate_the_data_of_a_global_app(volumes)
     assert (cluster.group, cluster.plan.shortages) == (None, {})
 
 
-def test_the_data_of_one_node_of_a_global_app_replaces_that_of_another_only_on_request():
+def test_a_global_apps_data_replaces_another_nodes_data_only_on_request():
     cluster = make_replicated()
     deploy_globally(cluster, ["data"])
     cluster.accepted(c.ClaimCopy("data", "n2", ""))
@@ -115,7 +115,7 @@ def test_the_data_of_one_node_of_a_global_app_replaces_that_of_another_only_on_r
     assert not [task for task in cluster.tasks("agent") if task.node_id == "n2" and task.wanted]
 
 
-def test_data_that_a_replica_gets_after_the_writer_is_lost_blocks_the_failover():
+def test_a_global_apps_data_on_the_replica_node_blocks_the_failover():
     cluster = make_replicated()
     cluster.lose_writer()
     choice = cluster.choose(n2=12)

@@ -1,4 +1,4 @@
-"""The leader's plans for volumes with copies, applied to a real state machine."""
+"""Tests the leader's plans for replicated volumes, applied to a real state machine."""
 
 import random
 from collections import Counter
@@ -300,7 +300,7 @@ def test_deleting_a_volume_discards_its_replicas_and_its_policy():
         ({"app": {"cap_add": ["cap_net_admin"]}}, "db may change the rules"),
     ],
 )
-def test_a_group_without_a_fence_fails_over_only_on_request(more, reason):
+def test_a_group_without_fencing_fails_over_only_on_request(more, reason):
     cluster = make_replicated(**more)
     assert cluster.group.fence == "off"
     cluster.lose_writer()
@@ -309,7 +309,7 @@ def test_a_group_without_a_fence_fails_over_only_on_request(more, reason):
     assert not isinstance(cluster.finish(cluster.choose(n2=12)), Refusal)
 
 
-def test_a_late_report_does_not_arm_a_later_fence():
+def test_a_stale_report_does_not_activate_later_fencing():
     cluster = make_replicated()
     late = c.ReportFence(cluster.group.id, cluster.group.epoch)
     for failover in ("manual", "auto"):
@@ -540,7 +540,7 @@ def test_a_writer_that_returns_in_time_keeps_its_volume():
     assert "moves it without loss" in cluster(c.PromoteCopy("data")).message
 
 
-def test_leases_go_only_to_the_current_data_of_a_writer_that_is_not_being_replaced():
+def test_leases_are_granted_only_to_the_current_writer_while_it_is_not_being_replaced():
     cluster = make_replicated()
     name, leases = find_live_copy(cluster.state, "data", "n1").engine_name, WriterLeases(0.0)
     assert leases.grant(cluster.state, "n1", {name: "data", "earlier": "data"}, 5.0) == {name: LEASE_S}

@@ -1,4 +1,4 @@
-"""CA, tokens and identities."""
+"""Tests the cluster CA, join tokens and node identities."""
 
 from __future__ import annotations
 
@@ -33,12 +33,12 @@ NOW_S = 1_800_000_000.0
 DAY_S = 86_400
 
 
-def signed(ca: ClusterCA, node_id: str = "node-1") -> x509.Certificate:
+def make_signed_certificate(ca: ClusterCA, node_id: str = "node-1") -> x509.Certificate:
     return load_certificate(ca.sign_node_csr(make_csr(generate_private_key_pem(), node_id), node_id, now_s=NOW_S))
 
 
 def test_a_certificate_names_its_cluster_and_node() -> None:
-    certificate = signed(ClusterCA.generate("alpha", now_s=NOW_S))
+    certificate = make_signed_certificate(ClusterCA.generate("alpha", now_s=NOW_S))
     assert certificate_name(certificate) == CertificateName(cluster_id="alpha", node_id="node-1")
     san = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     assert san.get_values_for_type(x509.UniformResourceIdentifier) == ["hivemind://alpha/node-1"]
@@ -55,7 +55,7 @@ def test_a_ca_survives_encoding_and_encryption() -> None:
     sealed = ca.encrypt_private_key(member_key)
     assert b"PRIVATE" not in sealed
     unsealed = ClusterCA.load_with_encrypted_key(ca.certificate_pem, sealed, member_key)
-    check_issued_by(signed(unsealed), load_certificate(ca.certificate_pem), now_s=NOW_S)
+    check_issued_by(make_signed_certificate(unsealed), load_certificate(ca.certificate_pem), now_s=NOW_S)
     with pytest.raises(CertificateInvalid, match="cannot be opened with this member key"):
         ClusterCA.load_with_encrypted_key(ca.certificate_pem, sealed, os.urandom(32))
     other = ClusterCA.generate("alpha", now_s=NOW_S)
@@ -66,7 +66,7 @@ def test_a_ca_survives_encoding_and_encryption() -> None:
 def test_issued_by_checks_signature_and_time() -> None:
     ca = ClusterCA.generate("alpha", now_s=NOW_S)
     authority = load_certificate(ca.certificate_pem)
-    leaf = signed(ca)
+    leaf = make_signed_certificate(ca)
     check_issued_by(leaf, authority, now_s=NOW_S)
     with pytest.raises(CertificateInvalid, match="expired"):
         check_issued_by(leaf, authority, now_s=NOW_S + 91 * DAY_S)

@@ -1,4 +1,4 @@
-"""Which connections count as lost: a reader that pauses answers, a machine without power does not."""
+"""Tests dead peer detection: a paused reader stays connected, and a powered-off machine is detected."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The pure parts of the channel: frames, messages, hello and admission."""
+"""Tests the pure parts of the peer channel: frames, messages, the hello exchange and admission."""
 
 from __future__ import annotations
 

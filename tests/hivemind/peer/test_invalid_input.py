@@ -1,4 +1,4 @@
-"""Invalid input of all kinds uses limited memory, and neither ends the listener nor disturbs other peers."""
+"""Tests that invalid peer input uses limited memory, and neither stops the listener nor affects other peers."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ async def echo(peer: str, body: Any) -> Any:
     return body
 
 
-async def served(cluster: Any, config: PeerConfig = QUICK) -> tuple[Any, Any]:
+async def start_channel_pair(cluster: Any, config: PeerConfig = QUICK) -> tuple[Any, Any]:
     a, b = cluster.channel("a"), cluster.channel("b", config=config)
     b.serve("echo", echo)
     b.listen(NullObserver())
@@ -41,7 +41,7 @@ class NullObserver:
 
 
 @asynccontextmanager
-async def tls(channel: Any, identity: Any = None) -> AsyncIterator[Any]:
+async def open_tls_connection(channel: Any, identity: Any = None) -> AsyncIterator[Any]:
     """A TLS connection with or without a client certificate, which accepts any server."""
     context = identity.client_context() if identity else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
@@ -54,7 +54,7 @@ async def tls(channel: Any, identity: Any = None) -> AsyncIterator[Any]:
         await trio.aclose_forcefully(stream)
 
 
-async def until_closed(stream: Any) -> bytes:
+async def wait_until_closed(stream: Any) -> bytes:
     """Read until the other side closes."""
     data = b""
     with trio.fail_after(5):
@@ -72,11 +72,11 @@ async def until_closed(stream: Any) -> bytes:
     ids=["nothing", "zeros", "http", "tls-like"],
 )
 async def test_a_connection_without_tls_is_closed_in_time(cluster: Any, data: bytes, eventually: Any) -> None:
-    a, b = await served(cluster)
+    a, b = await start_channel_pair(cluster)
     async with await trio.open_tcp_stream(*b.address) as stream:
         with suppress(trio.BrokenResourceError):
             await stream.send_all(data)
-        await until_closed(stream)
+        await wait_until_closed(stream)
     assert await a.call("b", "echo", 2, timeout_s=5) == 2
     await eventually(lambda: b.metrics().handshakes_failed == 1)
 
@@ -97,37 +97,37 @@ async def test_a_connection_without_tls_is_closed_in_time(cluster: Any, data: by
     ids=["slow", "huge", "empty", "8MiB", "not-msgpack", "deep", "no-hello", "no-certificate", "join-hellos"],
 )
 async def test_an_unauthenticated_peer_cannot_call_a_service(cluster: Any, frames: bytes) -> None:
-    a, b = await served(cluster)
-    async with tls(b) as stream:
+    a, b = await start_channel_pair(cluster)
+    async with open_tls_connection(b) as stream:
         if frames:
             await stream.send_all(frames)
-        await until_closed(stream)
+        await wait_until_closed(stream)
     assert await a.call("b", "echo", 2, timeout_s=5) == 2
     assert b.metrics().calls_served == 2
 
 
 @pytest.mark.parametrize("kind", ["rpc", "link"])
 async def test_invalid_data_from_a_member_only_ends_its_connection(cluster: Any, kind: Any) -> None:
-    a, b = await served(cluster)
+    a, b = await start_channel_pair(cluster)
     for frames in (
         b"\xff\xff\xff\xff",
         pack_frame(b"\x91" * 100_000),
         encode_frame(Welcome(1, "x", "y"), 1000),
         os.urandom(100_000),
     ):
-        async with tls(b, cluster.identity("m")) as stream:
+        async with open_tls_connection(b, cluster.identity("m")) as stream:
             await stream.send_all(encode_frame(Hello(1, 1, "m", "alpha", kind), 1000))
             answer = await stream.receive_some()
             assert isinstance(decode_payload(answer[4:]), Welcome)
             with suppress(trio.BrokenResourceError):
                 await stream.send_all(frames)
-            await until_closed(stream)
+            await wait_until_closed(stream)
     assert await a.call("b", "echo", 2, timeout_s=5) == 2
 
 
 @pytest.mark.slow
 async def test_many_slow_unauthenticated_peers_use_limited_memory(cluster: Any, eventually: Any) -> None:
-    a, b = await served(cluster)
+    a, b = await start_channel_pair(cluster)
     process = psutil.Process()
     before = process.memory_info().rss
     streams = []
@@ -152,11 +152,11 @@ async def test_many_slow_unauthenticated_peers_use_limited_memory(cluster: Any, 
 
 @pytest.mark.slow
 async def test_a_partial_frame_from_an_unauthenticated_peer_is_not_kept(cluster: Any) -> None:
-    _, b = await served(cluster)
-    async with tls(b) as stream:
+    _, b = await start_channel_pair(cluster)
+    async with open_tls_connection(b) as stream:
         await stream.send_all(b"\x00\x00\xff\xff" + b"x" * 1000)
         start_s = trio.current_time()
-        await until_closed(stream)
+        await wait_until_closed(stream)
         assert trio.current_time() - start_s < 2
 
 
@@ -173,5 +173,5 @@ async def test_the_listener_continues_after_an_error_of_accept(
         return await accept(self)
 
     monkeypatch.setattr(trio.SocketListener, "accept", failing_accept)
-    await served(cluster)
+    await start_channel_pair(cluster)
     assert [entry["event"] for entry in logs].count("peer_accept_failed") == 2

@@ -1,4 +1,4 @@
-"""Joining without a certificate."""
+"""Tests joining a cluster without a certificate."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ class FakeJoinHandler:
         return {"certificate_pem": certificate, "greeting": body["body"]["hello"]}
 
 
-async def start(cluster: Any, **kwargs: Any) -> tuple[Any, FakeJoinHandler]:
+async def start_seed(cluster: Any, **kwargs: Any) -> tuple[Any, FakeJoinHandler]:
     channel = cluster.channel("seed", **kwargs)
     door = FakeJoinHandler(cluster.ca)
     channel.register_join_handler(door.join)
@@ -68,7 +68,7 @@ async def send_join_request(channel: Any, token: Any, timeout_s: float = 5) -> A
 
 
 async def test_a_joining_node_gets_its_certificate(cluster: Any) -> None:
-    channel, door = await start(cluster)
+    channel, door = await start_seed(cluster)
     answer = await send_join_request(channel, make_token(cluster.ca.fingerprint, SECRET))
     assert answer["greeting"] == 1
     assert certificate_name(load_certificate(answer["certificate_pem"])).node_id == "new"
@@ -76,7 +76,7 @@ async def test_a_joining_node_gets_its_certificate(cluster: Any) -> None:
 
 
 async def test_a_wrong_secret_is_refused_with_the_seeds_message(cluster: Any, logs: Any) -> None:
-    channel, _ = await start(cluster)
+    channel, _ = await start_seed(cluster)
     with pytest.raises(PeerRefusal, match="not valid any more") as caught:
         await send_join_request(channel, make_token(cluster.ca.fingerprint, bytes(20)))
     assert caught.value.code == "wrong_token"
@@ -84,7 +84,7 @@ async def test_a_wrong_secret_is_refused_with_the_seeds_message(cluster: Any, lo
 
 
 async def test_the_secret_is_not_sent_to_another_cluster(cluster: Any, logs: Any, eventually: Any) -> None:
-    channel, door = await start(cluster)
+    channel, door = await start_seed(cluster)
     other = ClusterCA.generate("alpha", now_s=time.time())
     with pytest.raises(PeerUntrusted, match="does not have the token's fingerprint"):
         await send_join_request(channel, make_token(other.fingerprint, SECRET))
@@ -97,7 +97,7 @@ async def test_a_seed_that_shows_a_ca_which_did_not_sign_it_is_not_trusted(clust
     twin = ClusterCA.generate("alpha", now_s=time.time())
     identity = cluster.identity("seed", ca=twin)
     impostor = msgspec.structs.replace(identity, ca_pems=(cluster.ca.certificate_pem,))
-    channel, door = await start(cluster, identity=impostor)
+    channel, door = await start_seed(cluster, identity=impostor)
     with pytest.raises(PeerUntrusted, match="not issued by this cluster's CA"):
         await send_join_request(channel, make_token(cluster.ca.fingerprint, SECRET))
     assert door.requests == []
@@ -105,7 +105,7 @@ async def test_a_seed_that_shows_a_ca_which_did_not_sign_it_is_not_trusted(clust
 
 async def test_a_seed_with_an_expired_certificate_is_not_trusted(cluster: Any) -> None:
     expired = cluster.identity("seed", age_s=864_000, lifetime_s=86_400)
-    channel, door = await start(cluster, identity=expired)
+    channel, door = await start_seed(cluster, identity=expired)
     with pytest.raises(PeerUntrusted, match="expired"):
         await send_join_request(channel, make_token(cluster.ca.fingerprint, SECRET))
     assert door.requests == []
@@ -113,7 +113,7 @@ async def test_a_seed_with_an_expired_certificate_is_not_trusted(cluster: Any) -
 
 async def test_unreachable_seeds_raise_an_error(cluster: Any) -> None:
     token = make_token(cluster.ca.fingerprint, SECRET)
-    channel, _ = await start(cluster)
+    channel, _ = await start_seed(cluster)
     address = channel.address
     await channel.aclose()
     with pytest.raises(PeerUnreachable, match="cannot connect"):
@@ -133,7 +133,7 @@ async def test_a_node_without_a_certificate_can_only_join(cluster: Any) -> None:
 
 
 async def test_a_node_can_be_identified_without_a_token(cluster: Any, logs: Any) -> None:
-    channel, door = await start(cluster)
+    channel, door = await start_seed(cluster)
     met = await identify_peer(channel.address, node_id="curious")
     assert (met.node_id, met.cluster_id) == ("seed", "alpha")
     assert certificate_name(met.certificate).node_id == "seed"
@@ -170,7 +170,7 @@ async def test_a_wrong_clock_is_named_as_the_reason_for_an_expired_certificate(
 ) -> None:
     """Running members renew their certificates, so an expired one means that a clock is wrong."""
     seed_identity = cluster.identity("seed", lifetime_s=100 * DAY_S)
-    channel, _ = await start(cluster, identity=seed_identity)
+    channel, _ = await start_seed(cluster, identity=seed_identity)
     cluster.identity("late").save(tmp_path)
     config = load({"data_dir": str(tmp_path), "join": (f"{channel.address[0]}:{channel.address[1]}",)}, {})
     facts = NodeFacts(address="127.0.0.1", api_port=1, peer_port=2)
@@ -187,7 +187,7 @@ async def test_a_wrong_clock_is_named_as_the_reason_for_an_expired_certificate(
 
 @pytest.mark.slow
 async def test_a_shared_secret_names_the_cluster_without_a_token(cluster: Any) -> None:
-    channel, _ = await start(cluster)
+    channel, _ = await start_seed(cluster)
     secret = derive_join_secret("a shared secret of 32 characters")
     token = JoinToken(cluster.ca.fingerprint, secret)
 
@@ -206,7 +206,7 @@ async def test_a_shared_secret_names_the_cluster_without_a_token(cluster: Any) -
 @pytest.mark.slow
 async def test_the_relayed_proof_of_another_node_is_refused(cluster: Any) -> None:
     """A node in the middle may relay the members' CA and proof, but has no certificate of that CA."""
-    channel, _ = await start(cluster)
+    channel, _ = await start_seed(cluster)
     secret = derive_join_secret("a shared secret of 32 characters")
     members = ClusterCA.generate("theirs", now_s=time.time())
 

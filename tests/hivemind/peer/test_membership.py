@@ -1,4 +1,4 @@
-"""Whether a node with an identity is a member of the cluster that its settings ask it to join."""
+"""Tests the check whether a node with an identity belongs to the cluster that it is configured to join."""
 
 from __future__ import annotations
 

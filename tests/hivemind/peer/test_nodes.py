@@ -1,4 +1,4 @@
-"""Typed calls over the real channel: at this node and at another, with errors, and with a replica that lags."""
+"""Tests typed calls over a real peer channel: local and remote calls, errors, and a lagging replica."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ BARE = Service("test.bare", Query, Found, envelope="")
 
 
 @pytest.fixture
-async def two(cluster: Any) -> tuple[Any, Any, list[object]]:
+async def two_nodes(cluster: Any) -> tuple[Any, Any, list[object]]:
     """The channels and `NodeRpc` of n0, which has applied index 7, and of n1; and what n1 has waited for and
     handled.
     """
@@ -54,8 +54,8 @@ async def two(cluster: Any) -> tuple[Any, Any, list[object]]:
 
 
 @pytest.mark.parametrize("caller", [0, 1])
-async def test_this_node_and_another_get_the_same_values_and_errors(two: Any, caller: int) -> None:
-    nodes = two[1][caller]
+async def test_this_node_and_another_get_the_same_values_and_errors(two_nodes: Any, caller: int) -> None:
+    nodes = two_nodes[1][caller]
     for service in (FIND, BARE):
         assert await nodes.call("n1", service, Query("a")) == Found(b"\x00\xff")
     with pytest.raises(ContainerGone, match="it is gone"):
@@ -64,8 +64,8 @@ async def test_this_node_and_another_get_the_same_values_and_errors(two: Any, ca
         await nodes.call("n9", FIND, Query("a"))
 
 
-async def test_a_node_waits_for_the_index_of_its_caller_before_it_handles_a_call_or_stream(two: Any) -> None:
-    channels, nodes, seen = two
+async def test_a_node_waits_for_the_index_of_its_caller_before_it_handles_a_call_or_stream(two_nodes: Any) -> None:
+    channels, nodes, seen = two_nodes
     await nodes[0].call("n1", FIND, Query("call"))
     async with nodes[0].open_stream("n1", "test.stream", "stream") as stream:
         assert await stream.receive() == b""
@@ -73,8 +73,8 @@ async def test_a_node_waits_for_the_index_of_its_caller_before_it_handles_a_call
     assert seen == [7, "call", 7, "stream", "without an index"]
 
 
-async def test_undeclared_types_raise_a_peer_error(two: Any) -> None:
-    nodes = two[1][0]
+async def test_undeclared_types_raise_a_peer_error(two_nodes: Any) -> None:
+    nodes = two_nodes[1][0]
     with pytest.raises(GatewayError, match="invalid request"):
         await nodes.call("n1", Service(FIND.name, int, Found), 1)
     with pytest.raises(GatewayError, match="invalid response from node n1"):

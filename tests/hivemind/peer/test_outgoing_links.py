@@ -1,4 +1,4 @@
-"""Links: `up` and `down` in turn, limited queues, and peers that disappear or stall."""
+"""Tests outgoing peer links: alternating `up` and `down` events, bounded queues, and peers that disappear or stall."""
 
 from __future__ import annotations
 

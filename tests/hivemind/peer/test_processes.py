@@ -1,4 +1,4 @@
-"""A peer in a process of its own: kill -9, restart, SIGSTOP and SIGCONT."""
+"""Tests calls to a peer in a separate process across kill -9, restart, SIGSTOP and SIGCONT."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ trio.run(main, *sys.argv[1:])
 
 
 @asynccontextmanager
-async def peer(data_dir: Path, host: str, port: int) -> AsyncIterator[tuple[trio.Process, int]]:
+async def run_peer_process(data_dir: Path, host: str, port: int) -> AsyncIterator[tuple[trio.Process, int]]:
     async with trio.open_nursery() as nursery:
         command = [sys.executable, "-c", PEER, str(data_dir), host, str(port)]
         process: trio.Process = await nursery.start(
@@ -74,7 +74,7 @@ async def test_calls_recover_after_a_peer_is_killed_restarted_stopped_and_contin
     a.listen(at_a)
     patient.connect("b")
     await cluster.start(patient, a)
-    async with peer(tmp_path, "127.0.0.1", 0) as (process, port):
+    async with run_peer_process(tmp_path, "127.0.0.1", 0) as (process, port):
         cluster.addresses["b"] = ("127.0.0.1", port)
         await at_patient.until(lambda r: len(r.changes) == 1)
         assert await patient.call("b", "echo", 1, timeout_s=30) == 1
@@ -82,7 +82,7 @@ async def test_calls_recover_after_a_peer_is_killed_restarted_stopped_and_contin
         await at_patient.until(lambda r: len(r.changes) == 2)
         with pytest.raises(PeerUnreachable):
             await patient.call("b", "echo", 1, timeout_s=30)
-    async with peer(tmp_path, "127.0.0.1", port) as (process, _):
+    async with run_peer_process(tmp_path, "127.0.0.1", port) as (process, _):
         await at_patient.until(lambda r: len(r.changes) == 3)
         assert await patient.call("b", "echo", 2, timeout_s=30) == 2
         a.connect("b")

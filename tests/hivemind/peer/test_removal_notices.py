@@ -1,4 +1,4 @@
-"""A node counts as removed only while all members refuse it."""
+"""Tests that a node considers itself removed only while all members refuse it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node operation survives a connection reset at any step, runs at most once, and still ends with its caller."""
+"""Tests that a resumable call survives a connection reset at any step, runs at most once, and ends with its caller."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class RemoteOperation:
 
 
 @pytest.fixture
-async def work(cluster):
+async def remote_operation(cluster):
     made = RemoteOperation(cluster)
     await cluster.start(made.a, made.b)
     # A daemon that has only just started cannot rule out that its predecessor got a request.
@@ -71,61 +71,61 @@ def drop_messages(monkeypatch, *kinds):
 
 @pytest.mark.parametrize("first", [Request, Response])
 @pytest.mark.parametrize("later", [(), (Request,), (Response,), (Response, Response)])
-async def test_a_call_runs_once_whichever_messages_are_lost(work, monkeypatch, first, later):
+async def test_a_call_runs_once_whichever_messages_are_lost(remote_operation, monkeypatch, first, later):
     remaining = drop_messages(monkeypatch, first, *later)
-    work.may_end.set()
-    assert (await work.call(), work.runs, remaining) == ("done", 1, [])
+    remote_operation.may_end.set()
+    assert (await remote_operation.call(), remote_operation.runs, remaining) == ("done", 1, [])
 
 
-async def test_a_call_whose_result_has_expired_is_not_repeated(work, monkeypatch):
+async def test_a_call_whose_result_has_expired_is_not_repeated(remote_operation, monkeypatch):
     monkeypatch.setattr(resumable_calls, "_MAX_RESULTS", 0)
     drop_messages(monkeypatch, Response)
-    work.may_end.set()
-    await work.expect_failure()
-    assert work.runs == 1
+    remote_operation.may_end.set()
+    await remote_operation.expect_failure()
+    assert remote_operation.runs == 1
 
 
-async def test_an_older_version_is_not_called_twice(work, monkeypatch):
+async def test_an_older_version_is_not_called_twice(remote_operation, monkeypatch):
     monkeypatch.setattr(ResumableCalls, "serve", lambda self, peer, sent: self._services.call(peer, sent.service, None))
     drop_messages(monkeypatch, Response)
-    work.may_end.set()
-    await work.expect_failure()
-    assert work.runs == 1
+    remote_operation.may_end.set()
+    await remote_operation.expect_failure()
+    assert remote_operation.runs == 1
 
 
-async def test_a_restarted_daemon_is_not_called_again(work, cluster):
+async def test_a_restarted_daemon_is_not_called_again(remote_operation, cluster):
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(work.expect_failure)
-        await work.began.wait()
+        nursery.start_soon(remote_operation.expect_failure)
+        await remote_operation.began.wait()
         del cluster.addresses["b"]
         restarted = RemoteOperation(cluster)
         await cluster.start(restarted.b)
-        await work.b.aclose()
+        await remote_operation.b.aclose()
     assert restarted.runs == 0
 
 
-async def test_a_refusal_reaches_the_caller_after_a_reset(work):
+async def test_a_refusal_reaches_the_caller_after_a_reset(remote_operation):
     async def refuse(peer, body):
-        work.reset()
+        remote_operation.reset()
         raise PeerRefusal("full", "no space")
 
-    work.b.serve("refuse", refuse)
+    remote_operation.b.serve("refuse", refuse)
     with pytest.raises(PeerRefusal, match="no space"):
-        await work.a.call("b", "refuse", None, timeout_s=30, index=1)
+        await remote_operation.a.call("b", "refuse", None, timeout_s=30, index=1)
 
 
 @pytest.mark.parametrize("end", ["cancels", "cancels during a reset", "exits"])
-async def test_a_handler_ends_with_its_caller_before_the_grace_period(work, end):
+async def test_a_handler_ends_with_its_caller_before_the_grace_period(remote_operation, end):
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(work.expect_failure)
-        await work.began.wait()
+        nursery.start_soon(remote_operation.expect_failure)
+        await remote_operation.began.wait()
         if end == "exits":
-            await work.a.aclose()
+            await remote_operation.a.aclose()
         elif end == "cancels during a reset":
-            work.reset()
+            remote_operation.reset()
         nursery.cancel_scope.cancel()
     with trio.fail_after(30):
-        await work.ended.wait()
+        await remote_operation.ended.wait()
 
 
 async def test_a_handler_ends_if_its_caller_is_unreachable(cluster):

@@ -1,4 +1,4 @@
-"""Calls between channels over mutual TLS."""
+"""Tests RPC calls between peer channels over mutual TLS."""
 
 from __future__ import annotations
 
@@ -341,7 +341,9 @@ async def test_a_certificate_of_another_ca_is_refused_with_a_reason_on_both_side
         await a.call("b", "echo", None, timeout_s=5)
     assert not caught.value.ambiguous
     await eventually(lambda: b.metrics().refused == 1)
-    assert "it does not know our certificate's CA" in reasons(logs) or "could not verify" in reasons(logs)
+    assert "it does not know our certificate's CA" in join_logged_reasons(
+        logs
+    ) or "could not verify" in join_logged_reasons(logs)
     logs.clear()
     # A client that takes anybody's certificate still cannot make the server take its own.
     both = cluster.identity("a", ca=twin)
@@ -352,7 +354,7 @@ async def test_a_certificate_of_another_ca_is_refused_with_a_reason_on_both_side
     with pytest.raises(PeerUntrusted, match="our certificate"):
         await c.call("b", "echo", None, timeout_s=5)
     await eventually(lambda: b.metrics().refused == 2)
-    assert "another cluster" in reasons(logs)
+    assert "another cluster" in join_logged_reasons(logs)
     assert b.metrics().calls_served == 0
     assert b.metrics().handshakes_failed == 2
 
@@ -367,7 +369,7 @@ async def test_expired_certificates_are_refused_on_both_sides(cluster: Any, logs
     with pytest.raises(PeerUntrusted, match=f"it refused us: {reason}"):
         await a.call("b", "echo", None, timeout_s=5)
     await eventually(lambda: b.metrics().refused == 1)
-    assert reason in reasons(logs)
+    assert reason in join_logged_reasons(logs)
     with pytest.raises(PeerUntrusted, match=reason):
         await b.call("a", "echo", None, timeout_s=5)
     assert a.metrics().calls_served == b.metrics().calls_served == 0
@@ -405,7 +407,7 @@ async def test_another_cluster_under_a_shared_ca_is_refused(cluster: Any, logs: 
     with pytest.raises(PeerUntrusted, match="the certificate is of cluster beta, not of alpha"):
         await a.call("b", "echo", None, timeout_s=5)
     await eventually(lambda: b.metrics().refused == 1)
-    assert "the certificate is of cluster beta, not of alpha" in reasons(logs)
+    assert "the certificate is of cluster beta, not of alpha" in join_logged_reasons(logs)
 
 
 async def test_a_node_under_a_wrong_name_is_refused(cluster: Any, logs: Any, eventually: Any) -> None:
@@ -415,12 +417,12 @@ async def test_a_node_under_a_wrong_name_is_refused(cluster: Any, logs: Any, eve
     cluster.addresses["c"] = b.address
     with pytest.raises(PeerUntrusted, match="the node at its address is b"):
         await a.call("c", "echo", None, timeout_s=5)
-    await eventually(lambda: "it refused us: the node at its address is b" in reasons(logs))
+    await eventually(lambda: "it refused us: the node at its address is b" in join_logged_reasons(logs))
     a._trust.us = LocalHandshakeInfo(node_id="z", cluster_id="alpha")
     with pytest.raises(PeerUntrusted, match="the certificate is for a, the hello says z"):
         await a.call("b", "echo", None, timeout_s=5)
     await eventually(lambda: b.metrics().refused == 1)
-    assert "the certificate is for a, the hello says z" in reasons(logs)
+    assert "the certificate is for a, the hello says z" in join_logged_reasons(logs)
 
 
 async def test_peers_without_a_common_version_get_a_clear_error(cluster: Any, logs: Any, eventually: Any) -> None:
@@ -430,7 +432,7 @@ async def test_peers_without_a_common_version_get_a_clear_error(cluster: Any, lo
     with pytest.raises(PeerIncompatible, match="you speak protocol versions 7 to 9, b speaks 1 to 1"):
         await a.call("b", "echo", None, timeout_s=5)
     await eventually(lambda: b.metrics().refused == 1)
-    assert "protocol versions 7 to 9" in reasons(logs)
+    assert "protocol versions 7 to 9" in join_logged_reasons(logs)
 
 
 async def test_a_renewed_identity_is_used_without_dropping_connections(cluster: Any) -> None:
@@ -451,7 +453,7 @@ async def test_a_renewed_identity_is_used_without_dropping_connections(cluster: 
         a.use(cluster.identity("b"))
 
 
-def reasons(logs: Any) -> str:
+def join_logged_reasons(logs: Any) -> str:
     return "\n".join(str(entry.get("reason")) for entry in logs)
 
 

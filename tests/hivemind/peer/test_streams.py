@@ -1,4 +1,4 @@
-"""Streams to other nodes and to the node itself: both directions, backpressure, half-close and errors."""
+"""Tests local and remote peer streams: both directions, backpressure, half-close and errors."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def target(request: pytest.FixtureRequest) -> str:
     return str(request.param)
 
 
-async def two(cluster: Any, *, config: PeerConfig | None = None, **handlers: Any) -> Any:
+async def start_two_channels(cluster: Any, *, config: PeerConfig | None = None, **handlers: Any) -> Any:
     channels = [cluster.channel("a", config=config), cluster.channel("b", config=config)]
     for channel in channels:
         for name, handler in handlers.items():
@@ -36,7 +36,7 @@ async def test_half_close_works_in_both_directions(cluster: Any, target: str) ->
         await stream.send(f"{peer} {request['name']} ".encode())
         await stream.send(total.digest())
 
-    a = await two(cluster, digest=digest)
+    a = await start_two_channels(cluster, digest=digest)
     payload = bytes(range(256)) * 8192
     with trio.fail_after(10):
         async with a.open_stream(target, "digest", {"name": "x"}) as stream:
@@ -64,7 +64,7 @@ async def test_bulk_data_is_transferred_in_threads(cluster: Any, target: str) ->
     async def refuse(peer: str, request: Any, stream: PeerStream) -> None:
         raise PeerRefusal("gone", "the blob is gone")
 
-    a = await two(cluster, echo=echo, refuse=refuse)
+    a = await start_two_channels(cluster, echo=echo, refuse=refuse)
     with trio.fail_after(30):
         async with a.open_stream(target, "echo", None) as stream:
             await stream.send(b"first")
@@ -96,7 +96,7 @@ async def test_a_stalled_reader_blocks_the_sender(cluster: Any, target: str) -> 
             await stream.send(bytes(65_536))
             sent += 65_536
 
-    a = await two(cluster, flood=flood)
+    a = await start_two_channels(cluster, flood=flood)
     with trio.fail_after(20):
         async with a.open_stream(target, "flood", None) as stream:
             await trio.sleep(0.5)
@@ -118,7 +118,7 @@ async def test_a_handlers_rejection_reaches_the_reader(cluster: Any, target: str
     async def fail(peer: str, request: Any, stream: PeerStream) -> None:
         raise RuntimeError("bug")
 
-    a = await two(cluster, refuse=refuse, fail=fail)
+    a = await start_two_channels(cluster, refuse=refuse, fail=fail)
     with trio.fail_after(5):
         async with a.open_stream(target, "refuse", None) as stream:
             assert await stream.receive() == b"some"
@@ -142,7 +142,7 @@ async def test_a_client_that_leaves_ends_the_handler(cluster: Any, target: str, 
         finally:
             ended.set()
 
-    a = await two(cluster, endless=endless)
+    a = await start_two_channels(cluster, endless=endless)
     with trio.fail_after(5):
 
         async def leave() -> None:
@@ -167,7 +167,7 @@ async def test_a_handler_that_does_not_read_notices_that_its_client_has_left(
         await stream.left()
         noticed.set()
 
-    a = await two(cluster, busy=busy)
+    a = await start_two_channels(cluster, busy=busy)
     with trio.fail_after(20):
         async with a.open_stream(target, "busy", None) as stream:
             with trio.move_on_after(0.1):
@@ -201,7 +201,7 @@ async def test_many_streams_run_concurrently(cluster: Any) -> None:
             await stream.send(data)
 
     # On a busy machine, the handshakes of 16 streams at once can take longer than the default timeouts.
-    a = await two(cluster, echo=echo, config=PeerConfig(connect_timeout_s=20, handshake_timeout_s=20))
+    a = await start_two_channels(cluster, echo=echo, config=PeerConfig(connect_timeout_s=20, handshake_timeout_s=20))
     done = []
 
     async def one(number: int) -> None:
@@ -241,7 +241,7 @@ async def test_the_send_buffer_is_large_enough_while_the_loop_is_busy(cluster: A
         await send.send(stream)
         await trio.sleep_forever()
 
-    a = await two(cluster, hold=hold)
+    a = await start_two_channels(cluster, hold=hold)
     async with a.open_stream("b", "hold", None) as called, trio.open_nursery() as nursery:
         stream: Any = (called, await served.receive())[sender]
 

@@ -1,4 +1,4 @@
-"""TLS over a socket: data is sent at once and in order, also if the kernel's buffer is full, and ends correctly."""
+"""Tests that the TLS stream sends data promptly and in order, also with a full kernel buffer, and closes correctly."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ async def stream_pair(cluster: Any) -> AsyncIterator[tuple[TlsStream, TlsStream]
     await server.aclose()
 
 
-async def read(stream: TlsStream, count: int) -> bytes:
+async def read_bytes(stream: TlsStream, count: int) -> bytes:
     data = bytearray()
     with trio.fail_after(20):
         while len(data) < count:
@@ -43,9 +43,9 @@ async def test_a_message_is_sent_without_yielding_to_the_event_loop(stream_pair:
     assert client.try_send_without_waiting(b"one")
     assert client.try_send_without_waiting(b"two")
     assert not client.has_unsent
-    assert await read(server, 6) == b"onetwo"
+    assert await read_bytes(server, 6) == b"onetwo"
     await server.send_all(b"back")
-    assert await read(client, 4) == b"back"
+    assert await read_bytes(client, 4) == b"back"
 
 
 async def test_data_that_does_not_fit_the_send_buffer_is_sent_later_in_order(
@@ -66,7 +66,7 @@ async def test_data_that_does_not_fit_the_send_buffer_is_sent_later_in_order(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(client.send_all, b"last")
         whole = sent + b"cancelled, and still sent." + b"last"
-        assert await read(server, len(whole)) == whole
+        assert await read_bytes(server, len(whole)) == whole
 
 
 @pytest.mark.slow
@@ -80,7 +80,7 @@ async def test_a_long_message_that_is_cancelled_half_sent_is_sent_whole(
     assert scope.cancelled_caught
     async with trio.open_nursery() as nursery:
         nursery.start_soon(client.send_all, b"last")
-        assert await read(server, len(long) + 4) == long + b"last"
+        assert await read_bytes(server, len(long) + 4) == long + b"last"
 
 
 async def test_the_rest_of_a_long_message_is_read_at_once(stream_pair: tuple[TlsStream, TlsStream]) -> None:
@@ -105,14 +105,14 @@ async def test_the_rest_of_a_long_message_is_read_at_once(stream_pair: tuple[Tls
     with trio.move_on_after(0.02):
         await server.receive_some(100_000)
     client.try_send_without_waiting(b"small")
-    assert await read(server, 5) == b"small"
+    assert await read_bytes(server, 5) == b"small"
 
 
 async def test_the_end_of_the_connection_is_the_end_of_the_data(stream_pair: tuple[TlsStream, TlsStream]) -> None:
     client, server = stream_pair
     client.try_send_without_waiting(b"bye")
     await client.aclose()
-    assert await read(server, 3) == b"bye"
+    assert await read_bytes(server, 3) == b"bye"
     assert await server.receive_some() == b""
     with pytest.raises(trio.ClosedResourceError):
         client.try_send_without_waiting(b"x")

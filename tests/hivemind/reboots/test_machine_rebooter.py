@@ -1,4 +1,4 @@
-"""When a daemon may reboot its machine. No test runs a real `systemctl`."""
+"""Tests when a daemon may reboot its machine. No test runs a real `systemctl`."""
 
 import os
 
@@ -9,7 +9,7 @@ from consensus.queries.operations.reboots import find_latest_reboot
 from hivemind.reboots import machine_rebooter
 from runtime.container_access import GatewayError
 from tests.hivemind.orchestrator.test_volume_groups import Cluster
-from tests.hivemind.reboots.test_stages import advance, begin
+from tests.hivemind.reboots.test_stages import advance_reboot, begin_reboot
 
 
 class OwnNode(dict):
@@ -17,7 +17,7 @@ class OwnNode(dict):
     serve = dict.__setitem__
 
 
-def serve(cluster, command=()):
+def make_handlers(cluster, command=()):
     """Return the handlers by service. The part that runs the command is not started."""
     handlers = OwnNode()
     machine_rebooter.MachineRebooter(cluster.fsm, handlers, daemon="d", command=command, safe_mode=False)
@@ -31,14 +31,14 @@ async def test_only_the_main_process_of_the_service_may_reboot(tmp_path, monkeyp
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify") if is_service else "")
     monkeypatch.setattr(os, "geteuid", lambda: 0)
-    status = await serve(Cluster())[machine_rebooter.MACHINE_STATUS](None)
+    status = await make_handlers(Cluster())[machine_rebooter.MACHINE_STATUS](None)
     assert (status.problem == "") == (is_service and is_main)
     assert status.boot == machine_rebooter.read_boot_id() != ""
 
 
 async def test_a_reboot_request_is_valid_only_for_its_run_stage_and_boot(monkeypatch):
-    cluster = begin(Cluster())
-    handlers, run_id = serve(cluster, ["true"]), find_latest_reboot(cluster.state).id
+    cluster = begin_reboot(Cluster())
+    handlers, run_id = make_handlers(cluster, ["true"]), find_latest_reboot(cluster.state).id
 
     async def is_accepted(boot, run_id):
         monkeypatch.setattr(machine_rebooter, "read_boot_id", lambda: boot)
@@ -49,7 +49,7 @@ async def test_a_reboot_request_is_valid_only_for_its_run_stage_and_boot(monkeyp
         return True
 
     assert not await is_accepted("first", run_id)
-    advance(cluster)
+    advance_reboot(cluster)
     assert not await is_accepted("second", run_id)
     assert not await is_accepted("first", "another")
     assert await is_accepted("first", run_id)

@@ -1,4 +1,4 @@
-"""A cluster restore of a state that has rows of every kind."""
+"""Tests restoring a cluster from a state with rows of every kind."""
 
 import pytest
 from msgspec.structs import replace

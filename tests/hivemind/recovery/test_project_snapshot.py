@@ -1,4 +1,4 @@
-"""Stock restic returns a stack's application, and keeps all of it when it thins out a copy of the repository."""
+"""Tests that stock restic can restore a stack's project, also after it prunes a copy of the repository."""
 
 import json
 import os
@@ -58,7 +58,7 @@ async def back_up(repository, at_s=0, stack=STACK, *, complete=True):
     return await repository.write_point(point, contents), warning
 
 
-def describe(root):
+def describe_files(root):
     return {
         str(path.relative_to(root)): (path.stat().st_mode & 0o777, path.stat().st_uid, path.read_bytes())
         for path in Path(root).rglob("*")
@@ -66,7 +66,7 @@ def describe(root):
     }
 
 
-def run(*command):
+def run_command(*command):
     environment = os.environ | {"RESTIC_REPOSITORY": str(FOLDER), "RESTIC_PASSWORD": PASSPHRASE}
     environment["RESTIC_CACHE_DIR"] = "cache"
     return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
@@ -75,16 +75,16 @@ def run(*command):
 def restore_project():
     run_restic(FOLDER, "restore", "latest", "--host", "shop", "--tag", "hivemind:project", "--target", "out")
     assert not [path for path in Path("out").rglob("*") if path.stat().st_mode & 0o077]
-    return run("sh", "out/project/restore.sh")
+    return run_command("sh", "out/project/restore.sh")
 
 
-async def test_restic_returns_the_export_of_the_newest_complete_point_even_after_forget(repository):
+async def test_restic_returns_the_export_of_the_newest_complete_recovery_point_even_after_forget(repository):
     await back_up(repository, 0)
     point, warning = await back_up(repository, 60)
     incomplete, _ = await back_up(repository, 120, complete=False)
     await StackRecoveryPoint(repository, point).extract(Path("export"))
 
-    assert run("restic", "forget", "--keep-daily", "1", "--prune").returncode == 0
+    assert run_command("restic", "forget", "--keep-daily", "1", "--prune").returncode == 0
     tags = {each["id"]: each["tags"] for each in json.loads(run_restic(FOLDER, "snapshots", "--json"))}
     assert tags.keys() == {*point.snapshots, *incomplete.snapshots}
     assert {name for name in tags if "hivemind:incomplete" in tags[name]} == incomplete.snapshots.keys()
@@ -93,7 +93,7 @@ async def test_restic_returns_the_export_of_the_newest_complete_point_even_after
     assert (done.returncode, warning) == (0, ""), done.stderr
     assert "newer data" not in done.stderr
     os.remove("out/project/restore.sh")
-    assert describe("out/project") == describe("export")
+    assert describe_files("out/project") == describe_files("export")
     assert os.listdir("out/project/volumes/data/it's") == ["below"]
     for number, selection in enumerate(((), ("--path", "/volume", "--tag", "project"))):
         run_restic(FOLDER, "restore", "latest", *selection, "--target", number)
@@ -107,7 +107,7 @@ async def test_the_script_refuses_a_mount_that_leaves_its_volume(repository, tmp
     assert (done.returncode, "leads out of volumes/data" in done.stderr, "below" in os.listdir()) == (1, True, False)
 
 
-async def test_lost_snapshots_of_every_release_are_written_again(repository, monkeypatch):
+async def test_missing_snapshots_of_every_release_are_rewritten(repository, monkeypatch):
     def describe_as_0_7(stack, point_id, name, tree, **_):
         origin = {"paths": ["/volume"], "hostname": stack, "username": "hivemind"}
         return {"time": "1970-01-01T00:00:00.000000000Z", "tree": tree, **origin, "tags": [point_id, name]}
@@ -116,10 +116,10 @@ async def test_lost_snapshots_of_every_release_are_written_again(repository, mon
         patch.setattr(store, "make_snapshot_document", describe_as_0_7)
         points = [(await back_up(repository))[0]]
     points += [(await back_up(repository, 60))[0], (await back_up(repository, 120, complete=False))[0]]
-    before = describe(FOLDER / "snapshots")
+    before = describe_files(FOLDER / "snapshots")
     shutil.rmtree(FOLDER / "snapshots")
     await repository._restic.open("first", "shop", is_writable=True).write_missing_snapshots(points, ())
-    assert (describe(FOLDER / "snapshots"), len(before)) == (before, 9)
+    assert (describe_files(FOLDER / "snapshots"), len(before)) == (before, 9)
 
 
 async def test_no_secrets_are_stored_while_another_password_opens_the_volumes(repository):

@@ -1,4 +1,4 @@
-"""Repairs of stopped nodes, and the other `admin` commands on a log with an entry that cannot be applied."""
+"""Tests offline repairs, and the other `admin` commands on a log with an entry that cannot be applied."""
 
 from __future__ import annotations
 
@@ -38,18 +38,18 @@ def encode_entry(number: int, command: c.AnyCommand, needs: int = 1) -> list[byt
     return encode(Entry(id=CommandId("test", number), time_s=100.0 + number, command=command, level=needs))
 
 
-def deployed(number: int, name: str, **env: str) -> list[bytes]:
+def encode_deploy_entry(number: int, name: str, **env: str) -> list[bytes]:
     return encode_entry(number, c.DeployApp(spec(name, env=env)))
 
 
-POISONED = deployed(3, "poison", PASSWORD=SECRET)
-HEALTHY = [*encode_entry(1, c.FoundCluster(CLUSTER, ADMIN)), *deployed(2, "before")]
-LOG = [*HEALTHY, *POISONED, *deployed(4, "between"), *POISONED, *deployed(5, "after")]
+POISONED = encode_deploy_entry(3, "poison", PASSWORD=SECRET)
+HEALTHY = [*encode_entry(1, c.FoundCluster(CLUSTER, ADMIN)), *encode_deploy_entry(2, "before")]
+LOG = [*HEALTHY, *POISONED, *encode_deploy_entry(4, "between"), *POISONED, *encode_deploy_entry(5, "after")]
 """The first command has index 2. The poisoned one is at 4, and its proposer repeated it at 6."""
 
 
 @pytest.fixture(autouse=True)
-def failing(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+def failing_apply_handler(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setitem(apply._APPLY, c.DeployApp, deploy_or_raise)
     apply.get_handler.cache_clear()
     yield
@@ -67,7 +67,7 @@ def make_node(data_dir: Path, entries: list[bytes], committed: int = 0) -> Path:
     return data_dir
 
 
-def run(*words: object) -> Result:
+def run_admin_command(*words: object) -> Result:
     result = CliRunner().invoke(admin, [str(word) for word in words], catch_exceptions=False)
     assert SECRET not in result.output
     assert "Traceback" not in result.output
@@ -84,10 +84,14 @@ def files_of(folder: Path) -> dict[Path, bytes]:
 
 def test_inspect_backup_and_recover_report_the_failing_entry_and_continue(tmp_path: Path) -> None:
     node, backup = make_node(tmp_path / "n1", LOG), tmp_path / "backup"
-    inspected = run("inspect", node, "-o", "json")
+    inspected = run_admin_command("inspect", node, "-o", "json")
     assert (json.loads(inspected.stdout)["apps"], json.loads(inspected.stdout)["failed_entries"]) == (3, [4, 6])
     assert f"hivemind admin skip-entry 4 --from {node}" in inspected.stderr
-    for done in (inspected, run("backup", "--from", node, backup), run("recover", "--from", node, "--yes")):
+    for done in (
+        inspected,
+        run_admin_command("backup", "--from", node, backup),
+        run_admin_command("recover", "--from", node, "--yes"),
+    ):
         assert done.exit_code == 0, done.output
         assert "entry 4 (DeployApp 'poison'): KeyError in deploy_or_raise at support/poisoned_daemon.py" in done.stderr
     assert backup_file.summarize_backup(backup)["apps"] == 3
@@ -101,7 +105,7 @@ def test_a_recovery_starts_a_new_epoch_once_and_keeps_the_state(tmp_path: Path) 
     )
     events = replay(node / "raft").events.freeze()
     for _ in range(2):
-        assert run("recover", "--from", node, "--yes").exit_code == 0
+        assert run_admin_command("recover", "--from", node, "--yes").exit_code == 0
         fsm = replay(node / "raft")
         assert (apps_of(fsm), fsm.events.freeze()) == (["before"], events)
         epochs.append(fsm.state.cluster.epoch)
@@ -109,16 +113,16 @@ def test_a_recovery_starts_a_new_epoch_once_and_keeps_the_state(tmp_path: Path) 
 
 
 def test_skipping_an_entry_skips_its_duplicates_and_nothing_else(tmp_path: Path) -> None:
-    node = make_node(tmp_path, [*LOG, *deployed(6, "poison-2")])
+    node = make_node(tmp_path, [*LOG, *encode_deploy_entry(6, "poison-2")])
     before, entries = files_of(node / "raft"), raft_files.read_snapshot_and_entries(node / "raft")[1]
-    done = run("skip-entry", 4, "--from", node)
+    done = run_admin_command("skip-entry", 4, "--from", node)
     assert done.exit_code == 0
     assert "skip-entry 8" in done.stderr, "the next entry that fails"
     assert files_of(node / "raft.before-skip-4") == before
     now = raft_files.read_snapshot_and_entries(node / "raft")[1]
     assert [(e.index, e.term) for e in now] == [(e.index, e.term) for e in entries]
     assert [old.index for old, new in zip(entries, now, strict=True) if old != new] == [4, 6]
-    again = run("skip-entry", 4, 8, 99, "--from", node)
+    again = run_admin_command("skip-entry", 4, 8, 99, "--from", node)
     assert again.exit_code == 0
     replayed = replay_entries_skipping_failures(*raft_files.read_snapshot_and_entries(node / "raft"))
     assert (apps_of(replayed.fsm), replayed.failed) == (["after", "before", "between"], [])
@@ -127,18 +131,20 @@ def test_skipping_an_entry_skips_its_duplicates_and_nothing_else(tmp_path: Path)
 def test_an_entry_that_cannot_be_decoded_is_named_and_skipped(tmp_path: Path) -> None:
     """Released versions wrote such entries for some requests."""
     broken = encode_entry(3, c.AssignNamespace(tenant_id="shop", namespace="No Name"))
-    node = make_node(tmp_path, [*HEALTHY, *broken, *broken, *deployed(4, "after")])
-    assert "cannot apply entry 4 (AssignNamespace): Expected `str` matching" in run("inspect", node).stderr
-    assert run("skip-entry", 4, "--from", node).exit_code == 0
+    node = make_node(tmp_path, [*HEALTHY, *broken, *broken, *encode_deploy_entry(4, "after")])
+    assert (
+        "cannot apply entry 4 (AssignNamespace): Expected `str` matching" in run_admin_command("inspect", node).stderr
+    )
+    assert run_admin_command("skip-entry", 4, "--from", node).exit_code == 0
     replayed = replay_entries_skipping_failures(*raft_files.read_snapshot_and_entries(node / "raft"))
     assert (apps_of(replayed.fsm), replayed.failed) == (["after", "before"], [])
 
 
 def test_an_entry_in_several_parts_is_skipped(tmp_path: Path) -> None:
-    parts = deployed(3, "poison", **{f"V{number}": "x" * 10_000 for number in range(30)})
-    node = make_node(tmp_path, [*HEALTHY, *parts, *deployed(4, "after")])
+    parts = encode_deploy_entry(3, "poison", **{f"V{number}": "x" * 10_000 for number in range(30)})
+    node = make_node(tmp_path, [*HEALTHY, *parts, *encode_deploy_entry(4, "after")])
     assert len(parts) > 1
-    assert run("skip-entry", 3 + len(parts), "--from", node).exit_code == 0
+    assert run_admin_command("skip-entry", 3 + len(parts), "--from", node).exit_code == 0
     replayed = replay_entries_skipping_failures(*raft_files.read_snapshot_and_entries(node / "raft"))
     assert (apps_of(replayed.fsm), replayed.failed) == (["after", "before"], [])
 
@@ -159,7 +165,7 @@ def test_a_refused_repair_changes_nothing(tmp_path: Path, words: tuple[object, .
     node = make_node(tmp_path, LOG, committed=3)
     raft_files.inspect(node / "raft")
     before = files_of(node)
-    done = run(*words, "--from", node)
+    done = run_admin_command(*words, "--from", node)
     assert (done.exit_code != 0, reason in done.stderr) == (True, True), done.output
     assert files_of(node) == before
 
@@ -167,7 +173,7 @@ def test_a_refused_repair_changes_nothing(tmp_path: Path, words: tuple[object, .
 def test_an_entry_of_a_newer_version_is_neither_skipped_nor_left_out(tmp_path: Path) -> None:
     node = make_node(tmp_path / "n1", [*HEALTHY, *encode_entry(3, c.DeleteApp("before"), feature_levels.LEVEL + 1)])
     for words in (("skip-entry", 4), ("backup", tmp_path / "backup"), ("recover", "--yes")):
-        done = run(*words, "--from", node)
+        done = run_admin_command(*words, "--from", node)
         assert (done.exit_code, "upgrade this node" in done.stderr) == (1, True), done.output
     assert raft_files.inspect(node / "raft").voters == ("n1", "n2", "n3")
 
@@ -191,12 +197,15 @@ def test_a_failing_listener_stops_neither_the_replica_nor_other_listeners() -> N
 
 
 def test_a_dropped_row_leaves_logs_of_any_length_equal(tmp_path: Path) -> None:
-    log = [*HEALTHY, *deployed(3, "bad"), *deployed(4, "after"), *deployed(5, "last")]
+    log = [*HEALTHY, *encode_deploy_entry(3, "bad"), *encode_deploy_entry(4, "after"), *encode_deploy_entry(5, "last")]
     first = make_node(tmp_path / "first", log, committed=4)
     shorter, behind = make_node(tmp_path / "shorter", log[:4], committed=3), make_node(tmp_path / "behind", HEALTHY)
-    assert f"drop-row apps bad --at 4:1 --from {first}" in run("drop-row", "apps", "bad", "--from", first).stdout
+    assert (
+        f"drop-row apps bad --at 4:1 --from {first}"
+        in run_admin_command("drop-row", "apps", "bad", "--from", first).stdout
+    )
     for node in (shorter, shorter, behind):
-        assert run("drop-row", "apps", "bad", "--at", "4:1", "--from", node).exit_code == 0
+        assert run_admin_command("drop-row", "apps", "bad", "--at", "4:1", "--from", node).exit_code == 0
     caught_up = replay(shorter / "raft")
     caught_up.apply(6, log[4])
     assert caught_up.fingerprint == replay(first / "raft").fingerprint
@@ -206,22 +215,22 @@ def test_a_dropped_row_leaves_logs_of_any_length_equal(tmp_path: Path) -> None:
 
 
 def test_an_interrupted_drop_is_completed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    node = make_node(tmp_path, [*HEALTHY, *deployed(3, "after")], committed=3)
+    node = make_node(tmp_path, [*HEALTHY, *encode_deploy_entry(3, "after")], committed=3)
 
     def full(*_: object) -> None:
         raise OSError(errno.ENOSPC, "no room")
 
     with monkeypatch.context() as patch:
         patch.setattr(Journal, "rewrite", full)
-        assert run("drop-row", "apps", "before", "--from", node).exit_code == 1
-    again = run("drop-row", "apps", "before", "--from", node)
+        assert run_admin_command("drop-row", "apps", "before", "--from", node).exit_code == 1
+    again = run_admin_command("drop-row", "apps", "before", "--from", node)
     assert (again.exit_code, "--at 3:1" in again.stdout) == (0, True), again.output
     assert (apps_of(replay(node / "raft")), raft_files.inspect(node / "raft").first_index) == (["after"], 3)
 
 
 def test_the_saved_copy_undoes_a_repair(tmp_path: Path) -> None:
     node = make_node(tmp_path, LOG)
-    run("skip-entry", 4, "--from", node)
+    run_admin_command("skip-entry", 4, "--from", node)
     shutil.rmtree(node / "raft")
     (node / "raft.before-skip-4").rename(node / "raft")
     assert [

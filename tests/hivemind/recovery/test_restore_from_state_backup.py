@@ -1,4 +1,4 @@
-"""A new cluster from a backup."""
+"""Tests creating a new cluster from a state backup."""
 
 from __future__ import annotations
 
@@ -96,7 +96,7 @@ def restore_stored(
     return done, replay(folder / "new/raft").state
 
 
-def test_each_field_of_the_cluster_is_kept_or_renewed(tmp_path: Path) -> None:
+def test_every_cluster_field_is_explicitly_kept_or_renewed(tmp_path: Path) -> None:
     decided = sorted((*OF_THE_BACKUP, *NEW_CLUSTER_FIELDS))
     assert decided == sorted(Cluster.__struct_fields__), (
         "add a new field to RENEWED in consensus/replica/backup_restore.py, or here"
@@ -160,7 +160,7 @@ def test_no_volume_waits_for_an_adoption_by_an_old_node() -> None:
     ).state.volume_adoptions
 
 
-def test_a_restore_lists_what_the_cluster_lacks_with_commands_that_exist(tmp_path: Path) -> None:
+def test_a_restore_lists_missing_resources_with_valid_commands(tmp_path: Path) -> None:
     assert restore_stored(tmp_path / "with-key")[0].unreadable == []
     done, _ = restore_stored(tmp_path, with_key=False)
     commands = {lack.command.partition("    #")[0] for lack in (*done.lacks, *done.unreadable)}
@@ -183,7 +183,7 @@ def test_a_restore_lists_what_the_cluster_lacks_with_commands_that_exist(tmp_pat
         assert_exists(command)
 
 
-def test_a_recovery_lists_only_what_other_nodes_had() -> None:
+def test_a_recovery_lists_only_the_resources_of_lost_nodes() -> None:
     state = stored.read_backup(stored.NEWEST).state
     assert list(list_resources_lost_with_nodes(state, ["old-1"])) == []
     node = replace(state.nodes["old-1"], labels={"disk": "fast ssd"}, taints=[Taint("gpu")])

@@ -1,4 +1,4 @@
-"""Which states are kept, which cluster is restored, and which daemon settings come back."""
+"""Tests which saved states are kept, which cluster is restored, and which daemon settings are restored."""
 
 import math
 
@@ -107,14 +107,14 @@ def make_points(written):
         ([("stranger", 250), ("stranger", 20)], [250, 20], []),
     ],
 )
-def test_the_points_of_a_returned_server_or_another_cluster_come_last(written, chosen, named):
+def test_recovery_points_of_a_returned_server_or_another_cluster_are_ranked_last(written, chosen, named):
     choice, points = ClusterChoice(own=Incarnation(ClusterLineage("own", 100, ("lost",)), [400])), make_points(written)
     assert [each.at_s for each in choice.filter_points(points)] == chosen
     note = choice.describe_diverging_clusters(choice.filter_points(points)[0], points)
     assert [each.at_s for each in points if each.id in note] == named
 
 
-def test_what_an_old_server_wrote_after_its_replacement_is_not_history():
+def test_states_written_by_a_replaced_server_are_excluded_from_the_history():
     found = [cluster("a", 0, 9), cluster("ab", 3, 4), cluster("ax", 4, 5), cluster("abc", 6, 9)]
     ends = [(each.lineage.id, end_s / DAY_S) for each, end_s in list_cluster_and_ancestors(found, found[-1])]
     assert ends == [("c", float("inf")), ("b", 6), ("a", 3)]

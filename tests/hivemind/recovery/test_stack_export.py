@@ -1,4 +1,4 @@
-"""`backup export` turns the recovery points of a repository into compose projects."""
+"""Tests that `backup export` converts recovery points into Compose projects."""
 
 import hashlib
 import io
@@ -76,14 +76,14 @@ def repository(tmp_path, monkeypatch):
     return trio.run(make_repository, tmp_path / "backups")
 
 
-def store(repository, day, contents=SHOP, **fields):
+def back_up_stack(repository, day, contents=SHOP, **fields):
     Path("data/day").write_text(str(day))
     encoded = encode_contents(msgspec.convert(contents, StackContents))
     volumes, at_s = {"data": Path("data")}, (day - 1) * 86_400
     return trio.run(partial(back_up, repository, "shop", volumes, at_s=at_s, contents=encoded, **fields))
 
 
-def export(*arguments, status=0):
+def run_export(*arguments, status=0):
     before = sorted(os.listdir())
     command = ["backup", "export", "backups", "--passphrase-file", "passphrase.txt", *arguments]
     done = CliRunner().invoke(cli, command, catch_exceptions=False)
@@ -93,8 +93,8 @@ def export(*arguments, status=0):
 
 
 def test_a_stack_is_exported_as_a_compose_project(repository):
-    store(repository, 1, uncovered={"cache": "excluded\nservices: {}"})
-    said = export("shop", "--to", "out").stderr
+    back_up_stack(repository, 1, uncovered={"cache": "excluded\nservices: {}"})
+    said = run_export("shop", "--to", "out").stderr
     project = yaml.safe_load(Path("out/compose.yaml").read_text())
     web = project["services"]["web"]
     assert project["name"] != "shop"
@@ -109,11 +109,11 @@ def test_a_stack_is_exported_as_a_compose_project(repository):
     for note in ("127.0.0.1:8081", "not exported: post_start.", "/srv/media", "@daily", "one replica", "cache"):
         assert note in said
     assert "web: /app is mounted file by file" in said
-    listed = export("--list").stdout.split()
+    listed = run_export("--list").stdout.split()
     assert sorted(listed) == sorted(str(each.relative_to("out")) for each in Path("out").rglob("*") if each.is_file())
     for path in listed:
-        assert export("--file", path, "--to", "-").stdout_bytes == Path("out", path).read_bytes()
-    with tarfile.open(fileobj=io.BytesIO(export("--file", "volumes/data", "--to", "-").stdout_bytes)) as tar:
+        assert run_export("--file", path, "--to", "-").stdout_bytes == Path("out", path).read_bytes()
+    with tarfile.open(fileobj=io.BytesIO(run_export("--file", "volumes/data", "--to", "-").stdout_bytes)) as tar:
         assert tar.getnames() == [".", "./day"]
 
 
@@ -121,41 +121,41 @@ def test_one_file_keeps_its_mode_and_time(repository):
     Path("data/run").touch()
     Path("data/run").chmod(0o4750)
     os.utime("data/run", ns=(0, 1_234_567_890_123_456_789))
-    store(repository, 1)
-    export("--file", "volumes/data/run", "--to", "run")
+    back_up_stack(repository, 1)
+    run_export("--file", "volumes/data/run", "--to", "run")
     assert (os.stat("run").st_mode & 0o7777, os.stat("run").st_mtime_ns) == (0o750, 1_234_567_890_123_456_789)
 
 
 @pytest.mark.soak
 @pytest.mark.skipif(not Path(COMPOSE).is_file(), reason="docker compose is not installed")
 def test_docker_compose_reads_every_exported_string_unchanged(repository):
-    store(repository, 1)
-    export("--to", "out")
+    back_up_stack(repository, 1)
+    run_export("--to", "out")
     output = subprocess.check_output([COMPOSE, "--profile=manual", "config", "--format=json"], cwd="out")
     environment = json.loads(output)["services"]["web"]["environment"]
     assert {key: environment[key].replace("$$", "$") for key in WEB["env"]} == WEB["env"]
 
 
-def test_a_newer_point_without_a_manifest_is_reported(repository):
-    store(repository, 1)
-    absent = store(repository, 2)
+def test_a_newer_recovery_point_without_a_manifest_is_reported(repository):
+    back_up_stack(repository, 1)
+    absent = back_up_stack(repository, 2)
     next(Path("backups").rglob(f"shop.{absent.id}")).unlink()
-    assert all(absent.id in export("shop", option).stderr for option in ("--verify", "--list"))
+    assert all(absent.id in run_export("shop", option).stderr for option in ("--verify", "--list"))
 
 
 def test_the_right_recovery_point_is_selected(repository):
-    read = partial(export, "--file", "volumes/data/day", "--to", "-")
-    store(repository, 1)
-    store(repository, 3)
-    incomplete = store(repository, 5, complete=False)
+    read = partial(run_export, "--file", "volumes/data/day", "--to", "-")
+    back_up_stack(repository, 1)
+    back_up_stack(repository, 3)
+    incomplete = back_up_stack(repository, 5, complete=False)
     assert [read().stdout, read("--point", "1970-01-02T12:00Z").stdout, read("--point", incomplete.id).stdout] == [
         *"315"
     ]
     assert "at or before" in read("--point", "1969-01-01T00:00Z", status=1).stderr
-    newest = store(Repository(repository.location, repository.key, "second"), 6)
+    newest = back_up_stack(Repository(repository.location, repository.key, "second"), 6)
     assert read().stdout == "6"
     assert re.search(f"selected {newest.id} of cluster second; .* of cluster first", read().stderr)
-    returned = store(repository, 7)
+    returned = back_up_stack(repository, 7)
     assert "several clusters" in read(status=1).stderr
     next(Path("backups").rglob(f"shop.{returned.id}")).write_text("x")
     assert f"to use {newest.id}" in read(status=1).stderr
@@ -179,56 +179,56 @@ def test_images_and_folders_are_exported_and_any_damage_is_found(repository):
         {"id": name, "namespace": "shop", "name": name, "digest": digests[-1], "versions": [version]}
         for name in ("web:1", msgspec.convert(contents, StackContents).volumes["cache"].image)
     ]
-    point = store(repository, 1, contents, images=tuple(digests))
+    point = back_up_stack(repository, 1, contents, images=tuple(digests))
     git = {"deploy": {"source": {"commit": "abc123"}}, "git": {"repository_url": "https://example.com/a", "path": "b"}}
     for origin, source in (({}, "the folder from which"), (git, "commit abc123 of https://example.com/a, folder b.")):
         encoded = encode_contents(msgspec.convert(contents | origin, StackContents))
         script = trio.run(StackRecoveryPoint(repository, point).build_restic_project, encoded)["restore.sh"].decode()
         assert f"source is {source}" in script.partition("build it again")[2]
-    export("shop", "--verify")
-    assert "./load.sh" in export("--to", "out").stderr
+    run_export("shop", "--verify")
+    assert "./load.sh" in run_export("--to", "out").stderr
     (image,) = json.loads(Path("out/images/manifest.json").read_text())
     assert image["RepoTags"] == [yaml.safe_load(Path("out/compose.yaml").read_text())["services"]["web"]["image"]]
     assert Path("out/images", image["Layers"][0]).read_bytes() == layer.getvalue()
     assert Path("out/volumes/cache/index.html").read_text() == "hello"
     for path in filter(Path.is_file, [*Path("backups/clusters").rglob("*"), *Path("backups").iterdir()]):
         path.write_bytes((data := path.read_bytes())[:30])
-        assert path.name in export("shop", "--verify", status=1).stderr
+        assert path.name in run_export("shop", "--verify", status=1).stderr
         if "restic" in path.parts and "data" not in path.parts:
-            export("--to", path.name)
+            run_export("--to", path.name)
         else:
-            assert path.name in export("--to", "second", status=1).stderr
+            assert path.name in run_export("--to", "second", status=1).stderr
         path.write_bytes(data)
     Path("passphrase.txt").write_text("wrong")
-    assert "wrong passphrase" in export(status=1).stderr
+    assert "wrong passphrase" in run_export(status=1).stderr
 
 
 def test_a_damaged_byte_affects_only_one_file(repository):
     files = {f"{number:03}": random.Random(number).randbytes(10_000) for number in range(100)}
     for name, data in files.items():
         Path("data", name).write_bytes(data)
-    store(repository, 1)
+    back_up_stack(repository, 1)
     pack = max(Path("backups").glob("*/*/restic/shop/data/*/*"), key=os.path.getsize)
     pack.write_bytes((data := pack.read_bytes())[:15_000] + bytes([data[15_000] ^ 1]) + data[15_001:])
-    assert export("--file", "volumes/data/099", "--to", "-").stdout_bytes == files["099"]
+    assert run_export("--file", "volumes/data/099", "--to", "-").stdout_bytes == files["099"]
     for options in (["shop", "--verify"], ["--to", "out"], ["--file", "volumes/data/001", "--to", "out"]):
-        said = export(*options, status=1).stderr
+        said = run_export(*options, status=1).stderr
         assert re.findall("damaged: (.*)", said) == ["volumes/data/001"]
         assert "--salvage" in said
-    assert "damaged: volumes/data/001\n" in export("--to", "out", "--salvage").stderr
+    assert "damaged: volumes/data/001\n" in run_export("--to", "out", "--salvage").stderr
     assert {name: Path("out/volumes/data", name).read_bytes() for name in files} == files | {"001": bytes(10_000)}
 
 
-def test_a_link_in_a_volume_mounts_nothing_outside(repository, tmp_path):
+def test_a_symlink_in_a_volume_cannot_mount_an_outside_path(repository, tmp_path):
     Path("data/link").symlink_to(tmp_path)
     web = WEB | {"volumes": [{"name": "data", "mount_path": "/data", "sub_path": "link/new"}]}
-    store(repository, 1, SHOP | {"apps": {"web": web}})
-    assert "leads out" in export("--to", "out", status=1).stderr
+    back_up_stack(repository, 1, SHOP | {"apps": {"web": web}})
+    assert "leads out" in run_export("--to", "out", status=1).stderr
 
 
-def test_the_documented_format_is_enough_to_read_a_point(repository):
+def test_the_documented_format_is_enough_to_read_a_recovery_point(repository):
     repository.writes_restic = False
-    point, names = store(repository, 1), {}
+    point, names = back_up_stack(repository, 1), {}
     Path("passphrase.txt").write_text(PASSPHRASE)
     page = read_part("backup-repository")
     exec(re.findall(r"```python\n(.*?)```", page, re.DOTALL)[0].replace("256 << 20", "8192"), names)
@@ -238,7 +238,7 @@ def test_the_documented_format_is_enough_to_read_a_point(repository):
 
 
 def test_a_database_is_exported_with_its_wal(repository):
-    store(repository, 1, number=7)
+    back_up_stack(repository, 1, number=7)
     history, folder = History(make_wal_owner_prefix("first"), "", "1"), repository.open_folder("wal", "shop", "data")
     facts = BaseFacts(major=18, image="db", directory="", preloaded="", segment_bytes=1 << 20)
     objects = {
@@ -247,21 +247,23 @@ def test_a_database_is_exported_with_its_wal(repository):
     }
     for entry, data in objects.items():
         trio.run(folder.put, entry.name, DumpPacker("zstd").pack(data, is_last=True))
-    assert "compose.yaml" in export("--list").stdout
-    advised = re.search(r"lacks database commits .*`--point (.*)`", export("shop", "--to", "project").stderr)[1]
-    assert export("shop", "--point", advised, "--list").stdout == export("shop", "--point", "wal", "--list").stdout
-    export("shop", "--point", "wal", "--to", "out")
+    assert "compose.yaml" in run_export("--list").stdout
+    advised = re.search(r"lacks database commits .*`--point (.*)`", run_export("shop", "--to", "project").stderr)[1]
+    assert (
+        run_export("shop", "--point", advised, "--list").stdout == run_export("shop", "--point", "wal", "--list").stdout
+    )
+    run_export("shop", "--point", "wal", "--to", "out")
     assert Path("out/volume/day").read_text() == "1"
     assert Path("out/wal/000000010000000000000000").read_bytes().rstrip(b"\0") == b"commit"
     for entry, data in objects.items():
         other = msgspec.structs.replace(entry, history=msgspec.structs.replace(history, system="2"))
         trio.run(folder.put, other.name, DumpPacker("zstd").pack(data, is_last=True))
-    ambiguous = export("shop", "--point", "wal", "--list", status=1).stderr
+    ambiguous = run_export("shop", "--point", "wal", "--list", status=1).stderr
     assert len(re.findall(r"\.zst \(1970\S+ .*?to 1970", ambiguous)) == 2
 
 
 def test_wal_that_is_missing_before_later_wal_is_reported(repository):
-    point = store(repository, 2, number=7)
+    point = back_up_stack(repository, 2, number=7)
     history, folder = History(make_wal_owner_prefix("first"), "", "1"), repository.open_folder("wal", "shop", "data")
     facts = BaseFacts(major=18, image="db", directory="", preloaded="", segment_bytes=1 << 20)
     at_ms = int(point.at_s * 1000)
@@ -269,23 +271,23 @@ def test_wal_that_is_missing_before_later_wal_is_reported(repository):
     objects |= {Chunk(history, 1, n, n + 1, at_ms + 1000 * (n + 1)): b"x" for n in range(3)}
     for entry, data in objects.items():
         trio.run(folder.put, entry.name, DumpPacker("zstd").pack(data, is_last=True))
-    assert "incomplete" not in export("shop", "--verify").stderr
+    assert "incomplete" not in run_export("shop", "--verify").stderr
     for entry in list(objects)[:-1]:
         (path := next(Path("backups").rglob(entry.name))).rename("away")
         warning = "the WAL archive of volume data of stack shop is incomplete"
-        assert export("shop", "--verify", status=1).stderr.count(warning) == 1
-        assert warning in export().stderr
-        assert warning in export("shop", "--list").stderr
-        export("shop", "--verify", "--point", point.id)
+        assert run_export("shop", "--verify", status=1).stderr.count(warning) == 1
+        assert warning in run_export().stderr
+        assert warning in run_export("shop", "--list").stderr
+        run_export("shop", "--verify", "--point", point.id)
         Path("away").rename(path)
 
 
 def test_a_copy_without_the_cluster_state_or_the_wal_is_reported(repository, monkeypatch):
     monkeypatch.setattr(repositories, "VolumeEntry", partial(repositories.VolumeEntry, app="db"))
-    point = store(repository, 1)
-    assert "has no cluster state" in export("--verify", status=1).stderr
+    point = back_up_stack(repository, 1)
+    assert "has no cluster state" in run_export("--verify", status=1).stderr
     warning = "has no WAL archive of this database"
-    assert warning in export("shop", "--verify").stderr
+    assert warning in run_export("shop", "--verify").stderr
     assert warning in trio.run(plan_replay, repository, point, point.volumes[0])[1][0]
     warnings = []
     (volume,) = trio.run(partial(_plan_volumes, repository, point, warnings, replays_wal=True))
@@ -293,16 +295,17 @@ def test_a_copy_without_the_cluster_state_or_the_wal_is_reported(repository, mon
 
 
 def test_damage_that_affects_only_restic_is_described_as_such(repository):
-    point = store(repository, 1)
+    point = back_up_stack(repository, 1)
     for path in Path("backups").glob("*/*/restic/shop/snapshots/*"):
         path.unlink()
     assert (
-        f"restic cannot restore {point.id}: Hivemind can read all files" in export("shop", "--verify", status=1).stderr
+        f"restic cannot restore {point.id}: Hivemind can read all files"
+        in run_export("shop", "--verify", status=1).stderr
     )
 
 
 def test_a_file_is_extracted_on_windows(repository, monkeypatch):
-    store(repository, 1)
+    back_up_stack(repository, 1)
     monkeypatch.setattr(encryption, "MEMORY_BYTES", 256 << 20)
     trio.run(repository.change_passphrase, PASSPHRASE)
     command = [sys.executable, "-m", "tests.support.other_systems", "win32", "backup", "export", "backups"]

@@ -1,4 +1,4 @@
-"""The leader's work on the cluster's images in the repository."""
+"""Tests how the leader maintains cluster images in the backup repository."""
 
 import pytest
 import trio

@@ -1,4 +1,4 @@
-"""The address of a machine without a default route, and of one whose network comes after the daemon."""
+"""Tests advertise address detection without a default route, and when the network starts after the daemon."""
 
 from __future__ import annotations
 

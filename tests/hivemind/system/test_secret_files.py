@@ -1,4 +1,4 @@
-"""Every flag and setting reads a secret file in the same way, and what earlier releases made from one still opens."""
+"""Tests that all flags and settings read secret files in the same way, compatibly with earlier releases."""
 
 import codecs
 import io

@@ -1,4 +1,4 @@
-"""Which program is the newest, and what an upgrade does with each kind of node."""
+"""Tests how an upgrade selects the newest version and handles each kind of node."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.consensus.making import CLUSTER
 FACTS = NodeFacts(address="fd00::1", api_port=4483, peer_port=7946, architecture="arm64", version="0.0.9")
 
 
-def program(digest: str, *, at_s: float | None = None, **fields: Any) -> Installation:
+def make_installation(digest: str, *, at_s: float | None = None, **fields: Any) -> Installation:
     swap = None if at_s is None else Swap(state=SwapState.CONFIRMED, digest=digest, began_at_s=at_s)
     return replace(
         Installation(method=Method.SCRIPT, version="0.9.0", digest=digest, feature_level=4, swap=swap), **fields
@@ -44,20 +44,31 @@ def make_inventory(
 @pytest.mark.parametrize(
     ("newer", "older"),
     [
-        (program("new", feature_level=5), program("old", at_s=9, version="1.0")),
-        (program("new", version="0.10.0"), program("old", at_s=9)),
-        (program("new", at_s=2), program("old", at_s=1)),
-        (program("new", at_s=2), program("old")),
-        (program("new", at_s=2), program("old", swap=Swap(state=SwapState.ROLLED_BACK, digest="new", began_at_s=3))),
-        (program("new", at_s=2), program("old", swap=Swap(state=SwapState.TRYING, digest="new", began_at_s=3))),
-        (program("new"), None),
-        # Installed with --no-rollback, or by a package: no swap is recorded.
-        (program("new", installed_at_s=2), program("old", at_s=1, installed_at_s=1)),
+        (make_installation("new", feature_level=5), make_installation("old", at_s=9, version="1.0")),
+        (make_installation("new", version="0.10.0"), make_installation("old", at_s=9)),
+        (make_installation("new", at_s=2), make_installation("old", at_s=1)),
+        (make_installation("new", at_s=2), make_installation("old")),
         (
-            program("new", installed_at_s=2, swap=Swap(state=SwapState.ROLLED_BACK, digest="next", began_at_s=3)),
-            program("old", at_s=1, installed_at_s=1),
+            make_installation("new", at_s=2),
+            make_installation("old", swap=Swap(state=SwapState.ROLLED_BACK, digest="new", began_at_s=3)),
         ),
-        (program("kept on disk", at_s=3, installed_at_s=1), program("given up", at_s=2, installed_at_s=2)),
+        (
+            make_installation("new", at_s=2),
+            make_installation("old", swap=Swap(state=SwapState.TRYING, digest="new", began_at_s=3)),
+        ),
+        (make_installation("new"), None),
+        # Installed with --no-rollback, or by a package: no swap is recorded.
+        (make_installation("new", installed_at_s=2), make_installation("old", at_s=1, installed_at_s=1)),
+        (
+            make_installation(
+                "new", installed_at_s=2, swap=Swap(state=SwapState.ROLLED_BACK, digest="next", began_at_s=3)
+            ),
+            make_installation("old", at_s=1, installed_at_s=1),
+        ),
+        (
+            make_installation("kept on disk", at_s=3, installed_at_s=1),
+            make_installation("given up", at_s=2, installed_at_s=2),
+        ),
     ],
 )
 def test_the_newest_version_is_chosen_whichever_node_is_asked(newer: Installation, older: Installation | None) -> None:
@@ -66,18 +77,20 @@ def test_the_newest_version_is_chosen_whichever_node_is_asked(newer: Installatio
 
 
 def test_a_version_is_dated_by_its_first_installation() -> None:
-    found = make_inventory(a=program("old", at_s=1), b=program("new", at_s=2), c=program("old", at_s=3))
+    found = make_inventory(
+        a=make_installation("old", at_s=1), b=make_installation("new", at_s=2), c=make_installation("old", at_s=3)
+    )
     assert [plan.choose_newest_version_node(found, asked) for asked in "abc"] == ["b"] * 3
 
 
 def test_versions_that_cannot_be_ordered_are_rejected() -> None:
     with pytest.raises(UpgradeRefused, match="--from"):
-        plan.choose_newest_version_node(make_inventory(a=program("one"), b=program("other")), "a")
+        plan.choose_newest_version_node(make_inventory(a=make_installation("one"), b=make_installation("other")), "a")
 
 
 @pytest.mark.parametrize("status", NodeStatus)
-def test_only_ready_nodes_and_former_ones_allow_a_restart(status: NodeStatus) -> None:
-    absences = list(plan.list_restart_blockers(make_inventory(status, a=program("old"))))
+def test_a_restart_requires_all_nodes_to_be_ready_or_to_have_left(status: NodeStatus) -> None:
+    absences = list(plan.list_restart_blockers(make_inventory(status, a=make_installation("old"))))
     assert bool(absences) == (status not in (NodeStatus.READY, NodeStatus.LEFT))
 
 
@@ -85,7 +98,7 @@ def test_only_ready_nodes_and_former_ones_allow_a_restart(status: NodeStatus) ->
 def test_no_daemon_restarts_during_a_reboot(status, absences: list[str]) -> None:
     step = NodeRebootProgress(node_id="a", since_s=0)
     run = RebootRun(id="1", node_ids=("a",), timeout_s=1, step=step, status=status, started_at_s=0)
-    found = make_inventory(a=program("old"))
+    found = make_inventory(a=make_installation("old"))
     assert (
         list(plan.list_restart_blockers(replace(found, state=replace(found.state, reboots=Map({"1": run})))))
         == absences
@@ -98,8 +111,8 @@ def test_non_voters_upgrade_first_and_the_leader_last() -> None:
 
 @pytest.mark.parametrize("method", Method)
 def test_a_node_that_cannot_upgrade_gets_a_reason_and_its_command(method: Method) -> None:
-    found = make_inventory(a=program("old", method=method, obstacle="no systemd"))
-    (node,) = plan.plan_node_upgrades(found, program("new"), make_install_command(FACTS, "sha256//a+b="))
+    found = make_inventory(a=make_installation("old", method=method, obstacle="no systemd"))
+    (node,) = plan.plan_node_upgrades(found, make_installation("new"), make_install_command(FACTS, "sha256//a+b="))
     assert (node.status, bool(node.message)) == ("manual", True)
     assert (
         node.command
@@ -115,6 +128,6 @@ def test_a_node_that_cannot_upgrade_gets_a_reason_and_its_command(method: Method
 
 
 def test_the_restart_of_the_only_voter_is_announced() -> None:
-    found = replace(make_inventory(a=program("old"), b=program("new")), voters=("a",))
-    (warning,) = plan.list_leader_outage_warnings(found, plan.plan_node_upgrades(found, program("new"), ""))
+    found = replace(make_inventory(a=make_installation("old"), b=make_installation("new")), voters=("a",))
+    (warning,) = plan.list_leader_outage_warnings(found, plan.plan_node_upgrades(found, make_installation("new"), ""))
     assert "node a restarts" in warning

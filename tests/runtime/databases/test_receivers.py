@@ -7,7 +7,7 @@ from consensus import commands as c
 from runtime.databases.peer_calls import ReceiveRequest
 from runtime.databases.receivers import WalReceivers
 from runtime.volumes.results import VolumeBusy, VolumeNotHere
-from tests.consensus.apply.test_database_reports import make_site
+from tests.consensus.apply.test_database_reports import make_database_cluster
 
 
 async def resume(state, root, task_id):
@@ -27,7 +27,7 @@ async def resume(state, root, task_id):
 
 
 async def test_a_server_on_another_node_is_refused(tmp_path):
-    site = make_site()
+    site = make_database_cluster()
     site.confirm("n2")
     [task] = site.state.tasks.values()
     with pytest.raises(VolumeNotHere, match="received WAL is missing"):
@@ -39,7 +39,7 @@ async def test_a_server_on_another_node_is_refused(tmp_path):
 
 
 async def test_a_former_writer_is_refused_during_and_after_a_failover(tmp_path):
-    site = make_site()
+    site = make_database_cluster()
     site.confirm("n2")
     [former] = site.state.tasks
     site.lose_writer()

@@ -30,7 +30,7 @@ from runtime.engine.base import ContainerState
 from runtime.engine.errors import EngineUnavailable
 from runtime.tasks.container_spec import MARKER_DIRECTORY
 from runtime.volumes.results import VolumeError
-from tests.consensus.apply.test_database_reports import OLD_PATH, make_site
+from tests.consensus.apply.test_database_reports import OLD_PATH, make_database_cluster
 from tests.consensus.making import running
 
 DATA = OLD_PATH
@@ -93,7 +93,7 @@ class WatchedServer:
     """
 
     def __init__(self, programs, template, folder, nursery):
-        self.site, self.volume, self.other = make_site(), folder / "volume", folder / "other"
+        self.site, self.volume, self.other = make_database_cluster(), folder / "volume", folder / "other"
         self.site.report(replace(running(), ip_address="127.0.0.1"), self.site.tasks("db")[0].id)
         self.arguments, self.mounts, self.has_engine = [], [], True
         with socket.socket() as probe:

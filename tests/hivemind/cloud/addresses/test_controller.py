@@ -1,4 +1,4 @@
-"""The leader keeps a provider's address at a node that can serve it. The drivers are real, the accounts stand-ins."""
+"""Tests that the leader keeps a cloud address assigned to a healthy node. Uses real drivers and fake accounts."""
 
 from __future__ import annotations
 
@@ -43,11 +43,11 @@ from tests.sim.orchestrator_world import Leadership
 MOVED_S = 10.0
 
 
-def only(*accounts: type[Account]) -> Any:
+def for_providers(*accounts: type[Account]) -> Any:
     return pytest.mark.parametrize("world", accounts, indirect=True)
 
 
-class World:
+class AddressCluster:
     """The nodes n1 to n3 on the machines 1 to 3. `silent`: nodes that do not answer; `problems`: what others report."""
 
     def __init__(self, account: Account, api: Any) -> None:
@@ -109,13 +109,15 @@ class World:
 
 
 @pytest.fixture(params=[HetznerAccount, DigitalOceanAccount, AwsAccount])
-async def world(request: pytest.FixtureRequest) -> AsyncIterator[World]:
+async def world(request: pytest.FixtureRequest) -> AsyncIterator[AddressCluster]:
     account = request.param()
     async with account.api(account.fault) as api:
-        yield World(account, api)
+        yield AddressCluster(account, api)
 
 
-async def test_an_address_leaves_a_lost_node_and_does_not_return(world: World, autojump_clock: MockClock) -> None:
+async def test_an_address_leaves_a_lost_node_and_does_not_return(
+    world: AddressCluster, autojump_clock: MockClock
+) -> None:
     await world.check()
     world.create()
     async with world.lead():
@@ -130,8 +132,8 @@ async def test_an_address_leaves_a_lost_node_and_does_not_return(world: World, a
     assert world.alert is None
 
 
-@only(HetznerAccount, DigitalOceanAccount)
-async def test_an_ipv6_address_moves_alongside_an_ipv4_one(world: World, autojump_clock: MockClock) -> None:
+@for_providers(HetznerAccount, DigitalOceanAccount)
+async def test_an_ipv6_address_moves_alongside_an_ipv4_one(world: AddressCluster, autojump_clock: MockClock) -> None:
     world.create()
     world.create(IPV6)
     async with world.lead():
@@ -141,7 +143,9 @@ async def test_an_ipv6_address_moves_alongside_an_ipv4_one(world: World, autojum
         assert (world.locate(), world.locate(IPV6)) == (2, 2)
 
 
-async def test_an_address_at_a_node_is_adopted_and_never_released(world: World, autojump_clock: MockClock) -> None:
+async def test_an_address_at_a_node_is_adopted_and_never_released(
+    world: AddressCluster, autojump_clock: MockClock
+) -> None:
     world.account.holders[ADDRESS] = 3
     await world.check()
     world.create()
@@ -155,7 +159,7 @@ async def test_an_address_at_a_node_is_adopted_and_never_released(world: World, 
 
 
 async def test_a_drain_waits_for_the_move_and_the_last_node_keeps_the_address(
-    world: World, autojump_clock: MockClock
+    world: AddressCluster, autojump_clock: MockClock
 ) -> None:
     def list_remaining(node_id: str) -> list[str]:
         progress = measure_drain_progress(world.feed.state, world.feed.state.nodes[node_id])
@@ -177,7 +181,7 @@ async def test_a_drain_waits_for_the_move_and_the_last_node_keeps_the_address(
         assert world.locate() == 1, "a drained node is better than none"
 
 
-async def test_only_a_long_restart_moves_the_address(world: World, autojump_clock: MockClock) -> None:
+async def test_only_a_long_restart_moves_the_address(world: AddressCluster, autojump_clock: MockClock) -> None:
     world.create()
     async with world.lead():
         await trio.sleep(1000)
@@ -188,8 +192,8 @@ async def test_only_a_long_restart_moves_the_address(world: World, autojump_cloc
         assert world.locate() == 2
 
 
-async def test_a_holder_that_does_not_respond_to_a_new_leader_keeps_the_address_until_it_is_lost(
-    world: World, autojump_clock: MockClock
+async def test_a_holder_unresponsive_to_a_new_leader_keeps_the_address_until_marked_lost(
+    world: AddressCluster, autojump_clock: MockClock
 ) -> None:
     behind_vpn = replace(facts(1), address="100.64.0.1")
     world.feed.accepted(c.StartNode("n1", boot_id="again", facts=behind_vpn))
@@ -203,7 +207,9 @@ async def test_a_holder_that_does_not_respond_to_a_new_leader_keeps_the_address_
         assert world.locate() == 2
 
 
-async def test_an_assignment_that_reaches_a_lost_node_is_undone(world: World, autojump_clock: MockClock) -> None:
+async def test_an_assignment_that_reaches_a_lost_node_is_undone(
+    world: AddressCluster, autojump_clock: MockClock
+) -> None:
     """The leader that gave the order is gone, and so is the state's record of it."""
     world.account.holders[ADDRESS] = 2
     world.create()
@@ -215,7 +221,7 @@ async def test_an_assignment_that_reaches_a_lost_node_is_undone(world: World, au
 
 
 async def test_the_address_leaves_a_running_machine_whose_node_was_removed(
-    world: World, autojump_clock: MockClock
+    world: AddressCluster, autojump_clock: MockClock
 ) -> None:
     world.create()
     async with world.lead():
@@ -226,7 +232,7 @@ async def test_the_address_leaves_a_running_machine_whose_node_was_removed(
 
 @pytest.mark.parametrize("deposed_after_s", [0.015, 0.5, 2.9])
 async def test_a_new_leader_finishes_the_previous_leaders_move(
-    world: World, autojump_clock: MockClock, deposed_after_s: float
+    world: AddressCluster, autojump_clock: MockClock, deposed_after_s: float
 ) -> None:
     world.account.holders[ADDRESS] = 3
     world.create()
@@ -243,7 +249,9 @@ async def test_a_new_leader_finishes_the_previous_leaders_move(
     assert world.alert is None
 
 
-async def test_a_machine_that_the_provider_cannot_route_to_is_skipped(world: World, autojump_clock: MockClock) -> None:
+async def test_a_machine_that_the_provider_cannot_route_to_is_skipped(
+    world: AddressCluster, autojump_clock: MockClock
+) -> None:
     world.account.machines[1].is_broken = True
     world.create()
     async with world.lead():
@@ -251,7 +259,7 @@ async def test_a_machine_that_the_provider_cannot_route_to_is_skipped(world: Wor
         assert (world.locate(), world.alert) == (2, None)
 
 
-async def test_a_node_that_cannot_add_the_address_loses_it(world: World, autojump_clock: MockClock) -> None:
+async def test_a_node_that_cannot_add_the_address_loses_it(world: AddressCluster, autojump_clock: MockClock) -> None:
     world.account.holders[ADDRESS] = 1
     world.problems = dict.fromkeys(("n1", "n2", "n3"), "cannot add it")
     world.create()
@@ -264,7 +272,7 @@ async def test_a_node_that_cannot_add_the_address_loses_it(world: World, autojum
 
 
 async def test_rejected_credentials_raise_an_alert_until_they_work_again(
-    world: World, autojump_clock: MockClock
+    world: AddressCluster, autojump_clock: MockClock
 ) -> None:
     world.create()
     async with world.lead():
@@ -280,7 +288,7 @@ async def test_rejected_credentials_raise_an_alert_until_they_work_again(
         assert (world.locate(), world.alert) == (2, None)
 
 
-async def test_the_alert_resolves_when_its_address_is_deleted(world: World, autojump_clock: MockClock) -> None:
+async def test_the_alert_resolves_when_its_address_is_deleted(world: AddressCluster, autojump_clock: MockClock) -> None:
     world.account.outage = httpx2.Response(401)
     world.create()
     async with world.lead():
@@ -291,7 +299,7 @@ async def test_the_alert_resolves_when_its_address_is_deleted(world: World, auto
 
 
 async def test_the_provider_is_polled_rarely_and_its_retry_after_is_respected(
-    world: World, autojump_clock: MockClock
+    world: AddressCluster, autojump_clock: MockClock
 ) -> None:
     world.create()
     async with world.lead():
@@ -309,7 +317,7 @@ async def test_the_provider_is_polled_rarely_and_its_retry_after_is_respected(
 
 
 async def test_a_manually_reassigned_address_stays_while_its_machine_runs(
-    world: World, autojump_clock: MockClock
+    world: AddressCluster, autojump_clock: MockClock
 ) -> None:
     world.create()
     async with world.lead():
@@ -322,7 +330,7 @@ async def test_a_manually_reassigned_address_stays_while_its_machine_runs(
         assert (world.locate(), world.alert) == (1, None)
 
 
-async def test_only_nodes_with_the_labels_get_the_address(world: World, autojump_clock: MockClock) -> None:
+async def test_only_nodes_with_the_labels_get_the_address(world: AddressCluster, autojump_clock: MockClock) -> None:
     world.feed.accepted(c.LabelNode("n3", {"edge": "yes"}))
     world.create(node_selector={"edge": "yes"})
     async with world.lead():
@@ -332,9 +340,9 @@ async def test_only_nodes_with_the_labels_get_the_address(world: World, autojump
         assert world.locate() == 2
 
 
-@only(DigitalOceanAccount, AwsAccount)
+@for_providers(DigitalOceanAccount, AwsAccount)
 async def test_two_addresses_never_choose_a_machine_that_allows_only_one(
-    world: World, autojump_clock: MockClock
+    world: AddressCluster, autojump_clock: MockClock
 ) -> None:
     world.create()
     world.create(SECOND)
@@ -343,8 +351,8 @@ async def test_two_addresses_never_choose_a_machine_that_allows_only_one(
     assert len(world.account.orders) == 2
 
 
-@only(HetznerAccount, DigitalOceanAccount)
-async def test_an_address_without_a_second_node_is_a_warning(world: World, autojump_clock: MockClock) -> None:
+@for_providers(HetznerAccount, DigitalOceanAccount)
+async def test_an_address_without_a_second_node_is_a_warning(world: AddressCluster, autojump_clock: MockClock) -> None:
     world.account.machines[1].is_far = world.account.machines[3].is_far = True
     world.create()
     async with world.lead():
@@ -353,7 +361,7 @@ async def test_an_address_without_a_second_node_is_a_warning(world: World, autoj
         assert "no other node could take it from n2: n1: its " in world.alert.message
 
 
-async def test_addresses_that_cannot_be_adopted_are_rejected(world: World) -> None:
+async def test_addresses_that_cannot_be_adopted_are_rejected(world: AddressCluster) -> None:
     with pytest.raises(CloudRefusal, match=r"^address: .* has no \w+ IP 203.0.113.99"):
         await world.check("203.0.113.99")
     with pytest.raises(CloudRefusal, match="no node has the labels"):
@@ -365,23 +373,25 @@ async def test_addresses_that_cannot_be_adopted_are_rejected(world: World) -> No
     assert not world.account.orders
 
 
-async def test_a_node_elsewhere_with_the_private_address_of_a_machine_is_not_mistaken_for_it(world: World) -> None:
+async def test_a_node_elsewhere_with_the_private_address_of_a_machine_is_not_mistaken_for_it(
+    world: AddressCluster,
+) -> None:
     at_home = {"addresses": ("10.0.0.2",), "macs": ("02:42:00:00:00:01",)}
     world.account.describe_node = lambda number: at_home
     with pytest.raises(CloudRefusal, match="n1: provider cloud lists no machine with its public or hardware address"):
         await world.check()
 
 
-@only(DigitalOceanAccount, AwsAccount)
-async def test_a_node_must_listen_where_the_provider_delivers(world: World) -> None:
+@for_providers(DigitalOceanAccount, AwsAccount)
+async def test_a_node_must_listen_where_the_provider_delivers(world: AddressCluster) -> None:
     describe = world.account.describe_node
     world.account.describe_node = lambda number: {**describe(number), "bound_to": "10.9.9.9"}
     with pytest.raises(CloudRefusal, match=r"n1: it listens only at 10.9.9.9, but packets arrive at (its anchor|10.0)"):
         await world.check()
 
 
-@only(AwsAccount)
-async def test_no_instance_loses_an_address_that_it_needs(world: World) -> None:
+@for_providers(AwsAccount)
+async def test_no_instance_loses_an_address_that_it_needs(world: AddressCluster) -> None:
     advertised = replace(facts(1), address=world.account.machines[1].public)
     world.feed.accepted(c.StartNode("n1", boot_id="again", facts=advertised))
     world.account.holders[SECOND] = 2
@@ -392,8 +402,8 @@ async def test_no_instance_loses_an_address_that_it_needs(world: World) -> None:
         await world.check(IPV6)
 
 
-@only(HetznerAccount)
-async def test_hetzner_specific_requirements_are_checked(world: World) -> None:
+@for_providers(HetznerAccount)
+async def test_hetzner_specific_requirements_are_checked(world: AddressCluster) -> None:
     world.create(IPV6)
     with pytest.raises(CloudRefusal, match=f"outside of 2001:db8:f::/64, which moves as a whole with {IPV6}"):
         await world.check("2001:db8:f::2")
@@ -410,7 +420,7 @@ async def test_hetzner_specific_requirements_are_checked(world: World) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 40))])
 async def test_after_any_faults_the_addresses_settle_at_eligible_nodes(
-    world: World, autojump_clock: MockClock, seed: int
+    world: AddressCluster, autojump_clock: MockClock, seed: int
 ) -> None:
     rng = random.Random(seed)
     world.create()

@@ -1,4 +1,4 @@
-"""A node's part of a provider's address, in a network namespace of the test's own."""
+"""Tests how a node configures a cloud address locally, in an isolated network namespace."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ from tests.runtime.network.conftest import own_network  # noqa: F401
 pytestmark = pytest.mark.needs("root", "ip")
 
 
-def ip(line: str, *before: str) -> str:
+def run_ip(line: str, *before: str) -> str:
     return subprocess.run([*before, "ip", *line.split()], check=True, capture_output=True, text=True).stdout
 
 
-def list_added() -> set[str]:
-    (link,) = json.loads(ip("-j address show lo"))
+def list_added_addresses() -> set[str]:
+    (link,) = json.loads(run_ip("-j address show lo"))
     return {each["local"] for each in link["addr_info"]} - {"127.0.0.1", "::1"}
 
 
@@ -61,13 +61,13 @@ class Node:
 
 @pytest.fixture
 def node(own_network: None, tmp_path: Path) -> Node:  # noqa: F811
-    ip("link set lo up")
+    run_ip("link set lo up")
     return Node(tmp_path)
 
 
-async def wait_added(*addresses: str) -> None:
+async def wait_for_added_addresses(*addresses: str) -> None:
     with trio.fail_after(10):
-        while list_added() != set(addresses):  # noqa: ASYNC110 - only the kernel knows
+        while list_added_addresses() != set(addresses):  # noqa: ASYNC110 - only the kernel knows
             await trio.sleep(0.01)
 
 
@@ -77,40 +77,40 @@ async def test_candidates_configure_untranslated_addresses_until_they_are_delete
     node.create(IPV6, "digitalocean")
     node.create("203.0.113.9", node_selector={"edge": "yes"})
     async with node.run() as links:
-        await wait_added(ADDRESS, IPV6)
-        ip(f"address del {ADDRESS}/32 dev lo")
+        await wait_for_added_addresses(ADDRESS, IPV6)
+        run_ip(f"address del {ADDRESS}/32 dev lo")
         assert not (await links.report(ADDRESS)).problem
-        assert list_added() == {ADDRESS, IPV6}
+        assert list_added_addresses() == {ADDRESS, IPV6}
         node.feed.accepted(c.DeleteAddress(IPV6))
-        await wait_added(ADDRESS)
-    assert list_added() == {ADDRESS}, "it outlives the daemon"
+        await wait_for_added_addresses(ADDRESS)
+    assert list_added_addresses() == {ADDRESS}, "it outlives the daemon"
     node.feed.accepted(c.DeleteAddress(ADDRESS))
     async with node.run():
-        await wait_added()
+        await wait_for_added_addresses()
 
 
-async def test_a_rebooted_node_has_its_addresses_without_a_leader_and_one_that_leaves_has_none(node: Node) -> None:
+async def test_addresses_are_restored_after_a_reboot_without_a_leader_and_removed_on_leave(node: Node) -> None:
     node.create(ADDRESS)
     async with node.run():
-        await wait_added(ADDRESS)
-    ip(f"address del {ADDRESS}/32 dev lo")
+        await wait_for_added_addresses(ADDRESS)
+    run_ip(f"address del {ADDRESS}/32 dev lo")
     async with node.run(has_leader=False):
-        assert list_added() == {ADDRESS}
+        assert list_added_addresses() == {ADDRESS}
     async with node.run():
         node.create(IPV6)
-        await wait_added(ADDRESS, IPV6)
+        await wait_for_added_addresses(ADDRESS, IPV6)
         node.feed.accepted(c.RemoveNode("n1", force=True))
-    assert not list_added()
+    assert not list_added_addresses()
 
 
-async def test_an_address_of_the_user_is_never_removed(node: Node) -> None:
-    ip(f"address add {ADDRESS}/32 dev lo")
+async def test_a_manually_configured_address_is_never_removed(node: Node) -> None:
+    run_ip(f"address add {ADDRESS}/32 dev lo")
     node.create(ADDRESS)
     async with node.run() as links:
         assert not (await links.report(ADDRESS)).problem
         node.feed.accepted(c.DeleteAddress(ADDRESS))
         await links.report(ADDRESS)
-    assert (list_added(), node.record.exists()) == ({ADDRESS}, False)
+    assert (list_added_addresses(), node.record.exists()) == ({ADDRESS}, False)
 
 
 async def test_an_address_that_cannot_be_added_is_reported(node: Node) -> None:
@@ -118,10 +118,10 @@ async def test_an_address_that_cannot_be_added_is_reported(node: Node) -> None:
     node.create(SECOND)
     async with node.run(bind="127.0.0.2") as links:
         assert "loopback" in (await links.report(SECOND)).problem
-        assert not list_added()
+        assert not list_added_addresses()
     async with node.run() as links:
         assert (await links.report(ADDRESS)).problem == "cannot add it to eth7: no interface with this name"
-        assert list_added() == {SECOND}
+        assert list_added_addresses() == {SECOND}
 
 
 @pytest.mark.parametrize(
@@ -136,12 +136,12 @@ async def test_routed_packets_are_answered_and_the_address_is_not_used_as_a_sour
     with subprocess.Popen(shell, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as provider:  # noqa: ASYNC220
         provider.stdout.readline()
         there = ("nsenter", f"--net=/proc/{provider.pid}/ns/net")
-        ip(f"link add eth0 type veth peer name eth0 netns {provider.pid}")
+        run_ip(f"link add eth0 type veth peer name eth0 netns {provider.pid}")
         for place, line in (((), own), (there, router)):
-            ip("link set eth0 up", *place)
-            ip(f"address add {line} dev eth0", *place)
-        ip(f"route add default via {router_ip}")
-        ip(f"route add {address} via {own_ip}", *there)
+            run_ip("link set eth0 up", *place)
+            run_ip(f"address add {line} dev eth0", *place)
+        run_ip(f"route add default via {router_ip}")
+        run_ip(f"route add {address} via {own_ip}", *there)
         node.create(address)
         async with node.run() as links:
             report = await links.report(address)
@@ -151,7 +151,7 @@ async def test_routed_packets_are_answered_and_the_address_is_not_used_as_a_sour
         with socket.create_server(("", 8080), family=family):
             client = f"import socket; socket.create_connection(({address!r}, 8080), 20)"
             await trio.run_process([*there, sys.executable, "-IS", "-c", client])
-        (route,) = json.loads(ip(f"-j route get {'2001:db8:f::99' if ':' in address else '203.0.113.99'}"))
+        (route,) = json.loads(run_ip(f"-j route get {'2001:db8:f::99' if ':' in address else '203.0.113.99'}"))
         assert route["prefsrc"] == own_ip
 
 
@@ -163,6 +163,6 @@ async def test_an_address_that_a_network_manager_removes_is_restored(tmp_path: P
     async with node.run():
         for _ in range(2):
             with trio.fail_after(30):
-                while list_added() != {ADDRESS}:  # noqa: ASYNC110 - the kernel's state
+                while list_added_addresses() != {ADDRESS}:  # noqa: ASYNC110 - the kernel's state
                     await trio.sleep(0.02)
-            ip(f"address del {ADDRESS}/32 dev lo")
+            run_ip(f"address del {ADDRESS}/32 dev lo")

@@ -1,4 +1,4 @@
-"""What node pools decide. The same under virtual time: tests/sim/test_node_pools_sim.py."""
+"""Tests the scaling decisions of node pools. tests/sim/test_node_pools_sim.py covers them under virtual time."""
 
 from __future__ import annotations
 

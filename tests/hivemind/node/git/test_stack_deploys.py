@@ -1,4 +1,4 @@
-"""How a node runs the process that deploys a stack. A script stands in for that process."""
+"""Tests how a node runs the stack deploy subprocess, using a script in its place."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.api.test_run_credentials import begin_run
 
 
 @pytest.fixture
-async def deploy(tmp_path, monkeypatch):
+async def run_deploy_script(tmp_path, monkeypatch):
     """Returns a function that runs a shell script as the process, and returns the log."""
     world = World()
     await world.found()
@@ -40,14 +40,17 @@ async def deploy(tmp_path, monkeypatch):
     return run_script
 
 
-async def test_the_process_inherits_no_daemon_environment_and_its_token_is_not_logged(deploy, monkeypatch):
+async def test_the_process_inherits_no_daemon_environment_and_its_token_is_not_logged(run_deploy_script, monkeypatch):
     monkeypatch.setenv("OF_DAEMON", "set")
-    assert await deploy("echo \"<$OF_DAEMON$HOME>\"; grep -ao 'hmr_[0-9a-f_]*'") == ["deploy: <>", "deploy: ***"]
+    assert await run_deploy_script("echo \"<$OF_DAEMON$HOME>\"; grep -ao 'hmr_[0-9a-f_]*'") == [
+        "deploy: <>",
+        "deploy: ***",
+    ]
 
 
-async def test_a_deploy_is_retried_while_the_cluster_does_not_respond(deploy):
+async def test_a_deploy_is_retried_while_the_cluster_does_not_respond(run_deploy_script):
     script = r"test -e tried && exit 0; : > tried; printf '\036no leader\n'; exit 75"
-    assert await deploy(script) == ["deploy: no leader; trying again"]
+    assert await run_deploy_script(script) == ["deploy: no leader; trying again"]
 
 
 @pytest.mark.parametrize(
@@ -58,15 +61,15 @@ async def test_a_deploy_is_retried_while_the_cluster_does_not_respond(deploy):
         ("printf 'half a line'; kill -9 $$", "exited with code -9\n  half a line$"),
     ],
 )
-async def test_a_failure_has_its_reason(deploy, script, message):
+async def test_a_failure_has_its_reason(run_deploy_script, script, message):
     with pytest.raises(StepFailed, match=message):
-        await deploy(script)
+        await run_deploy_script(script)
 
 
-async def test_the_process_ends_with_its_run(deploy, tmp_path):
+async def test_the_process_ends_with_its_run(run_deploy_script, tmp_path):
     os.mkfifo(tmp_path / "started")
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(deploy, "echo $$ > ../started; exec sleep 600")
+        nursery.start_soon(run_deploy_script, "echo $$ > ../started; exec sleep 600")
         pid = int(await trio.Path(tmp_path / "started").read_text())
         nursery.cancel_scope.cancel()
     with pytest.raises(ProcessLookupError):

@@ -1,4 +1,4 @@
-"""Which changes of a machine's addresses restart its daemon."""
+"""Tests which address changes of a machine restart its daemon."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ async def test_the_restart_waits_while_a_wrong_clock_would_prevent_the_start(run
     assert (await run_steps([(115, [NEW])], expired_for_s=100)).restarts
 
 
-async def test_the_daemon_returns_from_a_backup_link(run_steps, autojump_clock):
+async def test_the_daemon_restarts_when_its_primary_address_returns(run_steps, autojump_clock):
     assert (await run_steps([(15, [OLD, NEW])], advertise=NEW)).restarts
 
 

@@ -1,4 +1,4 @@
-"""A daemon deletes only its own files in its data-dir."""
+"""Tests that a daemon deletes only its own files in its data-dir."""
 
 from __future__ import annotations
 

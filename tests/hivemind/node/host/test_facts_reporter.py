@@ -1,4 +1,4 @@
-"""What a node and `doctor` report about an engine that ignores limits of memory, and about a resized machine."""
+"""Tests the reported node facts for an engine without memory limits and for a resized machine."""
 
 from __future__ import annotations
 

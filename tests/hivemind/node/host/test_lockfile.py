@@ -1,4 +1,4 @@
-"""One daemon for each data-dir, also after a crash."""
+"""Tests the lock file that allows one daemon per data-dir, also after a crash."""
 
 from __future__ import annotations
 

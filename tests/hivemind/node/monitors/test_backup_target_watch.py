@@ -1,4 +1,7 @@
-"""Which objects in a target show that another cluster is writing. `tests/integration/test_lost_server.py` has two."""
+"""Tests detecting that another cluster writes to the backup target.
+
+`tests/integration/test_lost_server.py` uses two real clusters.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ from hivemind.node.monitors.backup_target_watch import (
 from runtime.databases.wal_catalog import Chunk, History
 from runtime.stores.store import StoredBackup, StoreError
 from runtime.volumes.backups.naming_and_retention import make_backup_name
-from tests.consensus.apply.test_volume_backup import feed_with, spec
+from tests.consensus.apply.test_volume_backup import feed_with, make_backup_spec
 
 OWN, OTHER, NOW_S = "aaaaaa", "bbbbbb", 1_800_000_000
 KINDS = {"archive": {}, "dump": {"dump": "redis"}, "incremental": {"base": 1}, "wal": None}
@@ -33,7 +36,7 @@ def make_name(kind: str, owner: str, at_s: float) -> str:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_only_recent_writes_of_others_after_our_start_count(kind: str) -> None:
+def test_only_recent_writes_by_other_clusters_since_startup_count(kind: str) -> None:
     def find(owner: str, age_s: float, since_s: float = 0) -> float | None:
         return find_other_cluster_write_time(["notes.txt", make_name(kind, owner, NOW_S - age_s)], OWN, since_s, NOW_S)
 
@@ -64,7 +67,7 @@ class Target:
         return [StoredBackup(name, 1) for name in self.names]
 
 
-async def test_the_alert_follows_the_target(
+async def test_the_alert_is_raised_and_resolved_as_foreign_writes_start_and_stop(
     nursery: trio.Nursery, autojump_clock: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def run_here(work: Any, *arguments: Any) -> Any:
@@ -72,7 +75,7 @@ async def test_the_alert_follows_the_target(
 
     monkeypatch.setattr(trio.to_thread, "run_sync", run_here)
     monkeypatch.setattr(clock, "now_s", lambda: NOW_S + trio.current_time())
-    feed, target = feed_with(spec()), Target()
+    feed, target = feed_with(make_backup_spec()), Target()
     proposer = RaftlessTestProposer(feed.fsm, now_s=clock.now_s)
     nursery.start_soon(BackupTargetWatch("n1", feed.fsm, proposer, target, trio.lowlevel.checkpoint).run)
 
@@ -89,10 +92,10 @@ async def test_the_alert_follows_the_target(
     target.is_down = False
     assert not await is_raised()
     assert await is_raised(writes=True)
-    await proposer.propose(c.UpdateBackupSchedule(replace(spec(), suspended=True)))
+    await proposer.propose(c.UpdateBackupSchedule(replace(make_backup_spec(), suspended=True)))
     assert not await is_raised(0)
     assert not await is_raised(writes=True)
-    await proposer.propose(c.UpdateBackupSchedule(spec()))
+    await proposer.propose(c.UpdateBackupSchedule(make_backup_spec()))
     assert await is_raised(writes=True)
     await proposer.propose(c.DeleteBackupSchedule("nightly"))
     assert not await is_raised(0)

@@ -1,4 +1,4 @@
-"""The record of a daemon's crashes. `tests/sim/cluster/test_crash_loops.py` has what follows from them."""
+"""Tests the record of a daemon's crashes. `tests/sim/cluster/test_crash_loops.py` covers the consequences."""
 
 from __future__ import annotations
 

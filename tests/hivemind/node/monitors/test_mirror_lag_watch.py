@@ -1,4 +1,4 @@
-"""When the alert about a late copy is raised, what it says, and who resolves it."""
+"""Tests raising and resolving the alert about a lagging volume replica."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def world(tmp_path):
     return world
 
 
-def watch(world, *, lag_s=1.0, **changes):
+def apply_lag_plan(world, *, lag_s=1.0, **changes):
     """Apply the plan for a link to node b, and return the messages of the alerts. `lag_s` is None before a round."""
     fields = {"node_id": "b", "problem": "", "began_s": 0.0, "heard_at_s": NOW_S, "rebuilding": ()} | changes
     link = SimpleNamespace(delivered=lag_s and SimpleNamespace(at_s=NOW_S - lag_s), **fields)
@@ -47,24 +47,24 @@ def list_lag_alerts(world):
 
 
 def test_the_alert_has_the_cause_and_resolves_after_a_successful_sync(world):
-    assert watch(world) == []
-    assert watch(world, **(FULL | {"failing_s": NOW_S - 5})) == []
-    assert watch(world, lag_s=None) == []
-    (message,) = watch(world, **FULL)
+    assert apply_lag_plan(world) == []
+    assert apply_lag_plan(world, **(FULL | {"failing_s": NOW_S - 5})) == []
+    assert apply_lag_plan(world, lag_s=None) == []
+    (message,) = apply_lag_plan(world, **FULL)
     assert "the replica of volume shop/data on node b is lagging: on node b: no room." in message
-    assert watch(world, lag_s=None, began_s=NOW_S) == [message]
-    assert watch(world) == []
+    assert apply_lag_plan(world, lag_s=None, began_s=NOW_S) == [message]
+    assert apply_lag_plan(world) == []
 
-    assert "has not responded for more than 60 s" in watch(world, lag_s=70, heard_at_s=NOW_S - 70)[0]
+    assert "has not responded for more than 60 s" in apply_lag_plan(world, lag_s=70, heard_at_s=NOW_S - 70)[0]
     group = find_volume_group(world.state, "shop/data")
     world.feed.accepted(c.ReportMirror(group.id, group.epoch, "b"))
-    assert "changes faster than it can be sent" in watch(world, lag_s=70)[0]
-    assert watch(world, lag_s=70, rebuilding={"key"}) == []
+    assert "changes faster than it can be sent" in apply_lag_plan(world, lag_s=70)[0]
+    assert apply_lag_plan(world, lag_s=70, rebuilding={"key"}) == []
 
 
 @pytest.mark.parametrize("change", ["none", "mirror lost", "writer lost", "mirror replaced", "no copies"])
 def test_the_leader_resolves_an_alert_that_no_writer_watches(world, change):
-    watch(world, **FULL)
+    apply_lag_plan(world, **FULL)
     group = find_volume_group(world.state, "shop/data")
     if change.endswith("lost"):
         world.lose("b" if change == "mirror lost" else "a")

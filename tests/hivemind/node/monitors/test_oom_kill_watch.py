@@ -1,4 +1,4 @@
-"""The alert about a lack of memory is raised for each kill, and ends by an acknowledgement or after a day."""
+"""Tests that each OOM kill raises the alert, which resolves on acknowledgement or after a day."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""When a volume counts as full, what its alert says, and which directory is measured."""
+"""Tests the volume space alert: its thresholds, its message, and which directory is measured."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.support.waiting import wait_until
 GIB = 1 << 30
 
 
-def volume(name="data", **fields):
+def make_volume(name="data", **fields):
     return Volume(name=name, created_at_s=0, **fields)
 
 
@@ -40,7 +40,7 @@ def volume(name="data", **fields):
     ],
 )
 def test_severity_follows_the_usage_thresholds(disk, raised, severity):
-    problem = make_low_space_alert(volume(), "n1", ["db"], disk, raised=raised)
+    problem = make_low_space_alert(make_volume(), "n1", ["db"], disk, raised=raised)
     assert (problem and problem.severity) == severity
 
 
@@ -54,7 +54,7 @@ def test_severity_follows_the_usage_thresholds(disk, raised, severity):
     ],
 )
 def test_the_limit_is_blamed_only_if_it_is_enforced(fields, place):
-    message = make_low_space_alert(volume(**fields), "n1", list("abcde"), DiskSpace(GIB, 0), raised=False).message
+    message = make_low_space_alert(make_volume(**fields), "n1", list("abcde"), DiskSpace(GIB, 0), raised=False).message
     assert "default/data, used by a, b, c and 2 more, is full on node n1: 0 of 1024 MiB free" in message
     assert f"{place};" in message
 
@@ -74,7 +74,9 @@ async def test_a_dead_server_and_an_unmounted_one_do_not_disturb_other_volumes(t
             return [VolumeState(name="x", driver="", labels=own, path=str(tmp_path), created_at_s=0, on_demand=True)]
 
     monkeypatch.setattr(disks, "measure_disk", measure)
-    rows = [volume(name, type="hostpath", path=f"/{name}") for name in ("dead", "well")] + [volume("nfs", type="nfs")]
+    rows = [make_volume(name, type="hostpath", path=f"/{name}") for name in ("dead", "well")] + [
+        make_volume("nfs", type="nfs")
+    ]
     state, space = (
         State(cluster=CLUSTER, volumes=Map({row.name: row for row in rows})),
         VolumeFreeSpaceMeter(Engine(), "c", "n1"),

@@ -1,4 +1,4 @@
-"""The events and alerts that the leader makes of the nodes' answers about floating addresses."""
+"""Tests the events and alerts that the leader derives from the nodes' floating address reports."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Autoscaling: Kubernetes' rule (horizontal pod autoscaler, "Algorithm details"), and what is ours around it."""
+"""Tests autoscaling: Kubernetes' rule (horizontal pod autoscaler, "Algorithm details") and Hivemind's additions."""
 
 from __future__ import annotations
 
@@ -142,7 +142,7 @@ class AutoscaledApp:
     def __init__(self, **autoscale: object) -> None:
         self.feed = Feed()
         self.feed.add_nodes(3)
-        self.feed.accepted(c.DeployApp(app(**autoscale)))
+        self.feed.accepted(c.DeployApp(make_autoscaled_spec(**autoscale)))
         self.settle()
         self.now_s = 0.0
         self.used_s: dict[str, float] = {}
@@ -185,7 +185,7 @@ class AutoscaledApp:
         return decided
 
 
-def app(replicas: int = 2, **autoscale: object) -> AppSpec:
+def make_autoscaled_spec(replicas: int = 2, **autoscale: object) -> AppSpec:
     rule = Autoscale(**{"min": 2, "max": 8, "cpu_target": 50, **autoscale})  # type: ignore[arg-type]
     return spec("web", replicas, cpu=0.1, autoscale=rule)
 
@@ -267,7 +267,7 @@ def test_an_update_keeps_the_autoscaled_replica_count_within_the_new_bounds() ->
     tasks = [task.id for task in watch.tasks()]
 
     def update(replicas: int, **autoscale: object) -> None:
-        change = Change(spec=app(replicas, **autoscale))
+        change = Change(spec=make_autoscaled_spec(replicas, **autoscale))
         watch.feed.accepted(c.CreateDeployment("web", change, execute=True))
         state = watch.feed.state
         for _ in range(3):
@@ -284,7 +284,7 @@ def test_an_update_keeps_the_autoscaled_replica_count_within_the_new_bounds() ->
 
 def test_a_new_app_starts_within_its_bounds() -> None:
     feed = Feed()
-    feed.accepted(c.DeployApp(app(1)))
+    feed.accepted(c.DeployApp(make_autoscaled_spec(1)))
     assert (feed.state.apps["web"].spec.replicas, len(feed.tasks())) == (2, 2)
 
 

@@ -1,4 +1,4 @@
-"""A failed deployment keeps the last log lines of its replicas."""
+"""Tests that a failed deployment keeps the last log lines of its replicas."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, serve_all
 
 
-def failing(level: int) -> tuple[Feed, c.AdvanceDeployment, Task]:
+def start_failing_update(level: int) -> tuple[Feed, c.AdvanceDeployment, Task]:
     """An update whose only new replica fails, and the leader's command about it."""
     feed = cluster(2, level=level)
     feed.accepted(c.DeployApp(spec("web", 2)))
@@ -41,7 +41,7 @@ async def read_error_lines(task: Task, count: int) -> Sequence[str]:
 
 
 async def test_the_deployment_keeps_the_last_lines() -> None:
-    feed, command, new = failing(LEVEL)
+    feed, command, new = start_failing_update(LEVEL)
     feed.accepted(await attach_failed_replica_logs(command, feed.state, read_error_lines))
     (deployment,) = feed.state.deployments.values()
     reported = FailedReplica(
@@ -55,7 +55,7 @@ async def test_the_deployment_keeps_the_last_lines() -> None:
 
 async def test_the_field_is_omitted_while_older_nodes_are_in_the_cluster() -> None:
     """They would refuse the entry, so the deployment would never fail."""
-    feed, command, _ = failing(2)
+    feed, command, _ = start_failing_update(2)
     assert await attach_failed_replica_logs(command, feed.state, read_error_lines) == command
 
 
@@ -63,7 +63,7 @@ async def test_the_field_is_omitted_while_older_nodes_are_in_the_cluster() -> No
 async def test_a_node_that_does_not_respond_does_not_delay_the_rollback(
     patience_s: float, autojump_clock: trio.testing.MockClock
 ) -> None:
-    feed, command, new = failing(LEVEL)
+    feed, command, new = start_failing_update(LEVEL)
 
     async def slow(task: Task, count: int) -> Sequence[str]:
         await trio.sleep(patience_s)

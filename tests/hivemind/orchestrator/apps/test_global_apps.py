@@ -1,4 +1,7 @@
-"""Global apps: one replica on each node that fits. test_reconcilers.py tests that the plan is idempotent."""
+"""Tests global apps, which run one replica on each eligible node.
+
+test_reconcilers.py tests that the plan is idempotent.
+"""
 
 from __future__ import annotations
 
@@ -19,11 +22,11 @@ from tests.consensus.making import Feed, facts, running, spec
 SILENCE = NodeLoadAndCoordinates()
 
 
-def agent(**more: Any) -> AppSpec:
+def make_global_spec(**more: Any) -> AppSpec:
     return spec("agent", mode="global", **more)
 
 
-def settle(feed: Feed) -> None:
+def reconcile_until_stable(feed: Feed) -> None:
     """Run the leader and the agents until nothing is left to do."""
     for _ in range(60):
         state, wall_s = feed.state, 1000.0 + feed.fsm.index + 10
@@ -55,11 +58,11 @@ def list_task_nodes(feed: Feed, app: str = "agent") -> list[str]:
     return sorted(str(task.node_id) for task in feed.tasks(app) if task.wanted)
 
 
-def deployed(nodes: int = 3, **more: Any) -> Feed:
+def deploy_global_app(nodes: int = 3, **more: Any) -> Feed:
     feed = Feed()
     feed.add_nodes(nodes)
-    feed.accepted(c.DeployApp(agent(**more)))
-    settle(feed)
+    feed.accepted(c.DeployApp(make_global_spec(**more)))
+    reconcile_until_stable(feed)
     return feed
 
 
@@ -70,11 +73,11 @@ def add_node(feed: Feed, number: int, **labels: str) -> str:
 
 
 def test_every_node_has_one_replica_and_so_do_new_nodes() -> None:
-    feed = deployed(3, cpu=0.1)
+    feed = deploy_global_app(3, cpu=0.1)
     assert list_task_nodes(feed) == ["n1", "n2", "n3"]
     assert feed.state.apps["agent"].spec.replicas == 3
     add_node(feed, 4)
-    settle(feed)
+    reconcile_until_stable(feed)
     assert list_task_nodes(feed) == ["n1", "n2", "n3", "n4"]
 
 
@@ -83,54 +86,54 @@ def test_only_nodes_that_fit_have_a_replica() -> None:
     for number in (1, 2):
         add_node(feed, number, role="edge")
     add_node(feed, 3)
-    feed.accepted(c.DeployApp(agent(node_affinity="role=edge")))
-    settle(feed)
+    feed.accepted(c.DeployApp(make_global_spec(node_affinity="role=edge")))
+    reconcile_until_stable(feed)
     assert list_task_nodes(feed) == ["n1", "n2"]
     feed.accepted(c.LabelNode("n1", {"role": "core"}), c.LabelNode("n3", {"role": "edge"}))
-    settle(feed)
+    reconcile_until_stable(feed)
     assert list_task_nodes(feed) == ["n2", "n3"]
     feed.accepted(c.LabelNode("n2", {}, [Taint("gpu", effect="NoExecute")]))
-    settle(feed)
+    reconcile_until_stable(feed)
     assert list_task_nodes(feed) == ["n3"]
 
 
 def test_replicas_stay_during_maintenance_but_leave_a_draining_node() -> None:
-    feed = deployed(4)
+    feed = deploy_global_app(4)
     feed.accepted(c.LabelNode("n1", {}, [Taint("t")]), c.SetMaintenance("n2", enable=True))
     feed.accepted(c.SetMaintenance("n3", enable=True, drain=True))
-    settle(feed)
+    reconcile_until_stable(feed)
     assert list_task_nodes(feed) == ["n1", "n2", "n4"]
     feed.accepted(c.SetMaintenance("n3", enable=False))
-    settle(feed)
+    reconcile_until_stable(feed)
     assert list_task_nodes(feed) == ["n1", "n2", "n3", "n4"]
 
 
 def test_a_lost_node_loses_its_replica_after_a_while_and_gets_a_new_one_when_it_is_back() -> None:
-    feed = deployed(3)
+    feed = deploy_global_app(3)
     feed.accepted(c.SetNodeStatus("n2", expected=NodeStatus.READY, status=NodeStatus.LOST))
-    settle(feed)
+    reconcile_until_stable(feed)
     assert list_task_nodes(feed) == ["n1", "n2", "n3"]
     feed.accepted(*rescheduling.plan(feed.state, feed.state.nodes["n2"].status_since_s + rescheduling.GRACE_S))
-    settle(feed)
+    reconcile_until_stable(feed)
     assert list_task_nodes(feed) == ["n1", "n3"]
     feed.accepted(c.SetNodeStatus("n2", expected=NodeStatus.LOST, status=NodeStatus.READY))
-    settle(feed)
+    reconcile_until_stable(feed)
     assert list_task_nodes(feed) == ["n1", "n2", "n3"]
 
 
 def test_a_singleton_replica_waits_for_its_node() -> None:
-    feed = deployed(2, keep_lost=True)
+    feed = deploy_global_app(2, keep_lost=True)
     before = {task.id for task in feed.tasks("agent")}
     feed.accepted(c.SetNodeStatus("n2", expected=NodeStatus.READY, status=NodeStatus.LOST))
-    settle(feed)
+    reconcile_until_stable(feed)
     assert {task.id for task in feed.tasks("agent")} == before
 
 
 def test_a_rollout_replaces_each_replica_on_its_node_even_in_maintenance() -> None:
-    feed = deployed(4)
+    feed = deploy_global_app(4)
     feed.accepted(c.SetMaintenance("n4", enable=True))
     feed.accepted(c.CreateDeployment("agent", Change(image="new"), execute=True))
-    settle(feed)
+    reconcile_until_stable(feed)
     app = feed.state.apps["agent"]
     assert (app.rollout, app.spec.image, app.spec.replicas) == ("", "new", 4)
     assert list_task_nodes(feed) == ["n1", "n2", "n3", "n4"]
@@ -138,11 +141,11 @@ def test_a_rollout_replaces_each_replica_on_its_node_even_in_maintenance() -> No
 
 
 def test_a_rollout_continues_while_nodes_join_and_are_lost() -> None:
-    feed = deployed(3)
+    feed = deploy_global_app(3)
     feed.accepted(c.CreateDeployment("agent", Change(image="new"), execute=True))
     add_node(feed, 4)
     feed.accepted(c.SetNodeStatus("n1", expected=NodeStatus.READY, status=NodeStatus.LOST))
-    settle(feed)
+    reconcile_until_stable(feed)
     app = feed.state.apps["agent"]
     assert (app.rollout, app.spec.image, app.spec.replicas) == ("", "new", 3)
     assert list_task_nodes(feed) == ["n2", "n3", "n4"]
@@ -152,7 +155,7 @@ def test_a_pending_replica_reports_why_its_node_does_not_fit() -> None:
     feed = Feed()
     feed.add_nodes(1)
     add_node(feed, 2)
-    feed.accepted(c.DeployApp(spec("big", cpu=5)), c.DeployApp(agent(cpu=3)))
+    feed.accepted(c.DeployApp(spec("big", cpu=5)), c.DeployApp(make_global_spec(cpu=3)))
     feed.accepted(*placement.plan(feed.state, SILENCE))
     feed.accepted(*global_apps.plan_global_app_nodes(feed.state, ["agent"]))
     feed.accepted(*placement.plan(feed.state, SILENCE))
@@ -161,7 +164,7 @@ def test_a_pending_replica_reports_why_its_node_does_not_fit() -> None:
 
 
 def test_scaling_and_mode_changes_are_rejected() -> None:
-    feed = deployed(2)
+    feed = deploy_global_app(2)
     refused = feed(c.ScaleApp("agent", 5))
     assert isinstance(refused, Refusal)
     assert refused.code is RefusalCode.CONFLICT
@@ -176,6 +179,6 @@ def test_scaling_and_mode_changes_are_rejected() -> None:
 def test_a_dry_run_lists_each_node() -> None:
     feed = Feed()
     feed.add_nodes(2)
-    found = dry_run(feed.state, agent(), SILENCE, 5000.0)
+    found = dry_run(feed.state, make_global_spec(), SILENCE, 5000.0)
     assert not isinstance(found, Refusal)
     assert sorted(str(one.placement.node_id) for one in found.replicas) == ["n1", "n2"]

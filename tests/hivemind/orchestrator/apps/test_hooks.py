@@ -1,4 +1,4 @@
-"""Hooks of deployments: when they run, what follows from their end, and which output is kept."""
+"""Tests deployment hooks: when they run, how their result affects the deployment, and which output is kept."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ PAUSE_S = 60.0
 """Longer than any wait of these tests, shorter than any deadline."""
 
 
-def _begin(strategy: Strategy) -> Feed:
+def _begin_deployment(strategy: Strategy) -> Feed:
     feed = cluster(2)
     feed.accepted(c.DeployApp(spec("web", 2, env={"A": "1"}, ports=[])))
     serve_all(feed)
@@ -39,22 +39,22 @@ def _deploy(feed: Feed, strategy: Strategy, image: str = "new") -> None:
     assert isinstance(outcome, Recorded)
 
 
-def _deployment(feed: Feed) -> Deployment:
+def _get_latest_deployment(feed: Feed) -> Deployment:
     return max(feed.state.deployments.values(), key=lambda deployment: deployment.created_at_s)
 
 
-def _images(feed: Feed) -> list[str]:
+def _list_task_images(feed: Feed) -> list[str]:
     return sorted(feed.state.resolve_task_spec(task).image for task in feed.tasks())
 
 
-def _run(feed: Feed, name: str) -> Run:
-    run_id = _deployment(feed).find_hook_run_id(name)
+def _get_run(feed: Feed, name: str) -> Run:
+    run_id = _get_latest_deployment(feed).find_hook_run_id(name)
     assert run_id is not None, f"hook {name} was not begun"
     return feed.state.runs[run_id]
 
 
-def _hook_ends(feed: Feed, name: str, *, well: bool = True) -> None:
-    run = _run(feed, name)
+def _finish_hook(feed: Feed, name: str, *, well: bool = True) -> None:
+    run = _get_run(feed, name)
     assert run.status is JobRunStatus.RUNNING
     place_all(feed)
     (task,) = feed.state.list_run_tasks(run)
@@ -62,12 +62,12 @@ def _hook_ends(feed: Feed, name: str, *, well: bool = True) -> None:
     feed.report(TaskStatus(state=state, message="" if well else "exited with code 1"), task.id)
 
 
-def _settle(feed: Feed) -> None:
+def _reconcile_until_stable(feed: Feed) -> None:
     """Run the leader and the agents until nothing is left to do. No hook ends."""
     for _ in range(30):
         commands = [
             *deployment_transitions.plan_transitions(feed.state, 1000.0 + feed.fsm.index + PAUSE_S),
-            *runs.plan_run_attempts(feed.state, [_deployment(feed).id], 0.0),
+            *runs.plan_run_attempts(feed.state, [_get_latest_deployment(feed).id], 0.0),
         ]
         commands += [*replicas.plan(feed.state, ["web"]), *rolling_replacement.plan(feed.state, ["web"])]
         if not commands:
@@ -84,32 +84,32 @@ def _settle(feed: Feed) -> None:
 
 @pytest.mark.parametrize("strategy", [RollingUpdate, BlueGreen])
 def test_deployments_wait_for_their_pre_and_post_hooks(strategy: type) -> None:
-    feed = _begin(strategy(hooks=Hooks(pre=HOOK, post=HOOK)))
-    _settle(feed)
-    assert _images(feed) == ["busybox"] * 2
-    assert _deployment(feed).step == 0
-    _hook_ends(feed, "pre")
-    _settle(feed)
-    assert _deployment(feed).status is DeploymentStatus.IN_PROGRESS
-    assert "new" in _images(feed)
-    _hook_ends(feed, "post")
-    _settle(feed)
-    assert _deployment(feed).status is DeploymentStatus.COMPLETED
-    (task,) = feed.state.list_run_tasks(_run(feed, "pre"))
+    feed = _begin_deployment(strategy(hooks=Hooks(pre=HOOK, post=HOOK)))
+    _reconcile_until_stable(feed)
+    assert _list_task_images(feed) == ["busybox"] * 2
+    assert _get_latest_deployment(feed).step == 0
+    _finish_hook(feed, "pre")
+    _reconcile_until_stable(feed)
+    assert _get_latest_deployment(feed).status is DeploymentStatus.IN_PROGRESS
+    assert "new" in _list_task_images(feed)
+    _finish_hook(feed, "post")
+    _reconcile_until_stable(feed)
+    assert _get_latest_deployment(feed).status is DeploymentStatus.COMPLETED
+    (task,) = feed.state.list_run_tasks(_get_run(feed, "pre"))
     made = feed.state.resolve_task_spec(task)
     assert (made.image, made.command, made.env["A"]) == ("new", ["/bin/sh", "-c", "migrate"], "1")
     assert made.env["HIVEMIND_APP"] == "web"
 
 
 def test_a_failed_pre_hook_leaves_the_app_unchanged() -> None:
-    feed = _begin(RollingUpdate(hooks=Hooks(pre=HOOK, rollback=Hook(command="undo"))))
-    _hook_ends(feed, "pre", well=False)
-    _settle(feed)
-    assert _deployment(feed).status is DeploymentStatus.ROLLING_BACK
-    assert _images(feed) == ["busybox"] * 2
-    _hook_ends(feed, "rollback", well=False)
-    _settle(feed)
-    deployment = _deployment(feed)
+    feed = _begin_deployment(RollingUpdate(hooks=Hooks(pre=HOOK, rollback=Hook(command="undo"))))
+    _finish_hook(feed, "pre", well=False)
+    _reconcile_until_stable(feed)
+    assert _get_latest_deployment(feed).status is DeploymentStatus.ROLLING_BACK
+    assert _list_task_images(feed) == ["busybox"] * 2
+    _finish_hook(feed, "rollback", well=False)
+    _reconcile_until_stable(feed)
+    deployment = _get_latest_deployment(feed)
     assert deployment.status is DeploymentStatus.ROLLED_BACK
     assert deployment.message == (
         "the pre hook failed: exited with code 1; the rollback hook failed: exited with code 1"
@@ -118,34 +118,34 @@ def test_a_failed_pre_hook_leaves_the_app_unchanged() -> None:
 
 
 def test_a_failed_post_hook_rolls_the_app_back() -> None:
-    feed = _begin(RollingUpdate(hooks=Hooks(post=HOOK)))
-    _settle(feed)
-    _hook_ends(feed, "post", well=False)
-    _settle(feed)
-    assert _deployment(feed).status is DeploymentStatus.ROLLED_BACK
-    assert _images(feed) == ["busybox"] * 2
+    feed = _begin_deployment(RollingUpdate(hooks=Hooks(post=HOOK)))
+    _reconcile_until_stable(feed)
+    _finish_hook(feed, "post", well=False)
+    _reconcile_until_stable(feed)
+    assert _get_latest_deployment(feed).status is DeploymentStatus.ROLLED_BACK
+    assert _list_task_images(feed) == ["busybox"] * 2
 
 
 def test_a_manual_promotion_accepts_a_failed_hook_but_not_a_running_one() -> None:
-    feed = _begin(RollingUpdate(hooks=Hooks(pre=HOOK), on_failure="pause"))
-    assert isinstance(feed(c.PromoteDeployment(_deployment(feed).id)), Refusal)
-    _hook_ends(feed, "pre", well=False)
-    _settle(feed)
-    assert _deployment(feed).status is DeploymentStatus.PAUSED
-    feed.accepted(c.PromoteDeployment(_deployment(feed).id))
-    _settle(feed)
-    assert _deployment(feed).status is DeploymentStatus.COMPLETED
+    feed = _begin_deployment(RollingUpdate(hooks=Hooks(pre=HOOK), on_failure="pause"))
+    assert isinstance(feed(c.PromoteDeployment(_get_latest_deployment(feed).id)), Refusal)
+    _finish_hook(feed, "pre", well=False)
+    _reconcile_until_stable(feed)
+    assert _get_latest_deployment(feed).status is DeploymentStatus.PAUSED
+    feed.accepted(c.PromoteDeployment(_get_latest_deployment(feed).id))
+    _reconcile_until_stable(feed)
+    assert _get_latest_deployment(feed).status is DeploymentStatus.COMPLETED
 
 
 def test_hooks_stop_after_their_timeout_or_with_their_deployment() -> None:
-    feed = _begin(RollingUpdate(hooks=Hooks(pre=Hook(command=["sleep", "1"], timeout="10s", retries=2))))
-    run = _run(feed, "pre")
+    feed = _begin_deployment(RollingUpdate(hooks=Hooks(pre=Hook(command=["sleep", "1"], timeout="10s", retries=2))))
+    run = _get_run(feed, "pre")
     (end,) = runs.plan_run_attempts(feed.state, [run.owner], run.created_at_s + 10.0)
     assert isinstance(end, c.EndRun)
-    feed.accepted(c.RollbackDeployment(_deployment(feed).id))
-    assert _run(feed, "pre").status is JobRunStatus.STOPPED
-    feed = _begin(RollingUpdate(hooks=Hooks(pre=HOOK)))
-    run_id = _run(feed, "pre").id
+    feed.accepted(c.RollbackDeployment(_get_latest_deployment(feed).id))
+    assert _get_run(feed, "pre").status is JobRunStatus.STOPPED
+    feed = _begin_deployment(RollingUpdate(hooks=Hooks(pre=HOOK)))
+    run_id = _get_run(feed, "pre").id
     feed.accepted(c.DeleteApp("web"))
     assert feed.state.runs[run_id].status is JobRunStatus.STOPPED
 
@@ -155,9 +155,9 @@ def test_the_output_of_hooks_is_kept_for_the_newest_deployments() -> None:
     feed.accepted(c.DeployApp(spec("web", 0)))
     for number in range(hooks.KEPT_DEPLOYMENTS + 2):
         _deploy(feed, RollingUpdate(hooks=Hooks(pre=HOOK)), f"image-{number}")
-        _hook_ends(feed, "pre")
-        _settle(feed)
-        assert _deployment(feed).status is DeploymentStatus.COMPLETED
+        _finish_hook(feed, "pre")
+        _reconcile_until_stable(feed)
+        assert _get_latest_deployment(feed).status is DeploymentStatus.COMPLETED
     feed.accepted(*hooks.plan_hook_run_pruning(feed.state))
     assert len(feed.state.runs) == hooks.KEPT_DEPLOYMENTS
     assert hooks.plan_hook_run_pruning(feed.state) == []
@@ -183,9 +183,9 @@ def test_a_hook_has_no_volume_of_a_replica() -> None:
     feed.accepted(c.DeployApp(spec("web", volumes=[own, common])))
     serve_all(feed)
     _deploy(feed, RollingUpdate(hooks=Hooks(pre=HOOK)))
-    _settle(feed)
+    _reconcile_until_stable(feed)
     place_all(feed)
-    (task,) = feed.state.list_run_tasks(_run(feed, "pre"))
+    (task,) = feed.state.list_run_tasks(_get_run(feed, "pre"))
     assert (feed.state.resolve_task_spec(task).volumes, task.placement_message) == ([common], "")
     assert task.node_id is not None
 
@@ -208,12 +208,12 @@ def test_an_automatic_rollback_takes_nothing_from_another_app(old, new, level, i
     feed.accepted(c.DeployApp(old))
     serve_all(feed)
     feed.accepted(c.CreateDeployment("web", Change(spec=new), RollingUpdate(hooks=Hooks(post=HOOK)), execute=True))
-    _settle(feed)
+    _reconcile_until_stable(feed)
     if is_taken:
         feed.accepted(c.DeployApp(replace(old, name="other")))
-    _hook_ends(feed, "post", well=False)
-    _settle(feed)
-    app, deployment = feed.state.apps["web"], _deployment(feed)
+    _finish_hook(feed, "post", well=False)
+    _reconcile_until_stable(feed)
+    app, deployment = feed.state.apps["web"], _get_latest_deployment(feed)
     assert app.spec == (old if rolls_back else new)
     assert deployment.status is (DeploymentStatus.ROLLED_BACK if rolls_back else DeploymentStatus.FAILED)
     assert ("not rolled back" in deployment.message) is not rolls_back

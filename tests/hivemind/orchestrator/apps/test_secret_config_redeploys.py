@@ -1,4 +1,4 @@
-"""Versions of secrets and configs: which one a revision has, and when an app gets a newer one."""
+"""Tests which secret and config versions a revision pins, and when an app is redeployed with newer ones."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ from tests.hivemind.orchestrator.test_reconcilers import serve_all
 _KEY = DataKey(id="k", key_sealed=b"k", created_at_s=1.0)
 
 
-def bootstrap(nodes: int = 3) -> Feed:
+def make_cluster(nodes: int = 3) -> Feed:
     feed = Feed()
     feed.add_nodes(nodes)
     return feed
 
 
-def renew(feed: Feed, name: str) -> None:
+def add_secret_version(feed: Feed, name: str) -> None:
     """Create a secret, or give it another version."""
     row, value = feed.state.secrets.get(name), SealedValue(sealed=b"x", data_key=_KEY)
     if row is not None:
@@ -39,15 +39,15 @@ def renew(feed: Feed, name: str) -> None:
 
 def deploy_with_secrets(*mounts: DataMount, count: int = 2, **more: Any) -> Feed:
     """A served app `web` that mounts these secrets, each of which has one version."""
-    feed = bootstrap()
+    feed = make_cluster()
     for mount in mounts:
-        renew(feed, mount.name)
+        add_secret_version(feed, mount.name)
     feed.accepted(c.DeployApp(spec("web", count, secrets=list(mounts), **more)))
     serve_all(feed)
     return feed
 
 
-def settle(feed: Feed) -> Deployment | None:
+def reconcile_until_stable(feed: Feed) -> Deployment | None:
     """Let the leader do all that it finds, and return the newest deployment."""
     watch = SecretConfigRedeployPlanner()
     for _ in range(30):
@@ -71,10 +71,10 @@ def map_pinned_versions(feed: Feed) -> dict[str, int]:
 def test_several_new_versions_cause_one_rollout_with_a_reason() -> None:
     feed = deploy_with_secrets(DataMount(name="a"), DataMount(name="b"), DataMount(name="old", version=1))
     before = {task.id for task in feed.tasks()}
-    assert settle(feed) is None
+    assert reconcile_until_stable(feed) is None
     for name in ("a", "b", "b", "old"):
-        renew(feed, name)
-    deployment = settle(feed)
+        add_secret_version(feed, name)
+    deployment = reconcile_until_stable(feed)
     assert deployment is not None
     assert len(feed.state.deployments) == 1
     assert deployment.reason == "secret a has version 2, secret b has version 3"
@@ -86,43 +86,43 @@ def test_several_new_versions_cause_one_rollout_with_a_reason() -> None:
 
 def test_a_rollback_restores_the_earlier_version_permanently() -> None:
     feed = deploy_with_secrets(DataMount(name="a"))
-    renew(feed, "a")
-    deployment = settle(feed)
+    add_secret_version(feed, "a")
+    deployment = reconcile_until_stable(feed)
     assert deployment is not None
     feed.accepted(c.RollbackDeployment(deployment.id))
-    settle(feed)
+    reconcile_until_stable(feed)
     assert map_pinned_versions(feed) == {"a": 1}
     assert len(feed.state.deployments) == 1
     first = to_user_facing_spec(feed.state, feed.state.apps["web"].spec, pins=True)
     feed.accepted(c.CreateDeployment("web", Change(image="other"), execute=True))
-    settle(feed)
+    reconcile_until_stable(feed)
     assert map_pinned_versions(feed) == {"a": 2}
     feed.accepted(c.CreateDeployment("web", Change(spec=first), execute=True))
-    settle(feed)
+    reconcile_until_stable(feed)
     assert map_pinned_versions(feed) == {"a": 1}
-    renew(feed, "a")
-    settle(feed)
+    add_secret_version(feed, "a")
+    reconcile_until_stable(feed)
     assert map_pinned_versions(feed) == {"a": 3}
 
 
 def test_rewritten_files_replace_no_replicas() -> None:
     feed = deploy_with_secrets(DataMount(name="a", on_change="signal"), DataMount(name="b", on_change="none"))
     before, revision = {task.id for task in feed.tasks()}, feed.state.apps["web"].revision
-    renew(feed, "b")
-    assert settle(feed) is None
-    renew(feed, "a")
-    deployment = settle(feed)
+    add_secret_version(feed, "b")
+    assert reconcile_until_stable(feed) is None
+    add_secret_version(feed, "a")
+    deployment = reconcile_until_stable(feed)
     assert deployment is not None
     assert deployment.in_place
     assert map_pinned_versions(feed) == {"a": 2, "b": 1}
     assert feed.state.resolve_task_spec(feed.tasks()[0]).secrets[0].pinned == 2
     feed.accepted(c.RollbackDeployment(deployment.id))
-    settle(feed)
+    reconcile_until_stable(feed)
     assert map_pinned_versions(feed) == {"a": 1, "b": 1}
     assert {task.id for task in feed.tasks()} == before
     assert feed.state.apps["web"].revision == revision
     feed.accepted(c.CreateDeployment("web", Change(image="other"), execute=True))
-    settle(feed)
+    reconcile_until_stable(feed)
     assert map_pinned_versions(feed) == {"a": 2, "b": 2}
 
 
@@ -130,8 +130,8 @@ def test_a_deployment_that_cannot_begin_is_tried_once() -> None:
     feed = deploy_with_secrets(
         DataMount(name="a"), count=1, volumes=[VolumeMount("data", "/data")], update_strategy=BlueGreen()
     )
-    renew(feed, "a")
-    deployment = settle(feed)
+    add_secret_version(feed, "a")
+    deployment = reconcile_until_stable(feed)
     assert deployment is not None
     assert len(feed.state.deployments) == 1
     assert deployment.status is DeploymentStatus.FAILED
@@ -140,8 +140,8 @@ def test_a_deployment_that_cannot_begin_is_tried_once() -> None:
 
 
 def test_missing_secrets_and_configs_are_rejected_by_name() -> None:
-    feed = bootstrap()
-    renew(feed, "a")
+    feed = make_cluster()
+    add_secret_version(feed, "a")
     for mount, text in (
         (DataMount(name="b"), "secrets: secret 'b' does not exist in namespace 'default'"),
         (DataMount(name="a", version=7), "secrets: secret 'a' has no version 7; there are: 1"),
@@ -160,8 +160,8 @@ def test_missing_secrets_and_configs_are_rejected_by_name() -> None:
 
 
 def test_each_run_of_a_job_has_the_newest_version() -> None:
-    feed = bootstrap()
-    renew(feed, "a")
+    feed = make_cluster()
+    add_secret_version(feed, "a")
     feed.accepted(c.CreateJob(JobSpec(name="job", image="busybox", schedule="@daily", secrets=[DataMount(name="a")])))
     used = []
     for _ in range(2):
@@ -169,7 +169,7 @@ def test_each_run_of_a_job_has_the_newest_version() -> None:
         assert isinstance(started, RunStarted)
         run = feed.state.runs[started.run_id]
         used.append(feed.state.specs["job", run.revision].secrets[0].used_version)
-        renew(feed, "a")
+        add_secret_version(feed, "a")
     assert used == [1, 2]
     feed.accepted(c.DeleteJob("job"))
     assert not feed.state.specs
@@ -182,7 +182,7 @@ def test_new_versions_are_debounced() -> None:
     watch = SecretConfigRedeployPlanner()
     assert watch.plan(feed.state, ["web", "other"], 0.0) == []
     assert watch.due_at_s == float("inf")
-    renew(feed, "a")
+    add_secret_version(feed, "a")
     changed_at_s = feed.state.secrets["a"].updated_at_s
     assert watch.plan(feed.state, [], changed_at_s) == []
     assert watch.due_at_s == changed_at_s + SETTLE_S
@@ -193,7 +193,7 @@ def test_new_versions_are_debounced() -> None:
     assert watch.due_at_s == float("inf")
 
 
-def test_written_specs_have_no_pins() -> None:
+def test_user_facing_specs_have_no_pinned_versions() -> None:
     feed = deploy_with_secrets(DataMount(name="a"))
     stored = feed.state.apps["web"].spec
     assert stored.secrets == [DataMount(name="a", pinned=1)]

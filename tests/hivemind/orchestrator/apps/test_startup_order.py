@@ -1,4 +1,4 @@
-"""Start order between apps (`depends_on`), and drains that respect `min_available`."""
+"""Tests the start order of apps (`depends_on`), and drains that respect `min_available`."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.hivemind.orchestrator.test_reconcilers import cluster, place_all, ser
 ON_DB = [Dependency(app="db")]
 
 
-def _messages(feed: Feed, app: str) -> set[str]:
+def _list_placement_messages(feed: Feed, app: str) -> set[str]:
     return {task.placement_message for task in feed.tasks(app)}
 
 
@@ -29,15 +29,15 @@ def test_an_app_is_placed_when_its_dependencies_are_healthy() -> None:
     feed = cluster(2)
     feed.accepted(c.DeployApp(spec("web", 2, depends_on=ON_DB)))
     place_all(feed)
-    assert _messages(feed, "web") == {"waits for db, which does not exist"}
+    assert _list_placement_messages(feed, "web") == {"waits for db, which does not exist"}
     feed.accepted(c.DeployApp(spec("db", 2)))
     place_all(feed)
-    assert _messages(feed, "web") == {"waits for db (0 of 2 healthy)"}
+    assert _list_placement_messages(feed, "web") == {"waits for db (0 of 2 healthy)"}
     first, second = feed.tasks("db")
     feed.report(running(), first.id)
     feed.report(running(health=Health.STARTING), second.id)
     place_all(feed)
-    assert _messages(feed, "web") == {"waits for db (1 of 2 healthy)"}
+    assert _list_placement_messages(feed, "web") == {"waits for db (1 of 2 healthy)"}
     feed.report(running(), second.id)
     place_all(feed)
     assert all(task.node_id for task in feed.tasks("web"))
@@ -83,7 +83,7 @@ def _start_stack(condition="healthy") -> Feed:
     return feed
 
 
-def _update(feed: Feed, **strategies) -> None:
+def _start_update(feed: Feed, **strategies) -> None:
     for name, strategy in strategies.items():
         feed.accepted(c.CreateDeployment(name, Change(image="new"), strategy, execute=True))
     feed.accepted(*rolling_replacement.plan(feed.state, strategies))
@@ -99,14 +99,14 @@ def _find_new(feed: Feed, app: str):
 @pytest.mark.parametrize("strategy", [RollingUpdate(), RollingUpdate(max_surge=0, max_unavailable=1), Simple()])
 def test_an_update_does_not_start_against_a_dependency_that_is_being_replaced(condition, strategy) -> None:
     feed = _start_stack(condition)
-    _update(feed, db=strategy, web=RollingUpdate())
+    _start_update(feed, db=strategy, web=RollingUpdate())
     assert _find_new(feed, "web").placement_message == f"waits for db (0 of 1 {condition})"
     assert any(task.serving for task in feed.tasks("web"))
 
 
 def test_an_update_gets_its_whole_deadline_after_that_of_its_dependency() -> None:
     feed = _start_stack()
-    _update(feed, db=RollingUpdate(), web=RollingUpdate())
+    _start_update(feed, db=RollingUpdate(), web=RollingUpdate())
     db = _find_new(feed, "db")
     started_s = db.created_at_s + 500
     feed(c.ReportTasks(db.node_id, [c.TaskReport(db.id, running())]), time_s=started_s)
@@ -124,13 +124,13 @@ def test_an_update_gets_its_whole_deadline_after_that_of_its_dependency() -> Non
 
 def test_an_update_does_not_wait_for_a_canary() -> None:
     feed = _start_stack()
-    _update(feed, db=Canary(), web=RollingUpdate())
+    _start_update(feed, db=Canary(), web=RollingUpdate())
     assert _find_new(feed, "web").node_id
 
 
 def test_a_lost_replica_does_not_wait_for_the_update_of_a_dependency() -> None:
     feed = _start_stack()
-    _update(feed, db=RollingUpdate())
+    _start_update(feed, db=RollingUpdate())
     feed.accepted(c.RemoveTasks([feed.tasks("web")[0].id]))
     feed.accepted(*replicas.plan(feed.state, ["web"]))
     place_all(feed)
@@ -152,7 +152,7 @@ def test_circular_dependencies_are_refused() -> None:
     ]
 
 
-def _drained(min_available: int | None, cpu: float = 4.0) -> Feed:
+def _make_draining_cluster(min_available: int | None, cpu: float = 4.0) -> Feed:
     """Three replicas on three nodes with room for one replica each. One node drains."""
     feed = cluster(3)
     feed.accepted(c.DeployApp(spec("web", 3, cpu=cpu, min_available=min_available)))
@@ -165,7 +165,7 @@ def _drained(min_available: int | None, cpu: float = 4.0) -> Feed:
 
 
 def test_a_drain_without_capacity_elsewhere_says_what_blocks_it() -> None:
-    feed = _drained(None)
+    feed = _make_draining_cluster(None)
     progress = measure_drain_progress(feed.state, feed.state.nodes["n3"])
     assert progress is not None
     assert progress.total == 1
@@ -176,7 +176,7 @@ def test_a_drain_without_capacity_elsewhere_says_what_blocks_it() -> None:
 
 
 def test_a_drain_stops_replicas_that_min_available_does_not_need() -> None:
-    feed = _drained(2)
+    feed = _make_draining_cluster(2)
     on_n3 = list(feed.state.list_node_tasks("n3"))
     assert [task.wanted for task in on_n3] == [False]
     progress = measure_drain_progress(feed.state, feed.state.nodes["n3"])

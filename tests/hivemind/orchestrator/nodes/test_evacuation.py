@@ -1,4 +1,4 @@
-"""Nodes that answer but cannot start containers get no new tasks, and lose their replicas after a while."""
+"""Tests that responsive nodes that cannot start containers get no new tasks and are evacuated after a delay."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def evacuate(feed: Feed, node: str = "n1") -> None:
     assert evacuation.plan_evacuations(feed.state, CONFIG, due_s) == []
 
 
-def settle(feed: Feed) -> None:
+def reconcile_until_stable(feed: Feed) -> None:
     """Plan until nothing is left to do for `web`. Replicas begin to serve on nodes that can start them."""
     for _ in range(30):
         commands: list[c.AnyCommand] = [
@@ -74,11 +74,11 @@ def test_no_task_is_placed_on_an_unfit_node_and_the_message_gives_the_reason(
     feed = cluster(1)
     report_conditions(feed, condition)
     feed.accepted(c.DeployApp(spec("web")))
-    settle(feed)
+    reconcile_until_stable(feed)
     (task,) = feed.tasks()
     assert (task.node_id, task.placement_message) == (None, f"no node fits: {words}")
     report_conditions(feed)
-    settle(feed)
+    reconcile_until_stable(feed)
     assert feed.tasks()[0].node_id == "n1"
 
 
@@ -93,7 +93,7 @@ def test_replicas_leave_a_node_without_engine_and_the_app_keeps_serving() -> Non
     feed.accepted(c.DeployApp(spec("web", 6)))
     serve_all(feed)
     report_conditions(feed, ENGINE)
-    settle(feed)
+    reconcile_until_stable(feed)
     assert len(list_tasks_on(feed, "n1")) == 2
     evacuate(feed)
     for _ in range(20):
@@ -142,7 +142,7 @@ def test_only_replicas_that_do_not_serve_leave_a_node_with_a_full_disk() -> None
     report_conditions(feed, DISK)
     feed.report(running(health=Health.UNHEALTHY), failing.id)
     evacuate(feed)
-    settle(feed)
+    reconcile_until_stable(feed)
     assert list_tasks_on(feed, "n1") == [serving]
     assert len(list_tasks_on(feed, "n2")) == 3
 

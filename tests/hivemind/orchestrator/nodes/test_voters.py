@@ -1,4 +1,4 @@
-"""The choice of Raft's voters."""
+"""Tests the selection of Raft voters."""
 
 from __future__ import annotations
 
@@ -35,13 +35,13 @@ def may_change(nodes: list[Node], voting: list[str]) -> bool:
     return voters.is_voter_change_pending({n.id: n for n in nodes}, "n1", voting, evidence, CONFIG)
 
 
-def ready(count: int) -> list[Node]:
+def make_ready_nodes(count: int) -> list[Node]:
     return [node(f"n{i}") for i in range(1, count + 1)]
 
 
 @pytest.mark.parametrize(("members", "wanted"), [(1, 1), (2, 1), (3, 3), (4, 3), (5, 5), (6, 5), (300, 5)])
 def test_the_voter_count_is_one_three_or_five(members: int, wanted: int) -> None:
-    nodes, voting = ready(members), ["n1"]
+    nodes, voting = make_ready_nodes(members), ["n1"]
     while isinstance(change := plan(nodes, voting), AddVoter):
         voting.append(change.node_id)
     assert change is None
@@ -50,14 +50,14 @@ def test_the_voter_count_is_one_three_or_five(members: int, wanted: int) -> None
 
 
 def test_voters_are_added_only_if_the_next_odd_number_can_be_reached() -> None:
-    assert plan(ready(3), ["n1"], behind={"n3"}) is None
-    assert plan(ready(3), ["n1", "n2"], behind={"n3"}) is None
-    assert may_change(ready(3), ["n1"])
-    assert plan(ready(3), ["n1", "n2"]) == AddVoter("n3")
+    assert plan(make_ready_nodes(3), ["n1"], behind={"n3"}) is None
+    assert plan(make_ready_nodes(3), ["n1", "n2"], behind={"n3"}) is None
+    assert may_change(make_ready_nodes(3), ["n1"])
+    assert plan(make_ready_nodes(3), ["n1", "n2"]) == AddVoter("n3")
 
 
 def test_a_lost_voter_is_replaced_after_the_grace_period_by_a_node_that_caught_up() -> None:
-    nodes = [*ready(2), node("n3", NodeStatus.LOST), node("n4")]
+    nodes = [*make_ready_nodes(2), node("n3", NodeStatus.LOST), node("n4")]
     assert plan(nodes, ["n1", "n2", "n3"], lost_s=29.0) is None
     assert plan(nodes, ["n1", "n2", "n3"], behind={"n4"}) is None
     assert plan(nodes, ["n1", "n2", "n3"]) == RemoveVoter("n3")
@@ -65,8 +65,8 @@ def test_a_lost_voter_is_replaced_after_the_grace_period_by_a_node_that_caught_u
 
 
 def test_a_lost_voter_keeps_its_vote_without_a_replacement() -> None:
-    assert plan([*ready(2), node("n3", NodeStatus.LOST)], ["n1", "n2", "n3"]) is None
-    assert plan([*ready(2), node("n3", NodeStatus.RESTARTING)], ["n1", "n2", "n3"]) is None
+    assert plan([*make_ready_nodes(2), node("n3", NodeStatus.LOST)], ["n1", "n2", "n3"]) is None
+    assert plan([*make_ready_nodes(2), node("n3", NodeStatus.RESTARTING)], ["n1", "n2", "n3"]) is None
 
 
 def test_a_leaving_leader_leaves_another_voter_behind() -> None:
@@ -75,22 +75,22 @@ def test_a_leaving_leader_leaves_another_voter_behind() -> None:
     assert plan([leaving, node("n2")], ["n1"], behind={"n2"}) is None
     assert plan([leaving, node("n2")], ["n1"]) == AddVoter("n2")
     assert plan([leaving, node("n2")], ["n1", "n2"]) == RemoveVoter("n1")
-    assert plan([leaving, *ready(3)[1:]], ["n1", "n2", "n3"]) is None
-    assert plan(ready(3)[1:], ["n1", "n2", "n3"]) == RemoveVoter("n1")
+    assert plan([leaving, *make_ready_nodes(3)[1:]], ["n1", "n2", "n3"]) is None
+    assert plan(make_ready_nodes(3)[1:], ["n1", "n2", "n3"]) == RemoveVoter("n1")
     assert plan([leaving], ["n1"]) is None
 
 
 @pytest.mark.parametrize("status", [NodeStatus.LEFT, NodeStatus.JOINING])
 def test_nodes_that_left_or_join_again_lose_their_vote(status: NodeStatus) -> None:
-    nodes = [*ready(2), node("n3", status)]
+    nodes = [*make_ready_nodes(2), node("n3", status)]
     assert plan(nodes, ["n1", "n2", "n3"]) == RemoveVoter("n3")
     assert plan(nodes, ["n1", "n2"]) == RemoveVoter("n2")
     assert plan(nodes, ["n1"]) is None
-    assert plan(ready(4), ["n1", "n2", "n9"]) == RemoveVoter("n9")
+    assert plan(make_ready_nodes(4), ["n1", "n2", "n9"]) == RemoveVoter("n9")
 
 
 def test_draining_nodes_are_not_chosen_and_those_in_maintenance_last() -> None:
-    nodes = [*ready(2), node("n3", draining=True), node("n4", maintenance=True), node("n5")]
+    nodes = [*make_ready_nodes(2), node("n3", draining=True), node("n4", maintenance=True), node("n5")]
     assert plan(nodes, ["n1", "n2"]) == AddVoter("n5")
 
 

@@ -1,4 +1,4 @@
-"""Which apps the leader checks for a better spread."""
+"""Tests which apps the leader checks for rebalancing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rebalancing moves one replica at a time to the node where it would be placed now, and comes to an end."""
+"""Tests that rebalancing moves one replica at a time to the currently best node, and terminates."""
 
 from __future__ import annotations
 
@@ -137,7 +137,7 @@ def test_a_new_node_gets_its_share_of_replicas() -> None:
     assert spread(feed) == [3, 3, 3]
 
 
-def test_replicas_that_clients_reach_at_their_nodes_stay() -> None:
+def test_replicas_that_clients_reach_by_node_address_are_not_moved() -> None:
     feed = cluster(2)
     feed.accepted(c.DeployApp(spec("web", 9, ports=[Port(80, 8080, mode="host")])))
     serve(feed)

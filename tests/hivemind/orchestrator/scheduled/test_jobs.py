@@ -1,4 +1,4 @@
-"""The reconcilers of jobs and runs, step by step. test_reconcilers.py tests that they are idempotent."""
+"""Tests the job and run reconcilers step by step. test_reconcilers.py tests that they are idempotent."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def feed_with(**more: Any) -> Feed:
     return feed
 
 
-def start(feed: Feed, node_id: str = "n1") -> list[str]:
+def start_waiting_attempts(feed: Feed, node_id: str = "n1") -> list[str]:
     waiting = sorted(feed.state.unplaced_task_ids)
     feed.accepted(c.PlaceTasks([c.Placement(task_id, node_id) for task_id in waiting]))
     feed.report(running(), *waiting)
@@ -71,7 +71,7 @@ def test_a_suspended_job_is_never_due() -> None:
 def test_the_oldest_succeeded_and_failed_runs_are_forgotten() -> None:
     feed = feed_with(backoff_limit=0, history=KeptRuns(succeeded=1, failed=1))
     for status in (DONE, BROKEN, DONE, BROKEN):
-        feed.report(status, *start(feed))
+        feed.report(status, *start_waiting_attempts(feed))
         feed.accepted(c.TriggerJob("backup"))
     first, second, *_, last = feed.state.list_runs("backup")
     assert jobs.plan_job_commands(feed.state, ["backup"], 5000.0) == [c.ForgetRuns([first.id, second.id])]
@@ -80,7 +80,7 @@ def test_the_oldest_succeeded_and_failed_runs_are_forgotten() -> None:
 
 def test_a_failed_attempt_is_retried_after_its_delay() -> None:
     feed = feed_with(retry_delay="1m")
-    feed.report(BROKEN, *start(feed))
+    feed.report(BROKEN, *start_waiting_attempts(feed))
     (run,) = feed.state.runs.values()
     assert plan_runs(feed, run.retry_at_s - 1) == []
     assert runs.compute_next_check_s(feed.state, "backup") == run.retry_at_s
@@ -90,7 +90,7 @@ def test_a_failed_attempt_is_retried_after_its_delay() -> None:
 def test_the_next_slots_start_when_attempts_end() -> None:
     feed = feed_with(completions=4, parallelism=2)
     (run,) = feed.state.runs.values()
-    first, _ = start(feed)
+    first, _ = start_waiting_attempts(feed)
     assert plan_runs(feed, 2000.0) == []
     feed.report(DONE, first)
     assert plan_runs(feed, 2000.0) == [c.AttemptRun(run.id, [3])]
@@ -106,7 +106,7 @@ def test_a_run_fails_after_its_timeout() -> None:
 
 def test_a_run_that_replaces_another_waits_only_for_its_containers() -> None:
     feed = feed_with(concurrency_policy="replace")
-    (old,) = start(feed)
+    (old,) = start_waiting_attempts(feed)
     for _ in range(2):
         feed.accepted(c.TriggerJob("backup"))
     *_, waiting, run = feed.state.list_runs("backup")
@@ -121,7 +121,7 @@ def test_a_run_that_replaces_another_waits_only_for_its_containers() -> None:
 
 def test_a_run_does_not_wait_for_containers_on_a_lost_node() -> None:
     feed = feed_with(concurrency_policy="replace")
-    start(feed)
+    start_waiting_attempts(feed)
     feed.accepted(c.TriggerJob("backup"))
     run = feed.state.list_runs("backup")[-1]
     node = feed.state.nodes["n1"]
@@ -133,7 +133,7 @@ def test_a_run_does_not_wait_for_containers_on_a_lost_node() -> None:
 def test_a_run_that_must_not_run_twice_waits_for_the_lost_node_of_the_replaced_run() -> None:
     """The new run once began although the old one may still have been running there."""
     feed = feed_with(concurrency_policy="replace", keep_lost=True)
-    (old,) = start(feed)
+    (old,) = start_waiting_attempts(feed)
     feed.accepted(c.TriggerJob("backup"))
     run = feed.state.list_runs("backup")[-1]
     node = feed.state.nodes["n1"]
@@ -148,7 +148,7 @@ def test_a_run_that_must_not_run_twice_waits_for_the_lost_node_of_the_replaced_r
 def test_the_wait_ends_when_the_node_is_removed_or_the_job_is_deleted() -> None:
     for give_up in (c.RemoveNode("n1", force=True), c.DeleteJob("backup")):
         feed = feed_with(concurrency_policy="replace", keep_lost=True)
-        start(feed)
+        start_waiting_attempts(feed)
         feed.accepted(c.TriggerJob("backup"))
         run = feed.state.list_runs("backup")[-1]
         node = feed.state.nodes["n1"]
@@ -160,7 +160,7 @@ def test_the_wait_ends_when_the_node_is_removed_or_the_job_is_deleted() -> None:
 
 def test_a_drain_stops_the_attempt_and_the_next_one_starts_after_its_end() -> None:
     feed = feed_with(retry_delay=0)
-    (task_id,) = start(feed)
+    (task_id,) = start_waiting_attempts(feed)
     (run,) = feed.state.runs.values()
     feed.accepted(c.SetMaintenance("n1", enable=True, drain=True))
     assert plan_runs(feed, 2000.0) == [c.RemoveTasks([task_id])]
@@ -173,7 +173,7 @@ def test_a_drain_stops_the_attempt_and_the_next_one_starts_after_its_end() -> No
 
 def test_a_run_that_must_not_start_twice_fails_when_a_drain_stops_it() -> None:
     feed = feed_with(backoff_limit=0)
-    (task_id,) = start(feed)
+    (task_id,) = start_waiting_attempts(feed)
     feed.accepted(c.SetMaintenance("n1", enable=True, drain=True), c.RemoveTasks([task_id]))
     feed.report(TaskStatus(state=TaskState.STOPPED), task_id)
     (run,) = feed.state.runs.values()
@@ -182,7 +182,7 @@ def test_a_run_that_must_not_start_twice_fails_when_a_drain_stops_it() -> None:
 
 def test_an_attempt_that_a_drain_stopped_and_whose_node_was_then_lost_does_not_count() -> None:
     feed = feed_with(retry_delay=0, backoff_limit=1)
-    (task_id,) = start(feed)
+    (task_id,) = start_waiting_attempts(feed)
     (run,) = feed.state.runs.values()
     feed.accepted(c.SetMaintenance("n1", enable=True, drain=True), c.RemoveTasks([task_id]))
     status = feed.state.nodes["n1"].status
@@ -194,7 +194,7 @@ def test_an_attempt_that_a_drain_stopped_and_whose_node_was_then_lost_does_not_c
 
 def test_running_attempts_of_a_lost_node_are_repeated_but_not_finished_ones() -> None:
     feed = feed_with(completions=2, parallelism=2, retry_delay=0)
-    first, second = start(feed)
+    first, second = start_waiting_attempts(feed)
     feed.report(DONE, first)
     (run,) = feed.state.runs.values()
     node = feed.state.nodes["n1"]
@@ -233,7 +233,7 @@ def test_a_job_that_waits_too_long_for_a_dependency_raises_an_alert_and_runs_whe
     feed.accepted(alert)
     assert jobs.compute_next_check_s(feed.state, feed.state.jobs["backup"], overdue_s) == float("inf")
     feed.accepted(c.DeployApp(spec("db", 1)))
-    start(feed)
+    start_waiting_attempts(feed)
     feed.accepted(*jobs.plan_job_commands(feed.state, ["backup"], overdue_s))
     assert ([run.scheduled_at_s for run in feed.state.list_runs("backup")], len(feed.state.alerts)) == ([3600.0], 0)
     # Only the start waits.

@@ -1,4 +1,4 @@
-"""The runs of pipelines: which node executes them, what ends them, and which reports count."""
+"""Tests pipeline runs: node selection, completion, and which reports are accepted."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ URL = "https://example.com/web"
 IMAGE = BuiltImage(name="web:main", digest="sha256:" + "1" * 64)
 
 
-def _feed(*names: str, nodes: int = 2, **tenant: Any) -> Feed:
+def _make_feed(*names: str, nodes: int = 2, **tenant: Any) -> Feed:
     """`tenant`: fields of the tenant ``red``, which has the namespace of the pipelines."""
     feed = Feed()
     if tenant:
@@ -46,18 +46,18 @@ def _feed(*names: str, nodes: int = 2, **tenant: Any) -> Feed:
     return feed
 
 
-def _trigger(feed: Feed, name: str = "web") -> str:
+def _trigger_run(feed: Feed, name: str = "web") -> str:
     outcome = feed.accepted(c.TriggerPipeline(name))
     assert isinstance(outcome, RunStarted)
     return outcome.run_id
 
 
-def _plan(feed: Feed, wall_s: float = 0.0) -> None:
+def _apply_plan(feed: Feed, wall_s: float = 0.0) -> None:
     commands, _ = pipelines.plan_pipeline_runs(feed.state, wall_s)
     feed.accepted(*commands)
 
 
-def _run(feed: Feed, run_id: str) -> PipelineRun:
+def _get_run(feed: Feed, run_id: str) -> PipelineRun:
     return feed.state.pipeline_runs[run_id]
 
 
@@ -68,75 +68,75 @@ def _get_rejection_message(feed: Feed, command: c.AnyCommand) -> str:
 
 
 def test_a_pipeline_has_one_run_at_a_time_and_pipelines_run_in_parallel() -> None:
-    feed = _feed("web", "api", "db")
-    first, second = _trigger(feed), _trigger(feed)
-    others = [_trigger(feed, name) for name in ("api", "db")]
-    _plan(feed)
-    assert _run(feed, second).status is PipelineRunStatus.PENDING
-    assert sorted(_run(feed, run_id).node_id for run_id in (first, *others)) == ["n1", "n1", "n2"]
+    feed = _make_feed("web", "api", "db")
+    first, second = _trigger_run(feed), _trigger_run(feed)
+    others = [_trigger_run(feed, name) for name in ("api", "db")]
+    _apply_plan(feed)
+    assert _get_run(feed, second).status is PipelineRunStatus.PENDING
+    assert sorted(_get_run(feed, run_id).node_id for run_id in (first, *others)) == ["n1", "n1", "n2"]
     feed.accepted(c.EndPipelineRun(run_id=first, attempt=1, reason="test: exit code 1\nlog"))
     assert [alert.message for alert in feed.state.alerts.values()] == ["run 1 of pipeline web: test: exit code 1"]
-    _plan(feed)
-    assert _run(feed, first).status is PipelineRunStatus.FAILED
-    assert _run(feed, second).status is PipelineRunStatus.RUNNING
+    _apply_plan(feed)
+    assert _get_run(feed, first).status is PipelineRunStatus.FAILED
+    assert _get_run(feed, second).status is PipelineRunStatus.RUNNING
     feed.accepted(c.EndPipelineRun(run_id=second, attempt=1))
     assert not feed.state.alerts
 
 
 def test_a_tenant_with_a_quota_of_cpu_runs_one_pipeline_at_a_time() -> None:
-    feed = _feed("web", "api", "db", nodes=3, resource_quotas=Quotas(cpu_limit=2))
-    first, second = _trigger(feed), _trigger(feed, "api")
-    _plan(feed)
-    assert [_run(feed, run_id).status for run_id in (first, second)] == [
+    feed = _make_feed("web", "api", "db", nodes=3, resource_quotas=Quotas(cpu_limit=2))
+    first, second = _trigger_run(feed), _trigger_run(feed, "api")
+    _apply_plan(feed)
+    assert [_get_run(feed, run_id).status for run_id in (first, second)] == [
         PipelineRunStatus.RUNNING,
         PipelineRunStatus.PENDING,
     ]
     feed.accepted(c.DeployPipelineRun(run_id=first, attempt=1, image=IMAGE))
-    _plan(feed)
-    assert _run(feed, second).status is PipelineRunStatus.RUNNING
+    _apply_plan(feed)
+    assert _get_run(feed, second).status is PipelineRunStatus.RUNNING
     feed.accepted(c.UpdateTenant("red", quotas={"cpu_limit": None}))
-    third = _trigger(feed, "db")
-    _plan(feed)
-    assert _run(feed, third).status is PipelineRunStatus.RUNNING
+    third = _trigger_run(feed, "db")
+    _apply_plan(feed)
+    assert _get_run(feed, third).status is PipelineRunStatus.RUNNING
 
 
 def test_pipelines_of_a_hard_tenant_need_its_own_nodes() -> None:
-    feed = _feed(isolation_level="hard")
+    feed = _make_feed(isolation_level="hard")
     assert "tenant 'red' run on its own nodes" in _get_rejection_message(feed, c.TriggerPipeline("web"))
     feed.accepted(c.PushToPipeline(name="web", delivery="", commit=Commit("abc")))
     ((pushed, run),) = feed.state.pipeline_runs.items()
-    _plan(feed, run.created_at_s + 600)
-    assert _run(feed, pushed).status is PipelineRunStatus.FAILED, "nodes of others are no hope"
+    _apply_plan(feed, run.created_at_s + 600)
+    assert _get_run(feed, pushed).status is PipelineRunStatus.FAILED, "nodes of others are no hope"
     feed.accepted(c.LabelNode("n2", {"hivemind.tenant": "red"}))
-    run = _trigger(feed)
-    _plan(feed)
-    assert _run(feed, run).node_id == "n2"
+    run = _trigger_run(feed)
+    _apply_plan(feed)
+    assert _get_run(feed, run).node_id == "n2"
 
 
 @pytest.mark.parametrize(("paths", "expected"), [([], "n2"), (["/root/.npm"], "n1")])
 def test_a_run_prefers_the_node_with_the_cache(paths: list[str], expected: str) -> None:
-    feed = _feed("web", "api")
+    feed = _make_feed("web", "api")
     spec = PipelineSpec(repository_url=URL, cache_config=PipelineCache(paths=paths))
     feed.accepted(c.UpdatePipeline(name="web", spec=spec))
-    first = _trigger(feed)
-    _plan(feed)
+    first = _trigger_run(feed)
+    _apply_plan(feed)
     feed.accepted(c.EndPipelineRun(run_id=first, attempt=1))
-    _trigger(feed, "api")
-    _plan(feed)
-    second = _trigger(feed)
-    _plan(feed)
-    assert (_run(feed, first).node_id, _run(feed, second).node_id) == ("n1", expected)
+    _trigger_run(feed, "api")
+    _apply_plan(feed)
+    second = _trigger_run(feed)
+    _apply_plan(feed)
+    assert (_get_run(feed, first).node_id, _get_run(feed, second).node_id) == ("n1", expected)
 
 
 def test_another_node_restarts_a_run_with_the_same_commit() -> None:
-    feed = _feed()
-    run_id, commit = _trigger(feed), Commit("abc", "Fix", "Ann")
-    _plan(feed)
-    lost = _run(feed, run_id).node_id
+    feed = _make_feed()
+    run_id, commit = _trigger_run(feed), Commit("abc", "Fix", "Ann")
+    _apply_plan(feed)
+    lost = _get_run(feed, run_id).node_id
     feed.accepted(c.AdvancePipelineRun(run_id=run_id, attempt=1, step="build", commit=commit))
     feed.accepted(c.SetNodeStatus(lost, NodeStatus.READY, NodeStatus.LOST))
-    _plan(feed)
-    run = _run(feed, run_id)
+    _apply_plan(feed)
+    run = _get_run(feed, run_id)
     assert run.node_id not in ("", lost)
     assert (run.attempt, run.step, run.commit) == (2, "clone", commit)
     assert "was given to node" in _get_rejection_message(
@@ -146,37 +146,37 @@ def test_another_node_restarts_a_run_with_the_same_commit() -> None:
 
 
 def test_a_run_ends_when_its_app_serves() -> None:
-    feed = _feed()
-    run_id = _trigger(feed)
-    _plan(feed)
+    feed = _make_feed()
+    run_id = _trigger_run(feed)
+    _apply_plan(feed)
     feed.accepted(c.DeployPipelineRun(run_id=run_id, attempt=1, image=IMAGE))
     (task,) = feed.tasks()
-    _plan(feed)
-    assert _run(feed, run_id).status is PipelineRunStatus.RUNNING
+    _apply_plan(feed)
+    assert _get_run(feed, run_id).status is PipelineRunStatus.RUNNING
     feed.accepted(c.PlaceTasks([c.Placement(task.id, "n1")]))
     feed.report(running(), task.id)
-    _plan(feed)
-    assert _run(feed, run_id).status is PipelineRunStatus.SUCCESS
+    _apply_plan(feed)
+    assert _get_run(feed, run_id).status is PipelineRunStatus.SUCCESS
 
 
 def test_a_run_fails_if_its_new_app_does_not_serve_in_time() -> None:
-    feed = _feed()
-    run_id = _trigger(feed)
-    _plan(feed)
+    feed = _make_feed()
+    run_id = _trigger_run(feed)
+    _apply_plan(feed)
     feed.accepted(c.DeployPipelineRun(run_id=run_id, attempt=1, image=IMAGE))
     commands, due_s = pipelines.plan_pipeline_runs(feed.state, 0.0)
     assert commands == []
-    _plan(feed, due_s)
-    assert _run(feed, run_id).message.startswith("deploy: 0 of 1 replicas of app 'web' serve")
+    _apply_plan(feed, due_s)
+    assert _get_run(feed, run_id).message.startswith("deploy: 0 of 1 replicas of app 'web' serve")
 
 
 def test_the_new_app_of_a_run_must_keep_running() -> None:
-    feed = _feed()
-    run_id = _trigger(feed)
-    _plan(feed)
+    feed = _make_feed()
+    run_id = _trigger_run(feed)
+    _apply_plan(feed)
     feed.accepted(c.DeployPipelineRun(run_id=run_id, attempt=1, image=IMAGE))
     (task,) = feed.tasks()
-    feed.accepted(c.PlaceTasks([c.Placement(task.id, _run(feed, run_id).node_id)]))
+    feed.accepted(c.PlaceTasks([c.Placement(task.id, _get_run(feed, run_id).node_id)]))
     feed.report(running(), task.id)
     since_s = feed.tasks()[0].serving_since_s
     assert pipelines.plan_pipeline_runs(feed.state, since_s + 3, 10.0) == ([], since_s + 10)
@@ -191,9 +191,9 @@ def test_the_new_app_of_a_run_must_keep_running() -> None:
 
 
 def test_a_canceled_run_deploys_nothing() -> None:
-    feed = _feed()
-    run_id = _trigger(feed)
-    _plan(feed)
+    feed = _make_feed()
+    run_id = _trigger_run(feed)
+    _apply_plan(feed)
     feed.accepted(c.CancelPipelineRun(run_id))
     assert "has ended" in _get_rejection_message(feed, c.DeployPipelineRun(run_id=run_id, attempt=1, image=IMAGE))
     assert "has ended" in _get_rejection_message(feed, c.CancelPipelineRun(run_id))
@@ -202,7 +202,7 @@ def test_a_canceled_run_deploys_nothing() -> None:
 
 
 def test_a_schedule_starts_one_run_that_ends_on_timeout() -> None:
-    feed = _feed()
+    feed = _make_feed()
     spec = PipelineSpec(
         repository_url=URL,
         trigger_config=PipelineTriggers(schedule="@hourly"),
@@ -219,45 +219,45 @@ def test_a_schedule_starts_one_run_that_ends_on_timeout() -> None:
     ((run_id, run),) = feed.state.pipeline_runs.items()
     assert run.reason == "schedule"
     assert schedules.plan(feed.state, due_s + 3 * 3600 + 1) == []
-    _plan(feed)
+    _apply_plan(feed)
     _, late_s = pipelines.plan_pipeline_runs(feed.state, 0.0)
-    assert late_s == _run(feed, run_id).steps[0].begun_at_s + 600
-    _plan(feed, late_s)
-    assert _run(feed, run_id).message == "clone: the run timed out after 10m"
-    _trigger(feed)
+    assert late_s == _get_run(feed, run_id).steps[0].begun_at_s + 600
+    _apply_plan(feed, late_s)
+    assert _get_run(feed, run_id).message == "clone: the run timed out after 10m"
+    _trigger_run(feed)
     assert len(feed.state.pipeline_runs) == 1, "older runs than the history has are forgotten"
 
 
 def test_a_push_waits_for_a_node() -> None:
-    feed = _feed(nodes=1)
+    feed = _make_feed(nodes=1)
     feed.accepted(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST))
     feed.accepted(c.PushToPipeline(name="web", delivery="", commit=Commit("abc")))
-    _plan(feed)
+    _apply_plan(feed)
     ((run_id, run),) = feed.state.pipeline_runs.items()
     assert run.status is PipelineRunStatus.PENDING
     _, due_s = pipelines.plan_pipeline_runs(feed.state, run.created_at_s)
-    _plan(feed, due_s)
-    assert _run(feed, run_id).message == "no node with a Docker engine is ready"
+    _apply_plan(feed, due_s)
+    assert _get_run(feed, run_id).message == "no node with a Docker engine is ready"
 
 
 def test_a_run_waits_ten_minutes_from_the_loss_of_the_last_node() -> None:
-    feed = _feed(nodes=1)
-    first = _trigger(feed)
-    _plan(feed)
+    feed = _make_feed(nodes=1)
+    first = _trigger_run(feed)
+    _apply_plan(feed)
     feed.accepted(c.PushToPipeline(name="web", delivery="", commit=Commit("abc")))
     waiting = max(feed.state.pipeline_runs.values(), key=lambda run: run.number)
     feed.fsm.index += 3600  # An hour later.
     feed.accepted(c.EndPipelineRun(run_id=first, attempt=1), c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST))
     lost_s = feed.state.nodes["n1"].status_since_s
     assert lost_s > waiting.created_at_s + 3600
-    _plan(feed, lost_s + 599)
-    assert _run(feed, waiting.id).status is PipelineRunStatus.PENDING
-    _plan(feed, lost_s + 600)
-    assert _run(feed, waiting.id).status is PipelineRunStatus.FAILED
+    _apply_plan(feed, lost_s + 599)
+    assert _get_run(feed, waiting.id).status is PipelineRunStatus.PENDING
+    _apply_plan(feed, lost_s + 600)
+    assert _get_run(feed, waiting.id).status is PipelineRunStatus.FAILED
 
 
 def test_a_push_waits_for_the_end_of_maintenance_and_the_user_is_told() -> None:
-    feed = _feed(nodes=1)
+    feed = _make_feed(nodes=1)
     feed.accepted(c.SetMaintenance("n1", True))
     expected = "no node with a Docker engine takes new containers: n1 is in maintenance"
     assert _get_rejection_message(feed, c.TriggerPipeline("web")) == expected
@@ -265,16 +265,16 @@ def test_a_push_waits_for_the_end_of_maintenance_and_the_user_is_told() -> None:
     ((run_id, run),) = feed.state.pipeline_runs.items()
     assert pipelines.plan_pipeline_runs(feed.state, run.created_at_s + 86400) == ([], float("inf"))
     feed.accepted(c.SetMaintenance("n1", False))
-    _plan(feed)
-    assert _run(feed, run_id).status is PipelineRunStatus.RUNNING
+    _apply_plan(feed)
+    assert _get_run(feed, run_id).status is PipelineRunStatus.RUNNING
 
 
 def test_a_push_replaces_only_waiting_pushes_to_the_branch() -> None:
-    feed = _feed()
-    chosen, old, tag = _trigger(feed), Commit("1" * 40), Commit("2" * 40, tag="v1")
+    feed = _make_feed()
+    chosen, old, tag = _trigger_run(feed), Commit("1" * 40), Commit("2" * 40, tag="v1")
     feed.accepted(*(c.PushToPipeline(name="web", delivery="", commit=each) for each in (old, tag)))
     feed.accepted(c.PushToPipeline(name="web", delivery="", commit=Commit("3" * 40)))
-    assert _run(feed, chosen).status is PipelineRunStatus.PENDING
+    assert _get_run(feed, chosen).status is PipelineRunStatus.PENDING
     ends = {run.commit: run.status for run in feed.state.pipeline_runs.values() if run.commit is not None}
     assert ends == {
         old: PipelineRunStatus.CANCELED,
@@ -285,9 +285,9 @@ def test_a_push_replaces_only_waiting_pushes_to_the_branch() -> None:
 
 def test_an_image_is_deployed_once() -> None:
     """The node proposes the deployment again if it gets no answer."""
-    feed = _feed()
-    run_id = _trigger(feed)
-    _plan(feed)
+    feed = _make_feed()
+    run_id = _trigger_run(feed)
+    _apply_plan(feed)
     command = c.DeployPipelineRun(run_id=run_id, attempt=1, image=IMAGE)
     feed.accepted(command, command)
     assert not feed.state.deployments
@@ -295,11 +295,11 @@ def test_an_image_is_deployed_once() -> None:
 
 
 def test_a_deployment_respects_the_quotas_of_the_tenant() -> None:
-    feed = _feed(resource_quotas=Quotas(max_containers=2))
+    feed = _make_feed(resource_quotas=Quotas(max_containers=2))
     spec = PipelineSpec(repository_url=URL, deployment_config=PipelineDeployment(replicas=3))
     feed.accepted(c.UpdatePipeline(name="web", spec=spec))
-    run_id = _trigger(feed)
-    _plan(feed)
+    run_id = _trigger_run(feed)
+    _apply_plan(feed)
     assert "containers: 0 of 2 in use, 3 more needed" in _get_rejection_message(
         feed, c.DeployPipelineRun(run_id=run_id, attempt=1, image=IMAGE)
     )
@@ -307,19 +307,19 @@ def test_a_deployment_respects_the_quotas_of_the_tenant() -> None:
 
 
 def test_a_run_that_has_begun_waits_longer_for_its_node() -> None:
-    feed = _feed(nodes=1)
-    run_id = _trigger(feed)
-    _plan(feed)
+    feed = _make_feed(nodes=1)
+    run_id = _trigger_run(feed)
+    _apply_plan(feed)
     feed.accepted(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST))
-    _plan(feed, _run(feed, run_id).created_at_s + 3600)
-    assert _run(feed, run_id).status is PipelineRunStatus.RUNNING
+    _apply_plan(feed, _get_run(feed, run_id).created_at_s + 3600)
+    assert _get_run(feed, run_id).status is PipelineRunStatus.RUNNING
     feed.accepted(c.SetNodeStatus("n1", NodeStatus.LOST, NodeStatus.READY))
-    _plan(feed, _run(feed, run_id).created_at_s + 3600)
-    assert _run(feed, run_id).status is PipelineRunStatus.RUNNING
+    _apply_plan(feed, _get_run(feed, run_id).created_at_s + 3600)
+    assert _get_run(feed, run_id).status is PipelineRunStatus.RUNNING
 
 
 def test_a_trigger_reports_why_no_run_can_begin() -> None:
-    feed = _feed(nodes=0)
+    feed = _make_feed(nodes=0)
     assert "this cluster has none" in _get_rejection_message(feed, c.TriggerPipeline("web"))
     (name,) = feed.add_nodes(1, engine="docker")
     feed.accepted(c.SetNodeStatus(name, NodeStatus.READY, NodeStatus.LOST))
@@ -390,23 +390,23 @@ def test_the_first_problem_of_a_pipeline_is_reported(changes: dict[str, Any], fi
 
 
 def test_the_deploy_of_a_stack_stays_with_its_node_and_restarts_if_that_is_lost() -> None:
-    feed = _feed()
+    feed = _make_feed()
     spec = PipelineSpec(repository_url=URL, stack_config=PipelineStack())
     feed.accepted(c.CreatePipeline(Pipeline(name="shop", namespace="shop", spec=spec, owner=Person(user_id=ADMIN.id))))
     name = next(row.name for row in feed.state.pipelines.values() if row.namespace == "shop")
-    run_id, later = _trigger(feed, name), _trigger(feed, name)
-    _plan(feed)
+    run_id, later = _trigger_run(feed, name), _trigger_run(feed, name)
+    _apply_plan(feed)
     feed.accepted(c.AdvancePipelineRun(run_id=run_id, attempt=1, step="deploy", commit=Commit(hash="a" * 40)))
     assert pipelines.plan_pipeline_runs(feed.state, 0.0)[0] == []
     feed.accepted(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST))
-    _plan(feed)
-    run = _run(feed, run_id)
+    _apply_plan(feed)
+    run = _get_run(feed, run_id)
     assert (run.node_id, run.attempt, run.step, run.commit) == ("n2", 2, "clone", Commit(hash="a" * 40))
-    assert _run(feed, later).status is PipelineRunStatus.PENDING
+    assert _get_run(feed, later).status is PipelineRunStatus.PENDING
 
 
 def test_a_step_back_of_the_clock_repeats_no_scheduled_run() -> None:
-    feed, schedules = _feed(), PipelineSchedulePlanner()
+    feed, schedules = _make_feed(), PipelineSchedulePlanner()
     spec = PipelineSpec(repository_url=URL, trigger_config=PipelineTriggers(schedule="@daily"))
     feed.accepted(c.UpdatePipeline(name="web", spec=spec))
     feed(*schedules.plan(feed.state, 86_400.0), time_s=86_401.0)

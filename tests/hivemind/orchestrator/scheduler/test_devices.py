@@ -1,4 +1,4 @@
-"""GPUs and CDI devices as a resource of nodes."""
+"""Tests scheduling GPUs and CDI devices as node resources."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from consensus.model.side_container import SideContainer
 from consensus.model.volume import Volume
 from hivemind.orchestrator.placing import placement
 from tests.consensus.making import spec
-from tests.hivemind.orchestrator.test_node_ports import cluster, messages, rounds
+from tests.hivemind.orchestrator.test_node_ports import cluster, list_placement_messages, run_reconcile_rounds
 from tests.hivemind.orchestrator.test_reconcilers import SILENCE
 
 GPU = "nvidia.com/gpu="
@@ -87,9 +87,9 @@ def test_pending_replicas_say_what_they_lack():
     feed = with_gpus(1, 0)
     deploy(feed, "web", 2, gpus=1)
     lacking = "1 node without a GPU (`hivemind help gpus`), 1 where other replicas have the devices (need a GPU)"
-    assert messages(feed) == {f"no node fits: {lacking}"}
+    assert list_placement_messages(feed) == {f"no node fits: {lacking}"}
     deploy(feed, "other", gpus="all", gpu_vendor="amd.com")
-    assert "no node fits: 2 nodes without a GPU of amd.com (`hivemind help gpus`)" in messages(feed)
+    assert "no node fits: 2 nodes without a GPU of amd.com (`hivemind help gpus`)" in list_placement_messages(feed)
 
 
 def test_a_decision_for_an_older_state_gives_no_gpu_twice():
@@ -112,9 +112,9 @@ def test_an_update_needs_no_spare_gpu(has_volume):
     feed.accepted(c.CreateVolume(Volume(name="data", created_at_s=0.0)))
     app = spec("web", 1, gpus=1, volumes=[VolumeMount(name="data", mount_path="/data")] * has_volume)
     feed.accepted(c.DeployApp(app))
-    rounds(feed, "web", 5)
+    run_reconcile_rounds(feed, "web", 5)
     feed.accepted(c.CreateDeployment("web", Change(spec=replace(app, env={"NEW": "1"})), execute=True))
-    rounds(feed, "web")
+    run_reconcile_rounds(feed, "web")
     (task,) = feed.tasks("web")
     assert task.serving
     assert feed.state.resolve_task_spec(task).env == {"NEW": "1"}

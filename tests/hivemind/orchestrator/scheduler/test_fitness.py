@@ -1,4 +1,4 @@
-"""Nodes that an app cannot use because of their architecture or an occupied host port."""
+"""Tests that the scheduler avoids nodes with the wrong architecture or an occupied host port."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def cluster(*architectures: str) -> Feed:
     return feed
 
 
-def plan(feed: Feed) -> None:
+def reconcile_until_stable(feed: Feed) -> None:
     """Plan until nothing is left to do."""
     for _ in range(20):
         state = feed.state
@@ -77,14 +77,14 @@ def test_the_architectures_from_the_registry_are_used_before_any_node_tries_the_
 ) -> None:
     feed = cluster("x86_64", "x86_64", "aarch64")
     feed.accepted(c.DeployApp(spec("web", 2, image_architectures=architectures)))
-    plan(feed)
+    reconcile_until_stable(feed)
     assert list_task_nodes(feed) == nodes
 
 
 def test_an_image_for_other_architectures_waits_with_a_message() -> None:
     feed = cluster("x86_64", "aarch64")
     feed.accepted(c.DeployApp(spec("web", 1, image_architectures=["ppc64le", "s390x"])))
-    plan(feed)
+    reconcile_until_stable(feed)
     (task,) = list_wanted_tasks(feed)
     words = "no node fits: 2 nodes of another architecture than the image's (ppc64le, s390x)"
     assert (task.node_id, task.placement_message) == (None, words)
@@ -95,15 +95,15 @@ def test_an_image_for_other_architectures_waits_with_a_message() -> None:
 def test_an_image_that_one_node_cannot_run_moves_to_others() -> None:
     feed = cluster("x86_64", "x86_64", "aarch64")
     feed.accepted(c.DeployApp(spec("web", 3)))
-    plan(feed)
+    reconcile_until_stable(feed)
     here = [task.id for task in feed.tasks() if task.node_id in ("n1", "n2")]
     feed.report(ARM, here[0])
-    plan(feed)
+    reconcile_until_stable(feed)
     report_removed(feed)
-    plan(feed)
+    reconcile_until_stable(feed)
     assert list_task_nodes(feed) == ["n3", "n3", "n3"]
     feed.accepted(c.SetMaintenance("n3", enable=True, drain=False), c.ScaleApp("web", 4))
-    plan(feed)
+    reconcile_until_stable(feed)
     (pending,) = [task for task in list_wanted_tasks(feed) if task.node_id is None]
     assert pending.placement_message == (
         "no node fits: 2 nodes of another architecture than the image's (arm64), 1 in maintenance"
@@ -113,21 +113,21 @@ def test_an_image_that_one_node_cannot_run_moves_to_others() -> None:
 def test_a_restart_forgets_the_architecture_of_an_image() -> None:
     feed = cluster("x86_64")
     feed.accepted(c.DeployApp(spec("web", 1)))
-    plan(feed)
+    reconcile_until_stable(feed)
     feed.report(ARM, feed.tasks()[0].id)
-    plan(feed)
+    reconcile_until_stable(feed)
     report_removed(feed)
-    plan(feed)
+    reconcile_until_stable(feed)
     assert list_task_nodes(feed) == [None]
     feed.accepted(c.RestartApp("web"))
-    plan(feed)
+    reconcile_until_stable(feed)
     assert list_task_nodes(feed) == ["n1"]
 
 
 def test_the_architecture_of_an_old_revision_does_not_apply_to_a_new_one() -> None:
     feed = cluster("x86_64", "aarch64")
     feed.accepted(c.DeployApp(spec("web", 2)))
-    plan(feed)
+    reconcile_until_stable(feed)
     feed.report(ARM, next(task.id for task in feed.tasks() if task.node_id == "n1"))
     app = feed.state.apps["web"]
     assert app.architectures == {app.revision: "arm64"}
@@ -136,13 +136,13 @@ def test_the_architecture_of_an_old_revision_does_not_apply_to_a_new_one() -> No
 def _rolled_out(feed: Feed, strategy: Strategy) -> Deployment:
     """One replica runs. The node of the new one finds that its image is for ARM, long before any deadline."""
     feed.accepted(c.DeployApp(spec("web", 1)))
-    plan(feed)
+    reconcile_until_stable(feed)
     feed.report(running(), feed.tasks()[0].id)
     outcome = feed.accepted(c.CreateDeployment("web", Change(image="new"), strategy, execute=True))
     assert isinstance(outcome, Recorded)
     for _ in range(10):
         feed.accepted(*deployment_transitions.plan_transitions(feed.state, 1000.0 + feed.fsm.index))
-        plan(feed)
+        reconcile_until_stable(feed)
         for task in feed.tasks():
             if task.wanted and feed.state.resolve_task_spec(task).image == "new" and task.node_id is not None:
                 feed.report(ARM, task.id)
@@ -214,7 +214,7 @@ def test_only_enabled_emulators_are_found(tmp_path: Path) -> None:
 # -- host ports
 
 
-def published(replicas: int) -> c.DeployApp:
+def make_deploy_with_host_port(replicas: int) -> c.DeployApp:
     return c.DeployApp(spec("web", replicas, ports=[Port(container_port=80, host_port=8080)]))
 
 
@@ -225,34 +225,34 @@ def report_port_in_use(feed: Feed, *node_ids: str) -> None:
 
 def test_replicas_avoid_a_node_whose_port_another_program_occupies() -> None:
     feed = cluster("x86_64", "x86_64", "x86_64")
-    feed.accepted(published(3))
-    plan(feed)
+    feed.accepted(make_deploy_with_host_port(3))
+    reconcile_until_stable(feed)
     feed.report(running(), *(task.id for task in feed.tasks()))
     report_port_in_use(feed, "n2")
-    plan(feed)
+    reconcile_until_stable(feed)
     new = [task.id for task in list_wanted_tasks(feed) if not task.serving]
     assert len(new) == 1
     assert len(list_wanted_tasks(feed)) == 4, "its successor starts first"
     feed.report(running(), *new)
-    plan(feed)
+    reconcile_until_stable(feed)
     report_removed(feed)
     assert list_task_nodes(feed) in (["n1", "n1", "n3"], ["n1", "n3", "n3"])
 
 
 def test_replicas_stay_with_a_message_if_the_port_is_occupied_on_all_nodes() -> None:
     feed = cluster("x86_64", "x86_64")
-    feed.accepted(published(1))
-    plan(feed)
+    feed.accepted(make_deploy_with_host_port(1))
+    reconcile_until_stable(feed)
     feed.report(running(), feed.tasks()[0].id)
     report_port_in_use(feed, "n1", "n2")
-    plan(feed)
+    reconcile_until_stable(feed)
     pending = [task for task in list_wanted_tasks(feed) if task.node_id is None]
     assert len(list_wanted_tasks(feed)) == 2
     assert [task.placement_message for task in pending] == [
         "no node fits: 2 nodes where another program has host port 8080/tcp"
     ]
     feed.accepted(c.ReportPorts("n1", boot_id="n1-1", taken=()))
-    plan(feed)
+    reconcile_until_stable(feed)
     assert list_task_nodes(feed) == ["n1"]
 
 
@@ -260,7 +260,7 @@ def test_an_app_with_another_port_is_not_affected() -> None:
     feed = cluster("x86_64")
     report_port_in_use(feed, "n1")
     feed.accepted(c.DeployApp(spec("web", 1, ports=[Port(container_port=80, host_port=8081)])))
-    plan(feed)
+    reconcile_until_stable(feed)
     assert list_task_nodes(feed) == ["n1"]
 
 

@@ -1,4 +1,4 @@
-"""Placement, compared with a simple scheduler that checks every node for every task."""
+"""Tests task placement against a reference scheduler that checks every node for every task."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ from tests.consensus.making import facts
 GIB = 1 << 30
 
 
-def node(
+def make_node(
     name: str, *, cpu: float = 4.0, memory_gib: float = 8.0, labels: dict[str, str] | None = None, **more: Any
 ) -> Node:
     about = {"status": NodeStatus.READY, "status_since_s": 0.0, "joined_at_s": 0.0, **more}
     return Node(id=name, facts=facts(1, cpu=cpu, memory_gib=memory_gib), labels=labels or {}, **about)
 
 
-class Reference:
+class ReferenceScheduler:
     """The rules without optimization: every node is checked for every task."""
 
     def __init__(self, snapshot: SchedulerSnapshot) -> None:
@@ -124,7 +124,7 @@ class Reference:
 
 def check(snapshot: SchedulerSnapshot, tasks: list[PendingTask]) -> list[Placement]:
     """Assert that each decision chose a best node at its turn."""
-    decisions, reference = place_tasks(snapshot, tasks), Reference(snapshot)
+    decisions, reference = place_tasks(snapshot, tasks), ReferenceScheduler(snapshot)
     assert [d.task_id for d in decisions] == [t.task_id for t in tasks]
     for task, decision in zip(tasks, decisions, strict=True):
         reference.follow(task, decision.node_id)
@@ -137,7 +137,7 @@ def check(snapshot: SchedulerSnapshot, tasks: list[PendingTask]) -> list[Placeme
 
 
 nodes = st.builds(
-    node,
+    make_node,
     st.just("?"),
     cpu=st.sampled_from([0.0, 1.0, 4.0, 7.5]),
     memory_gib=st.sampled_from([0.0, 1.0, 4.0, 9.0]),
@@ -223,7 +223,7 @@ def test_decisions_equal_those_of_the_simple_scheduler_for_many_more_problems(
 def test_large_batches_are_placed_as_by_the_simple_scheduler(seed: int) -> None:
     """Large enough for apps with their own queues, which change the load of each other's nodes."""
     rng = random.Random(seed)
-    there = tuple(node(f"n{i:02}", cpu=rng.choice([2.0, 4.0, 8.0]), memory_gib=8) for i in range(12))
+    there = tuple(make_node(f"n{i:02}", cpu=rng.choice([2.0, 4.0, 8.0]), memory_gib=8) for i in range(12))
     groups = [
         TaskRequirements(cpu=rng.choice([0.1, 0.2, 0.5]), memory_bytes=rng.choice([0, GIB // 4])) for _ in range(3)
     ]
@@ -236,16 +236,16 @@ def tasks_of(count: int, demand: TaskRequirements | None = None, app: str = "web
     return [PendingTask(f"{app}{i}", app, demand or TaskRequirements()) for i in range(count)]
 
 
-def message(snapshot_nodes: list[Node], demand: TaskRequirements, **more: Any) -> str:
+def get_pending_message(snapshot_nodes: list[Node], demand: TaskRequirements, **more: Any) -> str:
     (decision,) = place_tasks(SchedulerSnapshot(nodes=tuple(snapshot_nodes), **more), tasks_of(1, demand))
     assert decision.node_id is None
     return decision.message
 
 
 def test_the_message_gives_the_most_frequent_reason_first() -> None:
-    small = [node("n1", memory_gib=2), node("n2", memory_gib=1), node("n3", maintenance=True)]
+    small = [make_node("n1", memory_gib=2), make_node("n2", memory_gib=1), make_node("n3", maintenance=True)]
     assert (
-        message(small, TaskRequirements(memory_bytes=4 * GIB))
+        get_pending_message(small, TaskRequirements(memory_bytes=4 * GIB))
         == "no node fits: 2 nodes lack memory (need 4 GiB), 1 in maintenance"
     )
 
@@ -254,35 +254,39 @@ def test_the_message_gives_the_most_frequent_reason_first() -> None:
     ("nodes_there", "demand", "expected"),
     [
         ([], TaskRequirements(), "no node fits: there is none"),
-        ([node("n1", status=NodeStatus.LEFT)], TaskRequirements(), "no node fits: there is none"),
-        ([node("n1", status=NodeStatus.LOST)], TaskRequirements(), "no node fits: 1 node not ready"),
-        ([node("n1", maintenance=True, draining=True)], TaskRequirements(), "no node fits: 1 node draining"),
-        ([node("n1", taints=[Taint("gpu")])], TaskRequirements(), "no node fits: 1 node tainted"),
-        ([node("n1")], TaskRequirements(node_affinity="zone=a"), "no node fits: 1 node not matching 'zone=a'"),
-        ([node("n1"), node("n2")], TaskRequirements(cpu=8), "no node fits: 2 nodes lack cpu (need 8 cores)"),
-        ([node("n1")], TaskRequirements(node_affinity="zone"), "no node fits: 1 node not matching: expected key=value"),
+        ([make_node("n1", status=NodeStatus.LEFT)], TaskRequirements(), "no node fits: there is none"),
+        ([make_node("n1", status=NodeStatus.LOST)], TaskRequirements(), "no node fits: 1 node not ready"),
+        ([make_node("n1", maintenance=True, draining=True)], TaskRequirements(), "no node fits: 1 node draining"),
+        ([make_node("n1", taints=[Taint("gpu")])], TaskRequirements(), "no node fits: 1 node tainted"),
+        ([make_node("n1")], TaskRequirements(node_affinity="zone=a"), "no node fits: 1 node not matching 'zone=a'"),
+        ([make_node("n1"), make_node("n2")], TaskRequirements(cpu=8), "no node fits: 2 nodes lack cpu (need 8 cores)"),
+        (
+            [make_node("n1")],
+            TaskRequirements(node_affinity="zone"),
+            "no node fits: 1 node not matching: expected key=value",
+        ),
     ],
 )
 def test_each_filter_explains_itself(nodes_there: list[Node], demand: TaskRequirements, expected: str) -> None:
-    assert message(nodes_there, demand).startswith(expected)
+    assert get_pending_message(nodes_there, demand).startswith(expected)
 
 
 def test_a_local_volume_keeps_its_tasks_together() -> None:
     shared = TaskRequirements(volumes=frozenset(("data",)))
-    decisions = place_tasks(SchedulerSnapshot(nodes=(node("n1"), node("n2"))), tasks_of(3, shared))
+    decisions = place_tasks(SchedulerSnapshot(nodes=(make_node("n1"), make_node("n2"))), tasks_of(3, shared))
     assert {d.node_id for d in decisions} == {"n1"}
     pinned = {"data": frozenset(("n2",))}
-    assert place_tasks(SchedulerSnapshot(nodes=(node("n1"), node("n2")), pinned=pinned), tasks_of(1, shared)) == [
-        Placement("web0", "n2")
-    ]
-    away = message([node("n1"), node("n2", draining=True)], shared, pinned=pinned)
+    assert place_tasks(
+        SchedulerSnapshot(nodes=(make_node("n1"), make_node("n2")), pinned=pinned), tasks_of(1, shared)
+    ) == [Placement("web0", "n2")]
+    away = get_pending_message([make_node("n1"), make_node("n2", draining=True)], shared, pinned=pinned)
     assert away == "no node fits: 1 node draining, 1 without the data of volume data on n2"
 
 
 def test_the_overcommit_ratio_limits_requests() -> None:
     over = SchedulerSettings(cpu_overcommit_ratio=1.5)
     decisions = place_tasks(
-        SchedulerSnapshot(nodes=(node("n1", cpu=2),), settings=over), tasks_of(4, TaskRequirements(cpu=1.0))
+        SchedulerSnapshot(nodes=(make_node("n1", cpu=2),), settings=over), tasks_of(4, TaskRequirements(cpu=1.0))
     )
     assert [d.node_id for d in decisions] == ["n1", "n1", "n1", None]
 
@@ -290,7 +294,7 @@ def test_the_overcommit_ratio_limits_requests() -> None:
 def place_single_replicas(strategy: str, count: int = 6) -> list[str | None]:
     """The nodes of apps with one replica, placed one after another on three equal nodes."""
     tasks = [PendingTask(f"t{i}", f"app{i}", TaskRequirements(cpu=0.5)) for i in range(count)]
-    there = tuple(node(f"n{i}", cpu=2) for i in range(3))
+    there = tuple(make_node(f"n{i}", cpu=2) for i in range(3))
     chosen = SchedulerSettings(strategy=strategy, random_seed=1)  # type: ignore[arg-type]
     return [d.node_id for d in place_tasks(SchedulerSnapshot(nodes=there, settings=chosen), tasks)]
 
@@ -307,13 +311,13 @@ def test_each_strategy_fills_nodes_in_its_own_order() -> None:
 
 def test_best_fit_prefers_nodes_with_tasks() -> None:
     reserved = {"n1": ReservedResources(1000, 0, 1, 1000)}
-    there = tuple(node(f"n{i}", cpu=2) for i in range(3))
+    there = tuple(make_node(f"n{i}", cpu=2) for i in range(3))
     snapshot = SchedulerSnapshot(nodes=there, reserved=reserved, settings=SchedulerSettings(strategy="BestFit"))
     assert [d.node_id for d in place_tasks(snapshot, [PendingTask("t", "a", TaskRequirements(cpu=0.5))])] == ["n1"]
 
 
 def test_a_busy_node_comes_after_an_idle_one_and_affinity_attracts() -> None:
-    there = (node("n1"), node("n2"), node("n3"))
+    there = (make_node("n1"), make_node("n2"), make_node("n3"))
     (first,) = place_tasks(SchedulerSnapshot(nodes=there, busy={"n1": 0.9, "n2": 0.5}), tasks_of(1))
     assert first.node_id == "n3"
     near = AffinityMatch(met={"n1": 1.0}, nearness={"n1": 1.0, "n2": 0.9})
@@ -333,18 +337,18 @@ def test_a_busy_node_comes_after_an_idle_one_and_affinity_attracts() -> None:
 
 
 def test_nodes_smaller_than_a_limit_do_not_fit() -> None:
-    small = [node("n1", cpu=2), node("n2", cpu=4)]
+    small = [make_node("n1", cpu=2), make_node("n2", cpu=4)]
     assert [
         d.node_id
         for d in place_tasks(SchedulerSnapshot(nodes=tuple(small)), tasks_of(1, TaskRequirements(cpu_limit=3)))
     ] == ["n2"]
-    text = message(small, TaskRequirements(cpu_limit=8, memory_limit_bytes=GIB))
+    text = get_pending_message(small, TaskRequirements(cpu_limit=8, memory_limit_bytes=GIB))
     assert text == "no node fits: 2 nodes smaller than the limit of 8 cores and 1 GiB"
 
 
 def test_replicas_share_a_node_before_one_with_a_prefer_no_schedule_taint_is_used() -> None:
     """Apps with few tasks once skipped nodes that had a replica, and used tainted ones."""
-    shunned = node("n4", taints=[Taint("a", "b", "PreferNoSchedule")])
-    snapshot = SchedulerSnapshot(nodes=(*(node(name, cpu=0.0) for name in ("n1", "n2")), node("n3"), shunned))
+    shunned = make_node("n4", taints=[Taint("a", "b", "PreferNoSchedule")])
+    snapshot = SchedulerSnapshot(nodes=(*(make_node(name, cpu=0.0) for name in ("n1", "n2")), make_node("n3"), shunned))
     decisions = check(snapshot, [PendingTask(f"t{i}", "a", TaskRequirements(cpu_limit=1.0)) for i in range(2)])
     assert [decision.node_id for decision in decisions] == ["n3", "n3"]

@@ -1,4 +1,4 @@
-"""How well nodes match a service affinity, by replicas and by network coordinates."""
+"""Tests service affinity scores, by replica location and by network coordinates."""
 
 from __future__ import annotations
 

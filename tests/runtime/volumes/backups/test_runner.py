@@ -17,7 +17,7 @@ from consensus.replica.state_machine import StateMachine
 from runtime.stores.store import StoredBackup, StoreError
 from runtime.volumes.backups.runner import SLOT_WAIT_S, BackupRunner
 from runtime.volumes.backups.volume_backups import FinishedBackup
-from tests.consensus.apply.test_volume_backup import feed_with, spec
+from tests.consensus.apply.test_volume_backup import feed_with, make_backup_spec
 from tests.support.contained import record_failures
 
 
@@ -64,7 +64,7 @@ class FlakyProposer:
 
 @pytest.fixture
 async def world(nursery: trio.Nursery) -> Any:
-    feed = feed_with(spec(), spec("elsewhere", volume="data"))
+    feed = feed_with(make_backup_spec(), make_backup_spec("elsewhere", volume="data"))
     played, proposer = FakeBackups(), FlakyProposer(feed.fsm)
 
     async def caught_up() -> None:
@@ -89,7 +89,7 @@ async def test_a_node_runs_its_backups_once_and_reports_until_accepted(world: An
     feed, played, proposer, _ = world
     await proposer.propose(c.TriggerBackup("nightly"))
     await settled()
-    await proposer.propose(c.CreateBackupSchedule(spec("third")))
+    await proposer.propose(c.CreateBackupSchedule(make_backup_spec("third")))
     await settled()
     assert played.begun == [("nightly", 1)]
     proposer.failures = 3
@@ -127,7 +127,7 @@ async def test_a_backup_that_the_cluster_gave_up_is_cancelled(world: Any, given_
 
 async def test_a_backup_fails_after_its_timeout(world: Any, autojump_clock: Any) -> None:
     feed, played, proposer, _ = world
-    await proposer.propose(c.UpdateBackupSchedule(spec(timeout="10m")))
+    await proposer.propose(c.UpdateBackupSchedule(make_backup_spec(timeout="10m")))
     await proposer.propose(c.TriggerBackup("nightly"))
     await trio.sleep(601)
     assert feed.state.backup_schedules["nightly"].last.error == "not finished within 10m"
@@ -146,7 +146,7 @@ async def test_a_restarted_daemon_starts_its_backups_again(world: Any, nursery: 
 async def add_schedules(proposer: FlakyProposer, names: str, **options: Any) -> None:
     for name in names:
         await proposer.propose(c.CreateVolume(Volume(name=name, created_at_s=1.0, node_id="n1")))
-        await proposer.propose(c.CreateBackupSchedule(spec(name, volume=name, **options)))
+        await proposer.propose(c.CreateBackupSchedule(make_backup_spec(name, volume=name, **options)))
 
 
 async def test_runs_are_serialized_and_a_hanging_one_does_not_block_all(world: Any, autojump_clock: Any) -> None:
@@ -169,7 +169,7 @@ async def test_a_run_that_gets_no_slot_reports_it(world: Any, autojump_clock: An
     feed, played, proposer, _ = world
     await add_schedules(proposer, "a")
     await add_schedules(proposer, "bc", timeout="1m")
-    await proposer.propose(c.UpdateBackupSchedule(spec("b", volume="b", timeout="2m")))
+    await proposer.propose(c.UpdateBackupSchedule(make_backup_spec("b", volume="b", timeout="2m")))
     for name, pause_s in zip("abc", (1, 50, 100), strict=True):
         await proposer.propose(c.TriggerBackup(name))
         await trio.sleep(pause_s)
