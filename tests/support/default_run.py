@@ -39,7 +39,7 @@ API_SECTIONS = {
 TOPICS = {
     "stored data": ("consensus/test_released_log.py", "stored/test_volume_backups.py"),
     "compose": ("api/formats/compose/test_loading.py", "api/test_routes_stacks.py"),
-    "the CLI": ("hivemind/cli/test_cli.py", "hivemind/cli/test_first_week.py"),
+    "the CLI": ("hivemind/cli/test_cli.py", "hivemind/cli/test_new_user_input.py"),
     "three real daemons": ("hivemind/test_three_daemons.py",),
     "the budget": ("tidy/test_budget.py",),
 }
