@@ -24,7 +24,7 @@ _MAX_COMMAND_CHARS = 4000
 _MAX_PACKAGES = 100
 _MAX_SECRETS = 40
 _MAX_DISCARD_PATHS = 200
-_PATH = re.compile(r"(?!.*/\.\.?(/|$))/.{0,299}")
+_PATH = re.compile(r"(?!.*/\.\.?(/|\Z))/.{0,299}")
 _PACKAGE = re.compile(r"[a-z0-9][a-z0-9+.-]{0,98}[a-z0-9+]")
 _FOLDER = re.compile(r"[\w@.][\w@.+/-]{0,199}", re.ASCII)
 

@@ -17,7 +17,7 @@ PUBLIC_PREFIXES = ("VITE_", "NEXT_PUBLIC_", "REACT_APP_", "PUBLIC_", "NUXT_PUBLI
 
 def is_php_site(compose: str) -> bool:
     """Return whether a compose file was generated for PHP. Its first line has the summary of the recipe."""
-    return re.match(rf"{re.escape(GENERATED_MARKER)}: (\w+ on )?PHP \d", compose) is not None
+    return re.match(rf"{re.escape(GENERATED_MARKER)}: (\w+ on )?PHP [0-9]", compose) is not None
 
 
 def format_build_settings_line(settings: StackBuild) -> str:
