@@ -17,7 +17,7 @@ def list_blocks(page: Path, heading: str) -> Iterator[tuple[str, str, str]]:
         if before.type == "heading_open":
             section = token.content
         elif token.type == "inline":
-            path = next(iter(re.findall(r"`(\w+/[\w/]+\.py)`", token.content)), "")
+            path = next(iter(re.findall(r"`(\w+/[\w/]+\.\w+)`", token.content)), "")
         elif token.type == "fence" and section == heading:
             yield token.info, token.content, path
 
