@@ -1,4 +1,4 @@
-"""Authentication and permissions. The matrix covers the whole route table, and so every new route."""
+"""Tests authentication and permissions. The matrix covers the whole route table, and so every new route."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ LEVEL = {"vera": Access.VIEW, "olga": Access.OPERATE, "admin": Access.ADMIN}
 SCOPED = OwnRole(name="scoped", permissions=[Permission("*", "*", "namespace/ours")], created_at_s=0.0)
 
 
-def concrete(route: Route) -> str:
+def make_concrete_path(route: Route) -> str:
     return route.path.replace("{", "").replace("}", "")
 
 
@@ -38,7 +38,10 @@ async def test_each_route_enforces_its_access_level_for_each_role(world: Any, ma
         # HEAD gets the same status as GET without starting a stream.
         method = "HEAD" if route.method == "GET" else route.method
         answer = await world.app.test_client().open(
-            "/api" + concrete(route), method=method, headers=headers, **({} if body is None else {"json": body})
+            "/api" + make_concrete_path(route),
+            method=method,
+            headers=headers,
+            **({} if body is None else {"json": body}),
         )
         assert answer.headers["X-Hivemind-Leader"] == world.cluster.leader_id
         assert answer.headers["X-Hivemind-Index"].isdecimal()
@@ -71,7 +74,7 @@ def test_a_route_without_an_access_level_is_refused() -> None:
         check([replace(route, access=Access.PUBLIC)])
 
 
-def basic(name: str, password: str) -> dict[str, str]:
+def make_basic_auth_header(name: str, password: str) -> dict[str, str]:
     return {"Authorization": "Basic " + base64.b64encode(f"{name}:{password}".encode()).decode()}
 
 
@@ -80,26 +83,30 @@ async def test_a_node_without_leader_contact_returns_503_for_unknown_credentials
     world.cluster.last_leader_contact_s = None
     good = await world.login("vera")
     assert (await make_client(world, good).send("GET", "/apps"))[0] == 200
-    for headers in (basic("vera", "wrong"), basic("nobody", "x"), {"Authorization": "Bearer nonsense"}):
+    for headers in (
+        make_basic_auth_header("vera", "wrong"),
+        make_basic_auth_header("nobody", "x"),
+        {"Authorization": "Bearer nonsense"},
+    ):
         assert (await make_client(world, headers).send("GET", "/apps"))[0] == 503
     assert (await make_client(world, {}).send("GET", "/apps"))[0] == 401
 
 
-async def test_an_empty_replica_knows_no_credentials(make_client: Any) -> None:
+async def test_an_empty_replica_accepts_no_credentials(make_client: Any) -> None:
     """That of a daemon that hears from a leader again, but has not yet got the log."""
-    assert (await make_client(World(), basic("vera", "vera-password")).send("GET", "/apps"))[0] == 503
+    assert (await make_client(World(), make_basic_auth_header("vera", "vera-password")).send("GET", "/apps"))[0] == 503
 
 
 async def test_basic_auth_costs_one_slow_hash_until_the_password_changes(world: Any, make_client: Any) -> None:
-    client = make_client(world, basic("vera", "vera-password"))
+    client = make_client(world, make_basic_auth_header("vera", "vera-password"))
     for _ in range(5):
         await client.get("/apps")
     assert world.hasher.verified == 1
     await world.propose(commands.UpdateUser(user_id="vera", password_hash="plain:other"))
     assert (await client.send("GET", "/apps"))[0] == 401
     world.clock.now_s += 61
-    assert (await make_client(world, basic("vera", "wrong")).send("GET", "/apps"))[0] == 401
-    assert (await make_client(world, basic("nobody", "wrong")).send("GET", "/apps"))[0] == 401
+    assert (await make_client(world, make_basic_auth_header("vera", "wrong")).send("GET", "/apps"))[0] == 401
+    assert (await make_client(world, make_basic_auth_header("nobody", "wrong")).send("GET", "/apps"))[0] == 401
     assert world.hasher.verified == 4
 
 
@@ -190,7 +197,7 @@ async def test_credentials_created_on_another_node_are_valid_immediately(
     """This node hears of the new user only when it asks the leader."""
     ann = user("ann", Role.VIEWER)
     token = login_tokens.issue(ann, key=world.token_key, token_id="t1", now_s=world.clock(), lifetime_s=60)[0]
-    headers = {"Authorization": f"Bearer {token}"} if by_token else basic("ann", "ann-password")
+    headers = {"Authorization": f"Bearer {token}"} if by_token else make_basic_auth_header("ann", "ann-password")
     client = make_client(world, headers)
     world.cluster.leader_id = "node-2"
     assert (await client.send("GET", "/apps"))[0] == 401
@@ -213,7 +220,7 @@ async def test_a_user_replicated_during_the_password_check_can_log_in(world: Any
         return bool(await check(password_hash, password))
 
     world.hasher.verify = verify
-    assert (await make_client(world, basic("ann", "ann-password")).send("GET", "/apps"))[0] == 200
+    assert (await make_client(world, make_basic_auth_header("ann", "ann-password")).send("GET", "/apps"))[0] == 200
 
 
 async def test_rejected_credentials_share_one_call_to_the_leader(world: Any, make_client: Any) -> None:

@@ -1,4 +1,4 @@
-"""The pure parts of an adoption's plan. `inspected_container.json` is what Docker 28.5 reports of `SERVICE`."""
+"""Tests the pure parts of adoption planning. `inspected_container.json` is what Docker 28.5 reports of `SERVICE`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Anonymous volumes in specs, compose files and manifests, and the warning that the loss of a node loses their data."""
+"""Tests anonymous volumes in specs, compose files and manifests, and the warning about data loss with their node."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ async def world(make_world: Any, level: int) -> Any:
     return made
 
 
-async def warnings(admin: Any, method: str, path: str, body: Any) -> list[str]:
+async def list_volume_warnings(admin: Any, method: str, path: str, body: Any) -> list[str]:
     status, answer = await admin.send(method, path, body)
     assert status < 300, answer
     return [text for text in answer.get("warnings", ()) if "anonymous volume" in text]
@@ -59,7 +59,7 @@ async def warnings(admin: Any, method: str, path: str, body: Any) -> list[str]:
 async def test_a_deploy_warns_about_anonymous_volumes_in_advance(
     path: str, fields: dict[str, Any], paths: str, admin: Any
 ) -> None:
-    found = await warnings(admin, "POST", path, {"name": "db", **fields})
+    found = await list_volume_warnings(admin, "POST", path, {"name": "db", **fields})
     assert [text.partition(" in an anonymous")[0] for text in found] == ([f"db has its data at {paths}"] * bool(paths))
     assert all("whose node is lost starts empty" in text and f"NAME:{paths}" in text for text in found)
 
@@ -81,11 +81,11 @@ async def test_a_deploy_warns_about_anonymous_volumes_in_advance(
         ("mongo", "/backups", {}, "db has its data at /data/db in"),
     ],
 )
-async def test_the_warning_knows_where_a_database_writes(
+async def test_the_warning_includes_the_data_path_of_a_database(
     image: str, mounted: str, fields: dict[str, Any], expected: str, admin: Any
 ) -> None:
     body = {"name": "db", "image": image, "volumes": [{"name": "data", "mount_path": mounted}], **fields}
-    found = await warnings(admin, "POST", "/deploy?dry_run=true", body)
+    found = await list_volume_warnings(admin, "POST", "/deploy?dry_run=true", body)
     assert [expected in text for text in found] == [True] * bool(expected), found
 
 
@@ -98,7 +98,7 @@ async def test_the_volumes_of_an_unknown_image_are_known_once_it_runs(world: Any
     assert (volume["used_by"], volume["node_id"]) == ([task_id], "node-1")
     body = {"name": "db", "image": "postgres:18", "update_strategy": {"type": "blue-green"}}
     assert "/rows" in shown
-    (replaced,) = await warnings(admin, "PUT", "/apps/db", body)
+    (replaced,) = await list_volume_warnings(admin, "PUT", "/apps/db", body)
     assert replaced.startswith("update_strategy.type: blue-green does not apply")
 
 
@@ -112,9 +112,9 @@ async def test_bad_paths_are_refused(paths: list[str], field: str, admin: Any) -
 
 
 async def test_a_stack_deletes_its_anonymous_volumes_only_if_asked(world: Any, admin: Any) -> None:
-    assert await warnings(admin, "PUT", "/stacks/shop", {**STACK, "dry_run": True})
+    assert await list_volume_warnings(admin, "PUT", "/stacks/shop", {**STACK, "dry_run": True})
     for query, left in (("", 1), ("?volumes=true", 0)):
-        assert await warnings(admin, "PUT", "/stacks/shop", STACK)
+        assert await list_volume_warnings(admin, "PUT", "/stacks/shop", STACK)
         state = world.fsm.state
         assert list_anonymous_paths(state.apps["shop/notes"].spec, "") == ["/notes"]
         (task_id,) = state.unplaced_task_ids
@@ -125,18 +125,18 @@ async def test_a_stack_deletes_its_anonymous_volumes_only_if_asked(world: Any, a
 
 
 async def test_pods_have_no_anonymous_volumes(world: Any, admin: Any) -> None:
-    assert not await warnings(admin, "POST", "/manifests", MANIFESTS)
+    assert not await list_volume_warnings(admin, "POST", "/manifests", MANIFESTS)
     assert list_anonymous_paths(world.fsm.state.apps["cache"].spec, "", ["/data"]) == []
 
 
-def test_specs_of_released_versions_are_known_by_their_labels() -> None:
+def test_specs_of_released_versions_are_recognised_by_their_labels() -> None:
     assert STACK_LABEL == LABEL
     assert list_anonymous_paths(AppSpec(name="db", image="redis", labels={OWNER: "shop"}), "", ["/data"]) == []
 
 
 @pytest.mark.parametrize("level", [ANONYMOUS_VOLUMES - 1])
 async def test_stacks_and_manifests_are_deployed_during_the_upgrade(world: Any, admin: Any) -> None:
-    (warning,) = await warnings(admin, "PUT", "/stacks/shop", STACK)
+    (warning,) = await list_volume_warnings(admin, "PUT", "/stacks/shop", STACK)
     assert "Until all nodes are upgraded" in warning
     assert (await admin.send("POST", "/manifests", MANIFESTS))[0] < 300
     assert list_anonymous_paths(world.fsm.state.apps["shop/notes"].spec, "") == ["/notes"]

@@ -1,4 +1,4 @@
-"""The body of a GET response can be edited and sent to PUT, which ignores read-only fields."""
+"""Tests that the body of a GET response can be edited and sent to PUT, which ignores read-only fields."""
 
 from __future__ import annotations
 

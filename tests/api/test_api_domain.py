@@ -1,4 +1,4 @@
-"""The setting `domains.api`: its values, its conflicts with apps, and its certificate."""
+"""Tests the setting `domains.api`: its values, its conflicts with apps, and its certificate."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from consensus.queries.network.certificates import CertificateIndex, list_used_k
 from consensus.queries.network.domains import get_api_domain
 from hivemind.certificates.renewal_schedule import plan_certificates
 from tests.api.conftest import NOW_S, World
-from tests.api.test_routes_certificates import body, own
+from tests.api.test_routes_certificates import make_own_certificate, make_upload_body
 from tests.api.test_scopes import scoped
 
 DOMAIN = "hive.shop.dev"
 SETTING = "/config/domains.api"
 
 
-def app(**more: Any) -> dict[str, Any]:
+def make_app_spec(**more: Any) -> dict[str, Any]:
     return {"name": "web", "image": "nginx", "ports": [{"container_port": 80}], **more}
 
 
@@ -49,11 +49,11 @@ async def test_a_setting_that_some_nodes_do_not_know_names_the_feature_level(mak
 
 
 async def test_apps_and_the_api_cannot_share_a_domain(admin: Any) -> None:
-    routed = app(routes=[{"domain": DOMAIN, "path": "/api/auth"}])
+    routed = make_app_spec(routes=[{"domain": DOMAIN, "path": "/api/auth"}])
     assert (await admin.send("PUT", SETTING, {"value": "Hive.Shop.dev."}))[0] == 200
     status, error = await admin.send("POST", "/deploy", routed)
     assert (status, "belongs to the dashboard and the API" in error["message"]) == (409, True)
-    status, error = await admin.send("POST", "/deploy", app(ports=[{"container_port": 80, "host_port": 443}]))
+    status, error = await admin.send("POST", "/deploy", make_app_spec(ports=[{"container_port": 80, "host_port": 443}]))
     assert (status, "serves domains on port 443" in error["message"]) == (409, True)
 
     assert (await admin.send("PUT", SETTING, {"value": ""}))[0] == 200
@@ -84,7 +84,10 @@ async def test_only_admins_choose_the_certificate(world: World, admin: Any) -> N
         return DOMAIN in map_desired_domains(state, CertificateIndex(state.certificates))
 
     await admin.send("PUT", SETTING, {"value": DOMAIN})
-    nora, contents = await scoped(world, ("*", "*", "namespace/default")), body(own("*.shop.dev"))
+    nora, contents = (
+        await scoped(world, ("*", "*", "namespace/default")),
+        make_upload_body(make_own_certificate("*.shop.dev")),
+    )
     assert (await nora.send("POST", "/certificates", {**contents, "name": "wildcard"}))[0] == 201
     assert (await nora.send("POST", "/certificates", {**contents, "name": DOMAIN}))[0] == 403
     assert is_obtained()

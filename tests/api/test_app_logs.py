@@ -1,4 +1,4 @@
-"""The merged log of an app's replicas."""
+"""Tests the merged log of an app's replicas."""
 
 from __future__ import annotations
 

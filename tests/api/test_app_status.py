@@ -1,4 +1,4 @@
-"""The status of an app, derived from the status of its replicas."""
+"""Tests the status of an app, derived from the status of its replicas."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ STARTING = TaskStatus(state=TaskState.STARTING)
         ((), "scaled_down"),
     ],
 )
-def test_the_status_of_an_app_follows_from_its_replicas(replicas: tuple[TaskStatus, ...], status: str) -> None:
+def test_the_status_of_an_app_is_derived_from_its_replicas(replicas: tuple[TaskStatus, ...], status: str) -> None:
     """An app whose replicas have all ended is not `deploying`."""
     feed = Feed()
     feed.add_nodes(1)

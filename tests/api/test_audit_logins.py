@@ -1,4 +1,4 @@
-"""The audit log says which login or key acted."""
+"""Tests that the audit log identifies the login or API key of each action."""
 
 from __future__ import annotations
 

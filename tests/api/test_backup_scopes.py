@@ -1,4 +1,4 @@
-"""A user of some namespaces sees and changes only their backups."""
+"""Tests that a namespace-scoped user sees and changes only the backups of those namespaces."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.api.valid_requests import prepare_request
 
 @pytest.mark.slow
 @pytest.mark.parametrize("route", OF_BACKUPS, ids=lambda route: route.name)
-async def test_backups_keep_a_scoped_permission_within_its_scope(route: Route) -> None:
+async def test_a_scoped_user_accesses_only_the_backups_of_its_namespaces(route: Route) -> None:
     async with prepare_request(route) as request:
         stranger = await scoped(request.world, OURS)
         member = await scoped(request.world, ("*", "*", "namespace/shop"), name="sam")

@@ -1,4 +1,4 @@
-"""POST /batch: several operations in one request."""
+"""Tests POST /batch: several operations in one request."""
 
 from __future__ import annotations
 

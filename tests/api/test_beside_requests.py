@@ -1,4 +1,4 @@
-"""An unexpected error of work beside the requests stops neither the API nor other such work."""
+"""Tests that a failing background task stops neither the API nor other background tasks."""
 
 import trio
 import trio.testing

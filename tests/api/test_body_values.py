@@ -1,4 +1,4 @@
-"""Values that cannot work are refused with the field's name, by whichever operation they come."""
+"""Tests that every operation rejects invalid request values with the name of the field."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ APP = {"name": "web", "image": "nginx"}
 BROKEN_SERVERS = ("host.test:5l4", "host.test:65536", "host.test:²", "[::1", "[x]", "a..test", "x" * 64, "1.2.3.256")
 
 
-async def refusal(admin: Any, world: Any, method: str, path: str, body: Any) -> str:
+async def send_expecting_refusal(admin: Any, world: Any, method: str, path: str, body: Any) -> str:
     state = world.fsm.state
     status, error = await admin.send(method, path, body)
     assert status == 400, error
@@ -48,11 +48,13 @@ async def refusal(admin: Any, world: Any, method: str, path: str, body: Any) -> 
 async def test_an_app_with_an_invalid_value_is_refused(
     admin: Any, world: Any, fields: dict[str, Any], message: str
 ) -> None:
-    assert message in await refusal(admin, world, "POST", "/deploy", APP | fields)
+    assert message in await send_expecting_refusal(admin, world, "POST", "/deploy", APP | fields)
 
 
 @pytest.mark.parametrize("dry_run", [False, True])
-async def test_batches_stacks_and_manifests_are_refused_alike(admin: Any, world: Any, dry_run: bool) -> None:
+async def test_batches_stacks_and_manifests_reject_the_same_invalid_values(
+    admin: Any, world: Any, dry_run: bool
+) -> None:
     operation = {"method": "POST", "path": "/deploy", "body": APP | {"args": ["\0"]}}
     pod = {"containers": [{"name": "web", "image": "nginx", "args": ["\0"]}]}
     manifest = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web"}, "spec": pod}
@@ -62,12 +64,16 @@ async def test_batches_stacks_and_manifests_are_refused_alike(admin: Any, world:
         ("PUT", "/stacks/shop", {"compose": compose, "dry_run": dry_run}),
         ("POST", "/manifests", {"objects": [manifest], "dry_run": dry_run}),
     ):
-        assert "args[0]: expected text without control characters" in await refusal(admin, world, *request)
+        assert "args[0]: expected text without control characters" in await send_expecting_refusal(
+            admin, world, *request
+        )
 
 
 async def test_an_invalid_name_in_the_path_does_not_enter_the_log(admin: Any, world: Any) -> None:
     assert (await admin.send("POST", "/tenants", {"id": "shop", "name": "Shop"}))[0] == 201
-    assert (await refusal(admin, world, "DELETE", "/tenants/shop/namespaces/Shop", None)).startswith("namespace: ")
+    assert (await send_expecting_refusal(admin, world, "DELETE", "/tenants/shop/namespaces/Shop", None)).startswith(
+        "namespace: "
+    )
 
 
 async def test_a_write_to_an_invalid_namespace_name_is_refused(admin: Any, world: Any) -> None:
@@ -75,12 +81,12 @@ async def test_a_write_to_an_invalid_namespace_name_is_refused(admin: Any, world
         ("POST", "/images/build?image=a&namespace=Shop"),
         ("DELETE", "/helm/releases/a?namespace=Shop"),
     ):
-        assert "'namespace': expected a name" in await refusal(admin, world, method, path, None)
+        assert "'namespace': expected a name" in await send_expecting_refusal(admin, world, method, path, None)
 
 
 async def test_a_group_with_an_unknown_role_or_member_is_refused_by_field(admin: Any, world: Any) -> None:
     for field in ("roles", "members"):
-        message = await refusal(admin, world, "POST", "/groups", {"name": "g", field: ["nobody"]})
+        message = await send_expecting_refusal(admin, world, "POST", "/groups", {"name": "g", field: ["nobody"]})
         assert message.startswith(f"{field}: there is no ")
 
 
@@ -131,7 +137,7 @@ async def test_urls_need_a_valid_host_and_port(admin: Any, world: Any, server: s
         ),
         ("/helm/repositories", {"name": "r", "url": url}, "url"),
     ):
-        assert f"{field}: expected" in await refusal(admin, world, "POST", path, body)
+        assert f"{field}: expected" in await send_expecting_refusal(admin, world, "POST", path, body)
 
 
 @pytest.mark.parametrize("server", ["müller.test", "[::1]:8080", "my_host:80", "logs.test.", "10.0.0.1:65535"])

@@ -1,4 +1,4 @@
-"""Builds get the values of secret variables from the node, and options of any size."""
+"""Tests how builds receive secret variables and large options."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from consensus.model.stack_build_settings import SECRETS_ARGUMENT
 from runtime.builds.secret_protection import BuildSecretMask
 from tests.api.conftest import Client, World
 from tests.api.test_owners import send_expecting_success
-from tests.api.test_previews import Shop, github
+from tests.api.test_previews import Shop, make_github_event
 from tests.api.test_registry import FakeBuilder, _send
 from tests.api.test_scopes import scoped
 
@@ -69,8 +69,10 @@ async def test_a_refusal_does_not_quote_the_value(admin: Client) -> None:
 
 
 @pytest.mark.parametrize("namespace", ["other", "shop-pr-7"])
-async def test_a_preview_or_another_namespace_has_no_value(world: Any, admin: Client, namespace: str) -> None:
-    await (await Shop(world, admin).open()).send(github(7))
+async def test_secret_values_are_unavailable_to_previews_and_other_namespaces(
+    world: Any, admin: Client, namespace: str
+) -> None:
+    await (await Shop(world, admin).open()).send(make_github_event(7))
     assert world.fsm.state.previews["shop-pr-7"].has_namespace
     assert (await build(admin, secret=REFERENCE.encode()))[0] == 200
     world.builder.request = None
@@ -84,7 +86,7 @@ async def test_a_stack_and_its_new_preview_get_the_deployed_runtime(world: Any, 
     await send_expecting_success(
         admin, "PUT", "/stacks/shop", {"compose": {"services": {"web": {"image": "web:1"}}}, "source": source}
     )
-    await (await Shop(world, admin).open()).send(github(7))
+    await (await Shop(world, admin).open()).send(make_github_event(7))
     shown = [await admin.get(f"/stacks/{name}/variables") for name in ("shop", "shop-pr-7", "other")]
     assert [each["deployed"]["runtimes"] for each in shown] == [{"PHP": "8.3", "Node": "22"}] * 2 + [{}]
 
@@ -135,7 +137,7 @@ async def test_builds_get_only_the_chosen_secrets_and_previews_their_own(world: 
     )
     assert (await resolve("shop", url))[1] == digest != (await resolve("shop", f"{url}?a"))[1]
 
-    await shop.send(github(7))
+    await shop.send(make_github_event(7))
     assert await fetch_secrets("shop-pr-7") == {"DATABASE_URL": url}
     assert password not in (await resolve("shop-pr-7", url))[0]
 

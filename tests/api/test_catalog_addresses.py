@@ -1,4 +1,4 @@
-"""The routes, URLs and values that the readers make of templates, compared with the upstream platforms' behaviour."""
+"""Tests the routes, URLs and values parsed from catalog templates against the upstream platforms' behaviour."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from api.compose_syntax.errors import ComposeError
 from api.formats.compose.loader.yaml_parsing import parse_documents
 from api.stacks.catalog.project_draft import BrokenTemplate
 from api.stacks.catalog.templates import parse_templates, search_templates
-from tests.api.test_catalog_readers import coolify, dokploy, list_routes, read
+from tests.api.test_catalog_readers import list_routes, make_coolify_template, make_dokploy_template, read
 
 MAIN = "${main_domain}"
 
@@ -20,7 +20,7 @@ MAIN = "${main_domain}"
 def make_template(*env: str, hosts: tuple[str, ...] = (MAIN,), **web: Any) -> dict[str, str]:
     """Return a Dokploy template whose `hosts` lead to port 3000."""
     domains = ", ".join(f'{{serviceName = "web", port = 3000, host = "{host}"}}' for host in hosts)
-    return dokploy(
+    return make_dokploy_template(
         f'variables.main_domain = "${{domain}}"\n[config]\nenv = {json.dumps(env)}\ndomains = [{domains}]', **web
     )
 
@@ -72,14 +72,16 @@ def test_comments_are_removed_from_the_template_but_not_from_given_values() -> N
 )
 def test_a_secondary_service_gets_its_own_port(keys: dict[str, Any], port: str) -> None:
     api = {"image": "api", "environment": ["SERVICE_URL_API"], **keys}
-    project, _ = read(coolify("SERVICE_URL_WEB_3000", header="# port: 3000\n", api=api))
+    project, _ = read(make_coolify_template("SERVICE_URL_WEB_3000", header="# port: 3000\n", api=api))
     assert list_routes(project) == [("api", "api.app.test", port), ("web", "app.test", "3000")]
 
 
 def test_minio_is_public_only_if_the_template_uses_its_url_variables() -> None:
     uses = "SERVICE_URL_WEB", "A=$SERVICE_URL_MINIO", "B=$MINIO_SERVER_URL"
-    assert list_routes(read(coolify(*uses, s3={"image": "minio/minio:1"}))[0]) == [("web", "app.test", "80")]
-    files = coolify(*uses, "C=$MINIO_BROWSER_REDIRECT_URL", s3={"image": "minio/minio:1"})
+    assert list_routes(read(make_coolify_template(*uses, s3={"image": "minio/minio:1"}))[0]) == [
+        ("web", "app.test", "80")
+    ]
+    files = make_coolify_template(*uses, "C=$MINIO_BROWSER_REDIRECT_URL", s3={"image": "minio/minio:1"})
     assert list_routes(read(files)[0])[:2] == [("s3", "console.app.test", "9001"), ("s3", "minio.app.test", "9000")]
     found = read_environment(files, MINIO_BROWSER_REDIRECT_URL="https://own.test")
     assert [found[name] for name in "ABC"] == ["https://minio.app.test", "https://minio.app.test", "https://own.test"]
@@ -87,7 +89,7 @@ def test_minio_is_public_only_if_the_template_uses_its_url_variables() -> None:
 
 def test_the_declared_domain_of_logto_points_to_its_endpoint() -> None:
     uses = ["SERVICE_URL_LOGTO", "A=$LOGTO_ENDPOINT", "B=$LOGTO_ADMIN_ENDPOINT"]
-    files = coolify(web={"image": "svhd/logto:${TAG:-1}", "environment": uses})
+    files = make_coolify_template(web={"image": "svhd/logto:${TAG:-1}", "environment": uses})
     assert list_routes(read(files)[0]) == [("web", "app.test", "3001"), ("web", "admin.app.test", "3002")]
     assert [read_environment(files)[name] for name in "AB"] == ["https://app.test", "https://admin.app.test"]
 

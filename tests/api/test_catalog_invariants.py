@@ -1,4 +1,4 @@
-"""The warnings about templates, the invariants behind them, and what installed stacks keep."""
+"""Tests the validation warnings for catalog templates, and what installed stacks keep in an update."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from consensus.model.volume_group import VolumePolicy
 from scripts.plan_templates import Plan, check_template
 from scripts.template_invariants import DOMAIN, INVARIANTS, find_broken_promises, find_violations
 from tests.api.test_catalog_addresses import MAIN, make_template
-from tests.api.test_catalog_readers import coolify
+from tests.api.test_catalog_readers import make_coolify_template
 from tests.api.test_routes_catalog import Shop
 
 APP = {"template": "app", "name": "book"}
@@ -27,16 +27,18 @@ APP = {"template": "app", "name": "book"}
     [
         (make_template(f"A=http://api-{MAIN}:3000", "B=exchange_method", hosts=(MAIN, f"api-{MAIN}")), []),
         (
-            coolify("SERVICE_URL_WEB_80", a={"image": "a", "exclude_from_hc": True}, b={"image": "b", "restart": "no"}),
+            make_coolify_template(
+                "SERVICE_URL_WEB_80", a={"image": "a", "exclude_from_hc": True}, b={"image": "b", "restart": "no"}
+            ),
             [],
         ),
-        (coolify(db={"image": "mysql", "ports": ["3306:3306"]}), ["data"]),
-        (coolify(db={"image": "mysql", "volumes": ["data:/var/lib/mysql", "logs:/var/log"]}), []),
-        (coolify(db={"image": "postgres:11", "volumes": ["data:/var/lib/postgresql/data"]}), ["dump"]),
+        (make_coolify_template(db={"image": "mysql", "ports": ["3306:3306"]}), ["data"]),
+        (make_coolify_template(db={"image": "mysql", "volumes": ["data:/var/lib/mysql", "logs:/var/log"]}), []),
+        (make_coolify_template(db={"image": "postgres:11", "volumes": ["data:/var/lib/postgresql/data"]}), ["dump"]),
         (make_template(hosts=("wiki.corp.test",)), ["domain"]),
         (make_template(f"A=ws://{MAIN}:81"), ["https", "route"]),
         (make_template(f"A={MAIN}", command="serve https://cdn.$A"), ["route"]),
-        (coolify("SERVICE_URL_WEB_80", "A=$SERVICE_URL_OTHER"), ["route"]),
+        (make_coolify_template("SERVICE_URL_WEB_80", "A=$SERVICE_URL_OTHER"), ["route"]),
         (make_template("A=CHANGE_ME", "B=<your key>", "C=http://", "D=https://a.example.com"), ["placeholder"] * 4),
     ],
 )
@@ -48,7 +50,7 @@ async def test_each_invariant_violation_has_a_warning(files: dict[str, str], vio
     assert all(any(each.is_named([warning]) for each in plan.violations) for warning in plan.warnings)
 
 
-async def test_each_invariant_can_fail(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_each_template_invariant_can_fail(monkeypatch: pytest.MonkeyPatch) -> None:
     app = AppSpec(name="web", image="web", env={"A": "changeme"}, routes=[HttpRoute(domain=f"web-{DOMAIN}")])
     found = find_violations({"web": app}, [f"url = http://{DOMAIN}"], "services: {web: {}}", "no")
     db = AppSpec(name="db", image="mysql", volumes=[VolumeMount("data", "/var/lib/mysql/data")])
@@ -96,7 +98,7 @@ async def test_an_installed_stack_keeps_its_domains_and_passwords(is_removed: bo
         assert sum("includes a comment" in each for each in warnings) == 2
 
 
-async def test_a_kept_domain_moves_on_request() -> None:
+async def test_an_existing_domain_is_changed_on_request() -> None:
     shop = await install_as_released(make_template(f"API=http://api-{MAIN}", hosts=(MAIN, f"api-{MAIN}")))
     moved = ["this deploy removes the domain api-app.test"]
     for values, warnings in (({"api_domain": "api-app.test"}, []), ({"api_domain": "api.app.test"}, moved), ({}, [])):
@@ -133,7 +135,7 @@ async def test_the_new_timeout_respects_an_edited_route(edited: str, timeouts: d
 
 
 async def test_a_corrected_placeholder_has_no_warning() -> None:
-    shop = await Shop().start(coolify("KEY=changeme"), nodes=1)
+    shop = await Shop().start(make_coolify_template("KEY=changeme"), nodes=1)
     assert (await shop.install(**APP))["warnings"] == ["variable KEY: its value looks like a placeholder; set your own"]
     await shop.edit("changeme", "mine")
     assert (await shop.install(**APP))["warnings"] == []
@@ -142,7 +144,7 @@ async def test_a_corrected_placeholder_has_no_warning() -> None:
 _GARAGE: Any = {"image": "dxflrs/garage", "command": "$GARAGE_S3_API_URL $GARAGE_WEB_URL $GARAGE_ADMIN_URL"}
 
 
-@pytest.mark.parametrize("files", [coolify(web=_GARAGE), make_template(hosts=("ui.yourdomain.com",))])
+@pytest.mark.parametrize("files", [make_coolify_template(web=_GARAGE), make_template(hosts=("ui.yourdomain.com",))])
 async def test_a_template_that_needed_no_domain_still_installs_without_one(files: dict[str, str]) -> None:
     shop = await Shop().start(files, nodes=1)
     assert (await shop.send("GET", "/catalog/templates/app"))["needs_domain"]

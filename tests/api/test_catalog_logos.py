@@ -1,4 +1,4 @@
-"""The logos of templates: which files count, and how a node serves them."""
+"""Tests which files are accepted as template logos, and how a node serves them."""
 
 from __future__ import annotations
 

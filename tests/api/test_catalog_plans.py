@@ -1,4 +1,4 @@
-"""An install plan promises only what is true, and changes nothing about the data of an existing stack."""
+"""Tests that catalog install plans are accurate, and that they preserve the data of an existing stack."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from consensus.model.backup_policy import OFF, StackBackupSettings
 from consensus.model.recovery_point import RepositoryAccess
 from consensus.model.volume_group import StoragePoolReport
 from runtime.engine.image_metadata import ImageFacts
-from tests.api.test_catalog_readers import coolify, dokploy
+from tests.api.test_catalog_readers import make_coolify_template, make_dokploy_template
 from tests.api.test_routes_catalog import BOOK, S3, Shop, list_changes
 from tests.support.templates import make_coolify
 
@@ -25,7 +25,7 @@ PG = "/var/lib/postgresql"
 BACKUPS = {"target": S3}
 
 
-def make(image: str, *paths: str, header: str = "", **more: Any) -> dict[str, str]:
+def make_template(image: str, *paths: str, header: str = "", **more: Any) -> dict[str, str]:
     service = {"image": image, "volumes": [f"v{i}:{path}" for i, path in enumerate(paths)], **more}
     return {"book.yaml": f"{header}\nservices: {json.dumps({'db': service})}"}
 
@@ -76,7 +76,7 @@ async def install_as_released(shop: Shop, **body: Any) -> None:
 async def test_a_new_install_mounts_and_backs_up_the_data_directory(
     image: str, given: str, more: dict[str, Any], mounted: str, preset: str | None
 ) -> None:
-    shop = await Shop().start(make(image, given, **more), nodes=1)
+    shop = await Shop().start(make_template(image, given, **more), nodes=1)
     assert (
         "instead of the template's" in join_protection_and_warnings(await shop.install(backups=BACKUPS, protect=False))
     ) == bool(mounted)
@@ -87,7 +87,7 @@ async def test_a_new_install_mounts_and_backs_up_the_data_directory(
 
 
 async def test_a_correction_survives_updates_and_the_removal_of_the_stack() -> None:
-    shop = await Shop().start(make("postgres:18", f"{PG}/data"))
+    shop = await Shop().start(make_template("postgres:18", f"{PG}/data"))
     assert "none is lost" in join_protection_and_warnings(await shop.install())
     assert list_changes(await shop.install()) == {}
     await shop.send("DELETE", "/stacks/book")
@@ -96,7 +96,7 @@ async def test_a_correction_survives_updates_and_the_removal_of_the_stack() -> N
 
 
 async def test_the_image_digest_takes_precedence_over_its_tag() -> None:
-    shop, digest = await Shop().start(make("postgres", f"{PG}/data")), "sha256:" + "1" * 64
+    shop, digest = await Shop().start(make_template("postgres", f"{PG}/data")), "sha256:" + "1" * 64
     registry = shop.world.registry
     registry.facts[f"postgres@{digest}"] = ImageFacts(volumes=(f"{PG}/data",), env={"PGDATA": f"{PG}/data"})
     for current in (digest, "sha256:" + "2" * 64):
@@ -106,7 +106,7 @@ async def test_the_image_digest_takes_precedence_over_its_tag() -> None:
 
 
 async def test_data_outside_the_volumes_is_reported_for_any_image() -> None:
-    shop = await Shop().start(make("app", volumes=["data:/app/dta", "/srv/media:/media"]))
+    shop = await Shop().start(make_template("app", volumes=["data:/app/dta", "/srv/media:/media"]))
     shop.world.registry.facts["app"] = ImageFacts(volumes=("/app/data",))
     text = join_protection_and_warnings(await shop.install(dry_run=True))
     assert "db: /app/data is in no named volume" in text
@@ -115,19 +115,19 @@ async def test_data_outside_the_volumes_is_reported_for_any_image() -> None:
 
 @pytest.mark.parametrize("is_removed", [False, True])
 async def test_an_existing_stack_keeps_a_wrong_mount_and_is_not_reported_as_protected(is_removed: bool) -> None:
-    shop = await Shop().start(make("postgres:18", "/var/lib/postgres/data"))
+    shop = await Shop().start(make_template("postgres:18", "/var/lib/postgres/data"))
     await install_as_released(shop)
     if is_removed:
         await shop.send("DELETE", "/stacks/book")
     text = join_protection_and_warnings(await shop.install(backups=BACKUPS))
     assert get_app(shop).volumes[0].mount_path == "/var/lib/postgres/data"
     assert [each in text for each in ("in no named volume", "a dump of db", "none is lost", "WAL")] == [1, 1, 0, 0]
-    await shop.offer(make("postgres:18", PG))
+    await shop.offer(make_template("postgres:18", PG))
     assert "the data does not follow" in join_protection_and_warnings(await shop.install(dry_run=True))
 
 
-async def test_an_existing_stack_gets_no_pool_and_an_existing_schedule_no_retention() -> None:
-    shop = await Shop().start(make("mongo", "/data/db"), nodes=1)
+async def test_an_install_adds_no_pool_to_an_existing_stack_or_retention_to_an_existing_schedule() -> None:
+    shop = await Shop().start(make_template("mongo", "/data/db"), nodes=1)
     await install_as_released(shop)
     assert "beyond the newest 7" in join_protection_and_warnings(await shop.install(backups=BACKUPS, dry_run=True)), (
         "for a new schedule"
@@ -152,7 +152,7 @@ async def test_an_existing_stack_gets_no_pool_and_an_existing_schedule_no_retent
     ],
 )
 async def test_the_plan_states_the_retention(keep: Any, stored: Retention, words: str) -> None:
-    shop = await Shop().start(make("app", "/data"), nodes=1)
+    shop = await Shop().start(make_template("app", "/data"), nodes=1)
     text = join_protection_and_warnings(await shop.install(protect=False, backups=BACKUPS | {"keep": keep}))
     assert (get_schedule(shop).keep, words in text, "files, read from a snapshot" in text) == (stored, True, True)
 
@@ -190,7 +190,7 @@ async def test_the_plan_describes_the_failover_that_the_cluster_can_do(nodes: in
     ],
 )
 async def test_a_template_is_installed_twice_with_other_ports(port: Any, published: list[int]) -> None:
-    shop = await Shop().start(make("app", ports=[port], environment={"SSH_PORT": "2222"}), nodes=1)
+    shop = await Shop().start(make_template("app", ports=[port], environment={"SSH_PORT": "2222"}), nodes=1)
     assert (await shop.send("GET", "/catalog/templates/book"))["ports"] == [2222]
     await shop.install()
     assert "--port" in (await shop.refuse(name="two"))[1]
@@ -201,7 +201,7 @@ async def test_a_template_is_installed_twice_with_other_ports(port: Any, publish
 
 @pytest.mark.parametrize("ports", [{"22": 23}, {"ssh": 23}, {"2222": 0}, {"2222": 65535}])
 async def test_a_wrong_port_names_its_field(ports: dict[str, int]) -> None:
-    shop = await Shop().start(make("app", ports=["2222-2223:22-23"]), nodes=1)
+    shop = await Shop().start(make_template("app", ports=["2222-2223:22-23"]), nodes=1)
     assert (await shop.refuse(ports=ports))[1].startswith("ports")
 
 
@@ -216,7 +216,7 @@ async def test_a_wrong_port_names_its_field(ports: dict[str, int]) -> None:
     ],
 )
 async def test_a_route_without_a_port_uses_the_image(variables: list[str], exposed: tuple[int, ...], port: int) -> None:
-    shop = await Shop().start(make("app", header="# port: 3000", environment=variables), nodes=1)
+    shop = await Shop().start(make_template("app", header="# port: 3000", environment=variables), nodes=1)
     # The second time, the image cannot be read.
     for facts in ({"app": ImageFacts(ports=exposed)}, {}):
         shop.world.registry.facts = facts
@@ -225,7 +225,11 @@ async def test_a_route_without_a_port_uses_the_image(variables: list[str], expos
 
 
 @pytest.mark.parametrize(
-    "files", [coolify("SERVICE_URL_WEB"), dokploy('config.domains = [{serviceName = "web", host = "${domain}"}]')]
+    "files",
+    [
+        make_coolify_template("SERVICE_URL_WEB"),
+        make_dokploy_template('config.domains = [{serviceName = "web", host = "${domain}"}]'),
+    ],
 )
 async def test_an_undeclared_port_causes_a_warning(files: dict[str, str]) -> None:
     shop = await Shop().start(files, nodes=1)
@@ -234,8 +238,8 @@ async def test_an_undeclared_port_causes_a_warning(files: dict[str, str]) -> Non
     )
 
 
-async def test_an_older_stack_gets_replicas_when_the_cluster_grows_and_its_dumps_are_not_called_an_archive() -> None:
-    shop = await Shop().start(make("postgres:18", PG), nodes=1)
+async def test_an_existing_stack_gets_replicas_as_the_cluster_grows_and_dumps_are_not_shown_as_an_archive() -> None:
+    shop = await Shop().start(make_template("postgres:18", PG), nodes=1)
     await install_as_released(shop, backups=BACKUPS)
     for node in ("node-2", "node-3"):
         await shop.world.add_node(node)
@@ -247,7 +251,7 @@ async def test_an_older_stack_gets_replicas_when_the_cluster_grows_and_its_dumps
 
 @pytest.mark.parametrize("protect", [None, False])
 async def test_a_single_node_install_is_prepared_for_replication_unless_declined(protect: bool | None) -> None:
-    shop = await Shop().start(make("postgres:18", PG), nodes=1)
+    shop = await Shop().start(make_template("postgres:18", PG), nodes=1)
     text, grows = join_protection_and_warnings(await shop.install(protect=protect, backups=BACKUPS)), protect is None
     assert shop.world.fsm.state.volume_policies["book/v0"].awaits_replica == grows
     assert ("replicas are added automatically" in text, get_app(shop).database == "postgres") == (grows, grows)
@@ -255,14 +259,14 @@ async def test_a_single_node_install_is_prepared_for_replication_unless_declined
 
 
 async def test_declining_protection_later_deletes_no_replica() -> None:
-    shop = await Shop().start(make("app", "/data"))
+    shop = await Shop().start(make_template("app", "/data"))
     await shop.install()
     await shop.install(protect=False)
     assert shop.world.fsm.state.volume_policies["book/v0"].copies == 2
 
 
 async def test_durable_responses_are_offered_with_their_latency_and_remembered() -> None:
-    shop = await Shop().start(make("app", "/data", environment=["SERVICE_URL_DB_80"]))
+    shop = await Shop().start(make_template("app", "/data", environment=["SERVICE_URL_DB_80"]))
     for choice, is_on in ((None, False), (True, True), (None, True), (False, False)):
         text = join_protection_and_warnings(await shop.install(domain="book.example.com", durable_responses=choice))
         assert "each write waits for replication" in text
@@ -272,7 +276,7 @@ async def test_durable_responses_are_offered_with_their_latency_and_remembered()
 
 
 async def test_the_plan_says_whether_the_backup_policy_covers_the_application() -> None:
-    shop = await Shop().start(make("app", "/data", "/cache"), nodes=1)
+    shop = await Shop().start(make_template("app", "/data", "/cache"), nodes=1)
     text = join_protection_and_warnings(await shop.install(backups=BACKUPS))
     assert ("`hivemind backup init" in text, "lack the generated passwords" in text) == (True, True)
     await shop.world.do(SetBackupPolicy(RepositoryAccess(target=DirectoryTarget(path="/b"), key_sealed=b"k"), "r"))

@@ -1,4 +1,4 @@
-"""The readers of both formats of templates, the search for them in folders, and the merge of updates."""
+"""Tests the parsing of Coolify and Dokploy templates, template discovery in folders, and the merging of updates."""
 
 from __future__ import annotations
 
@@ -38,12 +38,12 @@ def read(files: dict[str, str], **given: str) -> tuple[dict[str, Any], TemplateV
     ), values
 
 
-def coolify(*environment: str, header: str = "", **others: Any) -> dict[str, str]:
+def make_coolify_template(*environment: str, header: str = "", **others: Any) -> dict[str, str]:
     services = {"web": {"image": "web", "environment": list(environment)}, **others}
     return {"app.yaml": header + yaml.safe_dump({"services": services}, sort_keys=False)}
 
 
-def dokploy(text: str, **web: Any) -> dict[str, str]:
+def make_dokploy_template(text: str, **web: Any) -> dict[str, str]:
     compose = {"services": {"web": {"image": "web", "env_file": ".env", **web}}}
     return {"app/template.toml": text, "app/docker-compose.yml": yaml.safe_dump(compose)}
 
@@ -68,22 +68,22 @@ def list_routes(project: dict[str, Any]) -> list[tuple[Any, ...]]:
     ],
 )
 def test_coolify_generates_values_from_variable_names(name: str, form: str) -> None:
-    project, _ = read(coolify(f"A=$SERVICE_{name}", f"B=${{SERVICE_{name}}}"))
+    project, _ = read(make_coolify_template(f"A=$SERVICE_{name}", f"B=${{SERVICE_{name}}}"))
     environment = project["services"]["web"]["environment"]
     assert re.fullmatch(form, environment["A"])
     assert environment["A"] == environment["B"]
 
 
 def test_coolify_signs_the_keys_of_supabase_with_its_secret() -> None:
-    environment = read(coolify("A=$SERVICE_SUPABASEANON_KEY", "B=$SERVICE_PASSWORD_JWT"))[0]["services"]["web"][
-        "environment"
-    ]
+    environment = read(make_coolify_template("A=$SERVICE_SUPABASEANON_KEY", "B=$SERVICE_PASSWORD_JWT"))[0]["services"][
+        "web"
+    ]["environment"]
     assert jwt.decode(environment["A"], environment["B"], ["HS256"])["role"] == "anon"
 
 
 def test_a_coolify_default_applies_everywhere_and_a_required_variable_is_prompted_for() -> None:
     uses = "A=$DB", "B=${DB:-app}", "C=${OTHER:-$DB}", "D=${KEY:?}", "E=${SIZE:?10}", "F=$$DB", "G=${WHO:?name one}"
-    project, values = read(coolify(*uses), WHO="it's $me")
+    project, values = read(make_coolify_template(*uses), WHO="it's $me")
     found = project["services"]["web"]["environment"]
     assert [found[name] for name in "ABCEFG"] == ["app", "app", "app", "10", "$DB", "it's $me"]
     assert [each.name for each in values.missing] == ["KEY"]
@@ -94,7 +94,9 @@ def test_coolify_domains_become_routes() -> None:
         "worker": {"image": "x", "environment": ["SERVICE_URL_APP"]},
         "api": {"image": "x", "environment": {"SERVICE_URL_APP_81": "/api", "SERVICE_FQDN_FILES_9000": None}},
     }
-    project, _ = read(coolify("SERVICE_URL_APP_80", "A=$SERVICE_FQDN_FILES", header="# port: 80\n", **others))
+    project, _ = read(
+        make_coolify_template("SERVICE_URL_APP_80", "A=$SERVICE_FQDN_FILES", header="# port: 80\n", **others)
+    )
     assert list_routes(project) == [
         ("api", "app.test", "/api", "81", "true"),
         ("api", "files.app.test", "9000"),
@@ -107,7 +109,7 @@ def test_coolify_domains_become_routes() -> None:
 def test_coolify_mounts_are_translated() -> None:
     file = {"type": "bind", "source": "/etc/a.conf", "target": "/a.conf", "content": "a = $SERVICE_PASSWORD_A"}
     job = {"image": "blog", "exclude_from_hc": True, "volumes": ["posts/:/posts", file, "./conf.d:/conf.d"]}
-    project, values = read(coolify(job=job))
+    project, values = read(make_coolify_template(job=job))
     service = project["services"]["job"]
     assert (service["restart"], project["services"]["web"]["restart"]) == ("unless-stopped", "unless-stopped")
     assert [(each["type"], each["target"]) for each in service["volumes"]] == [
@@ -139,7 +141,7 @@ QUOTED = '"a b"'
 EARLIER = "${QUOTED}!"
 DEBUG = false
 """
-    found = read(dokploy(text))[0]["services"]["web"]["environment"]
+    found = read(make_dokploy_template(text))[0]["services"]["web"]["environment"]
     assert re.fullmatch(f"postgres://[a-z0-9]+:{found['AGAIN']}@db", found["URL"])
     assert (len(found["AGAIN"]), len(base64.b64decode(found["KEY"])), len(found["HEX"]), len(found["ID"])) == (
         20,
@@ -171,7 +173,7 @@ domains = [
 mounts = [{filePath = "conf/a.conf", content = "host = ${main_domain} \\${HOME}"}]
 """
     web = {"environment": ["URL=http://${HOST}"], "ports": [80, "25:25"], "volumes": ["../files/conf:/conf"]}
-    project, _ = read(dokploy(text, **web))
+    project, _ = read(make_dokploy_template(text, **web))
     service = project["services"]["web"]
     assert list_routes(project) == [("web", "app.test", "80"), ("web", "s3.app.test", "9000")]
     urls = [service["environment"][name] for name in ("URL", "S3", "INNER")]
@@ -195,7 +197,7 @@ def test_a_template_cannot_read_files_on_the_node(keys: dict[str, Any]) -> None:
     with pytest.raises(
         (BrokenTemplate, InvalidRequest), match=r"does not have this file|no such file|builds no images"
     ):
-        read(dokploy("", **keys))
+        read(make_dokploy_template("", **keys))
 
 
 @pytest.mark.parametrize(
@@ -209,7 +211,7 @@ def test_a_template_cannot_read_files_on_the_node(keys: dict[str, Any]) -> None:
 )
 def test_variable_expansion_is_bounded(variables: str) -> None:
     with pytest.raises(BrokenTemplate):
-        read(dokploy(f'config.env.A = "${{a}}"\n[variables]\n{variables}'))
+        read(make_dokploy_template(f'config.env.A = "${{a}}"\n[variables]\n{variables}'))
 
 
 _PIECES = ["", "[]", "{}", "null", "[[]]", "{a: {}}", "1", "${", "$", "../..", "!reset a", "[{}]", "[null]", ":", "\0"]

@@ -1,4 +1,4 @@
-"""What a clone keeps of its source, and who may make one."""
+"""Tests what a stack clone keeps of its source, and who may create one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A container is found by its id, by its app with or without its number, and by its job."""
+"""Tests the lookup of containers by ID, by app name with or without a replica number, and by job name."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The revision of a container, which distinguishes old from new replicas while both run."""
+"""Tests the revision of a container, which distinguishes old from new replicas while both run."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Conventions of all endpoints: versions, ETags, idempotency keys, blocking reads and compression."""
+"""Tests conventions of all endpoints: versions, ETags, idempotency keys, blocking reads and compression."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""No request that names a node brings a volume's data across the border of a hard tenant."""
+"""Tests that no request places a volume's data across the node boundary of a hard-isolated tenant."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from consensus.model.node import TENANT_LABEL, OverlayMode
 from consensus.model.tenant import Tenant
 from tests.api.conftest import Client
 from tests.api.copied_volumes import CopyWorld
-from tests.api.test_routes_volume_data import put
+from tests.api.test_routes_volume_data import put_data
 
 RESERVED, SHARED = "node-3", "node-2"
 PLACING = {
@@ -52,7 +52,7 @@ async def prepare(world: CopyWorld, admin: Client, namespace: str) -> None:
     there = f"?namespace={namespace}"
     for name in ("empty", "full"):
         await send(admin, "/volumes/create", {"name": name, "namespace": namespace})
-    assert (await put(world, admin, f"/volumes/full/restore{there}", b"data"))[0] == 200
+    assert (await put_data(world, admin, f"/volumes/full/restore{there}", b"data"))[0] == 200
     target = {"type": "directory", "path": "/backups"}
     schedule = {"name": "nightly", "volume": "full", "schedule": "@daily", "target": target}
     await send(admin, f"/backup-schedules{there}", schedule)
@@ -78,7 +78,7 @@ async def test_a_node_of_another_tenant_is_refused(
     (path, body), held = PLACING[operation], dict(world.volumes.held)
     if isinstance(body, bytes):
         initial = "&initial=true" * path.endswith("/sync")
-        status, error = await put(world, admin, f"{path}?namespace={namespace}&node={foreign}{initial}", body)
+        status, error = await put_data(world, admin, f"{path}?namespace={namespace}&node={foreign}{initial}", body)
     else:
         status, error = await admin.send("POST", f"{path}?namespace={namespace}", {**body, "node": foreign})
     assert (status, "tenant" in error["message"]) == (409, True), error

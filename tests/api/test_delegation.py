@@ -1,4 +1,4 @@
-"""Credentials never grow: nobody hands out more rights than they have, or for longer than their key lasts."""
+"""Tests that users and API keys cannot grant more permissions, or a longer lifetime, than they have."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from consensus.model.user import Role
 from consensus.model.volume_copies import Comparison
 from tests.api.conftest import Client, World, user
 from tests.api.seeding import Seeded
-from tests.api.test_access import basic
+from tests.api.test_access import make_basic_auth_header
 from tests.api.test_scopes import OURS, scoped
 
 KEYS = "/auth/api-keys"
@@ -35,11 +35,11 @@ async def make_key(world: World, maker: Client, name: str, **body: Any) -> tuple
     return Client(world, {"Authorization": f"Bearer {made['key']}"}), made
 
 
-async def status(client: Client, path: str = KEYS) -> int:
+async def get_status(client: Client, path: str = KEYS) -> int:
     return (await client.send("GET", path))[0]
 
 
-async def names(client: Client) -> list[str]:
+async def list_key_names(client: Client) -> list[str]:
     return [key["name"] for key in (await client.get(KEYS))["api_keys"]]
 
 
@@ -86,7 +86,7 @@ async def test_a_child_key_is_revoked_with_its_parent(world: World, admin: Clien
     assert inherited["parent_id"] == made["id"]
     _, answer = await admin.send("DELETE", f"{KEYS}/{made['id']}")
     assert answer["message"].endswith("brief, child, grandchild")
-    assert (await status(child), await status(grandchild), await names(admin)) == (401, 401, [])
+    assert (await get_status(child), await get_status(grandchild), await list_key_names(admin)) == (401, 401, [])
 
 
 async def test_a_child_key_gains_no_permissions_when_its_role_does(world: World, admin: Client) -> None:
@@ -94,7 +94,7 @@ async def test_a_child_key_gains_no_permissions_when_its_role_does(world: World,
     parent, _ = await make_key(world, admin, "parent", role="viewer")
     child, _ = await make_key(world, parent, "child", role="small")
     await admin.send("PUT", "/roles/small", {"permissions": [{"verb": "*", "resource": "*"}]})
-    assert (await status(child, "/nodes"), await status(child, "/users")) == (200, 403)
+    assert (await get_status(child, "/nodes"), await get_status(child, "/users")) == (200, 403)
 
 
 async def test_a_key_cannot_see_or_revoke_stronger_or_longer_lived_keys(world: World, admin: Client) -> None:
@@ -104,9 +104,9 @@ async def test_a_key_cannot_see_or_revoke_stronger_or_longer_lived_keys(world: W
     await make_key(world, admin, "viewer-too", role="viewer", expires_in="1m")
     _, of_child = await make_key(world, viewer, "viewer-child")
     heir, _ = await make_key(world, lasting, "heir")
-    assert await names(viewer) == ["viewer", "viewer-child"]
-    assert await names(brief) == ["brief", "viewer-too"]
-    assert await names(lasting) == await names(admin)
+    assert await list_key_names(viewer) == ["viewer", "viewer-child"]
+    assert await list_key_names(brief) == ["brief", "viewer-too"]
+    assert await list_key_names(lasting) == await list_key_names(admin)
     for client in (viewer, brief, heir):
         assert (await client.send("DELETE", f"{KEYS}/{of_lasting['id']}"))[0] == 404
     _, body, _ = await viewer.request("POST", "/graphql", {"query": "{ api_keys { name } }"})
@@ -194,7 +194,7 @@ GRANTING = {
 
 
 @pytest.mark.slow
-def test_every_route_that_grants_access_has_a_case() -> None:
+def test_the_test_cases_cover_every_route_that_grants_access() -> None:
     def find_calls(function: Any, seen: set[str]) -> set[str]:
         """The names that `function` calls, also through other functions of its module."""
         calls = (node.func for node in ast.walk(ast.parse(inspect.getsource(function))) if isinstance(node, ast.Call))
@@ -249,9 +249,9 @@ async def test_a_new_password_revokes_the_keys_unless_they_are_kept(level: int) 
     admin = Client(world, await world.login())
     key, _ = await make_key(world, Client(world, await world.login("olga")), "ci")
     await admin.send("PUT", "/users/olga/password", {"password": STRONG, "keep_api_keys": True})
-    assert await status(key) == 200
+    assert await get_status(key) == 200
     _, answer = await admin.send("PUT", "/users/olga/password", {"password": STRONG})
-    assert (await status(key), answer["message"].endswith("API keys ci")) == (401, True)
+    assert (await get_status(key), answer["message"].endswith("API keys ci")) == (401, True)
 
 
 async def test_password_guesses_with_an_api_key_are_limited(world: World, admin: Client) -> None:
@@ -264,11 +264,14 @@ async def test_credentials_of_a_removed_user_stay_invalid_when_the_name_is_used_
     world: World, admin: Client
 ) -> None:
     await admin.send("POST", "/users", {"username": "eve", "password": "eve-password"})
-    token, password = Client(world, await world.login("eve")), Client(world, basic("eve", "eve-password"))
+    token, password = (
+        Client(world, await world.login("eve")),
+        Client(world, make_basic_auth_header("eve", "eve-password")),
+    )
     key, _ = await make_key(world, password, "eve")
     await admin.send("DELETE", "/users/eve")
     assert (await admin.send("POST", "/users", {"username": "eve", "password": STRONG, "role": "admin"}))[0] == 201
-    assert [await status(client) for client in (token, password, key)] == [401] * 3
+    assert [await get_status(client) for client in (token, password, key)] == [401] * 3
 
 
 async def test_old_tokens_stay_invalid_for_a_reused_user_name_of_a_released_version(world: World) -> None:
@@ -278,13 +281,13 @@ async def test_old_tokens_stay_invalid_for_a_reused_user_name_of_a_released_vers
     for issued_s, expected in ((now_s - 60, 401), (now_s, 200)):
         claims = {"sub": "eve", "jti": "1", "iat": issued_s, "exp": now_s + 3600, "ver": 1}
         token = jwt.encode(claims, login_tokens._make_key_pair(world.token_key).private, algorithm="EdDSA")
-        assert await status(Client(world, {"Authorization": f"Bearer {token}"})) == expected
+        assert await get_status(Client(world, {"Authorization": f"Bearer {token}"})) == expected
 
 
 async def test_a_login_works_at_a_node_whose_clock_is_behind(world: World, admin: Client) -> None:
     await admin.send("POST", "/users", {"username": "eve", "password": "eve-password"})
     world.clock.now_s -= 30
-    assert await status(Client(world, await world.login("eve"))) == 200
+    assert await get_status(Client(world, await world.login("eve"))) == 200
 
 
 async def test_permissions_in_a_deleted_tenant_do_not_apply_to_a_new_tenant_with_its_id(
@@ -293,10 +296,10 @@ async def test_permissions_in_a_deleted_tenant_do_not_apply_to_a_new_tenant_with
     tenant = {"name": "red", "namespaces": ["red"]}
     await admin.send("POST", "/tenants", tenant)
     rita = await scoped(world, ("*", "*", "tenant/red"), ("read", "nodes", "*"), name="rita")
-    assert await status(rita, "/apps") == 200
+    assert await get_status(rita, "/apps") == 200
     await admin.send("DELETE", "/tenants/red")
     assert (await admin.send("POST", "/tenants", tenant))[0] == 201
-    assert (await status(rita, "/apps"), await status(rita, "/nodes")) == (403, 200)
+    assert (await get_status(rita, "/apps"), await get_status(rita, "/nodes")) == (403, 200)
 
 
 # -- requests that are under way
@@ -323,7 +326,7 @@ async def test_a_blocking_read_returns_no_data_after_revocation(world: World, ad
     answers = []
 
     async def wait() -> None:
-        answers.append(await status(key, f"/apps?wait={world.fsm.index}"))
+        answers.append(await get_status(key, f"/apps?wait={world.fsm.index}"))
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(wait)
@@ -401,7 +404,7 @@ async def test_users_of_a_tenant_create_keys_for_their_own_permissions(world: Wo
     assert (await (await make_key(world, sue, "limited", role="operator"))[0].send(*member))[0] == 403
     assert (await (await make_key(world, sue, "own"))[0].send(*member))[0] == 200
     await admin.send("PUT", "/users/joe/role", {"role": "admin"})
-    assert await status(own, "/users") == 403
+    assert await get_status(own, "/users") == 403
 
 
 async def test_an_owner_cannot_take_a_namespace_that_a_role_refers_to(world: World, admin: Client) -> None:

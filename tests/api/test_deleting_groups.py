@@ -1,4 +1,4 @@
-"""Deleting a stack, manifests or a Helm release takes nothing that belongs to others."""
+"""Tests that deleting a stack, manifests or a Helm release does not delete objects that belong to others."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from consensus.model.secret_and_config_versions import KEPT_VERSIONS
 from tests.api.fake_charts import FakeCharts
-from tests.api.test_routes_helm import installed
-from tests.api.test_routes_stacks import PROJECT, put
+from tests.api.test_routes_helm import install_release
+from tests.api.test_routes_stacks import PROJECT, put_stack
 
 RELEASE = "/helm/releases/my-release?namespace=shop"
 CLAIM = {"kind": "PersistentVolumeClaim", "metadata": {"name": "data"}, "spec": {}}
@@ -24,7 +24,7 @@ async def test_a_volume_that_another_app_uses_is_not_deleted(admin: Any, world: 
         "manifests": ("POST", "/manifests/delete", {"objects": [CLAIM], "namespace": "shop", "volumes": True}),
     }[group]
     project = PROJECT if group != "manifests" else {"services": {"web": {"image": "x"}}, "volumes": {"data": {}}}
-    assert (await put(admin, project))[0] == 200
+    assert (await put_stack(admin, project))[0] == 200
     await admin.send("POST", "/volumes/create", {"name": "data", "namespace": "shop"})
     other = {"name": "reports", "namespace": "shop", "image": "x", "volumes": [{"name": "data", "mount_path": "/data"}]}
     assert (await admin.send("POST", "/deploy", other))[0] == 201
@@ -40,8 +40,8 @@ async def test_a_volume_that_another_app_uses_is_not_deleted(admin: Any, world: 
 @pytest.mark.parametrize("source", [{"file": "services: {}"}, None])
 async def test_a_volume_that_became_external_outlives_its_stack(admin: Any, world: Any, source: Any) -> None:
     """Without its compose file, the cluster stores nothing about a stack, so the deploy can only warn."""
-    await put(admin, PROJECT, source=source)
-    _, answer = await put(admin, {**PROJECT, "volumes": {"data": {"external": True}}}, source=source)
+    await put_stack(admin, PROJECT, source=source)
+    _, answer = await put_stack(admin, {**PROJECT, "volumes": {"data": {"external": True}}}, source=source)
     assert any("volume data" in warning for warning in answer["warnings"]) is (source is None)
     assert (await admin.send("DELETE", "/stacks/shop?volumes=true"))[0] == 200
     assert list(world.fsm.state.volumes) == ([] if source is None else ["shop/data"])
@@ -51,7 +51,7 @@ async def test_a_release_does_not_delete_a_preexisting_secret(admin: Any, world:
     """As when `install --atomic` fails. Its earlier value is in an earlier version."""
     secret = {"name": "login.password", "namespace": "shop", "value": "mine"}
     assert (await admin.send("POST", "/security/secrets/create", secret))[0] == 201
-    answer = await installed(admin)
+    answer = await install_release(admin)
     assert (await admin.send("DELETE", RELEASE))[0] == 200
     assert {key: row.versions for key, row in world.fsm.state.secrets.items() if "shop/" in key} == {
         "shop/login.password": [1, 2]
@@ -60,8 +60,8 @@ async def test_a_release_does_not_delete_a_preexisting_secret(admin: Any, world:
 
 
 async def test_a_release_does_not_delete_the_secret_of_another_release(admin: Any, world: Any) -> None:
-    await installed(admin, name="first", values={})
-    await installed(admin, values={})
+    await install_release(admin, name="first", values={})
+    await install_release(admin, values={})
     assert (await admin.send("DELETE", "/apps/first?namespace=shop"))[0] == 200
     assert (await admin.send("DELETE", RELEASE))[0] == 200
     assert "shop/login.password" in world.fsm.state.secrets
@@ -69,7 +69,7 @@ async def test_a_release_does_not_delete_the_secret_of_another_release(admin: An
 
 async def test_a_release_of_an_earlier_version_is_deleted_with_its_data(admin: Any, world: Any) -> None:
     """Its secrets and config files lack the label of the release."""
-    await installed(admin)
+    await install_release(admin)
     for path, table in (("/security/secrets/login.password", "secrets"), ("/config-files/extra.a", "config_files")):
         row = getattr(world.fsm.state, table)[f"shop/{path.rpartition('/')[2]}"]
         labels = {key: value for key, value in row.labels.items() if key != "hivemind.release"}
@@ -80,7 +80,7 @@ async def test_a_release_of_an_earlier_version_is_deleted_with_its_data(admin: A
 
 
 async def test_a_release_does_not_delete_an_unrelated_app_with_a_reused_name(admin: Any, world: Any) -> None:
-    await installed(admin)
+    await install_release(admin)
     assert (await admin.send("PUT", RELEASE, {"chart": "bitnami/nginx", "values": {"extra": False}}))[0] == 200
     assert (await admin.send("POST", "/deploy", {"name": "extra", "namespace": "shop", "image": "x"}))[0] == 201
     assert (await admin.send("DELETE", RELEASE))[0] == 200
@@ -102,7 +102,7 @@ async def test_an_object_with_the_keep_policy_survives_its_removal_from_the_char
         return replace(chart, objects=objects)
 
     monkeypatch.setattr(FakeCharts, "render", with_policy)
-    await installed(admin)
+    await install_release(admin)
     for _ in range(KEPT_VERSIONS + 1):
         assert (await admin.send("PUT", RELEASE, {"chart": "bitnami/nginx", "values": {"extra": False}}))[0] == 200
     assert (await admin.send("DELETE", RELEASE))[0] == 200

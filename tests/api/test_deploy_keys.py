@@ -1,4 +1,4 @@
-"""Deploy keys that the cluster makes, and pipelines with SSH addresses."""
+"""Tests generated deploy keys, and pipelines with SSH URLs."""
 
 from __future__ import annotations
 

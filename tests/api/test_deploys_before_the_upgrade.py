@@ -1,4 +1,4 @@
-"""Stacks, manifests and charts while nodes of the first version are in the cluster."""
+"""Tests deploys of stacks, manifests and charts while the cluster has nodes of the first version."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A field that is derived from a variable follows it through the merge with the running spec.
+"""Tests that fields derived from a variable are updated when the rendered spec is merged with the running spec.
 
 Each way to derive a field is combined with each other one, and with a manual change of every other field.
 """
@@ -83,14 +83,14 @@ def is_routable(spec: AppSpec) -> bool:
 
 
 @pytest.mark.parametrize("first", DERIVATIONS)
-def test_an_unchanged_service_takes_the_rendering_of_the_next_push(first: str) -> None:
+def test_an_unchanged_service_gets_the_newly_rendered_fields_on_the_next_push(first: str) -> None:
     for second in DERIVATIONS:
         for applied, rendered, pushed in list_renderings([first, second]):
             if is_routable(applied):
                 assert keep_manual_changes(rendered, applied, applied) == rendered == pushed != applied, second
 
 
-def test_the_manual_values_have_every_field() -> None:
+def test_the_sample_manual_values_cover_every_field() -> None:
     assert MANUAL_VALUES.keys() == set(AppSpec.__struct_fields__).difference(IDENTITY_FIELDS)
 
 

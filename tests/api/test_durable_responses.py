@@ -1,4 +1,4 @@
-"""`durable_responses` in compose files, and the status of its guarantee."""
+"""Tests `durable_responses` in compose files, and the status of its guarantee."""
 
 import itertools
 
@@ -11,7 +11,7 @@ from consensus.model.node import NodeStatus
 from consensus.queries.volumes.durable_responses import list_groups_delaying_responses
 from hivemind.cli.output.replication import describe_durable_responses
 from hivemind.orchestrator.volumes.durable_response_alerts import list_unconfirmed_write_alerts
-from tests.api.test_stack_databases import LINE, describe, start, translate, warn
+from tests.api.test_stack_databases import LINE, deploy_for_warnings, describe, start_world, translate
 
 
 def setting(value):
@@ -49,15 +49,15 @@ def test_the_setting_applies_to_label_routes_and_a_stack_without_routes_gets_a_w
 
 
 async def replicate(project):
-    world, admin = await start()
+    world, admin = await start_world()
     await world.fill("shop/data")
-    await warn(admin, project)
+    await deploy_for_warnings(admin, project)
     await world.do(c.ArrangeGroups("node-1", {}, (GroupPlan(("shop/data",), ("node-2",)),)))
     return world, admin
 
 
 @pytest.mark.parametrize(("without_copy", "state"), [("continue", "degraded"), ("wait", "blocked")])
-async def test_the_status_follows_the_record_and_the_nodes(without_copy, state):
+async def test_the_status_reflects_the_stored_record_and_the_node_reports(without_copy, state):
     world, admin = await replicate(make_project(without_copy=without_copy))
     (group,) = world.fsm.state.volume_groups.values()
 

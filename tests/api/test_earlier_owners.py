@@ -1,4 +1,4 @@
-"""A namespace's new owner gets nothing of an earlier one, on any route, unless an admin grants it."""
+"""Tests that a namespace's new owner cannot access an earlier owner's data on any route, unless an admin grants it."""
 
 from __future__ import annotations
 
@@ -297,7 +297,7 @@ async def test_a_grant_names_the_image_that_it_cannot_move_back(site: ReusedName
     assert f"image web:2 stays in namespace {SHOP}-{earlier}" in str(result["warnings"])
 
 
-async def test_a_time_selects_no_data_of_an_earlier_owner(site: ReusedNamespace) -> None:
+async def test_a_restore_by_time_never_selects_data_of_an_earlier_owner(site: ReusedNamespace) -> None:
     """Not even for an admin, because the result is the current tenant's."""
     old = await site.add_owner("first", MARKER)
     time = format_utc(site.clock() - 7)
@@ -317,7 +317,7 @@ def _with_client(owner: Owner, client: Client) -> Owner:
     return Owner(**vars(owner) | {"client": client})
 
 
-async def test_a_cluster_wide_viewer_gets_no_more_by_operating_the_new_tenant(site: ReusedNamespace) -> None:
+async def test_a_cluster_viewer_gains_no_access_by_operating_the_new_tenant(site: ReusedNamespace) -> None:
     old = await site.add_owner("first", MARKER)
     await site.delete_owner(old)
     await site.add_owner("second", "later")
@@ -333,7 +333,7 @@ async def test_a_cluster_wide_viewer_gets_no_more_by_operating_the_new_tenant(si
         assert (await vera.send(method, path, body))[0] in (403, 404), path
 
 
-async def test_a_namespace_with_contents_keeps_its_history_but_not_its_recovery_points(site: ReusedNamespace) -> None:
+async def test_a_transferred_namespace_keeps_its_history_but_not_its_recovery_points(site: ReusedNamespace) -> None:
     old = await site.add_owner("first", MARKER)
     await site.send("POST", "/tenants", {"name": "second"})
     await site.send("POST", "/tenants/second/namespaces", {"namespace": SHOP, "move": True})
@@ -386,7 +386,7 @@ async def test_a_tenant_is_deleted_with_its_volumes_while_their_node_is_lost(sit
 
 
 @pytest.mark.parametrize("level", [HISTORY_STARTS, LEVEL])
-async def test_a_deletion_without_volumes_leaves_only_data(site: ReusedNamespace) -> None:
+async def test_deleting_a_tenant_without_deleting_volumes_leaves_only_volume_data(site: ReusedNamespace) -> None:
     """A remaining schedule would upload the next owner's data to the deleted tenant's target."""
     await site.add_owner("first", MARKER)
     _, error = await site.admin.send("DELETE", "/tenants/first")

@@ -1,4 +1,4 @@
-"""The API behind load balancers and reverse proxies, and in browsers."""
+"""Tests the API behind load balancers and reverse proxies, and its CORS and origin checks."""
 
 from __future__ import annotations
 
@@ -102,19 +102,19 @@ async def test_streams_have_cors_headers() -> None:
 async def test_websockets_are_accepted_from_allowed_origins_and_without_an_origin(origin: str | None) -> None:
     world = await make_edge_world(cors_origins=frozenset({PAGE}))
     with trio.fail_after(5):
-        async with opened(world, await world.login(), origin) as socket:
+        async with open_websocket(world, await world.login(), origin) as socket:
             assert "id" in await socket.receive_json()
 
 
 async def test_websockets_from_other_origins_are_refused() -> None:
     """Browsers send no preflight request for a WebSocket, so the server must check the origin."""
     world = await make_edge_world(cors_origins=frozenset({PAGE}))
-    async with opened(world, await world.login(), "https://elsewhere.example") as socket:
+    async with open_websocket(world, await world.login(), "https://elsewhere.example") as socket:
         with pytest.raises(WebsocketResponseError) as caught:
             await socket.receive()
     assert caught.value.response.status_code == 403
 
 
-def opened(world: World, headers: dict[str, str], origin: str | None) -> Any:
+def open_websocket(world: World, headers: dict[str, str], origin: str | None) -> Any:
     headers = {**headers, "Host": "localhost", **({} if origin is None else {"Origin": origin})}
     return world.app.test_client().websocket("/api/ws?since=e1.0.0", headers=headers)

@@ -1,4 +1,4 @@
-"""Values of environment variables are hidden from users who may only view, in REST and in GraphQL."""
+"""Tests that environment variable values are hidden from viewers, in REST and in GraphQL."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ FIELDS = """{
 }"""
 
 
-async def shown(client: Client, container: str, deployment: str) -> str:
+async def fetch_responses_with_variables(client: Client, container: str, deployment: str) -> str:
     """All answers that have the variables."""
     paths = ("/apps/web", "/apps/web/history", f"/containers/{container}", f"/deployments/{deployment}", "/jobs/tidy")
     answers = [await client.get(path) for path in paths]
@@ -50,9 +50,9 @@ async def test_only_users_who_may_change_an_app_see_the_values(world: Any, admin
     editor = await scoped(world, ("*", "*", "namespace/default"), name="ed")
     reader = await scoped(world, ("read", "*", "namespace/default"), ("update", "apps", "namespace/shop"), name="rita")
     for client in (admin, olga, editor):
-        assert "hunter2" in await shown(client, container, made.deployment_id)
+        assert "hunter2" in await fetch_responses_with_variables(client, container, made.deployment_id)
     for client in (vera, reader, vera):
-        text = await shown(client, container, made.deployment_id)
+        text = await fetch_responses_with_variables(client, container, made.deployment_id)
         assert "hunter2" not in text
         assert "<hidden>" in text
 

@@ -1,4 +1,4 @@
-"""The status, code and envelope of each kind of error."""
+"""Tests the status, code and envelope of each kind of error."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from api.http.errors import Conflict, InternalError, to_api_error
 from consensus.log.errors import OutcomeUnknown, Unavailable
 
 
-async def test_unknown_path_and_method(admin: Any) -> None:
+async def test_an_unknown_path_or_method_gets_an_error_response(admin: Any) -> None:
     status, body, _ = await admin.request("GET", "/nothing/here")
     assert (status, body["success"], body["error"]["code"]) == (404, False, "resource_not_found")
     status, body, headers = await admin.request("PATCH", "/apps")

@@ -1,4 +1,4 @@
-"""Exec over a WebSocket, with the channels of Kubernetes (v4.channel.k8s.io) and JSON control messages."""
+"""Tests exec over a WebSocket, with the channels of Kubernetes (v4.channel.k8s.io) and JSON control messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A failover leaves at most one alert per stack, and only about copies that have something newer."""
+"""Tests that a failover raises at most one alert per stack, and only for retained copies with newer data."""
 
 import itertools
 

@@ -1,4 +1,4 @@
-"""The parameter `fields` on single objects, and the work that it saves in the list of stacks."""
+"""Tests the `fields` parameter on single objects, and the work that it saves in the stack list."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Copies of volumes that compose files and Kubernetes manifests ask for."""
+"""Tests volume replication settings in compose files and Kubernetes manifests."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def read_files(main, **others):
     return load([Path("/shop/compose")], read=lambda path: files.get(path.name, "").encode()).document
 
 
-async def put(admin, text, expected=200, files=None, **options):
+async def put_stack(admin, text, expected=200, files=None, **options):
     status, answer = await admin.send("PUT", "/stacks/shop", {"compose": read_files(text, **(files or {})), **options})
     assert status == expected, answer
     return answer
@@ -61,26 +61,26 @@ async def test_the_top_level_setting_applies_to_all_volumes_that_can_be_replicat
       theirs: {external: true}
       memory: {driver_opts: {type: tmpfs, device: tmpfs}}
     """
-    await put(admin, text, files={"other": "x-hivemind: {copies: 3}\nvolumes: {included: }"})
+    await put_stack(admin, text, files={"other": "x-hivemind: {copies: 3}\nvolumes: {included: }"})
     assert read_copies(world) == {"data": 2, "cache": 1, "spool": 1, "theirs": 1, "memory": 1, "included": 3}
     data = await admin.get("/volumes/data?namespace=shop")
     assert (data["max_loss"], data["failover"], data["pooled"]) == (30, "manual", True)
 
 
 async def test_a_redeploy_sets_the_fields_in_the_file_and_keeps_the_rest(admin, world):
-    await put(admin, DB + "volumes: {data: }")
+    await put_stack(admin, DB + "volumes: {data: }")
     two = DB + "volumes: {data: {x-hivemind: {copies: 2, max_loss: 1m30s}}}"
-    plan = await put(admin, two, dry_run=True)
+    plan = await put_stack(admin, two, dry_run=True)
     assert find_change(plan) == ("update", {"copies": ("1", "2"), "max_loss": ("60s", "90s")})
     assert read_copies(world) == {"data": 1}
-    await put(admin, two)
-    assert find_change(await put(admin, two)) == ("none", {})
+    await put_stack(admin, two)
+    assert find_change(await put_stack(admin, two)) == ("none", {})
 
     await admin.send("PATCH", "/volumes/data?namespace=shop", {"copies": 3, "failover": "manual"})
-    dropped = await put(admin, DB + "volumes: {data: }")
+    dropped = await put_stack(admin, DB + "volumes: {data: }")
     assert read_copies(world) == {"data": 3}
     assert dropped["warnings"][0].startswith("volume data: keeps its 3 copies")
-    assert "volume data: goes from 3 copies to 2, as the file says" in (await put(admin, two))["warnings"]
+    assert "volume data: goes from 3 copies to 2, as the file says" in (await put_stack(admin, two))["warnings"]
     data = await admin.get("/volumes/data?namespace=shop")
     assert (data["copies"], data["failover"]) == (2, "manual")
 
@@ -88,10 +88,10 @@ async def test_a_redeploy_sets_the_fields_in_the_file_and_keeps_the_rest(admin, 
 async def test_a_deploy_warns_of_the_restart_and_of_too_few_nodes(admin, world):
     await world.fill("shop/data")
     text = DB + "volumes: {data: {x-hivemind: {copies: 4}}}"
-    assert "pool before its apps start" in (await put(admin, text, dry_run=True))["warnings"][0]
-    await put(admin, DB + "volumes: {data: }")
-    assert "restarts its apps once" in (await put(admin, text, dry_run=True))["warnings"][0]
-    assert "volume data: copies: only 3 nodes can have" in " ".join((await put(admin, text))["warnings"])
+    assert "pool before its apps start" in (await put_stack(admin, text, dry_run=True))["warnings"][0]
+    await put_stack(admin, DB + "volumes: {data: }")
+    assert "restarts its apps once" in (await put_stack(admin, text, dry_run=True))["warnings"][0]
+    assert "volume data: copies: only 3 nodes can have" in " ".join((await put_stack(admin, text))["warnings"])
 
 
 @pytest.mark.parametrize(
@@ -110,7 +110,7 @@ async def test_a_deploy_warns_of_the_restart_and_of_too_few_nodes(admin, world):
     ],
 )
 async def test_errors_name_the_field_and_change_nothing(admin, world, text, place):
-    assert place in str(await put(admin, DB + text, 400))
+    assert place in str(await put_stack(admin, DB + text, 400))
     assert not world.fsm.state.volumes
 
 
@@ -135,7 +135,7 @@ spec:
 """
 
 
-async def apply(admin, *texts, expected=200):
+async def apply_manifests(admin, *texts, expected=200):
     status, answer = await admin.send("POST", "/manifests", {"objects": [yaml.safe_load(each) for each in texts]})
     assert status == expected, answer
     return answer
@@ -155,7 +155,7 @@ async def test_all_containers_of_a_stateful_set_mount_the_same_claim(admin, worl
     pod, mounts = stateful["spec"]["template"]["spec"], [{"name": "data", "mountPath": "/data"}]
     pod["initContainers"] = [{"name": "chown", "image": "db", "volumeMounts": mounts}]
     pod["containers"].append({"name": "backup", "image": "db", "volumeMounts": mounts})
-    await apply(admin, yaml.safe_dump(stateful))
+    await apply_manifests(admin, yaml.safe_dump(stateful))
     [app] = world.fsm.state.apps.values()
     names = [mount.name for mount in app.spec.all_volume_mounts if mount.mount_path == "/data"]
     assert names == ["data-db"] * 3
@@ -164,10 +164,10 @@ async def test_all_containers_of_a_stateful_set_mount_the_same_claim(admin, worl
 async def test_claims_get_the_replica_count_of_their_storage_class(admin, world):
     default = CLASS % ("{storageclass.kubernetes.io/is-default-class: 'true'}", "{copies: '3'}")
     classes = {"two": "hivemind-2-copies", "named": "db", "unnamed": "null", "none": "''", "foreign": "standard"}
-    answer = await apply(admin, default, *(CLAIM % each for each in classes.items()))
+    answer = await apply_manifests(admin, default, *(CLAIM % each for each in classes.items()))
     assert read_copies(world) == {"two": 2, "named": 3, "unnamed": 3, "none": 1, "foreign": 1}
     assert not [warning for warning in answer["warnings"] if "StorageClass" in warning]
-    await apply(admin, CLAIM % ("two", "standard"), CLAIM % ("named", "hivemind-1-copy"))
+    await apply_manifests(admin, CLAIM % ("two", "standard"), CLAIM % ("named", "hivemind-1-copy"))
     assert (read_copies(world)["two"], read_copies(world)["named"]) == (2, 1)
 
 
@@ -184,12 +184,12 @@ async def test_claims_get_the_replica_count_of_their_storage_class(admin, world)
     ],
 )
 async def test_a_storage_class_that_would_not_replicate_is_refused(admin, text, expected):
-    assert expected in str(await apply(admin, text, expected=400))
+    assert expected in str(await apply_manifests(admin, text, expected=400))
 
 
 async def test_later_app_replicas_get_the_volume_replication_of_their_template(admin, world):
     await world.do(commands.ReportPool(StoragePoolReport(node_id="node-3", problem="no btrfs")))
-    await apply(admin, SET % "hivemind-2-copies")
+    await apply_manifests(admin, SET % "hivemind-2-copies")
     await place(world)
     await world.do(commands.ScaleApp("db", 3))
     await place(world)
@@ -197,7 +197,7 @@ async def test_later_app_replicas_get_the_volume_replication_of_their_template(a
         f"{name}-db-{slot}": n for name, n in (("data", 2), ("logs", 1)) for slot in (1, 2, 3)
     }
     assert all(is_pooled(copy.engine_name) for copy in world.fsm.state.live_copies.values())
-    changed = await apply(admin, SET % "hivemind-3-copies")
+    changed = await apply_manifests(admin, SET % "hivemind-3-copies")
     assert find_change(changed, "data-db-3")[0] == "update"
     assert [read_copies(world)[f"data-db-{slot}"] for slot in (1, 2, 3)] == [3, 3, 3]
 

@@ -1,4 +1,4 @@
-"""Views that follow the changes of the State equal those that are made from all of its rows."""
+"""Tests that incrementally updated views equal views that are rebuilt from the whole state."""
 
 import random
 from collections import Counter
@@ -90,7 +90,7 @@ def test_incremental_views_equal_full_scans_after_any_changes(seed):
     assert all(list(keys) == copy for keys, copy in returned), "a request may still read an earlier list"
 
 
-def test_a_successor_that_waits_for_a_drain_does_not_count():
+def test_a_replacement_task_that_waits_for_a_drain_is_not_counted():
     feed, health = make_feed(), HealthCounts()
     (task_id,) = feed.accepted(c.DeployApp(spec("web"))).task_ids
     feed.accepted(c.PlaceTasks([c.Placement(task_id, "n1")]))

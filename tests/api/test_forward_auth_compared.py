@@ -1,4 +1,4 @@
-"""With the same labels, the real HAProxy and the real Traefik ask the same, and pass on the same of the answer."""
+"""Tests that real HAProxy and real Traefik send the same forward-auth requests and handle the responses alike."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""Traefik's `forwardAuth` and ingress-nginx's `auth-url`, as the manuals of login servers write them."""
+"""Tests the translation of Traefik's `forwardAuth` and ingress-nginx's `auth-url`, as auth servers document them."""
 
 import pytest
 
@@ -7,13 +7,13 @@ from consensus.model.http_route import HttpRoute
 from consensus.model.route_login import RouteLogin
 from tests.api.test_ingress_annotations import apply
 from tests.api.test_kubernetes_ingress import NGINX
-from tests.api.test_stack_routes import MIDDLEWARES, PORT, RULE, deployed, routes
+from tests.api.test_stack_routes import MIDDLEWARES, PORT, RULE, routes, translate_services
 
 AUTHELIA = "http://authelia:9091/api/authz/forward-auth"
 BACK = "rd=$scheme://$http_host$escaped_request_uri"
 
 
-def label(middlewares="sso@docker", **options):
+def translate_labels(middlewares="sso@docker", **options):
     own = {f"traefik.http.middlewares.sso.forwardAuth.{name}": value for name, value in options.items()}
     others = {
         "traefik.http.middlewares.other.forwardauth.address": "http://other",
@@ -22,7 +22,7 @@ def label(middlewares="sso@docker", **options):
     return routes({RULE: "Host(`a.example`)", PORT: "80", MIDDLEWARES: middlewares, **own, **others})
 
 
-def annotate(**annotations):
+def make_annotations(**annotations):
     return {NGINX + name.replace("_", "-"): value for name, value in annotations.items()}
 
 
@@ -47,7 +47,7 @@ def list_auths(result):
     ],
 )
 def test_options_of_the_middleware_become_fields(options, fields):
-    (route,), notes = label(address=AUTHELIA, **options)
+    (route,), notes = translate_labels(address=AUTHELIA, **options)
     assert (route.forward_auth, notes) == (ForwardAuth(url=AUTHELIA, **fields), [])
 
 
@@ -65,20 +65,20 @@ def test_options_of_the_middleware_become_fields(options, fields):
     ],
 )
 def test_a_router_gets_no_route_if_its_auth_server_would_decide_differently(options, reason):
-    found, (note,) = label(**{"address": AUTHELIA, **options})
+    found, (note,) = translate_labels(**{"address": AUTHELIA, **options})
     assert not found
     assert reason in note
 
 
 def test_a_server_that_may_be_outside_of_the_cluster_gets_a_warning():
     caveat = "answers 503 unless sso.example.com is a service or a domain of this cluster"
-    assert caveat in label(address="https://sso.example.com/verify")[1][0]
-    assert caveat in str(apply(annotate(auth_url="https://sso.example.com/verify")).notes)
+    assert caveat in translate_labels(address="https://sso.example.com/verify")[1][0]
+    assert caveat in str(apply(make_annotations(auth_url="https://sso.example.com/verify")).notes)
 
 
 def test_a_compose_file_can_have_the_field_itself():
     route = {"domain": "a.example", "port": "80", "login": {"forward": {"url": AUTHELIA, "keep_location": "true"}}}
-    apps, _ = deployed({"web": {"image": "web", "x-hivemind": {"routes": [route]}}})
+    apps, _ = translate_services({"web": {"image": "web", "x-hivemind": {"routes": [route]}}})
     assert apps["web"].routes[0].forward_auth == ForwardAuth(url=AUTHELIA, keep_location=True)
 
 
@@ -101,7 +101,7 @@ def test_a_compose_file_can_have_the_field_itself():
 def test_annotations_become_fields(annotations, fields):
     url = "https://$host/oauth2/auth"
     expected = {"url": url, "style": "nginx", "cookies": ("*",), "signin": annotations.get("auth_signin"), **fields}
-    assert list_auths(apply(annotate(auth_url=url, **annotations))) == [ForwardAuth(**expected)]
+    assert list_auths(apply(make_annotations(auth_url=url, **annotations))) == [ForwardAuth(**expected)]
 
 
 @pytest.mark.parametrize(
@@ -116,12 +116,12 @@ def test_annotations_become_fields(annotations, fields):
     ],
 )
 def test_annotations_without_a_counterpart_are_refused_by_name(name, value):
-    (note,) = apply(annotate(**{"auth_url": AUTHELIA, name: value})).refusals
+    (note,) = apply(make_annotations(**{"auth_url": AUTHELIA, name: value})).refusals
     assert note.place == f"Ingress i0.annotations.{NGINX}{name.replace('_', '-')}"
 
 
-def test_of_two_ingresses_with_one_path_the_guarded_one_wins():
-    (auth,) = list_auths(apply({}, annotate(auth_url=AUTHELIA), {}))
+def test_of_two_ingresses_with_one_path_the_restricted_one_wins():
+    (auth,) = list_auths(apply({}, make_annotations(auth_url=AUTHELIA), {}))
     assert auth is not None
 
 

@@ -1,4 +1,4 @@
-"""Stacks that follow a repository: their settings, owner, commit, drift, rollback and end."""
+"""Tests stacks that track a git repository: settings, owner, commit, drift, rollback and removal."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from tests.api.git_stacks import SERVICES, URL, execute, get_pipeline, list_runs
 _SWAP = OperationStage.RESTORE_SWAP
 
 
-async def follow(client: Any, stack: str = "shop", **settings: Any) -> tuple[int, Any]:
+async def connect_repository(client: Any, stack: str = "shop", **settings: Any) -> tuple[int, Any]:
     return await client.send("PUT", f"/stacks/{stack}/source", {"repository_url": URL, **settings})
 
 
@@ -35,8 +35,8 @@ async def read_source(client: Any) -> Any:
     return (await client.get("/stacks/shop"))["source"]
 
 
-async def test_a_stack_is_listed_from_its_first_run_on(admin: Any, world: Any) -> None:
-    status, answer = await follow(admin)
+async def test_a_stack_is_listed_once_its_first_run_starts(admin: Any, world: Any) -> None:
+    status, answer = await connect_repository(admin)
     assert (status, answer["run_id"]) == (200, list_runs(world)[0].id)
     (stack,) = (await admin.get("/stacks"))["stacks"]
     assert (stack["name"], stack["status"], stack["source"]["commit_hash"]) == ("shop", "deploying", None)
@@ -67,16 +67,16 @@ async def test_a_stack_is_listed_from_its_first_run_on(admin: Any, world: Any) -
 async def test_bad_settings_name_their_field_and_change_nothing(
     admin: Any, world: Any, settings: Any, field: str
 ) -> None:
-    status, error = await follow(admin, **settings)
+    status, error = await connect_repository(admin, **settings)
     assert (status, field in error["message"], dict(world.fsm.state.pipelines)) == (400, True, {}), error
 
 
 async def test_older_nodes_or_an_app_pipeline_block_a_git_stack(admin: Any, make_world: Any) -> None:
     older = make_world()
     await older.found(feature_level=3)
-    assert (await follow(Client(older, await older.login())))[0] == 409
+    assert (await connect_repository(Client(older, await older.login())))[0] == 409
     await admin.send("POST", "/cicd/pipelines", {"name": "shop/shop", "repository_url": URL})
-    assert (await follow(admin))[0] == 409
+    assert (await connect_repository(admin))[0] == 409
     body = {"name": "shop", "repository_url": URL, "stack_config": {}}
     assert (await admin.send("PUT", "/cicd/pipelines/shop?namespace=shop", body))[0] == 400
     assert (await admin.send("POST", "/cicd/pipelines", {**body, "name": "other"}))[0] == 400
@@ -85,12 +85,12 @@ async def test_older_nodes_or_an_app_pipeline_block_a_git_stack(admin: Any, make
 async def test_the_user_who_connects_a_repository_owns_the_stack_and_viewers_cannot_change_it(
     admin: Any, world: Any
 ) -> None:
-    await follow(admin, stack_config={"variables": {"TOKEN": "t0ken"}})
+    await connect_repository(admin, stack_config={"variables": {"TOKEN": "t0ken"}})
     await execute(world, services=SERVICES)
     await push(world, "b")
     olga, vera = [Client(world, await world.login(name)) for name in ("olga", "vera")]
     assert "t0ken" not in str(await vera.get("/cicd/pipelines/shop"))
-    assert (await follow(vera))[0] == 403
+    assert (await connect_repository(vera))[0] == 403
     for method, path in (("DELETE", "/source"), ("POST", "/rollback"), ("DELETE", "")):
         assert (await vera.send(method, f"/stacks/shop{path}"))[0] == 403
     assert (await olga.send("POST", "/stacks/shop/rollback"))[0] == 200
@@ -111,7 +111,7 @@ async def test_a_rollback_targets_a_commit_that_was_deployed(admin: Any, world: 
             await execute(world)
         return status, answer.get("commit_hash", "")[:1]
 
-    await follow(admin)
+    await connect_repository(admin)
     await execute(world, "a", services=SERVICES)
     assert await roll_back() == (409, "")
     await push(world, "b")
@@ -125,7 +125,7 @@ async def test_a_rollback_targets_a_commit_that_was_deployed(admin: Any, world: 
 
 
 async def test_the_deployed_commit_outlives_its_run(admin: Any, world: Any) -> None:
-    await follow(admin, run_config={"history": 1})
+    await connect_repository(admin, run_config={"history": 1})
     await execute(world, "a", services=SERVICES)
     await push(world, "b", failure="deploy: it crashes")
     assert len(list_runs(world)) == 1
@@ -133,7 +133,7 @@ async def test_the_deployed_commit_outlives_its_run(admin: Any, world: Any) -> N
 
 
 async def test_changes_since_the_deployed_commit_are_reported_as_drift(admin: Any, world: Any) -> None:
-    await follow(admin)
+    await connect_repository(admin)
     await execute(world, services=SERVICES)
     await admin.send("POST", "/stacks/shop/restart")
     await admin.send("POST", "/deploy", {"name": "shop/neighbour", "image": "x"})
@@ -148,7 +148,7 @@ async def test_changes_since_the_deployed_commit_are_reported_as_drift(admin: An
     assert any("next push undoes" in warning for warning in answer["warnings"])
     drift = {each["name"]: each["change"] for each in (await read_source(admin))["drift"]}
     assert drift == {"db": "deleted", "new": "added", "web": "deleted"}
-    await follow(admin)
+    await connect_repository(admin)
     await world.propose(c.AssignPipelineRun(list_runs(world)[-1].id, "node-1"))
     assert (await read_source(admin))["drifted"] is None
 
@@ -157,13 +157,13 @@ async def test_a_changed_config_file_is_drift(admin: Any, world: Any) -> None:
     await admin.send("POST", "/config-files", {"name": "shop/site", "content": "a"})
     app = {"name": "shop/web", "image": "x", "labels": {STACK_LABEL: "shop"}, "configs": [{"name": "site"}]}
     assert (await admin.send("POST", "/deploy", app))[0] < 300
-    await follow(admin)
+    await connect_repository(admin)
     await execute(world)
     await admin.send("PUT", "/config-files/site", {"content": "b"})
     assert [(each["kind"], each["name"]) for each in (await read_source(admin))["drift"]] == [("config-file", "site")]
 
 
-async def test_each_field_is_drift_unless_the_cluster_sets_it(admin: Any, world: Any) -> None:
+async def test_a_change_of_any_field_is_drift_unless_the_cluster_made_it(admin: Any, world: Any) -> None:
     await admin.send("PUT", "/stacks/shop", {"compose": {"services": SERVICES}})
     state = world.fsm.state
     app, ignored, sides = state.apps["shop/web"], set(), [SideContainer(name="other", image="other")]
@@ -188,7 +188,7 @@ async def test_each_field_is_drift_unless_the_cluster_sets_it(admin: Any, world:
 
 @pytest.mark.parametrize("path", ["", "/source"])
 async def test_no_push_revives_a_stack_after_its_removal_or_detachment(admin: Any, world: Any, path: str) -> None:
-    await follow(admin)
+    await connect_repository(admin)
     await execute(world, services=SERVICES)
     await admin.send("POST", "/jobs", {"name": "shop/report", "image": "x", "labels": {STACK_LABEL: "shop"}})
     key = get_pipeline(world).name
@@ -201,7 +201,7 @@ async def test_no_push_revives_a_stack_after_its_removal_or_detachment(admin: An
 
 
 async def test_a_stack_without_apps_can_be_removed(admin: Any, world: Any) -> None:
-    await follow(admin)
+    await connect_repository(admin)
     assert (await admin.send("DELETE", "/stacks/shop?volumes=true"))[0] == 200
     assert not world.fsm.state.pipeline_runs
 
@@ -229,8 +229,8 @@ async def test_viewers_do_not_see_the_token_in_the_url_of_a_webhook(admin: Any, 
     assert shown == [url, "https://chat.example.com/…"]
 
 
-async def test_the_new_image_of_an_added_database_is_no_drift(admin: Any, world: Any) -> None:
-    await follow(admin)
+async def test_the_new_image_of_an_added_database_is_not_drift(admin: Any, world: Any) -> None:
+    await connect_repository(admin)
     added = {"services": {"postgres": {"database": {"engine": "postgres"}}}}
     assert (await admin.send("PATCH", "/stacks/shop/settings", added))[0] == 200
     state = world.fsm.state
@@ -251,8 +251,8 @@ async def test_the_new_image_of_an_added_database_is_no_drift(admin: Any, world:
         ),
     ],
 )
-async def test_a_push_that_another_operation_refused_is_not_blamed_on_the_files(admin, world, reason, stage):
-    await follow(admin)
+async def test_a_push_blocked_by_another_operation_is_not_reported_as_a_file_error(admin, world, reason, stage):
+    await connect_repository(admin)
     await execute(world, failure=f"deploy: {reason}")
     cause = (await admin.get("/stacks/shop"))["cause"]
     assert (cause["stage"], "files" in cause["next_step"]["text"]) == (stage, stage == "config")

@@ -1,4 +1,4 @@
-"""GraphQL (specification of October 2021) over HTTP and over WebSockets with graphql-transport-ws."""
+"""Tests GraphQL (specification of October 2021) over HTTP and over WebSockets with graphql-transport-ws."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ REFERENCE = (
 )
 
 
-async def ask(client: Any, query: str, **more: Any) -> Any:
+async def send_query(client: Any, query: str, **more: Any) -> Any:
     status, body, _ = await client.request("POST", "/graphql", {"query": query, **more})
     assert status == 200, body
     return body
@@ -27,7 +27,7 @@ async def ask(client: Any, query: str, **more: Any) -> Any:
 async def test_the_graphql_example_of_the_api_reference_works(admin: Any, world: Any) -> None:
     (task_id,) = await world.deploy("web-server", replicas=1)
     await world.deploy("other", replicas=1, running=False)
-    assert await ask(admin, REFERENCE) == {
+    assert await send_query(admin, REFERENCE) == {
         "data": {
             "containers": [
                 {
@@ -58,7 +58,7 @@ async def test_nested_queries_accept_the_filters_of_rest(admin: Any, world: Any)
       app(id: "api") { name labels }
       cluster { id leader }
     }"""
-    data = (await ask(admin, query))["data"]
+    data = (await send_query(admin, query))["data"]
     (app,) = data["apps"]
     assert (app["name"], app["service_name"], app["service"]["name"]) == ("web", "front", "front")
     assert [c["name"] for c in app["containers"]] == ["web-2", "web-3"]
@@ -78,7 +78,7 @@ async def test_descending_order_needs_no_sort_field(admin: Any, world: Any) -> N
       all: apps(order: "desc") { name }
       page: apps(order: "desc", limit: 1, offset: 2) { name }
     }"""
-    data = (await ask(admin, query))["data"]
+    data = (await send_query(admin, query))["data"]
     assert [app["name"] for app in data["all"]] == ["web", "db", "api"]
     assert data["page"] == [{"name": "api"}]
 
@@ -86,7 +86,7 @@ async def test_descending_order_needs_no_sort_field(admin: Any, world: Any) -> N
 async def test_metrics_are_null_when_the_node_is_unreachable(admin: Any, world: Any, unreachable: Any) -> None:
     await world.deploy("web", replicas=1)
     world.containers.fault = unreachable("away")
-    data = (await ask(admin, REFERENCE))["data"]
+    data = (await send_query(admin, REFERENCE))["data"]
     assert data["containers"][0]["metrics"] is None
 
 
@@ -94,7 +94,7 @@ async def test_metrics_are_null_when_the_node_is_unreachable(admin: Any, world: 
 async def test_every_field_can_be_read(admin: Any, world: Any) -> None:
     """The query is built from the schema and selects all scalar fields of all nouns."""
     await world.deploy("web", replicas=1, volumes=[{"name": "data", "mount_path": "/data"}])
-    body = await ask(admin, get_introspection_query())
+    body = await send_query(admin, get_introspection_query())
     types = {t["name"]: t for t in body["data"]["__schema"]["types"]}
 
     def leaf(kind: Any) -> Any:
@@ -114,7 +114,7 @@ async def test_every_field_can_be_read(admin: Any, world: Any) -> None:
         if not any(a["name"] == "id" for a in field["args"]):
             # All fields of a full page would exceed the cost limit.
             page = "(limit: 5)" if any(a["name"] == "limit" for a in field["args"]) else ""
-            body = await ask(admin, f"{{ {field['name']}{page} {select(leaf(field['type'])['name'], 2)} }}")
+            body = await send_query(admin, f"{{ {field['name']}{page} {select(leaf(field['type'])['name'], 2)} }}")
             assert "errors" not in body, body["errors"]
 
 
@@ -144,7 +144,7 @@ async def test_invalid_or_too_expensive_queries_are_refused_before_execution(
 
 
 async def test_invalid_arguments_are_reported_as_graphql_errors(admin: Any) -> None:
-    body = await ask(admin, '{ apps(sort: "colour") { name } }')
+    body = await send_query(admin, '{ apps(sort: "colour") { name } }')
     assert body["errors"][0]["extensions"] == {"code": "invalid_request"}
     assert "colour" in body["errors"][0]["message"]
 
@@ -152,15 +152,15 @@ async def test_invalid_arguments_are_reported_as_graphql_errors(admin: Any) -> N
 async def test_variables_and_operation_names_are_supported(admin: Any, world: Any) -> None:
     await world.deploy("web")
     query = "query A($app: String, $n: Int) { containers(app: $app, limit: $n) { name } } query B { apps { name } }"
-    body = await ask(admin, query, variables={"app": "web", "n": 1}, operationName="A")
+    body = await send_query(admin, query, variables={"app": "web", "n": 1}, operationName="A")
     assert body["data"] == {"containers": [{"name": "web-1"}]}
-    assert (await ask(admin, query, operationName="B"))["data"] == {"apps": [{"name": "web"}]}
+    assert (await send_query(admin, query, operationName="B"))["data"] == {"apps": [{"name": "web"}]}
     assert (await admin.request("POST", "/graphql", {"query": query}))[0] == 400
 
 
 async def test_graphql_checks_the_same_permissions_as_rest(world: Any, admin: Any, make_client: Any) -> None:
     vera = make_client(world, await world.login("vera"))
-    body = await ask(vera, "{ users { username } }")
+    body = await send_query(vera, "{ users { username } }")
     assert body["data"] is None
     assert body["errors"][0]["extensions"] == {"code": "permission_denied"}
     for query in (
@@ -169,8 +169,8 @@ async def test_graphql_checks_the_same_permissions_as_rest(world: Any, admin: An
         "{ audit { action } }",
         '{ role(id: "admin") { name } }',
     ):
-        assert (await ask(vera, query))["errors"][0]["extensions"]["code"] == "permission_denied"
-    assert [u["username"] for u in (await ask(admin, "{ users { username } }"))["data"]["users"]] == [
+        assert (await send_query(vera, query))["errors"][0]["extensions"]["code"] == "permission_denied"
+    assert [u["username"] for u in (await send_query(admin, "{ users { username } }"))["data"]["users"]] == [
         "admin",
         "olga",
         "vera",
@@ -179,18 +179,20 @@ async def test_graphql_checks_the_same_permissions_as_rest(world: Any, admin: An
     await admin.send("POST", "/users", {"username": "rob", "password": "rob-password", "role": "r"})
     await world.deploy("web")
     rob = make_client(world, await world.login("rob"))
-    assert (await ask(rob, "{ apps { name } }"))["data"] == {"apps": [{"name": "web"}]}
-    assert "errors" in await ask(rob, "{ apps { name containers { id } } }")
+    assert (await send_query(rob, "{ apps { name } }"))["data"] == {"apps": [{"name": "web"}]}
+    assert "errors" in await send_query(rob, "{ apps { name containers { id } } }")
 
 
 @pytest.mark.slow
 async def test_a_query_can_read_100_containers(admin: Any, world: Any) -> None:
     await world.deploy("web", replicas=100)
-    body = await ask(admin, "{ containers { id name image status node { id address } app { name service { name } } } }")
+    body = await send_query(
+        admin, "{ containers { id name image status node { id address } app { name service { name } } } }"
+    )
     assert len(body["data"]["containers"]) == 100
 
 
-def socket(world: Any, token: str) -> Any:
+def open_socket(world: Any, token: str) -> Any:
     return world.app.test_client().websocket(
         f"/api/graphql?token={token}", headers={"Sec-WebSocket-Protocol": "graphql-transport-ws"}
     )
@@ -199,7 +201,7 @@ def socket(world: Any, token: str) -> Any:
 async def test_queries_and_subscriptions_work_over_a_websocket(world: Any, admin: Any) -> None:
     token = admin.headers["Authorization"].split()[1]
     with trio.fail_after(10):
-        async with socket(world, token) as ws:
+        async with open_socket(world, token) as ws:
 
             async def send(**message: Any) -> None:
                 await ws.send(json.dumps(message))
@@ -260,7 +262,7 @@ async def test_violations_of_the_protocol_close_the_socket_with_its_codes(
     token = admin.headers["Authorization"].split()[1]
     codes: list[int] = []
     with trio.fail_after(5):
-        async with socket(world, token) as ws:
+        async with open_socket(world, token) as ws:
             for message in messages:
                 await ws.send(json.dumps(message))
             while not codes:
@@ -281,12 +283,12 @@ async def test_roles_groups_audit_records_and_priority_classes_can_be_queried(ad
         audit(action: "POST /groups") { id action outcome } none_such: audit_record(id: "x") { id }
         priority_classes(built_in: "true", sort: "value", order: "desc", limit: 1) { name value }
     }"""
-    data = (await ask(admin, query))["data"]
+    data = (await send_query(admin, query))["data"]
     assert [role["name"] for role in data["roles"] if not role["built_in"]] == ["r"]
     assert data["roles"][-1]["permissions"] == [{"verb": "read", "resource": "apps"}]
     assert (data["role"], data["none"], data["none_such"]) == ({"name": "r"}, None, None)
     assert data["groups"] == [{"name": "g", "roles": ["r"], "members": ["vera"]}]
     (record,) = data["audit"]
     assert (record["action"], record["outcome"]) == ("POST /groups", "done")
-    assert (await ask(admin, f'{{ audit_record(id: "{record["id"]}") {{ action }} }}'))["data"]["audit_record"]
+    assert (await send_query(admin, f'{{ audit_record(id: "{record["id"]}") {{ action }} }}'))["data"]["audit_record"]
     assert data["priority_classes"][0]["value"] > 0

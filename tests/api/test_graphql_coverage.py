@@ -1,4 +1,4 @@
-"""Each REST route that reads data has a GraphQL field, or a reason in WITHOUT; a new noun fails until it has one."""
+"""Tests that each REST read route has a GraphQL field, or a reason in WITHOUT."""
 
 from __future__ import annotations
 

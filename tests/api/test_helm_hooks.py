@@ -1,4 +1,4 @@
-"""Hooks of Helm releases: their order, failures, and nodes that stop meanwhile."""
+"""Tests Helm hooks: their order, their failures, and nodes that stop while they run."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A row that the client may not see is answered as a missing one, by any route."""
+"""Tests that every route responds to an object that the client may not see as it does to a missing object."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ async def fetch_normalized_response(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("route", ABOUT_ROWS, ids=lambda route: route.name)
-async def test_a_hidden_row_gets_the_same_response_as_a_missing_one(world: Any, route: Route) -> None:
+async def test_a_hidden_object_gets_the_same_response_as_a_missing_one(world: Any, route: Route) -> None:
     """Also where the request is wrong in other ways."""
     hidden, absent = await DefaultNamespaceNames(world, "hidden").make(), MissingNames(world, "absent")
     clients = [await scoped(world, OURS), await scoped(world, OURS, ("*", "*", "namespace/b"), name="both")]
@@ -82,7 +82,7 @@ async def test_a_hidden_row_gets_the_same_response_as_a_missing_one(world: Any, 
 
 @pytest.mark.parametrize("prefix", ["", "default/", "ours/"])
 @pytest.mark.parametrize("path", IN_BODY)
-async def test_names_in_request_bodies_do_not_reveal_hidden_rows(world: Any, path: str, prefix: str) -> None:
+async def test_names_in_request_bodies_do_not_reveal_hidden_objects(world: Any, path: str, prefix: str) -> None:
     hidden, absent = await DefaultNamespaceNames(world, "hidden").make(), MissingNames(world, "absent")
     client = await scoped(world, OURS)
     route = next(route for route in all_routes() if route.name == f"POST {path}")
@@ -97,7 +97,7 @@ async def test_names_in_request_bodies_do_not_reveal_hidden_rows(world: Any, pat
     assert answers[0][0] == 404, answers[0]
 
 
-async def test_batches_and_graphql_treat_hidden_rows_as_missing(world: Any) -> None:
+async def test_batches_and_graphql_treat_hidden_objects_as_missing(world: Any) -> None:
     hidden, absent = await DefaultNamespaceNames(world, "hidden").make(), MissingNames(world, "absent")
     client = await scoped(world, OURS)
     for atomic in (False, True):
@@ -121,7 +121,7 @@ async def test_batches_and_graphql_treat_hidden_rows_as_missing(world: Any) -> N
 
 
 @pytest.mark.parametrize("path", ["exec", "port-forward?port=80"])
-async def test_websockets_treat_hidden_rows_as_missing(world: Any, path: str) -> None:
+async def test_websockets_treat_hidden_objects_as_missing(world: Any, path: str) -> None:
     hidden, absent = await DefaultNamespaceNames(world, "hidden").make(), MissingNames(world, "absent")
     client = await scoped(world, OURS)
     answers = []
@@ -170,7 +170,7 @@ async def test_logs_of_removed_containers_are_hidden_too(world: Any) -> None:
     assert {line.partition(" ")[0] for line in lines} == {"web.1.ours"}
 
 
-async def test_visible_rows_return_403_and_refusals_are_audited(world: Any, admin: Client) -> None:
+async def test_visible_objects_return_403_and_refusals_are_audited(world: Any, admin: Client) -> None:
     await world.deploy("web")
     reader = await scoped(world, OURS, ("read", "apps", "namespace/default"))
     status, error = await reader.send("DELETE", "/apps/web")

@@ -1,4 +1,4 @@
-"""Only users who may change nodes can give containers access to them."""
+"""Tests that only users who may change nodes can give containers access to a node."""
 
 from __future__ import annotations
 

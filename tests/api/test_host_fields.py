@@ -1,4 +1,4 @@
-"""Every field has a decision about who may set it, and every door holds to it."""
+"""Tests that every spec field has a rule about who may set it, and that every endpoint enforces the rule."""
 
 from __future__ import annotations
 
@@ -224,7 +224,7 @@ async def helm(shop: Shop, nursery: trio.Nursery) -> Shop:
 
 
 @pytest.mark.parametrize(("field", "pod"), RESTRICTED_PODS)
-async def test_charts_get_no_restricted_field(helm: Shop, field: str, pod: dict[str, Any]) -> None:
+async def test_charts_cannot_set_restricted_fields(helm: Shop, field: str, pod: dict[str, Any]) -> None:
     secrets = helm.world.fsm.state.secrets
     places = (("Deployment", ""), ("CronJob", ""), ("Job", "pre-{}"), ("Pod", "post-{}"))
     for kind, hook in places:
@@ -245,7 +245,7 @@ async def test_charts_get_no_restricted_field(helm: Shop, field: str, pod: dict[
 
 
 @pytest.mark.parametrize(("field", "pod"), RESTRICTED_PODS)
-async def test_later_hooks_of_a_chart_get_no_restricted_field(helm: Shop, field: str, pod: dict[str, Any]) -> None:
+async def test_later_chart_hooks_cannot_set_restricted_fields(helm: Shop, field: str, pod: dict[str, Any]) -> None:
     """As in Helm, these hooks are only stored at first. They are refused when they would run."""
     hook = chart_object("Pod", pod, "test,pre-rollback,post-delete")
     for _ in range(2):
@@ -300,7 +300,7 @@ async def test_members_can_create_ordinary_network_volumes(shop: Shop) -> None:
     )
 
 
-async def test_a_stored_volume_that_is_really_a_bind_mount_gets_no_new_users(shop: Shop) -> None:
+async def test_a_stored_volume_that_is_really_a_bind_mount_cannot_be_newly_mounted(shop: Shop) -> None:
     bind = {"type": "network", "filesystem": "none", "server": "etc", "path": "/ssh", "mount_options": "bind"}
     await shop.world.propose(commands.CreateVolume(Volume(name="v", namespace="shop", created_at_s=0, **bind)))
     await shop.refuses("volumes[0]", "POST", "/jobs", {**APP, "volumes": [{"name": "v", "mount_path": "/v"}]})

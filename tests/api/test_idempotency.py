@@ -1,4 +1,4 @@
-"""Retries with an Idempotency-Key: races, failures, permissions and storage. A second API on the replica is node-2."""
+"""Tests retries with an Idempotency-Key: races, failures, permissions and storage. A second API acts as node-2."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ async def test_a_response_that_cannot_be_rebuilt_is_reported_as_lost(world: Worl
     assert (status, body["error"]["code"]) == (409, "response_lost")
 
 
-async def test_a_write_without_a_change_is_not_applied_by_its_retry(world: World, admin: Client) -> None:
+async def test_a_retry_of_a_no_op_write_changes_nothing(world: World, admin: Client) -> None:
     await admin.request(*STACK)
     first = await admin.request("POST", "/stacks/shop/start", **KEY)
     await admin.request("POST", "/stacks/shop/stop")
@@ -192,7 +192,7 @@ async def test_a_key_from_before_the_upgrade_still_is_applied_once(world: World,
     assert (await admin.request(*request, **KEY))[:2] == first[:2]
 
 
-async def test_writes_share_one_entry_for_their_responses(world: World, admin: Client) -> None:
+async def test_stored_responses_of_several_writes_share_one_log_entry(world: World, admin: Client) -> None:
     index = world.fsm.index
     for name in "abc":
         _, _, headers = await admin.request("POST", "/volumes/create", {"name": name}, **{"Idempotency-Key": name})

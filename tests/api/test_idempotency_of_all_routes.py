@@ -1,4 +1,4 @@
-"""Every write route returns its first response to a retry, and does nothing the second time."""
+"""Tests that every write route returns its first response to a retry, and does nothing the second time."""
 
 from __future__ import annotations
 

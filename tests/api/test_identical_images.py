@@ -1,4 +1,4 @@
-"""No request that resolves a tag replaces replicas whose image is identical in the new index."""
+"""Tests that resolving a tag does not replace replicas whose image is identical in the new image index."""
 
 from __future__ import annotations
 

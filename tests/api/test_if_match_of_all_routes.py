@@ -1,4 +1,4 @@
-"""No write ignores If-Match: it checks the condition, or refuses the header."""
+"""Tests that no write ignores If-Match: it checks the condition, or refuses the header."""
 
 from __future__ import annotations
 

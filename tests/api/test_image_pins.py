@@ -1,4 +1,4 @@
-"""Resolving an image's tag to a digest when an app is deployed, also while the registry is unavailable."""
+"""Tests the pinning of an image's tag to a digest at deploy time, also while the registry is unavailable."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ ONE, TWO = "sha256:" + "1" * 64, "sha256:" + "2" * 64
 APP = {"name": "web", "image": "web:1"}
 
 
-async def _deployed(world: Any, admin: Any, **more: Any) -> Any:
+async def _deploy_app(world: Any, admin: Any, **more: Any) -> Any:
     world.registry.images = {"web:1": ONE}
     status, answer = await admin.send("POST", "/deploy", APP | more)
     assert status == 201, answer
@@ -22,7 +22,7 @@ async def _deployed(world: Any, admin: Any, **more: Any) -> Any:
     return answer
 
 
-async def _finish(world: Any) -> None:
+async def _finish_deployment(world: Any) -> None:
     """Advance the running deployment to its end, as the leader would."""
     state = world.fsm.state
     deployment = state.deployments[state.apps["web"].rollout]
@@ -119,14 +119,14 @@ async def test_a_dry_run_shows_the_digest(world: Any, admin: Any) -> None:
 
 
 async def test_a_put_of_a_tag_with_a_new_digest_starts_a_rollout(world: Any, admin: Any) -> None:
-    await _deployed(world, admin)
+    await _deploy_app(world, admin)
     world.registry.images = {"web:1": TWO}
     status, answer = await admin.send("PUT", "/apps/web", APP)
     assert (status, world.registry.asked) == (200, ["web:1"])
     detail = await admin.get(f"/deployments/{answer['deployment_id']}")
     assert (detail["image"], detail["image_digest"], detail["status"]) == ("web:1", TWO, "in_progress")
     assert (await admin.get("/apps/web"))["image_digest"] == ONE
-    await _finish(world)
+    await _finish_deployment(world)
     assert (await admin.get("/apps/web"))["image_digest"] == TWO
     status, answer = await admin.send("POST", "/apps/web/rollback", {})
     assert status == 200, answer
@@ -135,13 +135,13 @@ async def test_a_put_of_a_tag_with_a_new_digest_starts_a_rollout(world: Any, adm
 
 
 async def test_a_put_of_an_earlier_spec_keeps_its_digest_without_asking_the_registry(world: Any, admin: Any) -> None:
-    await _deployed(world, admin)
+    await _deploy_app(world, admin)
     (revision,) = (await admin.get("/apps/web/history"))["revisions"]
     world.registry.images = {"web:1": TWO, "web:2": TWO}
     status, answer = await admin.send("PUT", "/apps/web", revision["spec"] | {"env": {"A": "1"}})
     assert (status, world.registry.asked) == (200, [])
     assert (await admin.get(f"/deployments/{answer['deployment_id']}"))["image_digest"] == ONE
-    await _finish(world)
+    await _finish_deployment(world)
     # With an edited image, the digest left in the spec belongs to the previous image and must not be used.
     status, answer = await admin.send("PUT", "/apps/web", revision["spec"] | {"image": "web:2"})
     assert (status, world.registry.asked) == (200, ["web:2"])
@@ -149,7 +149,7 @@ async def test_a_put_of_an_earlier_spec_keeps_its_digest_without_asking_the_regi
 
 
 async def test_an_update_keeps_the_previous_digest_while_the_registry_is_unavailable(world: Any, admin: Any) -> None:
-    await _deployed(world, admin)
+    await _deploy_app(world, admin)
     world.registry.images = {"web:1": ImageUnresolved("it is away")}
     status, answer = await admin.send("PUT", "/apps/web", APP | {"env": {"A": "1"}})
     assert (status, answer["warnings"]) == (200, [f"image web:1 stays at {ONE}: it is away"])
@@ -157,7 +157,7 @@ async def test_an_update_keeps_the_previous_digest_while_the_registry_is_unavail
 
 
 async def test_a_deployment_resolves_an_image_only_if_its_body_names_one(world: Any, admin: Any) -> None:
-    await _deployed(world, admin)
+    await _deploy_app(world, admin)
     world.registry.images = {"web:1": TWO}
     for body, digest, asked in (
         ({"replicas": 3}, ONE, []),
@@ -177,7 +177,7 @@ async def test_a_deployment_resolves_an_image_only_if_its_body_names_one(world: 
 async def test_images_of_hooks_and_variants_are_resolved_for_each_deployment(world: Any, admin: Any) -> None:
     """The strategy stored in the app keeps the hook's image without a digest, so each deployment resolves it again."""
     hooks = {"hooks": {"pre": {"command": "migrate", "image": "migrate:1"}}}
-    await _deployed(world, admin, replicas=2, update_strategy={"type": "rolling-update", **hooks})
+    await _deploy_app(world, admin, replicas=2, update_strategy={"type": "rolling-update", **hooks})
     world.registry.images = {"migrate:1": ONE, "web:2": TWO}
     for strategy in (None, {"type": "canary", **hooks}):
         world.registry.asked.clear()
@@ -193,7 +193,7 @@ async def test_images_of_hooks_and_variants_are_resolved_for_each_deployment(wor
 
 
 async def test_scaling_and_restarting_do_not_ask_the_registry(world: Any, admin: Any) -> None:
-    await _deployed(world, admin)
+    await _deploy_app(world, admin)
     assert (await admin.send("POST", "/scale", {"name": "web", "replicas": 3}))[0] == 200
     assert (await admin.send("POST", "/restart", {"name": "web"}))[0] == 200
     assert (world.registry.asked, (await admin.get("/apps/web"))["image_digest"]) == ([], ONE)
@@ -226,16 +226,16 @@ async def test_images_are_not_pinned_until_all_nodes_support_digests(make_world:
     assert (await admin.get("/apps/web"))["image_digest"] is None
 
 
-async def test_the_images_of_sidecars_are_resolved_and_change_with_their_names(world: Any, admin: Any) -> None:
+async def test_the_images_of_sidecars_are_resolved_again_when_their_image_names_change(world: Any, admin: Any) -> None:
     proxy = {"name": "proxy", "image": "proxy:1"}
-    await _deployed(world, admin)
+    await _deploy_app(world, admin)
     world.registry.images |= {"proxy:1": TWO, "proxy:2": ONE}
     status, answer = await admin.send("PUT", "/apps/web", APP | {"sidecars": [proxy], "init_containers": []})
     assert (status, sorted(world.registry.asked)) == (200, ["proxy:1", "web:1"]), answer
-    await _finish(world)
+    await _finish_deployment(world)
     (shown,) = (await admin.get("/apps/web"))["sidecars"]
     assert (shown["image_digest"], shown["image_architectures"]) == (TWO, ["amd64"])
     status, answer = await admin.send("PUT", "/apps/web", APP | {"sidecars": [shown | {"image": "proxy:2"}]})
     assert status == 200, answer
-    await _finish(world)
+    await _finish_deployment(world)
     assert (await admin.get("/apps/web"))["sidecars"][0]["image_digest"] == ONE

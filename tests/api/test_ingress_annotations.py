@@ -1,4 +1,4 @@
-"""An annotation of an Ingress controller is translated, known to be harmless, or refused."""
+"""Tests that each Ingress controller annotation is translated, ignored as harmless, or refused."""
 
 import pytest
 import yaml
@@ -129,7 +129,7 @@ def test_an_ambiguous_allow_list_is_refused(annotations):
     assert apply(annotations).refusals
 
 
-def test_of_two_ingresses_for_one_path_the_guarded_one_wins():
+def test_of_two_ingresses_for_one_path_the_restricted_one_wins():
     (route,) = apply({}, {f"{NGINX}whitelist-source-range": "10.0.0.0/8"}).apps["web"].routes
     assert route.allow_from == ("10.0.0.0/8",)
 

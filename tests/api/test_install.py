@@ -1,4 +1,4 @@
-"""``/install``: what new machines get from a node."""
+"""Tests the install script and the build archive that ``/install`` serves to new machines."""
 
 from __future__ import annotations
 

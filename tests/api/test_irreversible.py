@@ -1,4 +1,4 @@
-"""Every operation that deletes or replaces the data of volumes is in one table, with what it keeps and the way back.
+"""Tests that one table lists every operation that deletes or replaces volume data, and that its undo works.
 
 The operations are found in the code: the commands that end, discard or renew a copy of a volume's data, and the routes
 that can send such a command, change data on a node, or run other routes.
@@ -21,7 +21,7 @@ from consensus.queries.volumes.copy_records import find_live_copy
 from hivemind.cli.main import cli
 from runtime.volumes.gateway import RESTORE_DUMP
 from tests.api.conftest import Client, World
-from tests.api.test_routes_volume_data import put
+from tests.api.test_routes_volume_data import put_data
 from tests.support.reach import find_reached
 
 
@@ -177,7 +177,7 @@ class Volume:
     async def fill(self, name: str = "v") -> str:
         """Restore a file, and return the engine's name of its copy."""
         self.name_next_copy()
-        status, answer = await put(self.world, self.admin, f"/volumes/{name}/restore?node=node-2", b"data")
+        status, answer = await put_data(self.world, self.admin, f"/volumes/{name}/restore?node=node-2", b"data")
         assert status == 200, answer
         return self.world.volumes.engine_name
 

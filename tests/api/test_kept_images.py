@@ -1,4 +1,4 @@
-"""When a tag has moved: which requests keep the running digest, and which deploy the new one."""
+"""Tests which requests keep the running digest after a tag has moved, and which deploy the new digest."""
 
 from __future__ import annotations
 

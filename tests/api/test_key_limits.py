@@ -1,4 +1,4 @@
-"""Each API key has a rate limit of its own."""
+"""Tests that each API key has its own rate limit."""
 
 from __future__ import annotations
 

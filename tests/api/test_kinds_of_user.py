@@ -1,4 +1,4 @@
-"""The table of operations by kinds of user and of API key. It covers the whole route table, and so every new route.
+"""Tests the permission matrix of operations by kind of user and API key. It covers every route.
 
 Requests name no existing object, so they show who gets past the permission. test_scopes.py covers other namespaces.
 """
@@ -12,7 +12,7 @@ import pytest
 from api.catalog import all_routes, list_websocket_routes
 from consensus.authorization.access import NAMESPACED, Access
 from tests.api.conftest import Client, World
-from tests.api.test_access import concrete
+from tests.api.test_access import make_concrete_path
 from tests.api.test_delegation import make_key, make_tenant
 from tests.api.test_scopes import OURS, scoped
 
@@ -64,7 +64,7 @@ async def test_each_kind_of_user_is_allowed_exactly_its_permitted_operations(kin
         # HEAD gets the same status as GET without starting a stream.
         method, body = "HEAD" if route.reads else route.method, {} if route.body is None else {"json": {}}
         query = "?namespace=ours" if route.takes_namespace_parameter else ""
-        path = f"/api{concrete(route)}{query}"
+        path = f"/api{make_concrete_path(route)}{query}"
         status = (await world.app.test_client().open(path, method=method, headers=client.headers, **body)).status_code
         refusal = 401 if name is None else 403
         # The handlers of routes that are open to all users may refuse, too.

@@ -1,4 +1,4 @@
-"""Fields of Kubernetes objects: none is dropped without a word, and none has another meaning."""
+"""Tests that each Kubernetes field keeps its meaning or is reported as unsupported."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def translate_text(text: str) -> DesiredObjects:
     return translate_manifests(yaml.safe_load_all(text), "shop")
 
 
-def app(pod: str) -> AppSpec:
+def translate_pod(pod: str) -> AppSpec:
     """The app of a Deployment with this pod, of which everything is honoured."""
     found = translate_text(DEPLOYMENT % pod)
     assert found.notes == ()
@@ -32,7 +32,11 @@ def list_notes(text: str) -> list[str]:
 
 def test_gpus_are_counted() -> None:
     pod = f"{{containers: [{{{CONTAINER}, resources: {{limits: {{nvidia.com/gpu: %s}}}}}}]}}"
-    assert (app(pod % '"2"').gpus, app(pod % 2).gpu_vendor, app(pod % 0).gpus) == (2, "nvidia.com", None)
+    assert (translate_pod(pod % '"2"').gpus, translate_pod(pod % 2).gpu_vendor, translate_pod(pod % 0).gpus) == (
+        2,
+        "nvidia.com",
+        None,
+    )
     (refusal,) = list_notes(DEPLOYMENT % (pod % 0.5))
     assert refusal.startswith("refused Deployment web.containers[web].resources: expected a whole number")
 
@@ -48,7 +52,7 @@ def test_unknown_fields_are_reported() -> None:
 
 def test_fields_without_effect_have_no_note() -> None:
     """Such as those that `kubectl get -o yaml` adds, and empty ones."""
-    app(
+    translate_pod(
         f"{{dnsPolicy: ClusterFirst, schedulerName: default-scheduler, affinity: {{podAntiAffinity: null}}, containers:"
         f" [{{{CONTAINER}, terminationMessagePath: /dev/termination-log, env: []}}]}}"
     )
@@ -80,12 +84,12 @@ def test_unsupported_fields_get_a_specific_note(text: str, expected: str) -> Non
 
 def test_a_host_port_is_published_at_its_address() -> None:
     ports = "[{containerPort: 80, hostPort: 80, hostIP: 127.0.0.1}, {containerPort: 81, hostPort: 81, hostIP: 0.0.0.0}]"
-    found = app(f"{{containers: [{{{CONTAINER}, ports: {ports}}}]}}").ports
+    found = translate_pod(f"{{containers: [{{{CONTAINER}, ports: {ports}}}]}}").ports
     assert [port.host_address for port in found] == ["127.0.0.1", None]
 
 
 def test_standard_input_stays_open() -> None:
-    assert app(f"{{containers: [{{{CONTAINER}, stdin: true, tty: true}}]}}").stdin_open
+    assert translate_pod(f"{{containers: [{{{CONTAINER}, stdin: true, tty: true}}]}}").stdin_open
 
 
 def test_a_volume_subpath_may_contain_variables() -> None:
@@ -94,7 +98,7 @@ def test_a_volume_subpath_may_contain_variables() -> None:
         " metadata.name}}}], volumeMounts: [{name: v, mountPath: /v, subPathExpr: logs/$(%s)}]}],"
         " volumes: [{name: v, persistentVolumeClaim: {claimName: v}}]}"
     )
-    assert app(text % "A").volumes[0].sub_path == "logs/x"
+    assert translate_pod(text % "A").volumes[0].sub_path == "logs/x"
     assert list_notes(DEPLOYMENT % (text % "POD")) == [
         "refused Deployment web.containers[web].volumeMounts[v].subPathExpr: expected only variables with a `value`,"
         " got 'logs/$(POD)'"
@@ -215,7 +219,7 @@ def test_resource_variables_use_the_unit_of_their_divisor(reference: str, value:
     """
     env = f"[{{name: A, valueFrom: {{resourceFieldRef: {{{reference}}}}}}}]"
     resources = "{limits: {memory: 128Mi}, requests: {cpu: 250m}}"
-    assert app(f"{{containers: [{{{CONTAINER}, resources: {resources}, env: {env}}}]}}").env == {"A": value}
+    assert translate_pod(f"{{containers: [{{{CONTAINER}, resources: {resources}, env: {env}}}]}}").env == {"A": value}
 
 
 def test_a_variable_with_a_missing_limit_is_left_out() -> None:
@@ -229,13 +233,17 @@ def test_a_variable_with_a_missing_limit_is_left_out() -> None:
 
 
 def test_a_double_dollar_sign_is_an_escaped_dollar() -> None:
-    web = app(f"{{containers: [{{{CONTAINER}, env: [{{name: A, value: a$$b}}], args: [$$HOME, $$$(A), $$(A), $]}}]}}")
+    web = translate_pod(
+        f"{{containers: [{{{CONTAINER}, env: [{{name: A, value: a$$b}}], args: [$$HOME, $$$(A), $$(A), $]}}]}}"
+    )
     assert (web.env, web.args) == ({"A": "a$b"}, ["$HOME", "$a$b", "$(A)", "$"])
 
 
 def test_a_read_only_claim_is_read_only_in_every_mount() -> None:
     volumes = "[{name: v, persistentVolumeClaim: {claimName: v, readOnly: true}}]"
-    web = app(f"{{containers: [{{{CONTAINER}, volumeMounts: [{{name: v, mountPath: /v}}]}}], volumes: {volumes}}}")
+    web = translate_pod(
+        f"{{containers: [{{{CONTAINER}, volumeMounts: [{{name: v, mountPath: /v}}]}}], volumes: {volumes}}}"
+    )
     assert web.volumes[0].read_only
 
 

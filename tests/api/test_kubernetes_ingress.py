@@ -1,4 +1,4 @@
-"""Ingresses become routes of the apps behind their services, and their TLS secrets certificates."""
+"""Tests the translation of Ingresses into app routes, and of their TLS secrets into certificates."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def translate_ingress(ingress: str, **annotations: str) -> DesiredObjects:
     return translate_manifests(documents, "shop")
 
 
-def routes(ingress: str, **annotations: str) -> list[HttpRoute]:
+def translate_routes(ingress: str, **annotations: str) -> list[HttpRoute]:
     result = translate_ingress(ingress, **annotations)
     assert not result.refusals
     return result.apps["web"].routes
@@ -79,7 +79,7 @@ def test_rules_become_routes_of_the_app_behind_the_service() -> None:
       - host: b.example
         http: {paths: [{pathType: ImplementationSpecific, backend: {service: {name: web, port: {number: 80}}}}]}
     """
-    assert routes(ingress) == [
+    assert translate_routes(ingress) == [
         HttpRoute(domain="a.example", port=8080),
         HttpRoute(domain="a.example", path="/metrics", port=9090),
         HttpRoute(domain="a.example", exact=True, port=9090),
@@ -101,11 +101,13 @@ def test_rules_become_routes_of_the_app_behind_the_service() -> None:
 )
 def test_annotations_of_nginx_become_settings(annotations: dict[str, str], fields: dict[str, Any]) -> None:
     plain = {"domain": "a.example", "port": 8080, "tls": "off"}
-    assert routes(f"spec: {{rules: [{RULE}]}}", **annotations) == [HttpRoute(**{**plain, **fields})]
+    assert translate_routes(f"spec: {{rules: [{RULE}]}}", **annotations) == [HttpRoute(**{**plain, **fields})]
 
 
 def test_server_aliases_and_www_redirects_become_routes() -> None:
-    found = routes(f"spec: {{rules: [{RULE}], tls: [{{}}]}}", server_alias="b.example", from_to_www_redirect="true")
+    found = translate_routes(
+        f"spec: {{rules: [{RULE}], tls: [{{}}]}}", server_alias="b.example", from_to_www_redirect="true"
+    )
     assert found == [
         HttpRoute(domain="a.example", port=8080),
         HttpRoute(domain="b.example", port=8080),
@@ -114,7 +116,7 @@ def test_server_aliases_and_www_redirects_become_routes() -> None:
 
 
 def test_app_root_redirects_only_the_root_path() -> None:
-    assert routes(f"spec: {{rules: [{RULE}]}}", app_root="/login") == [
+    assert translate_routes(f"spec: {{rules: [{RULE}]}}", app_root="/login") == [
         HttpRoute(domain="a.example", port=8080, tls="off"),
         HttpRoute(
             domain="a.example",
@@ -149,16 +151,16 @@ def test_app_root_redirects_only_the_root_path() -> None:
 )
 def test_redirect_annotations_send_all_requests_to_one_url(annotations: dict[str, str], redirect: Redirect) -> None:
     rule = RULE.replace("path: /,", "path: /old,")
-    assert routes(f"spec: {{rules: [{rule}]}}", **annotations) == [
+    assert translate_routes(f"spec: {{rules: [{rule}]}}", **annotations) == [
         HttpRoute(domain="a.example", path="/old", tls="off", redirect=replace(redirect, keep_path=False))
     ]
 
 
 def test_a_redirect_keeps_the_path_by_a_variable() -> None:
-    (route,) = routes(f"spec: {{rules: [{RULE}]}}", permanent_redirect="https://b.example$request_uri")
+    (route,) = translate_routes(f"spec: {{rules: [{RULE}]}}", permanent_redirect="https://b.example$request_uri")
     assert route.redirect == Redirect(to="https://b.example", status=301)
     rule = RULE.replace("path: /, pathType: Prefix", "path: /old, pathType: Exact")
-    (route,) = routes(f"spec: {{rules: [{rule}]}}", permanent_redirect="https://b.example/new$request_uri")
+    (route,) = translate_routes(f"spec: {{rules: [{rule}]}}", permanent_redirect="https://b.example/new$request_uri")
     assert (route.exact, route.redirect) == (True, Redirect(to="https://b.example/new/old", status=301))
 
 

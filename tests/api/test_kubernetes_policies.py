@@ -1,4 +1,4 @@
-"""NetworkPolicies as network policies, by tables."""
+"""Tests the translation of Kubernetes NetworkPolicies."""
 
 from __future__ import annotations
 

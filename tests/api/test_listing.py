@@ -1,4 +1,4 @@
-"""Lists: pagination, filters, sorting and the selection of fields."""
+"""Tests the pagination, filtering, sorting and field selection of lists."""
 
 from __future__ import annotations
 

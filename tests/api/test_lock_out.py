@@ -1,4 +1,4 @@
-"""A machine that is locked out may still receive the log for a while, and must not learn new secrets from it."""
+"""Tests that a locked-out machine cannot read new secrets from log entries that it still receives."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A followed log is resumed without a gap or a duplicate."""
+"""Tests that a cursor resumes a log stream without gaps or duplicates."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""No response quotes a log to a user without the permission `logs:read`."""
+"""Tests that no response quotes a log to a user without the permission `logs:read`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""ConfigMap and Secret volumes, by https://kubernetes.io/docs/concepts/storage/volumes/."""
+"""Tests ConfigMap and Secret volumes against https://kubernetes.io/docs/concepts/storage/volumes/."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Marked values in the fields that bear secrets, and a search for them in every GET route and GraphQL field.
+"""Tests that marker values planted in secret fields do not leak through any GET route or GraphQL field.
 
 Each text field of a request has a case here, or is listed in public_fields.txt.
 """
@@ -254,7 +254,7 @@ def list_marked_fields(value: Any) -> Iterator[str]:
         for field in msgspec.structs.fields(value):
             inner = getattr(value, field.name)
             names_secret = inner == NAMED and field.name != "name"
-            if has_text(field.type) and (names_secret or find({"": str(inner)}, VARIABLE, *SECRETS)):
+            if has_text(field.type) and (names_secret or find_leaking_requests({"": str(inner)}, VARIABLE, *SECRETS)):
                 yield name_field(type(value), field.name)
             yield from list_marked_fields(inner)
     elif isinstance(value, list | tuple | dict):
@@ -262,7 +262,7 @@ def list_marked_fields(value: Any) -> Iterator[str]:
             yield from list_marked_fields(item)
 
 
-def test_every_text_field_of_a_request_has_a_case_or_is_public() -> None:
+def test_every_text_field_of_a_request_is_tested_or_listed_as_public() -> None:
     routes = [route for route in all_routes() if route.body is not None]
     marked = set()
     for request, body in (*PLANTED, *CARELESS):
@@ -320,7 +320,7 @@ async def read_everything(world: World, name: str) -> dict[str, str]:
     return {request: str(await answer.get_data(as_text=True)) for request, answer in answers.items()}
 
 
-def find(answers: dict[str, str], *marks: str) -> set[str]:
+def find_leaking_requests(answers: dict[str, str], *marks: str) -> set[str]:
     spellings = [spelling for mark in marks for spelling in (mark, base64.b64encode(mark.encode()).decode())]
     return {request for request, text in answers.items() if any(spelling in text for spelling in spellings)}
 
@@ -328,13 +328,16 @@ def find(answers: dict[str, str], *marks: str) -> set[str]:
 @pytest.mark.slow
 async def test_viewers_read_no_variables_and_nobody_reads_secrets(world: World, planted: dict[str, str]) -> None:
     of_admin, of_viewer = await read_everything(world, "admin"), await read_everything(world, "vera")
-    assert find(of_admin, VARIABLE) >= {"/apps/it", "/jobs/job", "/cicd/pipelines/it"}
-    assert {query.split()[1] for query in find(of_admin, VARIABLE) if query[0] == "{"} >= {"apps", "pipelines"}
-    assert find(of_admin, "username=ann") >= {"/volumes", "/volumes/it"}
-    assert find(of_admin, f'"{NAMED}"') >= {"/alert-receivers/slack", "/cloud/providers/it"}
-    assert find(of_admin, "it.test") >= {"/certificates/it"}
-    assert find(of_admin | planted, *SECRETS) == set()
-    assert find(of_viewer, *SECRETS, VARIABLE) == set()
+    assert find_leaking_requests(of_admin, VARIABLE) >= {"/apps/it", "/jobs/job", "/cicd/pipelines/it"}
+    assert {query.split()[1] for query in find_leaking_requests(of_admin, VARIABLE) if query[0] == "{"} >= {
+        "apps",
+        "pipelines",
+    }
+    assert find_leaking_requests(of_admin, "username=ann") >= {"/volumes", "/volumes/it"}
+    assert find_leaking_requests(of_admin, f'"{NAMED}"') >= {"/alert-receivers/slack", "/cloud/providers/it"}
+    assert find_leaking_requests(of_admin, "it.test") >= {"/certificates/it"}
+    assert find_leaking_requests(of_admin | planted, *SECRETS) == set()
+    assert find_leaking_requests(of_viewer, *SECRETS, VARIABLE) == set()
 
 
 @pytest.mark.slow
@@ -372,7 +375,9 @@ async def test_credentials_in_a_repository_url_are_used_but_not_shown(world: Wor
     assert (repository.url, repository.username, repository.password) == ("https://charts.test/x", "ann", "a/b")
     as_stored_earlier = {"labels": {"hivemind.helm": "repository", "url": URL}}
     assert (await admin.send("PUT", "/security/secrets/helm-repository.it", as_stored_earlier))[0] == 200
-    assert not find({path: str(await admin.get(path)) for path in ("/helm/repositories", "/security/secrets")}, SECRET)
+    assert not find_leaking_requests(
+        {path: str(await admin.get(path)) for path in ("/helm/repositories", "/security/secrets")}, SECRET
+    )
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Memo returns a cached result only for the same source object."""
+"""Tests that Memo returns a cached result only for the same source object."""
 
 from __future__ import annotations
 

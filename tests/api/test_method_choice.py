@@ -1,4 +1,4 @@
-"""Which build method a run uses, for every stored method and every combination of files in its commit."""
+"""Tests which build method a pipeline run uses, for every stored method and combination of files."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def lay_out(root, *methods):
             (root / name).write_text(text)
 
 
-def choose(root, stored, *, rollback_to=None, is_edited=False, preview_of=None, is_set=False, **config):
+def choose_method(root, stored, *, rollback_to=None, is_edited=False, preview_of=None, is_set=False, **config):
     spec = PipelineSpec(repository_url="https://git.test/shop", stack_config=PipelineStack(**config))
     deployed = DeployedCommit(commit=Commit(), at_s=1.0, objects={})
     pipeline = Pipeline(name="shop", namespace="shop", spec=spec, deployed=deployed, updated_at_s=2.0 * is_edited)
@@ -49,17 +49,17 @@ def choose(root, stored, *, rollback_to=None, is_edited=False, preview_of=None, 
 @pytest.mark.parametrize("is_edited", [False, True])
 def test_a_push_keeps_the_stored_method_or_fails(tmp_path, present, is_edited):
     lay_out(tmp_path, *present)
-    assert choose(tmp_path, "").config.format == "auto"
+    assert choose_method(tmp_path, "").config.format == "auto"
     for stored in FILES:
         if stored not in present:
             with pytest.raises(MethodChanged, match=f"`hivemind stack deploy shop --type {present[0]}`"):
-                choose(tmp_path, stored, is_edited=is_edited)
+                choose_method(tmp_path, stored, is_edited=is_edited)
             continue
-        choice, first = choose(tmp_path, stored, is_edited=is_edited), present[0]
+        choice, first = choose_method(tmp_path, stored, is_edited=is_edited), present[0]
         ignored = None if first == stored else IgnoredFile(name=next(iter(FILES[first])), format=first)
         assert (choice.config.format, choice.ignored, bool(choice.warning)) == (stored, ignored, first != stored)
         for before in FILES:
-            chosen = choose(tmp_path, before, format=stored)
+            chosen = choose_method(tmp_path, before, format=stored)
             assert (chosen.config.format, chosen.ignored) == (stored, None)
 
 
@@ -68,32 +68,34 @@ def test_a_push_keeps_the_stored_method_or_fails(tmp_path, present, is_edited):
 def test_a_rollback_uses_the_method_of_its_commit(tmp_path, earlier, now, is_explicit):
     config = {"format": now} if is_explicit else {}
     lay_out(tmp_path, earlier)
-    assert choose(tmp_path, now, rollback_to="", **config).config.format == earlier
+    assert choose_method(tmp_path, now, rollback_to="", **config).config.format == earlier
     with pytest.raises(MethodChanged, match=f"--type {earlier}"):
-        choose(tmp_path, now, **config)
+        choose_method(tmp_path, now, **config)
     lay_out(tmp_path, now)
     files = [] if now == "dockerfile" else list(FILES[now])
-    assert choose(tmp_path, now, rollback_to=earlier, files=files, **config).config == PipelineStack(format=earlier)
+    assert choose_method(tmp_path, now, rollback_to=earlier, files=files, **config).config == PipelineStack(
+        format=earlier
+    )
 
 
 def test_selecting_a_compose_file_sets_the_method_but_editing_the_file_does_not(tmp_path):
     lay_out(tmp_path, "compose", "kubernetes", "dockerfile")
     files = ["docker-compose.yml"]
-    assert choose(tmp_path, "dockerfile", files=files).config.format == "compose"
-    assert choose(tmp_path, "kubernetes", files=files, is_edited=True).config.format == "compose"
+    assert choose_method(tmp_path, "dockerfile", files=files).config.format == "compose"
+    assert choose_method(tmp_path, "kubernetes", files=files, is_edited=True).config.format == "compose"
     with pytest.raises(MethodChanged):
-        choose(tmp_path, "kubernetes", files=files)
+        choose_method(tmp_path, "kubernetes", files=files)
     lay_out(tmp_path, "helm")
-    assert choose(tmp_path, "compose", files=files, is_edited=True).config.format == "compose"
+    assert choose_method(tmp_path, "compose", files=files, is_edited=True).config.format == "compose"
 
 
 def test_a_preview_is_built_like_its_original_if_it_can_be(tmp_path):
     link = PreviewLink(stack="original", number=1, url="")
     lay_out(tmp_path, "compose")
-    choice = choose(tmp_path, "dockerfile", preview_of=link)
+    choice = choose_method(tmp_path, "dockerfile", preview_of=link)
     assert (choice.config.format, "stack deploy original --type compose" in choice.warning) == ("compose", True)
     lay_out(tmp_path, "dockerfile")
-    assert choose(tmp_path, "dockerfile", preview_of=link).config.format == "dockerfile"
+    assert choose_method(tmp_path, "dockerfile", preview_of=link).config.format == "dockerfile"
 
 
 def test_files_of_other_build_methods_are_not_treated_as_manifests(tmp_path):
@@ -105,6 +107,8 @@ def test_files_of_other_build_methods_are_not_treated_as_manifests(tmp_path):
 
 def test_a_build_method_in_the_settings_chooses_the_application(tmp_path):
     lay_out(tmp_path, "compose")
-    assert [choose(tmp_path, stored, is_set=True).config.format for stored in ("", "compose")] == ["dockerfile"] * 2
-    assert choose(tmp_path, "compose", is_set=True, format="compose").config.format == "compose"
-    assert choose(tmp_path, "dockerfile", is_set=True, rollback_to="compose").config.format == "compose"
+    assert [choose_method(tmp_path, stored, is_set=True).config.format for stored in ("", "compose")] == [
+        "dockerfile"
+    ] * 2
+    assert choose_method(tmp_path, "compose", is_set=True, format="compose").config.format == "compose"
+    assert choose_method(tmp_path, "dockerfile", is_set=True, rollback_to="compose").config.format == "compose"

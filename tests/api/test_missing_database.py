@@ -1,4 +1,4 @@
-"""An app's code or log shows which database it needs."""
+"""Tests the detection of a missing database from an app's code or log."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import pytest
 
 from consensus.model.database_connection_errors import advise_disabling_tls, infer_missing_url_variables
 from hivemind.deploying.generated_project import warn_of_unset_database_urls
-from tests.api.test_new_stacks import describe
+from tests.api.test_new_stacks import inspect_files
 
 POSTGRES, REDIS = ["DATABASE_URL"], ["REDIS_URL"]
 
@@ -30,7 +30,7 @@ POSTGRES, REDIS = ["DATABASE_URL"], ["REDIS_URL"]
     ],
 )
 def test_a_url_that_the_code_reads_is_a_missing_variable(tmp_path, name, source, expected):
-    assert describe(tmp_path, {"Dockerfile": "FROM a", name: source}).missing_variables == expected
+    assert inspect_files(tmp_path, {"Dockerfile": "FROM a", name: source}).missing_variables == expected
 
 
 @pytest.mark.parametrize(

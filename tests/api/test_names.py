@@ -1,4 +1,4 @@
-"""Names are unique per namespace: each route with a name finds the row in the requested namespace."""
+"""Tests that names are unique per namespace, and that each route resolves a name in the requested namespace."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class Alike(Seeded):
         self.job = "nightly"
 
 
-def rows(world: Any, namespace: str) -> dict[tuple[str, str], Any]:
+def list_rows(world: Any, namespace: str) -> dict[tuple[str, str], Any]:
     """The rows stored in `namespace`."""
     state = world.fsm.state
     return {
@@ -40,7 +40,7 @@ def rows(world: Any, namespace: str) -> dict[tuple[str, str], Any]:
     }
 
 
-async def ask(client: Client, route: Route, path: str, body: Any) -> tuple[int, str]:
+async def send_request(client: Client, route: Route, path: str, body: Any) -> tuple[int, str]:
     # HEAD gets the same status as GET without starting a stream.
     method = "HEAD" if route.reads and route.media_type != "application/json" else route.method
     answer = await client._client.open(
@@ -66,11 +66,11 @@ async def test_each_route_finds_its_named_row_in_the_requested_namespace(
     body = None if route.reads else shop.body(route)
     if body is not None:
         body = {name: value for name, value in body.items() if name != "namespace"}
-    before = {namespace: rows(world, namespace) for namespace in BOTH}
-    status, text = await ask(admin, route, shop.path(route) + "?namespace=shop", body)
+    before = {namespace: list_rows(world, namespace) for namespace in BOTH}
+    status, text = await send_request(admin, route, shop.path(route) + "?namespace=shop", body)
     # These routes have found the row, which lacks what they need.
     assert status != 404 or "'shop/db' has no earlier revision" in text or "pg is not a database from" in text, text
-    after = {namespace: rows(world, namespace) for namespace in BOTH}
+    after = {namespace: list_rows(world, namespace) for namespace in BOTH}
     assert after["default"] == before["default"]
     if route.reads:
         assert "default" not in text
@@ -79,7 +79,7 @@ async def test_each_route_finds_its_named_row_in_the_requested_namespace(
         assert after["shop"] != before["shop"]
         assert "shop/" not in text
     if "{run_id}" not in route.path:
-        status, text = await ask(admin, route, shop.path(route) + "?namespace=elsewhere", body)
+        status, text = await send_request(admin, route, shop.path(route) + "?namespace=elsewhere", body)
         assert status == 404, text
 
 
@@ -92,12 +92,12 @@ async def test_names_in_request_bodies_are_found_in_the_requested_namespace(
     body = {**shop.body(route), **({"replicas": 3} if route.path == "/scale" else {})}
     if by == "qualified name":
         body |= {name: f"shop/{body[name]}" for name in ("name", "app_name") if name in body}
-    default, before = rows(world, "default"), rows(world, "shop")
+    default, before = list_rows(world, "default"), list_rows(world, "shop")
     status, answer = await admin.send("POST", route.path + ("?namespace=shop" if by == "query" else ""), body)
     assert status < 300, answer
     assert "shop/" not in str(answer)
-    assert rows(world, "default") == default
-    assert rows(world, "shop") != before
+    assert list_rows(world, "default") == default
+    assert list_rows(world, "shop") != before
 
 
 @pytest.mark.parametrize("path", ["/deploy", "/jobs", "/services", "/volumes/create"])
@@ -116,7 +116,7 @@ async def test_a_new_row_is_created_in_the_requested_namespace(world: Any, admin
         status, answer = await admin.send("POST", path + query, {**body, **image})
         assert status == 201, answer
         assert "/" not in str(answer)
-        assert any(key.endswith("web") and table == row_table for row_table, key in rows(world, namespace))
+        assert any(key.endswith("web") and table == row_table for row_table, key in list_rows(world, namespace))
         assert (await admin.send("POST", path + query, {**body, **image}))[0] == 409
     status, error = await admin.send("POST", path, {"name": "a/new", "namespace": "b", **image})
     assert (status, error["message"]) == (400, "namespace: expected 'a', as in the name, got 'b'")
@@ -148,7 +148,7 @@ async def test_a_client_limited_to_one_namespace_uses_it_by_default(world: Any, 
     assert (await admin.get("/apps/web"))["image"] == "nginx:latest"
 
 
-async def test_an_unqualified_name_never_skips_a_visible_row_for_a_permitted_one(world: Any) -> None:
+async def test_an_unqualified_name_does_not_skip_a_visible_but_forbidden_object(world: Any) -> None:
     """A client that can read apps in default, but can delete only in shop, must not delete shop/web by `delete web`."""
     client = await scoped(world, ("read", "apps", "*"), ("delete", "apps", "namespace/shop"))
     await world.deploy("web")

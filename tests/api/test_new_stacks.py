@@ -1,4 +1,4 @@
-"""What the New stack page asks: a repository's contents, a free name and its domain, and polling."""
+"""Tests the API behind the New stack page: repository inspection, name and domain suggestions, and polling."""
 
 from __future__ import annotations
 
@@ -89,7 +89,7 @@ async def test_a_git_server_that_deploys_may_not_reach_is_not_contacted(admin, t
     assert (status, "allowed_targets" in error["message"], git.logins) == (400, True, []), error
 
 
-def describe(root, files, path="", **build):
+def inspect_files(root, files, path="", **build):
     write_files(root, files)
     given = {"format": "auto", "images": BuildSettings(), "variables": {"SET": "1"}, "build": StackBuild(**build)}
     return describe_checkout(InspectionRequest(checkout=str(root.resolve()), path=path, **given))
@@ -106,7 +106,7 @@ services:
     command: echo $$NOT ${OPTIONAL:-1} $SET $COMMIT # $COMMENT
 """
     database = "services: {db: {image: db, expose: [5432], environment: {P: '${PASSWORD:?set it}'}}}"
-    found = describe(
+    found = inspect_files(
         tmp_path, {"compose.yaml": compose, "db.yaml": database, ".env.example": "# A=\nexport KEY=\nSET="}
     )
     assert (found.problem, sorted(found.missing_variables)) == ("", ["HOST_PORT", "KEY", "PASSWORD", "VERSION"])
@@ -117,7 +117,7 @@ services:
 def test_symlinks_cannot_escape_the_checkout(tmp_path, name):
     write_files(tmp_path, {"outside": "PRIVATE=1", "checkout/index.html": ""})
     (tmp_path / "checkout" / name).symlink_to(tmp_path / "outside")
-    assert describe(tmp_path / "checkout", {}).problem == f"{name}: leads out of the repository"
+    assert inspect_files(tmp_path / "checkout", {}).problem == f"{name}: leads out of the repository"
 
 
 @pytest.mark.slow
@@ -170,9 +170,9 @@ async def test_a_stack_polls_until_it_has_a_webhook(world, admin):
 
 def test_an_inspection_shows_its_guesses_and_the_other_candidate(tmp_path):
     app = {"package.json": '{"scripts": {"start": "node a.js"}}', ".env": "DEBUG=1\nPORT=81"}
-    found = describe(tmp_path / "both", {**app, "compose.yaml": "services: {db: {image: postgres}}"})
+    found = inspect_files(tmp_path / "both", {**app, "compose.yaml": "services: {db: {image: postgres}}"})
     assert (found.method, found.application) == ("compose", "package.json: Node 24 with npm")
-    found = describe(tmp_path / "app", app, ignore_env_file=True, build_command="make")
+    found = inspect_files(tmp_path / "app", app, ignore_env_file=True, build_command="make")
     assert (
         found.effective_build.build_method,
         found.effective_build.build_command,
@@ -208,4 +208,4 @@ def test_an_inspection_shows_its_guesses_and_the_other_candidate(tmp_path):
 )
 def test_a_variable_that_the_code_reads_without_a_default_is_missing(tmp_path, name, source, expected):
     dockerfile = "FROM a\nENV IN_IMAGE=1 \\\n  ALSO=2\nENV OLD_FORM 3\n"
-    assert describe(tmp_path, {"Dockerfile": dockerfile, name: source}).missing_variables == expected
+    assert inspect_files(tmp_path, {"Dockerfile": dockerfile, name: source}).missing_variables == expected

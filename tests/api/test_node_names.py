@@ -1,4 +1,4 @@
-"""Host names and ID prefixes in place of node IDs."""
+"""Tests host names and ID prefixes in place of node IDs."""
 
 import pytest
 from msgspec.structs import replace

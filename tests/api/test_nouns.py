@@ -1,4 +1,4 @@
-"""Completeness of nouns in the API: each missing part fails a test that names the file to change."""
+"""Tests that each resource type is complete in the API. A failure names the file to change."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def test_every_row_that_can_be_created_can_be_read(command: type[CreateRow[typin
 @pytest.mark.parametrize(
     "noun", [noun for noun in RESOURCE_TYPES if isinstance(noun, CrudResource)], ids=lambda noun: noun.name
 )
-def test_a_plain_resource_type_has_all_five_routes(noun: CrudResource) -> None:
+def test_a_plain_resource_type_has_all_five_crud_routes(noun: CrudResource) -> None:
     methods = sorted(route.method for route in all_routes() if route.path in (noun.path, noun.item_path))
     complete = methods == ["DELETE", "GET", "GET", "POST", "PUT"]
     assert complete, f"api/routes/{noun.table}.py: ROUTES lacks the routes of make_crud_routes; there are {methods}"

@@ -1,4 +1,4 @@
-"""Each number of a request has a rule that warns of a harmful value, or is listed here as harmless."""
+"""Tests that each numeric request field has a rule that warns of harmful values, or is listed as harmless."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def test_every_number_has_a_rule_or_is_harmless():
 @pytest.mark.parametrize(
     "rule", list(dict.fromkeys([*RULES.values(), *SETTINGS.values()])), ids=lambda rule: rule.effect[:30]
 )
-def test_a_rule_warns_beyond_its_limits_only(rule):
+def test_a_rule_warns_only_outside_its_limits(rule):
     harmful = rule.most * 1.1 if not rule.least else rule.least / 2
     assert [rule.effect in text for text in _warn_if_outside_safe_range("field", harmful, rule)] == [True]
     assert not list(_warn_if_outside_safe_range("field", rule.least, rule))
@@ -81,17 +81,32 @@ def test_no_default_gets_a_warning():
     assert list_risky_value_warnings(None) == []
 
 
-def schedule(**more):
+def make_schedule(**more):
     return {"name": "s", "volume": "v", "schedule": "0 3 * * *", "target": {"type": "directory", "path": "/b"}, **more}
 
 
 @pytest.mark.parametrize(
     ("method", "path", "body", "words"),
     [
-        ("POST", "/backup-schedules", schedule(keep={"age": "30"}), ["keep.age: 30 means 30 seconds", "for days 30d"]),
-        ("POST", "/backup-schedules", schedule(keep={"age": "1m"}), ["60 seconds", "for months write 30d"]),
-        ("POST", "/backup-schedules", schedule(keep={"age": "12h"}), ["less than the 24 hours between two backups"]),
-        ("POST", "/backup-schedules", schedule(schedule=f"*/{'9' * 150} * * * *"), ["schedule: a step", "60 values"]),
+        (
+            "POST",
+            "/backup-schedules",
+            make_schedule(keep={"age": "30"}),
+            ["keep.age: 30 means 30 seconds", "for days 30d"],
+        ),
+        ("POST", "/backup-schedules", make_schedule(keep={"age": "1m"}), ["60 seconds", "for months write 30d"]),
+        (
+            "POST",
+            "/backup-schedules",
+            make_schedule(keep={"age": "12h"}),
+            ["less than the 24 hours between two backups"],
+        ),
+        (
+            "POST",
+            "/backup-schedules",
+            make_schedule(schedule=f"*/{'9' * 150} * * * *"),
+            ["schedule: a step", "60 values"],
+        ),
         ("POST", "/volumes/create", {"name": "w", "size": 512}, ["size: 512 means 512 bytes", "write 512M"]),
         ("POST", "/volumes/create", {"name": "w", "copies": 2, "pooled": False}, ["pooled: false has no effect"]),
         ("PUT", "/config/volumes.undo_s", {"value": 7}, ["7 seconds", "for 7 days write 604800"]),
@@ -119,5 +134,5 @@ async def test_a_request_with_an_extreme_number_succeeds_with_a_warning(admin, m
 
 async def test_reasonable_numbers_get_no_warning(admin):
     await admin.send("POST", "/volumes/create", {"name": "v"})
-    body = schedule(keep={"age": "30d", "count": 7}, verify_schedule="*/15 */24 * * *")
+    body = make_schedule(keep={"age": "30d", "count": 7}, verify_schedule="*/15 */24 * * *")
     assert "warnings" not in (await admin.send("POST", "/backup-schedules", body))[1]

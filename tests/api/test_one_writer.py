@@ -1,4 +1,4 @@
-"""Warnings and errors for apps with a volume that only one replica may write to."""
+"""Tests the warnings and errors for apps with a single-writer volume."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The OpenAPI 3.1.0 document, with schemas of JSON Schema 2020-12, describes every route of the API."""
+"""Tests that the OpenAPI 3.1.0 document, with JSON Schema 2020-12 schemas, describes every route."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ ROUTES = all_routes()
 DOCUMENT = build_openapi_document(ROUTES, version="1", sockets=list_websocket_routes())
 
 
-def refs(value: Any) -> list[str]:
+def find_refs(value: Any) -> list[str]:
     if isinstance(value, dict):
         own = [value["$ref"]] if isinstance(value.get("$ref"), str) else []
-        return own + [ref for item in value.values() for ref in refs(item)]
+        return own + [ref for item in value.values() for ref in find_refs(item)]
     if isinstance(value, list):
-        return [ref for item in value for ref in refs(item)]
+        return [ref for item in value for ref in find_refs(item)]
     return []
 
 
@@ -41,7 +41,7 @@ def test_every_operation_has_a_summary_of_one_short_sentence() -> None:
 def test_every_route_is_documented_and_every_reference_resolves() -> None:
     operations = {(m.upper(), path) for path, item in DOCUMENT["paths"].items() for m in item}
     assert operations == {(route.method, route.path) for route in ROUTES}
-    for ref in refs(DOCUMENT):
+    for ref in find_refs(DOCUMENT):
         node = DOCUMENT
         for step in ref.removeprefix("#/").split("/"):
             node = node[step]
@@ -65,7 +65,7 @@ def test_every_operation_documents_its_permission_and_path_parameters(route: Rou
     )
 
 
-def contents(route: Route) -> Iterator[tuple[str, dict[str, Any]]]:
+def list_documented_bodies(route: Route) -> Iterator[tuple[str, dict[str, Any]]]:
     """The documented JSON bodies of an operation, each with its name: "request", or the status of a response."""
     operation = DOCUMENT["paths"][route.path][route.method.lower()]
     if JSON in operation.get("requestBody", {}).get("content", {}):
@@ -78,10 +78,10 @@ def contents(route: Route) -> Iterator[tuple[str, dict[str, Any]]]:
 @pytest.mark.parametrize("route", ROUTES, ids=lambda route: route.name)
 def test_every_body_has_an_example_that_its_schema_allows(route: Route) -> None:
     """JSON Schema 2020-12, as OpenAPI 3.1 uses it."""
-    documented = [name for name, _ in contents(route)]
+    documented = [name for name, _ in list_documented_bodies(route)]
     assert ("request" in documented) is (route.body is not None)
     assert str(route.status) in documented or route.media_type != JSON
-    for name, content in contents(route):
+    for name, content in list_documented_bodies(route):
         validator = Draft202012Validator({**content["schema"], "components": DOCUMENT["components"]})
         problems = [f"{name} {error.json_path}: {error.message}" for error in validator.iter_errors(content["example"])]
         assert not problems
@@ -132,7 +132,9 @@ async def test_every_list_takes_the_documented_sort_keys_and_filters() -> None:
 @pytest.mark.slow
 async def test_every_list_is_valid_with_each_selected_field() -> None:
     for route in (route for route in ROUTES if route.listing):
-        page = dict(contents(route))["200"]["schema"]["properties"]["data"]["properties"][route.listing.key]
+        page = dict(list_documented_bodies(route))["200"]["schema"]["properties"]["data"]["properties"][
+            route.listing.key
+        ]
         validator = Draft202012Validator({**page, "components": DOCUMENT["components"]})
         async with prepare_request(route) as request:
             real = (await request.world.send("GET", request.path))[route.listing.key]

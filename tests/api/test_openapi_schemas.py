@@ -1,4 +1,4 @@
-"""The name of a schema depends neither on its module nor on other classes."""
+"""Tests that an OpenAPI schema's name depends neither on its module nor on other classes."""
 
 import pytest
 from msgspec import defstruct

@@ -1,4 +1,4 @@
-"""Another write commits between a handler's read and its commit."""
+"""Tests writes that race with another commit between a handler's read and its own commit."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ async def test_a_conditional_update_is_refused_after_a_concurrent_write(
     assert (await admin.request("PUT", SECRET, {"value": "old"}, **{"If-Match": tag}))[0] == 412
 
 
-async def test_endless_contention_is_503(admin: Client, world: World, secret: None) -> None:
+async def test_persistent_contention_returns_503(admin: Client, world: World, secret: None) -> None:
     force_setattr(world.deps.settings, "propose_timeout_s", 0.02)
     inject_concurrent_write(world, lambda: admin.send("PUT", SECRET, {"value": str(world.fsm.index)}), always=True)
     assert (await admin.send("PUT", SECRET, {"value": "own"}))[0] == 503

@@ -1,4 +1,4 @@
-"""Whatever acts later acts for a person, with that person's rights of today. Each test runs for every kind."""
+"""Tests that objects that act later, such as schedules, use their owner's current permissions. Runs for every kind."""
 
 from __future__ import annotations
 
@@ -190,14 +190,14 @@ async def add_user(world: World, admin: Client, name: str, role: str) -> Client:
     return Client(world, await world.login(name))
 
 
-async def create(world: World, admin: Client, noun: OwnedResource, role: str = "", **more: Any) -> Client:
+async def create_owned_object(world: World, admin: Client, noun: OwnedResource, role: str = "", **more: Any) -> Client:
     mona = await add_user(world, admin, "monika", role or noun.role)
     await send_expecting_success(mona, *noun.save, noun.body | more)
     assert await noun.acts(world)
     return mona
 
 
-async def show(admin: Client, noun: OwnedResource) -> Any:
+async def get_object(admin: Client, noun: OwnedResource) -> Any:
     (row,) = (row for row in (await admin.get("/owners"))["objects"] if row["kind"] == noun.kind)
     return row
 
@@ -261,12 +261,12 @@ def test_every_stored_resource_type_that_can_act_later_has_a_case_or_a_reason() 
 async def test_an_owned_object_stops_with_an_alert_while_its_owner_lacks_permissions(
     world: World, admin: Client, noun: OwnedResource
 ) -> None:
-    await create(world, admin, noun)
-    assert ((await show(admin, noun))["owner"], await list_alerts(world)) == ("monika", [])
+    await create_owned_object(world, admin, noun)
+    assert ((await get_object(admin, noun))["owner"], await list_alerts(world)) == ("monika", [])
     await send_expecting_success(admin, "PUT", "/users/monika/role", {"role": "viewer"})
     assert not await noun.acts(world)
-    assert await list_alerts(world) == [(await show(admin, noun))["stopped"]]
-    assert "monika lacks permission" in (await show(admin, noun))["stopped"]
+    assert await list_alerts(world) == [(await get_object(admin, noun))["stopped"]]
+    assert "monika lacks permission" in (await get_object(admin, noun))["stopped"]
     await send_expecting_success(admin, "PUT", "/users/monika/role", {"role": noun.role})
     assert await noun.acts(world)
     assert await list_alerts(world) == []
@@ -276,13 +276,13 @@ async def test_an_owned_object_stops_with_an_alert_while_its_owner_lacks_permiss
 async def test_an_object_stops_or_is_transferred_when_its_owner_is_deleted(
     world: World, admin: Client, noun: OwnedResource
 ) -> None:
-    await create(world, admin, noun)
-    assert (await show(admin, noun))["stops_with_owner"] == noun.stops_with_owner
+    await create_owned_object(world, admin, noun)
+    assert (await get_object(admin, noun))["stops_with_owner"] == noun.stops_with_owner
     (fate,) = (await send_expecting_success(admin, "DELETE", "/users/monika"))["warnings"]
     await add_user(world, admin, "monika", "admin")
     assert ("has stopped" in fate, len(await list_alerts(world))) == (noun.stops_with_owner,) * 2
     assert await noun.acts(world) != noun.stops_with_owner
-    assert (await show(admin, noun))["owner"] == (None if noun.stops_with_owner else "admin")
+    assert (await get_object(admin, noun))["owner"] == (None if noun.stops_with_owner else "admin")
     assert (await send_expecting_success(admin, "PUT", noun.owner_path))["owner"] == "admin"
     assert await noun.acts(world)
     assert await list_alerts(world) == []
@@ -292,11 +292,11 @@ async def test_an_object_stops_or_is_transferred_when_its_owner_is_deleted(
 async def test_ownership_is_transferred_only_to_a_user_with_the_required_permissions(
     world: World, admin: Client, noun: OwnedResource
 ) -> None:
-    await create(world, admin, noun)
+    await create_owned_object(world, admin, noun)
     await add_user(world, admin, "henrike", noun.role)
     for heir, status in (("vera", 409), ("nobody", 400), ("monika", 400), ("henrike", 200)):
         assert (await admin.send("DELETE", f"/users/monika?hand_to={heir}"))[0] == status
-    assert (await show(admin, noun))["owner"] == "henrike"
+    assert (await get_object(admin, noun))["owner"] == "henrike"
     assert await noun.acts(world)
 
 
@@ -304,35 +304,35 @@ async def test_ownership_is_transferred_only_to_a_user_with_the_required_permiss
 async def test_an_edit_by_an_admin_does_not_change_the_owner_or_its_permissions(
     world: World, admin: Client, noun: OwnedResource
 ) -> None:
-    mona = await create(world, admin, noun)
-    before = await show(admin, noun)
+    mona = await create_owned_object(world, admin, noun)
+    before = await get_object(admin, noun)
     await send_expecting_success(admin, *noun.edit, noun.body)
-    assert await show(admin, noun) == before
+    assert await get_object(admin, noun) == before
     await send_expecting_success(mona, *noun.edit, noun.body)
 
 
 @every_noun
 async def test_only_a_user_manager_can_assign_another_owner(world: World, admin: Client, noun: OwnedResource) -> None:
-    await create(world, admin, noun)
+    await create_owned_object(world, admin, noun)
     for name in ("olga", "vera"):
         client = Client(world, await world.login(name))
         assert (await client.send("PUT", noun.owner_path, {"owner": "admin"}))[0] == 403
         assert (await client.send("PUT", noun.owner_path, {"node_power": True}))[0] == 403
     assert (await admin.send("PUT", noun.owner_path, {"owner": "vera"}))[0] == 409
-    assert (await show(admin, noun))["owner"] == "monika"
+    assert (await get_object(admin, noun))["owner"] == "monika"
 
 
 @every_noun
 async def test_an_object_of_a_released_version_continues_and_can_be_adopted(noun: OwnedResource) -> None:
     world = await make_world(4)
     admin = Client(world, await world.login())
-    await create(world, admin, noun)
+    await create_owned_object(world, admin, noun)
     facts = replace(world.fsm.state.nodes["node-1"].facts, feature_level=LEVEL)
     await world.propose(c.StartNode(node_id="node-1", boot_id="b1", facts=facts))
     await world.propose(c.RaiseFeatureLevel(LEVEL))
     is_stack = "stack_config" in noun.body
     await send_expecting_success(admin, *noun.edit, noun.body)
-    assert (await show(admin, noun))["owner"] == ("monika" if is_stack else None)
+    assert (await get_object(admin, noun))["owner"] == ("monika" if is_stack else None)
     await send_expecting_success(admin, "DELETE", "/users/monika")
     assert await noun.acts(world) != is_stack
     assert (await send_expecting_success(admin, "PUT", noun.owner_path))["owner"] == "admin"
@@ -348,10 +348,10 @@ async def test_node_access_ends_with_the_users_who_granted_it(
     world: World, admin: Client, name: str, loss: Any
 ) -> None:
     noun, olga = NOUNS[name], Client(world, await world.login("olga"))
-    await create(world, admin, noun, "admin", **POWERFUL[name])
+    await create_owned_object(world, admin, noun, "admin", **POWERFUL[name])
     await send_expecting_success(admin, *loss)
     assert not await noun.acts(world)
-    assert "--node-power" in (await show(admin, noun))["stopped"]
+    assert "--node-power" in (await get_object(admin, noun))["stopped"]
     assert (await olga.send("PUT", noun.owner_path))[0] == 403
     assert (await admin.send("PUT", noun.owner_path))[0] == 409
     assert (await send_expecting_success(admin, "PUT", noun.owner_path, {"node_power": True}))["granted_by"] == "admin"
@@ -360,9 +360,9 @@ async def test_node_access_ends_with_the_users_who_granted_it(
 
 async def test_a_members_job_keeps_running_after_an_admin_grants_it_node_access(world: World, admin: Client) -> None:
     noun = NOUNS["job"]
-    await create(world, admin, noun)
+    await create_owned_object(world, admin, noun)
     await send_expecting_success(admin, *noun.edit, noun.body | BIND)
-    row = await show(admin, noun)
+    row = await get_object(admin, noun)
     assert (row["owner"], row["granted_by"], await noun.acts(world)) == ("monika", "admin", True)
 
 
@@ -391,8 +391,8 @@ async def test_the_expiry_of_a_stacks_key_raises_the_alert_without_any_write(
     assert "has expired" in alert.message
 
 
-async def test_a_stopped_receiver_is_sent_only_the_alert_about_its_stop(world: World, admin: Client) -> None:
-    await create(world, admin, NOUNS["receiver"])
+async def test_a_stopped_receiver_gets_only_the_alert_that_it_was_stopped(world: World, admin: Client) -> None:
+    await create_owned_object(world, admin, NOUNS["receiver"])
     await send_expecting_success(admin, "DELETE", "/users/monika")
     (message,) = await list_alerts(world)
     notice = build_notification(world.fsm.state, world.fsm.state.alert_receivers["shop"], world.clock())
@@ -418,7 +418,7 @@ STACK = NOUNS["stack"]
 
 
 async def test_a_teams_push_gets_node_access_only_by_an_explicit_grant(world: World, admin: Client) -> None:
-    await create(world, admin, STACK)
+    await create_owned_object(world, admin, STACK)
     await send_expecting_success(
         admin, *STACK.edit, STACK.body | {"stack_config": {"previews": {"domain": "preview.test"}}}
     )
@@ -447,8 +447,8 @@ async def test_a_members_edit_before_the_first_deploy_ends_the_node_access(world
     assert (await push(world, {"web": MOUNTING}))[0] == 403
 
 
-async def test_a_role_that_only_edits_does_not_borrow_the_owners_other_permissions(world: World, admin: Client) -> None:
-    await create(world, admin, STACK)
+async def test_an_edit_only_role_does_not_gain_the_owners_other_permissions(world: World, admin: Client) -> None:
+    await create_owned_object(world, admin, STACK)
     await send_expecting_success(
         admin, "POST", "/roles", {"name": "editor", "permissions": [{"verb": "*", "resource": "apps"}]}
     )

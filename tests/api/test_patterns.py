@@ -1,4 +1,4 @@
-"""No pattern of a request's field admits a final line break, or letters and digits that only resemble ASCII."""
+"""Tests that no request field pattern accepts a trailing line break or non-ASCII lookalike characters."""
 
 import re
 from typing import Annotated

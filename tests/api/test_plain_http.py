@@ -1,4 +1,4 @@
-"""``tls: required`` refuses requests that have crossed a network without TLS."""
+"""Tests that ``tls: required`` refuses requests that have crossed a network without TLS."""
 
 from __future__ import annotations
 

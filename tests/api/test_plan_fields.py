@@ -1,4 +1,4 @@
-"""The changed fields in the plan of a deploy."""
+"""Tests the changed fields in the plan of a deploy."""
 
 from __future__ import annotations
 

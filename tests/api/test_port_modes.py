@@ -1,4 +1,4 @@
-"""How compose files, manifests and specs ask for the mode `host`, and what deploys say about it."""
+"""Tests the port mode `host` in compose files, manifests and specs, and the deploy warnings about it."""
 
 from __future__ import annotations
 

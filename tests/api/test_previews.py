@@ -1,4 +1,4 @@
-"""Previews of pull requests, from the webhook to the deletion of their objects."""
+"""Tests pull request previews, from the webhook to the deletion of their objects."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ PROJECT = {
 }
 
 
-def github(number=7, commit=A, *, state="open", after_s=0, head=1, label="cart", target="main", **more):
+def make_github_event(number=7, commit=A, *, state="open", after_s=0, head=1, label="cart", target="main", **more):
     """The fields of an event of GitHub and Gitea."""
     request = {
         "number": number,
@@ -135,7 +135,7 @@ async def shop(world, admin):
 async def test_a_pull_request_has_a_preview_until_it_is_merged(shop, world):
     await shop.must("PUT", "/stacks/shop", {"compose": PROJECT})
     production = shop.list_rows("shop")
-    run_id = (await shop.send(github()))["run_id"]
+    run_id = (await shop.send(make_github_event()))["run_id"]
     assert shop.state.pipeline_runs[run_id].commit.hash == A
 
     await shop.must("PUT", "/stacks/shop-pr-7", {"compose": PROJECT})
@@ -149,7 +149,7 @@ async def test_a_pull_request_has_a_preview_until_it_is_merged(shop, world):
     assert [(route.port, route.tls) for route in web.routes] == [(80, "auto")]
     assert (web.published_ports, db.published_ports, db.routes) == ([], [], [])
 
-    await shop.send(github(state="closed", after_s=9, merged_at="2020-01-01T00:00:00Z"))
+    await shop.send(make_github_event(state="closed", after_s=9, merged_at="2020-01-01T00:00:00Z"))
     while await shop.lead():
         pass
     assert "shop-pr-7" in shop.state.tenants, "its container still runs, and must stay isolated"
@@ -161,8 +161,8 @@ async def test_a_pull_request_has_a_preview_until_it_is_merged(shop, world):
 
 async def test_a_preview_has_no_secret_or_variable_of_production(shop):
     await shop.configure(variables={"MODE": "test"}, variables_secret="staging", forks=True)
-    await shop.send(github(7))
-    await shop.send(github(8, head=2))
+    await shop.send(make_github_event(7))
+    await shop.send(make_github_event(8, head=2))
     own, fork = (find_stack_pipeline(shop.state, f"shop-pr-{number}") for number in (7, 8))
     assert own.spec.secrets == {"repository_secret": "token", "stack_config.variables_secret": "staging"}
     assert fork.spec.secrets == {"repository_secret": "token"}
@@ -187,7 +187,7 @@ async def test_a_health_check_tries_the_domain_of_the_preview_before_that_of_pro
     extension = {"routes": [{"domain": "example.com", "port": 80}]}
     project = {"compose": {"services": {"web": {"image": "x", "expose": ["80"], "x-hivemind": extension}}}}
     await shop.must("PUT", "/stacks/shop", project)
-    await shop.send(github())
+    await shop.send(make_github_event())
     await shop.must("PUT", "/stacks/shop-pr-7", project)
     spec = {"name": "api", "namespace": "shop-pr-7", "image": "x", "ports": [{"container_port": 80}]}
     await shop.must("POST", "/deploy", spec | {"health_check": check})
@@ -196,7 +196,7 @@ async def test_a_health_check_tries_the_domain_of_the_preview_before_that_of_pro
 
 
 async def test_the_status_of_the_commit_links_to_the_preview(shop):
-    run_id = (await shop.send(github()))["run_id"]
+    run_id = (await shop.send(make_github_event()))["run_id"]
     run = shop.state.pipeline_runs[run_id]
     pipeline, target = shop.state.pipelines[run.pipeline], CommitStatus(type="gitea")
     body = json.loads(
@@ -223,7 +223,7 @@ async def test_the_domains_and_volumes_of_production_are_replaced(shop):
     }
     nfs = {"driver_opts": {"type": "nfs", "o": "addr=nas.example", "device": ":/shop"}}
     await shop.configure(app="web")
-    await shop.send(github())
+    await shop.send(make_github_event())
     project = {"services": services, "volumes": {"files": nfs, "old": {"external": True}}}
     await shop.must("PUT", "/stacks/shop-pr-7", {"compose": project})
     routes = [route for _, app in sorted(shop.state.apps.items()) for route in app.spec.routes]
@@ -238,7 +238,7 @@ async def test_the_domains_and_volumes_of_production_are_replaced(shop):
 
 
 async def test_a_preview_keeps_within_its_quota(shop):
-    await shop.send(github())
+    await shop.send(make_github_event())
     await shop.configure(quotas={"max_containers": 1})
     status, error = await shop.admin.send("PUT", "/stacks/shop-pr-7", {"compose": PROJECT})
     assert (status, "exceeds a quota" in error["message"]) == (409, True)
@@ -256,49 +256,51 @@ async def test_the_order_and_repetition_of_deliveries_do_not_matter(shop, story,
     await shop.configure(limit=100)
     for number, events in enumerate(itertools.permutations(story), 1):
         for commit, state, after_s in (*events, *story[::-1]):
-            await shop.send(github(number, commit, state=state, after_s=after_s))
+            await shop.send(make_github_event(number, commit, state=state, after_s=after_s))
     assert {(row["status"], row["commit_hash"]) for row in (await shop.list()).values()} == {expected}
 
 
 async def test_a_repeated_delivery_within_one_second_deploys_no_earlier_commit(shop):
-    runs = [(await shop.send(github(commit=commit)))["run_id"] for commit in (A, B, A, B)]
+    runs = [(await shop.send(make_github_event(commit=commit)))["run_id"] for commit in (A, B, A, B)]
     assert [run is not None for run in runs] == [True, True, False, False]
 
 
 async def test_an_expired_preview_restarts_only_on_a_new_commit(shop):
     await shop.configure(lifetime="1h")
-    await shop.send(github())
+    await shop.send(make_github_event())
     assert previews.plan_preview_steps(shop.state, NOW_S) == ([], NOW_S + 3600)
     await shop.wait(3600)
     assert (await shop.list())[7]["message"] == "its lifetime is over"
-    await shop.send(github(after_s=3700, title="Another title"))
+    await shop.send(make_github_event(after_s=3700, title="Another title"))
     assert await shop.list_statuses() == {7: "ended"}
-    await shop.send(github(commit=B, after_s=3800))
+    await shop.send(make_github_event(commit=B, after_s=3800))
     assert await shop.list_statuses() == {7: "deploying"}
 
     await shop.must("DELETE", "/stacks/shop/previews/7")
     await shop.settle()
     await shop.wait(ENDED_PREVIEW_TTL_S + 3600)
     assert await shop.list() == {}
-    assert (await shop.send(github(commit=B, after_s=3800)))["message"] == "Ignored: the event is too old"
+    assert (await shop.send(make_github_event(commit=B, after_s=3800)))["message"] == "Ignored: the event is too old"
 
 
 async def test_previews_beyond_the_limit_wait_for_a_free_slot(shop):
     await shop.configure(limit=1)
-    await shop.send(github(1))
-    assert (await shop.send(github(2)))["message"] == "Preview shop-pr-2 is waiting: the limit of 1 is reached"
-    await shop.send(github(1, state="closed"))
+    await shop.send(make_github_event(1))
+    assert (await shop.send(make_github_event(2)))[
+        "message"
+    ] == "Preview shop-pr-2 is waiting: the limit of 1 is reached"
+    await shop.send(make_github_event(1, state="closed"))
     assert await shop.list_statuses() == {1: "ended", 2: "deploying"}
 
 
 @pytest.mark.parametrize(
     ("event", "reason"),
     [
-        (github(head=2), "forks"),
-        (github(head=None), "forks"),
-        (github(label=""), "forks"),
-        (github(target="release"), "not for branch main"),
-        (github() | {"comment": {"body": "Fine"}}, "no push"),
+        (make_github_event(head=2), "forks"),
+        (make_github_event(head=None), "forks"),
+        (make_github_event(label=""), "forks"),
+        (make_github_event(target="release"), "not for branch main"),
+        (make_github_event() | {"comment": {"body": "Fine"}}, "no push"),
     ],
 )
 async def test_ineligible_pull_requests_get_no_preview(shop, event, reason):
@@ -309,7 +311,7 @@ async def test_ineligible_pull_requests_get_no_preview(shop, event, reason):
 @pytest.mark.parametrize("change", ["forks", "previews", "stack"])
 async def test_a_preview_ends_when_the_settings_no_longer_allow_it(shop, change):
     await shop.configure(forks=True)
-    await shop.send(github(head=2))
+    await shop.send(make_github_event(head=2))
     if change == "stack":
         await shop.must("DELETE", PIPELINE)
     else:
@@ -318,26 +320,26 @@ async def test_a_preview_ends_when_the_settings_no_longer_allow_it(shop, change)
     assert (shop.list_rows("shop-pr-7"), list(shop.state.tenants)) == ([], [])
 
 
-async def test_a_namespace_that_is_in_use_is_neither_taken_nor_emptied(shop):
+async def test_an_existing_namespace_is_neither_reused_nor_emptied(shop):
     await shop.must("POST", "/volumes/create", {"name": "mine", "namespace": "shop-pr-7"})
-    assert "namespace 'shop-pr-7' is in use" in (await shop.send(github()))["message"]
-    await shop.send(github(state="closed"))
+    assert "namespace 'shop-pr-7' is in use" in (await shop.send(make_github_event()))["message"]
+    await shop.send(make_github_event(state="closed"))
     await shop.settle()
     assert shop.list_rows("shop-pr-7") == [("volumes", "shop-pr-7/mine")]
 
 
 async def test_a_namespace_that_an_admin_has_taken_over_is_not_emptied(shop):
-    await shop.send(github())
+    await shop.send(make_github_event())
     await shop.must("POST", "/volumes/create", {"name": "mine", "namespace": "shop-pr-7"})
     await shop.must("DELETE", "/tenants/shop-pr-7/namespaces/shop-pr-7")
-    await shop.send(github(state="closed"))
+    await shop.send(make_github_event(state="closed"))
     assert await shop.list_statuses() == {7: "ended"}
     assert (shop.list_rows("shop-pr-7"), list(shop.state.tenants)) == ([("volumes", "shop-pr-7/mine")], [])
 
 
 async def test_a_preview_that_cannot_be_isolated_waits(shop):
     await shop.configure(isolated=True)
-    assert "needs the network between containers" in (await shop.send(github()))["message"]
+    assert "needs the network between containers" in (await shop.send(make_github_event()))["message"]
     assert not shop.state.tenants
 
 
@@ -352,7 +354,7 @@ async def join_team(shop, make_client, **tenant):
 async def test_a_team_turns_previews_on_within_its_own_quota(shop, make_client):
     tina = await join_team(shop, make_client, resource_quotas={"max_containers": 3})
     assert (await tina.send("PUT", PIPELINE, shop.describe(SETTINGS | {"quotas": {"max_containers": 100}})))[0] == 200
-    await shop.send(github())
+    await shop.send(make_github_event())
     await shop.settle()
 
     async def deploy(namespace, name, replicas):
@@ -370,7 +372,7 @@ async def test_a_team_turns_previews_on_within_its_own_quota(shop, make_client):
 async def test_a_team_reads_the_runs_of_its_previews_and_no_others(shop, make_client):
     tina = await join_team(shop, make_client)
     runs = "/cicd/pipelines/shop-pr-7/runs?namespace=shop-pr-7"
-    await shop.send(github())
+    await shop.send(make_github_event())
     await shop.settle()
     (run,) = (await tina.get(runs))["runs"]
     assert (await tina.get(runs.replace("?", f"/{run['id']}/log?")))["lines"] == []
@@ -383,7 +385,7 @@ async def test_a_preview_pulls_with_the_stacks_credentials_unless_it_is_from_a_f
     login = {"name": "hub", "namespace": "shop", "type": "registry", "host": "registry.test", "username": "ann"}
     await shop.must("POST", "/security/secrets/create", login | {"value": "pw"})
     await shop.configure(forks=True)
-    await shop.send(github(head=head))
+    await shop.send(make_github_event(head=head))
     assert await shop.list_statuses() == {7: "deploying"}
     logins = RegistryCredentialResolver(lambda: shop.state, shop.world.deps.secret_values.open, {})
     assert (await logins.login_for("registry.test/web", "shop-pr-7") is not None) == has_login
@@ -402,10 +404,10 @@ async def test_before_the_upgrade_a_member_of_a_tenant_cannot_start_previews(mak
     assert (await vera.send("POST", "/cicd/pipelines/shop/webhook?namespace=shop"))[0] == 201
 
 
-async def test_previews_leave_room_for_the_runs_of_production(shop, world):
+async def test_previews_leave_run_capacity_for_production(shop, world):
     """A request whose app never becomes healthy keeps its node for ten minutes."""
     for number in range(1, 5):
-        await shop.send(github(number))
+        await shop.send(make_github_event(number))
 
     async def assign():
         for command in pipelines.plan_pipeline_runs(shop.state, world.clock())[0]:
@@ -419,7 +421,7 @@ async def test_previews_leave_room_for_the_runs_of_production(shop, world):
 
 
 async def test_a_viewer_cannot_end_a_preview(shop, make_client):
-    await shop.send(github())
+    await shop.send(make_github_event())
     vera = make_client(shop.world, await shop.world.login("vera"))
     assert (await vera.send("DELETE", "/stacks/shop/previews/7"))[0] == 403
     assert await shop.list_statuses() == {7: "deploying"}
@@ -438,7 +440,7 @@ async def test_a_viewer_cannot_end_a_preview(shop, make_client):
         {"quotas": {"memory_limit": "much"}},
     ],
 )
-async def test_bad_settings_are_refused_by_their_field(shop, settings):
+async def test_invalid_settings_are_rejected_with_the_field_name(shop, settings):
     status, error = await shop.admin.send("PUT", PIPELINE, shop.describe(SETTINGS | settings))
     assert status == 400
     assert f"stack_config.previews.{next(iter(settings))}" in error["message"]
@@ -457,15 +459,15 @@ def test_gitlab_merge_request_events_are_parsed(time, state, source):
 @pytest.mark.parametrize(
     ("event", "field"),
     [
-        (github(commit="--upload-pack=x"), "head.sha"),
-        (github(0), "pull_request.number"),
-        (github(updated_at=""), "updated_at"),
-        (github(closed_at="2025-01-02"), "closed_at"),
+        (make_github_event(commit="--upload-pack=x"), "head.sha"),
+        (make_github_event(0), "pull_request.number"),
+        (make_github_event(updated_at=""), "updated_at"),
+        (make_github_event(closed_at="2025-01-02"), "closed_at"),
         ({"pull_request": {}}, "pull_request"),
         ({"object_kind": "merge_request"}, "object_attributes"),
     ],
 )
-def test_a_broken_event_is_refused_by_its_field(event, field):
+def test_a_malformed_event_is_rejected_with_the_field_name(event, field):
     with pytest.raises(ValueError, match=field):
         parse_pull_request({}, json.dumps(event).encode())
 
@@ -477,10 +479,10 @@ def test_preview_names_are_distinct_dns_labels():
 
 
 async def test_a_scheduled_service_is_created_and_deleted_with_its_preview(shop):
-    await shop.send(github())
+    await shop.send(make_github_event())
     services = {"bill": {"image": "nginx:1", "x-hivemind": {"schedule": "@daily"}}}
     await shop.must("PUT", "/stacks/shop-pr-7", {"compose": {"services": services}})
     assert [(job.spec.namespace, job.spec.suspended) for job in shop.state.jobs.values()] == [("shop-pr-7", False)]
-    await shop.send(github(state="closed", after_s=9))
+    await shop.send(make_github_event(state="closed", after_s=9))
     await shop.settle()
     assert shop.list_rows("shop-pr-7") == []

@@ -1,4 +1,4 @@
-"""The client address of a proxied request, from Forwarded (RFC 7239) or X-Forwarded-For."""
+"""Tests finding a proxied request's client address in Forwarded (RFC 7239) or X-Forwarded-For."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from api.http.proxies import find_client_address
 TRUSTED = (ip_network("10.0.0.0/8"), ip_network("fd00::/8"))
 
 
-def client(peer: str, **headers: str | list[str]) -> str:
+def find_address(peer: str, **headers: str | list[str]) -> str:
     lines = [
         (name.replace("_", "-").encode(), value.encode())
         for name, values in headers.items()
@@ -40,7 +40,7 @@ def client(peer: str, **headers: str | list[str]) -> str:
     ],
 )
 def test_the_client_address_comes_from_trusted_proxies(peer: str, headers: dict[str, Any], expected: str) -> None:
-    assert client(peer, **headers) == expected
+    assert find_address(peer, **headers) == expected
 
 
 @pytest.mark.parametrize(
@@ -61,4 +61,4 @@ def test_the_client_address_comes_from_trusted_proxies(peer: str, headers: dict[
     ],
 )
 def test_forged_and_malformed_addresses_are_ignored(peer: str, headers: dict[str, Any], expected: str) -> None:
-    assert client(peer, **headers) == expected
+    assert find_address(peer, **headers) == expected

@@ -1,4 +1,4 @@
-"""Webhooks of git servers: whose requests start a run, and with which commit."""
+"""Tests git push webhooks: which requests start a pipeline run, and with which commit."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ def _payload(commit: str = FIRST, ref: str = "refs/heads/main", **more: Any) -> 
     return {"ref": ref, "before": "0" * 40, "after": commit, "commits": [about], **more}
 
 
-def _signed(secret: str, body: bytes) -> str:
+def _sign(secret: str, body: bytes) -> str:
     return hmac.new(secret.encode(), body, hashlib.sha256).hexdigest()
 
 
-async def _hook(world: Any, admin: Any, **triggers: Any) -> tuple[str, str]:
+async def _create_webhook(world: Any, admin: Any, **triggers: Any) -> tuple[str, str]:
     """The path and the secret of the webhook of a new pipeline."""
     spec = PipelineSpec(repository_url="https://example.com/web", trigger_config=PipelineTriggers(**triggers))
     row = Pipeline(name="web", spec=spec)
@@ -50,11 +50,11 @@ async def _post(world: Any, path: str, body: bytes, **headers: str) -> tuple[int
 @pytest.mark.parametrize("server", ["github", "github form", "gitea", "forgejo", "gitlab"])
 @pytest.mark.parametrize("level", [3, LEVEL])
 async def test_a_push_starts_a_run_with_its_commit_once(world: Any, admin: Any, server: str) -> None:
-    path, secret = await _hook(world, admin)
+    path, secret = await _create_webhook(world, admin)
     body = json.dumps(_payload()).encode()
     if server == "github form":
         body = urlencode({"payload": body.decode()}).encode()
-    digest = _signed(secret, body)
+    digest = _sign(secret, body)
     headers = {
         "github": {"x_hub_signature_256": f"sha256={digest}", "x_github_delivery": "a"},
         "github form": {
@@ -78,7 +78,7 @@ async def test_a_push_starts_a_run_with_its_commit_once(world: Any, admin: Any, 
 
 async def test_a_gitlab_signing_token_is_verified(world: Any, admin: Any) -> None:
     """As the example of the Standard Webhooks specification verifies it."""
-    path, _ = await _hook(world, admin)
+    path, _ = await _create_webhook(world, admin)
     _, made = await admin.send("POST", "/cicd/pipelines/web/webhook")
     path, key = made["path"], base64.b64decode(made["signing_token"].removeprefix("whsec_"))
     body, now_s = json.dumps(_payload()).encode(), int(world.deps.now_s())
@@ -96,7 +96,7 @@ async def test_a_gitlab_signing_token_is_verified(world: Any, admin: Any) -> Non
 
 
 async def test_a_newer_push_replaces_the_queued_run(world: Any, admin: Any) -> None:
-    path, secret = await _hook(world, admin)
+    path, secret = await _create_webhook(world, admin)
     for commit in (FIRST, SECOND):
         assert (await _post(world, path, json.dumps(_payload(commit)).encode(), x_gitlab_token=secret))[0] == 202
     old, new = sorted(world.fsm.state.pipeline_runs.values(), key=lambda run: run.number)
@@ -116,13 +116,13 @@ async def test_a_newer_push_replaces_the_queued_run(world: Any, admin: Any) -> N
     ],
 )
 async def test_other_events_start_nothing(world: Any, admin: Any, payload: Any, expected: int) -> None:
-    path, secret = await _hook(world, admin)
+    path, secret = await _create_webhook(world, admin)
     status, answer = await _post(world, path, json.dumps(payload).encode(), x_gitlab_token=secret)
     assert status == expected, answer
     assert not world.fsm.state.pipeline_runs
 
 
-def _changing(*paths: str, **more: Any) -> dict[str, Any]:
+def _make_payload_with_changes(*paths: str, **more: Any) -> dict[str, Any]:
     commits = [{"id": FIRST, "added": [], "modified": [path], "removed": []} for path in paths]
     return {**_payload(before=SECOND), "commits": commits, **more}
 
@@ -130,19 +130,19 @@ def _changing(*paths: str, **more: Any) -> dict[str, Any]:
 @pytest.mark.parametrize(
     ("payload", "begins"),
     [
-        (_changing("docs/a.txt"), False),
-        (_changing("src/a.txt"), False),
-        (_changing("docs/a.txt", "src/a/b.c"), True),
-        (_changing("docs/a.txt", total_commits_count=21), True),
-        (_changing("docs/a.txt", forced=True), True),
-        (_changing("docs/a.txt", before="0" * 40), True),
+        (_make_payload_with_changes("docs/a.txt"), False),
+        (_make_payload_with_changes("src/a.txt"), False),
+        (_make_payload_with_changes("docs/a.txt", "src/a/b.c"), True),
+        (_make_payload_with_changes("docs/a.txt", total_commits_count=21), True),
+        (_make_payload_with_changes("docs/a.txt", forced=True), True),
+        (_make_payload_with_changes("docs/a.txt", before="0" * 40), True),
         (_payload(), True),
     ],
 )
 async def test_a_push_that_is_known_to_change_only_other_paths_starts_nothing(
     world: Any, admin: Any, payload: Any, begins: bool
 ) -> None:
-    path, secret = await _hook(world, admin, paths=["src", "!**/*.txt"])
+    path, secret = await _create_webhook(world, admin, paths=["src", "!**/*.txt"])
     status, answer = await _post(world, path, json.dumps(payload).encode(), x_gitlab_token=secret)
     assert (status, answer["data"]["run_id"] is not None) == (202, begins), answer
 
@@ -161,7 +161,7 @@ async def test_a_node_compares_commits_unless_the_webhook_lists_all_of_them(
     world: Any, admin: Any, monkeypatch: pytest.MonkeyPatch, more: Any, node: str, looks: list[str], begins: bool
 ) -> None:
     """A force push looks like any other in the webhooks of Gitea, Forgejo and GitLab."""
-    path, secret = await _hook(world, admin, paths=["src"])
+    path, secret = await _create_webhook(world, admin, paths=["src"])
     await world.propose(commands.PushToPipeline(name="web", delivery="", commit=Commit(SECOND)))
     asked = []
 
@@ -172,12 +172,14 @@ async def test_a_node_compares_commits_unless_the_webhook_lists_all_of_them(
 
     world.deps.nodes.handlers[POLL_ONCE] = poll_once
     monkeypatch.setattr("api.routes.pipelines.choose_polling_node", lambda state, pipeline: node)
-    _, answer = await _post(world, path, json.dumps(_changing("README", **more)).encode(), x_gitlab_token=secret)
+    _, answer = await _post(
+        world, path, json.dumps(_make_payload_with_changes("README", **more)).encode(), x_gitlab_token=secret
+    )
     assert (asked, answer["data"]["run_id"] is not None) == (looks, begins)
 
 
 async def test_a_tag_pipeline_runs_only_for_matching_tags(world: Any, admin: Any) -> None:
-    path, secret = await _hook(world, admin, tags=["v*", "!*-rc*"])
+    path, secret = await _create_webhook(world, admin, tags=["v*", "!*-rc*"])
     for ref in ("refs/heads/main", "refs/tags/other", "refs/tags/v2-rc1"):
         _, answer = await _post(world, path, json.dumps(_payload(ref=ref)).encode(), x_gitlab_token=secret)
         assert answer["data"] == {"run_id": None, "message": "Ignored: no new tag that matches v*, !*-rc*"}
@@ -188,7 +190,7 @@ async def test_a_tag_pipeline_runs_only_for_matching_tags(world: Any, admin: Any
 
 
 async def test_a_run_is_repeated_with_its_commit(world: Any, admin: Any) -> None:
-    path, secret = await _hook(world, admin)
+    path, secret = await _create_webhook(world, admin)
     status, answer = await admin.send("POST", "/cicd/pipelines/web/trigger", {"tag": "a b"})
     assert (status, answer["message"]) == (400, "tag: expected the name of a tag, got 'a b'")
     _, pushed = await _post(world, path, json.dumps(_payload()).encode(), x_gitlab_token=secret)
@@ -202,13 +204,13 @@ async def test_a_run_is_repeated_with_its_commit(world: Any, admin: Any) -> None
 
 
 async def test_only_the_current_secret_is_accepted(world: Any, admin: Any) -> None:
-    path, secret = await _hook(world, admin)
+    path, secret = await _create_webhook(world, admin)
     body = json.dumps(_payload()).encode()
     wrong = [
         {},
         {"x_gitlab_token": ""},
         {"x_gitlab_token": "é"},
-        {"x_hub_signature_256": "sha256=" + _signed("other", body)},
+        {"x_hub_signature_256": "sha256=" + _sign("other", body)},
         {"x_hub_signature_256": "sha256=" + "0" * 64, "x_gitlab_token": secret},
     ]
     for headers in wrong:
@@ -219,7 +221,7 @@ async def test_only_the_current_secret_is_accepted(world: Any, admin: Any) -> No
 
 
 async def test_every_tag_is_built_with_its_commit(world: Any, admin: Any) -> None:
-    path, secret = await _hook(world, admin, tags=["v*"])
+    path, secret = await _create_webhook(world, admin, tags=["v*"])
     commit = {"id": FIRST, "message": "Release", "author": {"name": "Ann"}}
     for tag in ("v1", "v2"):
         # An annotated tag has an id of its own.
@@ -232,8 +234,8 @@ async def test_every_tag_is_built_with_its_commit(world: Any, admin: Any) -> Non
 
 @pytest.mark.slow
 async def test_a_large_push_payload_is_accepted_up_to_the_size_limit(world: Any, admin: Any) -> None:
-    path, secret = await _hook(world, admin)
-    body = json.dumps(_changing(*(f"src/{number}{'a' * 200}" for number in range(30_000)))).encode()
+    path, secret = await _create_webhook(world, admin)
+    body = json.dumps(_make_payload_with_changes(*(f"src/{number}{'a' * 200}" for number in range(30_000)))).encode()
     assert len(body) > world.deps.settings.body_limit_bytes
     assert (await _post(world, path, body, x_gitlab_token=secret))[0] == 202
     assert (await _post(world, f"{path}0", body, x_gitlab_token=secret))[0] == 401

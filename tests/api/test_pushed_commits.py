@@ -1,4 +1,4 @@
-"""Which commits get deployed when webhooks are late or lie, and when a stack's owner changes."""
+"""Tests which commits are deployed when webhooks are late or forged, and when a stack's owner changes."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ async def test_no_order_of_deliveries_deploys_an_older_commit_after_a_newer_one(
         assert (deployed, deployed[-1]) == (sorted(deployed), D), pushes
 
 
-async def test_pushes_in_their_order_build_their_own_commits_also_after_a_force_push(world, admin):
+async def test_ordered_pushes_build_their_own_commits_even_after_a_force_push(world, admin):
     pipeline = await Hooked(world, admin, "web").create()
     for before, after in itertools.pairwise(["0" * 40, A, B, A]):
         await pipeline.deliver(before, after)

@@ -1,4 +1,4 @@
-"""The sliding window of the rate limit, compared with a list of all request times."""
+"""Tests the rate limiter's sliding window against a list of all request times."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def test_a_request_after_retry_after_is_allowed(limit: int, start_s: float) -> N
     assert window.spend("k", now_s + budget.retry_after_s + 0.001).allowed
 
 
-def test_memory_is_bounded() -> None:
+def test_the_memory_use_of_the_rate_limiter_is_bounded() -> None:
     window = SlidingWindowLimiter(1, WINDOW_S, max_keys=10)
     for i in range(1000):
         assert window.spend(str(i), 0.0).allowed

@@ -1,4 +1,4 @@
-"""All advice for a lost database leads to `stack recover`, which chooses the source that loses the least."""
+"""Tests that all advice for a lost database suggests `stack recover`, which chooses the newest data."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ async def world() -> CopyWorld:
     return made
 
 
-async def schedule(world: CopyWorld, name: str, target: Any = BUCKET, *, is_dump: bool = False) -> None:
+async def create_schedule(world: CopyWorld, name: str, target: Any = BUCKET, *, is_dump: bool = False) -> None:
     dump = Dump(app="db", preset="postgres") if is_dump else None
     spec = BackupSpec(name=name, volume="data", schedule="@daily", target=target, dump=dump)
     await world.do(commands.CreateBackupSchedule(spec))
@@ -80,7 +80,7 @@ def archive_until(world: CopyWorld, name: str, last_s: float) -> None:
     ]
 
 
-async def plan(admin: Client) -> Any:
+async def plan_recovery(admin: Client) -> Any:
     status, response = await admin.send("POST", "/stacks/default/recover", {"dry_run": True})
     assert status == 200, response
     return response
@@ -99,8 +99,8 @@ def describe_failure_impact(state: Any) -> str:
 async def test_all_recovery_advice_uses_the_newest_data(
     world: CopyWorld, admin: Client, files: str, dumps: str, archived_s: int | None, dumped_s: int, best: str
 ) -> None:
-    await schedule(world, files)
-    await schedule(world, dumps, is_dump=True)
+    await create_schedule(world, files)
+    await create_schedule(world, dumps, is_dump=True)
     await world.do(commands.ReportArchives("db", {} if archived_s is None else {files: archived_s}))
     await world.lose("node-1")
     state, name = with_backups(world.fsm.state, **{files: 100, dumps: dumped_s}), dumps if best == "dump" else files
@@ -109,7 +109,7 @@ async def test_all_recovery_advice_uses_the_newest_data(
     store_backup(world, dumps, dumped_s, "postgres")
     if archived_s != 0:
         archive_until(world, files, archived_s or NOW_S)
-    (chosen,) = (await plan(admin))["data"]
+    (chosen,) = (await plan_recovery(admin))["data"]
     assert ("WAL archive" if best == "archive" else f"of schedule {name}") in chosen["description"]
     shown, at_s = (
         make_volume_item(state, state.volumes["data"], []).recovery,
@@ -122,34 +122,34 @@ async def test_all_recovery_advice_uses_the_newest_data(
 
 
 async def test_a_bucket_is_used_if_no_node_has_the_directory(world: CopyWorld, admin: Client) -> None:
-    await schedule(world, "local", DirectoryTarget(path="/backups"))
+    await create_schedule(world, "local", DirectoryTarget(path="/backups"))
     await world.lose("node-1")
     state = with_backups(world.fsm.state, local=100)
     check_advice(state)
     assert "unless /backups is on another machine" in describe_failure_impact(state)
-    await schedule(world, "dumps", is_dump=True)
+    await create_schedule(world, "dumps", is_dump=True)
     store_backup(world, "dumps", 50, "postgres")
-    assert "of schedule dumps" in (await plan(admin))["data"][0]["description"]
+    assert "of schedule dumps" in (await plan_recovery(admin))["data"][0]["description"]
 
 
 async def test_a_backup_of_the_state_may_be_older_than_the_first_base_backup(world: CopyWorld) -> None:
-    await schedule(world, "dumps", is_dump=True)
-    await schedule(world, "nightly")
+    await create_schedule(world, "dumps", is_dump=True)
+    await create_schedule(world, "nightly")
     state = with_backups(world.fsm.state, dumps=50)
     assert list_advice(state)[0].startswith(RECOVER)
     assert "WAL archive" not in describe_failure_impact(state)
 
 
 async def test_the_stored_alert_keeps_its_old_format_until_all_nodes_are_upgraded(world: CopyWorld) -> None:
-    await schedule(world, "dumps", is_dump=True)
-    await schedule(world, "nightly")
+    await create_schedule(world, "dumps", is_dump=True)
+    await create_schedule(world, "nightly")
     state = with_backups(world.fsm.state, dumps=50, nightly=100)
     state = replace(state, cluster=replace(state.cluster, feature_level=5))
     assert "backup-schedule restore dumps" in describe_missing_data(state, state.volumes["data"], "node-1")
 
 
-async def test_latest_restores_a_database_whose_node_is_lost(world: CopyWorld, admin: Client) -> None:
-    await schedule(world, "nightly")
+async def test_a_restore_to_latest_works_when_the_database_node_is_lost(world: CopyWorld, admin: Client) -> None:
+    await create_schedule(world, "nightly")
     await world.lose("node-1")
     world.databases.until_s = NOW_S - 20
     body = {"to": "latest", "replace": True, "node": "node-3", "history": "0123abcd"}
@@ -163,11 +163,11 @@ async def test_latest_restores_a_database_whose_node_is_lost(world: CopyWorld, a
 
 @pytest.mark.parametrize("dump", ["", "postgres"])
 @pytest.mark.parametrize("later_s", [-5, 60])
-async def test_a_restore_of_a_backup_says_when_the_archive_reaches_further(
+async def test_a_backup_restore_reports_that_the_wal_archive_is_newer(
     world: CopyWorld, admin: Client, dump: str, later_s: int
 ) -> None:
-    await schedule(world, "nightly")
-    await schedule(world, "dumps", is_dump=True)
+    await create_schedule(world, "nightly")
+    await create_schedule(world, "dumps", is_dump=True)
     last_s = int(NOW_S) - 600 + later_s
     world.databases.ranges = [
         TimeRange(schedule="nightly", first_s=0, last_s=last_s, is_present=False, history="0123abcd", is_latest=True),
@@ -179,7 +179,7 @@ async def test_a_restore_of_a_backup_says_when_the_archive_reaches_further(
     assert (command in preview["message"], "WAL archive" in preview["message"]) == (later_s > 0, later_s > 0)
 
 
-async def test_a_new_schedule_on_the_target_of_a_lost_cluster_names_the_archive_first(
+async def test_a_new_schedule_on_a_lost_clusters_target_first_suggests_its_wal_archive(
     world: CopyWorld, admin: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def list_stored(node_id: str, schedule: str) -> list[StoredBackup]:
@@ -197,7 +197,7 @@ async def test_a_new_schedule_on_the_target_of_a_lost_cluster_names_the_archive_
 
 @pytest.mark.parametrize("late", [{}, {POLICY_ARCHIVE: 0}])
 async def test_all_recovery_advice_considers_the_backup_repository(world: CopyWorld, late: dict[str, float]) -> None:
-    await schedule(world, "dumps", is_dump=True)
+    await create_schedule(world, "dumps", is_dump=True)
     await world.do(commands.SetBackupPolicy(RepositoryAccess(target=BUCKET, key_sealed=b""), "repository"))
     await world.do(commands.BeginStackBackup("default", 1))
     point = world.fsm.state.stack_backups["default"].running.point

@@ -1,4 +1,4 @@
-"""The image registry below ``/v2/``, and builds, with the permissions of users."""
+"""Tests the permissions and errors of the image registry at ``/v2/``, and of builds."""
 
 from __future__ import annotations
 

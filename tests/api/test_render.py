@@ -1,4 +1,4 @@
-"""The render of a stack depends only on its source and its settings, and manual changes survive it."""
+"""Tests that rendering a stack depends only on its source and settings, and preserves manual changes."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ CHANGES += [
 ALL_SUBSETS = st.lists(st.sampled_from(range(len(CHANGES))), unique=True)
 
 
-def read(variables):
+def read_source(variables):
     """Return what the files describe with these variables."""
     env = {name: variables.get(name, "default") for name in ("MODE", "DB_USER")} | {"FIXED": "postgres"}
     route = HttpRoute(domain="own.example", allow_from=("10.0.0.0/8",))
@@ -66,8 +66,8 @@ def render_changes(order):
     made = StackSettings()
     for index in order:
         made = patch_settings(made, msgspec.convert(CHANGES[index], StackSettingsChange))
-    source = Source(objects=read({}), labels={STACK_LABEL: "shop"})
-    readings = ParsedStackFiles(original=read({}), present=read(made.interpolation_variables))
+    source = Source(objects=read_source({}), labels={STACK_LABEL: "shop"})
+    readings = ParsedStackFiles(original=read_source({}), present=read_source(made.interpolation_variables))
     return render("shop", source, made, map_secret_references(made.secret_variables), readings=readings)
 
 
@@ -106,8 +106,8 @@ def test_the_record_for_older_nodes_recovers_the_source(order):
 
 def test_a_variable_change_is_deferred_if_the_client_parsed_the_files_differently():
     made = patch_settings(StackSettings(), StackSettingsChange(variables={"MODE": "new"}))
-    source = Source(objects=read({"MODE": "from the client"}), labels={})
-    for readings in (None, ParsedStackFiles(original=read({}), present=read({"MODE": "new"}))):
+    source = Source(objects=read_source({"MODE": "from the client"}), labels={})
+    for readings in (None, ParsedStackFiles(original=read_source({}), present=read_source({"MODE": "new"}))):
         rendered = render("shop", source, made, {}, readings=readings)
         assert rendered.objects.apps["web"].env["MODE"] == "from the client"
         assert [(each.kind, each.name) for each in rendered.unapplied] == [("variable", "MODE")]
@@ -153,14 +153,14 @@ def test_a_digest_is_kept_only_if_it_has_changed_since_the_last_render():
 
 @pytest.mark.parametrize("guard", [{"login": "staff"}, {"allow_from": ("192.0.2.0/24",)}, {"basic_auth": "users"}])
 @pytest.mark.parametrize("outer", [{"domain": "a.example"}, {"domain": "*.example"}, None])
-def test_a_guarded_path_stays_guarded_after_its_service_is_renamed(guard, outer):
+def test_a_restricted_path_stays_restricted_after_its_service_is_renamed(guard, outer):
     domain = "own.example" if outer is None else "a.example"
     admin = HttpRoute(domain=domain, path="/admin", port=9, **guard)
     services = {
         "old": ServiceSettings(routes=(admin,)),
         "web": ServiceSettings(routes=(HttpRoute(**outer),) if outer else ()),
     }
-    base = read({})
+    base = read_source({})
     base = replace(base, apps={"web": replace(base.apps["web"], routes=[HttpRoute(domain="own.example")])})
     web = render("shop", Source(objects=base, labels={}), StackSettings(services=services), {}).objects.apps["web"]
     serving = find_serving_route({route.key: route for route in web.routes}, replace(admin, path="/admin/users"))

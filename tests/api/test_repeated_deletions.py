@@ -1,4 +1,4 @@
-"""A destructive request with an unqualified name never falls through to the namesake of a recently deleted object."""
+"""Tests that a repeated deletion by unqualified name does not hit a same-named object in another namespace."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from consensus.log.feature_levels import NAME_CHANGES
 from consensus.model.name_change import EXPIRY_BUCKET_S, PROTECTION_S
 from consensus.queries.namespace_authorization import NAMED_TABLES
 from tests.api.conftest import Client
-from tests.api.test_names import IN_BODY, NAMED, Alike, ask, rows
+from tests.api.test_names import IN_BODY, NAMED, Alike, list_rows, send_request
 from tests.api.test_scopes import scoped
 
 TAKING_A_NAME = [
@@ -43,7 +43,7 @@ async def deploy(client: Client, *namespaces: str) -> None:
         assert (await client.send("POST", "/deploy", {"name": f"{namespace}/web", "image": "x"}))[0] == 201
 
 
-def test_the_enumerations_are_complete() -> None:
+def test_the_lists_of_destructive_routes_are_complete() -> None:
     assert set(DELETIONS) == NAMED_TABLES
     assert {route.name for route in TAKING_A_NAME if not route.reads} >= ADDITIVE_ROUTES
     assert all(is_destructive(route) for route in all_routes() if route.method in ("DELETE", "PUT", "PATCH"))
@@ -62,14 +62,14 @@ async def test_only_destructive_routes_refuse_a_same_named_object_in_another_nam
         status, answer = await admin.send("DELETE", path)
         assert (status, answer.get("namespace")) == (200, None), answer
     body = None if route.reads else {name: value for name, value in shop.body(route).items() if name != "namespace"}
-    path, before = shop.path(route, container_id="db"), rows(world, "shop")
-    status, text = await ask(admin, route, path, body)
+    path, before = shop.path(route, container_id="db"), list_rows(world, "shop")
+    status, text = await send_request(admin, route, path, body)
     is_refused = "add ?namespace=shop" in text
     assert is_refused is (is_destructive(route) or route.path == "/scale"), text
     if is_refused:
         assert status == 404
-        assert rows(world, "shop") == before
-        assert "was deleted" not in (await ask(admin, route, path + "?namespace=shop", body))[1]
+        assert list_rows(world, "shop") == before
+        assert "was deleted" not in (await send_request(admin, route, path + "?namespace=shop", body))[1]
     elif route.reads:
         response = await admin._client.head("/api" + path, headers=admin.headers)
         assert response.status_code >= 300 or response.headers["X-Hivemind-Namespace"] == "shop"
@@ -126,7 +126,9 @@ async def test_an_object_created_after_the_deletion_is_found(world: Any, admin: 
         assert (await admin.send("DELETE", "/apps/web"))[0] == 200
 
 
-async def test_a_deletion_outside_default_protects_all_but_default(world: Any, admin: Client) -> None:
+async def test_a_deletion_outside_default_protects_same_named_objects_except_in_default(
+    world: Any, admin: Client
+) -> None:
     await deploy(admin, "blog", "shop")
     assert (await admin.send("DELETE", "/apps/web?namespace=blog"))[0] == 200
     assert (await admin.send("DELETE", "/apps/web"))[0] == 404

@@ -1,4 +1,4 @@
-"""Requests from ASGI, whose body is received only as the app reads it."""
+"""Tests the ASGI request wrapper, which receives the body only as the app reads it."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def make_receive(*messages: dict[str, Any]) -> tuple[Callable[[], Awaitable[Any]
     return receive, left
 
 
-def request(
+def make_request(
     receive: Callable[[], Awaitable[Any]], *, path: str = "/api/apps", query: bytes = b"", **headers: str
 ) -> Request:
     raw = [(name.replace("_", "-").encode(), value.encode()) for name, value in headers.items()]
@@ -37,7 +37,7 @@ def request(
 
 async def test_a_body_is_received_only_when_it_is_read() -> None:
     receive, left = make_receive(make_body_chunk(b"one"), make_body_chunk(b""), make_body_chunk(b"two"), END)
-    body = request(receive).body
+    body = make_request(receive).body
     assert len(left) == 4
     assert [part async for part in body] == [b"one", b"two"]
     assert not left
@@ -45,7 +45,7 @@ async def test_a_body_is_received_only_when_it_is_read() -> None:
 
 async def test_a_whole_body_can_be_read_twice() -> None:
     receive, _ = make_receive(make_body_chunk(b"one"), make_body_chunk(b"two"), END)
-    body = request(receive).body
+    body = make_request(receive).body
     assert await body.read_all(6) == await body.read_all(6) == b"onetwo"
 
 
@@ -62,15 +62,15 @@ async def test_bodies_that_are_too_large_or_incomplete_are_refused(
 ) -> None:
     receive, left = make_receive(*messages)
     with pytest.raises(error):
-        await request(receive, **headers).body.read_all(6)
+        await make_request(receive, **headers).body.read_all(6)
     assert not left
 
 
 def test_method_path_headers_and_query_come_from_the_scope() -> None:
     receive, _ = make_receive()
-    parsed = request(receive, path="http://elsewhere:80/api/apps", query=b"a=%C3%BC+1&b=", Accept="x")
+    parsed = make_request(receive, path="http://elsewhere:80/api/apps", query=b"a=%C3%BC+1&b=", Accept="x")
     assert (parsed.method, parsed.path) == ("GET", "/api/apps")
     assert parsed.headers == {"accept": "x"}
     assert parsed.parse_query().values == {"a": "ü 1", "b": ""}
     with pytest.raises(InvalidRequest, match="'a' is given twice"):
-        request(receive, query=b"a=1&a=2").parse_query()
+        make_request(receive, query=b"a=1&a=2").parse_query()

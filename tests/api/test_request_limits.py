@@ -1,4 +1,4 @@
-"""Requests that ask for much in few bytes are refused with the name of the limit."""
+"""Tests that small requests that expand to large amounts of work are refused with the name of the limit."""
 
 from __future__ import annotations
 
@@ -21,29 +21,33 @@ from tests.api.conftest import Client, World
 DEEP = json.loads("[" * 300 + "]" * 300)
 
 
-def nest(kind: inspect.Type) -> object:
+def make_nested_value(kind: inspect.Type) -> object:
     """A value of `kind` that has DEEP in its first field of any type, and nothing else; None if it has none."""
     match kind:
         case inspect.AnyType():
             return DEEP
         case inspect.Metadata():
-            return nest(kind.type)
+            return make_nested_value(kind.type)
         case inspect.UnionType():
-            return next(filter(None, map(nest, kind.types)), None)
-        case inspect.CollectionType() if inner := nest(kind.item_type):
+            return next(filter(None, map(make_nested_value, kind.types)), None)
+        case inspect.CollectionType() if inner := make_nested_value(kind.item_type):
             return [inner]
-        case inspect.DictType() if inner := nest(kind.value_type):
+        case inspect.DictType() if inner := make_nested_value(kind.value_type):
             return {"a": inner}
         case inspect.StructType():
             required = {field.encode_name: "a" for field in kind.fields if field.required}
-            nested = ({**required, field.encode_name: inner} for field in kind.fields if (inner := nest(field.type)))
+            nested = (
+                {**required, field.encode_name: inner}
+                for field in kind.fields
+                if (inner := make_nested_value(field.type))
+            )
             return next(nested, None)
     return None
 
 
 def test_every_body_that_accepts_arbitrary_json_limits_its_depth() -> None:
     kinds = {route.body for route in all_routes() if route.body is not None}
-    bodies = {kind: body for kind in kinds if (body := nest(inspect.type_info(kind)))}
+    bodies = {kind: body for kind in kinds if (body := make_nested_value(inspect.type_info(kind)))}
     assert len(bodies) >= 5
     for kind, body in bodies.items():
         with pytest.raises(InvalidRequest, match="the limit of 100 levels"):

@@ -1,4 +1,4 @@
-"""What a recovery point holds, which one a restore takes, and who may read it."""
+"""Tests what a recovery point contains, which one a restore uses, and who may read it."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ SAVED = {
 HISTORY = {"tasks", "runs", "deployments", "pipeline_runs", "kept_copies", "previews", "clones"}
 
 
-def test_each_table_with_a_namespace_is_saved_or_is_only_history():
+def test_each_namespaced_table_is_backed_up_or_classified_as_history():
     tables = {name for name, table in TABLES.items() if table.namespace is not None}
     assert tables - HISTORY == SAVED.keys(), "add it to StackContents, or to HISTORY"
     assert set(SAVED.values()) <= set(StackContents.__struct_fields__)
 
 
 @pytest.mark.slow
-async def test_a_tenant_lists_tests_and_restores_only_its_own_points():
+async def test_a_tenant_lists_tests_and_restores_only_its_own_recovery_points():
     world = await PopulatedWorld.create()
     async with world.cleanup:
         await world.add_backups()

@@ -1,4 +1,4 @@
-"""Every request that changes who has access reports the nodes that have not confirmed it."""
+"""Tests that every request that revokes access reports the nodes that have not confirmed it."""
 
 from __future__ import annotations
 

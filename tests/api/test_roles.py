@@ -1,4 +1,4 @@
-"""Custom roles, groups, the audit log, and the rotation of token keys."""
+"""Tests custom roles, groups, the audit log, and the rotation of token keys."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Floating addresses over the API: what a creation refuses, and that views show only what nodes have answered."""
+"""Tests the floating address routes: validation at creation, and a status based on the nodes' responses."""
 
 from __future__ import annotations
 
@@ -31,12 +31,12 @@ async def world() -> World:
     return made
 
 
-async def create(client: Any, **body: Any) -> tuple[int, Any]:
+async def create_address(client: Any, **body: Any) -> tuple[int, Any]:
     return await client.send("POST", "/addresses", {"address": ADDRESS, **body})
 
 
 async def test_an_address_is_created_shown_and_deleted(world: Any, admin: Any) -> None:
-    status, answer = await create(admin, interface="eth0", labels={"use": "web"})
+    status, answer = await create_address(admin, interface="eth0", labels={"use": "web"})
     assert (status, answer["warnings"]) == (201, [])
     assert sorted(world.addresses.probes) == [(each, ProbeRequest(ADDRESS, "eth0")) for each in NODES]
     (item,) = (await admin.get("/addresses?status=held"))["addresses"]
@@ -46,12 +46,12 @@ async def test_an_address_is_created_shown_and_deleted(world: Any, admin: Any) -
     query = "{ floating_addresses { address holders candidates { state } } }"
     _, found, _ = await admin.request("POST", "/graphql", {"query": query})
     assert found["data"]["floating_addresses"][0]["holders"] == ["node-1"]
-    assert (await create(admin))[0] == 409
+    assert (await create_address(admin))[0] == 409
     assert [(await admin.send("DELETE", f"/addresses/{ADDRESS}"))[0] for _ in range(2)] == [200, 404]
 
 
 async def test_any_spelling_of_an_ipv6_address_names_the_same_row(admin: Any) -> None:
-    assert (await create(admin, address="2001:DB8:0::0050"))[1]["address"] == "2001:db8::50"
+    assert (await create_address(admin, address="2001:DB8:0::0050"))[1]["address"] == "2001:db8::50"
     assert (await admin.get("/addresses/2001:db8:0:0::50"))["address"] == "2001:db8::50"
     assert (await admin.send("DELETE", "/addresses/2001%3ADB8%3A%3A50"))[0] == 200
     assert (await admin.send("GET", "/addresses/nonsense"))[0] == 404
@@ -65,8 +65,8 @@ async def test_a_repeated_request_gets_the_first_response(admin: Any) -> None:
 @pytest.mark.parametrize("user", ["olga", "vera"])
 async def test_only_admins_change_addresses(world: Any, admin: Any, user: str) -> None:
     other = Client(world, await world.login(user))
-    assert ((await create(other))[0], world.addresses.probes) == (403, [])
-    await create(admin)
+    assert ((await create_address(other))[0], world.addresses.probes) == (403, [])
+    await create_address(admin)
     assert (await other.get("/addresses"))["total"] == 1
     assert (await other.send("DELETE", f"/addresses/{ADDRESS}"))[0] == 403
 
@@ -86,7 +86,7 @@ async def test_conflicts_with_the_state_are_refused_before_any_node_is_called(wo
         ({"router_id": 7}, 400, "router_id"),
     ]
     for body, expected, text in cases:
-        status, error = await create(admin, **body)
+        status, error = await create_address(admin, **body)
         assert (status, text in error["message"]) == (expected, True), (body, error)
     assert not world.addresses.probes
     assert not world.fsm.state.addresses
@@ -95,7 +95,7 @@ async def test_conflicts_with_the_state_are_refused_before_any_node_is_called(wo
 async def test_older_nodes_are_not_asked() -> None:
     world = World()
     await world.found(feature_level=3)
-    status, error = await create(Client(world, await world.login()))
+    status, error = await create_address(Client(world, await world.login()))
     assert (status, "level" in error["message"], world.addresses.probes) == (409, True, [])
 
 
@@ -113,21 +113,21 @@ async def test_an_address_is_refused_if_its_probes_fail(
     world: Any, admin: Any, results: Any, silent: Any, expected: int, text: str
 ) -> None:
     world.addresses.results, world.addresses.silent = results, set(silent)
-    status, error = await create(admin)
+    status, error = await create_address(admin)
     assert (status, text in error["message"]) == (expected, True), error
     assert not world.fsm.state.addresses
 
 
 async def test_nodes_that_cannot_hold_the_address_are_reported(world: Any, admin: Any) -> None:
     world.addresses.results, world.addresses.silent = {"node-2": NO_SUBNET}, {"node-3"}
-    status, answer = await create(admin)
+    status, answer = await create_address(admin)
     unable, alone = answer["warnings"]
     assert (status, f"node-2: {NO_SUBNET.problem}; node-3: " in unable, "only node-1" in alone) == (201, True, True)
 
 
 async def test_only_nodes_with_matching_labels_are_candidates(world: Any, admin: Any) -> None:
     await admin.send("PUT", "/nodes/node-2/labels", {"labels": {"edge": "yes"}})
-    assert (await create(admin, node_selector={"edge": "yes"}))[0] == 201
+    assert (await create_address(admin, node_selector={"edge": "yes"}))[0] == 201
     assert [node_id for node_id, _ in world.addresses.probes] == ["node-2"]
     item = await admin.get(f"/addresses/{ADDRESS}")
     assert (item["holders"], item["message"]) == (["node-2"], "no other node is ready to take it over")
@@ -153,7 +153,7 @@ async def test_a_creation_waits_for_the_holder_of_a_deleted_address(
     async with trio.open_nursery() as nursery:
         if is_released:
             nursery.start_soon(release)
-        assert (await create(admin))[0] == expected
+        assert (await create_address(admin))[0] == expected
 
 
 @pytest.mark.parametrize(
@@ -170,7 +170,7 @@ async def test_a_creation_waits_for_the_holder_of_a_deleted_address(
 async def test_the_status_reflects_the_responses_of_the_nodes(
     world: Any, admin: Any, answers: Any, status: str, states: str, text: str
 ) -> None:
-    await create(admin)
+    await create_address(admin)
     world.addresses.statuses = {node: {ADDRESS: answer} for node, answer in zip(NODES, answers, strict=True)}
     world.addresses.silent = {node for node, answer in zip(NODES, answers, strict=True) if answer is None}
     world.cluster.leader_id = None
@@ -180,7 +180,7 @@ async def test_the_status_reflects_the_responses_of_the_nodes(
 
 
 async def test_drained_and_suspect_nodes_are_not_standbys(world: Any, admin: Any) -> None:
-    await create(admin)
+    await create_address(admin)
     await world.propose(commands.SetMaintenance(node_id="node-2", enable=True, drain=True))
     doubted = MemberView(state="suspect", vitals=None, rtt_s=None, last_seen_s=0.0)
     world.cluster.members = lambda: {"node-3": doubted}
@@ -189,15 +189,15 @@ async def test_drained_and_suspect_nodes_are_not_standbys(world: Any, admin: Any
 
 
 async def test_a_suspended_address_is_probed_again(world: Any, admin: Any) -> None:
-    await create(admin)
+    await create_address(admin)
     state = world.fsm.state
     suspended = replace(state.addresses[ADDRESS], suspended=True)
     world.fsm.state = replace(state, addresses=state.addresses.set(ADDRESS, suspended))
     assert (await admin.get(f"/addresses/{ADDRESS}"))["status"] == "suspended"
     world.addresses.results["node-1"] = ProbeResult(interface="eth0", used_by="02:00:00:00:00:07")
-    assert (await create(admin))[0] == 409
+    assert (await create_address(admin))[0] == 409
     world.addresses.results.clear()
-    assert (await create(admin))[0] == 201
+    assert (await create_address(admin))[0] == 201
     assert (await admin.get(f"/addresses/{ADDRESS}"))["status"] == "held"
 
 
@@ -206,9 +206,9 @@ async def test_cloud_addresses_are_validated_by_their_provider(world: Any, admin
     body, path = {"address": "203.0.113.9", "provider": "aws"}, "/addresses/203.0.113.9"
     for error, expected in ((CloudRefusal("the account has no such address"), 400), (CloudAway("timeout"), 503)):
         world.cloud.refuses = error
-        assert (await create(admin, **body))[0] == expected
+        assert (await create_address(admin, **body))[0] == expected
     world.cloud.refuses = None
-    assert ((await create(admin, **body))[0], world.addresses.probes) == (201, [])
+    assert ((await create_address(admin, **body))[0], world.addresses.probes) == (201, [])
 
     async def show(assigned_to: str | None, wanted_at: str | None) -> tuple[str, list[str], str]:
         await world.propose(

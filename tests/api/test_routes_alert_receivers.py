@@ -1,4 +1,4 @@
-"""Receivers of alerts and silences, over the API."""
+"""Tests receivers of alerts and silences, over the API."""
 
 from __future__ import annotations
 

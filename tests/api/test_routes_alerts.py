@@ -1,4 +1,4 @@
-"""Alerts over the API."""
+"""Tests alerts over the API."""
 
 from __future__ import annotations
 
@@ -37,9 +37,7 @@ async def test_alerts_are_listed_acknowledged_and_gone_when_resolved(admin: Any,
 
 
 @pytest.mark.parametrize(("severity", "status"), [(Severity.WARNING, "healthy"), (Severity.CRITICAL, "degraded")])
-async def test_the_status_is_no_better_than_a_critical_alert(
-    world: Any, admin: Any, severity: Any, status: str
-) -> None:
+async def test_a_critical_alert_degrades_the_cluster_status(world: Any, admin: Any, severity: Any, status: str) -> None:
     kind = AlertKind.VOLUME_FULL
     full = Alert(
         id=kind.get_lifecycle_id("a"), severity=severity, resource="volume/shop/data", message="full", created_at_s=0

@@ -1,4 +1,4 @@
-"""The HTTP requests to an app, from the access logs of all nodes."""
+"""Tests the HTTP requests to an app, from the access logs of all nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Apps over the API: deploy, list, scale, restart."""
+"""Tests apps over the API: deploy, list, scale, restart."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Backup schedules over the API: permissions, validation, and secrets that are never returned."""
+"""Tests backup schedules over the API: permissions, validation, and secrets that are never returned."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The catalogue's routes: sources, search, installing, updating and rights."""
+"""Tests the catalog routes: sources, search, installation, updates and permissions."""
 
 from __future__ import annotations
 
@@ -324,7 +324,7 @@ async def test_the_credentials_of_a_source_are_sent_only_to_its_repository(tmp_p
 @pytest.mark.slow
 @pytest.mark.usefixtures("trusting")
 @pytest.mark.parametrize("login", ["", "ann:secret"])
-async def test_logos_come_from_the_pinned_commit_and_need_their_key(tmp_path: Path, login: str) -> None:
+async def test_logos_come_from_the_pinned_commit_and_require_their_access_key(tmp_path: Path, login: str) -> None:
     shop = await Shop().start({})
     await shop.send("POST", "/security/secrets/create", {"name": "git", "value": "ann:secret"})
     browser = shop.world.app.test_client()

@@ -1,4 +1,4 @@
-"""Uploaded certificates: stored sealed, served by every node, replaced, and chosen for domains."""
+"""Tests uploaded certificates: encrypted storage, serving by every node, replacement and selection for domains."""
 
 from __future__ import annotations
 
@@ -21,30 +21,33 @@ from tests.hivemind.certificates.making import KeyedCertificate, make_certificat
 PATH = "/certificates"
 
 
-def own(*domains: str, days: int = 60) -> KeyedCertificate:
+def make_own_certificate(*domains: str, days: int = 60) -> KeyedCertificate:
     return make_certificate("own", None, *domains, now_s=NOW_S, days=days)
 
 
-def body(certificate: KeyedCertificate, **more: str) -> dict[str, str]:
+def make_upload_body(certificate: KeyedCertificate, **more: str) -> dict[str, str]:
     return {"certificate": certificate.pem, "key": certificate.key_pem(), **more}
 
 
 async def test_a_certificate_is_uploaded_replaced_and_deleted(world: World, admin: Any) -> None:
-    first, second = own("shop.example.com"), own("shop.example.com", "www.example.com")
+    first, second = (
+        make_own_certificate("shop.example.com"),
+        make_own_certificate("shop.example.com", "www.example.com"),
+    )
     served = DecryptedCertificateCache(world.fsm, world.data_keys)
     assert await served.current() == {}
-    assert (await admin.send("POST", PATH, body(first, name="shop")))[0] == 201
+    assert (await admin.send("POST", PATH, make_upload_body(first, name="shop")))[0] == 201
     with trio.fail_after(5):
         await served.wait_for_change()
     bundle = (await served.current())["shop"]
     assert (bundle.chain, bundle.key) == (first.pem, first.key_pem())
     assert "PRIVATE" not in repr(bundle)
 
-    status, error = await admin.send("POST", PATH, body(second, name="shop"))
+    status, error = await admin.send("POST", PATH, make_upload_body(second, name="shop"))
     assert (status, "PUT /certificates/shop replaces it" in error["message"]) == (409, True)
-    status, error = await admin.send("PUT", f"{PATH}/shop", {**body(second), "key": first.key_pem()})
+    status, error = await admin.send("PUT", f"{PATH}/shop", {**make_upload_body(second), "key": first.key_pem()})
     assert (status, error["message"][:34]) == (400, "key: it does not match the certifi")
-    assert (await admin.send("PUT", f"{PATH}/shop", body(second)))[0] == 200
+    assert (await admin.send("PUT", f"{PATH}/shop", make_upload_body(second)))[0] == 200
     assert (await served.current())["shop"].key == second.key_pem()
     (item,) = (await admin.get(PATH))["certificates"]
     assert (item["status"], item["domains"]) == ("valid", ["shop.example.com", "www.example.com"])
@@ -69,7 +72,9 @@ async def test_the_best_matching_certificate_serves_a_domain(world: World, admin
         ("b.example.com", ("b.example.com",), 10),
         ("other/wild", ("*.example.com", "*.example.org"), 90),
     ):
-        assert (await admin.send("POST", PATH, body(own(*domains, days=days), name=name)))[0] == 201
+        assert (await admin.send("POST", PATH, make_upload_body(make_own_certificate(*domains, days=days), name=name)))[
+            0
+        ] == 201
     choice = CertificateIndex(world.fsm.state.certificates)
     expected = {
         ("default", "shop.example.com", "auto"): "new",
@@ -119,7 +124,9 @@ async def test_certificates_of_the_cluster_are_renewed_on_demand_or_replaced(wor
     assert item["renews_at"] == format_utc(NOW_S + 60)
     assert (await admin.send("POST", f"{path}/renew"))[0] == 202
     assert (await admin.get(path))["reason"] == "it is being obtained"
-    assert (await admin.send("PUT", path, body(own("*.shop.dev"))))[0] == 409
-    assert (await admin.send("POST", PATH, body(own("*.shop.dev"), name="other")))[0] == 201
+    assert (await admin.send("PUT", path, make_upload_body(make_own_certificate("*.shop.dev"))))[0] == 409
+    assert (await admin.send("POST", PATH, make_upload_body(make_own_certificate("*.shop.dev"), name="other")))[
+        0
+    ] == 201
     status, error = await admin.send("POST", f"{PATH}/other/renew")
     assert (status, "PUT /certificates/other replaces it" in error["message"]) == (409, True)

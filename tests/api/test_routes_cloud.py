@@ -1,4 +1,4 @@
-"""Cloud providers and machines, over the API. The leader's part is in tests/hivemind/cloud."""
+"""Tests cloud providers and machines, over the API. The leader's part is in tests/hivemind/cloud."""
 
 from __future__ import annotations
 
@@ -91,7 +91,7 @@ async def test_creating_a_machine_responds_once_the_provider_has_it(world: Any, 
     assert (await admin.get("/cloud/instances/web-server"))["state"] == "deleting"
 
 
-async def test_a_refused_machine_leaves_nothing(world: Any, admin: Any) -> None:
+async def test_a_rejected_machine_request_leaves_no_machine(world: Any, admin: Any) -> None:
     await admin.send("POST", "/cloud/providers", AWS)
     words = "AWS: VcpuLimitExceeded: You have requested more vCPU capacity than your current limit"
     async with trio.open_nursery() as nursery:

@@ -1,4 +1,4 @@
-"""Nodes, volumes, services and the cluster over the API."""
+"""Tests nodes, volumes, services and the cluster over the API."""
 
 from __future__ import annotations
 
@@ -192,7 +192,7 @@ async def test_a_per_replica_volume_names_its_stopped_app(admin: Any, world: Any
         assert (await admin.get(f"/volumes/{name}"))["reserved_by"] == users
 
 
-async def test_the_endpoints_of_a_service_follow_its_containers(admin: Any, world: Any) -> None:
+async def test_the_endpoints_of_a_service_track_its_containers(admin: Any, world: Any) -> None:
     check = {"command": "true", "retries": 4}
     first, second = await world.deploy(service="web.local", ports=[{"container_port": 80}], health_check=check)
     (service,) = (await admin.get("/services"))["services"]

@@ -1,4 +1,4 @@
-"""The gossip keys: ``/api/cluster/keys``."""
+"""Tests the gossip key routes at ``/api/cluster/keys``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Settings of the whole cluster, over the API."""
+"""Tests settings of the whole cluster, over the API."""
 
 from __future__ import annotations
 

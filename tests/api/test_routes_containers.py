@@ -1,4 +1,4 @@
-"""Containers on any node: lists, logs, statistics, health."""
+"""Tests the container routes: lists, logs, statistics and health."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The routes of databases: what they show, and what they check before a node restores or converts data."""
+"""Tests the database routes: their status, and their checks before a node restores or upgrades data."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ async def world() -> CopyWorld:
     return made
 
 
-async def refusal(client: Client, path: str, body: Any, method: str = "POST") -> tuple[int, str]:
+async def send_expecting_refusal(client: Client, path: str, body: Any, method: str = "POST") -> tuple[int, str]:
     status, error = await client.send(method, path, body)
     assert status >= 400, error
     return status, error["message"]
@@ -56,7 +56,7 @@ async def refusal(client: Client, path: str, body: Any, method: str = "POST") ->
         ("unknown", True, "unknown", "node-2"),
     ],
 )
-async def test_protection_needs_both_the_server_and_the_record(
+async def test_a_database_is_protected_only_if_the_server_and_the_stored_record_agree(
     world: CopyWorld, admin: Client, commits: Any, is_recorded: bool, protection: str, confirmed_by: str | None
 ) -> None:
     await world.do(commands.OpenWalStream("db", "node-1", "node-2"))
@@ -177,7 +177,7 @@ async def test_a_node_in_maintenance_refuses_a_replacement_before_the_download(
     world: CopyWorld, admin: Client, dry_run: bool
 ) -> None:
     await world.do(commands.SetMaintenance("node-1", enable=True))
-    status, message = await refusal(admin, RESTORE, {"to": EARLIER, "replace": True, "dry_run": dry_run})
+    status, message = await send_expecting_refusal(admin, RESTORE, {"to": EARLIER, "replace": True, "dry_run": dry_run})
     assert (status, world.databases.restores) == (409, [])
     assert "`hivemind node activate node-1`" in message
 
@@ -186,23 +186,25 @@ async def test_a_node_in_maintenance_refuses_a_replacement_before_the_download(
     "to", ["", "soon", "2025-13-01", "0001-01-01T00:00:00+23:00", "1969-12-31", "nan", "1e999", format_utc(NOW_S + 2)]
 )
 async def test_an_invalid_time_is_refused_without_calling_a_node(world: CopyWorld, admin: Client, to: str) -> None:
-    status, message = await refusal(admin, RESTORE, {"to": to})
+    status, message = await send_expecting_refusal(admin, RESTORE, {"to": to})
     assert (status, message.partition(":")[0], world.databases.restores) == (400, "to", [])
 
 
 @pytest.mark.parametrize("taken_by", ["app", "volume", "job"])
-async def test_a_name_that_is_taken_is_refused_before_the_work(world: CopyWorld, admin: Client, taken_by: str) -> None:
+async def test_a_duplicate_name_is_refused_before_the_restore_starts(
+    world: CopyWorld, admin: Client, taken_by: str
+) -> None:
     path, body = {
         "app": ("/deploy", {"image": "x"}),
         "volume": ("/volumes/create", {}),
         "job": ("/jobs", {"image": "x"}),
     }[taken_by]
     assert (await admin.send("POST", path, {"name": "old", **body}))[0] == 201
-    status, message = await refusal(admin, RESTORE, {"to": EARLIER, "new_name": "old"})
+    status, message = await send_expecting_refusal(admin, RESTORE, {"to": EARLIER, "new_name": "old"})
     assert (status, message.partition(":")[0], world.databases.restores) == (409, "new_name", [])
 
 
-async def test_a_name_of_another_namespace_is_free(world: CopyWorld, admin: Client) -> None:
+async def test_a_name_used_in_another_namespace_is_accepted(world: CopyWorld, admin: Client) -> None:
     await world.deploy("old", namespace="theirs", volumes=mount("old"), replicas=0)
     before = world.fsm.state
     assert (await admin.send("POST", RESTORE, {"to": EARLIER, "new_name": "old"}))[0] == 200
@@ -212,9 +214,9 @@ async def test_a_name_of_another_namespace_is_free(world: CopyWorld, admin: Clie
     assert state.volumes[request.into].namespace == new.spec.namespace == "default"
 
 
-async def test_a_failed_restore_leaves_nothing(world: CopyWorld, admin: Client) -> None:
+async def test_a_failed_restore_leaves_no_objects_behind(world: CopyWorld, admin: Client) -> None:
     world.databases.fault, before = BackupMissing("to: the archive cannot restore that"), world.fsm.state
-    assert "cannot restore" in (await refusal(admin, RESTORE, {"to": EARLIER}))[1]
+    assert "cannot restore" in (await send_expecting_refusal(admin, RESTORE, {"to": EARLIER}))[1]
     assert (world.fsm.state.apps, world.fsm.state.volumes) == (before.apps, before.volumes)
 
 
@@ -222,12 +224,12 @@ async def test_an_impossible_restore_reports_what_is_missing(world: CopyWorld, a
     await world.deploy("web")
     await world.deploy("new", replicas=1, database="postgres")
     body = {"to": EARLIER}
-    assert "is not a database" in (await refusal(admin, "/databases/web/restore", body))[1]
-    assert "has not run yet" in (await refusal(admin, "/databases/new/restore", body))[1]
-    assert (await refusal(admin, RESTORE, {**body, "replace": True, "new_name": "other"}))[0] == 400
-    assert "weekly" in (await refusal(admin, RESTORE, {**body, "schedule": "weekly"}))[1]
+    assert "is not a database" in (await send_expecting_refusal(admin, "/databases/web/restore", body))[1]
+    assert "has not run yet" in (await send_expecting_refusal(admin, "/databases/new/restore", body))[1]
+    assert (await send_expecting_refusal(admin, RESTORE, {**body, "replace": True, "new_name": "other"}))[0] == 400
+    assert "weekly" in (await send_expecting_refusal(admin, RESTORE, {**body, "schedule": "weekly"}))[1]
     await world.do(commands.DeleteBackupSchedule("nightly"))
-    assert "has no archive" in (await refusal(admin, RESTORE, body))[1]
+    assert "has no archive" in (await send_expecting_refusal(admin, RESTORE, body))[1]
     assert (await admin.get("/databases/db/restore-ranges"))["ranges"] == []
 
 
@@ -235,13 +237,13 @@ async def test_an_impossible_restore_reports_what_is_missing(world: CopyWorld, a
 async def test_a_new_app_needs_the_permissions_to_create_it_in_that_namespace(world: CopyWorld, lacking: str) -> None:
     held = [(verb, "*", "namespace/default") for verb in ("read", "update")]
     held += [("create", each, f"namespace/{'other' if each == lacking else 'default'}") for each in ("apps", "volumes")]
-    status, message = await refusal(await scoped(world, *held), RESTORE, {"to": EARLIER})
+    status, message = await send_expecting_refusal(await scoped(world, *held), RESTORE, {"to": EARLIER})
     assert (status, f"{lacking}:create" in message, world.databases.restores) == (403, True, [])
 
 
 async def test_another_image_needs_the_permission_to_update_the_app(world: CopyWorld) -> None:
     client = await scoped(world, ("read", "*", "namespace/default"), ("update", "volumes", "namespace/default"))
-    assert (await refusal(client, UPGRADE, {"image": "postgres:18"}))[0] == 403
+    assert (await send_expecting_refusal(client, UPGRADE, {"image": "postgres:18"}))[0] == 403
 
 
 # -- upgrades
@@ -255,21 +257,21 @@ async def test_an_upgrade_is_pinned_shown_and_cancelled(world: CopyWorld, admin:
     assert (status, answer["id"], upgrade.to.image_digest) == (202, upgrade.id, digest)
     assert (await admin.get("/databases/db"))["upgrade"]["stage"] == "checking"
     for path, body in ((UPGRADE, {"image": "postgres:17"}), (RESTORE, {"to": EARLIER, "replace": True})):
-        assert "is being upgraded" in (await refusal(admin, path, body))[1]
+        assert "is being upgraded" in (await send_expecting_refusal(admin, path, body))[1]
     assert not world.databases.restores
     assert (await admin.send("DELETE", UPGRADE))[0] == 200
     assert (await admin.get("/databases/db"))["upgrade"]["stage"] == "failed"
-    assert (await refusal(admin, UPGRADE, None, "DELETE"))[0] == 409
+    assert (await send_expecting_refusal(admin, UPGRADE, None, "DELETE"))[0] == 409
 
 
 @pytest.mark.parametrize("image", ["postgres:15.9", "postgres:14", "Not An Image", ""])
 async def test_an_upgrade_needs_an_image_of_a_later_version(admin: Client, image: str) -> None:
-    status, message = await refusal(admin, UPGRADE, {"image": image})
+    status, message = await send_expecting_refusal(admin, UPGRADE, {"image": image})
     assert (status, message.partition(":")[0]) == (400, "image")
 
 
 async def test_an_update_to_another_version_is_refused_with_the_command(admin: Client) -> None:
     spec = {"name": "db", "image": "postgres:18", "database": "postgres", "volumes": mount("data")}
-    status, message = await refusal(admin, "/apps/db", spec, "PUT")
+    status, message = await send_expecting_refusal(admin, "/apps/db", spec, "PUT")
     assert status == 409
     assert "`hivemind database upgrade db -n default --image postgres:18`" in message

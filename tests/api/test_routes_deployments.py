@@ -1,4 +1,4 @@
-"""Deployments, updates and history over the API."""
+"""Tests deployments, updates and history over the API."""
 
 from __future__ import annotations
 

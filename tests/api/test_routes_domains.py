@@ -1,4 +1,4 @@
-"""Domains by the API: their routes, certificates, and the nodes that answer."""
+"""Tests the domain routes: each domain's status, routes, certificates and serving nodes."""
 
 from __future__ import annotations
 
@@ -132,7 +132,7 @@ async def test_an_error_of_a_deleted_domain_does_not_affect_other_domains(admin:
     assert node["reason"] == "app 'web' has no serving replica"
 
 
-async def test_a_route_to_the_ninth_closed_port_has_no_replica_that_serves(admin: Any, world: World) -> None:
+async def test_a_route_to_the_ninth_closed_port_has_no_serving_replica(admin: Any, world: World) -> None:
     """The message names eight ports. The replica keeps the requests of its other routes."""
     shut = range(9000, 9018, 2)
     routes = [{"domain": f"p{port}.test", "port": port} for port in (80, *shut)]
@@ -154,7 +154,7 @@ async def test_the_reason_of_a_closed_domain_does_not_depend_on_its_wording(admi
     assert [(await admin.get(f"/domains/{route['domain']}"))["answering_nodes"] for route in routes] == [1, 0]
 
 
-async def test_the_status_of_a_domain_is_what_was_observed(admin: Any, world: World) -> None:
+async def test_a_domain_status_reflects_what_the_nodes_observed(admin: Any, world: World) -> None:
     await world.deploy(ports=[{"container_port": 80}], routes=[{"domain": "shop.test", "tls": "off"}])
 
     async def read() -> tuple[str, int, str]:

@@ -1,4 +1,4 @@
-"""Backup schedules with a dump over the API: who may use them, and what is restored where."""
+"""Tests backup schedules with a dump over the API: who may use them, and what is restored where."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Helm repositories and releases by the API."""
+"""Tests the routes for Helm repositories and releases."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ async def test_the_helm_operations_of_the_api_reference_work(admin: Any) -> None
     assert (await admin.get("/helm/releases?status=failed"))["releases"] == []
 
 
-async def installed(client: Any, **more: Any) -> Any:
+async def install_release(client: Any, **more: Any) -> Any:
     await client.send("POST", "/helm/repositories", REPOSITORY)
     status, answer = await client.send("POST", "/helm/releases", {**RELEASE, "namespace": "shop", **more})
     assert status == 201, answer
@@ -45,7 +45,7 @@ async def installed(client: Any, **more: Any) -> Any:
 
 
 async def test_a_release_is_installed_upgraded_rolled_back_and_deleted(admin: Any, world: Any) -> None:
-    answer = await installed(admin)
+    answer = await install_release(admin)
     assert {f"{each['kind']} {each['name']}": each["change"] for each in answer["objects"]} == {
         "secret login.password": "create",
         "app my-release": "create",
@@ -75,7 +75,7 @@ async def test_a_release_is_installed_upgraded_rolled_back_and_deleted(admin: An
 
 
 async def test_reuse_values_merges_new_values_with_the_stored_ones(admin: Any) -> None:
-    await installed(admin)
+    await install_release(admin)
     body = {"chart": "bitnami/nginx", "values": {"image": "nginx:2"}, "reuse_values": True}
     await admin.send("PUT", "/helm/releases/my-release?namespace=shop", body)
     release = await admin.get("/helm/releases/my-release?namespace=shop")
@@ -83,7 +83,7 @@ async def test_reuse_values_merges_new_values_with_the_stored_ones(admin: Any) -
 
 
 async def test_values_stay_unless_others_are_given(admin: Any) -> None:
-    await installed(admin)
+    await install_release(admin)
     path = "/helm/releases/my-release?namespace=shop"
     for body, values in (({}, {"extra": True}), ({"reset_values": True}, {})):
         await admin.send("PUT", path, {"chart": "bitnami/nginx", **body})
@@ -91,7 +91,7 @@ async def test_values_stay_unless_others_are_given(admin: Any) -> None:
 
 
 async def test_a_refused_release_changes_nothing(admin: Any) -> None:
-    await installed(admin)
+    await install_release(admin)
     place = "chart: expected REPOSITORY/CHART, oci://… or the URL of an archive, got 'nginx'"
     of_other = "app 'extra' of namespace 'shop' does not belong to the release 'extra'"
     for more, status, message in (
@@ -110,14 +110,14 @@ async def test_a_refused_release_changes_nothing(admin: Any) -> None:
 
 
 async def test_a_template_is_rendered_as_for_the_next_revision(admin: Any) -> None:
-    await installed(admin)
+    await install_release(admin)
     status, answer = await admin.send("POST", "/helm/templates", {**RELEASE, "namespace": "shop"})
     assert (status, answer["version"], answer["notes"]) == (200, "9.5.0", "Visit my-release.")
     assert answer["objects"] == (await admin.get("/helm/releases/my-release?namespace=shop"))["objects"]
 
 
 async def test_only_users_who_may_read_secrets_see_values(admin: Any, world: Any, make_client: Any) -> None:
-    await installed(admin)
+    await install_release(admin)
     vera = make_client(world, await world.login("vera"))
     assert [release["name"] for release in (await vera.get("/helm/releases"))["releases"]] == ["my-release"]
     assert (await vera.send("GET", "/helm/releases/my-release?namespace=shop"))[0] == 403
@@ -129,7 +129,7 @@ async def test_only_users_who_may_read_secrets_see_values(admin: Any, world: Any
 
 
 async def test_a_chart_is_rendered_only_for_those_who_may_deploy(world: Any, make_client: Any, admin: Any) -> None:
-    await installed(admin)
+    await install_release(admin)
     before = len(world.charts.asked)
     vera = make_client(world, await world.login("vera"))
     for dry_run in (False, True):
@@ -183,7 +183,7 @@ async def test_malformed_chart_urls_are_refused(admin: Any, body: dict[str, Any]
 async def test_objects_with_the_keep_policy_outlive_their_release(admin: Any) -> None:
     """https://helm.sh/docs/howto/charts_tips_and_tricks/#tell-helm-not-to-uninstall-a-resource"""
     values = {"extra": True, "annotations": {"helm.sh/resource-policy": "keep"}}
-    await installed(admin, values=values)
+    await install_release(admin, values=values)
     path = "/helm/releases/my-release?namespace=shop"
     await admin.send("PUT", path, {"chart": "bitnami/nginx", "values": {**values, "image": "nginx:2"}})
     assert (await admin.send("DELETE", path))[0] == 200
@@ -191,7 +191,7 @@ async def test_objects_with_the_keep_policy_outlive_their_release(admin: Any) ->
         "login.password"
     ]
     assert (await admin.get("/config-files?namespace=shop"))["config_files"] == []
-    answer = await installed(admin, values=values)
+    answer = await install_release(admin, values=values)
     changes = {each["name"]: each["change"] for each in answer["objects"]}
     assert changes["login.password"] == "none", "the chart finds the password that it generated before"
 
@@ -203,7 +203,7 @@ def test_an_object_with_a_non_string_kind_does_not_block_deleting_a_release() ->
 
 
 async def test_manifests_warn_if_they_take_an_app_or_job_out_of_its_release(admin: Any) -> None:
-    await installed(admin)
+    await install_release(admin)
     spec = {"template": {"spec": {"restartPolicy": "Never", "containers": [{"name": "a", "image": "y"}]}}}
     job = {"kind": "Job", "metadata": {"name": "once"}, "spec": spec}
     spec = {"template": {"spec": {"containers": [{"name": "a", "image": "y"}]}}}

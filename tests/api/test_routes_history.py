@@ -1,4 +1,4 @@
-"""``GET /history`` adds up what the nodes have measured."""
+"""Tests that ``GET /history`` aggregates the usage metrics of all nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The routes that move a host path refuse bad input, and change nothing then."""
+"""Tests that the routes that move a host path reject invalid input without changing anything."""
 
 from __future__ import annotations
 

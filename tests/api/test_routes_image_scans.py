@@ -1,4 +1,4 @@
-"""Scans over the API, and what policies make of them in deploys."""
+"""Tests the image scan routes, and how scan policies affect deploys."""
 
 from __future__ import annotations
 

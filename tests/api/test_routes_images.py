@@ -1,4 +1,4 @@
-"""Images on nodes: each node is asked, and those that do not answer are named."""
+"""Tests the image routes, which query every node and list those that do not respond."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Jobs and runs over the API of a simulated cluster."""
+"""Tests the routes for jobs and their runs."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from tests.api.conftest import Client
 JOB = {"name": "backup", "image": "busybox", "args": ["true"]}
 
 
-async def created(admin: Client, **more: Any) -> dict[str, Any]:
+async def create_job(admin: Client, **more: Any) -> dict[str, Any]:
     status, answer = await admin.send("POST", "/jobs", {**JOB, **more})
     assert status == 201, answer
     return dict(answer)
 
 
 async def test_a_job_and_its_run_are_shown(admin: Client) -> None:
-    answer = await created(admin, timeout="5m")
+    answer = await create_job(admin, timeout="5m")
     run_id = answer["run_id"]
     (item,) = (await admin.get("/jobs"))["jobs"]
     assert (item["name"], item["active_runs"], item["last_run_id"]) == ("backup", 1, run_id)
@@ -31,7 +31,7 @@ async def test_a_job_and_its_run_are_shown(admin: Client) -> None:
 
 
 async def test_a_run_is_stopped_and_deleted(admin: Client) -> None:
-    run_id = (await created(admin))["run_id"]
+    run_id = (await create_job(admin))["run_id"]
     path = f"/jobs/backup/runs/{run_id}"
     assert (await admin.send("DELETE", path))[0] == 409
     assert (await admin.send("POST", f"{path}/stop"))[0] == 200
@@ -42,7 +42,7 @@ async def test_a_run_is_stopped_and_deleted(admin: Client) -> None:
 
 
 async def test_a_schedule_is_suspended_resumed_and_triggered_manually(admin: Client) -> None:
-    assert (await created(admin, schedule="0 3 * * *", time_zone="Europe/Berlin"))["run_id"] is None
+    assert (await create_job(admin, schedule="0 3 * * *", time_zone="Europe/Berlin"))["run_id"] is None
     assert (await admin.get("/jobs/backup"))["next_run_at"] is not None
     await admin.send("POST", "/jobs/backup/suspend")
     suspended = await admin.get("/jobs/backup")
@@ -78,7 +78,7 @@ async def test_an_invalid_spec_is_refused_with_the_name_of_its_field(
 
 
 async def test_existing_names_conflict_and_unknown_names_are_not_found(admin: Client) -> None:
-    await created(admin)
+    await create_job(admin)
     assert (await admin.send("POST", "/jobs", JOB))[0] == 409
     assert (await admin.send("POST", "/deploy", {"name": "backup", "image": "x"}))[0] == 409
     assert (await admin.send("POST", "/jobs/none/trigger"))[0] == 404
@@ -86,7 +86,7 @@ async def test_existing_names_conflict_and_unknown_names_are_not_found(admin: Cl
 
 
 async def test_graphql_links_a_job_to_its_containers(admin: Client) -> None:
-    answer = await created(admin)
+    answer = await create_job(admin)
     query = '{ job(id: "backup") { runs(limit: 5) { id job { name } containers(limit: 5) { id } } } }'
     status, body, _ = await admin.request("POST", "/graphql", {"query": query})
     assert status == 200

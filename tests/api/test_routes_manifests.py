@@ -1,4 +1,4 @@
-"""Kubernetes manifests by the API."""
+"""Tests the routes for Kubernetes manifests."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import yaml
 
 from consensus.apply.stack_change_blockers import find_target_spec
 from consensus.model.namespace import make_valid_name
-from tests.api.test_routes_stacks import put
+from tests.api.test_routes_stacks import put_stack
 
 MANIFESTS = """
 apiVersion: v1
@@ -96,17 +96,17 @@ spec:
 """
 
 
-def documents(text: str = MANIFESTS) -> list[Any]:
+def parse_documents(text: str = MANIFESTS) -> list[Any]:
     return list(yaml.safe_load_all(text))
 
 
-async def applied(client: Any, objects: list[Any], **options: Any) -> tuple[int, Any]:
+async def apply_manifests(client: Any, objects: list[Any], **options: Any) -> tuple[int, Any]:
     status, answer = await client.send("POST", "/manifests", {"objects": objects, **options})
     return status, answer
 
 
 async def test_manifests_become_apps_jobs_and_contents(admin: Any) -> None:
-    status, answer = await applied(admin, documents(), namespace="shop")
+    status, answer = await apply_manifests(admin, parse_documents(), namespace="shop")
     assert status == 200, answer
     assert {f"{each['kind']} {each['name']}": each["change"] for each in answer["objects"]} == {
         "volume files": "create",
@@ -140,26 +140,26 @@ async def test_manifests_become_apps_jobs_and_contents(admin: Any) -> None:
     assert (report["spec"]["schedule"], report["spec"]["concurrency_policy"]) == ("0 3 * * *", "forbid")
 
 
-async def test_a_second_apply_changes_what_differs(admin: Any, world: Any) -> None:
-    objects = documents()
+async def test_a_second_apply_changes_only_modified_objects(admin: Any, world: Any) -> None:
+    objects = parse_documents()
     world.registry.images = {
         image: f"sha256:{i}" + "0" * 63 for i, image in enumerate(("nginx", "busybox", "exporter"))
     }
-    await applied(admin, objects)
-    _, again = await applied(admin, objects)
+    await apply_manifests(admin, objects)
+    _, again = await apply_manifests(admin, objects)
     assert {each["change"] for each in again["objects"] if each["kind"] in ("app", "job", "volume")} == {"none"}
     next(each for each in objects if each["kind"] == "Deployment")["spec"]["replicas"] = 3
-    _, answer = await applied(admin, objects, dry_run=True)
+    _, answer = await apply_manifests(admin, objects, dry_run=True)
     assert [each["name"] for each in answer["objects"] if each["change"] == "update" and each["kind"] == "app"] == [
         "web"
     ]
 
 
 @pytest.mark.parametrize("data", [b"a = 1", b"a\0b", b"\xff"])
-async def test_unchanged_config_maps_stay(data: bytes, admin: Any) -> None:
+async def test_unchanged_config_maps_are_not_updated(data: bytes, admin: Any) -> None:
     keys = {"file": base64.b64encode(data).decode()}
     objects = [{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "binaryData": keys}]
-    changes = [(await applied(admin, objects))[1]["objects"][0]["change"] for _ in range(2)]
+    changes = [(await apply_manifests(admin, objects))[1]["objects"][0]["change"] for _ in range(2)]
     assert changes == ["create", "none"]
 
 
@@ -177,7 +177,7 @@ spec:
         - {name: a, image: a, ports: [{containerPort: 80, hostPort: 0}], volumeMounts: [{name: m, mountPath: /m}]}
       volumes: [{name: m, emptyDir: {medium: Memory, sizeLimit: 0}}]
 """
-    status, answer = await applied(admin, documents(pod))
+    status, answer = await apply_manifests(admin, parse_documents(pod))
     assert status == 200, answer
     app = await admin.get("/apps/a")
     assert app["fs_group"] == 0
@@ -189,7 +189,7 @@ async def test_a_changed_job_runs_again(admin: Any) -> None:
     text = "{kind: Job, metadata: {name: a}, spec: {template: {spec: {containers: [{name: a, image: x}]}}}}"
     changes = []
     for manifest in (text, text, text.replace("image: x", "image: y")):
-        _, answer = await applied(admin, documents(manifest))
+        _, answer = await apply_manifests(admin, parse_documents(manifest))
         changes.append([each["change"] for each in answer["objects"]])
     assert changes == [["create"], ["none"], ["update", "run"]]
     assert len((await admin.get("/jobs/a/runs"))["runs"]) == 2
@@ -201,17 +201,19 @@ async def test_a_suspended_job_runs_when_resumed(admin: Any) -> None:
     )
     runs = []
     for is_suspended in ("true", "false", "false"):
-        status, answer = await applied(admin, documents(text.replace("IS", is_suspended)))
+        status, answer = await apply_manifests(admin, parse_documents(text.replace("IS", is_suspended)))
         assert status == 200, answer
         runs.append(len((await admin.get("/jobs/a/runs"))["runs"]))
     assert runs == [0, 1, 1]
 
 
 async def test_manifests_can_use_existing_objects_of_the_namespace(admin: Any) -> None:
-    objects = documents()
-    await applied(admin, [each for each in objects if each["kind"] in ("ConfigMap", "PersistentVolumeClaim")])
+    objects = parse_documents()
+    await apply_manifests(admin, [each for each in objects if each["kind"] in ("ConfigMap", "PersistentVolumeClaim")])
     await admin.send("POST", "/security/secrets/create", {"name": "login.password", "value": "pw"})
-    status, answer = await applied(admin, [each for each in objects if each["kind"] not in ("ConfigMap", "Secret")])
+    status, answer = await apply_manifests(
+        admin, [each for each in objects if each["kind"] not in ("ConfigMap", "Secret")]
+    )
     assert status == 200, answer
     web = await admin.get("/apps/web")
     assert (web["env"]["LEVEL"], web["secrets"][0]["name"]) == ("info", "login.password")
@@ -248,19 +250,19 @@ spec: {template: {spec: {serviceAccountName: a, containers: [{name: a, image: x}
 
 
 async def test_roles_are_refused_if_a_pod_calls_the_kubernetes_api(admin: Any) -> None:
-    assert (await applied(admin, documents(RIGHTS), dry_run=True))[0] == 200
-    status, answer = await applied(admin, documents(RIGHTS.replace("false", "true")))
+    assert (await apply_manifests(admin, parse_documents(RIGHTS), dry_run=True))[0] == 200
+    status, answer = await apply_manifests(admin, parse_documents(RIGHTS.replace("false", "true")))
     assert (status, answer["message"]) == (400, "Role a: not supported: there is no Kubernetes API")
 
 
 async def test_a_node_port_without_a_number_gets_a_free_one(admin: Any) -> None:
-    status, answer = await applied(admin, documents(MANIFESTS.replace(", nodePort: 30080", "")))
+    status, answer = await apply_manifests(admin, parse_documents(MANIFESTS.replace(", nodePort: 30080", "")))
     assert status == 200, answer
     assert any(text.startswith("web.ports: published on free ports of the nodes") for text in answer["warnings"])
 
 
 async def test_empty_secret_and_config_values_are_accepted(admin: Any) -> None:
-    status, answer = await applied(admin, documents(EMPTY))
+    status, answer = await apply_manifests(admin, parse_documents(EMPTY))
     assert (status, answer["warnings"]) == (200, []), answer
     app = await admin.get("/apps/a")
     assert app["data_directories"] == [{"mount_path": "/c", "empty": ["x"]}, {"mount_path": "/s", "empty": ["NONE"]}]
@@ -269,8 +271,8 @@ async def test_empty_secret_and_config_values_are_accepted(admin: Any) -> None:
 
 
 async def test_deleting_manifests_deletes_the_objects_that_they_created(admin: Any) -> None:
-    await applied(admin, documents())
-    body = {"objects": documents()}
+    await apply_manifests(admin, parse_documents())
+    body = {"objects": parse_documents()}
     _, answer = await admin.send("POST", "/manifests/delete", body)
     assert {each["kind"] for each in answer["objects"]} == {"app", "job", "secret", "config-file"}
     assert (await admin.get("/apps"))["apps"] == (await admin.get("/jobs"))["jobs"] == []
@@ -282,9 +284,9 @@ async def test_deleting_manifests_deletes_the_objects_that_they_created(admin: A
 
 @pytest.mark.parametrize("nameless", [{"kind": "Service"}, {"kind": "Ingress", "metadata": {"name": 1}}, {"spec": {}}])
 async def test_an_object_without_a_name_stops_a_deletion(admin: Any, nameless: Any) -> None:
-    await applied(admin, documents())
+    await apply_manifests(admin, parse_documents())
     before = await admin.get("/apps")
-    status, body, _ = await admin.request("POST", "/manifests/delete", {"objects": [*documents(), nameless]})
+    status, body, _ = await admin.request("POST", "/manifests/delete", {"objects": [*parse_documents(), nameless]})
     assert (status, body["error"]["message"].partition(" in ")[0]) == (400, "objects: expected kind and metadata.name")
     assert await admin.get("/apps") == before
 
@@ -327,14 +329,14 @@ async def test_an_object_without_a_name_stops_a_deletion(admin: Any, nameless: A
     ],
 )
 async def test_unsupported_manifests_are_refused(text: str, message: str, admin: Any) -> None:
-    status, error = await applied(admin, documents(text))
+    status, error = await apply_manifests(admin, parse_documents(text))
     assert status == 400
     assert message in error["message"]
 
 
 async def test_objects_of_several_namespaces_are_refused(admin: Any) -> None:
     objects = [{"kind": "ConfigMap", "metadata": {"name": "a", "namespace": name}} for name in ("x", "y")]
-    status, error = await applied(admin, objects)
+    status, error = await apply_manifests(admin, objects)
     assert (status, error["message"].partition(";")[0]) == (400, "objects: expected one namespace, got x, y")
 
 
@@ -409,18 +411,18 @@ spec: {type: NodePort, selector: {app: web}, ports: [{port: 80, targetPort: 8080
 
 
 async def test_a_service_may_be_in_a_file_of_its_own(admin: Any, world: Any) -> None:
-    status, error = await applied(admin, documents(SERVICE))
+    status, error = await apply_manifests(admin, parse_documents(SERVICE))
     assert (status, error["message"].partition("; ")[2]) == (400, "Service front: selects none of the apps")
-    await applied(admin, documents(WEB))
-    status, answer = await applied(admin, documents(SERVICE), dry_run=True)
+    await apply_manifests(admin, parse_documents(WEB))
+    status, answer = await apply_manifests(admin, parse_documents(SERVICE), dry_run=True)
     assert (status, [(each["name"], each["change"]) for each in answer["objects"]]) == (200, [("web", "update")]), (
         answer
     )
 
 
 async def test_services_are_deleted_without_their_apps(admin: Any, world: Any) -> None:
-    await applied(admin, documents(f"{WEB}---{SERVICE}"))
-    status, answer = await admin.send("POST", "/manifests/delete", {"objects": documents(SERVICE)})
+    await apply_manifests(admin, parse_documents(f"{WEB}---{SERVICE}"))
+    status, answer = await admin.send("POST", "/manifests/delete", {"objects": parse_documents(SERVICE)})
     assert (status, [(each["name"], each["change"]) for each in answer["objects"]]) == (200, [("web", "update")]), (
         answer
     )
@@ -430,10 +432,10 @@ async def test_services_are_deleted_without_their_apps(admin: Any, world: Any) -
 
 @pytest.mark.parametrize("dry_run", [False, True])
 async def test_manifests_warn_if_they_take_an_app_out_of_its_stack(dry_run: bool, admin: Any) -> None:
-    await put(admin, {"services": {"web": {"image": "x"}}})
+    await put_stack(admin, {"services": {"web": {"image": "x"}}})
     text = "{kind: Deployment, metadata: {name: %s}, spec: {template: {spec: {containers: [{name: a, image: y}]}}}}"
-    objects = [*documents(text % "web"), *documents(text % "other")]
-    _, answer = await applied(admin, objects, namespace="shop", dry_run=dry_run)
+    objects = [*parse_documents(text % "web"), *parse_documents(text % "other")]
+    _, answer = await apply_manifests(admin, objects, namespace="shop", dry_run=dry_run)
     assert answer["warnings"] == [
         "app web: leaves the stack 'shop', and loses the settings that it had there;"
         " `hivemind app rollback web -n shop` reverts that"

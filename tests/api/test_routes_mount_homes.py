@@ -1,4 +1,4 @@
-"""The routes that resolve bind mounts, and store decisions about their data."""
+"""Tests the routes that resolve bind mounts and bind their source folders to volumes."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ async def test_a_folder_that_a_member_has_named_is_shared_only_after_a_confirmat
         ({"create": False}, 404, "there is no volume 'data' in stack 'shop'"),
     ],
 )
-async def test_a_wrong_binding_changes_nothing(admin, world, body, status, message):
+async def test_an_invalid_binding_changes_nothing(admin, world, body, status, message):
     request = {"source": "./data", "volume": "data", "create": True, **body}
     got, error = await admin.send("POST", "/stacks/shop/sources", request)
     assert (got, message in error["message"], dict(world.fsm.state.volumes)) == (status, True, {})

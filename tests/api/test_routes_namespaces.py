@@ -1,4 +1,4 @@
-"""The list of namespaces."""
+"""Tests the list of namespaces."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ async def names(client: Client, query: str = "") -> list[str]:
     return [item["name"] for item in (await client.get(f"/namespaces{query}"))["namespaces"]]
 
 
-async def test_namespaces_are_listed_with_the_numbers_of_their_rows(world: Any, admin: Client) -> None:
+async def test_namespaces_are_listed_with_their_object_counts(world: Any, admin: Client) -> None:
     assert (await admin.get("/namespaces"))["namespaces"] == [{"name": "default", **EMPTY}]
     await Alike(world, "shop").make()
     await world.deploy("web", namespace="dev")

@@ -1,4 +1,4 @@
-"""Network policies are created, replaced and deleted over the API."""
+"""Tests creating, replacing and deleting network policies over the API."""
 
 from __future__ import annotations
 

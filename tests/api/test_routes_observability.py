@@ -1,4 +1,4 @@
-"""Exports to other systems, over the API."""
+"""Tests the routes that configure the export of metrics, traces and logs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""GET and PUT /overlay, and POST /overlay/ranges."""
+"""Tests GET and PUT /overlay, and POST /overlay/ranges."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Priority classes over the API."""
+"""Tests priority classes over the API."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What Prometheus finds: nodes, and the replicas of apps with certain labels."""
+"""Tests Prometheus service discovery for nodes and labelled replicas, and the proxy for their metrics."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reboots over the API. The checks of the nodes are fakes, and no part drives the run."""
+"""Tests the reboot routes. The node checks are fakes, and no controller advances the reboot."""
 
 import pytest
 
@@ -69,7 +69,7 @@ async def test_a_reboot_request_whose_response_was_lost_is_not_reported_as_refus
 
 
 @pytest.mark.parametrize("dry_run", [False, True])
-async def test_a_cluster_with_older_nodes_is_told_to_upgrade_and_not_to_accept_downtime(dry_run):
+async def test_a_cluster_with_older_nodes_is_advised_to_upgrade_instead_of_accepting_downtime(dry_run):
     world = World()
     await world.found(feature_level=3)
     stub_node_response(world, CHECK_REBOOT, RebootBlockers([], ["node-1: the cluster would lose its quorum"]))

@@ -1,4 +1,4 @@
-"""`login` in routes, and the API's step of such a login."""
+"""Tests login-protected app routes, and the API's part of such a login."""
 
 import base64
 

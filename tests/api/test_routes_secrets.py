@@ -1,4 +1,4 @@
-"""Secrets: the operations of the API reference, versions, users, and where values must not appear."""
+"""Tests the secret routes: the operations of the API reference, versions, permissions, and leaks of values."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ async def test_a_secret_in_use_cannot_be_deleted_and_records_its_last_use(world:
     assert [*state.secrets, *state.secret_versions, *state.secret_accesses] == []
 
 
-async def test_ten_versions_are_kept_and_those_that_a_revision_uses(world: Any, admin: Any) -> None:
+async def test_ten_secret_versions_are_kept_plus_those_used_by_a_revision(world: Any, admin: Any) -> None:
     await admin.send("POST", f"{PATH}/create", {"name": "token", "value": "0"})
     await admin.send("PUT", f"{PATH}/token", {"value": "1"})
     await world.deploy("web", secrets=[{"name": "token", "version": 2}])

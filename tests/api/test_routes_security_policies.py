@@ -1,4 +1,4 @@
-"""Security policies are created, replaced and deleted over the API."""
+"""Tests creating, replacing and deleting security policies over the API."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Services without an app, and the load-balancing settings of services."""
+"""Tests services without an app, and the load-balancing settings of services."""
 
 from __future__ import annotations
 

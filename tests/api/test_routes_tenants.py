@@ -1,4 +1,4 @@
-"""Tenants over the API: what their owners and members may do and see, and how they end."""
+"""Tests the tenant routes: the permissions of owners and members, quotas, and deletion."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ async def test_an_owner_gets_no_permissions_beyond_the_tenant(admin: Any, owner:
     assert (await owner.send("POST", "/deploy", body))[0] == 403
 
 
-async def test_the_usage_is_what_the_quota_compares(admin: Any, owner: Any) -> None:
+async def test_the_reported_usage_is_the_value_checked_against_the_quota(admin: Any, owner: Any) -> None:
     body = {"name": "api", "image": "x", "namespace": "finance", "replicas": 3, "resources": {"cpu": 0.5}}
     assert (await owner.send("POST", "/deploy", body))[0] == 201
     usage = await owner.get("/tenants/finance/usage")

@@ -1,4 +1,4 @@
-"""Copies of volumes over the API: policies, warnings, lags, promotions, rights, quotas and advice."""
+"""Tests the volume replica routes: policies, warnings, lag, promotion, permissions, quotas and advice."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ async def read_copies(client: Any, name: str = "data") -> list[tuple[str, str, f
     return [(copy["node_id"], copy["state"], copy["lag_s"]) for copy in copies]
 
 
-async def patch(client: Any, name: str, **body: Any) -> str:
+async def patch_volume(client: Any, name: str, **body: Any) -> str:
     """The warnings of a change that succeeds."""
     status, answer = await client.send("PATCH", f"/volumes/{name}", body)
     assert status == 200, answer
@@ -49,14 +49,14 @@ async def patch(client: Any, name: str, **body: Any) -> str:
 # -- policies
 
 
-async def test_a_change_keeps_the_other_fields_and_the_default_fills_a_new_volume(admin: Any, world: Any) -> None:
+async def test_a_patch_keeps_other_fields_and_a_new_volume_gets_the_default_policy(admin: Any, world: Any) -> None:
     await admin.send("POST", "/volumes/create", {"name": "old", "node": "node-1"})
     await world.do(commands.SetSetting("volumes.copies", 3))
     status, answer = await admin.send("POST", "/volumes/create", {"name": "data", "max_loss": "2m"})
     assert (status, answer) == (201, {"name": "data", "message": "Volume created successfully"})
     assert await read_policy(admin, "data") == (3, False, 120, "auto")
-    await patch(admin, "data", failover="manual")
-    await patch(admin, "data", copies=2)
+    await patch_volume(admin, "data", failover="manual")
+    await patch_volume(admin, "data", copies=2)
     assert await read_policy(admin, "data") == (2, False, 120, "manual")
     assert await read_policy(admin, "old") == (1, False, 60, "auto")
 
@@ -73,7 +73,7 @@ async def test_a_change_keeps_the_other_fields_and_the_default_fills_a_new_volum
     ],
     ids=str,
 )
-async def test_a_bad_value_names_its_field_and_changes_nothing(admin: Any, world: Any, body: dict[str, Any]) -> None:
+async def test_an_invalid_value_is_rejected_with_the_field_name(admin: Any, world: Any, body: dict[str, Any]) -> None:
     await world.fill("data", pooled=True)
     before = world.fsm.state
     for method, path, more in (("PATCH", "/volumes/data", {}), ("POST", "/volumes/create", {"name": "new"})):
@@ -84,14 +84,14 @@ async def test_a_bad_value_names_its_field_and_changes_nothing(admin: Any, world
 
 async def test_the_interval_stays_within_max_loss(admin: Any, world: Any) -> None:
     await world.fill("data", pooled=True)
-    await patch(admin, "data", max_loss="10m", sync_interval="5m")
+    await patch_volume(admin, "data", max_loss="10m", sync_interval="5m")
     status, error = await admin.send("PATCH", "/volumes/data", {"max_loss": "9m"})
     assert (status, "at most half of max_loss (540 s), got 300 s" in error["message"]) == (400, True)
-    await patch(admin, "data", sync_interval="4m")
+    await patch_volume(admin, "data", sync_interval="4m")
     assert (await admin.get("/volumes/data"))["sync_interval"] == 240
 
 
-async def test_only_local_volumes_have_the_fields(admin: Any, world: Any) -> None:
+async def test_only_local_volumes_accept_replication_fields(admin: Any, world: Any) -> None:
     snapshot = Volume(name="monday", node_id="node-1", cloned_from="data", snapshot=True, created_at_s=NOW_S)
     await world.do(commands.CreateVolume(snapshot))
     await admin.send("POST", "/volumes/create", {"name": "memory", "type": "ephemeral"})
@@ -106,14 +106,14 @@ async def test_only_local_volumes_have_the_fields(admin: Any, world: Any) -> Non
     assert not world.fsm.state.volume_policies
 
 
-async def test_the_size_changes_only_in_the_pool(admin: Any, world: Any) -> None:
+async def test_only_pooled_volumes_can_be_resized(admin: Any, world: Any) -> None:
     await world.fill("plain")
     await world.fill("data", pooled=True)
     status, error = await admin.send("PATCH", "/volumes/plain", {"size": "2G", "copies": 2})
     assert (status, "`hivemind volume update plain --pooled -n default`" in error["message"]) == (409, True)
     assert await read_policy(admin, "plain") == (1, False, 60, "auto")
     for size, stored, is_lower in (("2G", "2G", True), ("3G", "3G", False), ("1G", "1G", True), (0, None, False)):
-        assert ("writes fail" in await patch(admin, "data", size=size)) == is_lower
+        assert ("writes fail" in await patch_volume(admin, "data", size=size)) == is_lower
         assert (await admin.get("/volumes/data"))["size"] == stored
 
 
@@ -148,13 +148,13 @@ async def test_replicating_a_volume_with_data_restarts_its_apps_and_includes_co_
 ) -> None:
     await world.fill("data")
     await world.fill("wal")
-    assert await patch(admin, "data", max_loss=5) == ""
+    assert await patch_volume(admin, "data", max_loss=5) == ""
     await world.deploy("db", replicas=1, volumes=mount("data", "wal"))
-    assert (await patch(admin, "data", copies=2)).splitlines() == [
+    assert (await patch_volume(admin, "data", copies=2)).splitlines() == [
         "copies: the volumes that are mounted together with this one get 2, too: wal",
         "the data moves into the storage pool of node node-1, which restarts db once",
     ]
-    assert "the volume has 2, because it is mounted together with data" in await patch(admin, "wal", copies=1)
+    assert "the volume has 2, because it is mounted together with data" in await patch_volume(admin, "wal", copies=1)
 
 
 @pytest.mark.parametrize(
@@ -170,8 +170,8 @@ async def test_an_app_that_prevents_replication_or_failover_causes_a_warning(
 ) -> None:
     await world.fill("data", pooled=True)
     await world.deploy("db", replicas=1, running=False, volumes=mount("data"), **spec)
-    assert (await patch(admin, "data", copies=2)).startswith(warning)
-    assert "failover:" not in await patch(admin, "data", failover="manual")
+    assert (await patch_volume(admin, "data", copies=2)).startswith(warning)
+    assert "failover:" not in await patch_volume(admin, "data", failover="manual")
 
 
 async def test_a_node_shortage_is_reported_only_to_users_who_may_read_nodes() -> None:
@@ -182,8 +182,8 @@ async def test_a_node_shortage_is_reported_only_to_users_who_may_read_nodes() ->
     assert (status, "only 2 nodes can have" in pools, "fewer than 3 nodes" in fence) == (201, True, True)
     await world.fill("shop/old")
     await world.do(commands.ReportPool(StoragePoolReport(node_id="node-1", problem="kernel 4.4 has no btrfs")))
-    assert "kernel 4.4" in await patch(admin, "old", pooled=True)
-    hidden = await patch(nora, "old", pooled=True) + await patch(nora, "data", copies=3)
+    assert "kernel 4.4" in await patch_volume(admin, "old", pooled=True)
+    hidden = await patch_volume(nora, "old", pooled=True) + await patch_volume(nora, "data", copies=3)
     assert ("node-1 cannot have" in hidden, "too few nodes" in hidden) == (True, True)
     assert ("kernel" in hidden, "only 1" in hidden) == (False, False)
 
@@ -362,7 +362,7 @@ async def test_each_volume_replica_counts_against_the_quota(admin: Any, world: A
     await refuse_for_quota(admin, "PATCH", "/volumes/data", {"copies": 3})
     await refuse_for_quota(admin, "PATCH", "/volumes/data", {"size": "3G"})
     await refuse_for_quota(admin, "POST", "/volumes/create", {"name": "shop/more", "size": "2G"})
-    await patch(admin, "data", copies=1)
+    await patch_volume(admin, "data", copies=1)
     assert await tenant() == 2
 
 
@@ -386,7 +386,7 @@ async def test_volumes_mounted_with_a_replicated_one_count_against_the_quota(
     )
     assert (await admin.send("POST", "/deploy", app))[0] == 201
     await refuse_for_quota(admin, "PUT", "/apps/db", both)
-    await patch(admin, "large", size="1.5G")
+    await patch_volume(admin, "large", size="1.5G")
     assert (await admin.send("PUT", "/apps/db", both))[0] < 300
     assert await tenant() == 5
 

@@ -1,4 +1,4 @@
-"""Volume data over the API: usage, backup, restore, clones, snapshots and moves."""
+"""Tests the volume data routes: usage, backup, restore, clones, snapshots and moves."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from runtime.volumes.results import ArchiveRefused, VolumeBusy, VolumeNotHere, V
 DATA = b"the volume's data"
 
 
-async def make(admin: Any, world: Any, name: str = "v", node: str | None = "node-1") -> None:
+async def create_volume(admin: Any, world: Any, name: str = "v", node: str | None = "node-1") -> None:
     body = {"name": name} if node is None else {"name": name, "node": node}
     assert (await admin.send("POST", "/volumes/create", body))[0] == 201
     if node is not None:
         world.volumes.held[node, name] = DATA
 
 
-async def put(world: Any, admin: Any, path: str, body: bytes) -> tuple[int, Any]:
+async def put_data(world: Any, admin: Any, path: str, body: bytes) -> tuple[int, Any]:
     headers = {**admin.headers, "Content-Type": "application/octet-stream"}
     answer = await world.app.test_client().put("/api" + path, data=body, headers=headers)
     content = await answer.get_json()
@@ -29,7 +29,7 @@ async def put(world: Any, admin: Any, path: str, body: bytes) -> tuple[int, Any]
 
 
 async def test_usage_and_backup_come_from_the_node_of_the_volume(admin: Any, world: Any) -> None:
-    await make(admin, world)
+    await create_volume(admin, world)
     used = await admin.get("/volumes/v/usage")
     assert (used["node_id"], used["bytes"], used["files"], used["limit"]) == ("node-1", len(DATA), 1, None)
     for query, compression in (("", "zstd"), ("?compression=gzip", "gzip")):
@@ -41,12 +41,12 @@ async def test_usage_and_backup_come_from_the_node_of_the_volume(admin: Any, wor
 
 
 async def test_a_restore_replaces_the_data_of_a_volume_that_is_not_mounted(admin: Any, world: Any) -> None:
-    await make(admin, world)
-    assert (await put(world, admin, "/volumes/v/restore", b"new"))[0] == 200
+    await create_volume(admin, world)
+    assert (await put_data(world, admin, "/volumes/v/restore", b"new"))[0] == 200
     assert world.volumes.held == {("node-1", "v"): b"new"}
     assert world.volumes.arrivals == [("node-1", "v")]
     await world.deploy(replicas=1, volumes=[{"name": "v", "mount_path": "/data"}])
-    status, error = await put(world, admin, "/volumes/v/restore", b"newer")
+    status, error = await put_data(world, admin, "/volumes/v/restore", b"newer")
     assert (status, error["code"]) == (409, "resource_conflict")
     assert "scale its apps to 0" in error["message"]
     assert world.volumes.held == {("node-1", "v"): b"new"}
@@ -54,42 +54,44 @@ async def test_a_restore_replaces_the_data_of_a_volume_that_is_not_mounted(admin
 
 async def test_a_volume_without_data_is_restored_on_the_requested_or_the_local_node(admin: Any, world: Any) -> None:
     await world.add_node("node-2")
-    await make(admin, world, "v", None)
-    await make(admin, world, "w", None)
+    await create_volume(admin, world, "v", None)
+    await create_volume(admin, world, "w", None)
     assert (await admin.send("GET", "/volumes/v/usage"))[0] == 409, "no data yet"
-    assert (await put(world, admin, "/volumes/v/restore", b"v"))[1]["node_id"] == "node-1"
-    assert (await put(world, admin, "/volumes/w/restore?node=node-2", b"w"))[1]["node_id"] == "node-2"
+    assert (await put_data(world, admin, "/volumes/v/restore", b"v"))[1]["node_id"] == "node-1"
+    assert (await put_data(world, admin, "/volumes/w/restore?node=node-2", b"w"))[1]["node_id"] == "node-2"
     assert [v["node_id"] for v in (await admin.get("/volumes"))["volumes"]] == ["node-1", "node-2"]
-    assert (await put(world, admin, "/volumes/w/restore?node=node-1", b"w"))[0] == 409, "a restore cannot move a volume"
-    assert (await put(world, admin, "/volumes/w/restore?node=node-9", b"w"))[0] == 400
+    assert (await put_data(world, admin, "/volumes/w/restore?node=node-1", b"w"))[0] == 409, (
+        "a restore cannot move a volume"
+    )
+    assert (await put_data(world, admin, "/volumes/w/restore?node=node-9", b"w"))[0] == 400
 
 
 async def test_an_initial_sync_fills_only_a_volume_without_data(admin: Any, world: Any) -> None:
     await world.add_node("node-2")
-    await make(admin, world, "v", None)
+    await create_volume(admin, world, "v", None)
     for query in ("initial=true&dry_run=true", "node=node-2", "initial=true&node=node-9"):
-        assert (await put(world, admin, f"/volumes/v/sync?{query}", b"v"))[0] == 400
+        assert (await put_data(world, admin, f"/volumes/v/sync?{query}", b"v"))[0] == 400
     world.volumes.fault = ArchiveRefused("incomplete archive")
-    assert (await put(world, admin, "/volumes/v/sync?initial=true", b"v"))[0] == 400
+    assert (await put_data(world, admin, "/volumes/v/sync?initial=true", b"v"))[0] == 400
     assert (await admin.get("/volumes/v"))["node_id"] is None
     world.volumes.fault = None
-    assert (await put(world, admin, "/volumes/v/sync?initial=true&node=node-2", b"v"))[1]["node_id"] == "node-2"
-    assert (await put(world, admin, "/volumes/v/sync?initial=true", b"again"))[0] == 409
+    assert (await put_data(world, admin, "/volumes/v/sync?initial=true&node=node-2", b"v"))[1]["node_id"] == "node-2"
+    assert (await put_data(world, admin, "/volumes/v/sync?initial=true", b"again"))[0] == 409
     assert world.volumes.held == {("node-2", "v"): b"v"}
 
 
 async def test_a_volume_of_a_lost_node_is_restored_on_another_node(admin: Any, world: Any) -> None:
     await world.add_node("node-2")
-    await make(admin, world, node="node-2")
+    await create_volume(admin, world, node="node-2")
     await world.propose(
         commands.SetNodeStatus(node_id="node-2", expected=NodeStatus.READY, status=NodeStatus.LOST, message="lost")
     )
-    assert (await put(world, admin, "/volumes/v/restore", b"again"))[1]["node_id"] == "node-1"
+    assert (await put_data(world, admin, "/volumes/v/restore", b"again"))[1]["node_id"] == "node-1"
     assert (await admin.get("/volumes/v"))["node_id"] == "node-1"
 
 
 async def test_clones_and_snapshots_are_separate_volumes(admin: Any, world: Any) -> None:
-    await make(admin, world)
+    await create_volume(admin, world)
     status, made = await admin.send("POST", "/volumes/v/clone", {"name": "copy", "labels": {"a": "b"}})
     assert (status, made["name"], made["bytes"]) == (201, "copy", len(DATA))
     assert (await admin.send("POST", "/volumes/v/snapshots", {"name": "monday"}))[0] == 201
@@ -108,7 +110,7 @@ async def test_clones_and_snapshots_are_separate_volumes(admin: Any, world: Any)
 @pytest.mark.parametrize("level", [VOLUME_COPIES - 1])
 async def test_older_nodes_are_not_asked_for_a_snapshot_on_another_node(admin: Any, world: Any) -> None:
     await world.add_node("node-2")
-    await make(admin, world)
+    await create_volume(admin, world)
     assert (await admin.send("POST", "/volumes/v/snapshots", {"name": "monday"}))[0] == 201
     assert (await admin.send("POST", "/volumes/v/move", {"node": "node-2"}))[0] == 200
     assert (await admin.send("POST", "/volumes/v/rollback", {"snapshot": "monday"}))[0] == 409
@@ -116,7 +118,7 @@ async def test_older_nodes_are_not_asked_for_a_snapshot_on_another_node(admin: A
 
 async def test_a_snapshot_cannot_pose_as_an_automatic_one(admin: Any, world: Any) -> None:
     """It would count in no quota."""
-    await make(admin, world)
+    await create_volume(admin, world)
     body = {"name": "monday", "labels": {"hivemind.before-update": "db"}}
     status, error = await admin.send("POST", "/volumes/v/snapshots", body)
     assert (status, error["message"].startswith("labels: expected")) == (400, True)
@@ -124,7 +126,7 @@ async def test_a_snapshot_cannot_pose_as_an_automatic_one(admin: Any, world: Any
 
 async def test_a_move_changes_the_volumes_node_after_copying_the_data(admin: Any, world: Any) -> None:
     await world.add_node("node-2")
-    await make(admin, world)
+    await create_volume(admin, world)
     status, moved = await admin.send("POST", "/volumes/v/move", {"node": "node-2"})
     assert (status, moved["node_id"]) == (200, "node-2")
     assert (await admin.get("/volumes/v"))["node_id"] == "node-2"
@@ -146,9 +148,9 @@ async def test_a_move_changes_the_volumes_node_after_copying_the_data(admin: Any
     ],
 )
 async def test_each_failure_has_its_own_status(admin: Any, world: Any, fault: Any, status: int, code: str) -> None:
-    await make(admin, world)
+    await create_volume(admin, world)
     world.volumes.fault = fault
-    got, error = await put(world, admin, "/volumes/v/restore", b"x")
+    got, error = await put_data(world, admin, "/volumes/v/restore", b"x")
     assert (got, error["code"], error["message"].partition(", so ")[0]) == (status, code, str(fault))
     assert (await admin.send("GET", "/volumes/v/usage"))[0] == status
     assert (await admin.send("GET", "/volumes/v/backup"))[0] in (status, 200), "the response may already have started"

@@ -1,4 +1,4 @@
-"""Moves of volumes in the storage pool over the API. The tests play the writer."""
+"""Tests the routes that move pooled volumes. The tests act as the writer node."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ async def moving(admin, world, node="node-2"):
         yield result
 
 
-async def finish(world):
+async def finish_handover(world):
     group = world.find_group("data")
     names = {name: make_unique_engine_name("c1", group.handover.to, name, "moved", pooled=True) for name in group.keys}
     await world.do(commands.StopForHandover(group.id, group.epoch, group.handover.since_s))
@@ -54,7 +54,7 @@ async def test_a_volume_in_use_moves_with_co_mounted_volumes_and_responds_when_d
     await deploy(admin, world, "data", "logs")
     world.volumes.held["node-2", "data"] = b"rows"
     async with moving(admin, world) as result:
-        await finish(world)
+        await finish_handover(world)
     status, answer = result
     assert (status, answer["node_id"], answer["message"]) == (200, "node-2", "Volume moved from node-1, with logs")
     assert (answer["name"], answer["bytes"], answer["files"]) == ("data", 4, 1)
@@ -72,7 +72,7 @@ async def test_a_cancelled_move_is_refused_with_the_reason(admin, world):
     assert world.fsm.state.volumes["data"].node_id == "node-1"
 
 
-async def test_the_move_of_a_drain_ends_only_with_the_drain(admin, world):
+async def test_a_move_started_by_a_drain_is_cancelled_only_with_the_drain(admin, world):
     await world.copy("data")
     await world.do(commands.SetMaintenance(node_id="node-1", enable=True, drain=True))
     await world.do(commands.BeginHandover("data", "node-2", "drain"))
@@ -81,7 +81,7 @@ async def test_the_move_of_a_drain_ends_only_with_the_drain(admin, world):
     assert "`hivemind node activate node-1`" in str(answer)
     (remaining,) = (await admin.get("/nodes/node-1"))["drain"]["remaining"]
     assert (remaining["id"], remaining["app"], remaining["volume"]) == ("data", "", "data")
-    await finish(world)
+    await finish_handover(world)
     drain = (await admin.get("/nodes/node-1"))["drain"]
     assert drain["remaining"] == []
     assert drain["copies"][0].startswith("no other node can take the replica of volume data")

@@ -1,4 +1,4 @@
-"""No request and no command visits more rows in a cluster that stores ten times as much.
+"""Tests that no request or command visits more rows in a cluster that stores ten times as much.
 
 The objects of the requests share their namespaces with the stored ones. A failure names the function that scans; a
 lookup in consensus/store/secondary_indexes.py usually replaces the scan.
@@ -133,7 +133,7 @@ async def log_in(snapshots, user):
     return [(world, Client(world, await world.login(user))) for world in worlds]
 
 
-async def compare(clients, method, path, body=None, *, undo=False):
+async def compare_rows_visited(clients, method, path, body=None, *, undo=False):
     """Return the status of a request, which is the same at both sizes, and the functions that visit more rows.
 
     A read comes twice, with a write between, and the second one counts.
@@ -175,7 +175,7 @@ def make_request(route, objects):
 async def test_rows_visited_by_a_route_do_not_grow_with_the_cluster(snapshots, seeded, user):
     clients, growing, accepted = await log_in(snapshots, user), {}, 0
     for route in ROUTES:
-        status, growth = await compare(clients, *make_request(route, seeded[user]), undo=True)
+        status, growth = await compare_rows_visited(clients, *make_request(route, seeded[user]), undo=True)
         accepted += status < 400
         if growth:
             growing[route.name] = growth
@@ -248,7 +248,7 @@ def list_steps(namespace):
 async def test_rows_visited_by_user_workflows_do_not_grow_with_the_cluster(snapshots, user, namespace):
     clients, faults = await log_in(snapshots, user), {}
     for number, (method, path, body) in enumerate(list_steps(namespace)):
-        status, growth = await compare(clients, method, path, body)
+        status, growth = await compare_rows_visited(clients, method, path, body)
         if growth or status >= 400:
             faults[f"{number}: {method} {path}"] = status, growth
     assert not faults, pformat(faults, width=200)
@@ -285,5 +285,7 @@ async def test_a_planted_scan_is_found(snapshots, seeded, monkeypatch):
         return any(each.app == spec.name for app in state.apps.values() for each in app.spec.depends_on)
 
     monkeypatch.setattr(apply_app, "has_dependents", has_dependents)
-    status, growth = await compare(await log_in(snapshots, "admin"), "POST", f"/apps/{seeded['admin'].app}/stop")
+    status, growth = await compare_rows_visited(
+        await log_in(snapshots, "admin"), "POST", f"/apps/{seeded['admin'].app}/stop"
+    )
     assert (status, list(growth)) == (200, ["tests/api/test_rows_visited.py:test_a_planted_scan_is_found"])

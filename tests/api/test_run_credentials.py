@@ -1,4 +1,4 @@
-"""What a run that deploys a stack may do with its token, and when the token ends."""
+"""Tests the permissions and the lifetime of the token with which a pipeline run deploys a stack."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from consensus.model.request_origin import Origin
 from consensus.outcomes import Refusal
 from tests.api.conftest import Client, World
 from tests.api.test_delegation import make_key
-from tests.api.test_routes_stacks import PROJECT, map_object_changes, put, with_service
+from tests.api.test_routes_stacks import PROJECT, map_object_changes, put_stack, with_service
 
 SPEC = {"name": "shop", "namespace": "shop", "repository_url": "https://example.com/shop", "stack_config": {}}
 BIND = {"image": "nginx", "volumes": [{"type": "bind", "source": "/srv", "target": "/srv"}]}
@@ -45,18 +45,18 @@ def make_deployment(name):
     return {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name}, "spec": {"template": template}}
 
 
-async def apply(client, *objects, namespace="shop"):
+async def apply_manifests(client, *objects, namespace="shop"):
     return await client.send("POST", "/manifests", {"objects": objects, "namespace": namespace})
 
 
 async def test_a_run_deploys_only_its_own_stack_and_is_named_in_the_audit_log(world, admin):
     run_id, run = await begin_run(world, admin)
     await world.deploy("other")
-    assert (await put(run, PROJECT))[0] == 200
+    assert (await put_stack(run, PROJECT))[0] == 200
     record = max(world.fsm.state.audit.values(), key=lambda each: each.number)
     assert (record.user_id, record.login, record.session_id) == ("admin", "run:shop", run_id)
-    assert (await put(run, PROJECT, "blog"))[0] == 403
-    assert (await apply(run, make_deployment("web"), namespace="default"))[0] == 403
+    assert (await put_stack(run, PROJECT, "blog"))[0] == 403
+    assert (await apply_manifests(run, make_deployment("web"), namespace="default"))[0] == 403
     assert {app["namespace"] for app in (await run.get("/apps"))["apps"]} == {"shop"}
 
 
@@ -72,9 +72,9 @@ async def test_every_request_that_is_not_part_of_a_deploy_is_refused(world, admi
 
 async def test_a_run_deletes_no_volume_of_an_object_removed_from_the_files(world, admin):
     _, run = await begin_run(world, admin)
-    await put(run, with_service("cache", image="redis", volumes=[{"type": "volume", "target": "/data"}]))
+    await put_stack(run, with_service("cache", image="redis", volumes=[{"type": "volume", "target": "/data"}]))
     before = set(world.fsm.state.volumes)
-    _, answer = await put(run, {"services": {"web": {"image": "nginx:1"}}})
+    _, answer = await put_stack(run, {"services": {"web": {"image": "nginx:1"}}})
     assert (map_object_changes(answer)["app db"], map_object_changes(answer)["app cache"]) == ("delete", "delete")
     assert set(world.fsm.state.volumes) == before != set()
     identity = world.app.dispatcher.services.authenticator.identify_token(run.headers["Authorization"].split()[1])
@@ -85,15 +85,15 @@ async def test_a_run_deletes_no_volume_of_an_object_removed_from_the_files(world
 @pytest.mark.parametrize(("owner", "status"), [("admin", 200), ("olga", 403)])
 async def test_host_paths_depend_on_the_owners_permissions(world, owner, status):
     _, run = await begin_run(world, Client(world, await world.login(owner)))
-    assert (await put(run, {"services": {"web": BIND}}))[0] == status
+    assert (await put_stack(run, {"services": {"web": BIND}}))[0] == status
 
 
-async def test_the_key_that_saved_the_stack_limits_its_runs_and_ends_them(world, admin):
+async def test_runs_are_limited_to_the_lifetime_and_permissions_of_the_saving_key(world, admin):
     key, made = await make_key(world, admin, "ci", role="operator")
     _, run = await begin_run(world, key)
-    assert [(await put(run, each))[0] for each in ({"services": {"web": BIND}}, PROJECT)] == [403, 200]
+    assert [(await put_stack(run, each))[0] for each in ({"services": {"web": BIND}}, PROJECT)] == [403, 200]
     await admin.send("DELETE", f"/auth/api-keys/{made['id']}")
-    status, error = await put(run, PROJECT)
+    status, error = await put_stack(run, PROJECT)
     assert (status, "saved the stack was revoked" in error["message"]) == (401, True)
 
 
@@ -101,7 +101,7 @@ async def test_runs_stop_when_the_key_that_saved_the_stack_expires(world, admin)
     key, _ = await make_key(world, admin, "ci", expires_in="1h")
     _, run = await begin_run(world, key)
     world.clock.now_s += 3601
-    assert "has expired" in (await put(run, PROJECT))[1]["message"]
+    assert "has expired" in (await put_stack(run, PROJECT))[1]["message"]
 
 
 @pytest.mark.parametrize(
@@ -119,20 +119,20 @@ async def test_a_run_has_the_current_permissions_of_the_owner_that_it_began_with
     _, run = await begin_run(world, Client(world, await world.login("olga")))
     changed = await admin.send(*request_)
     assert changed[0] == 200, changed
-    answer = await put(run, PROJECT)
+    answer = await put_stack(run, PROJECT)
     assert (answer[0], reason in answer[1]["message"]) == (status, True), answer
 
 
 @pytest.mark.parametrize(
     "end", [c.CancelPipelineRun, lambda run_id: c.AssignPipelineRun(run_id=run_id, node_id="node-1")]
 )
-async def test_an_attempt_that_has_ended_changes_nothing_even_if_its_node_is_out_of_date(world, admin, end):
+async def test_a_finished_attempt_cannot_write_even_at_a_lagging_node(world, admin, end):
     run_id, run = await begin_run(world, admin)
     await world.propose(c.AdvancePipelineRun(run_id=run_id, attempt=1, step="deploy"))
     identity = world.app.dispatcher.services.authenticator.identify_token(run.headers["Authorization"].split()[1])
     origin = identity.bind(Origin(user_id="admin", address="", action="late"), world.fsm.state)
     assert not isinstance(await world.propose(end(run_id)), Refusal)
-    assert (await put(run, PROJECT))[0] == 401
+    assert (await put_stack(run, PROJECT))[0] == 401
     assert identity.is_revoked(world.fsm.state)
     late = c.DeployApp(msgspec.convert({"name": "web", "namespace": "shop", "image": "nginx"}, AppSpec))
     assert "the run has ended" in (await world.proposer.propose(late, origin=origin)).outcome.message
@@ -144,17 +144,20 @@ async def test_a_token_of_another_daemon_or_with_other_claims_is_refused(world, 
     foreign = pipeline_run_tokens.issue(pipeline_run_tokens.verify(token, world.deps.run_key), b"another daemon")
     assert world.app.is_run_token(f"Bearer {token}")
     for bad in (foreign, token.replace("hmr_", "hmr_00"), token[:-1], "hmr_", "hmr_é_é"):
-        assert (await put(Client(world, {"Authorization": f"Bearer {bad}"}), PROJECT))[0] == 401
+        assert (await put_stack(Client(world, {"Authorization": f"Bearer {bad}"}), PROJECT))[0] == 401
         assert not world.app.is_run_token(f"Bearer {bad}")
     assert not world.app.is_run_token(admin.headers["Authorization"])
 
 
 async def test_manifests_adopt_manually_applied_objects_and_prune_only_their_own(world, admin):
-    await apply(admin, make_deployment("web"), make_deployment("tool"))
+    await apply_manifests(admin, make_deployment("web"), make_deployment("tool"))
     _, run = await begin_run(world, admin)
-    _, answer = await apply(run, make_deployment("web"), make_deployment("old"))
+    _, answer = await apply_manifests(run, make_deployment("web"), make_deployment("old"))
     assert map_object_changes(answer) == {"app web": "update", "app old": "create"}
-    assert map_object_changes((await apply(run, make_deployment("web")))[1]) == {"app old": "delete", "app web": "none"}
+    assert map_object_changes((await apply_manifests(run, make_deployment("web")))[1]) == {
+        "app old": "delete",
+        "app web": "none",
+    }
 
 
 async def test_a_run_changes_only_the_network_policies_of_its_namespace(world, admin):
@@ -165,10 +168,10 @@ async def test_a_run_changes_only_the_network_policies_of_its_namespace(world, a
         "metadata": {"name": "closed"},
         "spec": {"podSelector": {}},
     }
-    assert (await apply(run, make_deployment("web"), policy))[0] == 200
+    assert (await apply_manifests(run, make_deployment("web"), policy))[0] == 200
     (name,) = world.fsm.state.network_policies
     assert (await admin.send("PUT", f"/security/network-policies/{name}", {"name": name}))[0] == 200
-    status, error = await apply(run, make_deployment("web"), policy)
+    status, error = await apply_manifests(run, make_deployment("web"), policy)
     assert (status, "is not in namespace 'shop'" in error["message"]) == (403, True)
 
 

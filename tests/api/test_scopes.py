@@ -1,4 +1,4 @@
-"""A user whose permissions are limited to a namespace can neither see nor change objects of others, by any route."""
+"""Tests that a namespace-scoped user can neither see nor change objects of other namespaces, on any route."""
 
 from __future__ import annotations
 

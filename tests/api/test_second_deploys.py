@@ -1,4 +1,4 @@
-"""The second deploy of a compose project does what it does under docker compose, or says how it differs."""
+"""Tests that redeploying a compose project behaves as with docker compose, or reports the difference."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 
 from api.deps import ImageUnresolved
 from consensus.apply.stack_change_blockers import find_target_spec
-from tests.api.test_routes_stacks import map_object_changes, put
+from tests.api.test_routes_stacks import map_object_changes, put_stack
 
 OLD, NEW = (f"sha256:{digit * 64}" for digit in "12")
 CIPHERTEXT = "ENC[AES256_GCM,data:Tr7o=,iv:1=,tag:No=,type:str]"
@@ -18,7 +18,7 @@ async def deploy_text(admin: Any, text: str, *, profiles: str = "", **options: A
     body = {"file": text, "environment": {"COMPOSE_PROFILES": profiles}}
     status, read = await admin.send("POST", "/stacks/shop/compose", body)
     assert status == 200, read
-    status, answer = await put(admin, read["compose"], **options)
+    status, answer = await put_stack(admin, read["compose"], **options)
     assert status == 200, answer
     return answer
 
@@ -61,7 +61,7 @@ async def test_the_services_of_other_profiles_stay(admin: Any, world: Any) -> No
 
 async def test_another_project_of_the_same_name_deletes_nothing_without_confirmation(admin: Any, world: Any) -> None:
     await deploy_text(admin, "services: {web: {image: a, ports: ['81:80']}}")
-    status, error = await put(
+    status, error = await put_stack(
         admin, {"services": {"wiki": {"image": "a", "ports": [{"target": 1, "published": "81"}]}}}
     )
     assert (status, "--prune" in error["message"]) == (409, True)
@@ -139,7 +139,7 @@ async def test_two_keys_with_one_name_are_one_volume(admin: Any, world: Any) -> 
     ],
 )
 async def test_a_refusal_says_how_to_fix_the_project(admin: Any, project: Any, words: str) -> None:
-    status, error = await put(admin, project)
+    status, error = await put_stack(admin, project)
     assert (status, words in error["message"]) == (400, True), error
 
 

@@ -1,4 +1,4 @@
-"""Logins with a second factor."""
+"""Tests logins with two-factor authentication (2FA)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from consensus import commands
 from consensus.authorization.access import Access
 from consensus.queries.security import encrypted_values
 from tests.api.conftest import Client, World
-from tests.api.test_access import basic, concrete
+from tests.api.test_access import make_basic_auth_header, make_concrete_path
 from tests.api.test_delegation import STRONG, make_key
 from tests.api.test_scopes import scoped
 from tests.support.authenticator_app import compute_code
@@ -73,11 +73,11 @@ async def try_every_operation(world: World, headers: dict[str, str]) -> dict[str
     for route in all_routes():
         if route.access is not Access.PUBLIC and route.name not in ENROLMENT_OPERATIONS:
             found[route.name] = (
-                await client.open(f"/api{concrete(route)}", method=route.method, headers=headers, json={})
+                await client.open(f"/api{make_concrete_path(route)}", method=route.method, headers=headers, json={})
             ).status_code
     for socket in list_websocket_routes():
         if socket.name not in ENROLMENT_OPERATIONS:
-            async with client.websocket(f"/api{concrete(socket)}", headers=headers) as connection:
+            async with client.websocket(f"/api{make_concrete_path(socket)}", headers=headers) as connection:
                 with pytest.raises(WebsocketResponseError) as refusal:
                     await connection.receive()
             found[socket.name] = refusal.value.response.status_code
@@ -100,7 +100,7 @@ async def test_a_totp_secret_takes_effect_only_after_confirmation(world: World) 
 
 @pytest.mark.slow
 async def test_the_password_alone_grants_no_access(world: World) -> None:
-    password = basic("admin", "admin-password")
+    password = make_basic_auth_header("admin", "admin-password")
     assert await Client(world, password).get("/apps")
     earlier = Client(world, await world.login())
     key, _ = await make_key(world, earlier, "ci")
@@ -121,7 +121,7 @@ def test_every_password_check_in_the_source_is_listed() -> None:
     assert callers == {"auth/authenticator.py", "routes/auth.py", "routes/users.py"}
 
 
-async def test_a_code_works_once(olga: Person) -> None:
+async def test_a_2fa_code_is_accepted_only_once(olga: Person) -> None:
     assert await olga.try_codes(olga.read_code()) == [401]
     skipped, code = olga.wait_for_code(), olga.wait_for_code()
     assert await olga.try_codes(code, code, skipped, olga.read_code(60), olga.read_code(30)) == [
@@ -229,7 +229,7 @@ async def test_a_user_who_must_enrol_in_2fa_can_do_nothing_else(world: World, ad
     key, _ = await make_key(world, admin, "ci")
     assert (await admin.send("PUT", "/config/auth.require_totp", {"value": True}))[0] == 200
     assert set((await try_every_operation(world, admin.headers)).values()) == {403}
-    assert (await Client(world, basic("admin", "admin-password")).send("GET", "/apps"))[0] == 403
+    assert (await Client(world, make_basic_auth_header("admin", "admin-password")).send("GET", "/apps"))[0] == 403
     assert (await Person(world, "admin").log_in())[1]["must_enrol"] is True
     assert await key.get("/users")
     assert await (await Person(world, "admin").enrol()).client.get("/users")
@@ -254,7 +254,7 @@ async def test_a_lagging_node_asks_for_the_code(world: World) -> None:
     world.cluster.lag(lambda: world.propose(commands.ConfirmSecondFactor("olga", proof, ())))
     assert await olga.try_codes(None) == [401]
     world.cluster.lag(lambda: world.propose(commands.RemoveSecondFactor("olga")))
-    assert await Client(world, basic("olga", olga.password)).get("/apps")
+    assert await Client(world, make_basic_auth_header("olga", olga.password)).get("/apps")
 
 
 async def test_2fa_cannot_be_set_up_during_an_upgrade() -> None:

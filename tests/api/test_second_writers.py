@@ -1,4 +1,4 @@
-"""Which further writers of a volume are refused, warned about, or taken as declared."""
+"""Tests when a second writer of a volume is refused, warned about, or accepted as declared."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.api.test_routes_stacks import put
+from tests.api.test_routes_stacks import put_stack
 
 DB = "{image: pg, volumes: ['data:/pg']}"
 BACKUP = "{image: pg, command: [dump], profiles: [ops], volumes: ['data:/pg']}"
@@ -18,10 +18,10 @@ async def deploy(admin: Any, *, stack: str = "shop", profiles: str = "", prune: 
     text = f"services: {{{', '.join(f'{name}: {each}' for name, each in services.items())}}}\nvolumes: {{data: {{}}}}"
     body = {"file": text, "environment": {"COMPOSE_PROFILES": profiles}}
     _, read = await admin.send("POST", f"/stacks/{stack}/compose", body)
-    return describe(*await put(admin, read["compose"], stack, prune=prune))
+    return summarise_response(*await put_stack(admin, read["compose"], stack, prune=prune))
 
 
-def describe(status: int, response: Any) -> str:
+def summarise_response(status: int, response: Any) -> str:
     if status >= 300:
         return f"{status}: {response['message']}"
     return next((f"warning: {each}" for each in response.get("warnings", ()) if "write" in each), "accepted")
@@ -95,7 +95,7 @@ async def test_manifests_applied_one_by_one_are_checked_for_a_second_writer(
     admin: Any, image: str, port: int, verdict: str
 ) -> None:
     async def apply(*objects: Any) -> str:
-        return describe(*await admin.send("POST", "/manifests", {"namespace": "shop", "objects": objects}))
+        return summarise_response(*await admin.send("POST", "/manifests", {"namespace": "shop", "objects": objects}))
 
     first, second = make_deployment("db", "mysql:8", 3306), make_deployment("other", image, port)
     await apply(first)
@@ -107,7 +107,7 @@ async def test_manifests_applied_one_by_one_are_checked_for_a_second_writer(
 async def test_a_single_app_gets_a_warning_about_a_second_writer(admin: Any) -> None:
     app = {"image": "pg", "volumes": [{"name": "data", "mount_path": "/pg"}]}
     verdicts = [
-        describe(*await admin.send("POST", "/deploy", {**app, **more}))
+        summarise_response(*await admin.send("POST", "/deploy", {**app, **more}))
         for more in ({"name": "db"}, {"name": "dump", "command": ["dump"]}, {"name": "postgres"})
     ]
     assert [each.partition(";")[0] for each in verdicts] == [

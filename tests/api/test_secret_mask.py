@@ -1,4 +1,4 @@
-"""Masking hides a secret in a log line, and does not reveal a common word by hiding it."""
+"""Tests that masking hides a secret in a log line, and does not reveal a common word by hiding it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A marked value goes through every way into a stack's files, and is then found nowhere but in its container."""
+"""Tests that a secret variable's value appears only in its container, however it enters a stack's files."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.secret_references import expand_references
 from consensus.store.tables import TABLES
 from tests.api.conftest import Client, World
-from tests.api.test_marked_secrets import find, read_everything
+from tests.api.test_marked_secrets import find_leaking_requests, read_everything
 from tests.api.test_owners import send_expecting_success
 
 SINGLE, LISTED = "MARKED-single", "MARKED-listed"
@@ -118,7 +118,9 @@ async def test_a_secret_variable_appears_in_no_response_and_no_row(world: World,
     # The key of these tests seals nothing.
     rows = {name: list(getattr(world.fsm.state, name).values()) for name in (*TABLES, "specs")}
     del rows["secret_versions"]
-    assert find({name: str(found) for name, found in (answers | rows).items()}, SINGLE, LISTED) == set()
+    assert (
+        find_leaking_requests({name: str(found) for name, found in (answers | rows).items()}, SINGLE, LISTED) == set()
+    )
 
 
 async def test_the_stored_files_can_be_deployed_again_with_their_references(world: World, admin: Client) -> None:

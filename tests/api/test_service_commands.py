@@ -1,4 +1,4 @@
-"""A member's command reaches no node by way of a service or a mounted file, whatever the order of the requests."""
+"""Tests that a member cannot run a command on a node through a service or a mounted file, in any request order."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ WAYS_INTO_A_SERVICE = [
 ]
 
 
-async def conflicts(shop: Shop, method: str, path: str, body: Any) -> None:
+async def assert_conflict(shop: Shop, method: str, path: str, body: Any) -> None:
     status, error = await shop.admin.send(method, path, body)
     assert (status, "service 'early' has a health check" in error.get("message", "")) == (409, True), error
 
@@ -31,9 +31,9 @@ async def test_an_app_with_node_access_does_not_inherit_the_command_of_a_service
     await send_expecting_success(shop.sue, "POST", "/services", {"name": "early", "ports": [{"port": 80}], **CHECK})
     plain = {**APP, **way}
     app, path = {**plain, "privileged": True}, f"/apps/{plain['name']}?namespace=shop"
-    await conflicts(shop, "POST", "/deploy", app)
+    await assert_conflict(shop, "POST", "/deploy", app)
     await send_expecting_success(shop.admin, "POST", "/deploy", plain)
-    await conflicts(shop, "PUT", path, app)
+    await assert_conflict(shop, "PUT", path, app)
     await send_expecting_success(shop.admin, "PUT", path, {**app, "labels": {"hivemind.delegated": "true"}})
 
 
@@ -48,7 +48,7 @@ async def test_an_app_for_the_process_engine_does_not_inherit_the_command_of_a_s
     await shop.add_process_node("node-2")
     await send_expecting_success(shop.sue, "POST", "/services", {"name": "early", "ports": [{"port": 80}], **CHECK})
     app = {**APP, "command": ["id"], "service": "early"}
-    await conflicts(shop, "POST", "/deploy", app)
+    await assert_conflict(shop, "POST", "/deploy", app)
     await send_expecting_success(shop.sue, "POST", "/deploy", app)
     # No user is limited to this namespace.
     await send_expecting_success(

@@ -1,4 +1,4 @@
-"""What deploys of stacks and manifests make of ports, endpoint modes and Kubernetes' variables for Services."""
+"""Tests how deploys of stacks and manifests handle ports, endpoint modes and Kubernetes' Service variables."""
 
 from __future__ import annotations
 

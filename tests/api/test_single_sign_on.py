@@ -1,4 +1,4 @@
-"""Logins at an OpenID Connect provider, over the API."""
+"""Tests single sign-on with an OpenID Connect provider."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from api.state_catch_up import StateCatchUp
 from consensus import commands
 from runtime.ssrf_protection import UserUrlGuard
 from tests.api.conftest import NOW_S, Client, World
-from tests.api.test_access import basic
+from tests.api.test_access import make_basic_auth_header
 from tests.api.test_scopes import scoped
 from tests.support.openid_provider import CLIENT_ID, CLIENT_SECRET, OpenIdProvider, run_provider
 
@@ -37,7 +37,7 @@ class Site:
 
     def __init__(self, world: World, provider: OpenIdProvider) -> None:
         self.world, self.provider, self.anybody = world, provider, Client(world, {})
-        self.admin = Client(world, basic("admin", "admin-password"))
+        self.admin = Client(world, make_basic_auth_header("admin", "admin-password"))
         self.spec = {
             "name": "company",
             "issuer": provider.url,
@@ -201,7 +201,7 @@ async def test_a_callback_finishes_only_its_own_login_once_and_before_it_expires
     await site.expect_refusal("more than 10 minutes", late)
 
 
-async def test_the_log_refuses_a_flow_that_two_nodes_finish_at_once(site: Site) -> None:
+async def test_a_login_completed_at_two_nodes_at_once_succeeds_only_once(site: Site) -> None:
     person = {"issuer": site.provider.url, "subject": "1", "name": "ann", "provider_groups": ("ops",)}
     command = commands.RecordProviderLogin(**person, credentials_version=5, flow_id="f", flow_expires_at_s=NOW_S + 9)
     outcomes = [await site.world.propose(command) for _ in range(2)]
@@ -225,7 +225,7 @@ async def test_an_invalid_discovery_document_is_refused(site: Site, metadata: di
     assert expected in error["message"]
 
 
-async def test_a_provider_on_the_node_itself_needs_allowed_targets(site: Site) -> None:
+async def test_a_provider_on_the_node_itself_must_be_an_allowed_target(site: Site) -> None:
     site.world.app = create_app(site.world.deps)
     status, error = await Client(site.world, {}).send("POST", "/auth/sso/start", {"provider": "company"})
     assert status == 409
@@ -407,7 +407,7 @@ async def test_provider_changes_take_effect_immediately(site: Site) -> None:
 
 async def test_a_user_of_a_provider_has_no_password_and_does_not_replace_the_local_admin(site: Site) -> None:
     ann = await site.log_in()
-    assert await get_status(Client(site.world, basic(ANN, ""))) == 401
+    assert await get_status(Client(site.world, make_basic_auth_header(ANN, ""))) == 401
     assert (await site.admin.send("PUT", f"/users/{ANN}/password", {"password": "plough nectar violin"}))[0] == 409
     assert (await site.admin.send("PUT", f"/users/{ANN}/role", {"role": "admin"}))[0] == 200
     status, error = await (await site.log_in()).send("PUT", "/users/admin/role", {"role": "viewer"})

@@ -1,4 +1,4 @@
-"""The plan of an adoption, and where the cluster puts its copies. `tests/sim/cluster` has whole adoptions."""
+"""Tests the plan of an adoption, and where its data is copied. `tests/sim/cluster` tests complete adoptions."""
 
 from __future__ import annotations
 

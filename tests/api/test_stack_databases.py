@@ -1,4 +1,4 @@
-"""`database` in compose files: its fields, its suggestion, and what a deploy says about its volumes."""
+"""Tests the `database` extension of compose files: its fields, when it is suggested, and its volume warnings."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from consensus.model.database import DataFacts
 from consensus.model.volume_group import StoragePoolReport, VolumePolicy
 from tests.api.conftest import Client
 from tests.api.copied_volumes import CopyWorld
-from tests.api.test_routes_stacks import put
+from tests.api.test_routes_stacks import put_stack
 
 LINE = {"x-hivemind": {"database": "postgres"}}
 
@@ -28,13 +28,13 @@ def translate(document: dict[str, Any]) -> Any:
     return translate_project(msgspec.convert(document, ComposeProject), "shop")
 
 
-async def start(nodes: int = 3) -> tuple[CopyWorld, Client]:
+async def start_world(nodes: int = 3) -> tuple[CopyWorld, Client]:
     world = await CopyWorld().start(nodes)
     return world, Client(world, await world.login())
 
 
-async def warn(admin: Client, document: dict[str, Any], **options: Any) -> str:
-    status, answer = await put(admin, document, **options)
+async def deploy_for_warnings(admin: Client, document: dict[str, Any], **options: Any) -> str:
+    status, answer = await put_stack(admin, document, **options)
     assert status < 300, answer
     return "\n".join(answer["warnings"])
 
@@ -94,57 +94,61 @@ def test_the_database_extension_is_suggested_for_database_servers(keys: dict[str
 
 
 async def test_only_a_diff_suggests_the_database_extension() -> None:
-    _, admin = await start()
-    assert "x-hivemind: {database: postgres}" in await warn(admin, describe(), dry_run=True)
-    assert "database" not in await warn(admin, describe(), dry_run=True, stage="first")
-    assert "database" not in await warn(admin, describe())
+    _, admin = await start_world()
+    assert "x-hivemind: {database: postgres}" in await deploy_for_warnings(admin, describe(), dry_run=True)
+    assert "database" not in await deploy_for_warnings(admin, describe(), dry_run=True, stage="first")
+    assert "database" not in await deploy_for_warnings(admin, describe())
 
 
 @pytest.mark.parametrize("has_data", [False, True])
 async def test_replication_is_announced_once(has_data: bool) -> None:
-    world, admin = await start()
+    world, admin = await start_world()
     if has_data:
         await world.fill("shop/data")
     for options in ({"dry_run": True}, {}):
-        said = await warn(admin, describe(**LINE), **options)
+        said = await deploy_for_warnings(admin, describe(**LINE), **options)
         assert "volume data: gets the storage pool and 2 copies, as db is a database" in said
         assert ("its data moves into the pool before its apps start" in said) == has_data
     assert [(each.copies, each.pooled) for each in world.fsm.state.volume_policies.values()] == [(2, True)]
-    assert "volume data" not in await warn(admin, describe(**LINE))
-    assert "keeps its 2 copies" in await warn(admin, describe(), dry_run=True)
+    assert "volume data" not in await deploy_for_warnings(admin, describe(**LINE))
+    assert "keeps its 2 copies" in await deploy_for_warnings(admin, describe(), dry_run=True)
 
 
 async def test_a_volume_without_a_replica_or_a_pool_is_reported() -> None:
-    _, admin = await start(2)
-    assert "once there are 3 nodes with a pool" in await warn(admin, describe(**LINE), dry_run=True)
-    assert "without the storage pool" in await warn(admin, describe({"x-hivemind": {"max_loss": "30s"}}, **LINE))
+    _, admin = await start_world(2)
+    assert "once there are 3 nodes with a pool" in await deploy_for_warnings(admin, describe(**LINE), dry_run=True)
+    assert "without the storage pool" in await deploy_for_warnings(
+        admin, describe({"x-hivemind": {"max_loss": "30s"}}, **LINE)
+    )
 
 
 async def test_a_single_node_database_is_reported_once_it_could_be_replicated() -> None:
-    world, admin = await start(1)
-    await warn(admin, describe(**LINE))
+    world, admin = await start_world(1)
+    await deploy_for_warnings(admin, describe(**LINE))
     for node_id in ("node-2", "node-3"):
-        assert "volume data" not in await warn(admin, describe(**LINE))
+        assert "volume data" not in await deploy_for_warnings(admin, describe(**LINE))
         await world.add_node(node_id)
         await world.do(commands.ReportPool(StoragePoolReport(node_id=node_id, kind="file")))
     (key,) = world.fsm.state.volumes
     assert world.fsm.state.volume_policies[key].awaits_replica
-    assert "volume data" not in await warn(admin, describe(**LINE))
+    assert "volume data" not in await deploy_for_warnings(admin, describe(**LINE))
     # As released versions stored it.
     await world.do(commands.SetVolumePolicy(VolumePolicy(volume=key, pooled=True)))
     for volume in ({}, {"x-hivemind": {"pooled": True}}):
-        assert "volume data: has no replica on another node" in await warn(admin, describe(volume, **LINE))
+        assert "volume data: has no replica on another node" in await deploy_for_warnings(
+            admin, describe(volume, **LINE)
+        )
     for volume in ({"x-hivemind": {"copies": 1}}, {"x-hivemind": {"copies": 2}}, {}):
-        assert "no replica" not in await warn(admin, describe(volume, **LINE))
+        assert "no replica" not in await deploy_for_warnings(admin, describe(volume, **LINE))
 
 
 async def test_a_diff_refuses_a_newer_major_version() -> None:
-    world, admin = await start()
+    world, admin = await start_world()
     await world.fill("shop/data")
-    await warn(admin, describe(**LINE))
+    await deploy_for_warnings(admin, describe(**LINE))
     ((app, _),), (copy,) = world.fsm.state.apps.items(), world.fsm.state.live_copies.values()
     data = DataFacts(volume="shop/data", major=17, line=copy.line, superuser="postgres")
     await world.do(commands.ReportDatabase(app=app, node_id="node-1", data=data))
-    status, answer = await put(admin, describe(**LINE, image="postgres:18"), dry_run=True)
+    status, answer = await put_stack(admin, describe(**LINE, image="postgres:18"), dry_run=True)
     assert status == 409
     assert "hivemind database upgrade db -n shop --image postgres:18" in str(answer)

@@ -1,4 +1,4 @@
-"""`image_updates` in compose files and manifests."""
+"""Tests `image_updates` in compose files and manifests."""
 
 from __future__ import annotations
 

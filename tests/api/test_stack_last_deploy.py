@@ -1,4 +1,4 @@
-"""What a stack tells about its last deploy."""
+"""Tests how a stack reports the status of its last deploy."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ async def deploy(admin: Any, world: Any, image: str, comment: str = "", restart:
     return next(each["deployment_id"] for each in answer["objects"] if each["name"] == "cache")
 
 
-async def advance(world: Any, deployment_id: str, *moves: DeploymentAction) -> None:
+async def advance_deployment(world: Any, deployment_id: str, *moves: DeploymentAction) -> None:
     for move in moves:
         await world.propose(AdvanceDeployment(deployment_id, world.fsm.state.deployments[deployment_id].version, move))
 
@@ -40,7 +40,7 @@ async def test_a_failure_stays_until_the_file_is_deployed_again_or_rolled_back(a
     for _ in range(2):
         attempt = await deploy(admin, world, "redsi")
         assert await read_result(admin) == ([attempt], [])
-        await advance(world, attempt, DeploymentAction.FAIL, DeploymentAction.ROLLED_BACK)
+        await advance_deployment(world, attempt, DeploymentAction.FAIL, DeploymentAction.ROLLED_BACK)
         assert await read_result(admin) == ([attempt], ["cache"])
         times.append((await admin.get("/stacks/shop"))["deployed_at"])
     assert await deploy(admin, world, "redis") is None
@@ -48,12 +48,12 @@ async def test_a_failure_stays_until_the_file_is_deployed_again_or_rolled_back(a
     assert len({*times, (await admin.get("/stacks/shop"))["deployed_at"]}) == 4
 
 
-async def test_a_deployment_that_newer_files_leave_alone_still_counts(admin: Any, world: Any) -> None:
+async def test_a_deployment_unaffected_by_newer_files_still_determines_the_status(admin: Any, world: Any) -> None:
     await deploy(admin, world, "redis")
     attempt = await deploy(admin, world, "redsi")
     assert await deploy(admin, world, "redsi", " # again") == attempt
     assert await read_result(admin) == ([attempt], [])
-    await advance(world, attempt, DeploymentAction.FAIL, DeploymentAction.ROLLED_BACK)
+    await advance_deployment(world, attempt, DeploymentAction.FAIL, DeploymentAction.ROLLED_BACK)
     assert await read_result(admin) == ([attempt], ["cache"])
 
 
@@ -64,10 +64,10 @@ async def test_a_deployment_cancelled_by_newer_files_is_not_a_failure(admin: Any
     assert await read_result(admin) == ([], [])
 
 
-async def test_a_failed_one_shot_that_is_started_again_has_not_failed_yet(admin: Any, world: Any) -> None:
+async def test_a_restarted_one_shot_is_not_reported_as_failed(admin: Any, world: Any) -> None:
     await deploy(admin, world, "migrate:1", restart="no")
     attempt = await deploy(admin, world, "migrate:2", restart="no")
-    await advance(world, attempt, DeploymentAction.FAIL)
+    await advance_deployment(world, attempt, DeploymentAction.FAIL)
     assert await read_result(admin) == ([attempt], ["cache"])
     await deploy(admin, world, "migrate:2", restart="no")
     assert await read_result(admin) == ([], [])

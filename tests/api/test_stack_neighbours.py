@@ -1,15 +1,15 @@
-"""What a deploy says about objects outside of its stack: separate jobs with its images, and volumes with its names."""
+"""Tests a deploy's warnings about objects outside its stack: jobs with its images, and volumes with its names."""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.api.test_routes_stacks import put
+from tests.api.test_routes_stacks import put_stack
 
 OLD, NEW, OLDER = (f"shop/app:1@sha256:{digit * 64}" for digit in "123")
 
 
-def describe(image):
+def make_project(image):
     return {"services": {"web": {"image": image}}}
 
 
@@ -28,8 +28,8 @@ def describe(image):
         ({"image": OLD, "namespace": "blog", "labels": {"hivemind.stack": "blog"}}, False),
     ],
 )
-async def test_a_deploy_reports_the_jobs_that_it_leaves_behind(admin, job, is_named):
-    await put(admin, describe(OLD))
+async def test_a_deploy_reports_separate_jobs_that_keep_the_old_image(admin, job, is_named):
+    await put_stack(admin, make_project(OLD))
     status, answer = await admin.send(
         "POST", "/jobs", {"name": "bill", "namespace": "shop", "schedule": "@daily", **job}
     )
@@ -39,7 +39,7 @@ async def test_a_deploy_reports_the_jobs_that_it_leaves_behind(admin, job, is_na
         (NEW, {"dry_run": True}, is_named),
         (NEW, {"atomic": True}, is_named),
     ):
-        status, answer = await put(admin, describe(image), **options)
+        status, answer = await put_stack(admin, make_project(image), **options)
         assert status == 200, answer
         assert any("bill: still uses the replaced image" in each for each in answer["warnings"]) is expected
 

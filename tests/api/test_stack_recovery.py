@@ -1,4 +1,4 @@
-"""The sources that `stack recover` chooses for a managed PostgreSQL, and the guards of its request."""
+"""Tests which data source `stack recover` chooses for a managed PostgreSQL, and the checks of its request."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from hivemind.recovery.missing_resources import list_resources_lost_with_nodes
 from runtime.volumes.results import BackupStoreFailed
 from tests.api.conftest import NOW_S, Client
 from tests.api.copied_volumes import CopyWorld, mount
-from tests.api.test_recovery_advice import archive_until, plan, schedule, store_backup
+from tests.api.test_recovery_advice import archive_until, create_schedule, plan_recovery, store_backup
 
 PATH = "/stacks/default/recover"
 
@@ -53,7 +53,7 @@ async def test_a_database_gets_the_source_with_the_most_commits(
 ) -> None:
     await add_database(world, replica)
     if has_archive:
-        await schedule(world, "nightly")
+        await create_schedule(world, "nightly")
         store_backup(world, "nightly", NOW_S - 3600)
         archive_until(world, "nightly", NOW_S - 20)
     for node_id in lost:
@@ -63,7 +63,7 @@ async def test_a_database_gets_the_source_with_the_most_commits(
         ages_s["replica"] = 0 if replica == "standby" else 60
     best = min(ages_s, key=ages_s.__getitem__)
 
-    found = await plan(admin)
+    found = await plan_recovery(admin)
     assert [each["source"] for each in found["data"]] == ([best] if "node-1" in lost else [])
     status, response = await admin.send("POST", PATH, {"confirm": True, "plan": found["plan"]})
     if "node-1" not in lost:
@@ -78,10 +78,10 @@ async def test_a_database_gets_the_source_with_the_most_commits(
 
 async def test_a_loss_needs_a_confirmation_of_the_plan_that_was_shown(world: CopyWorld, admin: Client) -> None:
     await add_database(world, "lagging")
-    await schedule(world, "nightly")
+    await create_schedule(world, "nightly")
     store_backup(world, "nightly", NOW_S - 3600)
     await world.lose("node-1")
-    shown = await plan(admin)
+    shown = await plan_recovery(admin)
     status, error = await admin.send("POST", PATH, {})
     assert (status, "data loses all writes after" in error["message"], "--yes" in error["message"]) == (409, True, True)
     await world.lose("node-2")
@@ -95,11 +95,11 @@ async def test_an_older_source_is_not_used_while_a_newer_one_may_only_be_unreada
     world: CopyWorld, admin: Client
 ) -> None:
     await add_database(world, "none")
-    await schedule(world, "nightly")
+    await create_schedule(world, "nightly")
     store_backup(world, "nightly", NOW_S - 3600)
     world.databases.problems = {"nightly": "the bucket does not respond"}
     await world.lose("node-1")
-    found = await plan(admin)
+    found = await plan_recovery(admin)
     assert (found["data"][0]["source"], found["next_steps"][0]["person"]) == (None, "investigate")
     assert "the bucket does not respond" in found["data"][0]["problems"][0]
     assert (await admin.send("POST", PATH, {"confirm": True}))[0] == 409
@@ -107,28 +107,28 @@ async def test_an_older_source_is_not_used_while_a_newer_one_may_only_be_unreada
 
 async def test_the_plan_reports_a_gap_in_the_wal_archive(world: CopyWorld, admin: Client) -> None:
     await add_database(world, "none")
-    await schedule(world, "nightly")
+    await create_schedule(world, "nightly")
     archive_until(world, "nightly", NOW_S - 600)
     world.databases.latest_gap = "WAL is missing"
     await world.lose("node-1")
-    (found,) = (await plan(admin))["data"]
+    (found,) = (await plan_recovery(admin))["data"]
     assert (found["source"], found["problems"]) == ("wal", ["in the WAL archive of db, WAL is missing"])
 
 
 async def test_an_archive_in_a_directory_of_the_lost_node_blocks_nothing(world: CopyWorld, admin: Client) -> None:
     await add_database(world, "none")
-    await schedule(world, "local", DirectoryTarget(path="/backups"))
-    await schedule(world, "dumps", is_dump=True)
+    await create_schedule(world, "local", DirectoryTarget(path="/backups"))
+    await create_schedule(world, "dumps", is_dump=True)
     store_backup(world, "dumps", NOW_S - 3600, "postgres")
     world.databases.problems = {"local": "/backups does not exist"}
     await world.lose("node-1")
-    (found,) = (await plan(admin))["data"]
+    (found,) = (await plan_recovery(admin))["data"]
     assert (found["source"], "/backups does not exist" in found["problems"][0]) == ("backup", True)
 
 
 async def test_the_released_commands_point_to_the_newer_source(world: CopyWorld, admin: Client) -> None:
     await add_database(world, "lagging")
-    await schedule(world, "nightly")
+    await create_schedule(world, "nightly")
     await world.do(commands.BeginBackup("nightly", 1))
     await world.do(commands.EndBackup("nightly", 1, stored="base"))
     await world.lose("node-1")
@@ -161,10 +161,10 @@ async def test_a_failed_recovery_is_not_suggested_again_unchanged(world: CopyWor
 
 async def test_a_replica_is_used_while_the_backups_are_unreadable(world: CopyWorld, admin: Client) -> None:
     await add_database(world, "lagging")
-    await schedule(world, "nightly")
+    await create_schedule(world, "nightly")
     world.volumes.fault = BackupStoreFailed("the bucket does not respond")
     await world.lose("node-1")
-    assert (await plan(admin))["data"][0]["source"] == "replica"
+    assert (await plan_recovery(admin))["data"][0]["source"] == "replica"
 
 
 async def test_a_promotion_that_fails_ends_the_recovery(world: CopyWorld, admin: Client) -> None:
@@ -183,14 +183,14 @@ async def test_a_promotion_that_fails_ends_the_recovery(world: CopyWorld, admin:
 
 async def test_a_retained_copy_is_used_only_if_it_is_newer_than_the_backup(world: CopyWorld, admin: Client) -> None:
     await world.copy("data")
-    await schedule(world, "nightly")
+    await create_schedule(world, "nightly")
     (kept,) = await world.fail_over_and_return("data")
     await world.do(commands.SetNodeStatus(node_id="node-2", expected=NodeStatus.READY, status=NodeStatus.LOST))
     world.volumes.rounds["node-1"] = {}
     kept_at_s = world.fsm.state.kept_copies[kept].kept_at_s
     for backup_s, source in ((kept_at_s - 60, "kept"), (kept_at_s + 60, "backup")):
         store_backup(world, "nightly", backup_s)
-        assert (await plan(admin))["data"][0]["source"] == source
+        assert (await plan_recovery(admin))["data"][0]["source"] == source
 
 
 async def test_admin_recover_suggests_the_surviving_replica_and_no_snapshot(world: CopyWorld) -> None:

@@ -1,4 +1,4 @@
-"""Domains of services in compose files: in `x-hivemind`, and in labels of Traefik."""
+"""Tests routes in compose files, from `x-hivemind` and from Traefik labels."""
 
 from __future__ import annotations
 
@@ -23,20 +23,20 @@ PORT = "traefik.http.services.web.loadbalancer.server.port"
 MIDDLEWARES = "traefik.http.routers.web.middlewares"
 
 
-def deployed(services: dict[str, Any], **options: Any) -> tuple[dict[str, AppSpec], list[str]]:
+def translate_services(services: dict[str, Any], **options: Any) -> tuple[dict[str, AppSpec], list[str]]:
     project = msgspec.convert({"services": services}, ComposeProject, strict=False)
     result = translate_project(project, "shop", **options)
     assert not result.refusals
     return dict(result.apps), list(map(str, result.notes))
 
 
-def labelled(**fields: Any) -> HttpRoute:
+def make_label_route(**fields: Any) -> HttpRoute:
     """A route from labels, which has no time limit, as in Traefik."""
     return HttpRoute(**fields, **({} if "redirect" in fields else {"timeout": NO_TIMEOUT}))
 
 
 def routes(labels: dict[str, str], **service: Any) -> tuple[list[HttpRoute], list[str]]:
-    apps, notes = deployed({"web": {"image": "web", "labels": labels, **service}})
+    apps, notes = translate_services({"web": {"image": "web", "labels": labels, **service}})
     return apps["web"].routes, notes
 
 
@@ -74,7 +74,7 @@ def test_a_prefix_that_matches_less_than_in_traefik_is_reported(rest: str | None
         labels[rest]["traefik.http.routers.all.rule"] = "Host(`a.example`)"
         labels[rest]["traefik.http.routers.all.service"] = "all"
         labels[rest]["traefik.http.services.all.loadbalancer.server.port"] = port
-    _, notes = deployed({name: {"image": "web", "labels": each} for name, each in labels.items()})
+    _, notes = translate_services({name: {"image": "web", "labels": each} for name, each in labels.items()})
     message = "gets /api and /api/…, but not /apiv2 as in Traefik: name such paths, too"
     assert notes == [f"services.one.labels.traefik.http.routers.web: {message}"] * is_noted
 
@@ -101,7 +101,7 @@ def test_a_prefix_that_matches_less_than_in_traefik_is_reported(rest: str | None
         ({RULE: "Host(`a.example`)", "traefik.http.routers.web.tls.options": "mtls@file"}, "its `tls.options` may ask"),
     ],
 )
-def test_no_service_is_more_open_than_with_traefik(labels: dict[str, str], reason: str) -> None:
+def test_no_service_is_less_restricted_than_with_traefik(labels: dict[str, str], reason: str) -> None:
     found, (note,) = routes(labels)
     assert not found
     assert note.startswith(f"services.web.labels.traefik.http.routers.web: no route: {reason}")
@@ -126,7 +126,7 @@ def test_middlewares_of_any_service_become_settings() -> None:
     services = {"proxy": {"image": "proxy", "labels": auth}, "web": {"image": "web", "labels": web}}
     result = translate_project(ComposeProject(services=services), "shop")
     assert result.apps["web"].routes == [
-        labelled(
+        make_label_route(
             domain="a.example",
             path="/api",
             port=8443,
@@ -152,9 +152,9 @@ def test_routers_for_http_and_https_are_one_route() -> None:
         "traefik.http.routers.old.middlewares": "https",
         "traefik.http.middlewares.https.redirectscheme.scheme": "https",
     }
-    assert routes({**secure, **plain}) == ([labelled(domain="a.example", port=80, keep_http=True)], [])
-    assert routes({**secure, **plain, **redirect}) == ([labelled(domain="a.example", port=80)], [])
-    assert routes({**plain, PORT: "80"}) == ([labelled(domain="a.example", port=80, tls="off")], [])
+    assert routes({**secure, **plain}) == ([make_label_route(domain="a.example", port=80, keep_http=True)], [])
+    assert routes({**secure, **plain, **redirect}) == ([make_label_route(domain="a.example", port=80)], [])
+    assert routes({**plain, PORT: "80"}) == ([make_label_route(domain="a.example", port=80, tls="off")], [])
 
 
 @pytest.mark.parametrize(
@@ -179,7 +179,7 @@ def test_regex_redirects_become_domain_redirects(regex: str, replacement: str, r
         "traefik.http.middlewares.www.redirectRegex.permanent": "true",
     }
     fields: dict[str, Any] = {"port": 80} if redirect is None else {"redirect": redirect}
-    assert routes(labels) == ([labelled(domain="www.a.example", **fields)], [])
+    assert routes(labels) == ([make_label_route(domain="www.a.example", **fields)], [])
 
 
 @pytest.mark.parametrize(
@@ -202,7 +202,7 @@ def test_unsupported_patterns_that_hide_nothing_are_ignored(regex: str, replacem
         "traefik.http.middlewares.slash.redirectregex.replacement": replacement,
     }
     found, (note,) = routes(labels)
-    assert found == [labelled(domain="a.example", port=80)]
+    assert found == [make_label_route(domain="a.example", port=80)]
     assert note.endswith(f"ignored: `redirectregex.regex` of middleware 'slash': {reason}")
 
 
@@ -214,8 +214,8 @@ def test_a_router_that_only_redirects_needs_no_service() -> None:
         "traefik.http.middlewares.www.redirectregex.regex": r"^https?://www\.(.*)",
         "traefik.http.middlewares.www.redirectregex.replacement": "https://$${1}",
     }
-    redirected = labelled(domain="www.a.example", redirect=Redirect(to="https://a.example", status=307))
-    assert routes(labels) == ([labelled(domain="a.example", port=80), redirected], [])
+    redirected = make_label_route(domain="www.a.example", redirect=Redirect(to="https://a.example", status=307))
+    assert routes(labels) == ([make_label_route(domain="a.example", port=80), redirected], [])
     only = {**labels, RULE: "Host(`www.a.example`)", "traefik.http.routers.web.service": "noop@internal"}
     assert routes(only) == ([redirected], [])
     path = {**only, RULE: "Host(`www.a.example`) && Path(`/x`)"}
@@ -240,14 +240,14 @@ def test_the_built_in_proxy_replaces_the_traefik_service() -> None:
         },
         "web": {"image": "web", "labels": {RULE: "Host(`a.example`)", PORT: "80"}, "depends_on": {"proxy": {}}},
     }
-    apps, notes = deployed(services)
+    apps, notes = translate_services(services)
     assert list(apps) == ["web"]
     assert not apps["web"].depends_on
     assert notes == ["services.proxy: left out: every node serves the domains in the labels itself"]
-    apps, notes = deployed({"web": services["web"]}, proxy="edge/traefik")
+    apps, notes = translate_services({"web": services["web"]}, proxy="edge/traefik")
     assert not apps["web"].routes
     assert notes == ["services.web.labels: make no routes: app 'edge/traefik' runs Traefik"]
-    assert list(deployed({"proxy": services["proxy"]})[0]) == ["proxy"]
+    assert list(translate_services({"proxy": services["proxy"]})[0]) == ["proxy"]
 
 
 def test_explicit_routes_take_precedence_over_labels() -> None:
@@ -296,7 +296,7 @@ def test_explicit_routes_are_parsed_like_those_of_app_files(name: str, tmp_path:
         expected = msgspec.convert(read_named_app_spec(tmp_path / "app.yaml", "web"), AppSpec).routes
         service = f"{{image: web, expose: [8000], x-hivemind: {{routes: [{{{route}}}]}}}}"
         (document,) = parse_documents(f"services: {{web: {service}}}".encode())
-        apps, _ = deployed(normalise_compose_document(document, tmp_path)["services"])
+        apps, _ = translate_services(normalise_compose_document(document, tmp_path)["services"])
         assert apps["web"].routes == expected, value
 
 

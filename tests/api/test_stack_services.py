@@ -1,4 +1,4 @@
-"""Services of compose files as apps, and notes on what they do otherwise."""
+"""Tests the translation of compose services into apps, and the notes about differences."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from api.formats.compose.model import ComposeProject
 from api.formats.compose.project import translate_project
 
 
-def deployed(project: Mapping[str, Any] = {}, **service: Any) -> DesiredObjects:
+def translate_service(project: Mapping[str, Any] = {}, **service: Any) -> DesiredObjects:
     """The objects of `project` with the service `web`."""
     given = {**project, "services": {"web": {"image": "nginx", **service}}}
     return translate_project(msgspec.convert(given, ComposeProject, strict=False), "shop")
@@ -31,7 +31,7 @@ def deployed(project: Mapping[str, Any] = {}, **service: Any) -> DesiredObjects:
 )
 def test_an_empty_entrypoint_replaces_that_of_the_image(service: dict[str, Any], expected: Any) -> None:
     """Only null leaves it as it is: `entrypoint` in the Compose Specification."""
-    app = deployed(**service).apps["web"]
+    app = translate_service(**service).apps["web"]
     assert (app.entrypoint, app.command, app.args) == expected
 
 
@@ -59,7 +59,7 @@ def test_an_empty_entrypoint_replaces_that_of_the_image(service: dict[str, Any],
     ],
 )
 def test_ignored_keys_of_services_are_reported(service: dict[str, Any], expected: str) -> None:
-    assert list(map(str, deployed(**service).notes)) == [f"services.web.{expected}"]
+    assert list(map(str, translate_service(**service).notes)) == [f"services.web.{expected}"]
 
 
 def test_networks_with_a_driver_of_their_own_are_reported() -> None:
@@ -72,7 +72,7 @@ def test_networks_with_a_driver_of_their_own_are_reported() -> None:
         "back": {"driver": "bridge", "ipam": {}},
         "proxy": {"external": True, "name": "proxy"},
     }
-    notes = deployed({"networks": networks}, networks=list(networks)).notes
+    notes = translate_service({"networks": networks}, networks=list(networks)).notes
     assert list(map(str, notes)) == [
         "networks.lan.driver: ignored: containers have addresses of the cluster, not of the nodes' network",
         *(
@@ -88,7 +88,9 @@ def test_networks_with_a_driver_of_their_own_are_reported() -> None:
 )
 def test_secret_files_are_named_as_in_the_compose_file(declared: dict[str, Any], name: str) -> None:
     """Whatever their names in the cluster are: `/run/secrets/DB`, and `/DB` for a config."""
-    app = deployed({"secrets": declared, "configs": declared}, secrets=[{"source": "DB"}], configs=[{"source": "DB"}])
+    app = translate_service(
+        {"secrets": declared, "configs": declared}, secrets=[{"source": "DB"}], configs=[{"source": "DB"}]
+    )
     mounts = (*app.apps["web"].secrets, *app.apps["web"].configs)
     assert [(mount.name, mount.path(kind)) for mount, kind in zip(mounts, ("secret", "config"), strict=True)] == [
         (name, "/run/secrets/DB"),

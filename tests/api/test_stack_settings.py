@@ -1,4 +1,4 @@
-"""The settings of stacks with templates, previews and older clusters, and the containers that a domain leaves alone."""
+"""Tests stack settings with templates, previews and older clusters, and that a new domain restarts no container."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from consensus.model.app_spec import STACK_LABEL, Port
 from consensus.model.deployment import Change
 from consensus.model.http_route import HttpRoute
 from tests.api.permissions.team import Team, install
-from tests.api.test_previews import PROJECT, Shop, github
+from tests.api.test_previews import PROJECT, Shop, make_github_event
 from tests.consensus.making import Feed, spec
 from tests.hivemind.orchestrator.test_reconcilers import serve_all
 
@@ -21,7 +21,7 @@ SETTINGS = "/stacks/shop/settings"
 
 
 @pytest.mark.slow
-async def test_a_templates_value_and_the_stack_variable_replace_each_other(world: Any, admin: Any) -> None:
+async def test_a_template_value_and_a_stack_variable_overwrite_each_other(world: Any, admin: Any) -> None:
     team = await Team().start(world)
 
     async def read_title() -> tuple[str, str]:
@@ -57,7 +57,7 @@ async def test_a_preview_gets_added_services_but_no_variable_or_domain_of_produc
     }
     services = {"web": web, "cache": {"spec": cache}}
     await shop.must("PATCH", SETTINGS, {"variables": web["variables"], "services": services})
-    await shop.send(github())
+    await shop.send(make_github_event())
     assert all(name.startswith("HIVEMIND_") for name in (await admin.get("/stacks/shop-pr-7/variables"))["variables"])
     await shop.must("PUT", "/stacks/shop-pr-7", {"compose": PROJECT})
     web, cache = (shop.state.apps[f"shop-pr-7/{name}"].spec for name in ("web", "cache"))
@@ -77,7 +77,7 @@ async def test_a_preview_gets_fields_and_workers_without_secrets(world: Any, adm
     web = {"patch": {"user": "7", "secrets": secrets, "sidecars": [side], "env": {"KEY": "real"}}}
     report = {"extends": "web", "patch": {"schedule": "@daily", "env": {"OWN": "real"}}}
     await shop.must("PATCH", SETTINGS, {"services": {"web": web, "report": report}})
-    await shop.send(github())
+    await shop.send(make_github_event())
     await shop.must("PUT", "/stacks/shop-pr-7", {"compose": PROJECT})
     app, job = shop.state.apps["shop-pr-7/web"].spec, shop.state.jobs["shop-pr-7/report"].spec
     assert (app.user, job.user, job.image) == ("7", "7", app.image)
@@ -101,7 +101,7 @@ async def test_a_preview_gets_an_empty_database_with_a_password_of_its_own(world
     await shop.must(
         "PATCH", SETTINGS, {"services": {"store": {"database": {"engine": "mariadb", "services": ["web"]}}}}
     )
-    await shop.send(github())
+    await shop.send(make_github_event())
     for _ in range(2):
         await shop.must("PUT", "/stacks/shop-pr-7", {"compose": PROJECT})
     web, store = (shop.state.apps[f"shop-pr-7/{name}"].spec for name in ("web", "store"))

@@ -1,4 +1,4 @@
-"""What the compose files of public templates have, and docker compose accepts."""
+"""Tests compose constructs that public templates use and docker compose accepts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The real HAProxy with translated labels passes no request that the real Traefik with the same labels does not.
+"""Tests that real HAProxy with translated labels passes no request that real Traefik blocks.
 
 Routes differ from routers in these ways, which let no other client in:
 
@@ -281,7 +281,7 @@ def drop_refused_routers(services):
     return services
 
 
-def check(services, backends, folder):
+def assert_same_routing(services, backends, folder):
     services = drop_refused_routers(services)
     result = translate(services)
     if any(app.routes for app in result.apps.values()):
@@ -306,7 +306,7 @@ def test_the_comparison_detects_a_lost_access_restriction(backends, tmp_path):
 # Traefik panics at a login without users, and the constraints hide the service that shows its readiness.
 @pytest.mark.parametrize("name", [name for name in CASES if name not in ("a login without users", "constraints")])
 def test_known_compose_files_route_as_in_traefik(name, backends, tmp_path):
-    check(CASES[name][0], backends, tmp_path)
+    assert_same_routing(CASES[name][0], backends, tmp_path)
 
 
 @pytest.mark.parametrize("name", EVERYDAY)
@@ -320,4 +320,4 @@ def test_common_middlewares_behave_as_in_traefik(name, backends, tmp_path):
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_compose_files_route_as_in_traefik(seed, backends, tmp_path):
-    check(make_random_services(random.Random(seed)), backends, tmp_path)
+    assert_same_routing(make_random_services(random.Random(seed)), backends, tmp_path)

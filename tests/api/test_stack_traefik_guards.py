@@ -1,4 +1,4 @@
-"""A compose file is never deployed more open than its Traefik was."""
+"""Tests that translating Traefik labels never weakens their access restrictions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Middlewares of Traefik as settings of routes. `test_traefik_middlewares_compared.py` checks their effect."""
+"""Tests the translation of Traefik middlewares. `test_traefik_middlewares_compared.py` checks their effect."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ SSO = define("sso", forwardauth_address="http://sso")
 WELL_KNOWN = define(replacepathregex_regex="^/.well-known/caldav", replacepathregex_replacement="/dav/")
 
 
-def read(middlewares, labels):
+def translate_middlewares(middlewares, labels):
     result = translate(compose(secure("r", middlewares=middlewares) | labels))
     assert not result.refusals
     return result.apps["one"].routes, [note.message for note in result.notes if "labels" in note.place]
@@ -48,7 +48,7 @@ def read(middlewares, labels):
     ],
 )
 def test_an_unsupported_middleware_that_may_restrict_access_withholds_the_route(middlewares, labels, reason):
-    routes, (note,) = read(middlewares, labels)
+    routes, (note,) = translate_middlewares(middlewares, labels)
     assert (routes, note.startswith("no route: ")) == ([], True)
     assert reason in note
 
@@ -80,13 +80,15 @@ def test_an_unsupported_middleware_that_may_restrict_access_withholds_the_route(
     ],
 )
 def test_other_unsupported_middlewares_get_a_warning(middlewares, labels):
-    (route,), (note,) = read(middlewares, labels)
+    (route,), (note,) = translate_middlewares(middlewares, labels)
     assert (note.startswith("ignored: "), route.rewrites) == (True, ())
 
 
 def test_a_rate_limit_has_the_defaults_of_traefik():
-    assert read("m", define(ratelimit_average="5"))[0][0].rate_limit == RateLimit(requests=5, period="1s", burst=1)
-    assert read("m", define(ratelimit_burst="5"))[0][0].rate_limit is None
+    assert translate_middlewares("m", define(ratelimit_average="5"))[0][0].rate_limit == RateLimit(
+        requests=5, period="1s", burst=1
+    )
+    assert translate_middlewares("m", define(ratelimit_burst="5"))[0][0].rate_limit is None
 
 
 async def test_during_an_upgrade_new_settings_are_ignored_or_withhold_their_route(make_world):

@@ -1,4 +1,4 @@
-"""A node whose replica lags responds as a current one does, on every route."""
+"""Tests that a node with a lagging replica responds like an up-to-date node, on every route."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.api.test_scopes import OURS, scoped
 TIDY = commands.CreateJob(convert({"name": "tidy", "image": "x"}, JobSpec))
 
 
-async def seed() -> tuple[bytes, bytes, Seeded, dict[str, dict[str, str]]]:
+async def make_snapshots() -> tuple[bytes, bytes, Seeded, dict[str, dict[str, str]]]:
     """Return snapshots from before and after all objects and a user were made, the objects, and two users' headers."""
     leader = World(session="leader")
     await leader.found()
@@ -72,7 +72,7 @@ async def send(world: World, headers: dict[str, str], route: Any, path: str, bod
     ],
 )
 async def test_every_route_responds_as_with_a_current_replica(user: str, has_received: bool) -> None:
-    before, after, seeded, headers = await seed()
+    before, after, seeded, headers = await make_snapshots()
     current, lagging = World(), World()
     current.cluster.leader_id = "node-2"
     for world in (current, lagging):

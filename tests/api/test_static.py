@@ -1,4 +1,4 @@
-"""Static files, which need no authentication."""
+"""Tests static files, which need no authentication."""
 
 from __future__ import annotations
 

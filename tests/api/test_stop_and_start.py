@@ -1,4 +1,4 @@
-"""Stopping and starting apps, also while some nodes have the released version."""
+"""Tests stopping and starting apps, also while some nodes have the released version."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""No value of a label that the code reads breaks a list."""
+"""Tests that no stored label value breaks a list route."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""With the same middlewares, services and clients see the same from the real HAProxy as from the real Traefik.
+"""Tests that translated middlewares behave in real HAProxy as they do in real Traefik.
 
 Each chain has a domain of its own, so one pair of proxies serves all: every middleware alone, and random chains.
 """
@@ -22,11 +22,11 @@ __all__ = ["pytestmark"]
 ORIGIN = "https://app.test"
 
 
-def rewrite(regex, replacement):
+def make_rewrite_options(regex, replacement):
     return {"replacepathregex_regex": regex, "replacepathregex_replacement": replacement}
 
 
-def redirect(regex, replacement):
+def make_redirect_options(regex, replacement):
     return {"redirectregex_regex": regex, "redirectregex_replacement": replacement}
 
 
@@ -34,22 +34,22 @@ MIDDLEWARES = {
     "add": {"addprefix_prefix": "/admin"},
     "add-bare": {"addprefix_prefix": "my files"},
     "replace": {"replacepath_path": "/index.html"},
-    "move": rewrite("^/api/(.*)", "/v2/$1"),
-    "move-bare": rewrite("^/api/?(.*)$", "/${1}"),
-    "move-all": rewrite("^/api(/|$)(.*)", "/$2"),
-    "root": rewrite("^/$", "/api/welcome"),
-    "calendar": rewrite("^/.well-known/ca(l|rd)dav", "/remote.php/dav/"),
-    "block": rewrite("^/(.*)(users|app)(.*)$", "/offline.html"),
-    "named": rewrite(r"^/api/(?P<kind>[a-z]+)/(\d{1,3})$", "/${2}/${kind}$1x"),
-    "repeated": rewrite("(?i)/API", "/x"),
-    "whole": rewrite("(.*)", "/all$1"),
-    "slash": rewrite("/?$", "/"),
+    "move": make_rewrite_options("^/api/(.*)", "/v2/$1"),
+    "move-bare": make_rewrite_options("^/api/?(.*)$", "/${1}"),
+    "move-all": make_rewrite_options("^/api(/|$)(.*)", "/$2"),
+    "root": make_rewrite_options("^/$", "/api/welcome"),
+    "calendar": make_rewrite_options("^/.well-known/ca(l|rd)dav", "/remote.php/dav/"),
+    "block": make_rewrite_options("^/(.*)(users|app)(.*)$", "/offline.html"),
+    "named": make_rewrite_options(r"^/api/(?P<kind>[a-z]+)/(\d{1,3})$", "/${2}/${kind}$1x"),
+    "repeated": make_rewrite_options("(?i)/API", "/x"),
+    "whole": make_rewrite_options("(.*)", "/all$1"),
+    "slash": make_rewrite_options("/?$", "/"),
     "strip": {"stripprefix_prefixes": "/api"},
     "strip-literal": {"stripprefixregex_regex": "^/api"},
     "strip-pattern": {"stripprefixregex_regex": "/[a-z]+/[a-z]+/"},
-    "folder": redirect(r"(^.*\/app$)", "$1/"),
-    "index": redirect("https?://([^/]*)(/.well-known[^#]*)", "https://${1}/index.php${2}"),
-    "blog": redirect("^https://[^/]+/api/(.+?)/(.*)", "https://blog.test/$2?from=$1"),
+    "folder": make_redirect_options(r"(^.*\/app$)", "$1/"),
+    "index": make_redirect_options("https?://([^/]*)(/.well-known[^#]*)", "https://${1}/index.php${2}"),
+    "blog": make_redirect_options("^https://[^/]+/api/(.+?)/(.*)", "https://blog.test/$2?from=$1"),
     "set": {
         "headers_customrequestheaders_X__Team": "50% 'off' \"now\" #1 %[src] \\ ü",
         "headers_customresponseheaders_X__Own": "%[src] 'a' #b",

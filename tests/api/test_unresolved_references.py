@@ -1,4 +1,4 @@
-"""No request gives a container a secret reference as literal text, and the advice in each refusal works."""
+"""Tests that no request passes an unresolved secret reference to a container, and that the suggested fixes work."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from consensus.queries.apps.unresolved_secret_references import find_unresolved_
 from hivemind.orchestrator.alerts.secret_reference_alerts import SecretReferenceWatcher
 from tests.api.conftest import Client, World
 from tests.api.test_owners import send_expecting_success
-from tests.api.test_previews import Shop, github
+from tests.api.test_previews import Shop, make_github_event
 from tests.consensus.test_row_encoding import walk_structs
 
 REFERENCE = "$(HIVEMIND_SECRET_KEY)"
@@ -48,7 +48,7 @@ async def world() -> World:
     return made
 
 
-async def refuse(world: World, admin: Client, method: str, path: str, body: Any = None) -> str:
+async def send_expecting_refusal(world: World, admin: Client, method: str, path: str, body: Any = None) -> str:
     """Return the message of a refusal, which must name the reference and change nothing."""
     before = world.fsm.state
     status, answer = await admin.send(method, path, body)
@@ -59,7 +59,7 @@ async def refuse(world: World, admin: Client, method: str, path: str, body: Any 
     return answer["message"]
 
 
-async def store(admin: Client, name: str, value: str, namespace: str = "default") -> None:
+async def create_secret(admin: Client, name: str, value: str, namespace: str = "default") -> None:
     await send_expecting_success(
         admin, "POST", "/security/secrets/create", {"name": name, "namespace": namespace, "value": value}
     )
@@ -93,7 +93,7 @@ def place_reference(kind: inspect.Type) -> Iterator[Any]:
 
 
 @pytest.mark.parametrize("kind", [AppSpec, JobSpec])
-def test_a_reference_is_found_in_every_field_and_a_value_resolves_it_where_the_advice_says(kind: Any) -> None:
+def test_references_are_found_in_every_field_and_the_suggested_fix_resolves_them(kind: Any) -> None:
     expandable = []
     for spec in place_reference(inspect.type_info(kind)):
         if any(REFERENCE.lower() in route.domain for route in getattr(spec, "routes", ())):
@@ -159,21 +159,21 @@ DIRECT: dict[str, Request] = {
 @pytest.mark.parametrize("way", DIRECT)
 async def test_a_request_with_an_unresolved_reference_is_refused(world: World, admin: Client, way: str) -> None:
     for name, text in (("key", "value"), ("unused", REFERENCE)):
-        await store(admin, name, text)
+        await create_secret(admin, name, text)
         await send_expecting_success(admin, "POST", "/config-files", {"name": name, "content": text})
     await send_expecting_success(
         admin, "POST", "/deploy", WEB | {"secrets": [{"name": "key"}], "configs": [{"name": "key"}]}
     )
     await send_expecting_success(admin, "POST", "/jobs", JOB)
     await send_expecting_success(admin, "POST", "/cicd/pipelines", PIPELINE)
-    await refuse(world, admin, *DIRECT[way])
+    await send_expecting_refusal(world, admin, *DIRECT[way])
 
 
 async def test_a_secret_that_cannot_be_checked_is_not_mounted(world: World, admin: Client, monkeypatch: Any) -> None:
     def fail(*_: Any) -> bytes:
         raise SecretUnavailable("its key is missing")
 
-    await store(admin, "key", "value")
+    await create_secret(admin, "key", "value")
     await send_expecting_success(admin, "POST", "/deploy", WEB | MOUNT)
     monkeypatch.setattr(world.deps.secret_values, "open", fail)
     assert (await admin.send("POST", "/deploy", NEW | MOUNT))[0] == 503
@@ -214,20 +214,22 @@ FILES: dict[str, Request] = {
 @pytest.mark.parametrize("way", FILES)
 async def test_files_are_refused_until_the_advice_is_followed(world: World, admin: Client, way: str) -> None:
     method, path, body = FILES[way]
-    message = await refuse(world, admin, method, path, body)
-    assert await refuse(world, admin, method, path, body | {"dry_run": True}) == message
+    message = await send_expecting_refusal(world, admin, method, path, body)
+    assert await send_expecting_refusal(world, admin, method, path, body | {"dry_run": True}) == message
     ((name, namespace),) = re.findall(r"KEY=VALUE .*`hivemind secret create (\S+) FILE -n (\S+)`", message)
-    await store(admin, name, "KEY=abc", namespace)
-    assert re.search(f"at least 4 characters.*secret update {name} ", await refuse(world, admin, method, path, body))
+    await create_secret(admin, name, "KEY=abc", namespace)
+    assert re.search(
+        f"at least 4 characters.*secret update {name} ", await send_expecting_refusal(world, admin, method, path, body)
+    )
     await send_expecting_success(admin, "PUT", f"/security/secrets/{name}?namespace={namespace}", {"value": "KEY=abcd"})
     await send_expecting_success(admin, method, path, body)
     state = world.fsm.state
     assert b"abcd" in [world.deps.secret_values.open(state, key, row.version) for key, row in state.secrets.items()]
 
 
-async def test_a_reference_is_not_a_value(world: World, admin: Client) -> None:
-    await store(admin, "hivemind.variables", f"KEY='{REFERENCE}'", "shop")
-    await refuse(world, admin, *FILES["variable"])
+async def test_a_reference_is_not_accepted_as_a_variable_value(world: World, admin: Client) -> None:
+    await create_secret(admin, "hivemind.variables", f"KEY='{REFERENCE}'", "shop")
+    await send_expecting_refusal(world, admin, *FILES["variable"])
 
 
 @pytest.mark.parametrize("dry_run", [False, True])
@@ -247,7 +249,7 @@ async def test_a_chart_is_refused_before_its_first_step(
     await trio.testing.wait_all_tasks_blocked()
     monkeypatch.setattr(world.charts, "render", render)
     body = {"name": "chart", "chart": "web", "repo": "https://a.test", "dry_run": dry_run}
-    await refuse(world, admin, "POST", "/helm/releases", body)
+    await send_expecting_refusal(world, admin, "POST", "/helm/releases", body)
 
 
 async def test_a_preview_needs_its_own_value(world: World, admin: Client) -> None:
@@ -256,27 +258,31 @@ async def test_a_preview_needs_its_own_value(world: World, admin: Client) -> Non
         admin, "PUT", "/security/secrets/production?namespace=shop", {"value": "KEY=production"}
     )
     await send_expecting_success(admin, *FILES["variable"])
-    await shop.send(github())
+    await shop.send(make_github_event())
     await shop.settle()
     request = "PUT", "/stacks/shop-pr-7", FILES["variable"][2]
-    assert "`hivemind stack previews enable shop --variables-secret NAME`" in await refuse(world, admin, *request)
-    await store(admin, "previews", "KEY=preview", "shop")
+    assert "`hivemind stack previews enable shop --variables-secret NAME`" in await send_expecting_refusal(
+        world, admin, *request
+    )
+    await create_secret(admin, "previews", "KEY=preview", "shop")
     await shop.configure(variables_secret="previews")
-    await shop.send(github(commit="b" * 40, after_s=1))
+    await shop.send(make_github_event(commit="b" * 40, after_s=1))
     await shop.settle()
     await send_expecting_success(admin, *request)
 
 
 async def test_a_template_with_an_unresolved_reference_is_refused(world: World, admin: Client) -> None:
     text = json.dumps({"services": {"web": {"image": "x", "environment": {"PASSWORD": f"${REFERENCE}"}}}})
-    await refuse(world, admin, "POST", "/catalog/install", {"template_files": {"book.yaml": f"# slogan: a\n{text}"}})
+    await send_expecting_refusal(
+        world, admin, "POST", "/catalog/install", {"template_files": {"book.yaml": f"# slogan: a\n{text}"}}
+    )
 
 
 async def test_an_existing_app_keeps_its_reference_but_gets_no_other(world: World, admin: Client) -> None:
     await world.deploy("web", env=ENV)
     await send_expecting_success(admin, "POST", "/scale", {"name": "web", "replicas": 3})
     await send_expecting_success(admin, "POST", "/restart", {"name": "web"})
-    await refuse(world, admin, "PUT", "/apps/web", WEB | {"env": ENV | {"OTHER": REFERENCE}})
+    await send_expecting_refusal(world, admin, "PUT", "/apps/web", WEB | {"env": ENV | {"OTHER": REFERENCE}})
     updated = await send_expecting_success(admin, "PUT", "/apps/web", WEB | {"env": ENV})
     assert f"web keeps the unresolved secret reference {REFERENCE}" in str(updated["warnings"])
 
@@ -284,18 +290,18 @@ async def test_an_existing_app_keeps_its_reference_but_gets_no_other(world: Worl
 async def test_a_deployment_that_an_earlier_version_accepted_does_not_start(world: World, admin: Client) -> None:
     await world.deploy("web")
     pending = await world.propose(commands.CreateDeployment("web", Change(environment=ENV)))
-    await refuse(world, admin, "POST", f"/deployments/{pending.deployment_id}/execute")
+    await send_expecting_refusal(world, admin, "POST", f"/deployments/{pending.deployment_id}/execute")
 
 
 async def test_only_the_rollback_of_a_failed_deploy_brings_a_reference_back(world: World, admin: Client) -> None:
     await world.deploy("web", namespace="shop", env=ENV, labels={"hivemind.stack": "shop"})
-    await refuse(world, admin, *FILES["variable"])
-    await store(admin, "hivemind.variables", "KEY=value", "shop")
+    await send_expecting_refusal(world, admin, *FILES["variable"])
+    await create_secret(admin, "hivemind.variables", "KEY=value", "shop")
     await send_expecting_success(admin, *FILES["variable"])
     await complete_rollouts(world)
     (deployment,) = world.fsm.state.deployments
     for path in ("/apps/web/rollback", f"/deployments/{deployment}/rollback", "/stacks/shop/revert"):
-        await refuse(world, admin, "POST", path)
+        await send_expecting_refusal(world, admin, "POST", path)
     await send_expecting_success(admin, "POST", "/stacks/shop/revert", {"failed": ["web"]})
     await complete_rollouts(world)
     assert any(find_unresolved_in_fields(world.fsm.state.apps["shop/web"].spec))
@@ -330,7 +336,7 @@ async def test_a_secret_is_checked_when_its_key_arrives(
             raise SecretUnavailable("its key is missing")
         return world.deps.secret_values.open(*arguments)
 
-    await store(admin, "key", REFERENCE)
+    await create_secret(admin, "key", REFERENCE)
     for name in "abc":
         await world.propose(commands.DeployApp(AppSpec(name=name, image="x", secrets=[DataMount(name="key")])))
     nursery.start_soon(

@@ -1,4 +1,4 @@
-"""Every route has a successful request, on which the tests of the clients rely."""
+"""Tests that every route has a successful sample request, on which the client tests rely."""
 
 import pytest
 

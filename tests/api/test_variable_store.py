@@ -1,4 +1,4 @@
-"""A stack's settings are the one store of its variables, and its pipeline's fields are a view of them."""
+"""Tests that a stack's settings are the only store of its variables, and its pipeline's fields a view of them."""
 
 from __future__ import annotations
 
@@ -47,16 +47,16 @@ async def make_world(level=LEVEL):
     return world, admin
 
 
-async def follow(client, fields):
+async def connect_repository(client, fields):
     await send_expecting_success(
         client, "PUT", "/stacks/shop/source", {"repository_url": SPEC["repository_url"], "stack_config": fields}
     )
 
 
-async def start(kind, level=LEVEL):
+async def start_world(kind, level=LEVEL):
     world, admin = await make_world(level)
     fields, change, _ = KINDS[kind]
-    await follow(admin, fields)
+    await connect_repository(admin, fields)
     if change is not None:
         await send_expecting_success(admin, "PATCH", SETTINGS, {"variables": {"KEY": change}})
     return world, admin
@@ -69,12 +69,12 @@ async def upgrade(world):
     assert world.fsm.state.feature_level == LEVEL
 
 
-def read(world):
+def read_stack_settings(world):
     return read_settings_with_secret_values(world.fsm.state, world.deps.secret_values.open, "shop")
 
 
 def read_value(world):
-    found = read(world).all_variables.get("KEY")
+    found = read_stack_settings(world).all_variables.get("KEY")
     return found and found.value
 
 
@@ -102,7 +102,7 @@ async def make_deployer(world, admin):
 @pytest.mark.parametrize("levels", [(LEVEL, LEVEL), (7, LEVEL), (7, 7)])
 @pytest.mark.parametrize("kind", KINDS)
 async def test_a_new_value_keeps_a_variable_secret_and_earlier_settings_stay_intact(kind, levels):
-    world, admin = await start(kind, levels[0])
+    world, admin = await start_world(kind, levels[0])
     if levels[1] > levels[0]:
         await upgrade(world)
     fields, _, value = KINDS[kind]
@@ -111,7 +111,7 @@ async def test_a_new_value_keeps_a_variable_secret_and_earlier_settings_stay_int
     assert (await admin.get("/stacks/shop/variables"))["variables"].get("KEY") == (REFERENCE if is_secret else value)
 
     await send_expecting_success(admin, "PATCH", SETTINGS, {"variables": {"KEY": "changed"}})
-    assert (read_value(world), read(world).variables["KEY"].is_secret) == ("changed", is_secret)
+    assert (read_value(world), read_stack_settings(world).variables["KEY"].is_secret) == ("changed", is_secret)
     shown = {"variables_secret": "list"} if kind == "shared" else {} if is_secret else {"variables": {"KEY": "changed"}}
     assert await get_view(admin) == shown
     assert ("changed" in str(await admin.get(SETTINGS))) != is_secret
@@ -127,7 +127,7 @@ async def test_a_new_value_keeps_a_variable_secret_and_earlier_settings_stay_int
 @pytest.mark.parametrize("level", [7, LEVEL])
 @pytest.mark.parametrize(("old", "new"), list(itertools.product(KINDS, ["none", "plain", "named", "shared"])))
 async def test_pipeline_fields_write_to_the_variable_store_which_outlives_the_pipeline(old, new, level):
-    world, admin = await start(old, level)
+    world, admin = await start_world(old, level)
     if level < LEVEL:
         await upgrade(world)
     fields, _, value = KINDS[new]
@@ -137,14 +137,14 @@ async def test_pipeline_fields_write_to_the_variable_store_which_outlives_the_pi
     assert (read_value(world), await get_view(admin)) == (expected, fields)
     await send_expecting_success(admin, "DELETE", "/stacks/shop/source")
     assert read_value(world) == expected
-    await follow(admin, {})
+    await connect_repository(admin, {})
     assert (read_value(world), await get_view(admin)) == (expected, fields)
 
 
-async def test_the_view_needs_no_permission_on_secrets_and_works_in_atomic_batches():
+async def test_the_pipeline_variable_view_needs_no_secret_permission_and_works_in_atomic_batches():
     world, admin = await make_world()
     deployer = await make_deployer(world, admin)
-    await follow(deployer, {"variables": {"KEY": "first"}})
+    await connect_repository(deployer, {"variables": {"KEY": "first"}})
     assert read_raw(world)["variables"] == {"KEY": {"value": "first"}}
     assert (await deployer.send("PUT", PIPELINE, SPEC | {"stack_config": KINDS["named"][0]}))[0] == 403
     assert (await deployer.send("PUT", f"/security/secrets/{SETTINGS_SECRET}", {"value": "{}"}))[0] == 403
@@ -163,7 +163,7 @@ async def test_the_view_needs_no_permission_on_secrets_and_works_in_atomic_batch
 
 
 async def test_a_change_of_variables_does_not_count_as_editing_the_pipeline():
-    world, _ = await start("plain")
+    world, _ = await start_world("plain")
     (before,) = world.fsm.state.pipelines.values()
     world.clock.now_s += 10
     await send_expecting_success(
@@ -175,7 +175,7 @@ async def test_a_change_of_variables_does_not_count_as_editing_the_pipeline():
 
 
 async def test_every_name_of_a_shared_secret_gets_a_reference_that_has_its_value():
-    world, admin = await start("shared")
+    world, admin = await start_world("shared")
     await send_expecting_success(
         admin, "PATCH", SETTINGS, {"variables": {"OTHER_NAME": {"value": "similar", "secret": True}}}
     )
@@ -192,7 +192,7 @@ async def test_every_name_of_a_shared_secret_gets_a_reference_that_has_its_value
 
 @pytest.mark.parametrize("value", ["/w==", "QT0naHVzaA=="], ids=["binary", "open quote"])
 async def test_an_unreadable_shared_secret_refuses_deploys_without_showing_its_value(value):
-    _, admin = await start("shared")
+    _, admin = await start_world("shared")
     await send_expecting_success(
         admin, "PUT", "/security/secrets/list?namespace=shop", {"value": value, "encoding": "base64"}
     )
@@ -203,7 +203,7 @@ async def test_an_unreadable_shared_secret_refuses_deploys_without_showing_its_v
 
 
 async def test_a_deleted_secret_never_becomes_an_empty_variable():
-    _, admin = await start("named")
+    _, admin = await start_world("named")
     await send_expecting_success(admin, "DELETE", "/stacks/shop/source")
     await send_expecting_success(admin, "DELETE", "/security/secrets/one?namespace=shop")
     given = (await admin.get("/stacks/shop/variables"))["variables"]
@@ -216,7 +216,7 @@ async def test_a_deleted_secret_never_becomes_an_empty_variable():
 
 @pytest.mark.parametrize("kind", ["named", "shared", "plain"])
 async def test_a_deleted_stack_keeps_its_values_but_not_the_names_of_secrets(kind):
-    world, admin = await start(kind)
+    world, admin = await start_world(kind)
     await send_expecting_success(admin, "PUT", "/stacks/shop", {"compose": {"services": {"web": {"image": "x"}}}})
     await send_expecting_success(admin, "DELETE", "/stacks/shop")
     assert read_value(world) == ("plain" if kind == "plain" else None)
@@ -266,7 +266,7 @@ async def test_a_deploy_without_permission_on_secrets_keeps_an_added_database_co
 
 
 @pytest.mark.parametrize("origin", ["template", "decrypted"])
-async def test_a_new_value_keeps_a_secret_variable_of_the_files_secret(origin):
+async def test_a_secret_variable_from_the_files_stays_secret_when_its_value_changes(origin):
     world, admin = await make_world()
     value, body = "files-secret", {}
     if origin == "template":
@@ -285,14 +285,14 @@ async def test_a_new_value_keeps_a_secret_variable_of_the_files_secret(origin):
         SETTINGS,
         {"variables": {"KEY": "changed"}, "services": {"web": {"variables": {"KEY": "changed"}}}},
     )
-    assert read(world).variables["KEY"].is_secret
+    assert read_stack_settings(world).variables["KEY"].is_secret
     assert "changed" not in str([await admin.get(SETTINGS), world.fsm.state.specs])
 
 
 @pytest.mark.parametrize("change", ["flags", "rotation"])
 async def test_a_settings_change_deploys_all_pending_variable_changes(change):
     world, admin = await make_world()
-    await follow(admin, {"variables": {"PLAIN": "old"}, "secret_variables": {"KEY": "one"}})
+    await connect_repository(admin, {"variables": {"PLAIN": "old"}, "secret_variables": {"KEY": "one"}})
     web = {"image": "x", "environment": {"KEY": "${KEY}"}, "configs": ["plain", "secret"]}
     configs = {"plain": {"content": "${PLAIN}"}, "secret": {"content": "key=${KEY}"}}
     source = {"file": json.dumps({"services": {"web": web}, "configs": configs})}
@@ -319,7 +319,7 @@ async def test_a_settings_change_deploys_all_pending_variable_changes(change):
 @pytest.mark.parametrize("kind", ["named", "shared"])
 @pytest.mark.parametrize("end", ["detached before the upgrade", "replaced after it"])
 async def test_a_value_that_an_earlier_run_has_stored_with_the_files_stays_hidden(kind, end):
-    world, admin = await start(kind, 7)
+    world, admin = await start_world(kind, 7)
     value = KINDS[kind][2]
     environment = {"KEY": "${KEY}", "OTHER": "${OTHER:-none}"}
     source = {"file": json.dumps({"services": {"web": {"image": "x", "environment": environment}}})}
@@ -342,7 +342,7 @@ async def test_a_value_that_an_earlier_run_has_stored_with_the_files_stays_hidde
 
 @pytest.mark.parametrize("is_upgraded", [False, True])
 async def test_earlier_settings_keep_a_reference_that_was_replaced_during_the_upgrade(is_upgraded):
-    world, admin = await start("named", 7)
+    world, admin = await start_world("named", 7)
     await send_expecting_success(admin, "PATCH", SETTINGS, {"variables": {"OTHER": {"value": "x" * 9, "secret": True}}})
     version = open_store(world).row.version
     await send_expecting_success(

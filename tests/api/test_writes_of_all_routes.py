@@ -1,4 +1,4 @@
-"""No write route decides on stale state, and every response describes its own write."""
+"""Tests that no write route decides on stale state, and that every response describes its own write."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ ON_A_REPLICATED_VOLUME = "POST /kept-copies/{copy_id}/recover"
 pytestmark = pytest.mark.slow
 
 
-def depose(world: World, patch: pytest.MonkeyPatch) -> None:
+def depose_leader(world: World, patch: pytest.MonkeyPatch) -> None:
     """Make the node a leader that no quorum confirms. Forwarded proposals would commit, as after a repaired link."""
     propose = world.proposer.propose
 
@@ -53,7 +53,7 @@ def make_dry_run(request: ValidRequest) -> ValidRequest | None:
     return None
 
 
-def test_the_leaderless_routes_exist() -> None:
+def test_the_routes_listed_as_leaderless_exist() -> None:
     assert {route.name for route in WRITES} >= LEADERLESS_ROUTES
 
 
@@ -64,7 +64,7 @@ async def test_a_write_at_a_deposed_leader_fails_and_succeeds_after_it_rejoins(
     async with prepare_request(route) as request:
         world = request.world
         current, index = world.fsm.state, world.fsm.index
-        depose(world, monkeypatch)
+        depose_leader(world, monkeypatch)
         if (dry_run := make_dry_run(request)) is not None:
             assert (await dry_run.send()).status_code < 300
         if route.name in LEADERLESS_ROUTES:
@@ -118,7 +118,7 @@ async def test_batched_writes_at_a_deposed_leader_get_503(
 ) -> None:
     app, key = {"name": "web", "image": "web:1"}, {"Idempotency-Key": "first"}
     first = await admin.request("POST", "/deploy", app, **key)
-    depose(world, monkeypatch)
+    depose_leader(world, monkeypatch)
     assert (await admin.request("POST", "/deploy", app, **key))[:2] == first[:2]
     harmless = [
         {"method": "GET", "path": "/apps"},
@@ -135,6 +135,6 @@ async def test_batched_writes_at_a_deposed_leader_get_503(
 @pytest.mark.parametrize("name", ["PUT /volumes/{volume_name}/file", "PUT /volumes/{volume_name}/sync"])
 async def test_files_of_a_replicated_volume_need_a_leader(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     async with prepare_request(next(route for route in WRITES if route.name == name)) as request:
-        depose(request.world, monkeypatch)
+        depose_leader(request.world, monkeypatch)
         response = await dataclasses.replace(request, variables=["data"]).send()
         assert (await response.get_json())["error"]["message"] == "not confirmed"

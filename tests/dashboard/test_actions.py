@@ -1,4 +1,4 @@
-"""What users do in the dashboard, from the login to the death of the node that serves it."""
+"""Tests the main user actions in the dashboard, from the login to the failure of the node that serves it."""
 
 from __future__ import annotations
 

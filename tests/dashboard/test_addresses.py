@@ -1,4 +1,4 @@
-"""Floating addresses in the dashboard.
+"""Tests floating addresses in the dashboard.
 
 The cluster's daemons share this machine's interfaces and must get no address, so the answers about one are recorded
 from the API in memory.
@@ -17,7 +17,7 @@ from playwright.sync_api import WebSocketRoute, expect
 from runtime.addresses.rpcs import AddressStatus
 from tests.api.conftest import Client, World
 from tests.dashboard.conftest import MARKUP
-from tests.dashboard.test_resources import act
+from tests.dashboard.test_resources import submit_dialog
 
 pytestmark = pytest.mark.browser
 ADDRESS = "2001:db8::50"
@@ -38,10 +38,10 @@ async def record_responses() -> dict[str, Any]:
     return answers
 
 
-def test_a_refusal_stays_in_the_form(open_page: Any) -> None:
+def test_a_validation_error_is_shown_in_the_form(open_page: Any) -> None:
     page = open_page("network/addresses")
     expect(page.get_by_text("No floating addresses yet.")).to_be_visible()
-    act(page, "New address", {"Address": "127.0.0.50", "Node labels": "role=edge"})
+    submit_dialog(page, "New address", {"Address": "127.0.0.50", "Node labels": "role=edge"})
     dialog = page.get_by_role("dialog")
     expect(dialog).to_contain_text("hivemind address create 127.0.0.50 --node-label role=edge")
     expect(dialog.get_by_role("alert")).to_contain_text("is a loopback address")
@@ -70,13 +70,13 @@ def test_an_address_is_created_shown_and_deleted(open_page: Any) -> None:
         "network/addresses", prepare=lambda page: page.route_web_socket(re.compile("/api/requests"), serve)
     )
     expect(page.get_by_role("row", name=ADDRESS)).to_contain_text(re.compile("held.*no other node is ready.*node-1"))
-    act(page, "New address", {"Address": ADDRESS, "Interface": "lan7", "Node labels": "zone=zone1"})
+    submit_dialog(page, "New address", {"Address": ADDRESS, "Interface": "lan7", "Node labels": "zone=zone1"})
     expect(page.get_by_text("only node-1 can hold the address")).to_be_visible()
     page.get_by_role("link", name=ADDRESS).click()
     nodes = page.get_by_role("table", name="nodes", exact=True)
     expect(nodes.get_by_role("row", name="node-1")).to_contain_text("holding")
     expect(nodes.get_by_role("row", name="node-2")).to_contain_text(MARKUP)
-    act(page, "Delete")
+    submit_dialog(page, "Delete")
     expect(page).to_have_url(re.compile("network/addresses$"))
     sent = {"address": ADDRESS, "interface": "lan7", "node_selector": {"zone": "zone1"}}
     assert orders == [("POST", sent), ("DELETE", None)]

@@ -1,4 +1,4 @@
-"""The login in front of an app, in Chromium with the real HAProxy, as the manual sets it up."""
+"""Tests a login-protected app in Chromium with the real HAProxy, set up as in the manual."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A stack is backed up, restored and brought back after its deletion, all in the dashboard."""
+"""Tests backing up and restoring a stack in the dashboard, also after its deletion."""
 
 import json
 import shutil
@@ -6,7 +6,7 @@ import shutil
 import pytest
 from playwright.sync_api import expect
 
-from tests.dashboard.test_stack_deploys import deploy, read_versions, service
+from tests.dashboard.test_stack_deploys import click_deploy, read_versions, service
 from tests.support.browser import list_accessibility_violations
 from tests.support.cluster import Cluster
 
@@ -35,7 +35,7 @@ def confirm(page, name, shown=""):
 def test_a_stack_is_backed_up_restored_and_the_restore_undone(open_page, cluster, tmp_path):
     editor = open_page("deploy/compose")
     editor.get_by_role("textbox", name="Stack").fill("store")
-    deploy(editor, web=service(1))
+    click_deploy(editor, web=service(1))
     expect(editor.locator(".rollout")).to_contain_text("Deploy succeeded")
 
     page = open_page("backups")

@@ -1,4 +1,4 @@
-"""The catalogue in the dashboard. tests/e2e/test_catalog.py installs a database there."""
+"""Tests the catalogue in the dashboard. tests/e2e/test_catalog.py installs a database there."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Databases in the dashboard. The cluster of the tests runs no PostgreSQL, so the test answers for one."""
+"""Tests databases in the dashboard. The test cluster runs no PostgreSQL, so its responses are mocked."""
 
 from __future__ import annotations
 

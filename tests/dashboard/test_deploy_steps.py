@@ -1,4 +1,4 @@
-"""A deploy from git is a list of steps with a live log, at a terminal and in the dashboard, with a real engine."""
+"""Tests the step list and live log of a git deploy, in a terminal and in the dashboard, with a real engine."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def push(git, stack, *, build="true", migrate=MIGRATE):
     git.push("Change the shop", {"compose.yaml": compose, "Dockerfile": dockerfile, "migrate": migrate})
 
 
-def watch(cluster, *words, code=0):
+def capture_terminal_lines(cluster, *words, code=0):
     """Return the lines that a command leaves on a terminal, without its warnings, and all that it has shown."""
     returned, output = record_at_terminal(words, cluster.login_variables(1))
     screen = "\n".join(emulate(output))
@@ -65,19 +65,19 @@ def watch(cluster, *words, code=0):
 def test_a_first_deploy_leaves_a_few_lines_on_a_terminal(site):
     cluster, git = site
     push(git, "good", migrate="true")
-    lines, shown = watch(cluster, "stack", "deploy", "good", "--repository", git.url)
+    lines, shown = capture_terminal_lines(cluster, "stack", "deploy", "good", "--repository", git.url)
     assert list_steps(lines) == ["✔ Fetch", "✔ Build", "✔ Migrate", "✔ Start", "✔ Check"]
     assert len(lines) <= 12
     assert ("package 80" in shown, "package" in "".join(lines)) == (True, False)
     assert lines[-1].startswith("http://good.example.com")
 
-    lines, _ = watch(cluster, "pipeline", "trigger", "good/good", "--follow")
+    lines, _ = capture_terminal_lines(cluster, "pipeline", "trigger", "good/good", "--follow")
     assert (list_steps(lines)[0], lines[-1].startswith("http://good.example.com")) == ("✔ Fetch", True)
     piped = cluster.cli(1, "pipeline", "trigger", "good/good", "--follow").stdout
     assert re.fullmatch(r"clone: .*\ndeploy: CHANGE .*\nrun \S+: success after [^\n]*\n", piped, re.DOTALL), piped
 
     push(git, "typo", build="echo no such package; exit 2")
-    lines, _ = watch(cluster, "stack", "deploy", "typo", "--repository", git.url, code=1)
+    lines, _ = capture_terminal_lines(cluster, "stack", "deploy", "typo", "--repository", git.url, code=1)
     assert list_steps(lines) == ["✔ Fetch", "✘ Build"]
     assert len(lines) <= 25
     assert any(line.endswith(" no such package") for line in lines)
@@ -88,7 +88,9 @@ def test_a_build_of_local_files_collapses_and_its_failure_keeps_the_last_lines(s
     (tmp_path / "compose.yaml").write_text("services: {web: {build: ., command: [sleep, '600'], init: true}}")
     for end, code, steps in (("exit 2", 1, ["✘ Build"]), ("true", 0, ["✔ Build", "✔ Start", "✔ Check"])):
         (tmp_path / "Dockerfile").write_text(f"FROM {BUSYBOX_IMAGE}\nRUN seq 1000 1080; {end}\n")
-        lines, _ = watch(cluster, "stack", "deploy", "local", "-f", str(tmp_path / "compose.yaml"), code=code)
+        lines, _ = capture_terminal_lines(
+            cluster, "stack", "deploy", "local", "-f", str(tmp_path / "compose.yaml"), code=code
+        )
         assert list_steps(lines) == steps
         assert len(lines) <= (25 if code else 12)
         assert sum(line.endswith("1079") for line in lines) == code
@@ -97,7 +99,7 @@ def test_a_build_of_local_files_collapses_and_its_failure_keeps_the_last_lines(s
 def test_a_missing_variable_is_set_from_the_failure_and_the_next_deploy_can_be_watched(site, browser):
     cluster, git = site
     push(git, "shop")
-    lines, _ = watch(cluster, "stack", "deploy", "shop", "--repository", git.url, code=1)
+    lines, _ = capture_terminal_lines(cluster, "stack", "deploy", "shop", "--repository", git.url, code=1)
     assert list_steps(lines) == ["✔ Fetch", "✔ Build", "✘ Migrate"]
     assert (len(lines) <= 25, lines.count(ERROR)) == (True, 1)
 

@@ -1,4 +1,4 @@
-"""A stack from a git repository in the dashboard, with a real engine."""
+"""Tests a git stack in the dashboard, with a real engine."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The dashboard with 1,000 apps and 5,000 containers, beside itself with a tenth of them."""
+"""Tests the dashboard's responsiveness with 1,000 apps and 5,000 containers, compared with a tenth of that."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ def measure_steps(open_page: Any, cluster: Any, apps: int, turn: int) -> dict[st
     return steps
 
 
-def test_no_step_blocks_the_page(open_page: Any, cluster: Any, figure: Any) -> None:
+def test_no_action_blocks_the_page_for_long(open_page: Any, cluster: Any, figure: Any) -> None:
     longest = {}
     for numbers in (range(FEW), range(FEW, MANY)):
         deploy_apps(cluster, numbers)

@@ -1,4 +1,4 @@
-"""What changes while a page is open: users go on before an answer comes, and others work on the same things."""
+"""Tests the dashboard with late responses and with concurrent changes by other users."""
 
 from __future__ import annotations
 
@@ -198,7 +198,7 @@ def test_contents_are_editable_only_after_they_have_loaded(open_page: Any, clust
         expect(dialog.get_by_role("alert")).to_contain_text("Someone changed it")
 
 
-def test_a_form_stays_until_the_user_closes_it(open_page: Any, cluster: Any) -> None:
+def test_a_form_stays_open_until_the_user_closes_it(open_page: Any, cluster: Any) -> None:
     connection = HeldResponses("")
     page = open_page("apps/web", prepare=connection.route)
     page.get_by_role("button", name="Scale").click()

@@ -1,4 +1,4 @@
-"""No text is squeezed, cut off or covered, on any page with long names and long errors.
+"""Tests that no text is squeezed, cut off or covered, on any page with long names and long errors.
 
 With HIVEMIND_TEST_SCREENSHOTS, pictures of all pages are written to that folder.
 """
@@ -12,7 +12,7 @@ import pytest
 import yaml
 from playwright.sync_api import expect
 
-from tests.dashboard.test_pages import PAGES, TOO_WIDE, settled, visit
+from tests.dashboard.test_pages import PAGES, TOO_WIDE, visit, wait_until_loaded
 from tests.support.browser import load, logged_in, open_tab
 from tests.support.cluster import Cluster
 from tests.support.templates import make_coolify, replace_public_sources
@@ -121,7 +121,7 @@ def open_wide(cluster, browser):
         # High enough for whole pages, since only what is in the window can be seen to be covered.
         windows.append(logged_in(browser, cluster, viewport={"width": width, "height": 2400}))
         load(page := windows[-1].new_page(), f"{cluster.node(1).url}/{path}")
-        settled(page)
+        wait_until_loaded(page)
         return page
 
     yield open_wide
@@ -226,7 +226,7 @@ def test_files_are_uploaded_edited_and_downloaded(open_wide, cluster):
         assert client.get(path).text == "of a colleague"
 
 
-def test_a_project_links_to_its_unprotected_data_its_schedule_and_its_maintenance(open_wide, cluster):
+def test_a_project_page_links_to_its_unprotected_data_its_schedule_and_its_maintenance(open_wide, cluster):
     page = open_wide()
     site = page.locator(".sites li").filter(has_text=STACK)
     expect(site).to_contain_text(DOMAIN)

@@ -1,4 +1,4 @@
-"""The login page says when the password would travel in clear text."""
+"""Tests that the login page warns when the password would be sent in cleartext."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The Data tab and a volume's page say where the live files of each mount are."""
+"""Tests that the Data tab and a volume's page show the location of each mount's live files."""
 
 import pytest
 import yaml

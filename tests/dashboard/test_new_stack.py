@@ -1,4 +1,4 @@
-"""The New stack page, with a real engine and a git server."""
+"""Tests the New stack page, with a real engine and a git server."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Twelve ordinary breaks on Docker: the dashboard says that something failed, why, and what to do next."""
+"""Tests that the dashboard shows the failure, its cause and the next step for twelve common mistakes, on Docker."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A stack's Overview shows its traffic, usage, data protection and logs, and a readable picture."""
+"""Tests that a stack's Overview shows its traffic, usage, data protection and logs, and a readable picture."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from playwright.sync_api import expect
 
 from tests.dashboard.busy_site import FAILING_PATH, deploy, make_shop, request_page, visit_sites, wait_for_site
 from tests.dashboard.test_layout import MEASURE
-from tests.dashboard.test_pages import TOO_WIDE, settled
+from tests.dashboard.test_pages import TOO_WIDE, wait_until_loaded
 from tests.dashboard.test_specs import load_modules
 from tests.support.browser import list_accessibility_violations, open_tab
 from tests.support.cluster import Cluster
@@ -84,11 +84,11 @@ def test_a_panel_is_left_out_without_its_permission(open_page, cluster):
         ).raise_for_status()
     page = open_page("stacks/shop", user=("gus", "gus-password"))
     expect(page.get_by_role("list", name="services")).to_contain_text("worker")
-    settled(page)
+    wait_until_loaded(page)
     expect(page.locator(".traffic, .resources, .recent, .safety, main .problem")).to_have_count(0)
 
 
-def test_no_requests_are_shown_as_zero_and_no_samples_as_missing(open_page):
+def test_missing_requests_are_shown_as_zero_and_missing_samples_as_no_data(open_page):
     load_modules(page := open_page())
     web = {"cpu": [None, 1, 1, 1], "requests": [None, None, 1, 3], "errors": [None, None, 0, 1]}
     api = {"cpu": [None] * 4, "requests": [None, None, None, 1], "errors": [None] * 4}
@@ -118,7 +118,7 @@ def test_data_is_called_safe_only_if_all_of_it_fails_over(open_page):
         assert page.evaluate(describe, [fates, protection])[0] == tone, (outcomes, protection)
 
 
-def test_any_graph_has_one_cell_per_place_and_arrows_only_between_neighbours(open_page):
+def test_the_service_graph_has_no_overlapping_cells_and_links_only_neighbours(open_page):
     """Arrows bend only in the gaps between columns, so this keeps them out of the boxes."""
     load_modules(page := open_page())
     arrange = "async (kinds) => (await import('/pages/stacks/topology-layout.js')).arrange(kinds)"
@@ -205,7 +205,7 @@ def test_the_overview_is_readable_at_each_size(open_page, cluster, size):
         for width, theme in ((1360, "light"), (1360, "dark"), (900, "light"), (390, "light"), (390, "dark")):
             page = open_page(f"stacks/{stack}", viewport={"width": width, "height": 3000}, color_scheme=theme)
             expect(page.locator(".traffic .plot")).to_have_count(3, timeout=SAMPLED_MS)
-            settled(page)
+            wait_until_loaded(page)
             assert not [*list_accessibility_violations(page), *page.evaluate(MEASURE), *page.evaluate(TOO_WIDE)]
             assert width < 861 or not page.evaluate(CROSSED_BOXES)
             page.close()

@@ -1,4 +1,4 @@
-"""Owners in the dashboard: who leaves, what stops, and its adoption."""
+"""Tests that the dashboard lists what stops when a user is deleted, and lets an admin take it over."""
 
 from __future__ import annotations
 

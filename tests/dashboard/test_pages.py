@@ -1,4 +1,4 @@
-"""Every page of the dashboard in a browser: wide and light, narrow and dark."""
+"""Tests every dashboard page in a browser, in a wide light layout and a narrow dark one."""
 
 from __future__ import annotations
 
@@ -52,10 +52,10 @@ def visit(page: Page, path: str) -> None:
 
     # The page may load itself again: see `load`.
     wait_until(followed, 30, f"the page {path}", errors=(PlaywrightError,))
-    settled(page)
+    wait_until_loaded(page)
 
 
-def settled(page: Page) -> None:
+def wait_until_loaded(page: Page) -> None:
     """Waits until the page has its data."""
     expect(page.locator("main .loading")).to_have_count(0)
 
@@ -66,7 +66,7 @@ def test_every_page_fits_the_window_and_has_no_serious_accessibility_fault(
     open_page: Any, cluster: Any, width: int, theme: str
 ) -> None:
     page = open_page(viewport={"width": width, "height": 844}, color_scheme=theme)
-    settled(page)
+    wait_until_loaded(page)
     problems = []
     for path in (*PAGES, f"nodes/{cluster.node(1).name}"):
         visit(page, path or "./")
@@ -122,7 +122,7 @@ def test_a_user_of_one_namespace_has_working_pages(open_page: Any, cluster: Any)
     expect(page.get_by_text("You do not have access to nodes.")).to_be_visible()
 
 
-def test_the_keyboard_finds_rows_and_closes_dialogs(open_page: Any) -> None:
+def test_rows_can_be_found_and_dialogs_closed_by_keyboard(open_page: Any) -> None:
     page = open_page("apps")
     expect(page.get_by_role("link", name="web")).to_be_visible()
     page.keyboard.press("/")

@@ -1,4 +1,4 @@
-"""Pages show a range of ports as one row."""
+"""Tests that pages show a port range as one row."""
 
 from __future__ import annotations
 

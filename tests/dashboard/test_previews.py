@@ -1,13 +1,13 @@
-"""Previews of pull requests in the dashboard."""
+"""Tests previews of pull requests in the dashboard."""
 
 from __future__ import annotations
 
 import pytest
 from playwright.sync_api import expect
 
-from tests.api.test_previews import github
+from tests.api.test_previews import make_github_event
 from tests.dashboard.conftest import MARKUP
-from tests.dashboard.test_resources import act
+from tests.dashboard.test_resources import submit_dialog
 
 pytestmark = pytest.mark.browser
 
@@ -26,14 +26,14 @@ def send_event(cluster):
 def test_previews_are_turned_on_shown_and_ended(open_page, send_event):
     page = open_page("stacks/site/previews")
     expect(page.get_by_text("Previews are off.")).to_be_visible()
-    act(page, "Turn on", {"Domain": "preview.test"})
+    submit_dialog(page, "Turn on", {"Domain": "preview.test"})
     expect(page.get_by_text("No previews yet.")).to_be_visible()
 
-    send_event(github(title=MARKUP, updated_at="2999-01-01T00:00:00Z"))
+    send_event(make_github_event(title=MARKUP, updated_at="2999-01-01T00:00:00Z"))
     row = page.get_by_role("row", name="#7")
     expect(row).to_contain_text(MARKUP)
     expect(row).to_contain_text("needs the network between containers")
-    act(page, "End", {})
+    submit_dialog(page, "End", {})
     expect(row).to_contain_text("a user has ended it")
-    act(page, "Turn off", {})
+    submit_dialog(page, "Turn off", {})
     expect(page.get_by_role("button", name="Turn on")).to_be_visible()

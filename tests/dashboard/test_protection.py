@@ -1,4 +1,4 @@
-"""Durable responses, and the files of a failover. This cluster cannot fail over, so the kept copy is a mock."""
+"""Tests the display of durable responses and of files lost in a failover. The retained copy is a mock."""
 
 import json
 import re

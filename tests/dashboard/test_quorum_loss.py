@@ -1,4 +1,4 @@
-"""The dashboard of a surviving node shows the lost quorum."""
+"""Tests that the dashboard of a surviving node shows the lost quorum."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.support.cluster import Cluster
 
 @pytest.mark.soak
 @pytest.mark.browser
-def test_an_open_page_and_a_new_one_name_the_missing_voter(browser: Browser, tmp_path: Path) -> None:
+def test_open_and_newly_loaded_pages_name_the_missing_voter(browser: Browser, tmp_path: Path) -> None:
     with Cluster(data_dir=tmp_path, nodes=2) as cluster, logged_in(browser, cluster, node=2) as context:
         page, voter = context.new_page(), cluster.node(1)
         load(page, cluster.node(2).url)

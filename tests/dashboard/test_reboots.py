@@ -1,4 +1,4 @@
-"""Reboots in the dashboard. These daemons are no services, so they reboot nothing."""
+"""Tests reboots in the dashboard. These daemons are not system services, so they reboot nothing."""
 
 from __future__ import annotations
 

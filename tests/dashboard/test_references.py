@@ -1,4 +1,4 @@
-"""The operations and commands that the dashboard names exist."""
+"""Tests that the operations and commands that the dashboard refers to exist."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def test_texts_avoid_phrases_that_read_like_a_translation() -> None:
     assert [(path, found.group()) for path, text in texts.items() for found in re.finditer(phrases, text)] == []
 
 
-def expressions(text: str) -> Iterator[str]:
+def find_command_expressions(text: str) -> Iterator[str]:
     """What stands in `command=${…}`, `<Command words=${…}`, `command: […]` and `const command = …;`."""
     for start in re.finditer(r"\b(?:command|words)=\$\{|\bcommand: \[|\bconst command = ", text):
         if start.group().endswith("= "):
@@ -64,7 +64,7 @@ def expressions(text: str) -> Iterator[str]:
         yield text[start.end() : end - 1]
 
 
-def problem(expression: str) -> str | None:
+def find_usage_error(expression: str) -> str | None:
     """Why the command line would refuse the literal words of an expression."""
     command: click.Command = cli
     context = click.Context(cli)
@@ -81,6 +81,6 @@ def problem(expression: str) -> str | None:
 
 
 def test_every_command_shown_in_the_dashboard_exists() -> None:
-    found = [(path, expression) for path, text in SCRIPTS.items() for expression in expressions(text)]
+    found = [(path, expression) for path, text in SCRIPTS.items() for expression in find_command_expressions(text)]
     assert len(found) > 80
-    assert [f"{path}: {wrong}" for path, expression in found if (wrong := problem(expression))] == []
+    assert [f"{path}: {wrong}" for path, expression in found if (wrong := find_usage_error(expression))] == []

@@ -1,4 +1,4 @@
-"""The most important action of each page about something else than apps and nodes."""
+"""Tests the main action of each dashboard page other than those for apps and nodes."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.browser
 
 
-def act(page: Page, button: str, fields: dict[str, str] | None = None) -> None:
+def submit_dialog(page: Page, button: str, fields: dict[str, str] | None = None) -> None:
     """Clicks a button, fills in its dialog, and confirms it."""
     is_new = button.startswith("New ")
     found = page.get_by_role("button", name=button, exact=True)
@@ -35,7 +35,7 @@ def act(page: Page, button: str, fields: dict[str, str] | None = None) -> None:
 def test_a_job_runs_and_has_logs(open_page: Any) -> None:
     page = open_page("jobs")
     job = {"Name": "count", "Image": "busybox", "Schedule": "@yearly", "Arguments": "echo six by nine"}
-    act(page, "New job", job | {"Volumes": "sums:/sums"})
+    submit_dialog(page, "New job", job | {"Volumes": "sums:/sums"})
     expect(page.get_by_role("heading", name="count")).to_be_visible()
     page.get_by_role("button", name="Run now").click()
     expect(page.get_by_role("row", name="#1").get_by_text("succeeded")).to_be_visible()
@@ -44,7 +44,7 @@ def test_a_job_runs_and_has_logs(open_page: Any) -> None:
     page.get_by_role("link", name="count").click()
     page.get_by_role("navigation", name="Parts of this page").get_by_role("link", name="Settings").click()
     expect(page.locator("pre")).to_contain_text('"mount_path": "/sums"')
-    act(page, "Delete")
+    submit_dialog(page, "Delete")
     expect(page.get_by_text("count deleted")).to_be_visible()
 
 
@@ -71,7 +71,7 @@ def test_a_volume_is_backed_up_and_restored(open_page: Any, cluster: Any, tmp_pa
     expect(page.get_by_role("dialog")).to_contain_text("loses everything written since")
     page.get_by_role("dialog").get_by_role("button", name="Restore").click()
     expect(page.get_by_text("files restored")).to_be_visible()
-    act(page, "Undo")
+    submit_dialog(page, "Undo")
     expect(page.get_by_text("files has its previous data again")).to_be_visible()
     page.get_by_role("button", name="Verify").click()
     with cluster.client(1) as client:
@@ -135,13 +135,13 @@ def test_missing_data_is_reset_and_its_copy_is_restored(open_page: Any, cluster:
 
 def test_secrets_are_replaced_without_being_shown(open_page: Any) -> None:
     page = open_page("secrets")
-    act(page, "New secret", {"Name": "door", "Value": "open-sesame"})
+    submit_dialog(page, "New secret", {"Name": "door", "Value": "open-sesame"})
     expect(page.get_by_role("heading", name="door")).to_be_visible()
-    act(page, "Replace", {"Value": "open-barley"})
+    submit_dialog(page, "Replace", {"Value": "open-barley"})
     expect(page.get_by_role("table", name="versions").get_by_role("row")).to_have_count(3)
     assert not re.search("open-(sesame|barley)", page.content())
     load(page, page.url.replace("secrets/door", "configs"))
-    act(page, "New config file", {"Name": "motd", "Contents": "<b>hello</b>"})
+    submit_dialog(page, "New config file", {"Name": "motd", "Contents": "<b>hello</b>"})
     expect(page.locator("pre")).to_have_text("<b>hello</b>")
 
 
@@ -156,7 +156,7 @@ def test_a_new_deploy_key_shows_its_public_key(open_page: Any) -> None:
 
 def test_users_api_keys_and_tenants_are_managed(open_page: Any) -> None:
     page = open_page("users")
-    act(page, "New user", {"User name": "otto", "Password": "otto-password"})
+    submit_dialog(page, "New user", {"User name": "otto", "Password": "otto-password"})
     row = page.get_by_role("row", name="otto")
     expect(row.get_by_text("viewer")).to_be_visible()
     row.get_by_role("button", name="Role").click()
@@ -164,13 +164,13 @@ def test_users_api_keys_and_tenants_are_managed(open_page: Any) -> None:
     page.get_by_role("dialog").get_by_role("button", name="Role").click()
     expect(row.get_by_role("cell", name="operator", exact=True)).to_be_visible()
     page.get_by_role("link", name="API keys").click()
-    act(page, "New API key", {"Name": "ci"})
+    submit_dialog(page, "New API key", {"Name": "ci"})
     expect(page.get_by_role("dialog", name="API key ci").locator(".secret")).not_to_be_empty()
     page.keyboard.press("Escape")
     page.get_by_role("link", name="Tenants").click()
-    act(page, "New tenant", {"Name": "Finance", "Namespaces": "finance", "CPU": "8"})
+    submit_dialog(page, "New tenant", {"Name": "Finance", "Namespaces": "finance", "CPU": "8"})
     expect(page.get_by_role("img", name="CPU: 0 of 8")).to_be_visible()
-    act(page, "Delete")
+    submit_dialog(page, "Delete")
     expect(page.get_by_text("No tenants yet.")).to_be_visible()
 
 
@@ -249,17 +249,17 @@ def test_the_first_refused_request_after_a_session_ends_prompts_for_login(open_p
 def test_a_setting_is_validated(open_page: Any) -> None:
     page = open_page("settings")
     page.get_by_label("Search settings").fill("cpu_overcommit")
-    act(page, "Change", {"Value": "1000"})
+    submit_dialog(page, "Change", {"Value": "1000"})
     expect(page.get_by_role("alert")).to_contain_text("from 0.1 to 100")
     page.get_by_label("Value").fill("2")
     page.get_by_role("dialog").get_by_role("button", name="Change").click()
     expect(page.locator(".settings .changed")).to_have_text("2")
-    act(page, "Reset")
+    submit_dialog(page, "Reset")
     expect(page.locator(".settings .changed")).to_have_count(0)
     page.get_by_label("Search settings").fill("rebalance_settle")
-    act(page, "Change", {"Value": "90"})
+    submit_dialog(page, "Change", {"Value": "90"})
     expect(page.locator(".settings .changed")).to_have_text("90 s")
-    act(page, "Reset")
+    submit_dialog(page, "Reset")
 
 
 def test_an_alert_is_silenced(open_page: Any) -> None:
@@ -268,7 +268,7 @@ def test_an_alert_is_silenced(open_page: Any) -> None:
     expect(page.get_by_role("navigation", name="Pages").get_by_role("link", name="Alerts")).to_have_text(
         re.compile(r"Alerts [1-9]")
     )
-    act(page, "Silence")
+    submit_dialog(page, "Silence")
     page.get_by_role("link", name="Silences").click()
     expect(page.get_by_role("row", name="app-failing")).to_contain_text(re.compile("in [12] h"))
     page.get_by_role("button", name="Expire", exact=True).click()
@@ -297,9 +297,9 @@ def test_alert_receivers_are_edited_in_a_form(open_page: Any, cluster: Any) -> N
 
 def test_a_pipeline_that_cannot_run_says_why(open_page: Any) -> None:
     page = open_page("pipelines")
-    act(page, "New pipeline", {"Name": "blog", "Repository": "https://git.example.com/blog"})
+    submit_dialog(page, "New pipeline", {"Name": "blog", "Repository": "https://git.example.com/blog"})
     expect(page.get_by_text("No runs yet.")).to_be_visible()
-    act(page, "Run")
+    submit_dialog(page, "Run")
     expect(page.get_by_role("alert")).to_contain_text("nodes with a Docker engine")
 
 

@@ -1,4 +1,4 @@
-"""A second factor in the browser: its setup where the cluster requires it, a login, and turning it off."""
+"""Tests two-factor authentication in the browser: required setup, login, and turning it off."""
 
 from __future__ import annotations
 

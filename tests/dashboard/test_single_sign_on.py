@@ -1,4 +1,4 @@
-"""Logins at OpenID Connect providers in Chromium: at a real Gitea, and at a provider that misbehaves."""
+"""Tests single sign-on in Chromium, with a real Gitea and with a misbehaving OpenID Connect provider."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def page(browser: Browser) -> Iterator[Page]:
         yield context.new_page()
 
 
-def call(cluster: Cluster, method: str, path: str, body: object = None) -> Any:
+def call_api(cluster: Cluster, method: str, path: str, body: object = None) -> Any:
     with cluster.client(1) as client:
         answer = client.request(method, f"/api{path}", json=body)
     assert answer.is_success, answer.text
@@ -74,12 +74,12 @@ def test_sso_with_gitea_handles_login_group_changes_and_logout(
     gitea.create_user("bob")
     ops, guests = gitea.create_team("acme", "ops", ["bob"]), gitea.create_team("acme", "guests", ["bob"])
     client_id, secret = gitea.create_application("Hivemind", [f"{first}/sso/git"])
-    call(cluster, "POST", "/security/secrets/create", {"name": "git", "value": secret})
+    call_api(cluster, "POST", "/security/secrets/create", {"name": "git", "value": secret})
     for name, role in (("ops", "operator"), ("guests", "viewer")):
-        call(cluster, "POST", "/groups", {"name": name, "roles": [role]})
+        call_api(cluster, "POST", "/groups", {"name": name, "roles": [role]})
     mappings = [{"provider_group": f"acme:{name}", "group": name} for name in ("ops", "guests")]
     provider = {"name": "git", "issuer": gitea.url, "client_id": client_id, "secret": "git", "mappings": mappings}
-    call(cluster, "POST", "/login-providers", provider | {"dashboard_url": first})
+    call_api(cluster, "POST", "/login-providers", provider | {"dashboard_url": first})
 
     load(page, f"{second}/apps?kept=a%26b")
     button = page.get_by_role("link", name="Log in with git")
@@ -92,7 +92,7 @@ def test_sso_with_gitea_handles_login_group_changes_and_logout(
     page.locator("#authorize-app").click()
     expect(page.get_by_text("bob@git", exact=True)).to_be_visible()
     assert page.url == f"{first}/apps?kept=a%26b"
-    assert call(cluster, "GET", "/users/bob@git")["groups"] == ["guests", "ops"]
+    assert call_api(cluster, "GET", "/users/bob@git")["groups"] == ["guests", "ops"]
     expect(page.get_by_role("main").get_by_role("link", name="Deploy", exact=True)).to_be_visible()
 
     # A login in a terminal brings the changed group, which ends the dashboard's session.
@@ -102,7 +102,7 @@ def test_sso_with_gitea_handles_login_group_changes_and_logout(
         tab.goto(url)
         expect(tab.get_by_text("go back to the terminal")).to_be_visible()
         assert "as bob@git until" in login.communicate(timeout=60)[0]
-    assert call(cluster, "GET", "/users/bob@git")["groups"] == ["guests"]
+    assert call_api(cluster, "GET", "/users/bob@git")["groups"] == ["guests"]
     expect(page.get_by_role("dialog")).to_contain_text("Log in again")
     page.get_by_role("link", name="Log in with git").click()
     expect(page.get_by_role("dialog")).to_have_count(0)
@@ -120,14 +120,14 @@ def test_sso_with_gitea_handles_login_group_changes_and_logout(
     gitea.remove_member(guests, "bob")
     button.click()
     expect(page.get_by_role("alert")).to_contain_text("no mapping of provider git admits you")
-    assert "suspended" in call(cluster, "GET", "/users/bob@git")["lapse"]
+    assert "suspended" in call_api(cluster, "GET", "/users/bob@git")["lapse"]
 
 
 def test_a_provider_is_added_in_the_form_and_its_errors_are_shown(
     cluster: Cluster, browser: Browser, page: Page
 ) -> None:
     root = cluster.node(1).url
-    call(cluster, "POST", "/security/secrets/create", {"name": "small", "value": CLIENT_SECRET})
+    call_api(cluster, "POST", "/security/secrets/create", {"name": "small", "value": CLIENT_SECRET})
     with run_provider() as provider:
         with logged_in(browser, cluster) as context:
             admin = context.new_page()
@@ -169,4 +169,4 @@ def test_a_provider_is_added_in_the_form_and_its_errors_are_shown(
 
 def test_the_single_sign_on_guide_works(cluster: Cluster, tmp_path: Path) -> None:
     Reader(cluster, tmp_path, {}).follow(*pages(["single-sign-on"]))
-    assert call(cluster, "GET", "/login-providers/company")["display_name"] == "Acme"
+    assert call_api(cluster, "GET", "/login-providers/company")["display_name"] == "Acme"

@@ -1,4 +1,4 @@
-"""Forms change only what the user has changed in a spec, and show the command that does the same."""
+"""Tests that forms change only what the user has changed in a spec, and show the command that does the same."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def test_only_changed_fields_change_the_spec(open_page: Any) -> None:
         assert page.evaluate(change, [spec, typed]) == [{**spec, **changes}, flags], name
 
 
-def test_variables_are_read_as_they_were_written(open_page: Any) -> None:
+def test_variables_are_parsed_back_unchanged(open_page: Any) -> None:
     page = open_page()
     load_modules(page)
     read = """async ([env, more]) => {
@@ -83,7 +83,7 @@ def test_variables_are_read_as_they_were_written(open_page: Any) -> None:
         page.evaluate(read, [{}, "\nKEY=pa$word"])
 
 
-def test_ports_that_only_domains_name_are_added(open_page: Any) -> None:
+def test_ports_used_only_by_domains_are_added_to_the_spec(open_page: Any) -> None:
     page = open_page()
     load_modules(page)
     change = "async (spec) => (await import('/pages/deploy/spec.js')).withPorts(spec)"
@@ -116,7 +116,7 @@ def test_errors_are_found_in_the_files(open_page: Any) -> None:
         assert (found and (found["name"], found["line"])) == place, message
 
 
-def test_events_lead_to_pages_that_exist(open_page: Any) -> None:
+def test_events_link_to_existing_pages(open_page: Any) -> None:
     """Events of certificates have their name only, but those of an app in another namespace are there."""
     page = open_page()
     load_modules(page)
@@ -148,7 +148,7 @@ def test_the_git_form_parses_branch_urls_and_reports_errors_by_its_own_fields(op
     )
 
 
-def test_a_policy_is_written_as_text(open_page: Any, cluster: Any) -> None:
+def test_a_policy_is_formatted_as_text(open_page: Any, cluster: Any) -> None:
     page = open_page("network/policies")
     page.get_by_role("button", name="New policy").click()
     dialog = page.get_by_role("dialog")

@@ -1,4 +1,4 @@
-"""The dashboard's deploys are all or nothing, and a stack's page shows their progress and their history."""
+"""Tests atomic deploys from the dashboard, and their progress and history on a stack's page."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ def read_versions(cluster, stack):
     return {name: app["env"].get("VERSION") for name, app in apps.items()}
 
 
-def plan(page, **services):
+def click_plan(page, **services):
     page.get_by_label("File", exact=True).fill(yaml.safe_dump({"services": services}))
     page.get_by_role("button", name="Show the plan").click()
 
 
-def deploy(page, **services):
-    plan(page, **services)
+def click_deploy(page, **services):
+    click_plan(page, **services)
     page.get_by_role("button", name="Deploy", exact=True).click()
 
 
@@ -50,11 +50,11 @@ def test_a_stack_survives_a_broken_rename_and_a_cancel_and_rolls_back_to_any_dep
     page = open_page("deploy/compose")
     result = page.locator(".rollout")
     page.get_by_role("textbox", name="Stack").fill(stack)
-    deploy(page, api=service(1), web=service(1))
+    click_deploy(page, api=service(1), web=service(1))
     expect(result).to_contain_text("Deploy succeeded")
 
     open_tab(page, "Settings")
-    deploy(page, api=service(2), front=BROKEN)
+    click_deploy(page, api=service(2), front=BROKEN)
     for text in ("Deploy failed", "Rolled back to the previous deploy", "exited with code 3", MARKUP):
         expect(result).to_contain_text(text)
     assert read_versions(cluster, stack) == {"api": "1", "web": "1"}
@@ -64,7 +64,7 @@ def test_a_stack_survives_a_broken_rename_and_a_cancel_and_rolls_back_to_any_dep
     expect(page.get_by_role("note")).to_contain_text("This file is not what is running")
     expect(page.get_by_label("File", exact=True)).to_have_value(re.compile("front"))
     never_ready = {"test": ["CMD", "false"], "interval": "1s", "start_period": "1h"}
-    deploy(page, api=service(3), web=service(1), slow=service(3, healthcheck=never_ready))
+    click_deploy(page, api=service(3), web=service(1), slow=service(3, healthcheck=never_ready))
     expect(result).to_contain_text("2 of 3 services done")
     expect(result.locator(".outcome")).to_contain_text("slow")
     assert not list_accessibility_violations(page)
@@ -74,7 +74,7 @@ def test_a_stack_survives_a_broken_rename_and_a_cancel_and_rolls_back_to_any_dep
     assert read_versions(cluster, stack) == {"api": "1", "web": "1"}
 
     open_tab(page, "Settings")
-    deploy(page, api=service(4))
+    click_deploy(page, api=service(4))
     expect(result).to_contain_text("Deploy succeeded")
     assert read_versions(cluster, stack) == {"api": "4"}
 
@@ -134,7 +134,7 @@ def test_a_cluster_with_older_nodes_still_deploys_after_a_warning(open_page, clu
 
     page = open_page("deploy/compose", prepare=lambda page: page.route_web_socket(re.compile("/api/requests"), serve))
     page.get_by_role("textbox", name="Stack").fill(stack)
-    plan(page, web=service(1))
+    click_plan(page, web=service(1))
     expect(page.locator(".plan")).to_contain_text("this deploy is applied all at once")
     page.get_by_role("button", name="Deploy", exact=True).click()
     expect(page.locator(".rollout")).to_contain_text("Deploy succeeded")

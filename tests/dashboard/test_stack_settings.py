@@ -1,4 +1,4 @@
-"""What the forms change in a stack is a setting, which the next deploy keeps."""
+"""Tests that the dashboard's forms save stack changes as settings, which survive the next deploy."""
 
 from __future__ import annotations
 
@@ -266,7 +266,7 @@ def builtin_database_images(cluster: Any) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("builtin_database_images")
-def test_a_connected_database_takes_three_clicks(open_page: Any, cluster: Any) -> None:
+def test_adding_a_connected_database_takes_three_clicks(open_page: Any, cluster: Any) -> None:
     """The process engine runs no database image, so the server never starts."""
     with cluster.client(1) as client:
         web = {"image": "busybox", "command": ["sleep", "600"]}

@@ -1,4 +1,4 @@
-"""The dialog that upgrades the cluster."""
+"""Tests the dialog that upgrades the cluster."""
 
 from __future__ import annotations
 

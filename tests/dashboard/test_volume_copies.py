@@ -1,4 +1,4 @@
-"""The copies of volumes in the dashboard. The answers about a lost writer are recorded from the API in memory."""
+"""Tests volume replicas in the dashboard. The responses about a lost writer are recorded from the in-memory API."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from playwright.sync_api import WebSocketRoute, expect
 from tests.api.conftest import Client
 from tests.api.copied_volumes import CopyWorld
 from tests.dashboard.conftest import MARKUP
-from tests.dashboard.test_resources import act
+from tests.dashboard.test_resources import submit_dialog
 
 pytestmark = pytest.mark.browser
 
@@ -25,7 +25,7 @@ def test_a_volume_is_created_with_replicas_and_changed(open_page: Any, cluster: 
         return [volume[field] for field in ("copies", "max_loss", "failover", "size")]
 
     page = open_page("volumes")
-    act(page, "New volume", {"Name": "ledger", "Size": "1G", "Copies": "9", "Maximum loss": "30s"})
+    submit_dialog(page, "New volume", {"Name": "ledger", "Size": "1G", "Copies": "9", "Maximum loss": "30s"})
     expect(page.get_by_text("has fewer than 9 copies")).to_be_visible()
     expect(page.get_by_text("0 of 9")).to_be_visible()
     assert read_policy() == [9, 30, "auto", "1G"]
@@ -40,7 +40,7 @@ def test_a_volume_is_created_with_replicas_and_changed(open_page: Any, cluster: 
     expect(page.get_by_text("0 of 2")).to_be_visible()
     assert read_policy() == [2, 30, "manual", None]
     expect(open_page("volumes").get_by_role("row", name="ledger")).to_contain_text("0 of 2")
-    act(page, "Delete")
+    submit_dialog(page, "Delete")
     expect(page.get_by_text("ledger deleted")).to_be_visible()
 
 

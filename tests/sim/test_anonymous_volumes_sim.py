@@ -1,4 +1,4 @@
-"""Databases whose data is in their image's `VOLUME`, under all that replaces a replica.
+"""Tests that data in an image's `VOLUME` survives every operation that replaces a replica.
 
 The state machine, the orchestrator and the agents are real. Each start of a database must find all rows that its slot
 has had, and two must never write to one volume. A failure prints its seed.
@@ -62,31 +62,37 @@ def autojump_clock(monkeypatch: pytest.MonkeyPatch) -> trio.testing.MockClock:
 
 
 @asynccontextmanager
-async def running(folder: Path, *specs: AppSpec, seed: int = 0, level: int = LEVEL) -> AsyncIterator[DataWorld]:
+async def open_running_world(
+    folder: Path, *specs: AppSpec, seed: int = 0, level: int = LEVEL
+) -> AsyncIterator[DataWorld]:
     print(f"seed {seed}")
     async with trio.open_nursery() as nursery:
         world = DataWorld(random.Random(seed), nursery, folder, nodes=4, level=level)
         await world.open()
         # The simulated leader is never lost, and cannot hand over its leadership when it is drained.
-        await accept(world, c.LabelNode("n0", labels={}, taints=[Taint(key="leader", effect="NoSchedule")]))
+        await propose_expecting_success(
+            world, c.LabelNode("n0", labels={}, taints=[Taint(key="leader", effect="NoSchedule")])
+        )
         for each in specs:
-            await accept(world, c.DeployApp(each))
+            await propose_expecting_success(world, c.DeployApp(each))
         await world.settle()
         yield world
         assert not world.conflicts
         nursery.cancel_scope.cancel()
 
 
-async def accept(world: DataWorld, command: c.AnyCommand) -> Any:
+async def propose_expecting_success(world: DataWorld, command: c.AnyCommand) -> Any:
     outcome = await world.propose(command)
     assert not isinstance(outcome, Refusal), outcome
     return outcome
 
 
-async def update(world: DataWorld, strategy: Strategy | None = None, **change: Any) -> str:
+async def start_update(world: DataWorld, strategy: Strategy | None = None, **change: Any) -> str:
     """Start a deployment, by default one that changes a variable, and return its id."""
     change = change or {"environment": {"RELEASE": str(world.fsm.index)}}
-    recorded: Recorded = await accept(world, c.CreateDeployment("db", Change(**change), strategy, execute=True))
+    recorded: Recorded = await propose_expecting_success(
+        world, c.CreateDeployment("db", Change(**change), strategy, execute=True)
+    )
     return recorded.deployment_id
 
 
@@ -111,7 +117,7 @@ def _updating(strategy: Strategy, image: str) -> Way:
         tests = isinstance(strategy, ABTesting)
         if tests and world.fsm.state.apps["db"].spec.replicas < 2:
             return await restart(world)
-        deployment = await update(
+        deployment = await start_update(
             world, replace(strategy, progress_deadline="40s"), **({"image": image} if image else {})
         )
         await world.settle()
@@ -129,28 +135,28 @@ for _name, _strategy in STRATEGIES.items():
 
 @scenario
 async def restart(world: DataWorld) -> None:
-    await accept(world, c.RestartApp("db"))
+    await propose_expecting_success(world, c.RestartApp("db"))
 
 
 @scenario
 async def roll_back(world: DataWorld) -> None:
-    deployment = await update(world)
+    deployment = await start_update(world)
     await trio.sleep(world.rng.choice([0, 1, 3, 60]))
-    await accept(world, c.RollbackDeployment(deployment))
+    await propose_expecting_success(world, c.RollbackDeployment(deployment))
 
 
 @scenario
 async def update_to_a_missing_image(world: DataWorld) -> None:
-    await update(world, Simple(progress_deadline="20s"), image="missing")
+    await start_update(world, Simple(progress_deadline="20s"), image="missing")
 
 
 @scenario
 async def update_to_an_image_without_volume_and_back(world: DataWorld) -> None:
     image = world.fsm.state.apps["db"].spec.image
-    await update(world, image="stateless")
+    await start_update(world, image="stateless")
     await world.settle()
     await _move_first(world)
-    await update(world, image=image)
+    await start_update(world, image=image)
 
 
 @scenario
@@ -158,15 +164,17 @@ async def stop_and_start(world: DataWorld) -> None:
     app = world.fsm.state.apps["db"]
     if app.spec.is_global:
         return await drain_and_return(world)
-    await accept(world, c.ScaleApp("db", 0))
+    await propose_expecting_success(world, c.ScaleApp("db", 0))
     await trio.sleep(world.rng.choice([0, 20]))
-    await accept(world, c.ScaleApp("db", app.spec.replicas))
+    await propose_expecting_success(world, c.ScaleApp("db", app.spec.replicas))
     return None
 
 
 @scenario
 async def preempt(world: DataWorld) -> None:
-    await accept(world, c.RemoveTasks([task.id for task in world.fsm.state.list_app_tasks("db")], "other"))
+    await propose_expecting_success(
+        world, c.RemoveTasks([task.id for task in world.fsm.state.list_app_tasks("db")], "other")
+    )
 
 
 @scenario
@@ -186,7 +194,7 @@ async def remove_containers_by_hand(world: DataWorld) -> None:
 @scenario
 async def restart_the_daemon_in_an_update(world: DataWorld) -> None:
     node = get_first_replica_node(world)
-    await update(world)
+    await start_update(world)
     await trio.sleep(world.rng.uniform(0, 3))
     node.restart()
     await trio.sleep(1)
@@ -210,25 +218,29 @@ async def rebalance(world: DataWorld) -> None:
 
 async def _move_first(world: DataWorld) -> None:
     task = world.fsm.state.list_app_tasks("db")[0]
-    await accept(world, c.MoveTask(task.id, min(set(world.nodes) - {"n0", task.node_id}), "to share the load"))
+    await propose_expecting_success(
+        world, c.MoveTask(task.id, min(set(world.nodes) - {"n0", task.node_id}), "to share the load")
+    )
     await world.settle()
 
 
 @scenario
 async def drain_and_return(world: DataWorld) -> None:
     node_id = get_first_replica_node(world).id
-    await accept(world, c.SetMaintenance(node_id, enable=True, drain=True))
+    await propose_expecting_success(world, c.SetMaintenance(node_id, enable=True, drain=True))
     await trio.sleep(20)
-    await accept(world, c.SetMaintenance(node_id, enable=False))
+    await propose_expecting_success(world, c.SetMaintenance(node_id, enable=False))
     await restart(world)
 
 
 @scenario
 async def taint_and_return(world: DataWorld) -> None:
     node_id = get_first_replica_node(world).id
-    await accept(world, c.LabelNode(node_id, labels={}, taints=[Taint(key="away", effect="NoExecute")]))
+    await propose_expecting_success(
+        world, c.LabelNode(node_id, labels={}, taints=[Taint(key="away", effect="NoExecute")])
+    )
     await trio.sleep(20)
-    await accept(world, c.LabelNode(node_id, labels={}, taints=[]))
+    await propose_expecting_success(world, c.LabelNode(node_id, labels={}, taints=[]))
     await restart(world)
 
 
@@ -243,7 +255,7 @@ async def _run_scenario(world: DataWorld, name: str) -> None:
     assert not world.lost_rows(per_node=world.fsm.state.apps["db"].spec.is_global), name
 
 
-def test_all_strategies_are_tried() -> None:
+def test_the_scenarios_cover_all_rollout_strategies() -> None:
     assert {type(strategy) for strategy in STRATEGIES.values()} == set(get_args(Strategy))
 
 
@@ -253,7 +265,7 @@ def test_all_strategies_are_tried() -> None:
     [pytest.param(shape, seed, marks=pytest.mark.soak if seed else ()) for shape in SHAPES for seed in range(10)],
 )
 async def test_no_row_is_lost(shape: str, seed: int, tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
-    async with running(tmp_path, SHAPES[shape], seed=seed) as world:
+    async with open_running_world(tmp_path, SHAPES[shape], seed=seed) as world:
         for name in world.rng.sample(sorted(WAYS), len(WAYS)):
             await _run_scenario(world, name)
 
@@ -287,7 +299,7 @@ RELEASED = {
 async def test_containers_of_released_versions_keep_their_data(
     shape: str, name: str, tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
-    async with running(tmp_path, RELEASED[shape], level=ANONYMOUS_VOLUMES - 1) as world:
+    async with open_running_world(tmp_path, RELEASED[shape], level=ANONYMOUS_VOLUMES - 1) as world:
         assert not world.fsm.state.volumes
         await _upgrade(world)
         await trio.sleep(1)
@@ -307,7 +319,7 @@ async def test_a_copy_that_fails_starts_nothing_and_deletes_nothing(
     def full_disk(source: Path, target: Path) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    async with running(tmp_path, SHAPES["one replica"], level=ANONYMOUS_VOLUMES - 1) as world:
+    async with open_running_world(tmp_path, SHAPES["one replica"], level=ANONYMOUS_VOLUMES - 1) as world:
         await _upgrade(world)
         await trio.sleep(1)
         with monkeypatch.context() as patch:
@@ -319,7 +331,7 @@ async def test_a_copy_that_fails_starts_nothing_and_deletes_nothing(
             assert (len(world.starts), world.stored_rows()) == (1, {"row-0"})
             if restored:
                 (copy,) = world.fsm.state.live_copies.values()
-                await accept(world, c.RenewCopy(copy.volume, copy.node_id, copy.engine_name))
+                await propose_expecting_success(world, c.RenewCopy(copy.volume, copy.node_id, copy.engine_name))
                 # Not in a thread: the clock would jump meanwhile, and the replica could start before the write.
                 Path(get_first_replica_node(world).engine.volumes[copy.engine_name].path, "rows").write_text("restored")  # noqa: ASYNC240
         await world.settle()
@@ -332,7 +344,7 @@ async def test_an_update_during_the_upgrade_loses_no_data(
     seed: int, tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
     """The successors may get their nodes before the cluster knows of the data."""
-    async with running(tmp_path, RELEASED["image"], seed=seed, level=ANONYMOUS_VOLUMES - 1) as world:
+    async with open_running_world(tmp_path, RELEASED["image"], seed=seed, level=ANONYMOUS_VOLUMES - 1) as world:
         await _upgrade(world)
         await _run_scenario(world, "update start-first")
 
@@ -342,13 +354,13 @@ async def test_an_update_before_the_first_start_loses_no_data(
     seed: int, tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
     """Both replicas of the slot get a node while none has pulled the image."""
-    async with running(tmp_path, seed=seed) as world:
-        await accept(world, c.DeployApp(SHAPES["one replica"]))
+    async with open_running_world(tmp_path, seed=seed) as world:
+        await propose_expecting_success(world, c.DeployApp(SHAPES["one replica"]))
         await trio.sleep(0.05)
-        await accept(world, c.SetMaintenance(get_first_replica_node(world).id, enable=True))
-        await update(world)
+        await propose_expecting_success(world, c.SetMaintenance(get_first_replica_node(world).id, enable=True))
+        await start_update(world)
         await trio.sleep(0.05)
-        await accept(world, c.SetMaintenance(get_first_replica_node(world).id, enable=False))
+        await propose_expecting_success(world, c.SetMaintenance(get_first_replica_node(world).id, enable=False))
         await world.settle()
         assert not world.lost_rows()
         assert len(world.fsm.state.volumes) == 1
@@ -358,19 +370,19 @@ async def test_a_scale_down_keeps_the_oldest_data_in_use(
     tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
     """A released version may have left the only replica in slot 3."""
-    async with running(tmp_path, RELEASED["image"], level=ANONYMOUS_VOLUMES - 1) as world:
+    async with open_running_world(tmp_path, RELEASED["image"], level=ANONYMOUS_VOLUMES - 1) as world:
         first, second, _ = world.fsm.state.list_app_tasks("db")
         for task in (first, second):
             world.nodes[task.node_id or ""].engine.die(task.status.engine_id or "")
         while any(world.fsm.state.tasks[task.id].serving for task in (first, second)):
             await world.newer_than(world.version)
-        await accept(world, c.ScaleApp("db", 1))
+        await propose_expecting_success(world, c.ScaleApp("db", 1))
         await world.settle()
         world.starts[:] = [start for start in world.starts if start.slot == 3]
         await _upgrade(world)
         await trio.sleep(1)
         for replicas in (3, 1, 0, 1, 3):
-            await accept(world, c.ScaleApp("db", replicas))
+            await propose_expecting_success(world, c.ScaleApp("db", replicas))
             await world.settle()
             assert replicas != 1 or [task.slot for task in world.fsm.state.list_app_tasks("db")] == [3]
         assert not world.lost_rows()
@@ -380,7 +392,7 @@ async def test_a_scale_down_keeps_the_oldest_data_in_use(
 async def test_a_lost_node_moves_the_replica_and_keeps_its_data(
     tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
-    async with running(tmp_path, SHAPES["one replica"]) as world:
+    async with open_running_world(tmp_path, SHAPES["one replica"]) as world:
         lost, (volume,) = get_first_replica_node(world), world.fsm.state.volumes
         lost.stop(power=True)
         await trio.sleep(GRACE_S - 10)
@@ -396,7 +408,7 @@ async def test_a_lost_node_moves_the_replica_and_keeps_its_data(
         assert world.starts[-1].found == ["row-1"]
         assert f"{volume} on {lost.id}" in world.fsm.state.alerts["data-left-behind.db"].message
         # The manual's way back to the earlier data.
-        await update(world, spec=replace(SHAPES["one replica"], volumes=[VolumeMount(volume, DATA)]))
+        await start_update(world, spec=replace(SHAPES["one replica"], volumes=[VolumeMount(volume, DATA)]))
         await world.settle()
         assert (get_first_replica_node(world), world.starts[-1].found) == (lost, ["row-0"])
         assert not world.fsm.state.alerts
@@ -406,7 +418,7 @@ async def test_a_lost_node_moves_the_replica_and_keeps_its_data(
 async def test_a_replica_that_waits_for_its_node_finds_its_data(
     fields: dict[str, Any], tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
-    async with running(tmp_path, replace(SHAPES["one replica"], **fields)) as world:
+    async with open_running_world(tmp_path, replace(SHAPES["one replica"], **fields)) as world:
         lost = get_first_replica_node(world)
         lost.stop(power=True)
         await trio.sleep(30)
@@ -420,8 +432,10 @@ async def test_a_replica_that_waits_for_its_node_finds_its_data(
 
 
 async def test_a_drain_leaves_the_replica_with_its_data(tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
-    async with running(tmp_path, SHAPES["one replica"]) as world:
-        await accept(world, c.SetMaintenance(get_first_replica_node(world).id, enable=True, drain=True))
+    async with open_running_world(tmp_path, SHAPES["one replica"]) as world:
+        await propose_expecting_success(
+            world, c.SetMaintenance(get_first_replica_node(world).id, enable=True, drain=True)
+        )
         await trio.sleep(60)
         state = world.fsm.state
         progress = measure_drain_progress(state, state.nodes[get_first_replica_node(world).id])
@@ -433,14 +447,14 @@ async def test_a_drain_leaves_the_replica_with_its_data(tmp_path: Path, autojump
 
 
 async def test_a_deleted_app_leaves_its_volumes(tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
-    async with running(tmp_path, SHAPES["one replica"]) as world:
+    async with open_running_world(tmp_path, SHAPES["one replica"]) as world:
         (volume,) = world.fsm.state.volumes
         assert isinstance(await world.propose(c.DeleteVolume(volume)), Refusal)
-        await accept(world, c.DeleteApp("db"))
-        await accept(world, c.DeployApp(SHAPES["one replica"]))
+        await propose_expecting_success(world, c.DeleteApp("db"))
+        await propose_expecting_success(world, c.DeployApp(SHAPES["one replica"]))
         await trio.sleep(300)
         assert (world.starts[-1].found, world.stored_rows()) == ([], {"row-0", "row-1"})
-        await accept(world, c.DeleteVolume(volume))
+        await propose_expecting_success(world, c.DeleteVolume(volume))
         await trio.sleep(120)
         assert world.stored_rows() == {"row-1"}
 
@@ -448,11 +462,11 @@ async def test_a_deleted_app_leaves_its_volumes(tmp_path: Path, autojump_clock: 
 async def test_a_manual_blue_green_deployment_waits_for_its_promotion(
     tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
-    async with running(tmp_path, SHAPES["one replica"]) as world:
-        deployment = await update(world, BlueGreen(promotion="manual"))
+    async with open_running_world(tmp_path, SHAPES["one replica"]) as world:
+        deployment = await start_update(world, BlueGreen(promotion="manual"))
         await trio.sleep(1000)
         assert len(world.starts) == 1
-        await accept(world, c.PromoteDeployment(deployment))
+        await propose_expecting_success(world, c.PromoteDeployment(deployment))
         await world.settle()
         assert world.fsm.state.deployments[deployment].status is DeploymentStatus.COMPLETED
         assert world.starts[-1].found == ["row-0"]
@@ -462,8 +476,8 @@ async def test_a_manual_blue_green_deployment_waits_for_its_promotion(
 async def test_apps_without_data_are_updated_without_downtime(
     fields: dict[str, Any], tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
-    async with running(tmp_path, AppSpec(name="db", replicas=1, **fields)) as world:
-        await update(world)
+    async with open_running_world(tmp_path, AppSpec(name="db", replicas=1, **fields)) as world:
+        await start_update(world)
         while world.fsm.state.apps["db"].rollout:
             assert any(task.serving for task in world.fsm.state.list_app_tasks("db"))
             await world.newer_than(world.version)

@@ -1,5 +1,4 @@
-"""Autoscaling with the real orchestrator, under virtual time: it follows the load, becomes stable, and survives a
-change of the leader and a lost node."""
+"""Tests that autoscaling tracks the load, stabilises, and survives a leader change and a node loss."""
 
 from __future__ import annotations
 
@@ -22,7 +21,7 @@ def autojump_clock() -> trio.testing.MockClock:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [7, pytest.param(8, marks=pytest.mark.soak)])
-async def test_the_number_of_replicas_follows_the_load_and_becomes_stable(
+async def test_the_number_of_replicas_scales_with_the_load_and_becomes_stable(
     seed: int, autojump_clock: trio.testing.MockClock
 ) -> None:
     print(f"seed {seed}")

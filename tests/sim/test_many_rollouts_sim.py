@@ -1,5 +1,6 @@
-"""Simultaneous rollouts of several apps, with all strategies and manual steps, while nodes are lost and drained and the
-leader changes. A failure prints its seed.
+"""Tests concurrent rollouts with all strategies during node losses, drains and leader changes.
+
+A failure prints its seed.
 """
 
 from __future__ import annotations
@@ -79,7 +80,7 @@ def _draw_common_options(rng: random.Random) -> dict[str, Any]:
     }
 
 
-def _rolling(rng: random.Random, **more: Any) -> RollingUpdate:
+def _random_rolling_update(rng: random.Random, **more: Any) -> RollingUpdate:
     return RollingUpdate(
         max_surge=rng.choice([None, 0, 1, "50%", "100%"]),
         max_unavailable=rng.choice([None, 1, "50%"]),
@@ -89,7 +90,7 @@ def _rolling(rng: random.Random, **more: Any) -> RollingUpdate:
     )
 
 
-def _strategy(rng: random.Random, app: str) -> Strategy:
+def _random_strategy(rng: random.Random, app: str) -> Strategy:
     common = _draw_common_options(rng)
     stops_first: list[Strategy] = [
         Simple(**common),
@@ -102,7 +103,9 @@ def _strategy(rng: random.Random, app: str) -> Strategy:
     by = {"promotion": rng.choice([None, "health", "manual"])}
     variants = [Variant(image=rng.choice(["v-a", *BAD]), percentage=30), Variant(image="v-b", percentage=30)]
     others: list[Strategy] = [
-        _rolling(rng, progress_deadline=patience, order=rng.choice([None, "start-first", "stop-first"]), **common),
+        _random_rolling_update(
+            rng, progress_deadline=patience, order=rng.choice([None, "start-first", "stop-first"]), **common
+        ),
         BlueGreen(verification_timeout=patience, keep_old=rng.choice([0, "20s"]), **by, **common),
         Canary(steps=rng.choice([[20, 60], 3, None]), interval="5s", progress_deadline=patience, **by, **common),
         ABTesting(variants=variants, duration="10s", progress_deadline=patience, **common),
@@ -168,7 +171,7 @@ class Watch:
         self.wrong += [f"slot {slot} of {app} runs {count} times" for (slot, app), count in slots.items() if count > 1]
 
 
-async def _change(world: World, apps: list[AppSpec]) -> None:
+async def _make_random_change(world: World, apps: list[AppSpec]) -> None:
     rng, state = world.rng, world.fsm.state
     app = rng.choice(sorted(state.apps))
     own = [one for one in state.deployments.values() if one.app == app]
@@ -179,7 +182,7 @@ async def _change(world: World, apps: list[AppSpec]) -> None:
             replicas = rng.choice([None, None, 2, 5])
             await world.propose(
                 c.CreateDeployment(
-                    app, Change(image=image, replicas=replicas), _strategy(rng, app), execute=rng.random() < 0.9
+                    app, Change(image=image, replicas=replicas), _random_strategy(rng, app), execute=rng.random() < 0.9
                 )
             )
         case "put":
@@ -244,7 +247,7 @@ async def test_all_rollouts_end_without_missing_or_duplicate_replicas(
         for app in apps:
             await world.propose(c.DeployApp(app))
         await world.settle()
-        await TROUBLE.run(world, lambda _: _change(world, apps))
+        await TROUBLE.run(world, lambda _: _make_random_change(world, apps))
         await _end_all(world)
         await world.settle(timeout_s=1500)
         state = world.fsm.state

@@ -1,4 +1,4 @@
-"""Node pools under virtual time, with the real orchestrator and the real parts for machines.
+"""Tests node pool scaling under virtual time, with the real orchestrator and the real machine controllers.
 
 Load comes and goes, machines never boot, requests are refused, answers are lost, and leaders change. The pool follows
 within its bounds, no machine is deleted whose containers run, and nothing happens while the load stays the same.
@@ -124,7 +124,7 @@ class Cloud:
         return True
 
 
-async def begin(world: World, pool: NodePool) -> Cloud:
+async def start_pool(world: World, pool: NodePool) -> Cloud:
     cloud = Cloud(world)
     await world.open()
     await world.propose(c.CreateCloudProvider(CloudProvider(name="cloud", provider_type="aws", region="r")))
@@ -170,19 +170,21 @@ def machines_of(world: World) -> list[CloudMachine]:
     return [machine for machine in world.fsm.state.cloud_machines.values() if machine.counts]
 
 
-def serving(world: World) -> int:
+def count_serving(world: World) -> int:
     return sum(task.serving for task in world.fsm.state.list_app_tasks("web"))
 
 
-async def until(world: World, cloud: Cloud, replicas: int) -> None:
+async def wait_for_packed_replicas(world: World, cloud: Cloud, replicas: int) -> None:
     """Until all replicas run on as few machines as that takes: a node holds 3, and one does not belong to the pool."""
     fewest = max(POOL.min, -(-replicas // 3) - 1)
     # The worst case is several machines, one after another, that do not join within 20 minutes.
     for _ in range(360):
-        if (serving(world), len(machines_of(world)), len(cloud.instances_by_id)) == (replicas, fewest, fewest):
+        if (count_serving(world), len(machines_of(world)), len(cloud.instances_by_id)) == (replicas, fewest, fewest):
             return
         await trio.sleep(30)
-    raise AssertionError(f"{serving(world)} of {replicas} on {len(machines_of(world))}: {world.fsm.state.pool_reports}")
+    raise AssertionError(
+        f"{count_serving(world)} of {replicas} on {len(machines_of(world))}: {world.fsm.state.pool_reports}"
+    )
 
 
 async def scale(world: World, replicas: int) -> None:
@@ -195,14 +197,14 @@ async def test_a_pool_scales_with_the_load_despite_faults(seed: int, autojump_cl
     print(f"seed {seed}")
     async with trio.open_nursery() as nursery:
         world = World(random.Random(seed), nursery, nodes=1)
-        cloud = await begin(world, POOL)
+        cloud = await start_pool(world, POOL)
         cloud.trouble = 0.15
         await world.propose(c.DeployApp(spec("web", 2, cpu=2.0)))
         for replicas in (14, 5, 18, 3):
             await scale(world, replicas)
             await trio.sleep(world.rng.uniform(0, 300))
             world.raft.new_term()
-            await until(world, cloud, replicas)
+            await wait_for_packed_replicas(world, cloud, replicas)
         assert not cloud.faults
         changes = len(cloud.changes)
         await trio.sleep(HOUR_S)
@@ -215,7 +217,7 @@ async def test_a_broken_image_does_not_create_machines_forever(autojump_clock: t
     pool = replace(POOL, min=3)
     async with trio.open_nursery() as nursery:
         world = World(random.Random(1), nursery, nodes=1)
-        cloud = await begin(world, pool)
+        cloud = await start_pool(world, pool)
         cloud.broken = True
         await trio.sleep(12 * HOUR_S)
         assert len(cloud.nodes) == 3 + 4, "three at first, then one at a time"
@@ -234,7 +236,7 @@ async def test_a_broken_image_does_not_create_machines_forever(autojump_clock: t
 async def test_a_cost_limit_waits_for_the_price(autojump_clock: trio.testing.MockClock) -> None:
     async with trio.open_nursery() as nursery:
         world = World(random.Random(1), nursery, nodes=1)
-        cloud = await begin(world, replace(POOL, monthly_cost_limit=100.0))
+        cloud = await start_pool(world, replace(POOL, monthly_cost_limit=100.0))
         cloud.price_problem = "the provider has not told them yet"
         await trio.sleep(15)
         assert not machines_of(world)
@@ -249,7 +251,7 @@ async def test_a_cost_limit_waits_for_the_price(autojump_clock: trio.testing.Moc
 async def test_the_machine_of_a_lost_node_is_replaced(autojump_clock: trio.testing.MockClock) -> None:
     async with trio.open_nursery() as nursery:
         world = World(random.Random(1), nursery, nodes=3)
-        cloud = await begin(world, replace(POOL, min=2))
+        cloud = await start_pool(world, replace(POOL, min=2))
         await trio.sleep(600)
         first = machines_of(world)[0]
         assert len(machines_of(world)) == 2

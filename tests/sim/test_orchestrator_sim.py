@@ -1,4 +1,4 @@
-"""The orchestrator with many simulated nodes, under virtual time.
+"""Tests the orchestrator with many simulated nodes, under virtual time.
 
 Apps are deployed and scaled, and nodes are lost, returned and drained, in random order. Afterwards the actual state
 must be the wanted one. A failure prints its seed.
@@ -42,7 +42,7 @@ def autojump_clock() -> trio.testing.MockClock:
     return trio.testing.MockClock(autojump_threshold=0)
 
 
-def _job(rng: random.Random, number: int) -> JobSpec:
+def _random_job(rng: random.Random, number: int) -> JobSpec:
     schedule = rng.choice([None, "*/15 * * * * *"])
     return JobSpec(
         name=f"job{number}",
@@ -68,7 +68,7 @@ async def _suspend_jobs(world: World) -> None:
     assert len(set(instants)) == len(instants)
 
 
-async def _change(world: World, number: int) -> None:
+async def _make_random_change(world: World, number: int) -> None:
     rng, apps = world.rng, sorted(world.fsm.state.apps)
     kind = rng.choice(["deploy", "deploy", "scale", "restart", "delete", "term", "job", "job"]) if apps else "deploy"
     match kind:
@@ -82,7 +82,7 @@ async def _change(world: World, number: int) -> None:
             )
             await world.propose(DeployApp(app_spec))
         case "job":
-            await world.propose(CreateJob(_job(rng, number)))
+            await world.propose(CreateJob(_random_job(rng, number)))
         case "scale":
             await world.propose(ScaleApp(rng.choice(apps), rng.randint(0, 8)))
         case "restart":
@@ -119,7 +119,7 @@ async def _converge_after_faults(seed: int, level: int) -> None:
         world.fsm.add_outcome_listener(lambda *_: overfull.extend(world.overfull()))
         await world.open()
         trouble = RandomFaults(times=60, per_s=0.3, changes=0.6, at_once=4, longest_s=40, longest_restart_s=80)
-        await trouble.run(world, lambda number: _change(world, number))
+        await trouble.run(world, lambda number: _make_random_change(world, number))
         await _suspend_jobs(world)
         await world.settle()
         await world.wait_balanced()

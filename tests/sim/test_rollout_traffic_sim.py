@@ -1,4 +1,4 @@
-"""Interrupts each deployment strategy in each of its states, and checks the request shares after every log entry."""
+"""Tests the traffic shares after every log entry, while each deployment strategy is interrupted in each state."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def measure_shares(state):
     return shares
 
 
-async def begin(nursery, strategy, replicas):
+async def start_deployment(nursery, strategy, replicas):
     """Start a deployment. Return the world, the deployment's ID, and a list that receives every later state."""
     world, states = World(random.Random(replicas), nursery, nodes=2), []
     await world.open()
@@ -67,7 +67,7 @@ async def run_until(world, key, condition=lambda: False):
 async def roll_back_after(entries, strategy, replicas):
     """Return the shares before and during the rollback, and whether the deployment had completed."""
     async with trio.open_nursery() as nursery:
-        world, key, states = await begin(nursery, strategy, replicas)
+        world, key, states = await start_deployment(nursery, strategy, replicas)
         await run_until(world, key, lambda: len(states) >= entries)
         await world.propose(RollbackDeployment(key))
         await run_until(world, key)
@@ -107,7 +107,7 @@ async def test_a_rollback_never_increases_the_traffic_share_of_a_rejected_revisi
 async def test_a_small_rejected_revision_loses_all_requests_at_once(
     strategy, command, rejected, nursery, autojump_clock
 ):
-    world, key, states = await begin(nursery, strategy, 3)
+    world, key, states = await start_deployment(nursery, strategy, 3)
     await trio.sleep(30)
     assert measure_shares(world.fsm.state)[rejected] == Fraction(5, 100)
     states.clear()

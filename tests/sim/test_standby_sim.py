@@ -1,4 +1,4 @@
-"""Blue-green updates and returns to the old replicas in any order, under virtual time: some always take traffic."""
+"""Tests that some replicas always serve during blue-green updates and rollbacks in any order, under virtual time."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def autojump_clock() -> trio.testing.MockClock:
     return trio.testing.MockClock(autojump_threshold=0)
 
 
-def _strategy(rng: random.Random) -> Strategy:
+def _random_strategy(rng: random.Random) -> Strategy:
     if rng.random() < 0.2:
         return RollingUpdate(progress_deadline="40s")
     return BlueGreen(
@@ -36,13 +36,13 @@ def _strategy(rng: random.Random) -> Strategy:
     )
 
 
-def _command(world: World, rng: random.Random) -> c.AnyCommand:
+def _random_command(world: World, rng: random.Random) -> c.AnyCommand:
     """What a user, or the leader, might do next."""
     state = world.fsm.state
     app = state.apps["web"]
     kind = rng.choice(["image", "back", "back", "back", "scale", "restart", "promote", "undo"])
     if kind == "image":
-        return c.CreateDeployment("web", Change(image=rng.choice("abc")), _strategy(rng), execute=True)
+        return c.CreateDeployment("web", Change(image=rng.choice("abc")), _random_strategy(rng), execute=True)
     if kind == "scale":
         return c.ScaleApp("web", rng.randint(1, 6))
     if kind == "restart":
@@ -52,7 +52,7 @@ def _command(world: World, rng: random.Random) -> c.AnyCommand:
     if kind == "undo" and state.deployments:
         return c.RollbackDeployment(rng.choice(sorted(state.deployments)))
     before = replace(state.specs["web", rng.choice(app.history[-3:]).revision], replicas=app.spec.replicas)
-    return c.CreateDeployment("web", Change(spec=before), _strategy(rng), execute=True)
+    return c.CreateDeployment("web", Change(spec=before), _random_strategy(rng), execute=True)
 
 
 async def _let_end(world: World) -> None:
@@ -86,7 +86,7 @@ async def test_an_app_keeps_serving_through_standby_transitions(seed: int, autoj
         world.fsm.add_app_change_listener(look)
         for _ in range(30):
             await trio.sleep(rng.expovariate(0.3))
-            await world.propose(_command(world, rng))
+            await world.propose(_random_command(world, rng))
             if rng.random() < 0.1:
                 world.raft.new_term()
         with trio.fail_after(1500):

@@ -1,4 +1,4 @@
-"""Whole clusters of pure cores under virtual time. A failure prints its seed."""
+"""Tests SWIM membership in clusters of pure protocol cores, under virtual time. A failure prints its seed."""
 
 from __future__ import annotations
 
@@ -191,7 +191,7 @@ def test_a_name_at_a_new_address_is_refused_until_the_old_member_is_dead() -> No
 
 
 @SEEDS
-def test_metadata_and_vitals_reach_all_members(seed: int) -> None:
+def test_metadata_and_metrics_reach_all_members(seed: int) -> None:
     sim = Simulation(lan(), seed=seed, quality=ROUGH)
     sim.start_cluster(24)
     sim.input("n1", SetMeta(b"restarting"))
@@ -222,7 +222,7 @@ def test_load_per_member_does_not_grow_with_the_cluster() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("count", "period_s"), [(3, 5), (20, 5), pytest.param(100, 25, marks=pytest.mark.soak)])
-def test_steady_vitals_add_few_packets_and_stay_fresh(count, period_s):
+def test_steady_metrics_add_few_packets_and_stay_fresh(count, period_s):
     """The periods are those of the daemon. Vitals are numbered by the period in which they were announced."""
     sim = Simulation(lan(), seed=7)
     sim.start_cluster(count, settle_s=30)

@@ -1,4 +1,4 @@
-"""Short versions of the experiments in `scripts/sim`. A failure prints its seed."""
+"""Tests short versions of the experiments in `scripts/sim`. A failure prints its seed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Random histories of machines and volumes, with the real state machine, cleaner and provider on real directories.
+"""Tests that volume data is deleted only on request, in random histories with the real cleaner and real directories.
 
 A row is a file. After each step, three things must hold:
 

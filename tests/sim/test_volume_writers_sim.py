@@ -1,4 +1,4 @@
-"""Databases on a cluster whose nodes are lost, drained and cut off, while users change the databases.
+"""Tests that a database volume never has two writers while nodes are lost, drained and partitioned.
 
 Two databases must never write to one volume, and all must run again in the end
 (consensus/queries/volumes/single_writer_rule.py). A failure prints its seed.
@@ -71,7 +71,7 @@ class Writers:
         ]
 
 
-def _strategy(rng: random.Random) -> Strategy | None:
+def _random_strategy(rng: random.Random) -> Strategy | None:
     common: dict[str, Any] = {"progress_deadline": "30s", "on_failure": rng.choice([None, "continue"])}
     strategies = [
         None,
@@ -85,13 +85,13 @@ def _strategy(rng: random.Random) -> Strategy | None:
     return rng.choice(strategies)
 
 
-async def _change(world: World) -> None:
+async def _make_random_change(world: World) -> None:
     rng, state = world.rng, world.fsm.state
     app = rng.choice(sorted(state.apps))
     match rng.choice(["deploy", "deploy", "restart", "restart", "back", "stop", "renew", "renew", "term"]):
         case "deploy":
             change = Change(image=rng.choice(["v1", "v2", *BAD]))
-            await world.propose(c.CreateDeployment(app, change, _strategy(rng), execute=True))
+            await world.propose(c.CreateDeployment(app, change, _random_strategy(rng), execute=True))
         case "restart":
             await world.propose(c.RestartApp(app))
         case "back":
@@ -133,7 +133,7 @@ async def test_a_volume_never_has_two_writers(seed: int, autojump_clock: trio.te
             await world.propose(c.CreateVolume(Volume(name=name, created_at_s=1.0, **more)))
             await world.propose(c.DeployApp(database(name, 0)))
         await world.settle()
-        await TROUBLE.run(world, lambda _: _change(world))
+        await TROUBLE.run(world, lambda _: _make_random_change(world))
         with trio.fail_after(1000):
             await _repair_all(world)
         await world.settle(timeout_s=1000)

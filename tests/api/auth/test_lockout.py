@@ -1,4 +1,4 @@
-"""Failed logins delay further attempts, counted by user, by address and by both together."""
+"""Tests that failed logins delay further attempts, counted by user, by address and by both together."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 from api.auth.lockout import FAILURE_TTL_S, MAX_KEYS, LoginThrottle
 
 
-def test_each_failure_after_the_free_ones_doubles_the_wait() -> None:
+def test_each_failure_after_the_allowed_attempts_doubles_the_wait() -> None:
     lockout, waits = LoginThrottle(), []
     for _ in range(9):
         lockout.record_login_failure("admin", "10.0.0.1", 100.0)
@@ -45,7 +45,7 @@ def test_a_successful_login_or_a_long_pause_resets_the_failures() -> None:
     assert lockout.get_remaining_wait_s("olga", "10.0.0.9", 101.0 + FAILURE_TTL_S) == 0
 
 
-def test_memory_is_bounded() -> None:
+def test_the_memory_use_of_the_lockout_is_bounded() -> None:
     lockout = LoginThrottle()
     for number in range(MAX_KEYS):
         lockout.record_login_failure(f"u{number}", f"a{number}", 1.0)

@@ -1,4 +1,4 @@
-"""Password hashes by argon2id (RFC 9106), computed outside the event loop."""
+"""Tests argon2id password hashes (RFC 9106), which are computed outside the event loop."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Time-based codes, against the vectors of RFC 6238, appendix B."""
+"""Tests TOTP codes against the vectors of RFC 6238, appendix B."""
 
 from __future__ import annotations
 

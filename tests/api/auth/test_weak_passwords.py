@@ -1,4 +1,4 @@
-"""Weak passwords are refused when they are set (NIST SP 800-63B, "Memorized Secret Verifiers")."""
+"""Tests that weak passwords are refused when they are set (NIST SP 800-63B, "Memorized Secret Verifiers")."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from consensus import commands
 from hivemind.lifecycle import node_identity
 from hivemind.lifecycle.errors import StartupError
 from tests.api.conftest import Client, World
-from tests.api.test_access import basic
+from tests.api.test_access import make_basic_auth_header
 
 WEAK = (
     *("short", "password", "PASSWORD", "P@ssw0rd", "Password123!", "Summer2026!", "iloveyou", "changeme", "1qaz2wsx"),
@@ -79,4 +79,4 @@ def test_bootstrap_rejects_weak_passwords_except_the_documented_example() -> Non
 
 async def test_a_stored_weak_password_still_logs_in(world: Any) -> None:
     await world.propose(commands.UpdateUser(user_id="vera", password_hash="plain:password"))
-    await Client(world, basic("vera", "password")).get("/apps")
+    await Client(world, make_basic_auth_header("vera", "password")).get("/apps")

@@ -1,4 +1,4 @@
-"""`.env` files as people have them. The meanings are those of Docker Compose's documentation."""
+"""Tests the parsing of `.env` files, as Docker Compose's documentation defines them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Events by WebSocket and SSE."""
+"""Tests the event streams over WebSocket and SSE."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def sse_events(text: str) -> list[dict[str, Any]]:
     return events
 
 
-async def collect(feed: EventFeed) -> list[dict[str, Any]]:
+async def collect_events(feed: EventFeed) -> list[dict[str, Any]]:
     events: list[dict[str, Any]] = []
     while ready := feed.take_client_events():
         events += [{"type": event.type, "data": event.data, "id": event.id} for event in ready]
@@ -112,16 +112,16 @@ async def test_resuming_after_any_event_neither_skips_nor_repeats_events(world: 
     await world.deploy("db", replicas=1)
     other = make_world()
     other.fsm.restore(world.fsm.freeze()())
-    history = await collect(EventFeed(world.fsm, since="e1.0.0", wanted=ALL))
+    history = await collect_events(EventFeed(world.fsm, since="e1.0.0", wanted=ALL))
     assert len(history) > 10
     for position, event in enumerate(history):
-        resumed = await collect(EventFeed(other.fsm, since=event["id"], wanted=ALL))
+        resumed = await collect_events(EventFeed(other.fsm, since=event["id"], wanted=ALL))
         assert resumed == history[position + 1 :]
 
 
 async def test_sse_and_websocket_send_the_same_events(world: Any, admin: Any) -> None:
     await world.deploy(replicas=2)
-    expected = await collect(EventFeed(world.fsm, since="e1.0.0", wanted=ALL))
+    expected = await collect_events(EventFeed(world.fsm, since="e1.0.0", wanted=ALL))
     sink, closing = Sink(), ShutdownSignal()
     with trio.move_on_after(0.2):
         await run_socket(
@@ -153,7 +153,7 @@ async def test_events_are_filtered_by_type_and_resource(world: Any) -> None:
     await world.deploy("db", replicas=1)
 
     async def matching(types: tuple[str, ...] = (), resources: tuple[str, ...] = ()) -> list[dict[str, Any]]:
-        return await collect(
+        return await collect_events(
             EventFeed(
                 world.fsm,
                 since="e1.0.0",
@@ -178,31 +178,31 @@ async def test_events_are_filtered_by_type_and_resource(world: Any) -> None:
         EventFilter.from_query_parameters(world.fsm.state, EVERYWHERE, ["nothing"], [])
 
 
-async def test_a_client_too_far_behind_gets_a_gap_event_and_then_the_kept_events(world: Any) -> None:
+async def test_a_client_too_far_behind_gets_a_gap_event_and_then_the_retained_events(world: Any) -> None:
     world.fsm.events = EventLog(world.fsm.events.freeze(), remembered=5)
     await world.deploy(replicas=6)
-    received = await collect(EventFeed(world.fsm, since="e1.0.0", wanted=ALL))
+    received = await collect_events(EventFeed(world.fsm, since="e1.0.0", wanted=ALL))
     assert received[0]["type"] == "gap"
     assert received[0]["data"]["after"] == "e1.0.0"
     assert received[0]["data"]["until"] == received[0]["id"]
     assert "gap" not in {event["type"] for event in received[1:]}
-    resumed = await collect(EventFeed(world.fsm, since=received[0]["id"], wanted=ALL))
+    resumed = await collect_events(EventFeed(world.fsm, since=received[0]["id"], wanted=ALL))
     assert resumed == received[1:]
-    other_epoch = await collect(EventFeed(world.fsm, since="e0.999.0", wanted=ALL))
+    other_epoch = await collect_events(EventFeed(world.fsm, since="e0.999.0", wanted=ALL))
     assert other_epoch[0]["type"] == "gap"
     assert other_epoch[1:] == received[1:]
 
 
 async def test_an_event_id_from_another_epoch_gets_a_gap_event(world: Any) -> None:
     await world.deploy(replicas=1)
-    gap, *events = await collect(EventFeed(world.fsm, since="e0.999.0", wanted=ALL))
+    gap, *events = await collect_events(EventFeed(world.fsm, since="e0.999.0", wanted=ALL))
     interrupted = EventFeed(world.fsm, since="e0.999.0", wanted=ALL).last_id
-    assert (await collect(EventFeed(world.fsm, since=interrupted, wanted=ALL)))[0]["type"] == "gap"
+    assert (await collect_events(EventFeed(world.fsm, since=interrupted, wanted=ALL)))[0]["type"] == "gap"
     assert (gap["type"], gap["data"]["after"], gap["id"]) == ("gap", "e0.999.0", "e1.0.0")
-    assert events == await collect(EventFeed(world.fsm, since="e0.0.0", wanted=ALL))
+    assert events == await collect_events(EventFeed(world.fsm, since="e0.0.0", wanted=ALL))
 
 
-async def test_a_client_that_is_too_slow_is_closed_with_its_own_code(world: Any) -> None:
+async def test_a_slow_client_is_disconnected_with_a_dedicated_close_code(world: Any) -> None:
     """While the client takes one message, more events occur than the event log keeps."""
     world.fsm.events = EventLog(world.fsm.events.freeze(), remembered=5)
     sink = Sink()

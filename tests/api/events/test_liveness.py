@@ -1,4 +1,4 @@
-"""A stream is live, or it says that it is not. Reads of a node without a leader are marked as stale."""
+"""Tests that streams signal the loss of the leader, and that reads at a leaderless node are marked as stale."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def lose_leader(world: Any, for_s: float = 5.0) -> None:
     world.cluster.leader_id, world.cluster.last_leader_contact_s = None, for_s
 
 
-def test_every_websocket_is_covered() -> None:
+def test_the_test_cases_cover_every_websocket_route() -> None:
     assert {route.path for route in list_websocket_routes()} == {*SOCKETS, *NEED_NO_LEADER}
 
 

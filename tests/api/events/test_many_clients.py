@@ -1,4 +1,4 @@
-"""Many WebSocket clients on one node: each gets every event once, and stalled clients do not delay the others."""
+"""Tests that each of many WebSocket clients gets every event once, and that stalled clients delay no others."""
 
 from __future__ import annotations
 

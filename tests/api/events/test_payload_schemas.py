@@ -1,4 +1,4 @@
-"""The event reference describes what the state machine emits."""
+"""Tests that the event reference describes what the state machine emits."""
 
 import random
 

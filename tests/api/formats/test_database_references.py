@@ -1,4 +1,4 @@
-"""Which references of a compose project get an added database's URL."""
+"""Tests which variable references of a compose project resolve to an added database's URL."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Projects without a compose file get a generated one, whichever ordinary tools and editors have made them."""
+"""Tests the detection of a project's language and tools, and the compose file that is generated for it."""
 
 from __future__ import annotations
 
@@ -156,11 +156,11 @@ def test_a_new_django_project_gets_its_version_and_a_server(make):
     assert [word for word in ("ALLOWED_HOSTS", "migrate") if word not in " ".join(generated.warnings)] == []
 
 
-def engines(text):
+def make_node_project(text):
     return {"package.json": package({"start": "node a"}, engines={"node": text})}
 
 
-def requires(text):
+def make_python_project(text):
     return {"main.py": "", "pyproject.toml": f'[project]\nrequires-python = "{text}"\n'}
 
 
@@ -170,26 +170,26 @@ def requires(text):
         (SERVER, "node:24-slim"),
         ({**SERVER, "main.py": ""}, "node:24-slim"),
         ({"bot.py": "", "Procfile": "worker: python bot.py"}, "python:3.13-slim"),
-        ({**engines("18"), ".nvmrc": "# ours\nv20.11.1\n"}, "node:20.11.1-slim"),
+        ({**make_node_project("18"), ".nvmrc": "# ours\nv20.11.1\n"}, "node:20.11.1-slim"),
         ({**SERVER, ".nvmrc": "lts/iron"}, "node:20-slim"),
         ({**SERVER, ".node-version": "22\n"}, "node:22-slim"),
         ({**SERVER, ".tool-versions": "ruby 3.3\nnodejs 22.1.0\n"}, "node:22.1.0-slim"),
-        (engines("20.x"), "node:20-slim"),
-        (engines(">= 18"), "node:24-slim"),
-        (engines("^18.17.0 || ^20.3"), "node:20-slim"),
-        (engines(">=18 <23"), "node:22-slim"),
-        (engines("~20.11.0"), "node:20.11-slim"),
+        (make_node_project("20.x"), "node:20-slim"),
+        (make_node_project(">= 18"), "node:24-slim"),
+        (make_node_project("^18.17.0 || ^20.3"), "node:20-slim"),
+        (make_node_project(">=18 <23"), "node:22-slim"),
+        (make_node_project("~20.11.0"), "node:20.11-slim"),
         ({"package.json": package({"start": "node a"}, ["prisma"])}, "node:24"),
         ({"main.py": ""}, "python:3.13-slim"),
-        ({**requires(">=3.9"), ".python-version": "3.12\n"}, "python:3.12-slim"),
+        ({**make_python_project(">=3.9"), ".python-version": "3.12\n"}, "python:3.12-slim"),
         ({"main.py": "", "runtime.txt": "python-3.11.9\n"}, "python:3.11.9-slim"),
         ({"main.py": "", "Pipfile": '[requires]\npython_version = "3.10"\n'}, "python:3.10-slim"),
-        (requires(">=3.9, <3.13"), "python:3.12-slim"),
-        (requires(">=3.14"), "python:3.14-slim"),
-        (requires("~=3.11.2"), "python:3.11-slim"),
-        (requires("~=3.11"), "python:3.13-slim"),
-        (requires("==3.12.*"), "python:3.12-slim"),
-        (requires(">=3.10,!=3.13.*,<4"), "python:3.14-slim"),
+        (make_python_project(">=3.9, <3.13"), "python:3.12-slim"),
+        (make_python_project(">=3.14"), "python:3.14-slim"),
+        (make_python_project("~=3.11.2"), "python:3.11-slim"),
+        (make_python_project("~=3.11"), "python:3.13-slim"),
+        (make_python_project("==3.12.*"), "python:3.12-slim"),
+        (make_python_project(">=3.10,!=3.13.*,<4"), "python:3.14-slim"),
         ({"main.py": "", "pyproject.toml": '[tool.poetry.dependencies]\npython = "~3.11"\n'}, "python:3.11-slim"),
         ({"main.py": "", "requirements.txt": "psycopg2==2.9\n"}, "python:3.13"),
         ({"main.py": "", "requirements.txt": "psycopg[binary]\n"}, "python:3.13-slim"),
@@ -300,7 +300,7 @@ def test_a_large_data_file_is_not_parsed_as_a_manifest(make, name):
     assert len(BoundedProjectFolder(folder).read_for_search("data.json")) == 200_000
 
 
-def test_builds_get_plain_variables_after_the_installation_and_no_secret_ones(make):
+def test_builds_get_only_plain_variables_and_only_after_the_install_step(make):
     folder = make({"package.json": package({"build": "vite build"}, ["vite"])})
     variables = {"VITE_URL": "a", "MODE": "b", "NODE_ENV": "development", "VITE_KEY": "$(HIVEMIND_SECRET_VITE_KEY)"}
     generated = generate(folder, variables)

@@ -1,4 +1,4 @@
-"""Where the detector has to guess, it chooses what works, or says what it has left out."""
+"""Tests the guesses of project detection in ambiguous cases, and its warnings about them."""
 
 from __future__ import annotations
 
@@ -63,28 +63,28 @@ def test_a_static_site_omits_server_code_at_any_depth(make, tmp_path, root, more
     assert re.search(r"so it omits \S*backend, .*--publish-server-code", " ".join(generated.warnings))
 
 
-def test_a_site_without_server_code_has_no_further_step(make):
+def test_a_site_without_server_code_needs_no_extra_build_step(make):
     generated = generate(
         make({"index.html": f"{PAGE} pyscript", "page/a.py": "", "own/a.php": "", ".dockerignore": "own", **PUBLIC})
     )
     assert (generated.warnings, "RUN" in generated.recipe.dockerfile.partition("COPY")[2]) == ([], False)
 
 
-def entrypoint(text, script=""):
+def make_entrypoint_project(text, script=""):
     return {"Dockerfile": f"FROM a\nEXPOSE 80\nENTRYPOINT {text}", "bin/boot.sh": script, "Procfile": "worker: work"}
 
 
-def workspace(build, member, **more):
+def make_workspace_project(build, member, **more):
     root = package({"build": build}, workspaces=["apps/*"])
     return {"package.json": root, "apps/web/package.json": package(member), **more}
 
 
-def sveltekit(adapter, version="^2.5.0"):
+def make_sveltekit_package(adapter, version="^2.5.0"):
     libraries = {"@sveltejs/kit": version, f"@sveltejs/adapter-{adapter}": "1", "vite": "1"}
     return package({"build": "vite build"}, devDependencies=libraries)
 
 
-WORKSPACE = workspace(
+WORKSPACE = make_workspace_project(
     "turbo build",
     {"build": "vite build"},
     **{"apps/web/index.html": "", "apps/api/package.json": package({"start": "node main.js"})},
@@ -102,19 +102,25 @@ PAGES = {"a/index.html": "", "a/a.js": "", "b/index.html": "", "README.md": "", 
         ({"package.json": package({}, ["express"]), "public/index.html": ""}, "found a server (express)"),
         ({"docs/index.html": "", "backend/go.mod": "", "frontend/package.json": ""}, "projects in backend, frontend"),
         ({"docs/index.html": "", "docs/requirements.txt": ""}, ""),
-        (entrypoint('["sh", "/boot.sh"]', "exec httpd"), "commands for worker are only arguments of ENTRYPOINT"),
-        (entrypoint("/boot.sh", 'exec "$@"'), "only arguments of ENTRYPOINT"),
-        (entrypoint('["node", "a.js"]'), "only arguments of ENTRYPOINT"),
-        (entrypoint('["tini", "--", "/boot.sh"]', 'exec "$@"'), ""),
-        (entrypoint('["/sbin/tini", "--"]'), ""),
-        ({**entrypoint('["/boot.sh"]'), "Procfile": "web: a"}, ""),
+        (
+            make_entrypoint_project('["sh", "/boot.sh"]', "exec httpd"),
+            "commands for worker are only arguments of ENTRYPOINT",
+        ),
+        (make_entrypoint_project("/boot.sh", 'exec "$@"'), "only arguments of ENTRYPOINT"),
+        (make_entrypoint_project('["node", "a.js"]'), "only arguments of ENTRYPOINT"),
+        (make_entrypoint_project('["tini", "--", "/boot.sh"]', 'exec "$@"'), ""),
+        (make_entrypoint_project('["/sbin/tini", "--"]'), ""),
+        ({**make_entrypoint_project('["/boot.sh"]'), "Procfile": "web: a"}, ""),
         ({**SERVER, "Procfile": "worker: node jobs.js"}, "add `web: node server.js`"),
         ({"main.py": FASTAPI, "Procfile": "worker: python jobs.py"}, "add `web: uvicorn main:app"),
         ({**SERVER, "Procfile": "worker: npm start"}, ""),
         ({**DJANGO, "site1/settings.py": "DEBUG = True # ours", "Procfile": "release: a"}, "DEBUG is True"),
         ({**DJANGO, "site1/settings.py": "DEBUG = True\nif live:\n  DEBUG = False", "Procfile": "release: a"}, ""),
-        (workspace("turbo build && cp -r apps/web/out dist", {"start": "a"}), "found a workspace (apps/web)"),
-        (workspace("turbo build", {"build": "vite build --outDir ../../dist"}), ""),
+        (
+            make_workspace_project("turbo build && cp -r apps/web/out dist", {"start": "a"}),
+            "found a workspace (apps/web)",
+        ),
+        (make_workspace_project("turbo build", {"build": "vite build --outDir ../../dist"}), ""),
         ({"package.json": package({"start": "a", "prepare": "husky && echo 'a;b'"})}, "the build skips it"),
     ],
 )
@@ -192,11 +198,11 @@ def test_a_client_port_is_not_mistaken_for_the_server_port(make):
     [
         (WORKSPACE, r"found a workspace \(apps/api\).*`start` script"),
         ({**WORKSPACE, "apps/web/package.json": package({"start": "a"})}, r"workspace \(apps/api, apps/web\)"),
-        ({"package.json": sveltekit("cloudflare")}, "found SvelteKit: add"),
-        ({"package.json": sveltekit("auto", "99")}, "found SvelteKit: add"),
+        ({"package.json": make_sveltekit_package("cloudflare")}, "found SvelteKit: add"),
+        ({"package.json": make_sveltekit_package("auto", "99")}, "found SvelteKit: add"),
         ({"a/index.html": "", "b/a.css": ""}, "deploy one of the folders a"),
         ({**PAGES, "b/c/keys.json": ""}, "deploy one of the folders a, b"),
-        (workspace("pnpm -r build", {"build": "vite build"}), "found a workspace"),
+        (make_workspace_project("pnpm -r build", {"build": "vite build"}), "found a workspace"),
         ({**SERVER, "Gemfile": "", "Procfile": "web: A=1 ruby app.rb"}, r"\(Ruby\).*help other-languages"),
         ({"build.sbt": ""}, r"\(Scala\).*help other-languages"),
         ({"main.py": "", ".python-version": "2.7"}, "expected Python 3.8 or later, got '2.7'.*add a Dockerfile"),
@@ -279,7 +285,7 @@ def test_the_files_that_the_detector_reads_are_not_stored_with_the_stack(make, m
         ({"home.html": "", "a.pdf": ""}, {"build_method": "static"}, "static", ". /srv/site"),
     ],
 )
-def test_settings_correct_a_guess(make, files, build, method, expected):
+def test_build_settings_override_detected_values(make, files, build, method, expected):
     folder = make(files)
     recipe = generate(folder, **build).recipe
     assert (recipe.method, expected in recipe.dockerfile) == (method, True), recipe.dockerfile
@@ -320,7 +326,7 @@ def test_invalid_settings_name_their_field(build):
 
 @pytest.mark.parametrize("secrets", [(), ("TOKEN",)])
 @pytest.mark.parametrize("files", [SERVER, {"main.py": ""}])
-def test_a_command_never_becomes_an_instruction(make, files, secrets):
+def test_a_command_cannot_inject_dockerfile_instructions(make, files, secrets):
     text = 'cat <<EOF "$A" \\\nEOF\nUSER root\n# é\x85 \\'
 
     def list_steps(command):
@@ -374,7 +380,7 @@ def test_each_dockerfile_step_declares_only_the_variables_that_it_receives(make,
     assert generated.withheld == ["DATABASE_URL", "OTHER"]
 
 
-def test_a_failed_build_names_a_database_only_by_the_variable_of_its_clients(make):
+def test_only_the_client_url_variable_of_a_database_is_listed_as_withheld_from_the_build(make):
     variables = map_database_variables({"postgres": ("postgres", "DATABASE_URL")})
     # As in a deploy, the other variables include the stack's.
     generated = generate_project(BoundedProjectFolder(make(SERVER)), BaseImages(), variables, variables)
@@ -420,7 +426,7 @@ def test_env_file_variables_that_the_build_lacks_are_reported(make):
 def test_the_only_server_of_a_workspace_starts_in_its_folder(make):
     more = {"apps/ui/package.json": package({"build": "vite build"}, ["vite"])}
     more["apps/web/node_modules/.bin/serve"] = '#!/bin/sh\necho "${PWD##*/}" "$@"'
-    folder = make(workspace("turbo build", {"start": "serve --port 3001"}, **more))
+    folder = make(make_workspace_project("turbo build", {"start": "serve --port 3001"}, **more))
     (folder / "apps/web/node_modules/.bin/serve").chmod(0o755)
     recipe = generate(folder).recipe
     command = json.loads(dict(list_instructions(recipe.dockerfile))["CMD"])
@@ -430,7 +436,7 @@ def test_the_only_server_of_a_workspace_starts_in_its_folder(make):
 
 @pytest.mark.parametrize("adapter", ["auto", "vercel", "netlify", "node"])
 def test_sveltekit_gets_the_node_adapter_before_the_sources(make, adapter):
-    generated = generate(make({"package.json": sveltekit(adapter)}))
+    generated = generate(make({"package.json": make_sveltekit_package(adapter)}))
     dependency_layer = generated.recipe.dockerfile.partition(" . .")[0]
     is_linked = f"/@sveltejs/adapter-node node_modules/@sveltejs/adapter-{adapter}\n" in dependency_layer
     is_named = "uses @sveltejs/adapter-node instead" in str(generated.warnings)
@@ -447,7 +453,7 @@ def test_sveltekit_gets_the_node_adapter_before_the_sources(make, adapter):
         ("vite", "/todo/", "", "yarn.lock", "yarn run build"),
     ],
 )
-def test_only_a_base_for_github_pages_is_overridden(make, builder, base, homepage, lock, command):
+def test_only_a_github_pages_base_path_is_overridden(make, builder, base, homepage, lock, command):
     manifest = package({"build": f"{builder} build"}, [builder], homepage=homepage)
     generated = generate(make({"package.json": manifest, "vite.config.js": f"base: '{base}'", lock: ""}))
     assert (generated.recipe.build_command, len(generated.warnings)) == (command, 1)

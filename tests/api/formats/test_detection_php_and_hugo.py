@@ -1,4 +1,4 @@
-"""The detection of PHP and Hugo projects, of runtime versions, and of applications that a deploy would overlook."""
+"""Tests the detection of PHP and Hugo projects, of runtime versions, and of applications that a deploy omits."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ from runtime.builds.dockerfile_parser import explain_forbidden_dockerfile, list_
 from tests.api.formats.test_detection import SAVED_AS, SERVER, generate, load, package
 
 
-def composer(require=None, **more):
+def make_composer_project(require=None, **more):
     return {"composer.json": json.dumps({"require": require or {}, **more}, indent=1), "public/index.php": ""}
 
 
 VITE = {"package.json": package({"build": "vite build"}, ["vite"])}
-LARAVEL = {**composer({"laravel/framework": "^12"}), "artisan": "", "database/migrations/a.php": ""}
-SYMFONY = {**composer({"symfony/framework-bundle": "7.*"}), "bin/console": ""}
+LARAVEL = {**make_composer_project({"laravel/framework": "^12"}), "artisan": "", "database/migrations/a.php": ""}
+SYMFONY = {**make_composer_project({"symfony/framework-bundle": "7.*"}), "bin/console": ""}
 HUGO = {"hugo.toml": ""}
 SERVER_MANIFESTS = [
     name if name[0] != "." else f"shop{name}" for name, _ in list_server_manifests(OTHER_LANGUAGES | FURTHER_MANIFESTS)
@@ -44,7 +44,11 @@ SERVER_MANIFESTS = [
         ({"index.php": "", "public/index.php": ""}, "PHP 8.4", "public"),
         ({"index.php": "<?php echo 1;", "public/index.php": "<?php\n// Silence is golden.\n"}, "PHP 8.4", "."),
         ({"htdocs/index.php": ""}, "PHP 8.4", "htdocs"),
-        ({**composer(), "a/index.php": "", "Procfile": "web: heroku-php-nginx -C n.conf a/"}, "PHP 8.4", "a"),
+        (
+            {**make_composer_project(), "a/index.php": "", "Procfile": "web: heroku-php-nginx -C n.conf a/"},
+            "PHP 8.4",
+            "a",
+        ),
         ({**LARAVEL, **VITE}, "Laravel on PHP 8.4, with assets built by Node 24 with npm", "public"),
         ({**SYMFONY, "package.json": package({"lint": "x"})}, "Symfony on PHP 8.4", "public"),
         ({**HUGO, "go.mod": ""}, "static site, built by Hugo 0.161.0", "public"),
@@ -79,7 +83,7 @@ def test_a_project_that_another_build_method_accepts_keeps_that_method(make, fil
         assert generate(folder, build_method=hint.split()[1]).recipe.method == hint.split()[1]
 
 
-def test_a_static_site_that_now_needs_a_choice_does_not_become_a_php_site(make):
+def test_an_ambiguous_static_site_is_not_detected_as_php(make):
     folder = make({"index.html": "", "www/index.php": "", "Procfile": "web: ./serve"})
     with pytest.raises(DetectionError, match="Procfile declares a server"):
         generate(folder)
@@ -87,15 +91,17 @@ def test_a_static_site_that_now_needs_a_choice_does_not_become_a_php_site(make):
 
 @pytest.mark.parametrize(("place", "config"), [("vendor", []), ("lib/vendor", {"vendor-dir": "lib/vendor"})])
 def test_vendored_libraries_are_not_downloaded_first(make, place, config):
-    folder = make(composer({"a/b": "*"}, config=config))
+    folder = make(make_composer_project({"a/b": "*"}, config=config))
     assert "--no-autoloader" in generate(folder).recipe.dockerfile
     (folder / place / "composer").mkdir(parents=True)
     (folder / place / "composer/installed.json").write_text("{}")
     assert "--no-autoloader" not in generate(folder).recipe.dockerfile
 
 
-def test_manifests_beside_a_php_project_stay_its_format(make):
-    assert detect_format(BoundedProjectFolder(make({**composer(), "app.yaml": "kind: Pod"}))) == "kubernetes"
+def test_kubernetes_manifests_take_precedence_over_a_php_project(make):
+    assert (
+        detect_format(BoundedProjectFolder(make({**make_composer_project(), "app.yaml": "kind: Pod"}))) == "kubernetes"
+    )
 
 
 @pytest.mark.parametrize(
@@ -123,22 +129,24 @@ def test_a_project_of_another_tool_is_not_taken_for_hugo_or_php(make, files):
 )
 def test_the_php_version_suits_the_project_and_its_libraries(make, wanted, of_library, version, image):
     lock = json.dumps({"packages": [{"name": "a/b", "require": {"php": of_library}}, {"name": "c/d", "require": []}]})
-    folder = make({**composer({"php": wanted}), "composer.lock": lock})
+    folder = make({**make_composer_project({"php": wanted}), "composer.lock": lock})
     recipe = generate(folder, images=BaseImages(php_image="mirror.test/{distribution}")).recipe
     assert (recipe.summary, list_base_images(recipe.dockerfile, {})) == (f"PHP {version}", [f"mirror.test/{image}"])
 
 
 def test_extensions_become_packages_and_other_text_never_reaches_the_dockerfile(make):
     lock = json.dumps({"packages": [{"require": {"ext-imagick": "*", "ext-pdo_mysql": "*", "ext-json": "*"}}]})
-    text = generate(make({**composer({"ext-SOAP": "*", "ext-a;reboot": "*"}), "composer.lock": lock})).recipe.dockerfile
+    text = generate(
+        make({**make_composer_project({"ext-SOAP": "*", "ext-a;reboot": "*"}), "composer.lock": lock})
+    ).recipe.dockerfile
     assert [name in text for name in ("php-soap", "php-imagick", "php-json", "pdo", "reboot")] == [1, 1, 0, 0, 0]
 
 
 @pytest.mark.parametrize(
     ("files", "message"),
     [
-        (composer({"php": "^5.6"}), "require.php: expected a range with one of 7.4"),
-        ({**composer(), "Procfile": 'web: heroku-php-apache2 a"b'}, "Procfile: web: expected a folder"),
+        (make_composer_project({"php": "^5.6"}), "require.php: expected a range with one of 7.4"),
+        ({**make_composer_project(), "Procfile": 'web: heroku-php-apache2 a"b'}, "Procfile: web: expected a folder"),
         ({"composer.json": "[", "index.php": ""}, "composer.json: "),
     ],
 )
@@ -172,7 +180,7 @@ def test_a_volume_on_a_folder_with_code_gets_a_warning(make):
     [
         (LARAVEL, {"APP_ENV": "production", "APP_DEBUG": "false", "A": "1"}, []),
         (SYMFONY, {}, [".env"]),
-        (composer(), {"APP_ENV": "dev", "APP_DEBUG": "true", "A": "1"}, []),
+        (make_composer_project(), {"APP_ENV": "dev", "APP_DEBUG": "true", "A": "1"}, []),
     ],
 )
 def test_an_env_file_never_puts_a_framework_into_development_mode(make, monkeypatch, files, expected, in_image):
@@ -203,7 +211,7 @@ PYTHON = {"main.py": ""}
         ({**PYTHON, ".python-version": ">=3.17"}, "", "Python 3.17", False),
         ({**PYTHON, ".python-version": "3.10"}, "", "Python 3.10", True),
         (PYTHON, "Flask on Python 3.12 with pip", "Python 3.12", False),
-        (composer({"php": "^8.1"}), "Laravel on PHP 8.2", "PHP 8.2", True),
+        (make_composer_project({"php": "^8.1"}), "Laravel on PHP 8.2", "PHP 8.2", True),
         (HUGO, "static site, built by Hugo 0.140.2", "Hugo 0.140.2", False),
     ],
 )
@@ -259,7 +267,7 @@ def test_private_files_are_found_in_the_last_stage(make, dockerfile, ignored, ex
     assert list_private_files_in_image(read_build_context(folder)) == expected
 
 
-def test_a_framework_that_adds_a_server_to_vite_is_no_static_site(make):
+def test_a_framework_that_adds_a_server_to_vite_is_not_a_static_site(make):
     files = {"package.json": package({"build": "vite build"}, ["vite", "@tanstack/react-start", "nitro"])}
     assert generate(make(files)).recipe.start_command == "node .output/server/index.mjs"
     with pytest.raises(DetectionError, match="adds a server to Vite"):
@@ -281,7 +289,7 @@ def test_the_version_of_pnpm_comes_from_any_field_that_names_it(make, fields, to
     assert tool in generate(make(files)).recipe.dockerfile
 
 
-def test_a_migration_in_the_build_script_is_pointed_to_the_procfile_release_command(make):
+def test_a_migration_in_the_build_script_gets_a_hint_to_use_the_procfile_release_command(make):
     files = {"package.json": package({"build": "tsx lib/db/migrate && next build"}, ["next"])}
     assert "release: COMMAND" in " ".join(generate(make(files)).warnings)
     assert "release: COMMAND" not in " ".join(generate(make({**files, "Procfile": "release: a"})).warnings)
@@ -313,7 +321,7 @@ def test_a_saved_dockerfile_keeps_laravel_in_production_mode(make):
     ],
     ids=["pages with a script", "dotenv", "publishDir"],
 )
-def test_the_dockerfile_follows_the_layout_of_a_site(make, files, method, step):
+def test_the_dockerfile_matches_the_layout_of_a_site(make, files, method, step):
     folder, settings = BoundedProjectFolder(make(files)), StackBuild(build_method=method)
     assert step in generate_project(folder, BaseImages(), settings=settings).recipe.dockerfile
 
@@ -337,7 +345,7 @@ def test_a_dockerignore_cannot_publish_a_folder_without_its_access_rules(make, n
 
 
 def test_composer_gets_its_files_despite_a_dockerignore(make):
-    recipe = generate(folder := make({**composer(), ".dockerignore": "composer.*"})).recipe
+    recipe = generate(folder := make({**make_composer_project(), ".dockerignore": "composer.*"})).recipe
     assert not read_build_context(folder, inline=recipe.dockerfile).ignored.ignores("composer.json")
 
 
@@ -347,5 +355,5 @@ def test_a_hugo_site_is_not_advised_to_build_as_php(make):
 
 
 @pytest.mark.parametrize("path", ["", "uploads", "/app/../etc", "/app/.", "/a\nb"])
-def test_a_path_to_discard_is_absolute(path):
+def test_a_discard_path_must_be_absolute(path):
     assert [field for field, _ in StackBuild(discard_paths=("/app", path)).problems()] == ["discard_paths"]

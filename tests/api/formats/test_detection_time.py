@@ -1,4 +1,4 @@
-"""The detector's readers never crash, and take linear time, whatever a file repeats."""
+"""Tests that the parsers of project detection never crash and run in linear time on repetitive input."""
 
 from __future__ import annotations
 
@@ -41,11 +41,11 @@ TOML = ["a.", '"a",', "[a]\n", "path", "url = ", '\nname = "a"', "[[package]]\n"
 COMMON = ["a", "0", " ", "\n", ",", "a/", ".", '"', "'", "{", "[", "(", ":", "-", "#", "*", "\\", "\x85", "²", "\0"]
 
 
-def script(name: str, **more: str) -> dict[str, str]:
+def make_script_project(name: str, **more: str) -> dict[str, str]:
     return {"package.json": json.dumps({"scripts": {name: TEXT, **more}}), "a.js": "a" * 1000}
 
 
-def built(library: str) -> dict[str, str]:
+def make_project_with_library(library: str) -> dict[str, str]:
     return {"package.json": json.dumps({"scripts": {"build": "a"}, "dependencies": {library: "1"}})}
 
 
@@ -57,15 +57,15 @@ READERS = {
     "run": ({"Dockerfile": f"FROM a\nRUN {TEXT}"}, DOCKER),
     "entrypoint": ({"Dockerfile": f"FROM a\nENTRYPOINT {TEXT}", "Procfile": "worker: a"}, DOCKER),
     "procfile": ({**NODE, "Gemfile": "", "Procfile": f"web: {TEXT}"}, SHELL),
-    "start": (script("start"), SHELL),
-    "build": (script("build"), SHELL),
-    "postinstall": (script("postinstall", start="a"), SHELL),
+    "start": (make_script_project("start"), SHELL),
+    "build": (make_script_project("build"), SHELL),
+    "postinstall": (make_script_project("postinstall", start="a"), SHELL),
     "manager": ({"package.json": json.dumps({"main": "a", "packageManager": f"pnpm@1{TEXT}"}), "a": ""}, []),
     "engines": ({"package.json": json.dumps({"main": "a", "engines": {"node": TEXT}}), "a": ""}, [">=1 ", "1.1||"]),
     "workspaces": ({"package.json": json.dumps({"main": "a", "workspaces": [TEXT]}), "a": ""}, ["**/", "*a"]),
     "server": ({**NODE, "a.js": f"port = 80; {TEXT}"}, SCRIPT),
-    "next": ({**built("next"), "next.config.js": TEXT}, SCRIPT),
-    "vite": ({**built("vite"), "vite.config.js": TEXT}, SCRIPT),
+    "next": ({**make_project_with_library("next"), "next.config.js": TEXT}, SCRIPT),
+    "vite": ({**make_project_with_library("vite"), "vite.config.js": TEXT}, SCRIPT),
     "pnpm": ({**NODE, "pnpm-lock.yaml": TEXT}, ["\nlockfileVersion:"]),
     "yarn": ({**NODE, "yarn.lock": TEXT}, ["\n__metadata:"]),
     "versions": ({**NODE, ".tool-versions": TEXT}, ["node "]),

@@ -1,4 +1,4 @@
-"""The server on real sockets: corrected faults of hypercorn, and clients that misbehave."""
+"""Tests the HTTP server on real sockets: fixes for hypercorn's bugs, and misbehaving clients."""
 
 from __future__ import annotations
 
@@ -130,7 +130,7 @@ class Reader:
         self.buffer += data
 
 
-def request(method: str, path: str, headers: dict[str, str] | None = None) -> bytes:
+def encode_request(method: str, path: str, headers: dict[str, str] | None = None) -> bytes:
     lines = [f"{method} {path} HTTP/1.1", "host: test", *(f"{k}: {v}" for k, v in (headers or {}).items())]
     return ("\r\n".join(lines) + "\r\n\r\n").encode()
 
@@ -144,10 +144,10 @@ async def test_a_response_sent_before_the_body_arrives_keeps_the_connection(worl
     async with serving(world.app) as server, await server.connect() as stream:
         reader = Reader(stream)
         with trio.fail_after(5):
-            await stream.send_all(request("POST", "/api/deploy", {"content-length": "10"}))
+            await stream.send_all(encode_request("POST", "/api/deploy", {"content-length": "10"}))
             status, body = await reader.answer()
             assert (status, body["error"]["code"]) == (401, "authentication_failed")
-            await stream.send_all(b"0123456789" + request("GET", "/api/health"))
+            await stream.send_all(b"0123456789" + encode_request("GET", "/api/health"))
             assert (await reader.answer())[0] == 200
 
 
@@ -157,7 +157,7 @@ async def test_early_404_and_405_keep_the_connection(world: Any, method: str, pa
         reader = Reader(stream)
         with trio.fail_after(5):
             for _ in range(3):
-                await stream.send_all(request(method, path, {"content-length": "4"}) + b"body")
+                await stream.send_all(encode_request(method, path, {"content-length": "4"}) + b"body")
                 assert (await reader.answer())[0] == status
 
 
@@ -166,30 +166,30 @@ async def test_an_idle_connection_is_closed_after_a_request(world: Any) -> None:
     async with serving(world.app) as server, await server.connect() as stream:
         reader = Reader(stream)
         with trio.fail_after(5):
-            await stream.send_all(request("GET", "/api/health"))
+            await stream.send_all(encode_request("GET", "/api/health"))
             assert (await reader.answer())[0] == 200
             start_s = trio.current_time()
             assert await reader.to_end() == b""
             assert 0.2 < trio.current_time() - start_s < 2
 
 
-async def test_an_idle_connection_makes_room_for_a_new_one(world: Any) -> None:
+async def test_an_idle_connection_is_closed_to_admit_a_new_one(world: Any) -> None:
     """Proxies keep many idle connections open for a long time."""
     config = replace(QUICK, idle_timeout_s=60, head_timeout_s=60, max_connections=2)
     world.cluster.read_barrier = trio.Event().wait
     auth = await world.login()
     async with serving(world.app, config) as server, await server.connect() as busy, await server.connect() as idle:
         with trio.fail_after(5):
-            await busy.send_all(request("GET", "/api/health"))
+            await busy.send_all(encode_request("GET", "/api/health"))
             assert (await Reader(busy).answer())[0] == 200
-            await idle.send_all(request("GET", "/api/health"))
+            await idle.send_all(encode_request("GET", "/api/health"))
             assert (await Reader(idle).answer())[0] == 200
-            await busy.send_all(request("GET", "/api/apps?consistent=true", auth))
+            await busy.send_all(encode_request("GET", "/api/apps?consistent=true", auth))
             async with await server.connect() as new:
-                await new.send_all(request("GET", "/api/health"))
+                await new.send_all(encode_request("GET", "/api/health"))
                 assert (await Reader(new).answer())[0] == 200
                 assert await Reader(idle).to_end() == b""
-                await new.send_all(request("GET", "/api/apps?consistent=true", auth))
+                await new.send_all(encode_request("GET", "/api/apps?consistent=true", auth))
                 async with await server.connect() as refused:
                     assert await Reader(refused).to_end() == b""
 
@@ -206,7 +206,7 @@ async def test_a_silent_connection_is_closed_and_a_slow_head_gets_408(world: Any
 
                 async def trickle() -> None:
                     nonlocal sent
-                    for byte in request("GET", "/api/health", {"x-long": "y" * 100}):
+                    for byte in encode_request("GET", "/api/health", {"x-long": "y" * 100}):
                         await slow.send_all(bytes([byte]))
                         sent += 1
                         await trio.sleep(0.05)
@@ -230,18 +230,18 @@ async def test_oversized_headers_and_bodies_are_refused(make_world: Any) -> None
                 assert (await Reader(stream).answer())[0] == 431
             async with await server.connect() as stream:
                 reader = Reader(stream)
-                await stream.send_all(request("POST", "/api/deploy", {**auth, "content-length": "1001"}))
+                await stream.send_all(encode_request("POST", "/api/deploy", {**auth, "content-length": "1001"}))
                 status, body = await reader.answer()
                 assert (status, body["error"]["code"]) == (413, "payload_too_large")
-                await stream.send_all(b"x" * 1001 + request("GET", "/api/health"))
+                await stream.send_all(b"x" * 1001 + encode_request("GET", "/api/health"))
                 assert (await reader.answer())[0] == 200
             async with await server.connect() as stream:
                 reader = Reader(stream)
-                await stream.send_all(request("POST", "/api/deploy", {**auth, "transfer-encoding": "chunked"}))
+                await stream.send_all(encode_request("POST", "/api/deploy", {**auth, "transfer-encoding": "chunked"}))
                 for _ in range(3):
                     await stream.send_all(b"200\r\n" + b"x" * 512 + b"\r\n")
                 assert (await reader.answer())[0] == 413
-                await stream.send_all(b"0\r\n\r\n" + request("GET", "/api/health"))
+                await stream.send_all(b"0\r\n\r\n" + encode_request("GET", "/api/health"))
                 assert (await reader.answer())[0] == 200
 
 
@@ -253,12 +253,12 @@ async def test_a_huge_refused_body_is_discarded_without_buffering(world: Any) ->
         reader = Reader(stream)
         with trio.fail_after(20):
             size = 100 * 1024 * 1024
-            await stream.send_all(request("POST", "/api/deploy", {**auth, "content-length": str(size)}))
+            await stream.send_all(encode_request("POST", "/api/deploy", {**auth, "content-length": str(size)}))
             block = bytes(1024 * 1024)
             for _ in range(100):
                 await stream.send_all(block)
             assert (await reader.answer())[0] == 413
-            await stream.send_all(request("GET", "/api/health"))
+            await stream.send_all(encode_request("GET", "/api/health"))
             assert (await reader.answer())[0] == 200
     grown = resident_bytes() - before
     assert grown < 20 * 1024 * 1024
@@ -272,13 +272,13 @@ async def test_expect_100_continue_is_refused_for_a_body_that_is_too_large(make_
         with trio.fail_after(5):
             async with await server.connect() as stream:
                 headers = {**auth, "expect": "100-continue", "content-length": "5000"}
-                await stream.send_all(request("POST", "/api/deploy", headers))
+                await stream.send_all(encode_request("POST", "/api/deploy", headers))
                 reader = Reader(stream)
                 status, response_headers = await reader.head()
                 assert (status, response_headers["connection"]) == (413, "close")
             async with await server.connect() as stream:
                 headers = {**auth, "expect": "100-continue", "content-length": "2"}
-                await stream.send_all(request("POST", "/api/scale", headers))
+                await stream.send_all(encode_request("POST", "/api/scale", headers))
                 reader = Reader(stream)
                 assert (await reader.head())[0] == 100
                 await stream.send_all(b"{}")
@@ -300,7 +300,7 @@ async def test_malformed_requests_get_an_error_and_the_server_keeps_working(worl
                     await stream.send_all(line + b"\r\nhost: x\r\nconnection: close\r\n\r\n")
                     assert (await Reader(stream).to_end()).startswith(b"HTTP/1.1 4"), line
             async with await server.connect() as stream:
-                await stream.send_all(request("GET", "/api/health"))
+                await stream.send_all(encode_request("GET", "/api/health"))
                 assert (await Reader(stream).answer())[0] == 200
 
 
@@ -313,7 +313,7 @@ async def test_a_client_that_stops_reading_is_disconnected_and_does_not_block_th
     config = ServeConfig(send_timeout_s=60, grace_s=0.5)
     async with serving(world.app, config) as server:
         stream = await server.connect()
-        await stream.send_all(request("GET", f"/api/containers/{task_id}/logs", auth))
+        await stream.send_all(encode_request("GET", f"/api/containers/{task_id}/logs", auth))
         await trio.sleep(0.2)
         server.shutdown.set()
         with trio.fail_after(10):
@@ -321,7 +321,7 @@ async def test_a_client_that_stops_reading_is_disconnected_and_does_not_block_th
         await stream.aclose()
     async with serving(world.app, QUICK) as server:
         stream = await server.connect()
-        await stream.send_all(request("GET", f"/api/containers/{task_id}/logs?follow=true", auth))
+        await stream.send_all(encode_request("GET", f"/api/containers/{task_id}/logs?follow=true", auth))
         with trio.fail_after(5):
             await world.containers.opened.wait()
             await world.containers.ended.wait()
@@ -342,7 +342,7 @@ async def test_the_kernel_send_buffer_keeps_a_download_going_while_the_loop_is_b
     world.containers.read_files = lambda *arguments, **options: nullcontext(Endless())
     with mock.patch("api.serve.Connection", wraps=Connection) as connections:
         async with serving(world.app, ServeConfig()) as server, await server.connect() as stream:
-            await stream.send_all(request("GET", f"/api/containers/{task_id}/files?path=/a", auth))
+            await stream.send_all(encode_request("GET", f"/api/containers/{task_id}/files?path=/a", auth))
             left = 2 << 20
             while left > 0:
                 left -= len(await stream.receive_some(65536)) or pytest.fail("the download has ended")
@@ -355,7 +355,7 @@ async def test_shutdown_finishes_requests_in_flight_and_accepts_no_new_ones(worl
 
     async with serving(world.app) as server, await server.connect() as stream, await server.connect() as idle:
         world.cluster.read_barrier = go_on.wait
-        await stream.send_all(request("GET", "/api/apps?consistent=true", auth))
+        await stream.send_all(encode_request("GET", "/api/apps?consistent=true", auth))
         await trio.sleep(0.1)
         server.shutdown.set()
         with trio.fail_after(2):
@@ -372,7 +372,7 @@ async def test_shutdown_ends_streams_with_a_reason(world: Any) -> None:
     auth = await world.login()
     async with serving(world.app) as server, await server.connect() as stream:
         reader = Reader(stream)
-        await stream.send_all(request("GET", "/api/stream/events", auth))
+        await stream.send_all(encode_request("GET", "/api/stream/events", auth))
         with trio.fail_after(2):
             assert (await reader.head())[0] == 200
             await reader.until(b"id: e1.")
@@ -387,7 +387,7 @@ async def test_a_connection_serves_more_than_1000_requests(world: Any) -> None:
         reader = Reader(stream)
         with trio.fail_after(60):
             for _ in range(11):
-                await stream.send_all(request("GET", "/api/nothing") * 100)
+                await stream.send_all(encode_request("GET", "/api/nothing") * 100)
                 for _ in range(100):
                     assert (await reader.answer())[0] == 404
 
@@ -410,7 +410,7 @@ async def test_a_request_is_cancelled_when_its_client_disconnects(world: Any) ->
         for headers, sent in ((auth, b""), ({**auth, **body}, b"4\r\nbody\r\n")):
             ended, reached = trio.Event(), trio.Event()
             stream = await server.connect()
-            await stream.send_all(request("GET", "/api/apps?consistent=true", headers) + sent)
+            await stream.send_all(encode_request("GET", "/api/apps?consistent=true", headers) + sent)
             with trio.fail_after(5):
                 await reached.wait()
                 await trio.aclose_forcefully(stream)
@@ -426,17 +426,19 @@ async def test_an_unread_body_is_discarded_after_the_response(world: Any) -> Non
     async with serving(world.app, ServeConfig()) as server, await server.connect() as stream:
         reader = Reader(stream)
         with trio.fail_after(20):
-            await stream.send_all(request("GET", "/api/apps?consistent=true", {**auth, "content-length": str(size)}))
+            await stream.send_all(
+                encode_request("GET", "/api/apps?consistent=true", {**auth, "content-length": str(size)})
+            )
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(stream.send_all, bytes(size))
                 await trio.sleep(0.2)
                 go_on.set()
                 assert (await reader.answer())[0] == 200
-            await stream.send_all(request("GET", "/api/health"))
+            await stream.send_all(encode_request("GET", "/api/health"))
             assert (await reader.answer())[0] == 200
 
 
-async def poll(condition: Any) -> None:
+async def wait_until(condition: Any) -> None:
     with trio.fail_after(3):
         while not condition():  # noqa: ASYNC110
             await trio.sleep(0.01)
@@ -449,18 +451,18 @@ async def test_disconnected_clients_leave_no_streams_open(world: Any) -> None:
         for i in range(20):
             stream = await server.connect()
             streams.append(stream)
-            await stream.send_all(request("GET", "/api/stream/events", auth))
+            await stream.send_all(encode_request("GET", "/api/stream/events", auth))
             # Half of the clients pipeline a second request behind the endless stream.
             if i % 2:
-                await stream.send_all(request("GET", "/api/health"))
-        await poll(lambda: world.app.closing.waiting == 20)
+                await stream.send_all(encode_request("GET", "/api/health"))
+        await wait_until(lambda: world.app.closing.waiting == 20)
         for stream in streams:
             await trio.aclose_forcefully(stream)
         # The server does not read from clients that pipelined a request, so only a send shows that they are gone.
-        await poll(lambda: world.app.closing.waiting <= 10)
+        await wait_until(lambda: world.app.closing.waiting <= 10)
         await world.deploy(replicas=3)
         await world.deploy("db", replicas=3)
-        await poll(lambda: world.app.closing.waiting == 0)
+        await wait_until(lambda: world.app.closing.waiting == 0)
 
 
 @pytest.mark.slow
@@ -477,7 +479,7 @@ async def test_empty_binary_websocket_messages_are_accepted(world: Any) -> None:
     async with serving(world.app) as server, await server.connect() as stream:
         reader = Reader(stream)
         with trio.fail_after(2):
-            await stream.send_all(request("GET", "/api/ws", upgrade))
+            await stream.send_all(encode_request("GET", "/api/ws", upgrade))
             assert (await reader.head())[0] == 101
             for _ in range(50):
                 await stream.send_all(b"\x82\x80\x00\x00\x00\x00")
@@ -497,7 +499,7 @@ async def test_a_refused_websocket_gets_a_response_and_its_connection_is_closed(
         reader = Reader(stream)
         with trio.fail_after(5):
             await stream.send_all(
-                request("GET", "/api/ws", {**upgrade, "sec-websocket-key": "AAAAAAAAAAAAAAAAAAAAAA=="})
+                encode_request("GET", "/api/ws", {**upgrade, "sec-websocket-key": "AAAAAAAAAAAAAAAAAAAAAA=="})
             )
             status, headers = await reader.head()
             assert (status, headers["connection"], headers["x-ratelimit-remaining"]) == (401, "close", "4")
@@ -508,7 +510,7 @@ async def test_a_small_response_is_sent_in_one_write(world: Any) -> None:
     """Head and body arrive in one packet."""
     async with serving(world.app) as server, await server.connect() as stream:
         with trio.fail_after(5):
-            await stream.send_all(request("GET", "/api/health"))
+            await stream.send_all(encode_request("GET", "/api/health"))
             first = await stream.receive_some()
             assert first.startswith(b"HTTP/1.1 200")
             assert first.endswith(b"}")

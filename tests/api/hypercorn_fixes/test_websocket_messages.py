@@ -1,4 +1,4 @@
-"""WebSocket messages from a client, as the app receives them."""
+"""Tests how the app receives a client's WebSocket messages."""
 
 from __future__ import annotations
 

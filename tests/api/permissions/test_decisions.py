@@ -1,4 +1,4 @@
-"""Finds every command, table, reader of stored values and destination, and requires a line in decisions.toml."""
+"""Tests that decisions.toml has a permission decision for every command, table, stored-value reader and destination."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def list_fields(pattern: re.Pattern[str]) -> set[str]:
     return {f"{kind.__name__}.{field}" for kind in kinds for field in kind.__struct_fields__ if pattern.search(field)}
 
 
-def compare(found: set[str], decided: set[str]) -> None:
+def assert_all_decided(found: set[str], decided: set[str]) -> None:
     assert found == decided, f"decisions.toml lacks {sorted(found - decided)}; obsolete: {sorted(decided - found)}"
 
 
@@ -66,30 +66,32 @@ def test_every_command_that_the_api_names_has_a_decision() -> None:
     scoped |= {name for name, table in tables.items() if table.namespaced}
     derived = {name for name, table in tables.items() if table.name in CLUSTER_RESOURCES} - scoped
     names = {kind.__name__ for kind in unchecked} - derived
-    compare(names & scoped, list_decided("namespaced-commands"))
-    compare(names - scoped, list_decided("cluster-commands"))
+    assert_all_decided(names & scoped, list_decided("namespaced-commands"))
+    assert_all_decided(names - scoped, list_decided("cluster-commands"))
 
 
 def test_every_table_has_a_decision() -> None:
-    compare(TABLES.keys() - CLUSTER_RESOURCES.keys(), list_of_inputs("tables") | list_decided("other-tables"))
+    assert_all_decided(
+        TABLES.keys() - CLUSTER_RESOURCES.keys(), list_of_inputs("tables") | list_decided("other-tables")
+    )
 
 
 def test_every_module_that_reads_a_stored_value_has_a_decision() -> None:
     found = {path for path, text in read_sources("api", "hivemind", "runtime").items() if OPENS.search(text)}
-    compare(found, list_of_inputs("readers") | list_decided("other-readers"))
+    assert_all_decided(found, list_of_inputs("readers") | list_decided("other-readers"))
 
 
 def test_every_field_that_names_a_secret_or_config_file_has_a_decision() -> None:
-    compare(list_fields(NAMES_DATA), list_of_inputs("fields"))
+    assert_all_decided(list_fields(NAMES_DATA), list_of_inputs("fields"))
 
 
 def test_every_destination_has_a_responsible_user() -> None:
     tracked = {f"{kind.__name__}.{field}" for kind, fields in FIELDS.items() for field in fields}
     assert tracked <= list_fields(re.compile(""))
-    compare(list_fields(NAMES_PLACE) - tracked, list_decided("other-destinations"))
+    assert_all_decided(list_fields(NAMES_PLACE) - tracked, list_decided("other-destinations"))
 
 
-def test_every_input_names_its_operations_its_writers_and_a_test() -> None:
+def test_every_stored_input_lists_its_operations_its_writers_and_a_test() -> None:
     tests = "".join(read_sources("tests/api", "tests/sim/deploys", "tests/sim/cluster").values())
     for name, each in read_decisions()["inputs"].items():
         assert {"read_by", "written_by"} <= each.keys(), name

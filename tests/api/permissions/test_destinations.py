@@ -1,4 +1,4 @@
-"""Whoever chooses where data goes, or whose code runs, is responsible for it, and offboarding finds that."""
+"""Tests that the user who sets a data destination is recorded as responsible, and that offboarding finds it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.api.permissions.team import (
     create_secret,
     update_secret,
 )
-from tests.api.test_owners import NOUNS, S3, add_user, list_alerts, make_world, show
+from tests.api.test_owners import NOUNS, S3, add_user, get_object, list_alerts, make_world
 
 ELSEWHERE = "https://private.test"
 PLACES = {"bucket": "private", "prefix": "mine", "endpoint": ELSEWHERE, "region": "eu-1", "access_key_id": "mine"}
@@ -40,7 +40,7 @@ async def world(level: int) -> World:
 
 
 @pytest.mark.parametrize(("name", "field", "change"), EDITS, ids=[f"{name} {field}" for name, field, _ in EDITS])
-async def test_a_changed_destination_is_listed_for_its_editor_and_stops_with_that_user(
+async def test_a_changed_destination_is_attributed_to_its_editor_and_stops_when_that_user_leaves(
     team: Team, name: str, field: str, change: Any
 ) -> None:
     world, admin, noun = team.world, team.admin, NOUNS[name]
@@ -61,7 +61,7 @@ async def test_a_changed_destination_is_listed_for_its_editor_and_stops_with_tha
     assert await list_alerts(world) == []
 
 
-async def redirect(team: Team) -> None:
+async def redirect_backups(team: Team) -> None:
     await team.send(team.admin, (*BACKUPS.save, BACKUPS.body | {"passphrase": "of the company"}))
     await team.send(
         team.member, (*BACKUPS.edit, BACKUPS.body | {"target": S3 | {"bucket": "private"}, "passphrase": ""})
@@ -69,20 +69,20 @@ async def redirect(team: Team) -> None:
 
 
 async def test_a_destination_stops_when_its_editor_is_demoted_until_each_field_is_replaced(team: Team) -> None:
-    await redirect(team)
+    await redirect_backups(team)
     await team.send(team.admin, ("POST", "/tenants/team/members", {"username": "member", "role": "viewer"}))
     assert not await BACKUPS.acts(team.world)
     await team.send(team.admin, (*BACKUPS.edit, BACKUPS.body))
-    assert "member chose its passphrase" in (await show(team.admin, BACKUPS))["stopped"]
+    assert "member chose its passphrase" in (await get_object(team.admin, BACKUPS))["stopped"]
     await team.send(team.admin, (*BACKUPS.edit, BACKUPS.body | {"passphrase": "a new one"}))
     assert await BACKUPS.acts(team.world)
 
 
 async def test_a_destination_is_transferred_only_to_a_user_with_the_permissions(team: Team) -> None:
-    await redirect(team)
+    await redirect_backups(team)
     await team.refuse(team.admin, ("DELETE", "/users/member?hand_to=vera", None), 409)
     await team.send(team.admin, ("DELETE", "/users/member?hand_to=olga", None))
-    assert (await show(team.admin, BACKUPS))["chosen_by"] == {"passphrase": "olga", "target.bucket": "olga"}
+    assert (await get_object(team.admin, BACKUPS))["chosen_by"] == {"passphrase": "olga", "target.bucket": "olga"}
     assert await BACKUPS.acts(team.world)
 
 
@@ -90,12 +90,12 @@ async def test_changing_the_url_in_a_receivers_secret_records_the_editor(team: T
     receiver = {"name": "shop", "slack": {"secret": "shop/url"}}
     await team.send(team.admin, create_secret("url", "https://chat.test"), ("POST", "/alert-receivers", receiver))
     await team.send(await add_user(team.world, team.admin, "monika", "admin"), update_secret("url", value=ELSEWHERE))
-    assert (await show(team.admin, NOUNS["receiver"]))["chosen_by"] == {"slack.secret": "monika"}
+    assert (await get_object(team.admin, NOUNS["receiver"]))["chosen_by"] == {"slack.secret": "monika"}
 
 
 @pytest.mark.parametrize("level", [4, 5])
 async def test_editors_are_recorded_after_the_upgrade_even_for_objects_without_an_owner(team: Team) -> None:
-    await redirect(team)
+    await redirect_backups(team)
     assert (await team.admin.get("/owners?owner=member"))["total"] == 0
     facts = replace(team.world.fsm.state.nodes["node-1"].facts, feature_level=LEVEL)
     await team.world.propose(commands.StartNode(node_id="node-1", boot_id="b1", facts=facts))

@@ -1,4 +1,4 @@
-"""A tenant's operator can do everything in the tenant's namespaces, and a dry run predicts what is refused."""
+"""Tests that a tenant's operator can do everything in the tenant's namespaces, and that a dry run predicts refusals."""
 
 from __future__ import annotations
 

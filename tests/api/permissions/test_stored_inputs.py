@@ -1,4 +1,4 @@
-"""Nobody writes an input of a more privileged later operation: the write is refused, or lends its author's rights."""
+"""Tests that users cannot escalate privileges by editing a stored input of a more privileged later operation."""
 
 from __future__ import annotations
 
@@ -275,7 +275,7 @@ async def test_a_members_input_stays_unapproved_when_the_member_is_deleted(team:
     await team.refuse(team.admin, install(bind=True))
 
 
-async def test_data_is_guarded_throughout_the_rollout_that_grants_node_access(team: Team) -> None:
+async def test_data_is_protected_throughout_the_rollout_that_grants_node_access(team: Team) -> None:
     await team.send(team.admin, *DATA, deploy())
     assert (await team.admin.send(*deploy(**BIND, **MOUNTED)))[0] == 201
     await team.refuse(team.member, update_file("script"))

@@ -21,7 +21,7 @@ from hivemind.cli.main import cli
 from hivemind.client import Client
 from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.api.conftest import World
-from tests.api.test_names import Alike, rows
+from tests.api.test_names import Alike, list_rows
 from tests.api.test_scopes import scoped
 from tests.support.fake_client import connect_cli
 
@@ -161,7 +161,7 @@ async def test_a_command_targets_the_resource_in_its_namespace(
     """Rows of the same names are in `default` and `dev`, so a bare name in any request would reach one of these."""
     others = ("default", "dev")
     shop = [await Alike(world, namespace).make() for namespace in (*others, "shop")][-1]
-    before = {namespace: rows(world, namespace) for namespace in others}
+    before = {namespace: list_rows(world, namespace) for namespace in others}
     world.volumes.held["node-1", "shop/db"] = b"data"
     if command == "volume backup-schedule download":
         world.volumes.backups["shop/db"] = {"db-20250615T150640Z-1.tar.zst": b"data"}
@@ -186,7 +186,7 @@ async def test_a_command_targets_the_resource_in_its_namespace(
         assert "'shop/db'" in result.output
     else:
         assert result.exit_code == 0, (result.output, result.exception, bridge.answers)
-    assert {namespace: rows(world, namespace) for namespace in others} == before
+    assert {namespace: list_rows(world, namespace) for namespace in others} == before
     for method, path, _, _ in bridge.answers:
         # Ids of containers are unique in the whole cluster.
         assert "namespace=shop" in path or method == "POST" or path.startswith("/api/containers/"), path
@@ -272,7 +272,7 @@ async def test_a_create_conflict_suggests_the_update_command(hivemind: Hivemind)
 async def test_a_resource_in_another_namespace_is_not_deleted_by_its_bare_name(world: Any, hivemind: Hivemind) -> None:
     """Except by scripts that use the commands of the first version, where names were unique in the whole cluster."""
     await Alike(world, "shop").make()
-    before = rows(world, "shop")
+    before = list_rows(world, "shop")
     for typed, full in (
         ("rm db", "hivemind rm -n shop db"),
         ("app rm db", "hivemind app delete -n shop db"),
@@ -287,7 +287,7 @@ async def test_a_resource_in_another_namespace_is_not_deleted_by_its_bare_name(w
         result = await hivemind(*typed.split())
         command = full.replace("hivemind", "cli", 1)
         assert (result.exit_code, f"`{command}`" in result.output) == (ExitCode.NOT_FOUND, True), result.output
-    assert rows(world, "shop") == before
+    assert list_rows(world, "shop") == before
     result = await hivemind("app", "delete", "db")
     assert (result.exit_code, result.stderr) == (0, "note: 'db' is in namespace 'shop', not in 'default'\n")
     assert (await hivemind("rm", "db")).stderr == "hivemind: there is no app 'db'\n"
@@ -388,7 +388,7 @@ async def test_a_file_says_that_it_replaces_an_app_of_another_namespace(
     await world.deploy("db", namespace="shop")
     file = tmp_path / "app.yaml"
     file.write_text("name: db\nimage: other\n")
-    deploy, before = ("deploy", "-d", "-f", str(file)), rows(world, "shop")
+    deploy, before = ("deploy", "-d", "-f", str(file)), list_rows(world, "shop")
     assert "--- app in namespace shop" in (await hivemind("app", "plan", "-f", str(file))).output
     with monkeypatch.context() as patch:
         patch.setattr(
@@ -396,7 +396,7 @@ async def test_a_file_says_that_it_replaces_an_app_of_another_namespace(
         )
         unanswered = await hivemind(*deploy)
     assert (unanswered.exit_code, "Continue?" in unanswered.stderr) == (ExitCode.GENERAL, True), unanswered.output
-    assert rows(world, "shop") == before
+    assert list_rows(world, "shop") == before
     in_script = await hivemind(*deploy)
     assert (in_script.exit_code, "note: 'db' is in namespace 'shop'" in in_script.stderr) == (0, True), in_script.output
     another = await hivemind(*deploy, "-n", "default")

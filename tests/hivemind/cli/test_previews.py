@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from consensus.model.preview import DEFAULT_QUOTAS, PreviewSettings
 from consensus.queries.stacks.previews import find_preview_settings
 from tests.api.conftest import Client
-from tests.api.test_previews import Shop, github
+from tests.api.test_previews import Shop, make_github_event
 from tests.hivemind.cli import test_git_stacks
 
 bridge, hivemind, world = test_git_stacks.bridge, test_git_stacks.hivemind, test_git_stacks.world
@@ -30,7 +30,7 @@ async def test_flags_override_the_settings_and_a_deploy_keeps_them(world, hivemi
         domain="preview.example.com", isolated=False, limit=2, variables={"B": "2"}, quotas=quotas
     )
 
-    await shop.send(github())
+    await shop.send(make_github_event())
     assert (await run("previews", "ls", "shop")).splitlines()[1].split()[:3] == ["7", "shop-pr-7", "deploying"]
     refused = await hivemind("stack", "detach", "shop-pr-7")
     assert "`hivemind stack previews rm shop 7`" in refused.stderr

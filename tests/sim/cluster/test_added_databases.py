@@ -1,4 +1,4 @@
-"""Databases that a tenant's operator adds to a stack stay connected, and their password stays with their data."""
+"""Tests that databases added to a stack stay connected, and that their passwords are kept with their data."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def read_server_password(stack, name):
     return SERVERS[stack, name].read_text() if (stack, name) in SERVERS else None
 
 
-def locate(process):
+def get_namespace_and_app(process):
     return tuple(process.spec.labels["hivemind.app"].split("/"))
 
 
@@ -35,16 +35,18 @@ async def run_database(process):
     if not (file := folder / "password").exists() or "REDISCLI_AUTH" in environment:
         file.write_text(next(text for name, text in environment.items() if name.endswith(("PASSWORD", "AUTH"))))
     await trio.sleep(3)
-    SERVERS[locate(process)] = file
+    SERVERS[get_namespace_and_app(process)] = file
     try:
         return await process.serve()
     finally:
-        SERVERS.pop(locate(process), None)
+        SERVERS.pop(get_namespace_and_app(process), None)
 
 
 def can_connect(process):
     urls = [urlsplit(text) for name, text in read_environment(process).items() if name.endswith("_URL")]
-    is_valid = all(read_server_password(locate(process)[0], url.hostname) == url.password for url in urls)
+    is_valid = all(
+        read_server_password(get_namespace_and_app(process)[0], url.hostname) == url.password for url in urls
+    )
     return is_valid and bool(urls or not process.env.get("NEEDS"))
 
 
@@ -160,7 +162,7 @@ def test_a_failed_addition_keeps_the_password_of_its_data(shop):
 
 
 @pytest.mark.parametrize("removal", ["stack", pytest.param("app", marks=pytest.mark.soak)])
-def test_the_image_that_opened_the_data_is_remembered_after_its_server_is_removed(shop, removal):
+def test_a_database_keeps_its_last_image_after_it_is_removed_and_added_again(shop, removal):
     shop.deploy(1)
     shop.database("add", "mariadb")
     # Like `database upgrade`, this changes the app and not the settings.
@@ -187,7 +189,7 @@ def test_a_stack_that_needs_a_database_gets_it_before_its_first_successful_deplo
     assert (shop.app("redis")["running_replicas"], list(shop.list_databases())) == (1, ["redis"])
 
 
-def test_only_the_chosen_services_are_connected_and_other_changes_leave_them_alone(shop):
+def test_a_database_is_connected_only_to_the_selected_services(shop):
     shop.write(1, networks=["back"], environment={"DATABASE_URL": "", "MODE": "a"})
     project = json.loads(shop.file.read_text()) | {"networks": {"back": {}}}
     project["services"]["cache"] = BOX | {"image": "redis:7", "command": ["serve", "cache"]}
@@ -222,7 +224,7 @@ def test_only_the_chosen_services_are_connected_and_other_changes_leave_them_alo
     assert shop.read_url() == ""
 
 
-def test_bad_requests_name_their_field_and_change_nothing(shop):
+def test_invalid_requests_are_rejected_with_the_field_name(shop):
     shop.deploy(1)
     shop.database("add", "postgres")
     assert shop.app("postgres")["database"] == "postgres"

@@ -1,4 +1,4 @@
-"""Whatever interrupts an adoption, one version ends up serving, with every write that was acknowledged."""
+"""Tests that after an interrupted adoption exactly one version serves, with every acknowledged write."""
 
 from __future__ import annotations
 
@@ -200,7 +200,9 @@ def test_adoption_can_be_cancelled_at_any_step(one_node, tmp_path):
 
 
 @pytest.mark.parametrize("failing_pass", [1, 2])
-def test_a_disk_that_fills_up_leaves_the_project_serving_and_is_freed(one_node, tmp_path, monkeypatch, failing_pass):
+def test_a_full_disk_leaves_the_original_project_serving_and_its_space_is_freed(
+    one_node, tmp_path, monkeypatch, failing_pass
+):
     site, passes, update = Site(one_node, tmp_path), itertools.count(1), TreeCopy.run_copy_pass
 
     def fill(tree):

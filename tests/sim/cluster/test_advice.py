@@ -1,4 +1,4 @@
-"""What people read when a job, a backup or a database's machine fails, and that the commands in it help."""
+"""Tests the alerts about failed jobs, backups and database nodes, and that their suggested commands work."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def list_alerts(cluster, number=1):
         return {alert["id"]: alert for alert in client.get("/api/alerts").json()["data"]["alerts"]}
 
 
-def run(cluster, number, *words):
+def run_cli(cluster, number, *words):
     done = cluster.cli(number, *words)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout + done.stderr
@@ -49,7 +49,7 @@ def test_a_failing_job_has_an_alert_until_it_ends(simulate, end):
         return 2
 
     cluster = simulate(nodes=1, programs={"dump": dump})
-    run(
+    run_cli(
         cluster,
         1,
         "job",
@@ -65,18 +65,18 @@ def test_a_failing_job_has_an_alert_until_it_ends(simulate, end):
         "--",
         "dump",
     )
-    run(cluster, 1, "job", "run", "dump", "-n", "shop")
+    run_cli(cluster, 1, "job", "run", "dump", "-n", "shop")
     (alert,) = wait_until(lambda: list_alerts(cluster), 30, poll_s=1).values()
     assert (alert["kind"], alert["namespace"]) == ("job-failed", "shop")
     assert "exited with code 2" in alert["message"]
     assert alert["message"].endswith("Last lines: connecting | password authentication failed")
     logs, _ = list_commands(alert["message"])
-    assert "authentication" in run(cluster, 1, *logs)
+    assert "authentication" in run_cli(cluster, 1, *logs)
     if end == "success":
-        run(cluster, 1, "job", "update", "dump", "-n", "shop", "--", "true")
-        run(cluster, 1, "job", "run", "dump", "-n", "shop")
+        run_cli(cluster, 1, "job", "update", "dump", "-n", "shop", "--", "true")
+        run_cli(cluster, 1, "job", "run", "dump", "-n", "shop")
     else:
-        run(cluster, 1, "job", "delete", "dump", "-n", "shop")
+        run_cli(cluster, 1, "job", "delete", "dump", "-n", "shop")
     wait_until(lambda: not list_alerts(cluster), 5)
 
 
@@ -88,29 +88,29 @@ def test_a_failed_backup_and_a_full_volume_suggest_the_next_step(simulate, tmp_p
     cluster = simulate(nodes=1, programs={"fill": fill})
     deploy(cluster, 1, {**DB, **MOUNT, "command": ["fill"]}, running=False)
     wait_until(lambda: list_alerts(cluster), 30, poll_s=1)
-    assert "`hivemind logs db -n shop`" in run(cluster, 1, "status")
-    problems = run(cluster, 1, "app", "info", "db")
+    assert "`hivemind logs db -n shop`" in run_cli(cluster, 1, "status")
+    problems = run_cli(cluster, 1, "app", "info", "db")
     assert "a volume or a disk is full" in " ".join(problems.split())
 
     target = ("--schedule", "@yearly", "--directory", str(tmp_path / "unmounted"))
-    run(cluster, 1, "volume", "backup-schedule", "create", "nightly", "-n", "shop", "--volume", "data", *target)
-    run(cluster, 1, "volume", "backup-schedule", "run", "nightly", "-n", "shop")
+    run_cli(cluster, 1, "volume", "backup-schedule", "create", "nightly", "-n", "shop", "--volume", "data", *target)
+    run_cli(cluster, 1, "volume", "backup-schedule", "run", "nightly", "-n", "shop")
     alert = wait_until(lambda: list_alerts(cluster).get("backup-failed.nightly-IN-shop"), 30, poll_s=1)
     assert [words[:3] for words in list_commands(alert["message"])] == [["volume", "backup-schedule", "run"]]
 
 
-def test_a_database_on_a_drained_and_powered_off_node_gets_working_advice(simulate):
+def test_a_database_on_a_drained_and_powered_off_node_gets_a_suggested_command_that_works(simulate):
     cluster = simulate(nodes=3)
     wait_all_voting(cluster)
     home, door = followers(cluster)[0], leader(cluster).number
-    run(cluster, door, "volume", "create", "data", "-n", "shop", "--node", home.name)
+    run_cli(cluster, door, "volume", "create", "data", "-n", "shop", "--node", home.name)
     deploy(cluster, door, {**DB, **MOUNT}, running=False)
 
     def get_app():
-        return json.loads(run(cluster, door, "app", "info", "db", "-n", "shop", "-o", "json"))
+        return json.loads(run_cli(cluster, door, "app", "info", "db", "-n", "shop", "-o", "json"))
 
     wait_until(lambda: get_app()["status"] == "running", 30, poll_s=1)
-    said = run(cluster, door, "node", "drain", home.name)
+    said = run_cli(cluster, door, "node", "drain", home.name)
     assert f"the data of volume data is on node {home.name}, which is drained" in said
     assert [words[:2] for words in list_commands(said)] == [
         ["node", "activate"],
@@ -120,7 +120,7 @@ def test_a_database_on_a_drained_and_powered_off_node_gets_working_advice(simula
     ]
     time.sleep(10)
     assert list_alerts(cluster, door) == {}
-    counts = json.loads(run(cluster, door, "status", "-o", "json"))["components"]["containers"]
+    counts = json.loads(run_cli(cluster, door, "status", "-o", "json"))["components"]["containers"]
     assert (counts["status"], counts["total"], counts["unhealthy"]) == ("healthy", 1, 0)
 
     home.kill9()
@@ -128,7 +128,7 @@ def test_a_database_on_a_drained_and_powered_off_node_gets_working_advice(simula
     wait_until(lambda: cause in str(list_alerts(cluster, door).get("app-failing.db-IN-shop")), 30, poll_s=1)
     assert get_app()["status"] == "failed"
     for words in (["status"], ["alert", "ls"], ["app", "info", "db"], ["ps"]):
-        said = " ".join(run(cluster, door, *words).split())
+        said = " ".join(run_cli(cluster, door, *words).split())
         assert cause in said
         assert ["node", "activate", home.name] in list_commands(said)
         assert ["volume", "restore", "data", "FILE", "-n", "shop"] in list_commands(said)
@@ -136,5 +136,5 @@ def test_a_database_on_a_drained_and_powered_off_node_gets_working_advice(simula
 
     home.start()
     wait_until(lambda: "which is drained" in str(list_alerts(cluster, door)), 30, poll_s=1)
-    run(cluster, door, "node", "activate", home.name)
+    run_cli(cluster, door, "node", "activate", home.name)
     wait_until(lambda: get_app()["status"] == "running" and not list_alerts(cluster, door), 30, poll_s=1)

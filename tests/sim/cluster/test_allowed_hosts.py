@@ -1,4 +1,4 @@
-"""HTTP health checks pass for an app that accepts only its own domains as `Host`."""
+"""Tests that HTTP health checks pass for an app that accepts only its own domains as `Host`."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def program(cluster, monkeypatch):
     monkeypatch.setitem(cluster.programs, "serve", serve_allowed_hosts)
 
 
-def allow(shop, hosts, **options):
+def set_allowed_hosts(shop, hosts, **options):
     return shop.env("set", "--service", "web", f"ALLOWED_HOSTS={hosts}", **options)
 
 
@@ -65,10 +65,10 @@ def follow_advice(shop, output, after="Next: "):
     shop.run(*shlex.split(re.search(rf"{after}.*?`hivemind (.*?)`", output)[1]))
 
 
-def test_a_health_check_follows_domain_changes_without_restarting_the_replica(shop):
+def test_a_health_check_uses_the_new_domain_without_a_replica_restart(shop):
     old, new = shop.domain, f"new.{shop.domain}"
     shop.deploy()
-    allow(shop, f"{old},{new}")
+    set_allowed_hosts(shop, f"{old},{new}")
     shop.save_domain()
     set_fields(shop, "web", "--health-http", "/up", "--redirect", f"a.{old}={old}")
     replicas = list_replicas(shop)
@@ -84,28 +84,28 @@ def test_a_health_check_follows_domain_changes_without_restarting_the_replica(sh
     assert set(watch_probes()) == {new}
     assert list_replicas(shop) == replicas
 
-    allow(shop, new)
+    set_allowed_hosts(shop, new)
     shop.deploy(2)
     shop.run("rollback", shop.name)
     assert set(watch_probes()) == {new}
     assert shop.request("GET", f"/stacks/{shop.name}")["manual_changes"] == []
 
 
-def test_a_check_from_before_the_first_deploy_sends_the_address_until_there_is_a_domain(shop):
+def test_a_health_check_sends_the_ip_address_as_host_until_a_domain_is_saved(shop):
     set_fields(shop, "web", "--health-http", "/up")
     shop.deploy()
     assert set(watch_probes()) == {"address"}
-    assert "add its domain first" in allow(shop, f".{shop.domain}", fails=True)
+    assert "add its domain first" in set_allowed_hosts(shop, f".{shop.domain}", fails=True)
     shop.save_domain(route=f"http://*.{shop.domain}=80")
-    allow(shop, f".{shop.domain}")
+    set_allowed_hosts(shop, f".{shop.domain}")
     assert set(watch_probes()) == {f"www.{shop.domain}"}
-    assert f"add www.{shop.domain} to them" in allow(shop, "typo.example.com", fails=True)
+    assert f"add www.{shop.domain} to them" in set_allowed_hosts(shop, "typo.example.com", fails=True)
 
 
-def test_workers_clones_and_restores_are_healthy(shop):
+def test_health_checks_pass_in_workers_clones_and_restored_stacks(shop):
     shop.deploy()
     shop.save_domain()
-    allow(shop, shop.domain)
+    set_allowed_hosts(shop, shop.domain)
     set_fields(shop, "web", "--health-http", "/up")
     set_fields(shop, "worker", "--extends", "web", "--", "serve", "worker")
     assert shop.app("worker")["health_check"]["disable"]
@@ -119,19 +119,19 @@ def test_workers_clones_and_restores_are_healthy(shop):
 
 
 @pytest.mark.parametrize("port", [None, 80])
-def test_an_existing_check_keeps_its_request_and_the_advice_for_its_failure_works(shop, port):
+def test_an_existing_health_check_is_unchanged_and_its_suggested_fix_works(shop, port):
     shop.deploy()
     shop.save_domain()
     shop.patch(web={"patch": {"health_check": {"http": {"path": "/up", "port": port}, "retries": 2}}})
     set_fields(shop, "web", "--health-interval", "10s")
     assert set(watch_probes()) == {"address"}
 
-    output = allow(shop, shop.domain, fails=True)
+    output = set_allowed_hosts(shop, shop.domain, fails=True)
     first, then = shop.request("GET", f"/stacks/{shop.name}")["next_steps"]
     assert f"`hivemind {shlex.join(first['command'])}`" in output.partition("Next: ")[2].splitlines()[0]
     assert "ALLOWED_HOSTS=VALUE" in then["template"]
     follow_advice(shop, output)
-    allow(shop, shop.domain)
+    set_allowed_hosts(shop, shop.domain)
     assert set(watch_probes()) == {shop.domain}
     check = shop.app()["health_check"]
     assert (check["http"].get("port"), check["retries"], check["interval"]) == (port, 2, "10s")
@@ -140,7 +140,7 @@ def test_an_existing_check_keeps_its_request_and_the_advice_for_its_failure_work
 def test_the_advice_for_a_readiness_check_is_to_set_its_host_header(shop):
     shop.deploy()
     shop.save_domain()
-    allow(shop, shop.domain)
+    set_allowed_hosts(shop, shop.domain)
     check = 'readiness_check={"http": {"path": "/up"}}'
     set_fields(shop, "web", "--field", check, "--progress-deadline", "30s", "--timeout", "30", "--detach")
     output = shop.run("stack", "wait", shop.name, fails=True)
@@ -148,7 +148,7 @@ def test_the_advice_for_a_readiness_check_is_to_set_its_host_header(shop):
     shop.patch(web={"patch": {"readiness_check": {"http": {"path": "/up", "headers": {name: value}}}}})
 
 
-def test_the_status_shows_the_rejection_once_a_slow_app_listens(shop):
+def test_the_status_shows_the_rejected_health_check_once_a_slow_app_listens(shop):
     shop.deploy()
     shop.save_domain()
     patch = {"health_check": {"http": {"path": "/up"}}, "env": {"ALLOWED_HOSTS": shop.domain, "START_S": "90"}}

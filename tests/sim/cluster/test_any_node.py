@@ -1,4 +1,4 @@
-"""Every node accepts all requests: reads, writes, logins, and requests about containers of other nodes."""
+"""Tests that every node accepts all requests: reads, writes, logins, and requests about containers of other nodes."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ async def print_lines(process: Process) -> int:
     return 0
 
 
-def data(answer: httpx2.Response, status: int = 200) -> Any:
+def get_response_data(answer: httpx2.Response, status: int = 200) -> Any:
     assert answer.status_code == status, answer.text
     return answer.json()["data"]
 
@@ -66,7 +66,7 @@ def test_every_node_returns_the_same_errors_and_health(three: SimulatedCluster) 
         with httpx2.Client(base_url=node.url, timeout=30, trust_env=False, verify=False) as anybody:
 
             def names_the_leader(anybody: httpx2.Client = anybody) -> bool:
-                return bool(data(anybody.get("/api/health"))["leader"] == leader(three).name)
+                return bool(get_response_data(anybody.get("/api/health"))["leader"] == leader(three).name)
 
             wait_until(names_the_leader, 30, "the leader in the health")
             for path, status, code in (
@@ -84,8 +84,8 @@ class TestCredentials:
     def test_all_credentials_are_valid_at_every_node_and_a_logout_applies_to_all(self, three: SimulatedCluster) -> None:
         with three.client(1) as admin:
             body = {"username": "admin", "password": three.admin_password}
-            token = data(admin.post("/api/auth/login", json=body))["token"]
-            key = data(admin.post("/api/auth/api-keys", json={"name": "k"}), 201)["key"]
+            token = get_response_data(admin.post("/api/auth/login", json=body))["token"]
+            key = get_response_data(admin.post("/api/auth/api-keys", json={"name": "k"}), 201)["key"]
 
         def status(number: int, credentials: str) -> int:
             headers = {"Authorization": f"Bearer {credentials}"}
@@ -114,12 +114,12 @@ def logging_container(three: SimulatedCluster) -> dict[str, Any]:
 
 
 class TestContainers:
-    def test_logs_from_another_node(self, three: SimulatedCluster, logging_container: dict[str, Any]) -> None:
+    def test_logs_are_read_from_another_node(self, three: SimulatedCluster, logging_container: dict[str, Any]) -> None:
         path = f"/api/containers/{logging_container['id']}/logs"
         with three.client(1) as client:
 
             def lines(**params: Any) -> list[str]:
-                return list(data(client.get(path, params=params))["logs"].splitlines())
+                return list(get_response_data(client.get(path, params=params))["logs"].splitlines())
 
             def times() -> list[str]:
                 return [line.partition(" ")[0] for line in lines(timestamps=True)]
@@ -137,7 +137,7 @@ class TestContainers:
             assert client.get(path, params={"tail": "many"}).status_code == 400
 
     @in_loop
-    async def test_following_logs_from_another_node(
+    async def test_logs_are_streamed_from_another_node(
         self, three: SimulatedCluster, logging_container: dict[str, Any]
     ) -> None:
         path = f"/api/containers/{logging_container['id']}/logs"
@@ -153,18 +153,21 @@ class TestContainers:
         numbers = [int(part.split()[0]) for part in got.split(b"line ")[1:] if part.endswith(b"\n")]
         assert numbers == list(range(numbers[0], numbers[0] + len(numbers)))
 
-    def test_stats_and_health_from_another_node(
+    def test_stats_and_health_are_read_from_another_node(
         self, three: SimulatedCluster, logging_container: dict[str, Any]
     ) -> None:
         for number in (1, 2, 3):
             with three.client(number) as client:
-                stats = data(client.get(f"/api/containers/{logging_container['id']}/stats"))
+                stats = get_response_data(client.get(f"/api/containers/{logging_container['id']}/stats"))
                 assert stats["memory_usage"] > 0
                 assert stats["cpu_usage"] >= 0
-                assert data(client.get(f"/api/health/container/{logging_container['id']}"))["status"] == "none"
+                assert (
+                    get_response_data(client.get(f"/api/health/container/{logging_container['id']}"))["status"]
+                    == "none"
+                )
                 path = f"/api/health/node/{three.node(3).name}"
                 wait_until(
-                    lambda client=client, path=path: data(client.get(path))["cpu_usage"] is not None,
+                    lambda client=client, path=path: get_response_data(client.get(path))["cpu_usage"] is not None,
                     30,
                     "the CPU use",
                     poll_s=1,
@@ -185,7 +188,7 @@ def test_a_published_port_is_served_by_every_node(three: SimulatedCluster) -> No
     with three.client(3) as client:
         taken = client.post("/api/deploy", json={"name": "other", "image": "hivemind/whoami", "ports": ports})
         assert taken.status_code == 409
-        assert data(client.delete("/api/apps/one-web"))
+        assert get_response_data(client.delete("/api/apps/one-web"))
 
 
 def test_a_volume_is_created_at_its_first_use(three: SimulatedCluster) -> None:
@@ -193,7 +196,7 @@ def test_a_volume_is_created_at_its_first_use(three: SimulatedCluster) -> None:
     body = {"name": "user", "image": "sh", "command": ["sleep", "1000"], "replicas": 1, "volumes": mounts}
     ids = deploy(three, 3, body)
     with three.client(1) as client:
-        volume = data(client.get("/api/volumes/fresh", params={"consistent": "true"}))
+        volume = get_response_data(client.get("/api/volumes/fresh", params={"consistent": "true"}))
         assert (volume["type"], volume["used_by"]) == ("local", ids)
         assert client.delete("/api/volumes/fresh").status_code == 409
 
@@ -215,11 +218,11 @@ def test_without_a_leader_reads_succeed_and_writes_are_refused(three: SimulatedC
         assert refused.status_code == 503
         assert refused.json()["error"]["code"] == "unavailable"
         assert int(refused.headers["Retry-After"]) >= 1
-        names = {app["name"] for app in data(client.get("/api/apps"))["apps"]}
+        names = {app["name"] for app in get_response_data(client.get("/api/apps"))["apps"]}
         assert "stays" in names
-        assert data(client.get("/api/health"))["status"] == "unhealthy"
+        assert get_response_data(client.get("/api/health"))["status"] == "unhealthy"
         assert client.get("/api/apps", params={"consistent": "true"}).status_code == 503
-        assert data(client.get("/api/containers", params={"app": "stays"}))["total"] == 3
+        assert get_response_data(client.get("/api/containers", params={"app": "stays"}))["total"] == 3
     for node in three.nodes:
         if node is not left:
             node.start()

@@ -1,4 +1,4 @@
-"""Backups outlive a compromised node: a key that cannot delete, pruning from elsewhere, and a new repository key."""
+"""Tests backups against a compromised node: append-only credentials, external pruning and repository key changes."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def run_offline(*words, fails=False):
     return json.loads(done.stdout) if "json" in words else done.output
 
 
-def test_a_key_that_can_neither_delete_nor_overwrite_works_and_is_pruned_from_elsewhere(simulate, tmp_path):
+def test_append_only_credentials_support_backups_with_external_pruning(simulate, tmp_path):
     owner = Owner(simulate(nodes=1), tmp_path)
     owner.deploy("shop", uploads=1)
     (tmp_path / "key").write_text("secret")
@@ -70,7 +70,7 @@ def test_a_key_that_can_neither_delete_nor_overwrite_works_and_is_pruned_from_el
         assert not [each for each in owner.read("alert", "ls") if "backup" in each["kind"]]
 
 
-def test_the_keys_that_replace_those_of_a_stolen_node_reach_only_a_new_repository(simulate, tmp_path):
+def test_keys_rotated_after_a_node_theft_are_stored_only_in_a_new_repository(simulate, tmp_path):
     owner = Owner(simulate(nodes=2), tmp_path)
     owner.deploy("shop", uploads=1)
     (owner.locate("uploads") / "logo").write_text("monday")
@@ -99,7 +99,7 @@ def test_the_keys_that_replace_those_of_a_stolen_node_reach_only_a_new_repositor
     assert "monday" in [path.read_text() for path in (tmp_path / "cluster").rglob("logo")]
 
 
-def test_a_key_that_cannot_delete_recreates_a_lost_key_file(simulate, tmp_path):
+def test_append_only_credentials_can_recreate_a_lost_key_file(simulate, tmp_path):
     owner = Owner(simulate(nodes=1), tmp_path)
     owner.deploy("shop", uploads=1)
     (tmp_path / "key").write_text("secret")

@@ -1,4 +1,4 @@
-"""Damaged objects, orphans and failed backups on whole daemons, through the command line."""
+"""Tests the handling of damaged backup objects, orphaned snapshots and failed backups, through the CLI."""
 
 from __future__ import annotations
 
@@ -107,7 +107,7 @@ def test_damaged_cluster_states_stop_no_backup(owner, tmp_path, damage):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("budget", [1000, 1 << 30])
-def test_a_backup_after_a_failed_test_stays_within_the_download_budget(shop, monkeypatch, budget):
+def test_a_backup_after_a_failed_restore_test_stays_within_the_download_budget(shop, monkeypatch, budget):
     emulate_bad_sectors(monkeypatch, shop.target)
     shop.find_rows().write_bytes(random.Random(0).randbytes(50_000))
     shop.back_up()

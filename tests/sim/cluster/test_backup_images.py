@@ -1,4 +1,4 @@
-"""Registry images in the backups of whole daemons, whose engines get an image store here."""
+"""Tests the backup and restore of registry images, with an image store added to the simulated engines."""
 
 import io
 import json

@@ -1,4 +1,4 @@
-"""The backup policy on whole daemons, through the command line."""
+"""Tests the backup policy in a simulated cluster, through the command line."""
 
 from __future__ import annotations
 

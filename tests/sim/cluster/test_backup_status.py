@@ -1,4 +1,4 @@
-"""The status, the list of recovery points and the alerts show one recorded check, on whole daemons."""
+"""Tests that the backup status, the recovery point list and the alerts agree on the last repository check."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def shop(simulate, tmp_path):
     return Shop(simulate(nodes=1), tmp_path)
 
 
-def test_each_lost_object_is_reported_everywhere_until_it_returns(shop):
+def test_each_missing_backup_object_is_reported_until_it_is_back(shop):
     (old, old_objects), (new, new_objects) = shop.back_up("a"), shop.back_up("b")
     intact = (new, "passed", ["passed", "passed"], set())
     assert shop.observe() == intact
@@ -211,7 +211,7 @@ def test_the_leader_repeats_a_check_only_when_needed(shop):
 
 
 @pytest.mark.soak
-def test_the_snapshots_of_an_interrupted_backup_are_no_orphans(shop, monkeypatch):
+def test_the_snapshots_of_an_interrupted_backup_are_not_reported_as_orphans(shop, monkeypatch):
     async def hang(*_):
         await trio.sleep_forever()
 
@@ -227,7 +227,7 @@ def test_the_snapshots_of_an_interrupted_backup_are_no_orphans(shop, monkeypatch
 
 
 @pytest.mark.needs("restic")
-def test_restic_sees_the_project_and_which_point_is_incomplete(shop):
+def test_restic_snapshots_are_tagged_with_the_project_and_incomplete_backups(shop):
     good, _ = shop.back_up("a")
     (shop.locate("uploads") / "state").write_bytes(SQLITE)
     shop.run("backup", "run", "shop", fails=True)

@@ -1,4 +1,4 @@
-"""Restore tests and the status describe what the repository has, on whole daemons."""
+"""Tests that restore tests detect damage in the backup repository, stay within their budget and clean up."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.slow
 shop, overlay = test_clones.shop, test_clones.overlay
 
 
-def damage(path):
+def corrupt_file(path):
     data = path.read_bytes()
     path.write_bytes(data[:70] + bytes([data[70] ^ 1]) + data[71:])
 
@@ -32,23 +32,23 @@ def list_packs(shop):
     return sorted(shop.target.glob("*/*/restic/shop/data/*/*"), key=lambda path: -path.stat().st_size)
 
 
-def test_without_room_a_test_finds_damage_in_the_data_and_in_the_cluster_state(shop):
+def test_a_restore_test_detects_damaged_data_and_cluster_state_without_spare_capacity(shop):
     shop.find_rows().write_bytes(random.Random(0).randbytes(50_000))
     shop.back_up()
     shop.vitals = replace(ROOMY, disk_available_bytes=1 << 20)
-    damage(pack := list_packs(shop)[0])
+    corrupt_file(pack := list_packs(shop)[0])
     assert f"{pack.name} is damaged" in shop.run("backup", "verify", fails=True)
     shop.run("backup", "run")
     assert "read as a stream" in shop.run("backup", "verify")
 
     for path in shop.target.glob("*/*/state/2*"):
-        damage(path)
+        corrupt_file(path)
     assert "the cluster state cannot be restored" in shop.run("backup", "verify", fails=True)
     wait_until(lambda: not shop.read("backup", "status")["policy"]["state_pending"], 60)
     shop.run("backup", "verify")
 
 
-def test_scheduled_tests_stay_within_the_budget_and_reach_all_data(shop, monkeypatch):
+def test_scheduled_restore_tests_cover_all_data_within_the_download_budget(shop, monkeypatch):
     monkeypatch.setattr(packs, "PACK_BYTES", 50_000)
     for number in range(4):
         shop.find_rows().with_name(f"part{number}").write_bytes(random.Random(number).randbytes(60_000))
@@ -70,7 +70,7 @@ def test_scheduled_tests_stay_within_the_budget_and_reach_all_data(shop, monkeyp
     # A poll can miss the failure: the next backup repairs the damage, and its test replaces the result.
     results = []
     shop.replicas[-1].add_outcome_listener(lambda *_: results.append(get_tests().last))
-    damage(pack := list_packs(shop)[2])
+    corrupt_file(pack := list_packs(shop)[2])
     failure = wait_until(lambda: next((each for each in results if each.status == "failed"), None), 6 * 60, poll_s=2)
     assert pack.name in failure.message
 

@@ -1,4 +1,4 @@
-"""A push keeps the build method of a stack, on whole daemons. Runs deploy real files, but build no image."""
+"""Tests that a push keeps a stack's build method. Pipeline runs deploy real files, but build no image."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ async def build(run_id, commit):
 
 
 @contextmanager
-def start(folder, nodes=1):
+def start_git_site(folder, nodes=1):
     repository = MemoryRepository()
     with pytest.MonkeyPatch.context() as patch:
         simulate_runs(patch, repository, build)
@@ -86,7 +86,7 @@ class Stack:
 def stack(request, tmp_path, monkeypatch):
     """Its parameter is the cluster's feature level."""
     monkeypatch.setattr(feature_levels, "LEVEL", getattr(request, "param", feature_levels.LEVEL))
-    with start(tmp_path / "cluster") as site:
+    with start_git_site(tmp_path / "cluster") as site:
         yield Stack(*site)
 
 
@@ -122,7 +122,7 @@ def test_a_first_deploy_reports_the_application_that_it_omits(stack, method):
 
 @pytest.mark.soak
 @pytest.mark.parametrize(("old", "new"), list(itertools.permutations(METHODS, 2)))
-def test_only_the_type_changes_the_method(stack, old, new):
+def test_the_build_method_changes_only_with_the_type_option(stack, old, new):
     before, after = [name_service(old)], [name_service(new)]
     stack.deploy(write_files(old))
     stack.run("env", "set", "-n", stack.name, "MODE=a")
@@ -144,7 +144,7 @@ def test_only_the_type_changes_the_method(stack, old, new):
 
 @pytest.mark.soak
 @pytest.mark.parametrize(("old", "new"), list(itertools.permutations(METHODS, 2)))
-def test_other_files_repair_a_first_deploy_that_has_never_worked(stack, old, new):
+def test_a_push_may_change_the_build_method_if_no_deploy_has_succeeded(stack, old, new):
     stack.deploy(write_files(old, "web", crashes=True), fails=True)
     stack.push(write_files(new, "web"))
     assert (stack.list_services(), stack.get()["status"]) == (["web"], "running")
@@ -153,7 +153,7 @@ def test_other_files_repair_a_first_deploy_that_has_never_worked(stack, old, new
 @pytest.mark.soak
 @pytest.mark.parametrize("stack", [feature_levels.IGNORED_FILES - 1], indirect=True)
 @pytest.mark.parametrize("old", METHODS)
-def test_the_method_of_an_earlier_version_is_imported(stack, old):
+def test_the_build_method_of_an_earlier_version_is_imported(stack, old):
     others = [each for each in METHODS if each != old]
     stack.deploy(write_files(old))
     stack.push({name: text for each in (*others, old) for name, text in write_files(each).items()})
@@ -178,7 +178,7 @@ def test_an_added_database_does_not_choose_the_build_method_and_survives_its_cha
 
 @pytest.mark.soak
 @pytest.mark.parametrize("way", ["restore", "exact"])
-def test_pushes_keep_the_method_of_a_restored_version(stack, tmp_path, way):
+def test_pushes_keep_the_build_method_of_a_restored_version(stack, tmp_path, way):
     both = write_files("dockerfile") | write_files("compose")
     stack.deploy(write_files("dockerfile"))
     if way == "restore":

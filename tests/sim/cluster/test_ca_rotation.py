@@ -1,4 +1,4 @@
-"""A rotation of the CA locks no node out, and keeps what depends on the first CA."""
+"""Tests that a CA rotation locks no node out, and preserves what depends on the original CA."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Clones, restore tests and rollbacks to a backup on whole daemons, through the command line."""
+"""Tests clones, restore tests and rollbacks to a backup in a simulated cluster, through the command line."""
 
 from __future__ import annotations
 
@@ -119,7 +119,7 @@ def test_a_clone_has_the_data_and_stays_a_clone_until_it_is_deleted(shop):
     wait_until(lambda: not shop.state.clones, 60)
 
 
-def test_deleting_a_clone_deletes_what_cloning_created(shop):
+def test_deleting_a_clone_removes_the_objects_created_for_it(shop):
     def list_left():
         tables = ("apps", "jobs", "volumes", "secrets", "config_files", "services")
         return {key for table in tables for key in getattr(shop.state, table) if key.startswith("staging/")}
@@ -165,7 +165,7 @@ def test_without_snapshots_a_rollback_uses_the_last_backup_before_the_deploy(sho
     assert (shop.find_rows().read_text(), shop.state.apps["shop/web"].spec.env["VERSION"]) == ("migrated", "2")
 
 
-def test_damage_fails_a_restore_test_and_a_clone_and_leaves_nothing(shop):
+def test_a_damaged_backup_fails_restore_tests_and_clones_without_leftovers(shop):
     shop.allow_unguarded()
     shop.back_up()
     files = list(shop.target.glob("*/*/restic/shop/data/*/*"))
@@ -186,7 +186,7 @@ def test_damage_fails_a_restore_test_and_a_clone_and_leaves_nothing(shop):
 
 
 @pytest.mark.usefixtures("overlay")
-def test_scheduled_tests_start_the_stack_only_where_there_is_room(shop):
+def test_scheduled_restore_tests_start_the_stack_only_with_enough_capacity(shop):
     shop.back_up()
     production = set(shop.state.tasks)
     assert "verify_schedule" in shop.run("backup", "set", "--verify-schedule", "often", fails=True)
@@ -204,7 +204,7 @@ def test_scheduled_tests_start_the_stack_only_where_there_is_room(shop):
 
 @pytest.mark.usefixtures("overlay")
 @pytest.mark.parametrize("event", ["no internet", "crash", "low memory"])
-def test_a_test_that_cannot_finish_raises_no_alert_and_is_deleted(shop, event):
+def test_a_restore_test_that_cannot_finish_raises_no_alert_and_is_deleted(shop, event):
     shop.cluster.programs["serve"] = shop.cluster.programs["sleep"]
     shop.release("1", command=["serve", "99999"], restart="always")
     shop.back_up()

@@ -1,4 +1,4 @@
-"""Whole daemons keep a reserved IP at a stand-in for DigitalOcean, whose droplets have the nodes' addresses."""
+"""Tests the failover of a reserved IP address at a fake DigitalOcean, whose droplets have the nodes' addresses."""
 
 from __future__ import annotations
 

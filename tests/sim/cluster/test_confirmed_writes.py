@@ -1,4 +1,4 @@
-"""A successful write takes effect, and reports its own version, under partitions and contention."""
+"""Tests that a successful write takes effect, and reports its own version, under partitions and contention."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.support.simulated.faults import Faults
 SECRET = "/api/security/secrets/one"
 
 
-def start(simulate: Callable[..., SimulatedCluster]) -> SimulatedCluster:
+def start_cluster(simulate: Callable[..., SimulatedCluster]) -> SimulatedCluster:
     cluster = simulate(nodes=3, seed=1)
     wait_all_voting(cluster)
     with cluster.client(1) as client:
@@ -35,7 +35,7 @@ def test_a_write_at_an_isolated_node_waits_and_takes_effect(
     simulate: Callable[..., SimulatedCluster], role: str
 ) -> None:
     """The isolated replica has the requested value, and its link is repaired while the request waits."""
-    cluster = start(simulate)
+    cluster = start_cluster(simulate)
     isolated = leader(cluster) if role == "leader" else followers(cluster)[0]
     others = [node.number for node in cluster.nodes if node is not isolated]
     with cluster.client(isolated.number, timeout_s=30) as stale, cluster.client(others[0], timeout_s=30) as current:
@@ -57,7 +57,7 @@ def test_a_write_at_an_isolated_node_waits_and_takes_effect(
 def test_concurrent_updates_get_distinct_versions(
     simulate: Callable[..., SimulatedCluster], path: str, field: str
 ) -> None:
-    cluster, values, responses = start(simulate), count(), []
+    cluster, values, responses = start_cluster(simulate), count(), []
 
     async def update(node: int) -> None:
         async with cluster.async_client(node, timeout_s=30) as client:
@@ -75,7 +75,7 @@ def test_the_entry_of_a_deposed_leader_takes_effect_once(
     simulate: Callable[..., SimulatedCluster], is_delivered: bool
 ) -> None:
     """The leader appends without confirming first, and cannot know whether its successor has the entry."""
-    cluster = start(simulate)
+    cluster = start_cluster(simulate)
     chief, others = leader(cluster).number, [node.number for node in followers(cluster)]
     with cluster.client(chief, timeout_s=30) as client:
         client.put(SECRET, json={"value": "new"}).raise_for_status()
@@ -93,7 +93,7 @@ def test_the_entry_of_a_deposed_leader_takes_effect_once(
 
 
 def test_an_immediate_revocation_reports_a_partitioned_node(simulate: Callable[..., SimulatedCluster]) -> None:
-    cluster = start(simulate)
+    cluster = start_cluster(simulate)
     asked, isolated = followers(cluster)
     with cluster.client(asked.number) as client:
 
@@ -110,7 +110,7 @@ def test_an_immediate_revocation_reports_a_partitioned_node(simulate: Callable[.
 
 def test_replacing_a_file_without_a_leader_is_a_temporary_error(simulate: Callable[..., SimulatedCluster]) -> None:
     """The replaced file is kept for an undo, which must be recorded in the log."""
-    cluster = start(simulate)
+    cluster = start_cluster(simulate)
     home, path = followers(cluster)[0], "/api/volumes/data/file?path=/a"
     spec = {
         "name": "web",

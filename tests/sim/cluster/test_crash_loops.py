@@ -1,4 +1,4 @@
-"""A daemon that keeps crashing raises an alert, and sends no heartbeat."""
+"""Tests that a daemon that keeps crashing raises an alert, and sends no heartbeat."""
 
 from __future__ import annotations
 

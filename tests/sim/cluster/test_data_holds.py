@@ -1,4 +1,4 @@
-"""Nothing replaces a database that writes outside its volume, until a user confirms a dump."""
+"""Tests that a database with data outside its volume is not replaced until a user confirms a dump."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from tests.sim.cluster.test_advice import list_alerts, run
+from tests.sim.cluster.test_advice import list_alerts, run_cli
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -30,7 +30,7 @@ class Shop:
             (self.alert,) = wait_until(self.list_holds, 30, "the alert")
 
     def run(self, line):
-        return run(self.cluster, 1, *shlex.split(line))
+        return run_cli(self.cluster, 1, *shlex.split(line))
 
     def deploy(self, directory=DIRECTORY, version=1, **environment):
         common = {"image": "app", "command": ["sleep", "99999"], "restart": "always"}

@@ -1,4 +1,4 @@
-"""A volume that is added to a stack's service gets the files of the old container, whatever fails meanwhile."""
+"""Tests that a volume added to a service receives the old container's files, despite failures during the copy."""
 
 from __future__ import annotations
 
@@ -124,7 +124,7 @@ def start(simulate, tmp_path, monkeypatch):
     return partial(Shop, simulate, tmp_path, monkeypatch)
 
 
-def test_a_failure_returns_to_the_old_container_and_a_retry_copies_its_newer_files(start):
+def test_a_failed_copy_rolls_back_to_the_old_container_and_a_retry_copies_newer_files(start):
     shop = start()
     shop.problem = "no space left"
     shop.mount()
@@ -162,7 +162,7 @@ def test_files_written_without_the_volume_become_a_retained_copy(start, written)
 @pytest.mark.parametrize(
     "fault", ["power", *(pytest.param(each, marks=pytest.mark.soak) for each in ("daemon", "none"))]
 )
-def test_the_successor_stays_on_the_node_and_an_interrupted_copy_is_repeated(start, fault):
+def test_the_new_container_stays_on_the_same_node_and_an_interrupted_copy_is_repeated(start, fault):
     shop = start(nodes=3)
     # Longer than the deadline of a rollout.
     shop.copy_s = 400.0 if fault == "none" else 5.0
@@ -216,7 +216,7 @@ def test_a_lost_node_copies_the_files_when_it_returns(start, meanwhile):
     ],
     ids=["stop-first", "other-volume", "anonymous", "no-room"],
 )
-def test_a_successor_that_needs_what_the_old_container_holds_gets_the_files(start, more):
+def test_files_are_copied_when_the_new_container_needs_resources_of_the_old_one(start, more):
     shop = start(**more)
     shop.mount()
     shop.settle("running")
@@ -237,7 +237,7 @@ def test_each_of_several_replicas_leaves_a_retained_copy(start, nodes):
 
 
 @pytest.mark.soak
-def test_a_rollback_that_mounts_a_volume_of_the_files_again_keeps_the_files_of_the_container(start, tmp_path):
+def test_a_rollback_that_remounts_a_volume_preserves_the_files_of_the_container(start, tmp_path):
     shop, file = start(), tmp_path / "compose.yaml"
     file.write_text(file.read_text().replace('"command"', f'"volumes": ["other:{PATH}"], "command"'))
     shop.run("stack", "deploy", "-f", str(file))

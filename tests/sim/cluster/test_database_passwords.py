@@ -1,4 +1,4 @@
-"""The password of an added database changes in its server and in all clients, and only a permitted user sees it."""
+"""Tests that a database password change reaches the server and all clients, and who may read the password."""
 
 from __future__ import annotations
 

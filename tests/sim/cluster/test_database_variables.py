@@ -1,4 +1,4 @@
-"""Files and settings can name an added database's URL and its parts, and no app switches databases by accident."""
+"""Tests the variables for an added database's URL and its parts, and that no app switches databases by accident."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def make_url(shop):
 
 
 @pytest.mark.parametrize("pushes", [False, pytest.param(True, marks=pytest.mark.soak)])
-def test_files_and_settings_name_the_variables_and_follow_the_password(shop, git, pushes):
+def test_database_variables_in_files_and_settings_are_updated_with_the_password(shop, git, pushes):
     def deploy(version):
         shop.write(version, environment=NAMED, env_file=[{"path": ".env", "required": False}], networks=["default"])
         shop.push(git) if pushes else shop.run("stack", "deploy", shop.name, "-f", shop.file)
@@ -57,7 +57,7 @@ def test_files_and_settings_name_the_variables_and_follow_the_password(shop, git
     assert shop.read(*NAMED, "HIVEMIND_SECRET_PASSWORD_OF_REDIS") == ["/1", "memory", "", None]
 
 
-def test_only_an_explicit_flag_replaces_the_url_of_a_client(shop):
+def test_a_database_url_is_overridden_only_with_an_explicit_flag(shop):
     shop.deploy(1, env_file=[{"path": ".env", "required": False}])
     shop.database("add", "redis", "--variable", "CACHE", "--service", "web")
     url = make_url(shop)
@@ -95,7 +95,7 @@ def test_imported_and_service_variables_expand_and_are_exported(shop):
         assert [services[service]["environment"][name] for name in names] == shop.read(*names, service=service)
 
 
-def test_bad_values_name_their_field_and_change_nothing(shop):
+def test_invalid_values_are_rejected_with_the_field_name(shop):
     shop.database("add", "redis")
     path = f"/stacks/{shop.name}/settings"
     before = shop.request("GET", path)

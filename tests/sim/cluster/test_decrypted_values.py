@@ -1,4 +1,4 @@
-"""Values that SOPS has encrypted reach containers, but no response, export, log or unencrypted row."""
+"""Tests that SOPS-encrypted values reach containers, but no response, export, log or unencrypted row."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is written through one node is found at once at the others, although they are behind."""
+"""Tests read-your-writes consistency across nodes whose replicas lag."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Watching, cancelling and listing the deploys of a stack, and returning to one, by the command line."""
+"""Tests watching, cancelling, listing and rolling back the deploys of a stack through the CLI."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from hivemind.deploying import watch
 from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.sim.cluster import test_whole_deploys
 from tests.sim.cluster.test_repeated_deploys import AFTER_MIGRATION, STORY, service
-from tests.sim.cluster.test_whole_deploys import deploy, list_changes, server
+from tests.sim.cluster.test_whole_deploys import deploy, list_changes, make_server_service
 
 pytestmark = pytest.mark.slow
 one_node, stack = test_whole_deploys.one_node, test_whole_deploys.stack
@@ -19,7 +19,7 @@ SLOW = service("sleep 9999", healthcheck={"test": ["CMD", "told", "ready"], "int
 """Becomes healthy when the story has `ready`."""
 
 
-def migrating(script, release):
+def make_services_with_migration(script, release):
     web = service("sleep 9999", restart="always", environment={"RELEASE": release}, depends_on=AFTER_MIGRATION)
     return {"migrate": service(script), "web": web}
 
@@ -28,7 +28,7 @@ def test_ctrl_c_stops_watching_and_the_suggested_command_resumes(stack, monkeypa
     async def interrupt(*_):
         raise KeyboardInterrupt
 
-    deploy(stack, {"web": server("web")})
+    deploy(stack, {"web": make_server_service("web")})
     with monkeypatch.context() as patch:
         patch.setattr(watch, "_long_poll_deploy", interrupt)
         text = deploy(stack, {"front": SLOW}, code=ExitCode.INTERRUPTED)
@@ -43,7 +43,7 @@ def test_ctrl_c_stops_watching_and_the_suggested_command_resumes(stack, monkeypa
 
 
 def test_the_timeout_only_ends_the_wait_and_cancel_rolls_back(stack):
-    deploy(stack, old := {"web": server("web")})
+    deploy(stack, old := {"web": make_server_service("web")})
     stack.write({"front": SLOW})
     text = stack.run("stack", "deploy", "-f", stack.file, "--prune", "--timeout", "5", code=1)
     assert "no progress within --timeout: front: " in text
@@ -64,15 +64,15 @@ def test_progress_renews_the_timeout(stack):
 
 
 def test_an_eleven_minute_migration_does_not_time_out(stack):
-    deploy(stack, migrating("tell first", "1"))
-    stack.write(migrating("tell second; sleep 660", "2"))
+    deploy(stack, make_services_with_migration("tell first", "1"))
+    stack.write(make_services_with_migration("tell second; sleep 660", "2"))
     done = stack.cluster.cli(1, "stack", "deploy", "-f", stack.file, "--timeout", "30m")
     assert (done.returncode, STORY) == (0, ["first", "second"]), done.stderr
     assert stack.get("/apps/web")["env"] == {"RELEASE": "2"}
 
 
 def test_an_unchanged_migration_that_fails_late_fails_the_deploy(stack):
-    services = migrating("told ran && sleep 35 && exit 3; tell ran", "1")
+    services = make_services_with_migration("told ran && sleep 35 && exit 3; tell ran", "1")
     deploy(stack, services)
     assert "exited with code 3" in deploy(stack, services, code=1)
     assert stack.count_running()["web"] == 1
@@ -92,22 +92,22 @@ def test_the_watch_survives_an_outage_that_fails_a_single_request(stack, monkeyp
         return await poll(*arguments)
 
     monkeypatch.setattr(watch, "_long_poll_deploy", poll_through_outage)
-    assert "waiting: " in deploy(stack, {"web": server("web")})
+    assert "waiting: " in deploy(stack, {"web": make_server_service("web")})
 
 
 def test_detach_applies_everything_at_once_and_warns(stack):
-    deploy(stack, {"web": server("web")})
+    deploy(stack, {"web": make_server_service("web")})
     stack.write({"front": SLOW})
     assert "with --atomic" in stack.run("stack", "deploy", "-f", stack.file, "--prune", "--detach")
     assert stack.count_running().keys() == {"front"}
 
 
 def test_the_history_names_what_changed_and_a_rollback_restores_any_deploy(stack):
-    first = {"web": server("web1"), "old": server("old")}
+    first = {"web": make_server_service("web1"), "old": make_server_service("old")}
     deploy(stack, first)
-    text = deploy(stack, {"web": server("web2")})
+    text = deploy(stack, {"web": make_server_service("web2")})
     assert (f"{stack.name}/web" in text, "\nweb: running (1 of 1)\n" in text) == (False, True), text
-    deploy(stack, {"web": server("web3", is_broken=True)}, code=1)
+    deploy(stack, {"web": make_server_service("web3", is_broken=True)}, code=1)
     assert "deploy 3 failed and was rolled back: web " in stack.run("stack", "info", stack.name)
     stack.run("stack", "rollback", stack.name, "--to", "1")
     assert list_changes(stack, first) == []

@@ -1,4 +1,4 @@
-"""Every atomic entry point ends in the same state, whatever happens to its client or to the leader.
+"""Tests that all entry points of an atomic deploy end in the same state, despite client and leader failures.
 
 Version 1 has `api`, `web` and a migration. Version 2 updates `api`, migrates, and renames `web` to `front`, which takes
 over its port. `front` becomes healthy only after the fault, so each fault meets an unfinished deploy.

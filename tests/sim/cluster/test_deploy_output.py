@@ -1,4 +1,4 @@
-"""A deploy leaves a few lines on a terminal, repeats nothing in a pipe, and reports a failure once."""
+"""Tests that deploy output is short on a terminal, repeats nothing in a pipe, and reports a failure once."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def one_node(simulate, monkeypatch, faults):
     return simulate(nodes=1, programs={"listen": listen, "serve": serve})
 
 
-def write(stack, *, migrates, mode="good"):
+def write_compose_file(stack, *, migrates, mode="good"):
     first = {"migrate": service(CHECK)} if migrates else {"api": service(f"{CHECK}; sleep 9999", restart="always")}
     more = {"restart": "always", **({"depends_on": AFTER_MIGRATION} if migrates else {})}
     check = "" if migrates else f"{CHECK}; "
@@ -52,7 +52,7 @@ def write(stack, *, migrates, mode="good"):
     stack.write({name: {**each, "environment": {"MODE": f"${{MODE:-{mode}}}"}} for name, each in services.items()})
 
 
-def watch(stack, *words, code=0):
+def capture_terminal_lines(stack, *words, code=0):
     returned, lines = run_at_terminal(words, stack.cluster.login_variables(1))
     assert returned == code, lines
     return lines
@@ -65,26 +65,26 @@ def assert_reported_once(text):
 
 @pytest.mark.parametrize("migrates", [True, pytest.param(False, marks=pytest.mark.soak)])
 def test_a_terminal_gets_one_line_for_each_step_and_the_result(stack, migrates):
-    write(stack, migrates=migrates)
+    write_compose_file(stack, migrates=migrates)
     for words in (("stack", "deploy", "-f", stack.file), ("env", "set", "MODE=new", "--stack", stack.name)):
-        lines = watch(stack, *words)
+        lines = capture_terminal_lines(stack, *words)
         assert len(lines) <= 10, lines
         assert list_steps(lines) == ["✔ Migrate"] * migrates + ["✔ Start", "✔ Check"], lines
         assert (lines[-2].endswith("succeeded."), lines[-1].startswith("http://shop.example.com")) == (True, True)
     for words in (("env", "set", "MODE=bad", "--stack", stack.name), ("stack", "wait", stack.name)):
-        lines = watch(stack, *words, code=1)
+        lines = capture_terminal_lines(stack, *words, code=1)
         assert len(lines) <= 15, lines
         assert_reported_once(" ".join(lines))
         assert "The site is serving. The change of MODE was discarded." in " ".join(" ".join(lines).split())
         assert list_steps(lines) == ["✘ Migrate" if migrates else "✘ Start", "✔ Rollback"], lines
         assert sum("migrate failed, which blocked web, worker" in line for line in lines) == migrates
-    assert_reported_once(" ".join(watch(stack, "stack", "info", stack.name)))
+    assert_reported_once(" ".join(capture_terminal_lines(stack, "stack", "info", stack.name)))
 
 
 def test_the_steps_of_many_services_have_their_durations_and_a_few_lines(stack):
     web = service("sleep 9999", restart="always", depends_on=AFTER_MIGRATION)
     stack.write({"migrate": service("sleep 20"), **{f"web{number}": web for number in range(25)}})
-    lines = watch(stack, "stack", "deploy", "-f", stack.file)
+    lines = capture_terminal_lines(stack, "stack", "deploy", "-f", stack.file)
     assert len(lines) <= 12, lines
     steps = stack.get(f"/stacks/{stack.name}/deploys/1")["steps"]
     assert [(each["name"], each["status"]) for each in steps] == [
@@ -95,7 +95,7 @@ def test_the_steps_of_many_services_have_their_durations_and_a_few_lines(stack):
 
 
 def test_a_pipe_gets_no_line_twice_and_the_alerts_are_grouped(stack):
-    write(stack, migrates=False, mode="bad")
+    write_compose_file(stack, migrates=False, mode="bad")
     failed = stack.deploy(code=1)
     assert_reported_once(failed)
     time.sleep(20)  # simulated, until each service has its alert
@@ -110,8 +110,8 @@ def test_a_pipe_gets_no_line_twice_and_the_alerts_are_grouped(stack):
 
 
 def test_the_services_that_wait_for_a_failed_migration_are_blocked(stack):
-    write(stack, migrates=True, mode="bad")
-    lines = watch(stack, "stack", "deploy", "-f", stack.file, code=1)
+    write_compose_file(stack, migrates=True, mode="bad")
+    lines = capture_terminal_lines(stack, "stack", "deploy", "-f", stack.file, code=1)
     assert len(lines) <= 15, lines
     assert_reported_once(" ".join(lines))
     info = stack.run("stack", "info", stack.name)
@@ -142,16 +142,16 @@ def test_a_later_crash_is_not_attributed_to_a_deploy_that_was_rolled_back(stack,
 def test_a_git_stack_shows_its_build_and_then_the_same_lines(blog):
     words = ("stack", "deploy", "blog", "--repository", blog.git.url, "--variable", "GREETING=good")
     blog.push("one")
-    lines = watch(blog, *words)
+    lines = capture_terminal_lines(blog, *words)
     assert list_steps(lines) == ["✔ Fetch", "✔ Build", "✔ Start", "✔ Check"], lines
     assert lines[-3].endswith("web; created volume data"), lines
     assert lines[-1] == "Deploy 1 of stack blog succeeded."
     blog.push("two", command=["sh", "-c", f"echo {ERROR}; exit 3"])
-    assert_reported_once(" ".join(watch(blog, *words, code=1)))
-    assert_reported_once(" ".join(watch(blog, "stack", "info", "blog")))
+    assert_reported_once(" ".join(capture_terminal_lines(blog, *words, code=1)))
+    assert_reported_once(" ".join(capture_terminal_lines(blog, "stack", "info", "blog")))
     blog.git.push("A typo", {"compose.yaml": "services: ["})
-    text = " ".join(watch(blog, *words, code=1))
+    text = " ".join(capture_terminal_lines(blog, *words, code=1))
     assert (text.count("compose.yaml: line"), "Nothing was deployed." in text) == (1, True), text
     assert (blog.stack["cause"]["stage"], blog.stack["summary"]["headline"]) == ("config", "The build failed.")
     assert blog.stack["cause"]["alerts"] == ["pipeline-failed.blog-IN-blog"]
-    watch(blog, "stack", "info", "blog")
+    capture_terminal_lines(blog, "stack", "info", "blog")

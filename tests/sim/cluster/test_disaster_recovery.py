@@ -1,4 +1,4 @@
-"""Whole clusters are lost, and restored from a backup repository."""
+"""Tests disaster recovery: restoring a lost cluster from a backup repository."""
 
 import json
 import os
@@ -167,7 +167,7 @@ def test_a_restore_to_a_time_warns_that_git_stacks_deploy_later_commits(site):
 
 
 @pytest.mark.soak
-def test_the_id_of_one_point_selects_the_whole_backup_run(site):
+def test_one_recovery_point_id_selects_the_whole_backup_run(site):
     site.deploy("blog")
     time.sleep(20)
     site.write("second")
@@ -296,7 +296,7 @@ def test_only_an_unused_cluster_is_replaced(site):
     assert site.starts == [("shop 1", ["first"])]
 
 
-def test_a_damaged_object_stops_only_what_needs_it(site):
+def test_a_damaged_backup_object_blocks_only_the_restores_that_need_it(site):
     site.deploy("blog")
     site.write("second")
     site.run("backup", "run")
@@ -390,7 +390,7 @@ def test_an_alert_remains_after_a_recovery_that_has_lost_commits(site, monkeypat
     assert site.list_alerts() == []
 
 
-def test_a_damaged_newest_point_is_recorded_and_the_advice_restores_an_older_one(site):
+def test_a_damaged_newest_recovery_point_is_reported_and_an_older_one_is_suggested(site):
     older = set(site.folder.glob("repository/*/*/restic/shop/data/*/*"))
     site.write("second")
     for process in site.cluster.list_running():

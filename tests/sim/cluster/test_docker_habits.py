@@ -1,4 +1,4 @@
-"""Compose services that rely on Docker's behaviour: slow starts, maintenance modes and workers that exit on purpose."""
+"""Tests services that rely on Docker's behaviour: slow starts, maintenance modes and workers that exit on purpose."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from tests.sim.cluster.test_advice import list_alerts
-from tests.sim.cluster.test_measured_states import call
+from tests.sim.cluster.test_measured_states import call_api
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -22,7 +22,7 @@ def deploy(cluster, **service):
 
 
 def fetch_app(cluster):
-    return call(cluster, "GET", "/apps/web?namespace=shop")
+    return call_api(cluster, "GET", "/apps/web?namespace=shop")
 
 
 def list_failures(cluster):
@@ -76,7 +76,7 @@ def test_a_worker_that_exits_on_purpose_passes_its_deploys_without_an_alert(simu
         app = fetch_app(cluster)
         seen.add(app["containers"][0]["status"])
         assert (app["status"], list_failures(cluster)) == ("running", [])
-        assert call(cluster, "GET", "/health")["components"]["containers"]["unhealthy"] == 0
+        assert call_api(cluster, "GET", "/health")["components"]["containers"]["unhealthy"] == 0
     assert seen >= {"running", "completed"}
     assert app["containers"][0]["restart_count"] >= 3
     assert deploy(cluster, command="true").returncode == 1

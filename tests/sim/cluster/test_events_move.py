@@ -1,4 +1,4 @@
-"""Event streams that are resumed at other nodes return every event exactly once."""
+"""Tests that event streams that are resumed at other nodes return every event exactly once."""
 
 from __future__ import annotations
 

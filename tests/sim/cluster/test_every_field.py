@@ -1,4 +1,4 @@
-"""Every field of a spec can be a setting. It survives deploys and restores, and unsetting it returns the source's."""
+"""Tests that every spec field can be a stack setting, survives deploys and restores, and reverts when unset."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def test_the_patches_have_every_field():
 
 
 @pytest.mark.slow
-def test_every_field_survives_a_deploy_and_a_restore_and_is_unset(shop):
+def test_every_field_setting_survives_deploy_and_restore_and_can_be_unset(shop):
     def request(method, path, body=None):
         with shop.cluster.client(1) as client:
             response = client.request(

@@ -1,4 +1,4 @@
-"""`hivemind set`, `unset` and `rollback` on whole daemons, as a tenant's operator."""
+"""Tests `hivemind set`, `unset` and `rollback` in a simulated cluster, as a tenant's operator."""
 
 from __future__ import annotations
 
@@ -109,7 +109,7 @@ def test_a_rollback_undoes_the_addition_change_and_removal_of_a_worker(shop):
 
 @soak
 @pytest.mark.parametrize("command", [("rollback",), ("stack", "rollback")])
-def test_a_rollback_to_an_older_deploy_keeps_later_workers_and_volumes_on_its_code(shop, command):
+def test_a_rollback_to_an_older_deploy_keeps_workers_and_volumes_added_later(shop, command):
     shop.deploy(1)
     shop.deploy(2)
     add_workers(shop)
@@ -145,7 +145,7 @@ def test_a_rollback_after_an_automatic_one_reverts_no_good_change(shop):
 
 
 @soak
-def test_the_released_commands_keep_their_meaning_and_point_to_the_new_ones(shop):
+def test_released_commands_keep_their_behaviour_and_suggest_the_new_ones(shop):
     shop.deploy(1, name=shop.name)
     shop.deploy(2, name=shop.name)
     output = shop.run("set", "env", f"deploy/{shop.name}", "MORE=1", "-n", shop.name)
@@ -209,7 +209,7 @@ def test_a_setting_replaces_the_manual_change_of_its_field(shop):
 
 
 @soak
-def test_a_rollback_undoes_a_redirect_of_a_domain_that_served(shop):
+def test_a_rollback_reverts_a_redirect_setting(shop):
     def list_redirects():
         return [each.get("redirect") for each in shop.app()["routes"]]
 
@@ -224,7 +224,7 @@ def test_a_rollback_undoes_a_redirect_of_a_domain_that_served(shop):
 
 
 @soak
-def test_removing_a_guarded_route_of_the_files_exposes_nothing(shop):
+def test_removing_a_restricted_route_keeps_its_access_restrictions(shop):
     routes = [{"domain": shop.domain}, {"domain": shop.domain, "path": "/admin", "allow_from": ["10.0.0.0/8"]}]
     shop.deploy(1, **{"x-hivemind": {"routes": routes}})
     assert "keeps its guards" in set_fields(shop, "web", "--remove", f"routes.{shop.domain}/admin")
@@ -346,7 +346,7 @@ def test_manifests_from_git_get_fields_workers_and_rollbacks(shop, git):
 
 
 @soak
-def test_a_rollback_returns_to_the_restored_version_and_leaves_restores_to_their_undo(shop):
+def test_a_rollback_can_target_a_restored_version_but_does_not_undo_a_restore(shop):
     shop.deploy(1)
     back_up(shop)
     shop.deploy(2)

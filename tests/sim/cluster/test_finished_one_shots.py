@@ -1,4 +1,4 @@
-"""A one-shot that has completed does not run again because its node was away, was drained or has left."""
+"""Tests that a completed one-shot service does not run again when its node is lost, drained or removed."""
 
 from __future__ import annotations
 

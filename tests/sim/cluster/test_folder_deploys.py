@@ -1,4 +1,4 @@
-"""Deploys of writable folders from git and from local files. Git runs use the real worker process and its sandbox."""
+"""Tests deploys of writable folders from git and from local files. Git runs use the real worker and its sandbox."""
 
 from __future__ import annotations
 
@@ -104,7 +104,7 @@ def test_a_deletion_or_a_conflict_fails_the_deploy_until_it_is_resolved(site, fl
     assert "conf" not in "".join(line for line in site.deploy_folder().splitlines() if "warning" in line.lower())
 
 
-def test_another_checkout_of_the_project_may_lack_files(site):
+def test_a_deploy_from_another_checkout_may_lack_some_files(site):
     site.write_files({f"server/{name}": text for name, text in CONF.items()})
     site.write_files({"server/compose.yaml": site.make_compose_file("./conf.d:/conf.d")})
     shutil.copytree("server", "laptop", ignore=shutil.ignore_patterns("a.conf"))
@@ -116,7 +116,7 @@ def test_another_checkout_of_the_project_may_lack_files(site):
     assert "you deleted: ./conf.d/b.conf." in site.deploy_folder(fails=True)
 
 
-def test_a_push_may_lack_ignored_files_but_a_deletion_is_resolved_in_a_clone(site):
+def test_a_push_may_omit_ignored_files_but_a_deletion_must_be_resolved_in_a_clone(site):
     first = CONF | {"compose.yaml": site.make_compose_file("./conf.d:/conf.d"), ".gitignore": "*.key"}
     assert site.push(first)["status"] == "success"
     site.enter_clone("server")

@@ -1,4 +1,4 @@
-"""What a cluster reports after `admin recover` has discarded the newer log of the two other nodes."""
+"""Tests what a cluster reports after `admin recover` has discarded the newer log of the two other nodes."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from tests.sim.cluster.test_partial_faults import WEB, read, read_alerts, wait_healthy, write
+from tests.sim.cluster.test_partial_faults import WEB, read_alerts, read_data, send_write, wait_healthy
 from tests.support.apps import containers, deploy
 from tests.support.leaders import wait_all_voting
 from tests.support.simulated.faults import Faults
@@ -33,7 +33,7 @@ def cluster(simulate):
     survivor, faults = cluster.node(1), Faults(cluster)
     survivor.sigterm()
     for _ in range(40):
-        write(cluster, 2).raise_for_status()
+        send_write(cluster, 2).raise_for_status()
     cluster.lost_index = read_index(cluster, 2)
     cluster.outage = faults.power_off(2)
     faults.power_off(3)
@@ -44,7 +44,7 @@ def cluster(simulate):
     return cluster
 
 
-def test_the_index_does_not_decrease_and_a_wait_for_an_old_one_ends(cluster):
+def test_the_api_index_does_not_decrease_and_blocking_reads_on_an_old_index_return(cluster):
     began_s = time.monotonic()
     assert read_index(cluster, 1, f"?wait={cluster.lost_index}&timeout=60s") > cluster.lost_index
     assert time.monotonic() - began_s < 1
@@ -58,7 +58,7 @@ def test_the_index_does_not_decrease_and_a_wait_for_an_old_one_ends(cluster):
 def test_the_status_names_the_recovery_and_its_advice_heals_the_cluster(cluster):
     wait_until(lambda: "mass-node-loss" in read_alerts(cluster, 1), 60, "the alert", poll_s=1)
     time.sleep(30)
-    services = read(cluster, 1, "/health")["components"]["services"]
+    services = read_data(cluster, 1, "/health")["components"]["services"]
     assert [services[name] for name in ("status", "healthy", "unhealthy")] == ["degraded", 1, 2]
     status = " ".join(cluster.cli(1, "status").stderr.split())
     assert ("admin recover" in status, "network" in status) == (True, False), status
@@ -69,7 +69,7 @@ def test_the_status_names_the_recovery_and_its_advice_heals_the_cluster(cluster)
     wait_healthy(cluster)
 
 
-def test_an_old_node_that_starts_is_no_evidence_of_a_reverted_disk(cluster):
+def test_starting_a_pre_recovery_node_raises_no_reverted_disk_alert(cluster):
     old = cluster.node(2)
     cluster.outage.heal()
     assert old.wait(120) != 0

@@ -1,4 +1,4 @@
-"""Every kind of variable of a git stack through every operation: the next push deploys what the user sees."""
+"""Tests that a git stack's variables stay consistent through changes, pushes, rollbacks, restores and clones."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from api.routes import stacks
-from tests.api.test_marked_secrets import find
+from tests.api.test_marked_secrets import find_leaking_requests
 from tests.sim.cluster import test_stack_settings as settings
 from tests.sim.cluster.test_stack_settings import BOX, PASSWORD, Shop
 from tests.support.waiting import wait_until
@@ -82,7 +82,7 @@ class GitShop(Shop):
         run = f"/cicd/pipelines/{self.name}/runs/{self.find_run()['id']}/log?namespace={self.name}"
         paths = [f"/stacks/{self.name}/{each}" for each in ("settings", "variables", "file?settings=true", "deploys")]
         answers = {path: str(self.request("GET", path)) for path in (*paths, run)} | {"app": str(self.app())}
-        assert find(answers, *(values[name] for values in (OLD, NEW) for name in NAMES[1:])) == set()
+        assert find_leaking_requests(answers, *(values[name] for values in (OLD, NEW) for name in NAMES[1:])) == set()
         assert self.request("GET", f"/stacks/{self.name}/file")["environment"].keys().isdisjoint(NAMES)
 
 
@@ -149,7 +149,7 @@ def test_a_restore_and_a_clone_have_the_variables_of_their_backup(shop):
 
 
 @pytest.mark.soak
-def test_a_failed_push_undoes_no_change(shop):
+def test_a_failed_push_does_not_revert_a_concurrent_variable_change(shop):
     with hold_run(shop, CRASH="1"):
         shop.env("set", *CHANGES, "-d")
     shop.wait_for_run("failed")
@@ -174,7 +174,7 @@ def test_a_failed_run_keeps_the_variables_of_its_flags(shop):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("verb", ["unset", "set"])
-def test_a_change_during_a_build_stays(shop, verb):
+def test_a_variable_change_during_a_build_is_preserved(shop, verb):
     with hold_run(shop):
         shop.env(verb, *(CHANGES if verb == "set" else NAMES[:3]))
     shop.wait_for_run()

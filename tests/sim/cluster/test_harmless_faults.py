@@ -1,4 +1,4 @@
-"""Harmless events that resemble a dead leader or a broken link cause no election, move or alert."""
+"""Tests that harmless events that resemble a dead leader or a broken link cause no election, move or alert."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from consensus.commands import MarkUnreachable, RaiseAlert
 from consensus.raft import RaftConfig
 from runtime.backups.capture.session import CaptureSession
 from tests.sim.cluster.test_backup_policy import Owner
-from tests.sim.cluster.test_partial_faults import read_alerts, write
+from tests.sim.cluster.test_partial_faults import read_alerts, send_write
 from tests.support.leaders import followers, leader, status, wait_all_voting
 from tests.support.simulated import network
 from tests.support.simulated.faults import Faults
@@ -110,7 +110,7 @@ def pause_all(cluster, first, other):
 
 def stall_disk(cluster, first, other):
     fault = Faults(cluster).slow_fsync(other.number, 15)
-    assert write(cluster, first.number).status_code == 201
+    assert send_write(cluster, first.number).status_code == 201
     time.sleep(14)
     fault.heal()
 
@@ -148,7 +148,7 @@ def test_a_transient_fault_changes_no_leader_or_voter_and_raises_no_alert(simula
         cluster.replace_apply(kind, partial(record, raised, apply.get_handler(kind)))
     disturb(cluster, first, other)
     wait_all_voting(cluster)
-    assert write(cluster, other.number).status_code == 201
+    assert send_write(cluster, other.number).status_code == 201
     assert (read_leadership(cluster), raised) == (before, [])
 
 

@@ -1,4 +1,4 @@
-"""Health checks, restarts and drained nodes."""
+"""Tests health checks, restarts and node drains."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ def _get(cluster: SimulatedCluster, path: str, number: int = 1) -> Any:
         return answer.json()["data"]
 
 
-def _until(what: str, check: Callable[[], bool], timeout_s: float = 60.0) -> None:
+def _wait_until(what: str, check: Callable[[], bool], timeout_s: float = 60.0) -> None:
     wait_until(check, timeout_s, what, errors=NOT_YET, poll_s=0.3)
 
 
-def _alerts(cluster: SimulatedCluster) -> dict[str, str]:
+def _get_alert_severities(cluster: SimulatedCluster) -> dict[str, str]:
     return {alert["id"]: alert["severity"] for alert in _get(cluster, "/alerts")["alerts"]}
 
 
@@ -68,9 +68,9 @@ def test_an_unhealthy_replica_is_restarted_and_its_history_has_the_reason(three:
         health.update(_get(three, f"/health/container/{container_id}", asked))
         return bool(health["restart_count"] >= restarts and health["status"] == "healthy")
 
-    _until("it is healthy", lambda: is_healthy(0))
+    _wait_until("it is healthy", lambda: is_healthy(0))
     pages.clear()
-    _until("it is restarted and healthy again", lambda: is_healthy(1))
+    _wait_until("it is restarted and healthy again", lambda: is_healthy(1))
     seen = [(entry["status"], entry["message"]) for entry in reversed(health["health_history"])]
     words = [word for word, _ in seen]
     for first, second in (("healthy", "degraded"), ("degraded", "unhealthy"), ("unhealthy", "failed")):
@@ -95,14 +95,14 @@ def test_a_replica_that_fails_too_often_is_no_longer_restarted_and_raises_an_ale
         return item["status"], item["restart_count"], item["message"]
 
     given_up = ("failed", 2, "exited with code 3; given up after 2 restarts")
-    _until("it is given up", lambda: shown("crash") == given_up)
-    _until("the other is done", lambda: shown("done") == ("completed", 0, "exited with code 0"))
-    _until("there is an alert", lambda: _alerts(three).get("app-failing.crash") == "critical")
-    assert "app-failing.done" not in _alerts(three)
-    _until("it is the only critical one", lambda: _get(three, "/health")["alerts"]["critical"] == 1)
+    _wait_until("it is given up", lambda: shown("crash") == given_up)
+    _wait_until("the other is done", lambda: shown("done") == ("completed", 0, "exited with code 0"))
+    _wait_until("there is an alert", lambda: _get_alert_severities(three).get("app-failing.crash") == "critical")
+    assert "app-failing.done" not in _get_alert_severities(three)
+    _wait_until("it is the only critical one", lambda: _get(three, "/health")["alerts"]["critical"] == 1)
     delete(three, 1, "crash")
     delete(three, 1, "done")
-    _until("the alert is resolved", lambda: not _alerts(three))
+    _wait_until("the alert is resolved", lambda: not _get_alert_severities(three))
 
 
 def test_a_services_health_check_removes_and_adds_endpoints(three: SimulatedCluster) -> None:
@@ -119,13 +119,13 @@ def test_a_services_health_check_removes_and_adds_endpoints(three: SimulatedClus
         return len({endpoint["container_id"] for endpoint in _listed(three, "probed")})
 
     check(protocol="http", path="/health")
-    _until("both programs listen", lambda: endpoints() == 2)
+    _wait_until("both programs listen", lambda: endpoints() == 2)
     check(protocol="tcp", port=9)
-    _until("no endpoints", lambda: endpoints() == 0)
+    _wait_until("no endpoints", lambda: endpoints() == 0)
     shown = _get(three, "/services/probed")["endpoints"]
     assert [endpoint["health"] for endpoint in shown] == ["unhealthy"] * 2
     check(protocol="http", path="/health")
-    _until("both get requests", lambda: endpoints() == 2)
+    _wait_until("both get requests", lambda: endpoints() == 2)
     assert [item["restart_count"] for item in containers(three, 1, "probed")] == [0, 0]
     delete(three, 1, "probed")
 
@@ -144,11 +144,11 @@ def test_an_app_starts_after_its_dependency(three: SimulatedCluster, tmp_path: P
         (item,) = containers(three, 2, "after")
         return str(item["message"]) == words
 
-    _until("it waits", lambda: waits("waits for first, which does not exist"))
+    _wait_until("it waits", lambda: waits("waits for first, which does not exist"))
     file = tmp_path / "up"
     slow = {"command": f"test -e {file}", "interval": "300ms", "timeout": "10s", "start_period": "120s"}
     deploy(three, 1, Sleeper(three, "first").body(1, health_check=slow), running=False)
-    _until("it says what it waits for", lambda: waits("waits for first (0 of 1 healthy)"))
+    _wait_until("it says what it waits for", lambda: waits("waits for first (0 of 1 healthy)"))
     file.touch()
     wait_running(three, 2, "after", 1)
     for name in ("first", "after"):
@@ -156,7 +156,7 @@ def test_an_app_starts_after_its_dependency(three: SimulatedCluster, tmp_path: P
 
 
 def test_a_drain_moves_replicas_and_a_node_with_tasks_cannot_be_removed(three: SimulatedCluster) -> None:
-    _until("the containers of other tests are gone", lambda: not _get(three, "/containers")["containers"])
+    _wait_until("the containers of other tests are gone", lambda: not _get(three, "/containers")["containers"])
     sleeper = Sleeper(three, "moved")
     deploy(three, 1, sleeper.body(3))
     node = three.node(3).name

@@ -1,4 +1,4 @@
-"""A chart from an HTTP repository, by the command line: installed, upgraded, rolled back and removed."""
+"""Tests installing, upgrading, rolling back and removing a Helm chart from an HTTP repository through the CLI."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ spec:
 }
 
 
-def archive(version: str) -> bytes:
+def make_chart_archive(version: str) -> bytes:
     data = io.BytesIO()
     with tarfile.open(fileobj=data, mode="w:gz") as tar:
         for name, text in FILES.items():
@@ -87,7 +87,7 @@ def repository(tmp_path: Path) -> Iterator[str]:
     """The URL of a repository with versions 1.0.0, 1.1.0 and a preview of 2.0.0."""
     index = "apiVersion: v1\nentries:\n  other:\n  - {version: 9.0.0}\n  hello:\n"
     for version in ("1.0.0", "1.1.0", "2.0.0-rc.1"):
-        (tmp_path / f"hello-{version}.tgz").write_bytes(archive(version))
+        (tmp_path / f"hello-{version}.tgz").write_bytes(make_chart_archive(version))
         index += f"  - version: {version}\n    urls: [hello-{version}.tgz]\n"
     (tmp_path / "index.yaml").write_text(f"{index}  zebra:\n  - {{version: 1.0.0}}\n")
     with ThreadingHTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=str(tmp_path))) as server:

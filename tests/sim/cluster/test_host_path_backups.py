@@ -1,4 +1,4 @@
-"""Host paths in backups, and excluded files, on whole daemons."""
+"""Tests the backup and restore of host paths, and the handling of excluded files."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ pytestmark = pytest.mark.slow
 PASSWORD = "a long password"
 
 
-def write(root, files):
+def write_tree(root, files):
     for name, text in files.items():
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).write_text(text)
 
 
-def read(root):
+def read_tree(root):
     return {str(each.relative_to(root)): each.read_text() for each in root.rglob("*") if each.is_file()}
 
 
@@ -40,7 +40,7 @@ class Media(Owner):
     def __init__(self, cluster, home):
         super().__init__(cluster, home)
         self.path, self.file = home / "srv/media", home / "srv/notes.txt"
-        write(self.path.parent, {"media/a/photo": "one", "notes.txt": "one"})
+        write_tree(self.path.parent, {"media/a/photo": "one", "notes.txt": "one"})
         self.init("--schedule", "off")
 
     def release(self, backup=None, node=1, **keys):
@@ -70,37 +70,39 @@ def test_host_paths_are_restored_only_on_request_and_excluded_files_stay(simulat
     exclude = ["uploads:*.Tmp", "uploads:!keep.Tmp", f"{shop.path}:/thumbs"]
     shop.release({"include": [str(shop.path), str(shop.file)], "exclude": exclude})
     assert str(shop.path) in [each["name"] for each in shop.get_status("shop")["unprotected"]]
-    write(shop.locate("uploads"), {"logo": "one", "a.Tmp": "one", "keep.Tmp": "one"})
-    write(shop.path, {"thumbs/photo": "one"})
+    write_tree(shop.locate("uploads"), {"logo": "one", "a.Tmp": "one", "keep.Tmp": "one"})
+    write_tree(shop.path, {"thumbs/photo": "one"})
     point = shop.read("backup", "run")[0]["point"]
     assert shop.get_status("shop")["unprotected"] == []
 
     keys = ("--passphrase-file", tmp_path / "passphrase")
     assert str(shop.path) in shop.run("backup", "export", shop.target, "shop", *keys, "--to", tmp_path / "out")
-    assert read(tmp_path / "out/volumes") == {"uploads/logo": "one", "uploads/keep.Tmp": "one"}
-    assert sorted(name.partition("/")[2] for name in read(tmp_path / "out/host-paths")) == ["a/photo", "notes.txt"]
+    assert read_tree(tmp_path / "out/volumes") == {"uploads/logo": "one", "uploads/keep.Tmp": "one"}
+    assert sorted(name.partition("/")[2] for name in read_tree(tmp_path / "out/host-paths")) == ["a/photo", "notes.txt"]
 
-    write(shop.locate("uploads"), {"logo": "two", "new/b.Tmp": "two", "keep.Tmp": "two", "new/file": "two"})
-    write(shop.path.parent, {"media/a/photo": "two", "media/new": "two", "media/thumbs/new": "two", "notes.txt": "two"})
-    second, inode = read(shop.path.parent), shop.path.stat().st_ino
+    write_tree(shop.locate("uploads"), {"logo": "two", "new/b.Tmp": "two", "keep.Tmp": "two", "new/file": "two"})
+    write_tree(
+        shop.path.parent, {"media/a/photo": "two", "media/new": "two", "media/thumbs/new": "two", "notes.txt": "two"}
+    )
+    second, inode = read_tree(shop.path.parent), shop.path.stat().st_ino
     shop.run("node", "label", shop.cluster.node(1).name, "hivemind.unguarded=staging")
     shop.run("stack", "clone", "shop", "staging", "--point", point)
     shop.run("stack", "rm", "staging")
     shop.run("backup", "verify", "shop")
     assert f"only `--host-path {shop.path}` restores it" in shop.restore()
-    assert read(shop.path.parent) == second
+    assert read_tree(shop.path.parent) == second
     (process,) = (each for each in shop.cluster.list_running() if each.volumes)
-    assert read(process.volumes["/data"]) == {"logo": "one", "keep.Tmp": "one", "a.Tmp": "one", "new/b.Tmp": "two"}
+    assert read_tree(process.volumes["/data"]) == {"logo": "one", "keep.Tmp": "one", "a.Tmp": "one", "new/b.Tmp": "two"}
 
     both = ("--point", point, "--host-path", shop.path, "--host-path", shop.file)
     assert f"It replaces {shop.path} on node" in shop.restore(*both, "--dry-run")
     assert "until you delete them" in shop.restore(*both)
     first = {"a/photo": "one", "thumbs/photo": "one", "thumbs/new": "two"}
-    assert (read(shop.path), shop.file.read_text(), shop.path.stat().st_ino) == (first, "one", inode)
+    assert (read_tree(shop.path), shop.file.read_text(), shop.path.stat().st_ino) == (first, "one", inode)
     shop.run("backup", "undo", "shop")
-    assert {name: text for name, text in read(shop.path.parent).items() if name[0] != "."} == second
+    assert {name: text for name, text in read_tree(shop.path.parent).items() if name[0] != "."} == second
     shop.run("backup", "undo", "shop")
-    assert (read(shop.path), shop.file.read_text()) == (first, "one")
+    assert (read_tree(shop.path), shop.file.read_text()) == (first, "one")
 
     # One path fails after the other was replaced.
     exchange = WorkDirectory.exchange
@@ -110,11 +112,11 @@ def test_host_paths_are_restored_only_on_request_and_excluded_files_stay(simulat
             raise PermissionError(1, "Operation not permitted")
         return exchange(work, incoming, *arguments)
 
-    write(shop.path, {"a/photo": "three"})
+    write_tree(shop.path, {"a/photo": "three"})
     monkeypatch.setattr(WorkDirectory, "exchange", fail_for_file)
     assert "automatically returns" in shop.restore(*both, "--only-host-paths", fails=True)
     wait_until(lambda: shop.read("backup", "restores", "shop")[0]["status"] == "succeeded", 60, "the undo", poll_s=1)
-    assert read(shop.path) == first | {"a/photo": "three"}
+    assert read_tree(shop.path) == first | {"a/photo": "three"}
     wait_until(lambda: not list(shop.path.parent.glob(".*/new-*")), 30, "the removal of the download")
 
     shop.release()
@@ -165,15 +167,18 @@ def test_only_a_user_with_node_access_reads_or_writes_a_host_path(simulate, tmp_
 def test_a_rollback_with_data_from_a_backup_keeps_excluded_files_and_host_paths(simulate, tmp_path):
     shop = Media(simulate(nodes=1), tmp_path)
     shop.release(backup := {"include": [str(shop.path)], "exclude": ["uploads:/raw"]})
-    write(shop.locate("uploads"), {"logo": "one"})
+    write_tree(shop.locate("uploads"), {"logo": "one"})
     shop.run("backup", "run")
     time.sleep(2)
     shop.release(backup, environment={"VERSION": "2"})
-    write(shop.locate("uploads"), {"logo": "two", "raw/film": "two"})
-    write(shop.path, {"a/photo": "two"})
+    write_tree(shop.locate("uploads"), {"logo": "two", "raw/film": "two"})
+    write_tree(shop.path, {"a/photo": "two"})
     assert f"{shop.path} keeps its current data" in shop.run("stack", "rollback", "shop", "--with-data")
     (process,) = (each for each in shop.cluster.list_running() if each.volumes)
-    assert (read(process.volumes["/data"]), read(shop.path)) == ({"logo": "one", "raw/film": "two"}, {"a/photo": "two"})
+    assert (read_tree(process.volumes["/data"]), read_tree(shop.path)) == (
+        {"logo": "one", "raw/film": "two"},
+        {"a/photo": "two"},
+    )
 
 
 @pytest.mark.soak
@@ -184,8 +189,8 @@ def test_a_restore_survives_a_restart_before_each_report(simulate, tmp_path, mon
     shop = Media(cluster := simulate(nodes=1), tmp_path)
     shop.release({"include": [str(shop.path)], "exclude": ["uploads:raw"]})
     shop.run("backup", "run")
-    write(shop.locate("uploads"), {"logo": "two", "raw/film": "two"})
-    write(shop.path, {"a/photo": "two"})
+    write_tree(shop.locate("uploads"), {"logo": "two", "raw/film": "two"})
+    write_tree(shop.path, {"a/photo": "two"})
     work, done = getattr(owner, step), []
 
     async def hang(*arguments):
@@ -201,9 +206,9 @@ def test_a_restore_survives_a_restart_before_each_report(simulate, tmp_path, mon
     cluster.wait_ready([1])
     wait_until(lambda: shop.read("backup", "restores", "shop")[0]["status"] == "succeeded", 120, "the end", poll_s=2)
     (process,) = (each for each in cluster.list_running() if each.volumes)
-    assert (read(process.volumes["/data"]), read(shop.path)) == ({"raw/film": "two"}, {"a/photo": "one"})
+    assert (read_tree(process.volumes["/data"]), read_tree(shop.path)) == ({"raw/film": "two"}, {"a/photo": "one"})
     shop.run("backup", "undo", "shop")
-    assert read(shop.path) == {"a/photo": "two"}
+    assert read_tree(shop.path) == {"a/photo": "two"}
 
 
 def test_a_restore_test_finds_damage_in_a_host_path(simulate, tmp_path):
@@ -216,7 +221,7 @@ def test_a_restore_test_finds_damage_in_a_host_path(simulate, tmp_path):
     assert "damaged" in shop.run("backup", "verify", "shop", fails=True)
     (shop.path / "video").write_text("newer")
     assert "'video'" in shop.restore("--host-path", shop.path, fails=True)
-    assert read(shop.path) == {"a/photo": "one", "video": "newer"}
+    assert read_tree(shop.path) == {"a/photo": "one", "video": "newer"}
     wait_until(lambda: not list(shop.path.parent.glob(".*")), 30, "the removal of the download")
 
 
@@ -232,7 +237,7 @@ def test_a_host_path_is_read_and_restored_on_the_node_that_mounts_it(simulate, t
     assert f"on node {cluster.node(3).name}, No such file" in shop.run("backup", "run", fails=True)
     assert "no node 'nowhere'" in shop.restore("--host-path", f"nowhere:{shop.path}", "--only-host-paths", fails=True)
     done = json.loads(shop.restore("--host-path", shop.path, "--only-host-paths", "-o", "json"))
-    assert ([each["node"] for each in done["host_paths"]], read(shop.path)) == (
+    assert ([each["node"] for each in done["host_paths"]], read_tree(shop.path)) == (
         [cluster.node(3).name],
         {"a/photo": "one"},
     )
@@ -243,7 +248,7 @@ def test_an_empty_server_gets_a_host_path_on_request(simulate, tmp_path, monkeyp
     monkeypatch.setattr(state_backups, "BATCH_INTERVAL_S", 2.0)
     (home := tmp_path / "home").mkdir()
     site, path = Site(simulate(nodes=1), home), tmp_path / "srv/shop/media"
-    write(path, {"photo": "one"})
+    write_tree(path, {"photo": "one"})
     site.deploy("shop", volumes=["data:/data", f"{path}:/media"])
     site.write("first")
     site.run("backup", "set", "shop", "--include", str(path))
@@ -261,7 +266,7 @@ def test_an_empty_server_gets_a_host_path_on_request(simulate, tmp_path, monkeyp
         assert " ".join(command) in site.restore(status=1)
         assert not path.parent.exists()
         site.run(*command)
-    assert (read(path), site.starts) == ({"photo": "one"}, [("shop 1", ["first"])])
+    assert (read_tree(path), site.starts) == ({"photo": "one"}, [("shop 1", ["first"])])
     site.run("backup", "run")
     assert [each["pinned"] for each in json.loads(site.run("backup", "ls", "-o", "json"))][-1]
 
@@ -304,7 +309,7 @@ def test_a_hostpath_volume_of_a_lost_node_moves_to_its_restored_directory(simula
         return [each["node_id"] for each in shop.read("container", "ls", "-n", "shop") if each["status"] == "running"]
 
     wait_until(lambda: list_nodes() == [new], 300, "the container on the new node", poll_s=5)
-    assert read(shop.path) == {"a/photo": "one"}
+    assert read_tree(shop.path) == {"a/photo": "one"}
     assert shop.read("backup", "run")[0]["status"] == "succeeded"
     if not is_removed:
         cluster.node(3).start()

@@ -1,4 +1,4 @@
-"""A node dies after a write, before it has stored the response."""
+"""Tests idempotent retries when a node dies after a write, before it has stored the response."""
 
 from __future__ import annotations
 

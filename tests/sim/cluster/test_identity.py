@@ -1,4 +1,4 @@
-"""A node's identity does not depend on its address, and only one machine can use it."""
+"""Tests that a node's identity does not depend on its address, and that only one machine can use it."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ pytestmark = pytest.mark.slow
 Simulate = Callable[..., SimulatedCluster]
 
 
-def start(simulate: Simulate, nodes: int = 3) -> SimulatedCluster:
+def start_cluster(simulate: Simulate, nodes: int = 3) -> SimulatedCluster:
     cluster = simulate(nodes=nodes, seed=1)
     wait_all_voting(cluster)
     return cluster
@@ -49,24 +49,31 @@ def assert_refused(node: SimulatedNode) -> None:
     assert "hivemind admin readmit" in node.log_tail(1)
 
 
-def read(cluster: SimulatedCluster, path: str, field: str) -> dict[str, str]:
+def read_field_by_id(cluster: SimulatedCluster, path: str, field: str) -> dict[str, str]:
     with cluster.client(1) as client:
         return {each["id"]: each[field] for each in client.get(f"/api/{path}").json()["data"][path]}
 
 
 def wait_alert(cluster: SimulatedCluster, running: SimulatedNode, second: SimulatedNode) -> None:
     alert = f"node-cloned.{running.name}"
-    message = wait_until(lambda: read(cluster, "alerts", "message").get(alert), 30, "the alert", errors=NOT_YET)
+    message = wait_until(
+        lambda: read_field_by_id(cluster, "alerts", "message").get(alert), 30, "the alert", errors=NOT_YET
+    )
     assert f"running at {running.address}:" in message
     assert f"started at {second.address}:" in message
 
 
 def wait_address(cluster: SimulatedCluster, node: SimulatedNode) -> None:
-    wait_until(lambda: read(cluster, "nodes", "address")[node.name] == node.address, 60, "the address", errors=NOT_YET)
+    wait_until(
+        lambda: read_field_by_id(cluster, "nodes", "address")[node.name] == node.address,
+        60,
+        "the address",
+        errors=NOT_YET,
+    )
 
 
 def test_a_cloned_node_is_excluded_until_an_admin_decides(simulate: Simulate) -> None:
-    cluster = start(simulate)
+    cluster = start_cluster(simulate)
     original = cluster.node(2)
     clone = make_clone(cluster, original)
     # The members detect it, even if it cannot reach its original.
@@ -85,7 +92,7 @@ def test_a_cloned_node_is_excluded_until_an_admin_decides(simulate: Simulate) ->
     clone.start()
     wait_address(cluster, clone)
     assert cluster.cli(1, "alert", "ack", f"node-cloned.{original.name}").returncode == 0
-    assert f"node-cloned.{original.name}" not in read(cluster, "alerts", "message")
+    assert f"node-cloned.{original.name}" not in read_field_by_id(cluster, "alerts", "message")
 
     assert_refused(original)
     wait_alert(cluster, clone, original)
@@ -93,18 +100,18 @@ def test_a_cloned_node_is_excluded_until_an_admin_decides(simulate: Simulate) ->
 
 @pytest.mark.parametrize("case", ["new address", "fixed advertise", "expired"])
 def test_a_clone_of_the_only_node_is_excluded(simulate: Simulate, case: str) -> None:
-    cluster = start(simulate, nodes=1)
+    cluster = start_cluster(simulate, nodes=1)
     original = cluster.node(1)
     clone = make_clone(cluster, original)
     if case == "fixed advertise":
         clone.argv[clone.argv.index("--advertise") + 1] = original.address
     elif case == "expired":
-        expire(clone)
+        expire_certificate(clone)
     assert_refused(clone)
     wait_alert(cluster, original, clone)
 
 
-def expire(node: SimulatedNode) -> None:
+def expire_certificate(node: SimulatedNode) -> None:
     identity, row = Identity.load(node.data_dir), offline.replay(node.data_dir / "raft").state.cluster
     ca = ClusterCA.load_with_encrypted_key(row.ca_certificate_pem.decode(), row.ca_key_sealed, *identity.member_keys)
     pem = ca.sign_node_csr(make_csr(identity.key_pem, node.name), node.name, now_s=time.time() - 10, lifetime_s=1)
@@ -114,13 +121,13 @@ def expire(node: SimulatedNode) -> None:
 def test_an_old_snapshot_is_recognised_by_its_key(simulate: Simulate) -> None:
     cluster = simulate(nodes=2, seed=1)
     clone = make_clone(cluster, cluster.node(2))
-    expire(clone)
+    expire_certificate(clone)
     assert_refused(clone)
     assert (clone.data_dir / cloned_machine_check.FILE).exists()
 
 
-def test_of_two_running_daemons_the_replaced_one_ends_after_a_partition(simulate: Simulate) -> None:
-    cluster = start(simulate)
+def test_a_replaced_daemon_exits_when_its_partition_heals(simulate: Simulate) -> None:
+    cluster = start_cluster(simulate)
     original = cluster.node(3)
     clone = make_clone(cluster, original)
     cluster.loop.call(cluster.network.cut, [(clone.address, original.address)])
@@ -132,7 +139,7 @@ def test_of_two_running_daemons_the_replaced_one_ends_after_a_partition(simulate
     wait_alert(cluster, clone, original)
     time.sleep(30)
     assert clone.is_running()
-    assert read(cluster, "nodes", "address")[clone.name] == clone.address
+    assert read_field_by_id(cluster, "nodes", "address")[clone.name] == clone.address
 
 
 @pytest.mark.parametrize(
@@ -164,14 +171,14 @@ def test_nodes_with_new_addresses_rejoin_as_the_same_voters(
     for node in moved:
         wait_address(cluster, node)
     assert status(cluster, 1)["voters"] == voters
-    assert not any(each.startswith("node-cloned") for each in read(cluster, "alerts", "message"))
+    assert not any(each.startswith("node-cloned") for each in read_field_by_id(cluster, "alerts", "message"))
 
 
 def assert_no_clone_found(cluster: SimulatedCluster) -> None:
     wait_all_voting(cluster, 120)
     time.sleep(5)
     assert all(node.is_running() and not (node.data_dir / cloned_machine_check.FILE).exists() for node in cluster.nodes)
-    assert not any(each.startswith("node-cloned") for each in read(cluster, "alerts", "message"))
+    assert not any(each.startswith("node-cloned") for each in read_field_by_id(cluster, "alerts", "message"))
 
 
 def test_a_restart_is_not_mistaken_for_a_clone_after_a_delayed_hello(
@@ -188,7 +195,7 @@ def test_a_restart_is_not_mistaken_for_a_clone_after_a_delayed_hello(
         return verdict
 
     monkeypatch.setattr(DuplicateIdentityGuard, "check_handshake", check_late)
-    cluster = start(simulate)
+    cluster = start_cluster(simulate)
     for is_delayed in (True, False):  # noqa: B007 (`check_late` reads it)
         cluster.node(3).kill9()
         cluster.node(3).start()
@@ -199,7 +206,7 @@ def test_a_restart_is_not_mistaken_for_a_clone_after_a_delayed_hello(
 
 
 def test_a_same_named_node_at_the_former_address_is_not_taken_for_the_original(simulate: Simulate) -> None:
-    cluster = start(simulate, nodes=1)
+    cluster = start_cluster(simulate, nodes=1)
     node = cluster.node(1)
     namesake = cluster.make_newcomer(name=node.name)
     node.kill9()
@@ -212,7 +219,7 @@ def test_a_same_named_node_at_the_former_address_is_not_taken_for_the_original(s
     assert namesake.is_running()
 
 
-def test_a_member_with_stale_state_does_not_end_the_successor_of_a_machine(simulate: Simulate) -> None:
+def test_a_member_with_stale_state_does_not_shut_down_a_replacement_machine(simulate: Simulate) -> None:
     """A partition hides nodes 4 and 5, and a snapshot replaces node 5. For node 4, that successor is the clone."""
     cluster = simulate(nodes=5, seed=1)
     wait_all_voting(cluster, 180)
@@ -233,7 +240,7 @@ def test_a_member_with_stale_state_does_not_end_the_successor_of_a_machine(simul
 
 
 def test_a_clone_waits_while_no_member_can_confirm_its_state(simulate: Simulate) -> None:
-    cluster = start(simulate)
+    cluster = start_cluster(simulate)
     original = cluster.node(3)
     clone = make_clone(cluster, original)
     cluster.loop.call(cluster.network.cut, [(clone.address, original.address)])
@@ -268,7 +275,7 @@ def test_the_search_for_a_missing_member_ignores_a_same_named_node_in_another_cl
 def test_a_member_that_has_lost_its_peer_list_does_not_renew_its_own_certificate(simulate: Simulate) -> None:
     node = simulate(nodes=2, seed=1).node(1)
     node.kill9()
-    expire(node)
+    expire_certificate(node)
     (node.data_dir / known_peers.FILE).unlink()
     sole_node_cert_renewal.renew_certificate_if_expired(node.data_dir, time.time())
     assert Identity.load(node.data_dir).expired(time.time())

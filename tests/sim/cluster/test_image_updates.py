@@ -1,4 +1,4 @@
-"""Whole daemons follow the tags of a registry, which their engines' stand-ins share."""
+"""Tests automatic image updates when a tag changes in a registry that the simulated engines share."""
 
 from __future__ import annotations
 

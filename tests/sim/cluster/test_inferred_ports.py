@@ -1,4 +1,4 @@
-"""A service without a check is ready when it listens. That wait is limited, and fails no deploy."""
+"""Tests that a service without a health check is ready when it listens, and that this wait never fails a deploy."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ def test_the_first_start_waits_for_declared_ports(shop, keys):
     assert list(shop.listening.values()) == ["1"]
 
 
-def test_a_successor_waits_for_the_ports_of_its_predecessor(shop):
+def test_a_new_replica_waits_for_the_ports_of_the_replica_it_replaces(shop):
     app = {"command": ["work"], "x-hivemind": {"progress_deadline": "15s"}}
     shop.deploy(1, app={"START": 1, **app})
     shop.deploy(2, app={"START": 40, **app})

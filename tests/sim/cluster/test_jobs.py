@@ -1,4 +1,4 @@
-"""Jobs: retries, logs of attempts, and schedules that continue under a new leader."""
+"""Tests job retries, the logs of attempts, and schedules across leader changes."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ RUNS_AFTER = 5
 PERIOD_S = 2
 
 
-def create(cluster: SimulatedCluster, number: int, body: dict[str, Any]) -> dict[str, Any]:
+def create_job(cluster: SimulatedCluster, number: int, body: dict[str, Any]) -> dict[str, Any]:
     with cluster.client(number, timeout_s=30) as client:
         answer = client.post("/api/jobs", json={"image": "sh", **body})
         assert answer.status_code == 201, answer.text
         return dict(answer.json()["data"])
 
 
-def get(cluster: SimulatedCluster, number: int, path: str) -> dict[str, Any]:
+def get_data(cluster: SimulatedCluster, number: int, path: str) -> dict[str, Any]:
     with cluster.client(number, timeout_s=30) as client:
         answer = client.get(f"/api{path}")
         assert answer.status_code == 200, answer.text
@@ -47,20 +47,20 @@ def test_a_failed_job_is_retried_and_every_node_returns_the_logs_of_its_attempts
 
     three.programs["work"] = work
     script = 'echo "part $HIVEMIND_RUN_INDEX of $HIVEMIND_RUN"; work && echo done'
-    answer = create(three, 1, {"name": "import", "command": ["sh", "-c", script], "retry_delay": "200ms"})
+    answer = create_job(three, 1, {"name": "import", "command": ["sh", "-c", script], "retry_delay": "200ms"})
     catch_up(three)
     path = f"/jobs/import/runs/{answer['run_id']}"
 
     def over() -> bool:
-        return get(three, 2, path)["status"] != "running"
+        return get_data(three, 2, path)["status"] != "running"
 
     wait_until(over, 30, "the run is over", errors=NOT_YET, poll_s=0.3)
-    run = get(three, 2, path)
+    run = get_data(three, 2, path)
     assert (run["status"], run["failures"], run["succeeded"]) == ("succeeded", 1, 1), run
     assert [container["exit_code"] for container in run["containers"]] == [3, 0]
     catch_up(three)
     for node in three.nodes:
-        text = get(three, node.number, f"{path}/logs")["logs"]
+        text = get_data(three, node.number, f"{path}/logs")["logs"]
         assert text.count(f"part 0 of {answer['run_id']}") == 2, text
         assert text.count("done") == 1, text
 
@@ -105,10 +105,10 @@ def test_jobs_are_managed_from_the_command_line(three: SimulatedCluster) -> None
 
 def test_an_attempt_stopped_by_a_drain_is_repeated_elsewhere_and_not_counted(three: SimulatedCluster) -> None:
     body = {"command": ["sh", "-c", "exec sleep 600"], "backoff_limit": 1, "retry_delay": "100ms"}
-    run_id = create(three, 1, {"name": "drained", **body})["run_id"]
+    run_id = create_job(three, 1, {"name": "drained", **body})["run_id"]
 
     def at_work() -> dict[str, Any]:
-        found = get(three, 1, f"/jobs/drained/runs/{run_id}")
+        found = get_data(three, 1, f"/jobs/drained/runs/{run_id}")
         seen[:] = [item for item in found["containers"] if item["status"] == "running"]
         return found
 
@@ -130,10 +130,10 @@ def test_a_schedule_starts_each_run_once_although_the_leader_is_killed(three: Si
     chief = leader(three)
     number = followers(three)[0].number
     body = {"schedule": f"*/{PERIOD_S} * * * * *", "history": {"succeeded": 50}}
-    create(three, number, {"name": "tick", "command": ["true"], **body})
+    create_job(three, number, {"name": "tick", "command": ["true"], **body})
 
     def runs() -> list[dict[str, Any]]:
-        found: list[dict[str, Any]] = get(three, number, "/jobs/tick/runs?limit=1000")["runs"]
+        found: list[dict[str, Any]] = get_data(three, number, "/jobs/tick/runs?limit=1000")["runs"]
         return found
 
     def at_least(count: int) -> None:
@@ -171,13 +171,13 @@ def test_a_run_starts_only_after_the_one_that_it_replaces_has_ended(three: Simul
             return str(client.post("/api/jobs/replaced/trigger").json()["data"]["run_id"])
 
     policy = {"schedule": "@yearly", "concurrency_policy": "replace"}
-    create(three, 1, {"name": "replaced", "command": ["end-slowly"], **policy})
+    create_job(three, 1, {"name": "replaced", "command": ["end-slowly"], **policy})
     trigger()
     wait_until(lambda: diary == ["begin"], 30, "it runs", poll_s=0.3)
     run_id = [trigger() for _ in range(3)][-1]
-    assert "waits until" in get(three, 2, f"/jobs/replaced/runs/{run_id}")["message"]
+    assert "waits until" in get_data(three, 2, f"/jobs/replaced/runs/{run_id}")["message"]
     wait_until(lambda: len(diary) == 3, 30, "the last one runs", poll_s=0.3)
     assert diary == ["begin", "end", "begin"], "the runs between were never begun"
-    assert get(three, 3, f"/jobs/replaced/runs/{run_id}")["active"] == 1
+    assert get_data(three, 3, f"/jobs/replaced/runs/{run_id}")["active"] == 1
     with three.client(2, timeout_s=30) as client:
         assert client.delete("/api/jobs/replaced").status_code == 200

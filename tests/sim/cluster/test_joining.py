@@ -1,4 +1,4 @@
-"""Joining a cluster: refused nodes report the reason, others wait until a seed answers."""
+"""Tests joining a cluster: rejected nodes report the reason, and others wait until a seed responds."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def make_joining_node(member: SimulatedCluster) -> Iterator[Newcomer]:
         yield make
 
 
-def seed(cluster: SimulatedCluster) -> str:
+def get_seed_address(cluster: SimulatedCluster) -> str:
     return f"{cluster.node(1).address}:{PEER_PORT}"
 
 
@@ -66,7 +66,7 @@ def members_state(cluster: SimulatedCluster) -> tuple[object, ...]:
     return [(node["id"], node["address"], node["status"]) for node in nodes], status["voters"], status["nodes"]
 
 
-def refused(node: Node) -> str:
+def start_expecting_refusal(node: Node) -> str:
     """Starts a daemon that must exit with status 1, and returns the last line of its log."""
     node.start()
     assert node.wait(STARTUP_S) == 1, node.log_tail()
@@ -77,10 +77,10 @@ def refused(node: Node) -> str:
 
 
 def join(cluster: SimulatedCluster, newcomer: Newcomer, token: str, *, name: str | None = None) -> Node:
-    return newcomer("--join", seed(cluster), "--token", token, name=name)
+    return newcomer("--join", get_seed_address(cluster), "--token", token, name=name)
 
 
-def logged(node: Node, pattern: str) -> str:
+def wait_for_log_line(node: Node, pattern: str) -> str:
     """Waits for a line of a daemon's log that matches `pattern`, and returns it."""
 
     def find() -> str | None:
@@ -100,32 +100,32 @@ def test_single_use_and_revoked_tokens_are_enforced(member: SimulatedCluster, ma
     first = join(member, make_joining_node, once)
     first.start()
     wait_until(lambda: first.name in run("ls"), STARTUP_S, "the token's use")
-    assert "the join token was used already" in refused(join(member, make_joining_node, once))
+    assert "the join token was used already" in start_expecting_refusal(join(member, make_joining_node, once))
     token_id = run("ls", "-q", "--filter", "description=ci")
     run("rm", token_id)
     assert run("ls", "-q") != ""
     assert run("rotate") == run() != own
     for token in (revoked, own):
-        assert "the token was revoked" in refused(join(member, make_joining_node, token))
+        assert "the token was revoked" in start_expecting_refusal(join(member, make_joining_node, token))
     # Otherwise it would count as lost in the middle of a later test.
     first.stop()
-    forget(member, first)
+    remove_node(member, first)
 
 
 class TestRefused:
     def test_a_wrong_secret_is_refused(self, member: SimulatedCluster, make_joining_node: Newcomer) -> None:
         before, token = members_state(member), parse_token(member.join_token())
         node = join(member, make_joining_node, f"hm1.{token.fingerprint}.{secrets.token_hex(20)}")
-        assert "the join token's secret is wrong, or the token was revoked" in refused(node)
-        assert "wrong join secret" in logged(member.node(1), f"join_denied.*{node.name}")
+        assert "the join token's secret is wrong, or the token was revoked" in start_expecting_refusal(node)
+        assert "wrong join secret" in wait_for_log_line(member.node(1), f"join_denied.*{node.name}")
         assert members_state(member) == before
 
     def test_a_token_of_another_cluster_is_refused(self, member: SimulatedCluster, make_joining_node: Newcomer) -> None:
         before, token = members_state(member), parse_token(member.join_token())
         other = ClusterCA.generate("other", now_s=time.time())
         node = join(member, make_joining_node, f"hm1.{other.fingerprint}.{token.secret}")
-        assert "its CA does not have the token's fingerprint: it is another cluster's" in refused(node)
-        logged(member.node(1), "another cluster's")
+        assert "its CA does not have the token's fingerprint: it is another cluster's" in start_expecting_refusal(node)
+        wait_for_log_line(member.node(1), "another cluster's")
         assert token.secret not in member.node(1).log.read_text()
         assert members_state(member) == before
 
@@ -135,20 +135,20 @@ class TestRefused:
     ) -> None:
         token = member.join_token()
         node = join(member, make_joining_node, token[:length])
-        assert "join token" in refused(node)
+        assert "join token" in start_expecting_refusal(node)
 
     def test_a_duplicate_node_id_is_refused(self, member: SimulatedCluster, make_joining_node: Newcomer) -> None:
         before = members_state(member)
         node = join(member, make_joining_node, member.join_token(), name=member.node(1).name)
-        text = refused(node)
+        text = start_expecting_refusal(node)
         assert member.node(1).name in text
         assert "refused this node" in text
-        logged(member.node(1), "join_denied")
+        wait_for_log_line(member.node(1), "join_denied")
         assert members_state(member) == before
 
     def test_a_missing_token_is_refused(self, member: SimulatedCluster, make_joining_node: Newcomer) -> None:
-        node = make_joining_node("--join", seed(member))
-        assert "`hivemind cluster token` prints it" in refused(node)
+        node = make_joining_node("--join", get_seed_address(member))
+        assert "`hivemind cluster token` prints it" in start_expecting_refusal(node)
 
     def test_an_expired_certificate_is_refused(self, member: SimulatedCluster, make_joining_node: Newcomer) -> None:
         """After a long absence, a node reports how to renew its certificate, and can renew it."""
@@ -157,17 +157,17 @@ class TestRefused:
         wait_until(lambda: node.name in member.ready_nodes(1), STARTUP_S, "the newcomer is ready")
         node.kill9()
         wait_until(lambda: status_of(member, node) == "lost", 60, "it is lost", poll_s=1)
-        certify(node, member, lifetime_s=1, ago_s=10)
+        replace_certificate(node, member, lifetime_s=1, ago_s=10)
         command = list(node.argv)
         del node.argv[node.argv.index("--join") : node.argv.index("--token") + 2]
-        assert "has expired: start it with --join and --token to renew it" in refused(node)
+        assert "has expired: start it with --join and --token to renew it" in start_expecting_refusal(node)
         node.argv = command
         node.start()
         wait_until(lambda: node.name in member.ready_nodes(1), 60, f"it is back: {node.log_tail()}")
-        logged(node, "certificate_expired")
+        wait_for_log_line(node, "certificate_expired")
         assert not Identity.load(node.data_dir).expired(time.time())
         node.stop()
-        forget(member, node)
+        remove_node(member, node)
 
     def test_a_certificate_of_a_foreign_ca_is_refused(
         self, member: SimulatedCluster, make_joining_node: Newcomer
@@ -178,10 +178,12 @@ class TestRefused:
         wait_until(lambda: node.name in member.ready_nodes(1), STARTUP_S, "the newcomer is ready")
         assert node.sigterm() == 0
         before = members_state(member)
-        certify(node, member, ca=ClusterCA.generate(Identity.load(node.data_dir).cluster_id, now_s=time.time()))
+        replace_certificate(
+            node, member, ca=ClusterCA.generate(Identity.load(node.data_dir).cluster_id, now_s=time.time())
+        )
         size = member.node(1).log.stat().st_size
         node.start()
-        logged(node, "link_.*(certificate|trust|unknown ca|refused|denied|TLS)")
+        wait_for_log_line(node, "link_.*(certificate|trust|unknown ca|refused|denied|TLS)")
         wait_until(
             lambda: re.search("certificate|trust|unknown ca|TLS", member.node(1).log.read_text()[size:]),
             STARTUP_S,
@@ -190,10 +192,10 @@ class TestRefused:
         assert status_of(member, node) != "ready"
         assert members_state(member)[1:] == before[1:]
         node.kill9()
-        forget(member, node)
+        remove_node(member, node)
 
 
-def certify(
+def replace_certificate(
     node: Node,
     cluster: SimulatedCluster,
     *,
@@ -235,7 +237,7 @@ def cluster_ca(cluster: SimulatedCluster) -> ClusterCA:
     raise AssertionError("no sealed CA key in the founder's log")
 
 
-def forget(cluster: SimulatedCluster, node: Node) -> None:
+def remove_node(cluster: SimulatedCluster, node: Node) -> None:
     with cluster.client(1, timeout_s=30) as client:
         answer = client.delete(f"/api/nodes/{node.name}", params={"force": "true"})
         assert answer.status_code == 200, answer.text
@@ -246,9 +248,9 @@ class TestAdmitted:
         node = join(member, make_joining_node, member.join_token())
         assert member.node(1).sigterm() == 0
         node.start()
-        logged(node, "join_failed.*reason")
-        logged(node, "join_retry.*after_s=0.5")
-        logged(node, "joining.*attempt=3")
+        wait_for_log_line(node, "join_failed.*reason")
+        wait_for_log_line(node, "join_retry.*after_s=0.5")
+        wait_for_log_line(node, "joining.*attempt=3")
         member.node(1).start()
         wait_until(lambda: node.name in member.ready_nodes(1), 60, "the newcomer is ready", errors=(Exception,))
 
@@ -259,20 +261,27 @@ class TestAdmitted:
         wait_until(lambda: node.log.read_text().count("node_ready") == 2, 60, "it is back")
         assert node.log.read_text().count("joining") == joins
         node.stop()
-        forget(member, node)
+        remove_node(member, node)
 
     def test_the_second_seed_is_used_if_the_first_is_no_node(
         self, member: SimulatedCluster, make_joining_node: Newcomer
     ) -> None:
         unused = free_addresses(1, (PEER_PORT,))[0]
-        options = ("--join", f"{unused}:{PEER_PORT}", "--join", seed(member), "--token", member.join_token())
+        options = (
+            "--join",
+            f"{unused}:{PEER_PORT}",
+            "--join",
+            get_seed_address(member),
+            "--token",
+            member.join_token(),
+        )
         node = make_joining_node(*options)
         node.start()
         wait_until(lambda: node.name in member.ready_nodes(1), STARTUP_S, "the newcomer is ready")
-        assert unused in logged(node, "join_failed")
-        assert seed(member) in logged(node, "joined ")
+        assert unused in wait_for_log_line(node, "join_failed")
+        assert get_seed_address(member) in wait_for_log_line(node, "joined ")
         node.stop()
-        forget(member, node)
+        remove_node(member, node)
 
 
 class TestWithAState:
@@ -285,13 +294,18 @@ class TestWithAState:
         node = make_joining_node("--admin-password", member.admin_password)
         alone = list(node.argv)
         node.start()
-        logged(node, "node_ready")
+        wait_for_log_line(node, "node_ready")
         assert node.sigterm() == 0
         place = alone.index("--admin-password")
-        node.argv[place : place + 2] = ["--join", seed(member), "--token", member.join_token()]
+        node.argv[place : place + 2] = ["--join", get_seed_address(member), "--token", member.join_token()]
         asked = list(node.argv)
-        text = refused(node)
-        for word in (seed(member), Identity.load(member.node(1).data_dir).cluster_id, str(node.data_dir), "leave"):
+        text = start_expecting_refusal(node)
+        for word in (
+            get_seed_address(member),
+            Identity.load(member.node(1).data_dir).cluster_id,
+            str(node.data_dir),
+            "leave",
+        ):
             assert word in text
 
         node.argv = alone
@@ -309,24 +323,24 @@ class TestWithAState:
         node.start()
         wait_until(lambda: node.name in member.ready_nodes(1), 60, f"it has joined: {node.log_tail()}")
         node.stop()
-        forget(member, node)
+        remove_node(member, node)
 
     def test_a_copy_of_a_member_is_detected(self, member: SimulatedCluster, make_joining_node: Newcomer) -> None:
         """After cloning a virtual machine, two nodes have the same name. Without a check, each would run a cluster of
         its own."""
         node = join(member, make_joining_node, member.join_token(), name=member.node(1).name)
         shutil.copytree(member.node(1).data_dir / "identity", node.data_dir / "identity")
-        text = refused(node)
-        assert f"node {node.name} is running at {seed(member)}" in text
+        text = start_expecting_refusal(node)
+        assert f"node {node.name} is running at {get_seed_address(member)}" in text
         assert f"If {node.data_dir} is a copy, empty it" in text
 
-    def test_the_same_settings_stay_in_place(
+    def test_a_joined_node_restarts_with_its_original_join_options(
         self, member: SimulatedCluster, tmp_path: Path, make_joining_node: Newcomer
     ) -> None:
         """The token's file is missing, the seed is down, and the list of seeds contains the node's own address."""
         token = tmp_path / "token"
         token.write_text(member.join_token())
-        node = make_joining_node("--join", seed(member), "--token-file", str(token))
+        node = make_joining_node("--join", get_seed_address(member), "--token-file", str(token))
         node.argv += ["--join", node.address]
         node.start()
         wait_until(lambda: node.name in member.ready_nodes(1), STARTUP_S, "the newcomer is ready")
@@ -334,12 +348,12 @@ class TestWithAState:
         token.unlink()
         assert member.node(1).sigterm() == 0
         node.start()
-        assert "settings=token_file " in logged(node, "settings_ignored")
+        assert "settings=token_file " in wait_for_log_line(node, "settings_ignored")
         member.node(1).start()
         wait_until(lambda: node.log.read_text().count("node_ready") == 2, 60, "it is back")
         member.wait_ready([1])
         node.stop()
-        forget(member, node)
+        remove_node(member, node)
 
 
 def test_joining_through_the_api_port_is_recognised_as_a_mistake(
@@ -347,4 +361,4 @@ def test_joining_through_the_api_port_is_recognised_as_a_mistake(
 ) -> None:
     address = f"{member.node(1).address}:{API_PORT}"
     node = make_joining_node("--join", address, "--token", member.join_token())
-    assert f"{address} was not joined: this is an HTTP port" in refused(node)
+    assert f"{address} was not joined: this is an HTTP port" in start_expecting_refusal(node)

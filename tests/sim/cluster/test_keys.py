@@ -1,4 +1,4 @@
-"""Rotation of the keys of gossip and of secrets, without restarting daemons."""
+"""Tests the rotation of gossip keys and secret encryption keys without daemon restarts."""
 
 from __future__ import annotations
 
@@ -21,18 +21,18 @@ PROBES_S = 1.5
 """Each node probes another once a second."""
 
 
-def keys(cluster: SimulatedCluster, number: int, *arguments: str) -> Any:
+def list_keys(cluster: SimulatedCluster, number: int, *arguments: str) -> Any:
     done = cluster.cli(number, "cluster", "keys", *arguments, "-o", "json")
     assert done.returncode == 0, done.stdout + done.stderr
     return json.loads(done.stdout)
 
 
-def rejected(cluster: SimulatedCluster) -> list[float]:
+def count_undecryptable_packets(cluster: SimulatedCluster) -> list[float]:
     """The number of packets that each node could not decrypt."""
-    return [metric(cluster, node.number, "gossip_packets_rejected_total") for node in cluster.nodes]
+    return [read_metric(cluster, node.number, "gossip_packets_rejected_total") for node in cluster.nodes]
 
 
-def metric(cluster: SimulatedCluster, number: int, name: str) -> float:
+def read_metric(cluster: SimulatedCluster, number: int, name: str) -> float:
     with cluster.client(number) as client:
         found = re.search(rf"^hivemind_{name} (\S+)$", client.get("/api/metrics").text, re.MULTILINE)
     assert found is not None, name
@@ -41,41 +41,41 @@ def metric(cluster: SimulatedCluster, number: int, name: str) -> float:
 
 def test_keys_are_rotated_without_losing_packets(three: SimulatedCluster) -> None:
     names = sorted(node.name for node in three.nodes)
-    before = rejected(three)
-    [old] = [key["fingerprint"] for key in keys(three, 1, "ls")]
-    new = keys(three, 2, "install")["fingerprint"]
+    before = count_undecryptable_packets(three)
+    [old] = [key["fingerprint"] for key in list_keys(three, 1, "ls")]
+    new = list_keys(three, 2, "install")["fingerprint"]
     refused = three.cli(3, "cluster", "keys", "remove", old)
     assert refused.returncode == 7, "the key in use"
     assert "use another one first" in refused.stderr
-    keys(three, 3, "use", new)
+    list_keys(three, 3, "use", new)
     time.sleep(PROBES_S)
-    keys(three, 1, "remove", old)
+    list_keys(three, 1, "remove", old)
     time.sleep(PROBES_S)
-    assert [(key["fingerprint"], key["used_by"], key["held_by"]) for key in keys(three, 2, "ls")] == [
+    assert [(key["fingerprint"], key["used_by"], key["held_by"]) for key in list_keys(three, 2, "ls")] == [
         (new, names, names)
     ]
-    rotated = keys(three, 1, "rotate")["fingerprint"]
+    rotated = list_keys(three, 1, "rotate")["fingerprint"]
     assert rotated != new
     time.sleep(PROBES_S)
-    assert rejected(three) == before
-    assert metric(three, 1, "gossip_rtt_seconds_count") > 0
+    assert count_undecryptable_packets(three) == before
+    assert read_metric(three, 1, "gossip_rtt_seconds_count") > 0
 
 
 def test_a_node_that_was_down_gets_the_new_key_and_stores_it(three: SimulatedCluster) -> None:
     away = three.node(3)
     away.sigterm()
-    wait_until(lambda: metric(three, 1, 'gossip_members{state="alive"}') == 2, 30, "it is gone", poll_s=1)
-    new = keys(three, 1, "rotate")["fingerprint"]
+    wait_until(lambda: read_metric(three, 1, 'gossip_members{state="alive"}') == 2, 30, "it is gone", poll_s=1)
+    new = list_keys(three, 1, "rotate")["fingerprint"]
     away.start()
     wait_all_voting(three)
-    wait_until(lambda: [k["fingerprint"] for k in keys(three, 3, "ls")] == [new], 20, "one key everywhere")
+    wait_until(lambda: [k["fingerprint"] for k in list_keys(three, 3, "ls")] == [new], 20, "one key everywhere")
     for node in three.nodes:
         node.sigterm()
     for node in three.nodes:
         node.start()
     wait_all_voting(three)
-    assert [key["fingerprint"] for key in keys(three, 1, "ls")] == [new], "kept over a restart of all"
-    assert rejected(three) == [0.0] * 3
+    assert [key["fingerprint"] for key in list_keys(three, 1, "ls")] == [new], "kept over a restart of all"
+    assert count_undecryptable_packets(three) == [0.0] * 3
 
 
 def test_secrets_are_readable_after_rotations_and_never_stored_in_plaintext(

@@ -1,4 +1,4 @@
-"""Workers, the nodes that do not vote, follow a new leader about as soon as the voters, unless they are cut off."""
+"""Tests that non-voting workers find a new leader about as fast as voters, unless they are partitioned."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A removed machine cannot come back with what it kept."""
+"""Tests that a removed and locked-out machine cannot rejoin with its old credentials."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Logs on whole daemons: during and after the outage of a node, and with secrets in them."""
+"""Tests container logs during and after a node outage, and the masking of secrets in them."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import trio
 
 from api.catalog import all_routes
 from tests.api.test_scopes import STREAMS
-from tests.sim.cluster.test_jobs import create, get
+from tests.sim.cluster.test_jobs import create_job, get_data
 from tests.sim.cluster.test_stack_settings import BOX, PASSWORD
 from tests.support.leaders import followers, leader, wait_all_voting
 from tests.support.simulated.faults import Faults
@@ -64,7 +64,7 @@ def place_on(node):
     return {"node_affinity": f"node.id = {node.name}"}
 
 
-def test_an_unreachable_node_is_listed_and_fails_a_log_that_has_nothing_else(simulate):
+def test_logs_list_unreachable_nodes_and_fail_if_no_replica_is_reachable(simulate):
     cluster, near, far = start_three(simulate)
     deploy_counter(cluster, near, "spread", replicas=3)
     deploy_counter(cluster, near, "alone", **place_on(far))
@@ -87,7 +87,7 @@ def test_an_unreachable_node_is_listed_and_fails_a_log_that_has_nothing_else(sim
         pytest.param("kill_daemon", LOST_S, False, marks=pytest.mark.soak),
     ],
 )
-def test_a_followed_log_resumes_without_a_gap(simulate, fault, outage_s, is_down_first):
+def test_a_log_stream_resumes_without_a_gap(simulate, fault, outage_s, is_down_first):
     cluster, near, far = start_three(simulate)
     deploy_counter(cluster, near, "web", **place_on(far))
     faults, events = Faults(cluster), []
@@ -122,7 +122,7 @@ def test_a_followed_log_resumes_without_a_gap(simulate, fault, outage_s, is_down
 def test_the_output_of_a_run_is_available_again_when_its_node_returns(simulate, fault, running_s):
     cluster, near, far = start_three(simulate)
     job = {"name": "bill", "command": ["work"], "backoff_limit": 0, **place_on(far)}
-    path = f"/jobs/bill/runs/{create(cluster, near.number, job)['run_id']}/logs"
+    path = f"/jobs/bill/runs/{create_job(cluster, near.number, job)['run_id']}/logs"
     time.sleep(running_s)
     outage = getattr(Faults(cluster), fault)(far.number)
     time.sleep(LOST_S)
@@ -131,7 +131,7 @@ def test_the_output_of_a_run_is_available_again_when_its_node_returns(simulate, 
     outage.heal()
     time.sleep(120)
     assert running_s > 20 or not far.engine.processes
-    assert get(cluster, near.number, path) == {
+    assert get_data(cluster, near.number, path) == {
         "logs": "bill-1 | begun\nbill-1 | done\n",
         "truncated": False,
         "missing": [],

@@ -1,4 +1,4 @@
-"""Wrong ports, slow starts and late crashes, as the command line and the API show them."""
+"""Tests how the CLI and the API report wrong ports, slow starts and late crashes."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ def deploy(cluster: SimulatedCluster, spec: dict[str, Any], *flags: str) -> tupl
     return done.returncode, done.stderr, time.monotonic() - began_s
 
 
-def call(cluster: SimulatedCluster, method: str, path: str, body: Any = None) -> Any:
+def call_api(cluster: SimulatedCluster, method: str, path: str, body: Any = None) -> Any:
     with cluster.client(1, timeout_s=30) as client:
         answer = client.request(method, f"/api{path}", json=body)
         assert answer.is_success, answer.text
@@ -110,7 +110,7 @@ def fetch_tag(cluster: SimulatedCluster) -> str:
 
 
 def start_old(cluster: SimulatedCluster, **more: Any) -> list[str]:
-    call(cluster, "POST", "/deploy", make_spec("listen 80", **more))
+    call_api(cluster, "POST", "/deploy", make_spec("listen 80", **more))
     wait_until(lambda: fetch_tag(cluster) == "old", 30, "the old version")
     return list_ids(cluster)
 
@@ -120,7 +120,7 @@ def list_ids(cluster: SimulatedCluster) -> list[str]:
 
 
 def list_alerts(cluster: SimulatedCluster) -> str:
-    return "\n".join(alert["message"] for alert in call(cluster, "GET", "/alerts")["alerts"])
+    return "\n".join(alert["message"] for alert in call_api(cluster, "GET", "/alerts")["alerts"])
 
 
 @pytest.mark.parametrize(
@@ -133,7 +133,7 @@ def test_a_route_that_moves_to_a_wrong_port_fails_and_the_old_version_serves(
     status, errors, took_s = deploy(one_node, make_spec("listen 80", routes=[route_to(8080)], health_check=check))
     assert (status, WRONG in errors, took_s < 30) == (1, True, True), errors
     assert (list_ids(one_node), fetch_tag(one_node)) == (old, "old")
-    assert call(one_node, "GET", "/apps/web")["routes"] == [route_to(80)]
+    assert call_api(one_node, "GET", "/apps/web")["routes"] == [route_to(80)]
     assert WRONG in list_alerts(one_node)
 
 
@@ -149,14 +149,14 @@ def test_a_new_route_to_a_wrong_port_is_rolled_back_without_new_replicas(one_nod
 def test_a_first_deploy_with_a_wrong_port_is_never_shown_as_healthy(one_node: SimulatedCluster) -> None:
     status, errors, took_s = deploy(one_node, make_spec("listen 80", routes=[route_to(8080)]))
     assert (status, WRONG in errors, took_s < 30) == (1, True, True), errors
-    domain = call(one_node, "GET", "/domains/shop.test")
+    domain = call_api(one_node, "GET", "/domains/shop.test")
     assert (domain["answering_nodes"], domain["routes"][0]["serving_replicas"]) == (0, 0)
     assert [each["answers"] for each in domain["by_node"]] == [False]
-    assert call(one_node, "GET", "/apps/web")["status"] == "failed"
-    assert call(one_node, "GET", "/health")["components"]["containers"]["status"] == "unhealthy"
+    assert call_api(one_node, "GET", "/apps/web")["status"] == "failed"
+    assert call_api(one_node, "GET", "/health")["components"]["containers"]["status"] == "unhealthy"
     assert WRONG in list_alerts(one_node)
     finding = {"kind": "wrong_port", "ports": [{"first": 8080, "last": 8080}], "listening": [80], "check": ""}
-    assert call(one_node, "GET", "/apps/web")["containers"][0]["findings"] == [finding]
+    assert call_api(one_node, "GET", "/apps/web")["containers"][0]["findings"] == [finding]
     assert containers(one_node, 1, "web")[0]["findings"] == [finding]
 
 
@@ -171,7 +171,11 @@ def test_a_closed_port_is_explained_while_it_is_awaited(one_node, monkeypatch, s
     spec = make_spec(script, "new", routes=[route_to(8080)], update_strategy=strategy)
     began_s = time.time()
     _, errors, _ = deploy(one_node, spec, "--timeout", "25")
-    app, listed, info = call(one_node, "GET", "/apps/web"), one_node.cli(1, "ps"), one_node.cli(1, "app", "info", "web")
+    app, listed, info = (
+        call_api(one_node, "GET", "/apps/web"),
+        one_node.cli(1, "ps"),
+        one_node.cli(1, "app", "info", "web"),
+    )
     outcome = "the update is rolled back" if is_update else "it is unready"
     pattern = rf"on 8080 in web-1 yet; it listens on {seen}; awaited until about (\S+), then {outcome}; `hivemind logs"
     waiting = errors.partition("hivemind: ")[0]
@@ -185,10 +189,10 @@ def test_a_closed_port_is_explained_while_it_is_awaited(one_node, monkeypatch, s
 
 def test_a_program_that_needs_a_minute_is_awaited_while_the_old_version_serves(one_node: SimulatedCluster) -> None:
     start_old(one_node)
-    started = call(one_node, "PUT", "/apps/web", make_spec("sleep 60; listen 80", "new"))
+    started = call_api(one_node, "PUT", "/apps/web", make_spec("sleep 60; listen 80", "new"))
     time.sleep(55)
     assert (fetch_tag(one_node), list_alerts(one_node)) == ("old", "")
-    assert "nothing listens on 80 in web-1 yet" in call(one_node, "GET", "/apps/web")["deployment_message"]
+    assert "nothing listens on 80 in web-1 yet" in call_api(one_node, "GET", "/apps/web")["deployment_message"]
     assert wait_ended(one_node, 1, started["deployment_id"]) == "completed"
     (replica,) = containers(one_node, 1, "web")
     assert (fetch_tag(one_node), replica["restart_count"], replica["health"]["status"]) == ("new", 0, "none")
@@ -196,7 +200,7 @@ def test_a_program_that_needs_a_minute_is_awaited_while_the_old_version_serves(o
         (listed,) = client.get("/api/apps/web").json()["data"]["containers"]
     assert (listed["health"], listed["unchecked"]) == ("healthy", True), "released clients wait for this word"
     assert "healthy" not in one_node.cli(1, "app", "info", "web").stdout
-    counted = call(one_node, "GET", "/health")["components"]["containers"]
+    counted = call_api(one_node, "GET", "/health")["components"]["containers"]
     assert counted == {"status": "healthy", "total": 1, "healthy": 0, "unhealthy": 0, "unchecked": 1}
 
 
@@ -213,20 +217,22 @@ def test_a_first_deploy_that_keeps_crashing_fails(one_node: SimulatedCluster, af
     status, errors, took_s = deploy(one_node, make_spec(f"listen 80 {after_s}"))
     assert (status, "exited with code 1" in errors, took_s < 30) == (1, True, True), (errors, took_s)
     for _ in range(8):
-        app = call(one_node, "GET", "/apps/web")
+        app = call_api(one_node, "GET", "/apps/web")
         assert app["status"] != "running", app["containers"]
         assert app["containers"][0]["health"] not in ("healthy", "none")
         time.sleep(1.3)
 
 
-def test_the_monitoring_period_runs_once_and_yields_to_the_next_update(one_node: SimulatedCluster) -> None:
+def test_the_monitoring_period_runs_once_and_is_cut_short_by_the_next_update(one_node: SimulatedCluster) -> None:
     start_old(one_node, replicas=4)
-    first = call(one_node, "PUT", "/apps/web", make_spec("listen 80", "first", replicas=4))["deployment_id"]
-    wait_until(lambda: call(one_node, "GET", "/apps/web")["env"] == {"TAG": "first"}, 8, "the promotion", poll_s=0.5)
-    assert call(one_node, "GET", f"/deployments/{first}")["status"] == "in_progress"
+    first = call_api(one_node, "PUT", "/apps/web", make_spec("listen 80", "first", replicas=4))["deployment_id"]
+    wait_until(
+        lambda: call_api(one_node, "GET", "/apps/web")["env"] == {"TAG": "first"}, 8, "the promotion", poll_s=0.5
+    )
+    assert call_api(one_node, "GET", f"/deployments/{first}")["status"] == "in_progress"
     status, errors, took_s = deploy(one_node, make_spec("listen 80", "second", replicas=4))
     assert (status, 10 <= took_s < 20) == (0, True), (errors, took_s)
-    assert call(one_node, "GET", f"/deployments/{first}")["status"] == "completed"
+    assert call_api(one_node, "GET", f"/deployments/{first}")["status"] == "completed"
 
 
 def test_a_user_defined_monitor_replaces_the_default_monitoring_period(one_node: SimulatedCluster) -> None:

@@ -1,4 +1,4 @@
-"""Old migration code does not run on a newer schema, on whole daemons and through the command line."""
+"""Tests that migration records keep old migration code from running on a newer schema."""
 
 from __future__ import annotations
 
@@ -223,7 +223,7 @@ def test_a_migration_that_has_never_succeeded_is_not_skipped(shop):
     assert shop.take_runs() == [1]
 
 
-def test_backups_clones_and_undos_carry_the_record(shop):
+def test_backups_clones_and_undos_include_the_migration_record(shop):
     shop.init_backups()
     shop.deploy(1)
     shop.run("backup", "run", "shop")
@@ -257,7 +257,7 @@ def test_a_restore_does_not_run_a_migration_without_its_database(shop):
     assert (shop.take_runs(), shop.count_runs_at_restart()) == ([], 1)
 
 
-def test_a_restore_whose_services_have_started_since_is_not_advised_again(shop):
+def test_no_next_step_is_suggested_once_the_services_of_a_failed_restore_run(shop):
     shop.init_backups()
     shop.deploy(1)
     shop.run("backup", "run", "shop")
@@ -291,7 +291,7 @@ def test_snapshots_and_retained_copies_carry_the_migration_record(shop):
     assert shop.count_runs_at_restart() == 1
 
 
-def test_a_rollback_with_data_returns_to_the_record_from_before_the_deploy(shop):
+def test_a_rollback_with_data_restores_the_migration_record_from_before_the_deploy(shop):
     for version in (1, 2):
         shop.deploy(version)
     shop.run("stack", "rollback", "shop", "--with-data", "--yes")
@@ -343,7 +343,7 @@ def test_a_job_runs_its_old_version_only_if_it_is_triggered(shop):
     assert wait_until(shop.take_runs, 30, "the run") == [1]
 
 
-def test_a_rollback_of_a_variable_reaches_a_migration_that_was_changed_while_stopped(shop):
+def test_a_variable_rollback_applies_to_a_migration_that_was_changed_while_stopped(shop):
     shop.roll_back()
     shop.run("stack", "stop", "shop")
     shop.set("KEY=kept")
@@ -390,7 +390,7 @@ def old_shop(tmp_path):
 
 
 @pytest.mark.parametrize(("database", "with_data"), [("url", False), ("external", False), ("url", True)])
-def test_an_upgrade_derives_the_record_from_the_history(old_shop, database, with_data):
+def test_an_upgrade_derives_the_migration_record_from_the_history(old_shop, database, with_data):
     shop, shop.database = old_shop, database
     shop.set("--secret", f"URL={EXTERNAL}")
     for version in (1, 2):

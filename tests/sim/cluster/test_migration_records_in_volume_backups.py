@@ -1,4 +1,4 @@
-"""The backups of a single volume carry its migration records, on whole daemons and through the command line."""
+"""Tests that the backups of a single volume include its migration records."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def count_runs_after(shop, *restore):
     return shop.count_runs_at_restart()
 
 
-def test_a_downloaded_archive_carries_the_record_to_any_cluster(tmp_path):
+def test_a_downloaded_archive_carries_the_migration_record_to_any_cluster(tmp_path):
     def download(name):
         shop.run("volume", "backup", "data", tmp_path / name, "-n", "shop")
         return tmp_path / name
@@ -56,7 +56,7 @@ def test_a_downloaded_archive_carries_the_record_to_any_cluster(tmp_path):
 
 
 @pytest.mark.parametrize("options", [pytest.param((), marks=pytest.mark.soak), ("--incremental",)])
-def test_a_scheduled_backup_carries_the_record(shop, options):
+def test_a_scheduled_backup_carries_the_migration_record(shop, options):
     def run_schedule(name):
         if name == "before":
             (target := shop.folder / "target").mkdir()

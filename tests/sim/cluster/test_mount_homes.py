@@ -1,4 +1,4 @@
-"""Every way to deploy uses the recorded homes: the dashboard's requests, older clients, `compose run` and restores."""
+"""Tests that the dashboard, older clients, `compose run` and restores respect the bindings of folders to volumes."""
 
 from __future__ import annotations
 
@@ -41,41 +41,41 @@ def shop(cluster, tmp_path):
     cluster.cli(1, "stack", "rm", project.name)
 
 
-def mount(project, *mounts):
+def set_mounts(project, *mounts):
     project.services["web"] = {"image": "app", "command": ["sleep", "86400"], "volumes": list(mounts)}
 
 
 def deploy(project, *mounts, code=0):
-    mount(project, *mounts)
+    set_mounts(project, *mounts)
     done = project.run("deploy")
     assert done.returncode == code, done.stderr
     return done.stderr
 
 
-def run(project, *words):
+def run_cli(project, *words):
     done = project.cluster.cli(1, *map(str, words))
     assert done.returncode == 0, done.stderr
     return done.stdout
 
 
-def send(project, method, path, body):
+def send_request(project, method, path, body):
     with project.cluster.client(1) as client:
         response = client.request(method, f"/api/stacks/{project.name}{path}", json=body)
     return response.status_code, response.json().get("data") or response.json()["error"]
 
 
-def parse(project, *mounts):
+def make_dashboard_request(project, *mounts):
     """Return the deploy request that the dashboard makes of an edited file."""
-    mount(project, *mounts)
+    set_mounts(project, *mounts)
     file = json.dumps({"services": project.services, "volumes": project.volumes})
-    _, read = send(project, "POST", "/compose", {"file": file})
+    _, read = send_request(project, "POST", "/compose", {"file": file})
     return {"compose": read["compose"], "source": read["source"], "atomic": True}
 
 
-def put(project, body):
-    status, answer = send(project, "PUT", "", body)
+def put_stack(project, body):
+    status, answer = send_request(project, "PUT", "", body)
     assert status == 200, answer
-    run(project, "stack", "wait", project.name)
+    run_cli(project, "stack", "wait", project.name)
 
 
 def list_files(project, target="/d"):
@@ -83,21 +83,21 @@ def list_files(project, target="/d"):
 
 
 def list_volumes(project):
-    return run(project, "volume", "ls", "-n", project.name, "-q").split()
+    return run_cli(project, "volume", "ls", "-n", project.name, "-q").split()
 
 
 def test_the_dashboard_cannot_deploy_a_renamed_folder_until_it_is_bound(shop):
-    status, error = send(shop, "PUT", "", parse(shop, "./storage:/d"))
+    status, error = send_request(shop, "PUT", "", make_dashboard_request(shop, "./storage:/d"))
     assert (status, list_volumes(shop)) == (409, ["data"])
-    run(shop, *error["next_steps"][0]["command"])
-    put(shop, parse(shop, "./storage:/d"))
+    run_cli(shop, *error["next_steps"][0]["command"])
+    put_stack(shop, make_dashboard_request(shop, "./storage:/d"))
     assert (list_files(shop), list_volumes(shop)) == (["new", "old"], ["data"])
 
 
 def test_a_deploy_is_refused_if_its_folder_was_rebound_meanwhile(shop):
-    outdated = parse(shop, "./data:/d")
-    run(shop, "volume", "bind", "other", "./data", "-n", shop.name, "--create")
-    status, error = send(shop, "PUT", "", outdated)
+    outdated = make_dashboard_request(shop, "./data:/d")
+    run_cli(shop, "volume", "bind", "other", "./data", "-n", shop.name, "--create")
+    status, error = send_request(shop, "PUT", "", outdated)
     assert (status, "has changed since the mounts were resolved" in error["message"]) == (409, True)
 
 
@@ -105,36 +105,39 @@ def test_a_named_volume_and_a_folder_exchange_their_data_only_on_request(shop):
     shop.volumes["files"] = {}
     for source in ("files", "./again"):
         assert f"volume bind data {source} " in deploy(shop, f"{source}:/d", code=ExitCode.CONFLICT)
-        run(shop, "volume", "bind", "data", source, "-n", shop.name)
+        run_cli(shop, "volume", "bind", "data", source, "-n", shop.name)
         deploy(shop, f"{source}:/d")
         assert list_files(shop) == ["new", "old"]
-        (shown,) = send(shop, "GET", "", None)[1]["mounts"]
+        (shown,) = send_request(shop, "GET", "", None)[1]["mounts"]
         assert shown["source"] == source.removeprefix("files")
 
 
-def test_a_host_path_that_is_bound_to_a_volume_is_shown_as_that(shop, tmp_path):
+def test_a_host_path_bound_to_a_volume_is_reported_with_that_volume(shop, tmp_path):
     (shop.folder / "data").rename(moved := tmp_path / "moved")
-    run(shop, "volume", "bind", "data", moved, "-n", shop.name)
+    run_cli(shop, "volume", "bind", "data", moved, "-n", shop.name)
     assert f"{moved}: its data is in volume data" in deploy(shop, f"{moved}:/d")
-    assert (list_files(shop), send(shop, "GET", "", None)[1]["mounts"][0]["source"]) == (["new", "old"], str(moved))
+    assert (list_files(shop), send_request(shop, "GET", "", None)[1]["mounts"][0]["source"]) == (
+        ["new", "old"],
+        str(moved),
+    )
 
 
 @pytest.mark.parametrize(("step", "files"), [(0, ["newer", "old"]), (1, ["new", "old"])])
 def test_a_folder_volume_replaced_by_its_parent_is_reused_only_on_confirmation(shop, step, files):
-    run(shop, "volume", "separate", "data", ".", "-n", shop.name)
+    run_cli(shop, "volume", "separate", "data", ".", "-n", shop.name)
     deploy(shop, ".:/all")
     (shop.locate_new("web", "/all") / "data/newer").write_text("written")
     output = deploy(shop, "./data:/d", code=ExitCode.CONFLICT)
-    run(shop, *shlex.split(re.findall("Run `hivemind (.*)`", output)[step]))
+    run_cli(shop, *shlex.split(re.findall("Run `hivemind (.*)`", output)[step]))
     deploy(shop, "./data:/d")
     # The simulated engine mounts a volume's root.
-    inner = send(shop, "GET", "", None)[1]["mounts"][0]["path"].strip("/")
+    inner = send_request(shop, "GET", "", None)[1]["mounts"][0]["path"].strip("/")
     assert sorted(each.name for each in (shop.locate_new("web", "/d") / inner).iterdir()) == files
 
 
 def test_a_folder_that_was_renamed_with_its_target_gets_its_data_by_the_printed_command(shop):
     output = deploy(shop, "./media:/media")
-    run(shop, *shlex.split(re.search("only renamed, run `hivemind (.*?)`", output)[1]))
+    run_cli(shop, *shlex.split(re.search("only renamed, run `hivemind (.*?)`", output)[1]))
     deploy(shop, "./media:/media")
     assert list_files(shop, "/media") == ["new", "old"]
 
@@ -147,14 +150,14 @@ def test_a_copy_of_a_folder_is_refused_at_any_target_even_with_an_edited_file(sh
     shutil.copytree(shop.folder / "data", shop.folder / "media")
     (shop.folder / "media/a").write_text("edited")
     if is_removed:
-        run(shop, "stack", "rm", shop.name)
+        run_cli(shop, "stack", "rm", shop.name)
     follow_first_step(shop, deploy(shop, "./media:/media", code=ExitCode.CONFLICT))
     deploy(shop, "./media:/media")
     assert (list_files(shop, "/media"), list_volumes(shop)) == (["a", "b", "new", "old"], ["data"])
 
 
 @pytest.mark.parametrize("mounts", [("./data:/d", "./copy:/c"), ("./other:/c",)])
-def test_a_copy_beside_its_original_and_a_folder_with_other_contents_are_new(shop, mounts):
+def test_a_copy_mounted_with_its_original_or_a_different_folder_gets_a_new_volume(shop, mounts):
     shutil.copytree(shop.folder / "data", shop.folder / "copy")
     (shutil.copytree(shop.folder / "data", shop.folder / "other") / "old").write_text("other")
     deploy(shop, *mounts)
@@ -173,7 +176,7 @@ def test_an_inner_mount_of_a_folder_volume_cannot_be_dropped_silently(shop):
 
 
 def follow_first_step(project, output):
-    run(project, *shlex.split(re.search("Step 1: .* Run `hivemind (.*)`", output)[1]))
+    run_cli(project, *shlex.split(re.search("Step 1: .* Run `hivemind (.*)`", output)[1]))
 
 
 @pytest.mark.parametrize("is_moved", [True, False])
@@ -196,7 +199,7 @@ def test_a_new_mount_covers_a_subfolder_of_a_volume_only_if_it_is_empty(shop):
     deploy(shop, "./data:/d", "./cache:/d/cache")
     follow_first_step(shop, deploy(shop, "./data:/d", "./uploads:/d/uploads", code=ExitCode.CONFLICT))
     deploy(shop, "./data:/d", "./uploads:/d/uploads")
-    assert [(each["volume"], each["path"]) for each in send(shop, "GET", "", None)[1]["mounts"]][1] == (
+    assert [(each["volume"], each["path"]) for each in send_request(shop, "GET", "", None)[1]["mounts"]][1] == (
         "data",
         "/uploads",
     )
@@ -210,24 +213,26 @@ def test_a_mount_is_narrowed_without_confirmation_only_to_a_subfolder_with_files
     (uploads / "photo").write_text("written")
     for source, path in (("./data/app", "/"), ("./data/app/uploads", "/uploads")):
         deploy(shop, f"{source}:/d")
-        assert [(each["volume"], each["path"]) for each in send(shop, "GET", "", None)[1]["mounts"]] == [("data", path)]
+        assert [(each["volume"], each["path"]) for each in send_request(shop, "GET", "", None)[1]["mounts"]] == [
+            ("data", path)
+        ]
 
 
 def test_separating_a_source_from_its_own_volume_is_refused_and_suggests_a_new_volume(shop):
     done = shop.cluster.cli(1, "volume", "separate", "data", "./data", "-n", shop.name)
-    run(shop, *shlex.split(re.search("`hivemind (.*)`", done.stderr)[1].replace("NEW_NAME", "fresh")))
+    run_cli(shop, *shlex.split(re.search("`hivemind (.*)`", done.stderr)[1].replace("NEW_NAME", "fresh")))
     deploy(shop, "./data:/d")
     assert (done.returncode, list_files(shop)) == (ExitCode.CONFLICT, ["old"])
 
 
-def test_a_second_stack_that_only_reads_the_folder_is_told_of_its_separate_data(shop, cluster):
+def test_a_second_stack_that_only_reads_the_folder_is_warned_that_its_data_is_separate(shop, cluster):
     second = ComposeProject(cluster, f"{shop.name}-backup", shop.folder)
     assert f"separate from volume data of stack {shop.name}" in deploy(second, "./data:/b:ro")
 
 
 def test_a_separation_revokes_a_binding_that_was_not_deployed(shop):
     for verb in ("bind", "separate"):
-        run(shop, "volume", verb, "data", "./storage", "-n", shop.name)
+        run_cli(shop, "volume", verb, "data", "./storage", "-n", shop.name)
     deploy(shop, "./storage:/d")
     assert list_files(shop) == []
     deploy(shop, "./data:/d")
@@ -237,7 +242,7 @@ def test_a_separation_revokes_a_binding_that_was_not_deployed(shop):
 def test_a_separate_inner_volume_is_merged_as_the_manual_says(shop):
     deploy(shop, ".:/all", "./data:/all/data")
     shutil.copytree(shop.locate_new("web", "/all/data"), shop.folder / "data", dirs_exist_ok=True)
-    run(shop, "volume", "bind", "folder", "./data", "--subpath", "data", "-n", shop.name)
+    run_cli(shop, "volume", "bind", "folder", "./data", "--subpath", "data", "-n", shop.name)
     deploy(shop, ".:/all", "./data:/all/data")
     deploy(shop, ".:/all")
     assert (shop.locate_new("web", "/all") / "data/new").read_text() == "written"
@@ -245,7 +250,7 @@ def test_a_separate_inner_volume_is_merged_as_the_manual_says(shop):
 
 def test_a_one_off_container_does_not_create_a_second_folder_volume(shop):
     shutil.copytree(shop.folder / "data", shop.folder / "storage")
-    mount(shop, "./storage:/d")
+    set_mounts(shop, "./storage:/d")
     (shop.folder / "compose.yaml").write_text(json.dumps({"name": shop.name, "services": shop.services}))
     with chdir(shop.folder):
         done = shop.cluster.cli(1, "compose", "run", "--rm", "web", "true")
@@ -253,7 +258,7 @@ def test_a_one_off_container_does_not_create_a_second_folder_volume(shop):
     assert (done.returncode != 0, list_volumes(shop)) == (True, ["data"])
 
 
-def test_a_file_that_was_missing_at_first_replaces_the_folder_made_for_it(shop):
+def test_a_file_that_appears_later_replaces_its_placeholder_folder(shop):
     deploy(shop, "./data:/d", "./app.conf:/app.conf")
     (shop.folder / "app.conf").write_text("a = 1")
     deploy(shop, "./data:/d", "./app.conf:/app.conf")
@@ -265,16 +270,16 @@ def test_a_file_that_was_missing_at_first_replaces_the_folder_made_for_it(shop):
 def test_the_leader_records_what_an_older_client_has_deployed(cluster, tmp_path):
     project = ComposeProject(cluster, "older", tmp_path / "older")
     project.volumes["cache"] = {}
-    body = parse(project, "./data:/d", "./data/db:/db:ro", "cache:/c")
+    body = make_dashboard_request(project, "./data:/d", "./data/db:/db:ro", "cache:/c")
     del body["compose"]["x-hivemind-mounts"]
-    put(project, body)
+    put_stack(project, body)
 
     def resolve():
         mounts = [
             {"service": "new", "target": "/db", "source": "./data/db", "read_only": True},
             {"service": "new", "target": "/cache", "source": "./cache"},
         ]
-        homes = send(project, "POST", "/mounts", {"mounts": mounts})[1]["homes"]
+        homes = send_request(project, "POST", "/mounts", {"mounts": mounts})[1]["homes"]
         return homes["./data/db"], homes["./cache"]["volume"] == "cache"
 
     wait_until(lambda: resolve() == ({"volume": "data", "sub_path": "db"}, False), 30, lambda: str(resolve()))
@@ -282,7 +287,7 @@ def test_the_leader_records_what_an_older_client_has_deployed(cluster, tmp_path)
 
 def test_a_folder_that_an_older_client_has_made_read_only_still_counts_as_written(cluster, tmp_path):
     project = ComposeProject(cluster, "frozen", tmp_path / "frozen")
-    run(
+    run_cli(
         project,
         "volume",
         "create",
@@ -294,11 +299,11 @@ def test_a_folder_that_an_older_client_has_made_read_only_still_counts_as_writte
         "--label",
         "hivemind.stack=frozen",
     )
-    body = parse(project, "./data:/d:ro")
+    body = make_dashboard_request(project, "./data:/d:ro")
     del body["compose"]["x-hivemind-mounts"]
-    put(project, body)
-    renamed = parse(project, "./storage:/d:ro") | {"dry_run": True}
-    wait_until(lambda: send(project, "PUT", "", renamed)[0] == 409, 30, "the rename is refused")
+    put_stack(project, body)
+    renamed = make_dashboard_request(project, "./storage:/d:ro") | {"dry_run": True}
+    wait_until(lambda: send_request(project, "PUT", "", renamed)[0] == 409, 30, "the rename is refused")
 
 
 def test_restoring_a_deleted_stack_restores_its_folder_bindings(shop, tmp_path):
@@ -306,10 +311,10 @@ def test_restoring_a_deleted_stack_restores_its_folder_bindings(shop, tmp_path):
     deploy(shop, "./storage:/d")
     (tmp_path / "repository").mkdir()
     (tmp_path / "passphrase").write_text("a long passphrase for this test")
-    run(shop, "backup", "init", tmp_path / "repository", "--passphrase-file", tmp_path / "passphrase")
-    run(shop, "backup", "run", shop.name)
-    run(shop, "stack", "rm", shop.name, "--volumes")
-    run(shop, "backup", "restore", shop.name, "--yes")
+    run_cli(shop, "backup", "init", tmp_path / "repository", "--passphrase-file", tmp_path / "passphrase")
+    run_cli(shop, "backup", "run", shop.name)
+    run_cli(shop, "stack", "rm", shop.name, "--volumes")
+    run_cli(shop, "backup", "restore", shop.name, "--yes")
     deploy(shop, "./storage:/d")
     assert (list_files(shop), list_volumes(shop)) == (["new", "old"], ["data"])
 
@@ -345,5 +350,5 @@ def test_the_commands_of_the_manual_work(cluster, tmp_path):
         for command in commands_in_text(page):
             # The simulated engine cannot copy files, and tests/e2e/test_host_path_homes.py moves a host path.
             if not command.startswith(("hivemind cp", "hivemind volume move")):
-                run(project, *shlex.split(command.replace("VOLUME", "logs").replace("STACK", "shop"))[1:])
+                run_cli(project, *shlex.split(command.replace("VOLUME", "logs").replace("STACK", "shop"))[1:])
     assert sorted(each.name for each in (project.folder / "logs").iterdir()) == ["new", "old"]

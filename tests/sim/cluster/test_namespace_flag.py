@@ -1,4 +1,4 @@
-"""No command that shows or chooses a stack's objects silently ignores --namespace."""
+"""Tests that no command that shows or chooses a stack's objects silently ignores --namespace."""
 
 from __future__ import annotations
 

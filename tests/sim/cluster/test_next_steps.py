@@ -1,4 +1,4 @@
-"""The steps that the command line prints after a failed deploy repair the stack when they are typed as they stand."""
+"""Tests that the commands suggested after a failed deploy repair the stack when they are run as printed."""
 
 from __future__ import annotations
 
@@ -115,7 +115,7 @@ def test_a_variable_that_the_files_override_is_set_for_the_service(shop):
     assert typed[-1] == "env set -n shop --service web MAIL_KEY=VALUE --secret"
 
 
-def test_a_second_failed_deploy_with_a_new_service_stays_for_its_settings(shop):
+def test_a_second_failed_deploy_with_a_new_service_is_not_rolled_back(shop):
     shop.write("MAIL_KEY")
     shop.run("stack deploy shop", code=1)
     shop.write("MAIL_KEY", services=("web", "worker"))
@@ -153,7 +153,7 @@ def test_code_that_lacks_an_applied_migration_gets_a_matching_hint(shop):
     assert step["text"].startswith("The database has a migration that this code lacks. Put that migration's file back")
 
 
-def test_a_domain_with_an_explicit_port_follows_the_port_variable_and_its_rollback(shop):
+def test_a_domain_with_an_explicit_port_is_updated_when_the_port_variable_changes_or_rolls_back(shop):
     def list_ports():
         web = json.loads(shop.cluster.cli(1, "app", "info", "shop/web", "-o", "json").stdout)
         return [each["port"] for each in web["routes"]]

@@ -1,4 +1,4 @@
-"""Alerts about failures that a daemon keeps retrying."""
+"""Tests alerts about failures that a daemon keeps retrying."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Decisions that depend on reports of the nodes: the CPU usage of replicas, and ports that other programs hold."""
+"""Tests decisions that depend on node reports: the CPU usage of replicas, and ports that other programs hold."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def _app(cluster: SimulatedCluster, number: int, name: str) -> dict[str, Any]:
         return dict(answer.json()["data"])
 
 
-def test_the_number_of_replicas_follows_their_cpu_usage(three: SimulatedCluster) -> None:
+def test_the_number_of_replicas_scales_with_their_cpu_usage(three: SimulatedCluster) -> None:
     done = trio.Event()
 
     async def compute(process: Process) -> int:

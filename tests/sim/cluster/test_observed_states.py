@@ -1,10 +1,10 @@
-"""What the command line says about containers that nobody can observe, exited sites, and times without a zone."""
+"""Tests the CLI's output for unobservable containers, exited apps, and times without a time zone."""
 
 import json
 
 import pytest
 
-from tests.sim.cluster.test_advice import list_alerts, run
+from tests.sim.cluster.test_advice import list_alerts, run_cli
 from tests.support.apps import deploy
 from tests.support.waiting import wait_until
 
@@ -43,7 +43,7 @@ def test_wait_points_out_an_exited_app_with_a_domain(simulate):
         {**WEB, "command": ["true"], "restart": {"policy": "no"}, "routes": routes, "ports": [{"container_port": 80}]},
         running=False,
     )
-    assert "nothing serves shop.test" in run(cluster, 1, "wait", "web")
+    assert "nothing serves shop.test" in run_cli(cluster, 1, "wait", "web")
 
 
 def test_commands_say_how_they_read_a_time_without_a_zone(simulate):
@@ -59,4 +59,4 @@ def test_changing_your_own_password_prompts_for_the_current_one(simulate, monkey
     cluster = simulate(nodes=1)
     typed = {"Current password": cluster.admin_password, "New password": "a much longer password"}
     monkeypatch.setattr("hivemind.cli.commands.access.user.ask_password", lambda text, **_: typed[text])
-    assert "Password changed" in run(cluster, 1, "user", "password", "admin")
+    assert "Password changed" in run_cli(cluster, 1, "user", "password", "admin")

@@ -1,4 +1,4 @@
-"""The manual's offboarding commands find a destination that the user has chosen in somebody else's object."""
+"""Tests that the manual's offboarding commands find a backup destination that the user set in another user's object."""
 
 from __future__ import annotations
 

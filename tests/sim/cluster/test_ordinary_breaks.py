@@ -1,4 +1,4 @@
-"""Ordinary mistakes in a compose file: a deploy says soon that it failed, why, and what to do; the old version serves.
+"""Tests that common compose mistakes fail a deploy quickly, with a cause and a next step, while the old version serves.
 
 Failing jobs and backups and a machine that is off are in `test_advice.py`, full volumes in `test_full_volumes.py`.
 """

@@ -1,4 +1,4 @@
-"""Slow disks, broken links and a lost quorum: the cluster works as far as it can, and reports the rest."""
+"""Tests a cluster's availability and alerts under slow disks, broken links and quorum loss."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ WEB = {"name": "web", "image": "web", "command": ["sleep", "6000"], "replicas": 
 _NUMBERS = itertools.count()
 
 
-def read(cluster, number, path):
+def read_data(cluster, number, path):
     with cluster.client(number, timeout_s=30) as client:
         response = client.get(f"/api{path}")
     assert response.status_code == 200, response.text
@@ -32,17 +32,17 @@ def read(cluster, number, path):
 
 
 def read_alerts(cluster, number):
-    return {alert["id"]: alert["message"] for alert in read(cluster, number, "/alerts")["alerts"]}
+    return {alert["id"]: alert["message"] for alert in read_data(cluster, number, "/alerts")["alerts"]}
 
 
-def write(cluster, number):
+def send_write(cluster, number):
     with cluster.client(number, timeout_s=60) as client:
         return client.post("/api/deploy", json={"name": f"idle-{next(_NUMBERS)}", "image": "idle", "replicas": 0})
 
 
 def wait_healthy(cluster, timeout_s=90):
     def is_healthy():
-        return read(cluster, 1, "/health")["status"] == "healthy" and not read_alerts(cluster, 1)
+        return read_data(cluster, 1, "/health")["status"] == "healthy" and not read_alerts(cluster, 1)
 
     wait_until(is_healthy, timeout_s, "the cluster is healthy", poll_s=3)
 
@@ -73,13 +73,13 @@ def test_slow_disks_raise_an_alert_and_still_allow_elections(simulate, fsync_s):
     faults, old, (one, other) = Faults(cluster), leader(cluster), followers(cluster)
     for node in cluster.nodes:
         faults.slow_fsync(node.number, fsync_s)
-    assert write(cluster, one.number).status_code == 201
+    assert send_write(cluster, one.number).status_code == 201
     time.sleep(50)
     assert set(read_alerts(cluster, 1)) == {f"disk-slow.{node.name}" for node in cluster.nodes}
-    assert read(cluster, 1, "/health")["status"] == "degraded"
+    assert read_data(cluster, 1, "/health")["status"] == "degraded"
 
     faults.kill_daemon(old.number)
-    wait_until(lambda: write(cluster, other.number).status_code == 201, 30, "a write succeeds")
+    wait_until(lambda: send_write(cluster, other.number).status_code == 201, 30, "a write succeeds")
     faults.heal_all()
     wait_all_voting(cluster)
     wait_healthy(cluster)
@@ -90,7 +90,7 @@ def test_a_disk_that_is_slow_at_times_raises_no_alert(simulate):
     faults = Faults(cluster)
     for _ in range(3):
         fault = faults.slow_fsync(1, 1.0)
-        assert write(cluster, 1).status_code == 201
+        assert send_write(cluster, 1).status_code == 201
         time.sleep(20)
         assert not read_alerts(cluster, 1)
         fault.heal()
@@ -115,12 +115,12 @@ def test_a_node_that_is_cut_off_from_the_leader_serves_and_the_leadership_moves_
     assert status(cluster, cut.number)["term"] == term + 1
     ((name, message),) = read_alerts(cluster, cut.number).items()
     assert (name, old.name in message, cut.name in message) == ("link-broken", True, True)
-    assert read(cluster, 1, "/health")["status"] == "degraded"
+    assert read_data(cluster, 1, "/health")["status"] == "degraded"
     fault.heal()
     wait_healthy(cluster, 15)
 
 
-def test_a_node_that_only_gossips_gets_no_containers_and_keeps_its_own(simulate, monkeypatch):
+def test_a_node_reachable_only_by_gossip_keeps_its_containers_and_gets_no_new_ones(simulate, monkeypatch):
     cluster = simulate(seed=1)
     wait_all_voting(cluster)
     deploy(cluster, 1, WEB | {"name": "old"})
@@ -147,13 +147,13 @@ def test_a_node_that_only_gossips_gets_no_containers_and_keeps_its_own(simulate,
         assert {each["id"] for each in old} == kept
         assert [each["status"] for each in old if each["node_id"] == cut.name] == ["unknown"]
         assert first.name in read_alerts(cluster, first.number)[f"node-unreachable.{cut.name}"]
-        assert read(cluster, first.number, f"/nodes/{cut.name}")["status"] == "unreachable"
+        assert read_data(cluster, first.number, f"/nodes/{cut.name}")["status"] == "unreachable"
     wait_healthy(cluster, 15)
-    assert read(cluster, 1, f"/nodes/{cut.name}")["status"] == "ready"
+    assert read_data(cluster, 1, f"/nodes/{cut.name}")["status"] == "ready"
 
 
 @pytest.mark.parametrize("nodes", [2, pytest.param(3, marks=pytest.mark.soak), pytest.param(5, marks=pytest.mark.soak)])
-def test_survivors_show_a_lost_quorum_and_send_it_once(simulate, notices, nodes):
+def test_surviving_nodes_report_a_lost_quorum_and_notify_once(simulate, notices, nodes):
     cluster = simulate(nodes=nodes, seed=1)
     if nodes > 2:
         wait_all_voting(cluster)
@@ -168,12 +168,12 @@ def test_survivors_show_a_lost_quorum_and_send_it_once(simulate, notices, nodes)
     message = read_alerts(cluster, nodes)["quorum-lost"]
     assert all(node.name in message for node in dead)
     assert "hivemind admin recover" in message
-    assert read(cluster, nodes, "/alerts/quorum-lost")["severity"] == "critical"
+    assert read_data(cluster, nodes, "/alerts/quorum-lost")["severity"] == "critical"
     assert message in " ".join(cluster.cli(nodes, "status").stderr.split())
     assert "quorum-lost" in cluster.cli(nodes, "alert", "ls").stdout
     with cluster.client(nodes) as client:
         assert "quorum-lost" in client.post("/api/graphql", json={"query": "{ alerts { id } }"}).text
-    refused = write(cluster, nodes)
+    refused = send_write(cluster, nodes)
     assert (refused.status_code, message in refused.json()["error"]["message"]) == (503, True)
     unknown = {each["node_id"] for each in containers(cluster, nodes, "web") if each["status"] == "unknown"}
     assert unknown == {node.name for node in dead}
@@ -217,15 +217,15 @@ def test_persistent_faults_lose_no_write_and_never_look_healthy(simulate, nodes,
     acknowledged = set()
 
     def writes(number):
-        if (response := write(cluster, number)).status_code == 201:
+        if (response := send_write(cluster, number)).status_code == 201:
             acknowledged.add(json.loads(response.request.content)["name"])
         return response.status_code == 201
 
     for number in majority:
         wait_until(lambda number=number: writes(number), 120, f"node {number} accepts a write", poll_s=1)
     time.sleep(45)
-    assert "healthy" not in {read(cluster, node.number, "/health")["status"] for node in cluster.nodes}
+    assert "healthy" not in {read_data(cluster, node.number, "/health")["status"] for node in cluster.nodes}
     faults.heal_all()
     wait_all_voting(cluster)
     wait_healthy(cluster)
-    assert acknowledged <= {app["name"] for app in read(cluster, 1, "/apps")["apps"]}
+    assert acknowledged <= {app["name"] for app in read_data(cluster, 1, "/apps")["apps"]}

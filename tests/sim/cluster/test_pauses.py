@@ -1,4 +1,4 @@
-"""A paused service stays paused through every automatic change of its stack, on whole daemons.
+"""Tests that a paused service stays paused through every automatic change of its stack.
 
 Runs deploy real files, but build no image.
 """
@@ -16,7 +16,7 @@ from contextlib import contextmanager, redirect_stderr, redirect_stdout
 import pytest
 
 from consensus.log import feature_levels
-from tests.sim.cluster.test_build_method import Stack, start, write_files
+from tests.sim.cluster.test_build_method import Stack, start_git_site, write_files
 from tests.sim.cluster.test_stack_settings import BOX, PASSWORD
 from tests.support.waiting import wait_until
 
@@ -107,7 +107,7 @@ def start_polling(folder):
     with pytest.MonkeyPatch.context() as patch:
         # Only nodes with Docker poll.
         patch.setattr("runtime.pipelines.poller._list_nodes_able_to_poll", lambda state: sorted(state.nodes))
-        with start(folder) as started:
+        with start_git_site(folder) as started:
             yield started
 
 
@@ -150,7 +150,7 @@ def test_rollbacks_keep_a_pause_that_is_newer_than_their_target(site):
         assert site.list_stopped() == site.get()["paused"] == sorted(PAUSES)
 
 
-def test_a_requested_deploy_names_what_it_resumes_and_its_rollback_returns_to_the_pause(site):
+def test_a_manual_deploy_lists_resumed_services_and_its_rollback_pauses_them_again(site):
     site.create()
     site.pause()
     site.push(site.write(web={"command": ["missing"]}), fails=True)
@@ -161,7 +161,7 @@ def test_a_requested_deploy_names_what_it_resumes_and_its_rollback_returns_to_th
     site.check((), "deploy_failed")
 
 
-def test_a_changed_count_resumes_only_its_service(site):
+def test_a_changed_replica_count_resumes_only_its_service(site):
     site.create()
     site.pause(["sized", "unsized", "tick"])
     assert "this deploy resumes sized, which" in site.poll(site.write(sized={"deploy": {"replicas": 3}}))
@@ -203,7 +203,7 @@ def test_the_only_service_can_be_paused(site, method):
     site.check((), "running")
 
 
-def test_a_push_passes_a_paused_dependency(site):
+def test_a_push_succeeds_with_a_paused_dependency(site):
     def write():
         return site.write(only=["web", "sized"], web={"depends_on": ["sized"]})
 

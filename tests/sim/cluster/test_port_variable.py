@@ -1,4 +1,7 @@
-"""A saved domain and a health check follow `PORT`, on whole daemons. Runs deploy real files, but build no image."""
+"""Tests that a saved domain and a health check use the current `PORT`.
+
+Pipeline runs deploy real files, but build no image.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from tests.sim.cluster.test_build_method import write_files
 pytestmark = pytest.mark.slow
 
 
-def test_a_saved_domain_follows_the_port_through_a_push_and_a_rollback(stack):
+def test_a_saved_domain_uses_the_current_port_after_a_push_and_a_rollback(stack):
     def check(port, manual=()):
         web = json.loads(stack.run("app", "info", "web", "-n", stack.name, "-o", "json"))
         assert [each["container_port"] for each in web["ports"]] == [port]

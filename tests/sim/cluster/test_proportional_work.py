@@ -1,4 +1,4 @@
-"""The parts of whole daemons work in proportion to what changes, whatever is stored or runs.
+"""Tests that a daemon's work grows with the size of a change, not with the size of the cluster.
 
 Each change is made in a small cluster, and again after that has grown tenfold. A function that then visits more rows
 scans a table. The parts that need the overlay are in tests/runtime/network/test_rows_visited.py.
@@ -219,5 +219,5 @@ def test_each_exempted_function_still_does_a_detectable_scan(work, change):
     assert [each for each in EXCEPTIONS[change] if not any(caller.startswith(each) for caller in growth)] == []
 
 
-def test_only_the_orchestrator_wakes_at_each_entry(work):
+def test_only_the_orchestrator_wakes_at_each_log_entry(work):
     assert work[add_secret][1].woken - {"AppliedIndexWatch.wait_for"} == {"LeaderTermLoop._follow_replica"}

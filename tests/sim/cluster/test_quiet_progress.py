@@ -1,4 +1,4 @@
-"""While a deploy proceeds normally, no status view advises a repair."""
+"""Tests that while a deploy proceeds normally, no status view advises a repair."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The guide's recipe against a compromised node, with MinIO, which has versioning and access policies."""
+"""Tests the guide's ransomware protection recipe against MinIO, which has versioning and access policies."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`hivemind node reboot` on simulated machines. Their `reboot_command` is `true`, and is never run."""
+"""Tests `hivemind node reboot` on simulated machines. Their `reboot_command` is `true`, and is never run."""
 
 import json
 import time
@@ -66,22 +66,22 @@ def reboot(cluster, *arguments, at=1):
     return cluster.cli(at, "node", "reboot", *arguments)
 
 
-def get(cluster, path, at=1):
+def get_data(cluster, path, at=1):
     with cluster.client(at) as client:
         return client.get(f"/api{path}").raise_for_status().json()["data"]
 
 
 def list_inactive(cluster, at=1):
-    return [node["id"] for node in get(cluster, "/nodes", at)["nodes"] if node["maintenance"]]
+    return [node["id"] for node in get_data(cluster, "/nodes", at)["nodes"] if node["maintenance"]]
 
 
 def list_alerts(cluster, at=1):
-    return [alert for alert in get(cluster, "/alerts", at)["alerts"] if alert["id"] == "reboot-failed"]
+    return [alert for alert in get_data(cluster, "/alerts", at)["alerts"] if alert["id"] == "reboot-failed"]
 
 
 def wait_for(cluster, at=1, **wanted):
     def matches():
-        return wanted.items() <= get(cluster, "/cluster/reboot", at)["reboot"].items()
+        return wanted.items() <= get_data(cluster, "/cluster/reboot", at)["reboot"].items()
 
     wait_until(matches, 120, f"a reboot with {wanted}", poll_s=0.5)
 
@@ -133,7 +133,7 @@ def test_a_single_node_lists_all_downtime_and_reboots_if_it_is_accepted(start, m
         ):
             assert reason in refused.stdout + refused.stderr
     assert reboot(cluster, "--all", "--dry-run", "--accept-gap").returncode == 0
-    assert (machines.commands, get(cluster, "/cluster/reboot")) == ([], {"reboot": None})
+    assert (machines.commands, get_data(cluster, "/cluster/reboot")) == ([], {"reboot": None})
 
     machines.down_s = 40.0
     done = reboot(cluster, "--all", "--accept-gap", "--timeout", "30")
@@ -180,7 +180,9 @@ def test_the_run_stops_at_a_machine_that_does_not_return(start, machines):
     assert f"{lost.name}: the node is " in reboot(cluster, "--all", "--accept-gap", at=at).stderr
 
     lost.start()
-    wait_until(lambda: get(cluster, f"/nodes/{lost.name}", at)["status"] == "maintenance", 60, "the node", poll_s=0.5)
+    wait_until(
+        lambda: get_data(cluster, f"/nodes/{lost.name}", at)["status"] == "maintenance", 60, "the node", poll_s=0.5
+    )
     assert list_alerts(cluster, at)
     assert cluster.cli(at, "node", "activate", lost.name).returncode == 0
     wait_until(lambda: not list_alerts(cluster, at), 30, "the end of the alert")
@@ -201,7 +203,7 @@ def test_a_new_leader_requests_no_second_reboot_and_restores_the_maintenance(sta
     chief.start()
     wait_for(cluster, other.number, status="completed")
     time.sleep(40)
-    node = get(cluster, f"/nodes/{target.name}")
+    node = get_data(cluster, f"/nodes/{target.name}")
     assert (machines.commands, node["maintenance"], node["draining"]) == ([target.name], True, False)
 
 
@@ -224,7 +226,7 @@ def test_a_cancel_waits_for_the_machine_and_a_daemon_restart_is_not_a_reboot(sta
     other.sigterm()
     other.start()
     time.sleep(20)
-    assert get(cluster, "/cluster/reboot", at)["reboot"]["stage"] == "rebooting"
+    assert get_data(cluster, "/cluster/reboot", at)["reboot"]["stage"] == "rebooting"
 
 
 @pytest.mark.soak

@@ -1,4 +1,4 @@
-"""`stack recover` on whole daemons: each kind of data meets each kind of loss, with and without backups.
+"""Tests `stack recover` for each kind of data and each kind of loss, with and without backups.
 
 One stack mixes all kinds of data. The user types only what Hivemind advises. Simulated nodes have no PostgreSQL, so
 its sources are enumerated in `tests/api/test_stack_recovery.py`, and `tests/e2e/test_partial_loss.py` runs a real one.
@@ -21,7 +21,7 @@ from hivemind.cli.main import cli
 from runtime.volumes.data import VolumeData
 from runtime.volumes.results import VolumeBusy
 from tests.sim.cluster.test_backup_policy import Owner
-from tests.sim.cluster.test_build_method import start as start_git_site
+from tests.sim.cluster.test_build_method import start_git_site as start_git_site
 from tests.support.leaders import wait_all_voting
 from tests.support.simulated.faults import Faults
 from tests.support.waiting import wait_until
@@ -150,7 +150,7 @@ def expect_versions(lost, replica, has_backups):
         pytest.param((2, 3), 3, id="quorum-and-replica"),
     ],
 )
-def test_following_the_advice_recovers_the_newest_data_and_nothing_else(simulate, tmp_path, lost, replica, has_backups):
+def test_the_suggested_command_recovers_only_the_newest_lost_data(simulate, tmp_path, lost, replica, has_backups):
     shop = MixedStack(simulate(nodes=3, seed=1), tmp_path, replica=replica, has_backups=has_backups)
     expected, intact = expect_versions(lost, replica, has_backups), shop.map_processes()["intact"]
     shop.lose(*lost)
@@ -387,7 +387,7 @@ def test_the_error_for_a_service_pinned_to_the_lost_node_names_the_node_of_its_d
 
 @pytest.mark.parametrize("has_backups", [True, False], ids=["backups", "no-backups"])
 @pytest.mark.parametrize("kind", ["bind", "volume"])
-def test_a_host_path_that_is_gone_from_its_running_node_is_lost(simulate, tmp_path, kind, has_backups):
+def test_a_host_path_deleted_on_a_running_node_is_reported_as_lost(simulate, tmp_path, kind, has_backups):
     shop = Owner(simulate(nodes=1), tmp_path)
     (path := tmp_path / "srv/media").mkdir(parents=True)
     (path / "version").write_text("saved")

@@ -1,4 +1,4 @@
-"""Stacks whose services end, and deploys that are repeated, by the command line, as with docker compose."""
+"""Tests that repeated deploys, and stacks whose services exit, behave as with docker compose."""
 
 from __future__ import annotations
 
@@ -244,7 +244,7 @@ def test_a_changed_app_of_a_stopped_stack_waits_for_its_new_migration(stack):
 
 
 @pytest.mark.parametrize("kind", ["configs", "secrets"])
-def test_a_failed_change_of_a_file_fails_again(stack, kind):
+def test_a_failed_change_of_a_file_fails_again_when_redeployed(stack, kind):
     file = stack.folder / "web.conf"
     stack.write(
         {"web": service("check-files && sleep 9999", **{kind: ["conf"]})}, **{kind: {"conf": {"file": file.name}}}
@@ -266,7 +266,7 @@ def test_a_failed_change_of_a_file_fails_again(stack, kind):
 
 
 @pytest.mark.parametrize("tool", ["apply", "helm"])
-def test_a_failed_change_of_a_kubernetes_secret_fails_again(stack, tool):
+def test_a_failed_change_of_a_kubernetes_secret_fails_again_when_redeployed(stack, tool):
     command = ["sh", "-c", "check-files && sleep 9999"]
     container = {"name": "web", "image": "x", "command": command, "volumeMounts": [{"name": "v", "mountPath": "/v"}]}
     volumes = [{"name": "v", "secret": {"secretName": "words"}}]
@@ -321,7 +321,7 @@ def test_a_start_restores_the_replicas_from_before_the_first_stop(stack):
     assert before.isdisjoint(each["id"] for each in stack.get("/containers")["containers"])
 
 
-def test_a_service_that_lacks_its_database_is_told_to_add_one(stack):
+def test_a_service_that_lacks_its_database_gets_a_suggestion_to_add_one(stack):
     migration = service("echo KeyError: DATABASE_URL; exit 1")
     stack.write({"migrate": migration, "web": service("sleep 600", depends_on=AFTER_MIGRATION)})
     advice = f"Next: migrate has no DATABASE_URL; `hivemind database add postgres -n {stack.name}`"

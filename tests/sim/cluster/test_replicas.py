@@ -1,4 +1,4 @@
-"""Replicated volumes on whole daemons."""
+"""Tests replicated volumes in a simulated cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A restored git stack deploys pushes again, once its user has followed the status's next step."""
+"""Tests that a restored git stack deploys pushes again after the user runs the suggested command."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import yaml
 
 from api.restores import objects
 from runtime.pipelines import poller
-from tests.sim.cluster.test_build_method import Stack, start
+from tests.sim.cluster.test_build_method import Stack, start_git_site
 from tests.sim.cluster.test_stack_settings import BOX
 from tests.support.waiting import wait_until
 
@@ -32,7 +32,7 @@ def stack(tmp_path, monkeypatch):
     monkeypatch.setattr(poller.PipelinePoller, "_have_trigger_paths_changed", AsyncMock(return_value=True))
     (tmp_path / "passphrase").write_text("correct horse battery\n")
     (tmp_path / "repository").mkdir()
-    with start(tmp_path / "cluster") as site:
+    with start_git_site(tmp_path / "cluster") as site:
         stack = Stack(*site)
         stack.run("backup", "init", tmp_path / "repository", "--passphrase-file", tmp_path / "passphrase")
         stack.run("secret", "create", "token", tmp_path / "passphrase", "-n", "shop")

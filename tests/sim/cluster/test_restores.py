@@ -1,4 +1,4 @@
-"""Restores of stacks on whole daemons, through the command line."""
+"""Tests restoring a stack from a backup and undoing the restore, through the CLI."""
 
 from __future__ import annotations
 
@@ -108,7 +108,7 @@ class Shop(Owner):
             for field in ("secrets", "configs")
         }
         contents = replace(contents, rendering=replace(contents.rendering, source=replace(source, **values)))
-        return omit(contents, {"pinned", "number", "created_at_s", "restored_line", "node_id"})
+        return omit_keys(contents, {"pinned", "number", "created_at_s", "restored_line", "node_id"})
 
     def check(self, version):
         running = [read_versions(each) for each in self.cluster.list_running() if "VERSION" in each.env]
@@ -135,12 +135,12 @@ def read_versions(process):
     return found | {process.env[name] for name in ("VERSION", "PASSWORD") if name in process.env}
 
 
-def omit(value, keys):
+def omit_keys(value, keys):
     if isinstance(value, msgspec.Struct):
         value = msgspec.structs.asdict(value)
     if isinstance(value, dict):
-        return {key: omit(each, keys) for key, each in value.items() if key not in keys}
-    return [omit(each, keys) for each in value] if isinstance(value, list | tuple) else value
+        return {key: omit_keys(each, keys) for key, each in value.items() if key not in keys}
+    return [omit_keys(each, keys) for each in value] if isinstance(value, list | tuple) else value
 
 
 @pytest.fixture
@@ -202,7 +202,7 @@ def test_a_restore_covers_the_whole_stack_at_once_and_an_undo_reverses_it(open_s
     shop.restore()
     shop.check("old")
     assert not shop.state.list_app_tasks("shop/once")
-    assert omit(shop.describe(), {"once", "finished"}) == omit(old, {"once", "finished"})
+    assert omit_keys(shop.describe(), {"once", "finished"}) == omit_keys(old, {"once", "finished"})
 
     # The backup of a new deploy must not pass for that of the lost data.
     shop.run("rm", "reader", "-n", "shop")

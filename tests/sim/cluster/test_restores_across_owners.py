@@ -1,4 +1,4 @@
-"""No restore gives a tenant another owner's recovery point, unless an admin selects it or has granted it."""
+"""Tests that a tenant can restore an earlier owner's recovery point only if an admin selects or grants it."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def wait_for_state_backup():
     time.sleep(state_backups.BATCH_INTERVAL_S + 5)
 
 
-def test_an_admin_must_select_an_earlier_owners_point(site):
+def test_an_admin_must_select_an_earlier_owners_recovery_point(site):
     replace_tenant(site)
     site.deploy("shop", 3)
     (point,) = list_points(site)
@@ -63,7 +63,7 @@ def test_an_admin_must_select_an_earlier_owners_point(site):
     assert site.starts[-1] == ("shop 1", ["first"])
 
 
-def test_a_granted_point_can_be_the_default_again(site):
+def test_a_granted_recovery_point_is_restored_by_default(site):
     replace_tenant(site)
     site.run("tenant", "grant", "second", "shop", list_points(site)[0]["ownership"])
     site.run("backup", "restore", "shop", "--yes")
@@ -94,7 +94,7 @@ def test_a_disaster_recovery_restores_a_tenants_data(site, is_handed_over):
     assert site.starts == [("shop 1", ["first"])]
 
 
-def test_a_disaster_recovery_skips_an_earlier_owners_point_that_is_dated_later(site):
+def test_a_disaster_recovery_skips_an_earlier_owners_recovery_point_that_is_dated_later(site):
     Faults(site.cluster).step_clock(1, -25)
     replace_tenant(site)
     wait_for_state_backup()
@@ -103,7 +103,7 @@ def test_a_disaster_recovery_skips_an_earlier_owners_point_that_is_dated_later(s
     assert site.starts == []
 
 
-def test_a_disaster_recovery_skips_the_point_of_an_owner_that_its_state_lacks(site):
+def test_a_disaster_recovery_skips_recovery_points_of_an_unknown_owner(site):
     wait_for_state_backup()
     (states,) = (site.folder / "repository").glob("**/clusters/*/state")
     saved = {each: each.read_bytes() for each in states.iterdir()}

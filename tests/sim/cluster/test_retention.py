@@ -1,4 +1,4 @@
-"""Retention does not delete the last good copy."""
+"""Tests that retention does not delete the last good copy."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def list_kept(hours_ago, hours):
     return list(list_recent_points(points, hours))
 
 
-def test_recent_points_are_kept_whatever_the_newest_clock_said():
+def test_recent_recovery_points_are_kept_despite_a_wrong_clock():
     assert list_kept(range(100), 48) == list(range(1, 48))
     assert list_kept(range(100), 0) == []
     assert list_kept([-9000, *range(100)], 48) == list(range(24))

@@ -1,4 +1,4 @@
-"""A wiped machine rejoins under the name of a former sole voter, and replays the time when that name decided alone."""
+"""Tests that a wiped machine that rejoins under a former sole voter's name does not become a second leader."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from consensus.raft import offline_tools
 from consensus.raft.node import RaftNode
 from hivemind.node import assembly
-from tests.sim.cluster.test_partial_faults import read, write
+from tests.sim.cluster.test_partial_faults import read_data, send_write
 from tests.support.leaders import leader, wait_all_voting
 from tests.support.simulated.faults import Faults
 from tests.support.waiting import wait_until
@@ -33,7 +33,7 @@ def rafts(monkeypatch):
     return made
 
 
-def wipe(cluster, number, *, seed):
+def wipe_node(cluster, number, *, seed):
     """Empty a stopped node's disk, and let its next start join through the node `seed`."""
     node, token = cluster.node(number), cluster.cli(seed, "cluster", "token").stdout.strip()
     shutil.rmtree(node.data_dir)
@@ -66,7 +66,7 @@ def be_sole_voter(cluster, rafts, history):
         wait_until(lambda: len(rafts[cluster.node(1).name].voters) == 1, 60, "one voter")
         cluster.loop.call(rafts[cluster.node(1).name]._core.compact_now)
     for _ in range(12):
-        write(cluster, 1).raise_for_status()
+        send_write(cluster, 1).raise_for_status()
 
 
 def interrupt_catch_up(simulate, rafts, history):
@@ -76,13 +76,13 @@ def interrupt_catch_up(simulate, rafts, history):
     be_sole_voter(cluster, rafts, history)
     time.sleep(90)
     for number in (2, 3):
-        wipe(cluster, number, seed=1)
+        wipe_node(cluster, number, seed=1)
         cluster.node(number).start()
     wait_all_voting(cluster, 180)
     node.kill9()
     leader(cluster, [2, 3])
     time.sleep(90)
-    wipe(cluster, 1, seed=2)
+    wipe_node(cluster, 1, seed=2)
     node.lag_s = 0.2
     del rafts[node.name]
     node.start()
@@ -105,8 +105,8 @@ def test_a_restart_during_the_catch_up_elects_no_second_leader(simulate, rafts, 
 
     faults.heal_all()
     wait_all_voting(cluster, 180)
-    write(cluster, 1).raise_for_status()
-    assert read(cluster, 1, "/apps?consistent=true") == read(cluster, 2, "/apps?consistent=true")
+    send_write(cluster, 1).raise_for_status()
+    assert read_data(cluster, 1, "/apps?consistent=true") == read_data(cluster, 2, "/apps?consistent=true")
     # Once it has caught up, the node can lead.
     former = rafts[leader(cluster).name]
     cluster.loop.run(lambda: former.transfer_leadership(node.name, timeout_s=10))
@@ -121,4 +121,4 @@ def test_a_forced_recovery_makes_even_a_node_that_is_catching_up_the_leader(simu
     cluster.node(1).kill9()
     cluster.node(1).start()
     cluster.wait_ready([1])
-    write(cluster, 1).raise_for_status()
+    send_write(cluster, 1).raise_for_status()

@@ -1,4 +1,4 @@
-"""Every kind of secret through every way to roll back, with and without --keep-secrets, as a tenant's operator."""
+"""Tests every kind of secret in every kind of rollback, with and without --keep-secrets, as a tenant's operator."""
 
 from __future__ import annotations
 
@@ -282,7 +282,7 @@ def test_keep_secrets_is_refused_where_it_cannot_apply(shop, monkeypatch):
     assert shop.read("NEEDED") == ["new-value"]
 
 
-def test_a_rollback_plan_does_not_list_as_kept_what_it_removes_and_skips_database_only_deploys(shop):
+def test_a_rollback_plan_omits_removed_secrets_and_skips_database_only_deploys(shop):
     shop.database("add", "mariadb")
     shop.deploy(1, name="first")
     shop.write(2)

@@ -1,5 +1,4 @@
-"""Corner cases of rollouts: few replicas, no surge, in-place changes, replicas that must not run twice, and apps that
-are scaled or deleted meanwhile."""
+"""Tests rollout corner cases: few replicas, no surge, in-place changes, singletons, and scaling or deletion."""
 
 from __future__ import annotations
 
@@ -49,7 +48,7 @@ def test_a_single_replica_keeps_running_beside_its_canary(three: SimulatedCluste
     delete(three, 1, "single")
 
 
-def test_an_interval_can_be_ended_manually(three: SimulatedCluster) -> None:
+def test_a_canary_interval_can_be_ended_by_manual_promotion(three: SimulatedCluster) -> None:
     walk = Walk(three, "hand", 2)
     deployment_id = walk.begin({"type": "canary", "percentage": 50, "interval": "10m"}, image="two")
     walk.images({"one": 1, "two": 1})
@@ -97,7 +96,7 @@ def test_a_restarted_replica_does_not_affect_scaling_up(three: SimulatedCluster)
     delete(three, 1, "grown")
 
 
-def test_scaling_keeps_the_steps_and_a_deletion_ends_the_deployment(three: SimulatedCluster) -> None:
+def test_scaling_preserves_rollout_steps_and_deleting_the_app_ends_the_rollout(three: SimulatedCluster) -> None:
     walk = Walk(three, "scaled", 4)
     strategy = {"type": "rolling-update", "max_surge": 1, "batch_delay": "1s"}
     deployment_id = walk.begin(strategy, image="two")

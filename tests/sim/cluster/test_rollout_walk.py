@@ -1,4 +1,4 @@
-"""Complete rollouts with every strategy: manual and timed steps, winners, rollbacks, and refused requests."""
+"""Tests complete rollouts with every strategy: manual and timed steps, winners, rollbacks, and refused requests."""
 
 from __future__ import annotations
 

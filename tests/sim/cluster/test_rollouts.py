@@ -1,4 +1,4 @@
-"""Rollouts under constant requests, with the leader killed during a rollout, and with hooks."""
+"""Tests rollouts under constant requests, with the leader killed during a rollout, and with hooks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Machines with exactly the same configuration file found one cluster together."""
+"""Tests that machines with identical configuration files bootstrap exactly one cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Compose services with a schedule, and separate jobs with a stack's image, by the command line."""
+"""Tests compose services with a schedule, and separate jobs with a stack's image, through the CLI."""
 
 from __future__ import annotations
 
@@ -31,15 +31,15 @@ def stack(one_node, tmp_path):
     wait_until(lambda: not made.get("/containers")["containers"], 60, "the end of the containers")
 
 
-def scheduled(script, schedule=OFTEN, **keys):
+def make_scheduled_service(script, schedule=OFTEN, **keys):
     return service(script, **{"x-hivemind": {"schedule": schedule}}, **keys)
 
 
-def server(script="true", **keys):
+def make_server_service(script="true", **keys):
     return service(f"{script} && sleep 99999", restart="always", **keys)
 
 
-def describe(stack):
+def get_stack_info(stack):
     return json.loads(stack.run("stack", "info", stack.name, "-o", "json"))
 
 
@@ -56,11 +56,11 @@ def list_new_lines():
     return set(STORY[before:])
 
 
-def release(version, migration="true", needs=AFTER_MIGRATION):
+def make_release_services(version, migration="true", needs=AFTER_MIGRATION):
     return {
         "migrate": service(f"sleep 8; {migration} && tell migrated {version}"),
-        "web": server(f"tell web {version}", depends_on=AFTER_MIGRATION),
-        "tick": scheduled(f"tell tick {version}", depends_on=needs),
+        "web": make_server_service(f"tell web {version}", depends_on=AFTER_MIGRATION),
+        "tick": make_scheduled_service(f"tell tick {version}", depends_on=needs),
     }
 
 
@@ -69,11 +69,11 @@ def release(version, migration="true", needs=AFTER_MIGRATION):
 )
 def test_code_runs_only_after_its_migration(stack, needs):
     for version in 1, 2:
-        stack.write(release(version, needs=needs))
+        stack.write(make_release_services(version, needs=needs))
         stack.deploy()
         await_line(f"tick {version}")
         assert STORY.index(f"migrated {version}") < STORY.index(f"tick {version}")
-    stack.write(release(3, "false", needs))
+    stack.write(make_release_services(3, "false", needs))
     stack.deploy(code=1)
     # The failed migration stays, and must not hold the version that was rolled back to.
     assert list_new_lines() == {"tick 2"}
@@ -84,9 +84,9 @@ def test_code_runs_only_after_its_migration(stack, needs):
     "needs", [pytest.param(AFTER_MIGRATION, marks=pytest.mark.soak), ["web"]], ids=["directly", "through-web"]
 )
 def test_a_scheduled_job_waits_and_says_why_after_a_failed_migration_without_rollback(stack, needs):
-    stack.write(release(1, needs=needs))
+    stack.write(make_release_services(1, needs=needs))
     stack.deploy()
-    stack.write(release(2, "false", needs))
+    stack.write(make_release_services(2, "false", needs))
     stack.run("stack", "deploy", "-f", stack.file, "--detach")
     time.sleep(30)
     refusal = stack.run("job", "run", "tick", "-n", stack.name, code=ExitCode.CONFLICT)
@@ -94,14 +94,17 @@ def test_a_scheduled_job_waits_and_says_why_after_a_failed_migration_without_rol
     assert "migrate (0 of 1 completed)" in refusal
     assert "migrate (0 of 1 completed)" in stack.run("stack", "info", stack.name)
     assert "tick 2" not in STORY
-    stack.write(release(2, needs=needs))
+    stack.write(make_release_services(2, needs=needs))
     stack.deploy()
     await_line("tick 2")
 
 
 def test_a_run_that_is_due_during_the_migration_starts_after_it_once(stack):
     stack.write(
-        {"migrate": service("sleep 9"), "tick": scheduled("sleep 999", "@every 4s", depends_on=AFTER_MIGRATION)}
+        {
+            "migrate": service("sleep 9"),
+            "tick": make_scheduled_service("sleep 999", "@every 4s", depends_on=AFTER_MIGRATION),
+        }
     )
     stack.deploy()
     (run,) = wait_until(lambda: stack.get("/jobs/tick/runs")["runs"], 30, "a run")
@@ -111,11 +114,11 @@ def test_a_run_that_is_due_during_the_migration_starts_after_it_once(stack):
     assert "concurrency_policy is forbid" in stack.get("/jobs/tick")["skipped"]
 
 
-@pytest.mark.parametrize("others", [{"web": server()}, {}], ids=["with-a-server", "alone"])
+@pytest.mark.parametrize("others", [{"web": make_server_service()}, {}], ids=["with-a-server", "alone"])
 def test_a_scheduled_service_stops_starts_and_is_removed_with_its_stack(stack, others):
     for version in 1, 2:
-        off = scheduled("tell off", deploy={"replicas": 0})
-        stack.write({**others, "tick": scheduled(f"tell tick {version}"), "off": off})
+        off = make_scheduled_service("tell off", deploy={"replicas": 0})
+        stack.write({**others, "tick": make_scheduled_service(f"tell tick {version}"), "off": off})
         stack.deploy()
         assert list_new_lines() == {f"tick {version}"}
     assert "update" not in stack.diff()
@@ -127,15 +130,15 @@ def test_a_scheduled_service_stops_starts_and_is_removed_with_its_stack(stack, o
     assert list_new_lines() == {"tick 1"}
     for words, version in (("start", stack.name), 1), (("restart", stack.name), 1), (("deploy", "-f", stack.file), 2):
         stack.run("stack", "stop", stack.name)
-        assert (list_new_lines(), describe(stack)["status"]) == (set(), "scaled_down")
+        assert (list_new_lines(), get_stack_info(stack)["status"]) == (set(), "scaled_down")
         stack.run("stack", *words)
-        assert (list_new_lines(), describe(stack)["status"]) == ({f"tick {version}"}, "running")
+        assert (list_new_lines(), get_stack_info(stack)["status"]) == ({f"tick {version}"}, "running")
     stack.run("stack", "rm", stack.name)
     assert (stack.get("/jobs")["jobs"], stack.run("stack", "ls", "-q")) == ([], "")
 
 
 def test_a_stop_ends_the_run_in_progress(stack):
-    stack.write({"tick": scheduled("tell begun; sleep 999")})
+    stack.write({"tick": make_scheduled_service("tell begun; sleep 999")})
     stack.deploy()
     await_line("begun")
     stack.run("stack", "stop", stack.name)
@@ -150,8 +153,8 @@ def test_scheduled_services_respect_only_profiles_and_pruning(stack):
         }
 
     def write(version):
-        extra = scheduled(version, "@yearly", profiles=["extra"])
-        stack.write({"web": server(), "tick": scheduled(version, "@yearly"), "extra": extra})
+        extra = make_scheduled_service(version, "@yearly", profiles=["extra"])
+        stack.write({"web": make_server_service(), "tick": make_scheduled_service(version, "@yearly"), "extra": extra})
 
     write("1")
     assert deploy() == {"tick": "1"}
@@ -159,7 +162,7 @@ def test_scheduled_services_respect_only_profiles_and_pruning(stack):
     write("2")
     assert deploy("--only", "web") == {"tick": "1", "extra": "1"}
     assert deploy("--only", "tick") == deploy("--force-recreate") == {"tick": "2", "extra": "1"}
-    stack.write({"web": server()})
+    stack.write({"web": make_server_service()})
     assert deploy() == {}
 
 
@@ -168,10 +171,13 @@ def test_adding_or_removing_a_schedule_converts_between_app_and_job(stack, flags
     def list_names():
         return [[each["name"] for each in stack.get(f"/{kind}")[kind]] for kind in ("apps", "jobs")]
 
-    stack.write({"web": server(), "task": server()})
+    stack.write({"web": make_server_service(), "task": make_server_service()})
     stack.deploy()
-    for task, names in (scheduled("true"), [["web"], ["task"]]), (server(), [["task", "web"], []]):
-        stack.write({"web": server(), "task": task})
+    for task, names in (
+        (make_scheduled_service("true"), [["web"], ["task"]]),
+        (make_server_service(), [["task", "web"], []]),
+    ):
+        stack.write({"web": make_server_service(), "task": task})
         stack.run("stack", "deploy", "-f", stack.file, *flags)
         assert list_names() == names
     stack.run("stack", "rollback", stack.name)
@@ -180,7 +186,7 @@ def test_adding_or_removing_a_schedule_converts_between_app_and_job(stack, flags
 
 def test_the_advice_about_a_separate_job_works(stack):
     def plan(tag):
-        stack.write({"web": {**server(), "image": f"busybox:{tag}"}})
+        stack.write({"web": {**make_server_service(), "image": f"busybox:{tag}"}})
         return " ".join(
             json.loads(stack.cluster.cli(1, "stack", "diff", "-f", stack.file, "-o", "json").stdout)["warnings"]
         )
@@ -197,10 +203,16 @@ def test_the_advice_about_a_separate_job_works(stack):
 
 
 def test_a_failed_deploy_of_a_stopped_stack_does_not_lose_the_schedule(stack):
-    stack.write({"web": server(), "tick": scheduled("tell tick 1")})
+    stack.write({"web": make_server_service(), "tick": make_scheduled_service("tell tick 1")})
     stack.deploy()
     stack.run("stack", "stop", stack.name)
-    stack.write({"web": server(), "broken": server("false"), "tick": scheduled("tell tick 2")})
+    stack.write(
+        {
+            "web": make_server_service(),
+            "broken": make_server_service("false"),
+            "tick": make_scheduled_service("tell tick 2"),
+        }
+    )
     stack.deploy(code=1)
     stack.run("stack", "start", stack.name)
     assert list_new_lines() == {"tick 1"}

@@ -1,4 +1,4 @@
-"""A second factor in a cluster of whole daemons."""
+"""Tests two-factor authentication across the nodes of a simulated cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Each entry point of the command line keeps a volume at one writer. `tests/sim/deploys` enumerates the edits."""
+"""Tests that no CLI entry point starts a second writer on a volume. `tests/sim/deploys` enumerates the edits."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class Shop(Owner):
         assert (self.writing, self.overlaps) == ([writer], [])
 
 
-def test_deploys_runs_restores_and_undos_never_start_a_second_writer(simulate, tmp_path):
+def test_deploys_one_off_runs_restores_and_undos_never_start_a_second_writer(simulate, tmp_path):
     shop = Shop(simulate, tmp_path)
     shop.edit("db")
     shop.up()

@@ -1,4 +1,4 @@
-"""Shared and split folders, and the locations of mounts, on whole daemons."""
+"""Tests project folders that are shared or split between stacks, and the reported locations of mounts."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from hivemind.node.components import host
 from runtime.file_identity import read_file_identity
 from runtime.volumes.sharing.folder_merge import FolderMerge
 from tests.sim.cluster.test_backup_policy import Owner
-from tests.sim.cluster.test_host_path_backups import PASSWORD, read, write
+from tests.sim.cluster.test_host_path_backups import PASSWORD, read_tree, write_tree
 from tests.support.leaders import wait_all_voting
 from tests.support.simulated.cluster import current_node
 from tests.support.waiting import wait_until
@@ -84,7 +84,7 @@ class Server(Owner):
 
         self.stack = stack
         services = {name: make_service(each) for name, each in {"web": mounts, **others}.items()}
-        write(self.root / stack, {"compose.yaml": yaml.safe_dump({"services": services, **(top or {})})})
+        write_tree(self.root / stack, {"compose.yaml": yaml.safe_dump({"services": services, **(top or {})})})
         return self.run("stack", "deploy", "-f", self.root / stack / "compose.yaml", stack, fails=fails)
 
     def record(self, stack, volume, source, *, sub_path="", node=1, project=None):
@@ -149,7 +149,7 @@ def read_set_aside(answer):
     return {
         f"{Path(each['directory']).name}/{name}": text
         for each in answer["set_aside"]
-        for name, text in read(Path(each["directory"])).items()
+        for name, text in read_tree(Path(each["directory"])).items()
     }
 
 
@@ -157,28 +157,28 @@ def test_a_refused_deploy_names_the_command_that_shares_the_folder(start):
     server = start()
     folder, server.machine = server.root / "shared", "machine-1"
     server.release("one", "../shared:/shared")
-    write(server.see("one"), {"download": "one"})
+    write_tree(server.see("one"), {"download": "one"})
     server.follow(server.release("two", "../shared:/shared", fails=True), "volume share")
     for stack in ("two", "one"):
         server.release(stack, "../shared:/shared")
-    assert (server.see("one"), server.see("two"), read(folder)) == (folder, folder, {"download": "one"})
+    assert (server.see("one"), server.see("two"), read_tree(folder)) == (folder, folder, {"download": "one"})
 
 
 def test_sharing_keeps_all_files_and_backups_and_resolves_a_split(start):
     server = start()
     folder = server.root / "shared"
-    write(folder, {"seed": "seed", "edited": "seed"})
+    write_tree(folder, {"seed": "seed", "edited": "seed"})
     server.init("--schedule", "off")
     volume, _ = server.release_shared("one"), server.release_shared("two")
-    write(server.see("one"), {"from-one": "one", "both": "one"})
-    write(server.see("two"), {"from-two": "two", "both": "two"})
-    write(folder, {"edited": "user"})
+    write_tree(server.see("one"), {"from-one": "one", "both": "one"})
+    write_tree(server.see("two"), {"from-two": "two", "both": "two"})
+    write_tree(folder, {"edited": "user"})
     server.run("backup", "set", "one", "--exclude", f"{volume}:*.tmp")
     inode, old = folder.stat().st_ino, server.see("one")
 
     first = server.read("volume", "share", volume, "-n", "one")
     live = {"seed": "seed", "edited": "seed", "from-one": "one", "both": "one"}
-    assert (server.see("one"), folder.stat().st_ino, read(folder), read(old)) == (folder, inode, live, live)
+    assert (server.see("one"), folder.stat().st_ino, read_tree(folder), read_tree(old)) == (folder, inode, live, live)
     assert (read_set_aside(first), first["losses"]) == ({"from-folder/edited": "user"}, [])
     assert server.state.volumes[f"one/{volume}"].sources[-1].path == "../shared"
     assert first["set_aside"][0]["directory"] in server.run("volume", "share", volume, "-n", "one")
@@ -187,9 +187,9 @@ def test_sharing_keeps_all_files_and_backups_and_resolves_a_split(start):
     assert server.get_status("one")["unprotected"] == []
 
     refusal = server.run("volume", "share", volume, "-n", "two", fails=True)
-    assert read(folder) == live
+    assert read_tree(folder) == live
     assert "from-volume" in server.follow(refusal, "volume share")
-    assert (server.see("two"), read(folder)) == (folder, live | {"from-two": "two"})
+    assert (server.see("two"), read_tree(folder)) == (folder, live | {"from-two": "two"})
 
     def list_alerts():
         return [each["message"] for each in server.read("alert", "ls") if first["kept_copy"] in each["id"]]
@@ -203,31 +203,31 @@ def test_sharing_keeps_all_files_and_backups_and_resolves_a_split(start):
 def test_the_alert_about_two_projects_ends_when_its_advice_is_followed(start, outer):
     server = start()
     folder = server.root / "media/shared"
-    write(folder, {"seed": "seed"})
+    write_tree(folder, {"seed": "seed"})
     sources = {"one": "../media/shared", "two": outer}
     for stack, source in sources.items():
         server.release(stack, f"{source}:/shared")
         server.record(stack, server.find_volume(stack), source)
     inside = server.see("two") / folder.relative_to((server.root / "two" / sources["two"]).resolve())
-    write(server.see("one"), {"from-one": "one", "seed": "one"})
-    write(inside, {"from-two": "two"})
+    write_tree(server.see("one"), {"from-one": "one", "seed": "one"})
+    write_tree(inside, {"from-two": "two"})
     (message,) = server.wait_for_splits(1)
     server.follow(message, "volume share")
     server.wait_for_splits(0)
-    assert (server.see("one"), read(folder)) == (folder, {"seed": "one", "from-one": "one", "from-two": "two"})
+    assert (server.see("one"), read_tree(folder)) == (folder, {"seed": "one", "from-one": "one", "from-two": "two"})
 
     # A third project joins a folder that is in use.
     server.release("three", "../media/shared:/shared")
     server.record("three", server.find_volume("three"), "../media/shared")
-    write(server.see("three"), {"from-three": "three"})
+    write_tree(server.see("three"), {"from-three": "three"})
     server.follow(server.wait_for_splits(1)[0], "stack", "volume share")
     server.wait_for_splits(0)
-    assert sorted(read(server.see("three"))) == ["from-one", "from-three", "from-two", "seed"]
+    assert sorted(read_tree(server.see("three"))) == ["from-one", "from-three", "from-two", "seed"]
 
 
 def test_no_alert_about_a_second_stack_of_a_project_or_an_unmounted_or_separated_volume(start):
     server = start()
-    write(server.root / "shared", {"seed": "seed"})
+    write_tree(server.root / "shared", {"seed": "seed"})
     volume = server.release_shared("one")
     server.release("staging", "../shared:/shared")
     server.record("staging", volume, "../shared", project="one")
@@ -241,22 +241,22 @@ def test_no_alert_about_a_second_stack_of_a_project_or_an_unmounted_or_separated
 
 def test_the_alert_about_an_outer_mount_ends_when_its_advice_is_followed(start):
     server = start()
-    write(server.root / "one", {"data/db/rows": "old", "other/db/rows": "old"})
+    write_tree(server.root / "one", {"data/db/rows": "old", "other/db/rows": "old"})
     # Deploys no longer create such a split, so rename the source of the outer volume.
     server.release("one", "./data/db:/db", backup=["./other:/backup"])
     server.record("one", "other", "./data")
-    write(server.see("one", "/db"), {"rows": "new"})
+    write_tree(server.see("one", "/db"), {"rows": "new"})
     (message,) = server.wait_for_splits(1)
     (mount,) = re.findall(r"add the mount `([^`]+)`", message)
     server.release("one", "./data/db:/db", backup=["./data:/backup", mount])
     server.wait_for_splits(0)
-    assert read(server.see("one", "/backup/db", "backup")) == {"rows": "new"}
+    assert read_tree(server.see("one", "/backup/db", "backup")) == {"rows": "new"}
 
 
 def test_each_mount_shows_its_location_and_nodes_only_to_users_who_may_read_them(start, tmp_path, monkeypatch):
     server = start()
     project, server.machine = server.root / "one", "machine-1"
-    write(project, {"data/db/rows": "old", "app.conf": "a", "conf.d/a": "a", "conf.d/b": "b", "kept/file": "a"})
+    write_tree(project, {"data/db/rows": "old", "app.conf": "a", "conf.d/a": "a", "conf.d/b": "b", "kept/file": "a"})
     (tmp_path / "media").mkdir()
     mounts = ["./data:/data", "./data/db:/db", "./kept:/kept", "cache:/cache", f"{tmp_path}/media:/media"]
     server.release("one", *mounts, "./app.conf:/app.conf:ro", "./conf.d:/conf.d:ro", top={"volumes": {"cache": {}}})
@@ -283,7 +283,7 @@ def test_each_mount_shows_its_location_and_nodes_only_to_users_who_may_read_them
             shown = str(client.get(path, auth=("mia", PASSWORD)).json()["data"]["mounts"])
             assert ("./data" in shown, node in shown, str(project) in shown) == (True, False, False)
 
-    write(server.see("one", "/data"), {"log": "live"})
+    write_tree(server.see("one", "/data"), {"log": "live"})
     server.run("stack", "stop", "one")
     monkeypatch.chdir(tmp_path)
     server.run(*shlex.split(server.read("volume", "info", "data", "-n", "one")["mounts"][0]["read_command"])[1:])
@@ -295,13 +295,13 @@ def test_sources_may_be_nested_or_files_and_contain_the_project(start):
     server = start()
     server.init("--schedule", "off")
     project = server.root / "one"
-    write(project, {"data/db/rows": "old", "data/top": "old", "app.db": "old", "notes": "mine"})
+    write_tree(project, {"data/db/rows": "old", "data/top": "old", "app.db": "old", "notes": "mine"})
     server.release("one", "./data:/shared", "./data/db:/db", "./app.db:/app.db")
     server.record("one", "data", "./data")
     server.record("one", "data", "./data/db", sub_path="db")
     file = server.find_volume("one", "/app.db")
     server.record("one", file, "./app.db", sub_path=server.see("one", "/app.db").name)
-    write(server.see("one", "/db"), {"rows": "new"})
+    write_tree(server.see("one", "/db"), {"rows": "new"})
     server.see("one", "/app.db").write_text("new")
     server.run("volume", "share", "data", "-n", "one")
     assert "backups no longer contain it" in server.run("volume", "share", file, "-n", "one", fails=True)
@@ -309,12 +309,12 @@ def test_sources_may_be_nested_or_files_and_contain_the_project(start):
     assert [server.see("one", each) for each in ("/db", "/app.db")] == [project / "data/db", project / "app.db"]
     assert [(project / each).read_text() for each in ("data/db/rows", "app.db", "notes")] == ["new", "new", "mine"]
 
-    write(server.root / "two", {".hivemind-restore-data/kept": "old"})
+    write_tree(server.root / "two", {".hivemind-restore-data/kept": "old"})
     server.release("two", ".:/shared")
-    assert list(read(server.see("two"))) == ["compose.yaml"]
+    assert list(read_tree(server.see("two"))) == ["compose.yaml"]
     volume, inode = server.find_volume("two"), (server.root / "two").stat().st_ino
     server.record("two", volume, ".")
-    write(server.see("two"), {"log": "new"})
+    write_tree(server.see("two"), {"log": "new"})
     server.run("volume", "share", volume, "-n", "two")
     assert (server.see("two").stat().st_ino, (server.root / "two/log").read_text()) == (inode, "new")
 
@@ -322,7 +322,7 @@ def test_sources_may_be_nested_or_files_and_contain_the_project(start):
 def test_refusals_change_nothing_and_suggest_a_fix(start):
     server = start(2)
     folder = server.root / "shared"
-    write(folder, {"seed": "seed"})
+    write_tree(folder, {"seed": "seed"})
     top, share = {"volumes": {"cache": {}}}, ("volume", "share")
     server.release("one", "../shared:/shared", "cache:/cache", top=top)
     volume = server.find_volume("one")
@@ -335,7 +335,7 @@ def test_refusals_change_nothing_and_suggest_a_fix(start):
     with server.cluster.client(1) as client:
         response = client.post(f"/api/volumes/{volume}/share?namespace=one", json={}, auth=("otto", PASSWORD))
     assert (response.status_code, "nodes:update" in response.text) == (403, True)
-    write(server.see("one"), {"live": "live"})
+    write_tree(server.see("one"), {"live": "live"})
     refusal = server.run(*share, fails=True)
     assert "volume cache" in refusal
 
@@ -345,13 +345,13 @@ def test_refusals_change_nothing_and_suggest_a_fix(start):
     assert sorted(each.name for each in server.root.iterdir()) == ["moved", "one"]
     (server.root / "moved").rename(folder)
     server.follow(refusal, "volume share", "stack start")
-    assert (server.see("one"), read(folder)) == (folder, {"seed": "seed", "live": "live"})
+    assert (server.see("one"), read_tree(folder)) == (folder, {"seed": "seed", "live": "live"})
 
 
 def test_no_write_is_lost_when_the_copy_from_another_node_is_interrupted(start, monkeypatch):
     server = start(3)
     folder = server.root / "shared"
-    write(folder, {"seed": "seed"})
+    write_tree(folder, {"seed": "seed"})
     server.release("one", "../shared:/shared", command=["count"])
     volume = server.find_volume("one")
     server.record("one", volume, "../shared", node=2)
@@ -409,11 +409,11 @@ def test_ending_replication_needs_confirmation(start):
         return (server.read("volume", "info", "shared", "-n", "one")["replication"] or {}).get("ready")
 
     wait_until(lambda: count_ready() == 2, 180, "the replica", poll_s=5)
-    write(server.see("one"), {"live": "live"})
+    write_tree(server.see("one"), {"live": "live"})
     refusal = server.run("volume", "share", "shared", "-n", "one", fails=True)
     assert ("replication ends" in refusal, folder.exists()) == (True, False)
     server.follow(refusal, "volume share")
-    assert (server.see("one"), read(folder), count_ready()) == (folder, {"live": "live"}, None)
+    assert (server.see("one"), read_tree(folder), count_ready()) == (folder, {"live": "live"}, None)
 
 
 def test_recovery_points_from_before_and_after_sharing_can_be_restored(start):
@@ -421,30 +421,30 @@ def test_recovery_points_from_before_and_after_sharing_can_be_restored(start):
     folder, server.machine = server.root / "shared", "machine-1"
     server.init("--schedule", "off")
     server.release("one", "../shared:/shared")
-    write(server.see("one"), {"file": "before"})
+    write_tree(server.see("one"), {"file": "before"})
     before = server.read("backup", "run", "one")[0]["point"]
     server.run("volume", "share", "shared", "-n", "one")
-    write(folder, {"file": "after"})
+    write_tree(folder, {"file": "after"})
     after = server.read("backup", "run", "one")[0]["point"]
-    write(folder, {"file": "latest"})
+    write_tree(folder, {"file": "latest"})
     server.run("backup", "restore", "one", "--point", after, "--host-path", folder)
-    assert read(server.see("one")) == {"file": "after"}
+    assert read_tree(server.see("one")) == {"file": "after"}
     server.release("two", "../shared:/shared")
     for options in ((), ("--volume", "shared")):
         output = server.run("backup", "restore", "one", "--point", before, *options, fails=bool(options))
-        assert (server.see("one"), read(folder)) == (folder, {"file": "after"})
+        assert (server.see("one"), read_tree(folder)) == (folder, {"file": "after"})
         (command,) = re.findall(r"to replace them too, run `hivemind ([^`]+)`", " ".join(output.split()))
         assert "also mounted by two" in " ".join(server.run(*shlex.split(command)).split())
-        assert (server.see("one"), server.see("two"), read(folder)) == (folder, folder, {"file": "before"})
+        assert (server.see("one"), server.see("two"), read_tree(folder)) == (folder, folder, {"file": "before"})
         server.run("backup", "undo", "one")
-        assert read(folder) == {"file": "after"}
+        assert read_tree(folder) == {"file": "after"}
 
 
 def test_a_restore_never_replaces_a_folder_of_which_the_volume_had_only_a_part(start):
     server = start()
     project, server.machine = server.root / "one", "machine-1"
     server.init("--schedule", "off")
-    write(project, {"app.db": "old", "notes": "mine"})
+    write_tree(project, {"app.db": "old", "notes": "mine"})
     server.release("one", "./app.db:/shared")
     server.see("one").write_text("before")
     before = server.read("backup", "run", "one")[0]["point"]
@@ -464,7 +464,7 @@ def test_backups_follow_a_shared_folder_that_was_moved(start):
     server = start()
     server.machine = "machine-1"
     server.init("--schedule", "off")
-    write(server.root / "media", {"movies/film": "film"})
+    write_tree(server.root / "media", {"movies/film": "film"})
     server.release("one", "../media:/shared")
     server.run("backup", "set", "one", "--exclude", "media:*.tmp")
     server.run("volume", "share", "media", "-n", "one")
@@ -480,10 +480,10 @@ def test_backups_follow_a_shared_folder_that_was_moved(start):
         assert [each["name"] for each in server.get_status("two")["unprotected"]] == [f"{new}.movies"]
 
 
-def test_a_sync_leaves_the_files_of_a_folder_that_was_moved_out_of_its_parent(start, monkeypatch):
+def test_a_sync_preserves_the_files_of_a_folder_that_was_moved_out_of_its_parent(start, monkeypatch):
     server = start()
     project = server.root / "one"
-    write(project, {"data/db/rows": "rows", "data/in/up/photo": "photo", "data/old": "old"})
+    write_tree(project, {"data/db/rows": "rows", "data/in/up/photo": "photo", "data/old": "old"})
     monkeypatch.chdir(project)
     server.release("one", "./data:/d")
     server.release("one", "./data/db:/d/db", "./data/in/up:/up")
@@ -495,22 +495,22 @@ def test_a_sync_leaves_the_files_of_a_folder_that_was_moved_out_of_its_parent(st
     assert ("./data/old" in refusal, "photo" in refusal) == (True, False)
     server.follow(refusal.partition("to leave them")[0], "stack deploy")
     assert "photo" not in server.run("stack", "deploy", "one", "--overwrite", "./data")
-    assert read(server.see("one", "/d")) == {"db/rows": "rows", "in/up/photo": "photo"}
+    assert read_tree(server.see("one", "/d")) == {"db/rows": "rows", "in/up/photo": "photo"}
 
 
 def test_a_new_folder_is_placed_on_the_node_that_its_service_needs(start):
     server = start(nodes=2)
-    write(server.root / "one", {"files/photo": "local"})
+    write_tree(server.root / "one", {"files/photo": "local"})
     other = server.cluster.node(2).name
     service = {"image": "busybox:local", "pull_policy": "never", "command": ["sleep", "99999"]}
     service |= {"volumes": ["./files:/shared"], "deploy": {"placement": {"constraints": [f"node.hostname == {other}"]}}}
     server.release("one", top={"services": {"web": service}})
-    assert (server.state.volumes["one/files"].node_id, read(server.see("one"))) == (other, {"photo": "local"})
+    assert (server.state.volumes["one/files"].node_id, read_tree(server.see("one"))) == (other, {"photo": "local"})
 
 
 def test_a_host_path_that_is_spelled_relatively_stays_on_its_node(start):
     server = start(nodes=2)
-    write(server.root / "media", {"film": "written"})
+    write_tree(server.root / "media", {"film": "written"})
     server.release("one", f"{server.root}/media:/shared")
     (task,) = server.state.list_app_tasks("one/web")
     server.machine = f"machine-{2 if task.node_id == server.cluster.node(1).name else 1}"
@@ -521,7 +521,7 @@ def test_a_host_path_that_is_spelled_relatively_stays_on_its_node(start):
 def copy_shared_projects(server):
     """Let two stacks share a folder, copy all projects, and return the old folder and the refusal of the copy."""
     server.machine = "machine-1"
-    write(old := server.root / "media", {"film": "film"})
+    write_tree(old := server.root / "media", {"film": "film"})
     server.release("one", "../media:/shared")
     server.run("volume", "share", "media", "-n", "one")
     server.release("two", "../media:/shared")
@@ -530,7 +530,7 @@ def copy_shared_projects(server):
     return old, server.release("one", "../media:/shared", fails=True)
 
 
-def test_a_copy_of_the_projects_stays_on_the_shared_folder_only_on_confirmation(start):
+def test_copied_projects_keep_using_the_shared_folder_only_on_confirmation(start):
     server = start()
     old, refusal = copy_shared_projects(server)
     server.follow(refusal, "volume bind")
@@ -556,7 +556,7 @@ def test_the_stacks_move_to_a_copy_of_their_shared_folder_and_stay_there_in_a_ro
     assert [server.see("one"), server.see("two")] == [server.root / "media"] * 2
 
 
-def test_another_machine_or_a_clone_without_the_files_reaches_a_shared_folder(start):
+def test_another_machine_or_a_clone_without_the_files_can_use_a_shared_folder(start):
     server = start()
     old, _ = copy_shared_projects(server)
     for words in (("init",), ("remote", "add", "origin", "https://git.example/team/one")):
@@ -569,10 +569,10 @@ def test_another_machine_or_a_clone_without_the_files_reaches_a_shared_folder(st
     assert server.see("one") == old
 
 
-def test_earlier_versions_reach_a_shared_folder_that_was_moved_twice(start):
+def test_earlier_versions_can_use_a_shared_folder_that_was_moved_twice(start):
     server = start()
     server.machine = "machine-1"
-    write(server.root / "media", {"movies/film": "film"})
+    write_tree(server.root / "media", {"movies/film": "film"})
     server.release("one", "../media:/shared", "../media/movies:/movies")
     server.run("volume", "share", "media", "-n", "one")
     for old, new in (("media", "library"), ("library", "films")):
@@ -588,26 +588,28 @@ def test_earlier_versions_reach_a_shared_folder_that_was_moved_twice(start):
 @pytest.mark.parametrize("outer", [(), ("./data:/d",)])
 def test_edits_of_a_folder_that_was_moved_out_of_its_parent_are_copied(start, monkeypatch, outer):
     server = start()
-    write(project := server.root / "one", {"data/in/up/logo": "old", "data/in/up/unused": "old", "data/a.db": "old"})
+    write_tree(
+        project := server.root / "one", {"data/in/up/logo": "old", "data/in/up/unused": "old", "data/a.db": "old"}
+    )
     monkeypatch.chdir(project)
     server.release("one", "./data:/d", "./data/in/up:/up", "./data/a.db:/a.db")
-    write(live := server.see("one", "/up"), {"photo": "written"})
+    write_tree(live := server.see("one", "/up"), {"photo": "written"})
     (project / "data/in/up").rename(project / "uploads")
     (project / "data/a.db").rename(project / "b.db")
     (project / "data/in").rmdir()
     server.release("one", "./uploads:/up", "./b.db:/a.db")
-    write(project, {"uploads/logo": "edited", "uploads/new/icon": "added"})
+    write_tree(project, {"uploads/logo": "edited", "uploads/new/icon": "added"})
     (project / "uploads/unused").unlink()
     refusal = server.release("one", *outer, "./uploads:/up", "./b.db:/a.db", fails=True)
     assert "./uploads/unused" in refusal
     server.follow(refusal.partition("to leave them")[0], "stack deploy")
-    assert read(live) == {"logo": "edited", "new/icon": "added", "photo": "written"}
+    assert read_tree(live) == {"logo": "edited", "new/icon": "added", "photo": "written"}
     assert server.see("one", "/a.db").read_text() == "old"
 
 
 def test_a_new_volume_is_filled_from_a_folder_that_is_bound_to_a_subpath(start):
     server = start()
-    write(server.root / "one", {"uploads/logo": "logo"})
+    write_tree(server.root / "one", {"uploads/logo": "logo"})
     server.run("volume", "bind", "files", "./uploads", "--subpath", "in/up", "--create", "-n", "one")
     server.release("one", "./uploads:/up")
-    assert read(server.see("one", "/up")) == {"logo": "logo"}
+    assert read_tree(server.see("one", "/up")) == {"logo": "logo"}

@@ -1,4 +1,4 @@
-"""Each fault of the simulator takes effect and heals, and a seed gives the same run each time."""
+"""Tests that each simulated fault takes effect and heals, and that a seed reproduces a run."""
 
 from __future__ import annotations
 

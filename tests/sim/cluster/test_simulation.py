@@ -1,4 +1,4 @@
-"""The simulation itself: its clock, its lag, and containers that outlive their daemon."""
+"""Tests the simulator itself: its clock, replication lag, and containers that outlive their daemon."""
 
 from __future__ import annotations
 

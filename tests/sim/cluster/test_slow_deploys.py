@@ -1,4 +1,4 @@
-"""No deadline cuts short what a file allows to take long, and a single replica without a port never runs twice."""
+"""Tests that deadlines allow the slow starts that a file declares, and that a singleton never runs twice."""
 
 from __future__ import annotations
 
@@ -69,19 +69,22 @@ def shop(simulate, tmp_path, monkeypatch):
     return Shop(simulate, tmp_path, monkeypatch)
 
 
-def migration(run_s, **keys):
+def make_migration(run_s, **keys):
     return {"restart": "no", "RUN": run_s, **HURRIED, **keys}
 
 
-def checked(start_s, **keys):
+def make_health_checked_service(start_s, **keys):
     return {"START": start_s, "healthcheck": {"test": ["CMD", "check"], "interval": "2s", **keys}}
 
 
 def test_a_migration_may_exceed_the_deadline_while_the_old_services_run(shop):
     waiting = {**HURRIED, **AFTER_MIGRATION}
-    services = {"web": {**waiting, **checked(8, start_period="1m")}, "beat": {**HURRIED, "depends_on": ["web"]}}
-    shop.deploy(1, migrate=migration(0), **services)
-    assert "awaited until" not in shop.deploy(2, migrate=migration(SLOW_S), **services)
+    services = {
+        "web": {**waiting, **make_health_checked_service(8, start_period="1m")},
+        "beat": {**HURRIED, "depends_on": ["web"]},
+    }
+    shop.deploy(1, migrate=make_migration(0), **services)
+    assert "awaited until" not in shop.deploy(2, migrate=make_migration(SLOW_S), **services)
     assert shop.story[:3] == ["migrate2 starts", "migrate2 ends", "web2 starts"]
     assert shop.story.index("beat1 ends") < shop.story.index("beat2 starts")
     assert not {"web2 ends", "web1 starts"} & set(shop.story)
@@ -90,14 +93,14 @@ def test_a_migration_may_exceed_the_deadline_while_the_old_services_run(shop):
 def test_the_inherited_health_check_of_a_migration_does_not_restart_it(shop, monkeypatch):
     monkeypatch.setattr(restart_grace, "GRACE_S", 5.0)
     never_healthy = {"test": ["CMD", "false"], "interval": "1s"}
-    shop.deploy(1, migrate=migration(SLOW_S, restart="on-failure", healthcheck=never_healthy), web=AFTER_MIGRATION)
+    shop.deploy(1, migrate=make_migration(SLOW_S, restart="on-failure", healthcheck=never_healthy), web=AFTER_MIGRATION)
     assert shop.story == ["migrate1 starts", "migrate1 ends", "web1 starts"]
 
 
 def test_a_dependency_has_its_own_deadline(shop):
     web = {**HURRIED, "depends_on": {"db": {"condition": "service_healthy"}}}
-    shop.deploy(1, db=checked(0), web=web)
-    shop.deploy(2, db=checked(SLOW_S, start_period="5m"), web=web)
+    shop.deploy(1, db=make_health_checked_service(0), web=web)
+    shop.deploy(2, db=make_health_checked_service(SLOW_S, start_period="5m"), web=web)
     assert "web2 starts" in shop.story
 
 
@@ -109,14 +112,16 @@ def test_a_dependency_has_its_own_deadline(shop):
 def test_a_replica_gets_its_grace_period(shop, keys):
     worker = {**HURRIED, "stop_grace_period": "30m", **keys}
     shop.deploy(1, worker={**worker, "STOP": SLOW_S})
-    shop.deploy(2, worker={**worker, **checked(8, start_period="1m")})
+    shop.deploy(2, worker={**worker, **make_health_checked_service(8, start_period="1m")})
     assert shop.story == ["worker1 ends", "worker2 starts"]
 
 
 def test_a_rollback_waits_for_the_grace_period_and_restores_the_singleton(shop):
     worker = {**HURRIED, "stop_grace_period": "30m"}
     shop.deploy(1, worker=worker)
-    output = shop.deploy(2, status=1, worker={**worker, **checked(9999, start_period="1h"), "STOP": SLOW_S})
+    output = shop.deploy(
+        2, status=1, worker={**worker, **make_health_checked_service(9999, start_period="1h"), "STOP": SLOW_S}
+    )
     assert "no progress for 15 s" in output
     assert "fail, too" not in output
     assert shop.story == ["worker1 ends", "worker2 starts", "worker2 ends", "worker1 starts"]

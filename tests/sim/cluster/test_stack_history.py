@@ -1,4 +1,4 @@
-"""The history, the status and the exact rollback of a stack from git, on a whole daemon with a real repository."""
+"""Tests the history, the status and the exact rollback of a git stack, with a real repository."""
 
 from __future__ import annotations
 

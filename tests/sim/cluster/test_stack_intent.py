@@ -1,4 +1,4 @@
-"""A stack's status names what it lacks, each command in it works as printed, and alerts end with their cause."""
+"""Tests that a stack's status reports its problems, that its suggested commands work, and that its alerts resolve."""
 
 from __future__ import annotations
 
@@ -146,7 +146,7 @@ def test_the_deploy_of_a_cancelled_run_resolves_the_alert_of_an_earlier_run(site
 
 
 @pytest.mark.soak
-def test_a_stack_with_only_its_added_service_reports_the_failed_push(site):
+def test_a_stack_with_only_its_added_service_reports_a_failed_push(site):
     commit = site.commit(1, env={"KEY": "${KEY:?}"})
     site.patch(
         cache={"spec": {"name": "cache", "image": BOX["image"], "pull_policy": "never", "command": ["serve", "x"]}}
@@ -196,7 +196,7 @@ def test_the_alert_of_a_failed_push_survives_restores_and_ends_when_the_reposito
 
 
 @pytest.mark.soak
-def test_the_status_reports_rotated_secrets_drift_and_an_undone_variable(site):
+def test_the_status_reports_rotated_secrets_drift_and_reverted_variables(site):
     site.run("secret", "create", "api-key", "-", "-n", site.name, stdin="first-key")
     site.commit(1, "--secret-variable", "KEY=api-key", env={"KEY": "${KEY}"})
     site.run("secret", "update", "api-key", "-", "-n", site.name, stdin="second-key")

@@ -1,4 +1,4 @@
-"""Every deploy renders the whole stack, so settings arrive in any order, and change only what names them."""
+"""Tests that stack settings can be applied in any order, and change only the services that refer to them."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def test_settings_repair_a_failed_first_deploy_in_any_order(shop, order):
 
 
 @pytest.mark.soak
-def test_a_secret_variable_leaves_equal_texts_alone(shop):
+def test_a_secret_variable_does_not_replace_identical_literal_text(shop):
     environment = {"USER": "${DB_USER:-}", "DRIVER": "postgres"}
     shop.deploy(1, environment=environment)
     shop.database("add", "postgres")

@@ -1,4 +1,4 @@
-"""A stack's status reports data outside volumes at the first request."""
+"""Tests that `stack info` and `stack wait` report the current data scan and build."""
 
 from __future__ import annotations
 

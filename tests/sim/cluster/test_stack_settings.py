@@ -1,4 +1,4 @@
-"""The settings of a stack on whole daemons, as a tenant's operator: they survive every deploy, and change alone."""
+"""Tests that stack settings survive every deploy and can be changed without the files, as a tenant's operator."""
 
 from __future__ import annotations
 
@@ -173,7 +173,7 @@ def shop(cluster, tmp_path):
         cluster.cli(1, "stack", "rm", name)
 
 
-def test_every_request_of_a_diff_and_a_deploy_has_the_variables(shop, monkeypatch):
+def test_diff_and_deploy_requests_include_the_stack_variables(shop, monkeypatch):
     sent = []
 
     def record(client, path, body, report):
@@ -226,7 +226,7 @@ def test_settings_survive_the_deploys_of_every_client(shop, git):
     shop.request("GET", f"/volumes/rows?namespace={shop.name}")
 
 
-def test_domains_restart_nothing_and_keep_their_access_restrictions(shop):
+def test_domain_changes_keep_access_restrictions_and_restart_no_containers(shop):
     private = {"domain": shop.domain, "allow_from": ["10.0.0.0/8"]}
     shop.deploy(1, **{"x-hivemind": {"routes": [private]}})
     started = len(STARTS)
@@ -251,7 +251,7 @@ def test_domains_restart_nothing_and_keep_their_access_restrictions(shop):
     assert shop.list_domains("front") == []
 
 
-def test_a_failed_change_is_rolled_back_with_its_setting(shop):
+def test_a_failed_settings_deploy_also_rolls_back_the_setting(shop):
     shop.deploy(1)
     shop.env("set", "--service", "web", "MODE=b")
     shop.env("set", "--service", "web", "CRASH=1", "MODE=c", fails=True)
@@ -326,7 +326,7 @@ def test_the_build_settings_in_the_manual_can_be_saved_before_the_first_deploy(s
     assert saved == {"system_packages": ["ffmpeg"], "secrets": ["DATABASE_URL"]}
 
 
-def test_git_variables_are_settings(shop, git):
+def test_git_stack_variables_are_stored_as_stack_settings(shop, git):
     shop.write(1)
     shop.push(git, "--variable", "GREETING=good")
     assert shop.list_variables()[None, "GREETING"]["source"] == "setting"
@@ -382,7 +382,7 @@ def test_variables_replace_a_missing_env_file_from_the_first_deploy(shop, git):
     assert shop.read("VERSION", "NEEDED", "MORE") == ["2", "rotated", "1"]
 
 
-def test_each_variable_names_its_source_and_manual_changes_stay_until_the_files_are_deployed(shop):
+def test_variables_show_their_source_and_manual_changes_last_until_the_next_file_deploy(shop):
     (shop.folder / ".env").write_text("GREETING=hey\n")
     shop.deploy(1)
     shop.run("app", "update", "web", "-n", shop.name, "--env", "DEBUG=1")
@@ -398,7 +398,7 @@ def test_each_variable_names_its_source_and_manual_changes_stay_until_the_files_
     assert "GREETING overrides the value in .env" in shop.run("stack", "diff", shop.name, "-f", shop.file)
 
 
-def test_bad_changes_name_their_field_and_change_nothing(shop):
+def test_invalid_settings_are_rejected_with_the_field_name(shop):
     shop.deploy(1)
     for status, text, change in (
         (400, "services.web.resources", {"resources": {"disk": 1}}),
@@ -420,7 +420,7 @@ def test_bad_changes_name_their_field_and_change_nothing(shop):
     shop.request("GET", f"/security/secrets/hivemind.settings?namespace={shop.name}", status=404)
 
 
-def test_a_tenants_pause_lasts_until_the_files_are_deployed(shop):
+def test_stopped_services_and_suspended_jobs_resume_only_on_a_file_deploy(shop):
     shop.deploy(1)
     shop.run("set", "cron", "-n", shop.name, "--extends", "web", "--schedule", "@yearly")
     shop.run("job", "suspend", "cron", "-n", shop.name)
@@ -478,7 +478,7 @@ def describe_shown(shop):
 
 
 @pytest.mark.soak
-def test_secret_variables_fill_the_fields_that_cannot_hide_them(shop):
+def test_secret_variables_are_interpolated_into_plaintext_fields_with_a_warning(shop):
     shop.deploy(1, **_SHOWN_FIELDS)
     lines = f"MEMORY=128m\nPUBLISHED=18071\nDOMAIN={shop.domain}\nIMAGE_TAG=local\nKEY=stack-secret\n"
     output = " ".join(shop.env("import", "--secret", "-", stdin=lines).split())

@@ -1,4 +1,4 @@
-"""A stack's services stop after those that depend on them, as under docker compose."""
+"""Tests that a stack's services stop after their dependents, as under docker compose."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def test_dependents_stop_first(simulate, tmp_path, verb, mode):
     assert shop.story == IN_ORDER
 
 
-def test_a_service_that_waits_keeps_its_endpoints_and_a_start_keeps_its_container(simulate, tmp_path):
+def test_a_service_waiting_to_stop_keeps_its_endpoints_and_a_start_cancels_the_stop(simulate, tmp_path):
     shop = Shop(simulate, tmp_path)
     serving = shop.get("/services/db")["endpoints"]
     shop.run("stack", "stop", "shop", "--detach")

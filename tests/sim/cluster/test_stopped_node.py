@@ -1,4 +1,4 @@
-"""A daemon is paused, as by SIGSTOP, and continues later. The cluster must recover without help."""
+"""Tests that the cluster recovers by itself when a daemon is paused, as by SIGSTOP, and resumed later."""
 
 from __future__ import annotations
 

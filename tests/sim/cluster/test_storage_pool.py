@@ -1,4 +1,4 @@
-"""What nodes report about their storage pools."""
+"""Tests what nodes report about their storage pools."""
 
 import json
 import time
@@ -11,7 +11,7 @@ from tests.support.waiting import wait_until
 
 
 @pytest.mark.slow
-def test_a_node_reports_why_it_has_no_pool_and_creates_none_unasked(simulate, monkeypatch):
+def test_a_node_reports_why_it_has_no_pool_and_does_not_create_one_automatically(simulate, monkeypatch):
     answers = [support.PoolSupport(problem="the kernel has no btrfs")]
     looks = []
     monkeypatch.setattr(support, "detect_support", lambda *place: looks.append(place) or answers[-1])

@@ -1,4 +1,4 @@
-"""Decisions hold when the clock is set back between two events, or when a message is reworded."""
+"""Tests that decisions depend neither on timestamp order, when the clock is set back, nor on message wording."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from consensus.queries.rollouts import rollout_progress, secret_and_config_rollo
 from hivemind.deploying import builds, errors
 from tests.hivemind.certificates.making import make_certificate
 from tests.sim.cluster import test_added_databases as databases
-from tests.sim.cluster.test_build_method import Stack, start, write_files
+from tests.sim.cluster.test_build_method import Stack, start_git_site, write_files
 from tests.sim.cluster.test_build_method import stack as stack
 from tests.sim.cluster.test_disaster_recovery import Site
 from tests.sim.cluster.test_stack_settings import BOX, PASSWORD, STARTS
@@ -37,7 +37,7 @@ def set_clock_back(cluster, seconds=600):
     Faults(cluster).step_clock(1, -seconds)
 
 
-def send(cluster, method, path, body=None, status=200, **options):
+def send_request(cluster, method, path, body=None, status=200, **options):
     with cluster.client(1) as client:
         response = client.request(method, f"/api{path}", json=body, **options)
     assert response.status_code == status, response.text
@@ -85,7 +85,7 @@ def test_a_secret_that_changes_during_a_deploy_is_not_mistaken_for_the_version_t
     async def rotate_and_execute(call, *arguments, **options):
         monkeypatch.setattr(submission, "execute_plan", execute)
         await trio.to_thread.run_sync(
-            send, stack.cluster, "PUT", "/security/secrets/key?namespace=shop", {"value": "new"}
+            send_request, stack.cluster, "PUT", "/security/secrets/key?namespace=shop", {"value": "new"}
         )
         return await execute(call, *arguments, **options)
 
@@ -101,17 +101,19 @@ def test_a_secret_that_changes_during_a_deploy_is_not_mistaken_for_the_version_t
 
 def test_a_deployment_from_before_an_app_got_node_access_is_not_executed(stack, tmp_path):
     cluster = stack.cluster
-    send(cluster, "POST", "/deploy", APP, 201)
+    send_request(cluster, "POST", "/deploy", APP, 201)
     time.sleep(30)
-    early = send(cluster, "POST", "/deployments", {"app_name": "web", "environment": {"BY": "anyone"}}, 201)
+    early = send_request(cluster, "POST", "/deployments", {"app_name": "web", "environment": {"BY": "anyone"}}, 201)
     set_clock_back(cluster, 20)
-    send(cluster, "PUT", "/apps/web", APP | {"binds": [{"host_path": str(tmp_path), "mount_path": "/host"}]})
+    send_request(cluster, "PUT", "/apps/web", APP | {"binds": [{"host_path": str(tmp_path), "mount_path": "/host"}]})
     stack.run("wait", "web")
-    assert "create it again" in send(cluster, "POST", f"/deployments/{early['id']}/execute", status=409)["message"]
+    assert (
+        "create it again" in send_request(cluster, "POST", f"/deployments/{early['id']}/execute", status=409)["message"]
+    )
 
     set_clock_back(cluster)
-    late = send(cluster, "POST", "/deployments", {"app_name": "web", "environment": {"BY": "admin"}}, 201)
-    send(cluster, "POST", f"/deployments/{late['id']}/execute")
+    late = send_request(cluster, "POST", "/deployments", {"app_name": "web", "environment": {"BY": "admin"}}, 201)
+    send_request(cluster, "POST", f"/deployments/{late['id']}/execute")
 
 
 def write_chart(folder, certificates):
@@ -139,7 +141,7 @@ def test_a_release_is_deleted_with_only_its_own_certificates(stack, tmp_path, is
     cluster, chart = stack.cluster, tmp_path / "chart"
     pem = make_certificate("own", None, "uploaded.example", now_s=time.time() - 86400, days=60)
     body = {"name": "uploaded", "namespace": "shop", "certificate": pem.pem, "key": pem.key_pem()}
-    send(cluster, "POST", "/certificates", body, 201)
+    send_request(cluster, "POST", "/certificates", body, 201)
     set_clock_back(cluster)
     write_chart(chart, ["uploaded"])
     stack.run("helm", "install", "web", chart, "-n", "shop")
@@ -150,11 +152,11 @@ def test_a_release_is_deleted_with_only_its_own_certificates(stack, tmp_path, is
         site = Site(cluster, tmp_path)
         site.run("backup", "run", "shop")
         site.run("helm", "uninstall", "web", "-n", "shop")
-        send(cluster, "DELETE", "/certificates/uploaded?namespace=shop")
-        assert send(cluster, "GET", "/certificates?namespace=shop")["certificates"] == []
+        send_request(cluster, "DELETE", "/certificates/uploaded?namespace=shop")
+        assert send_request(cluster, "GET", "/certificates?namespace=shop")["certificates"] == []
         site.run("backup", "restore", "shop", "--yes")
     stack.run("helm", "uninstall", "web", "-n", "shop")
-    left = send(cluster, "GET", "/certificates?namespace=shop")["certificates"]
+    left = send_request(cluster, "GET", "/certificates?namespace=shop")["certificates"]
     assert [each["name"] for each in left] == ["uploaded"]
 
 
@@ -163,17 +165,17 @@ def test_a_job_does_not_wait_for_an_update_that_failed_before_its_edit(stack):
     job = IMAGE | {"name": "mail", "schedule": "* * * * *", "depends_on": [{"app": "web", "condition": "started"}]}
 
     STARTS.clear()
-    send(cluster, "POST", "/deploy", APP, 201)
+    send_request(cluster, "POST", "/deploy", APP, 201)
     stack.run("wait", "web")
-    send(cluster, "PUT", "/apps/web", APP | {"command": ["missing"]})
+    send_request(cluster, "PUT", "/apps/web", APP | {"command": ["missing"]})
     stack.run("wait", "web", fails=True)
     set_clock_back(cluster)
-    send(cluster, "POST", "/jobs", job | {"command": ["serve", "mail"]}, 201)
+    send_request(cluster, "POST", "/jobs", job | {"command": ["serve", "mail"]}, 201)
     time.sleep(150)
     assert "mail" in dict(STARTS)
 
 
-def test_only_files_that_were_set_after_the_last_deploy_change_the_method(stack):
+def test_only_compose_files_selected_after_the_last_deploy_change_the_build_method(stack):
     compose, manifest = f"services: {json.dumps({'web': WEB})}", write_files("kubernetes")["app.yaml"]
     stack.deploy({"docker-compose.yml": compose})
     stack.deploy({"app.yaml": compose}, "-f", "app.yaml")
@@ -187,15 +189,18 @@ def test_only_files_that_were_set_after_the_last_deploy_change_the_method(stack)
 
 def test_a_commit_from_before_the_last_edit_is_not_deployed_again_with_the_owners_permissions(stack):
     stack.deploy(write_files("compose", "first"))
-    (run,) = send(stack.cluster, "GET", "/cicd/pipelines/shop/runs?namespace=shop")["runs"]
-    send(stack.cluster, "POST", "/users", {"username": "olga", "password": PASSWORD, "role": "viewer"}, 201)
+    (run,) = send_request(stack.cluster, "GET", "/cicd/pipelines/shop/runs?namespace=shop")["runs"]
+    send_request(stack.cluster, "POST", "/users", {"username": "olga", "password": PASSWORD, "role": "viewer"}, 201)
     stack.run("tenant", "create", "team")
     stack.run("tenant", "add-namespace", "team", "shop")
     stack.run("tenant", "add-member", "team", "olga", "--role", "operator")
     set_clock_back(stack.cluster, 20)
     stack.deploy(write_files("compose", "second"), "--branch", "other")
     path = f"/cicd/pipelines/shop/runs/{run['id']}/rerun?namespace=shop"
-    assert "before the last change" in send(stack.cluster, "POST", path, None, 403, auth=("olga", PASSWORD))["message"]
+    assert (
+        "before the last change"
+        in send_request(stack.cluster, "POST", path, None, 403, auth=("olga", PASSWORD))["message"]
+    )
 
 
 def test_a_restore_is_followed_by_a_backup(simulate, tmp_path):
@@ -215,7 +220,7 @@ def test_a_rollback_with_data_uses_the_last_backup_before_its_deploy(simulate, t
     """Retention must keep that backup, too. The volume is in no storage pool, so the deploy takes no snapshot."""
     site = Site(simulate(nodes=1, seed=1), tmp_path)
     keep = {"keep": {"last": 1, "daily": 0, "weekly": 0, "monthly": 0}, "keep_hours": 0}
-    send(site.cluster, "PATCH", "/backups/policy", keep)
+    send_request(site.cluster, "PATCH", "/backups/policy", keep)
     site.deploy("shop")
     site.write("good")
     site.run("backup", "run")
@@ -241,7 +246,7 @@ def test_a_new_volume_does_not_inherit_the_backup_of_a_deleted_volume_of_that_na
     assert stack_backups.PENDING in site.run("backup", "status", "shop", "-o", "json")
 
 
-def test_password_attempts_are_counted_whatever_the_reason_says(stack, monkeypatch):
+def test_password_attempts_are_counted_regardless_of_the_error_text(stack, monkeypatch):
     async def refuse_new(process):
         return 1 if process.read_environment().get("MYSQL_PASSWORD") == "new" else await PROGRAMS["sh"](process)
 
@@ -249,10 +254,10 @@ def test_password_attempts_are_counted_whatever_the_reason_says(stack, monkeypat
     stack.run("admin", "config", "set", "databases.mariadb_image", "mariadb:local")
     stack.deploy(write_compose(web=WEB))
     stack.run("database", "add", "mariadb", "-n", "shop")
-    send(stack.cluster, "PUT", "/security/secrets/mariadb.password?namespace=shop", {"value": "new"})
+    send_request(stack.cluster, "PUT", "/security/secrets/mariadb.password?namespace=shop", {"value": "new"})
 
     def count_attempts():
-        found = send(stack.cluster, "GET", "/deployments?namespace=shop")["deployments"]
+        found = send_request(stack.cluster, "GET", "/deployments?namespace=shop")["deployments"]
         return [each["status"] for each in found].count("rolled_back")
 
     wait_until(count_attempts, 900, "the first attempt", poll_s=5)
@@ -266,12 +271,12 @@ def test_a_stack_shows_an_update_that_is_dated_before_its_app(stack):
     stack.deploy(write_compose(web=WEB))
     set_clock_back(stack.cluster)
     body = {"app_name": "shop/web", "environment": {"A": "b"}}
-    update = send(stack.cluster, "POST", "/deployments", body, 201)
-    send(stack.cluster, "POST", f"/deployments/{update['id']}/execute")
+    update = send_request(stack.cluster, "POST", "/deployments", body, 201)
+    send_request(stack.cluster, "POST", f"/deployments/{update['id']}/execute")
     assert update["id"] in json.dumps(stack.get())
 
 
-def test_a_cancelled_deploy_is_recognised_whatever_its_message_says(stack, tmp_path, monkeypatch):
+def test_a_cancelled_deploy_is_recognised_regardless_of_its_message(stack, tmp_path, monkeypatch):
     def deploy(*flags, **web):
         (tmp_path / "compose.yaml").write_text(write_compose(web=WEB | web)["compose.yaml"])
         stack.run("stack", "deploy", "shop", "-f", tmp_path / "compose.yaml", *flags)
@@ -282,7 +287,7 @@ def test_a_cancelled_deploy_is_recognised_whatever_its_message_says(stack, tmp_p
     monkeypatch.setattr(stack_deploys, "AdvanceStackDeploy", reword)
     deploy()
     deploy("--detach", "--atomic", healthcheck={"test": ["CMD", "false"], "start_period": "10m"})
-    send(stack.cluster, "POST", "/stacks/shop/deploys/2/cancel")
+    send_request(stack.cluster, "POST", "/stacks/shop/deploys/2/cancel")
     assert stack.get()["cause"]["stage"] == "cancelled"
 
 
@@ -294,7 +299,7 @@ def test_the_stage_of_a_failed_push_does_not_depend_on_its_wording(tmp_path, mon
         stack.repository.push(write_compose(web=WEB | {"environment": {"NAME": name}}))
         stack.run("pipeline", "trigger", "shop", "-n", "shop")
         runs = "/cicd/pipelines/shop/runs?namespace=shop"
-        wait_until(lambda: send(stack.cluster, "GET", runs)["runs"][0]["end_time"], 600, "the end of the run")
+        wait_until(lambda: send_request(stack.cluster, "GET", runs)["runs"][0]["end_time"], 600, "the end of the run")
         return stack.get()["cause"]["stage"]
 
     class Reworded(errors.ImageNotBuilt):
@@ -305,7 +310,7 @@ def test_the_stage_of_a_failed_push_does_not_depend_on_its_wording(tmp_path, mon
     def fail_build(*_, **__):
         raise Reworded
 
-    with start(tmp_path / "cluster") as site:
+    with start_git_site(tmp_path / "cluster") as site:
         stack = Stack(*site)
         stack.deploy(write_compose(web=WEB))
         stages = [push("${MISSING:?not ready: wait for that}")]
@@ -320,22 +325,26 @@ def test_the_stage_of_a_failed_push_does_not_depend_on_its_wording(tmp_path, mon
 def test_a_stack_shows_a_finished_update_that_is_dated_before_its_files(stack):
     stack.deploy(write_compose(web=WEB))
     set_clock_back(stack.cluster)
-    update = send(stack.cluster, "POST", "/deployments", {"app_name": "shop/web", "environment": {"A": "b"}}, 201)
+    update = send_request(
+        stack.cluster, "POST", "/deployments", {"app_name": "shop/web", "environment": {"A": "b"}}, 201
+    )
     path = f"/deployments/{update['id']}"
-    send(stack.cluster, "POST", f"{path}/execute")
-    wait_until(lambda: send(stack.cluster, "GET", path)["status"] == "completed", 120, "the update")
+    send_request(stack.cluster, "POST", f"{path}/execute")
+    wait_until(lambda: send_request(stack.cluster, "GET", path)["status"] == "completed", 120, "the update")
     assert update["id"] in json.dumps(stack.get())
 
 
 def test_scaling_up_is_judged_only_by_the_replicas_that_it_adds(stack, monkeypatch):
     seen, list_tasks = [], rollout_progress._list_desired_tasks
     monkeypatch.setattr(rollout_progress, "_list_desired_tasks", lambda *args: seen.append(args) or list_tasks(*args))
-    send(stack.cluster, "POST", "/deploy", APP | {"replicas": 2}, 201)
-    wait_until(lambda: len(send(stack.cluster, "GET", "/containers")["containers"]) == 2, 120, "two replicas")
+    send_request(stack.cluster, "POST", "/deploy", APP | {"replicas": 2}, 201)
+    wait_until(lambda: len(send_request(stack.cluster, "GET", "/containers")["containers"]) == 2, 120, "two replicas")
     set_clock_back(stack.cluster)
-    update = send(stack.cluster, "POST", "/deployments", {"app_name": "web", "replicas": 3}, 201)
-    send(stack.cluster, "POST", f"/deployments/{update['id']}/execute")
-    wait_until(lambda: send(stack.cluster, "GET", f"/deployments/{update['id']}")["status"] == "completed", 120, "it")
+    update = send_request(stack.cluster, "POST", "/deployments", {"app_name": "web", "replicas": 3}, 201)
+    send_request(stack.cluster, "POST", f"/deployments/{update['id']}/execute")
+    wait_until(
+        lambda: send_request(stack.cluster, "GET", f"/deployments/{update['id']}")["status"] == "completed", 120, "it"
+    )
     assert len(rollout_progress.list_new_revision_replicas(*seen[-1])) == 1
 
 

@@ -1,4 +1,4 @@
-"""No restore, undo or rollback stops a serving replica unless its successor has a node, its images and its data."""
+"""Tests that no restore, undo or rollback stops a serving replica until its replacement has a node, images and data."""
 
 from __future__ import annotations
 
@@ -141,7 +141,7 @@ def test_a_stop_first_update_keeps_the_replica_that_no_node_could_replace(open_s
 
 
 @pytest.mark.soak
-def test_a_replica_returns_while_its_update_waits_for_the_migration_of_a_dependency(open_shop):  # noqa: F811
+def test_a_replica_is_restored_while_its_update_waits_for_a_dependency_migration(open_shop):  # noqa: F811
     shop = open_shop(3)
     shop.release("old", front={"depends_on": ["web"]})
     file = shop.home / "compose.yaml"

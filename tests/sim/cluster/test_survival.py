@@ -1,4 +1,4 @@
-"""What stops if a machine dies: the answer is compared with what happens when it does."""
+"""Tests the predicted impact of a node failure against an actual node loss."""
 
 from __future__ import annotations
 

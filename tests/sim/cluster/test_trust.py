@@ -1,4 +1,4 @@
-"""Diverged states are detected and replaced; leadership transfers; backups; removed nodes."""
+"""Tests state divergence detection, leadership transfer, cluster backups and node removal."""
 
 from __future__ import annotations
 

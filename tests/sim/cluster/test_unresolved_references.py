@@ -1,4 +1,4 @@
-"""Apps and jobs that an earlier version accepted with an unresolved secret reference."""
+"""Tests apps and jobs that an earlier version accepted with an unresolved secret reference."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from tests.sim.cluster.test_advice import list_alerts, list_commands, run
+from tests.sim.cluster.test_advice import list_alerts, list_commands, run_cli
 from tests.support.apps import deploy
 from tests.support.leaders import followers, leader, wait_all_voting
 from tests.support.waiting import wait_until
@@ -42,8 +42,8 @@ def test_an_app_fails_over_and_keeps_its_alert_until_the_advice_is_followed(simu
 
     advice = alert["message"].replace("NAME", "password")
     (tmp_path / "password").write_text("new-password")
-    run(cluster, number, *list_commands(advice)[0], str(tmp_path / "password"))
-    run(cluster, number, "app", "update", "shop/web", *re.findall(r"`(--secret) (\S+)`", advice)[0])
+    run_cli(cluster, number, *list_commands(advice)[0], str(tmp_path / "password"))
+    run_cli(cluster, number, "app", "update", "shop/web", *re.findall(r"`(--secret) (\S+)`", advice)[0])
     wait_until(lambda: not list_unresolved(cluster, number), 10)
 
 
@@ -53,13 +53,13 @@ def test_a_job_with_a_reference_in_a_file_has_an_alert_until_the_file_changes(
 ):
     cluster, file = simulate(nodes=1), tmp_path / "settings"
     file.write_text(f"password = {REFERENCE}")
-    run(cluster, 1, noun, "create", "settings", str(file))
+    run_cli(cluster, 1, noun, "create", "settings", str(file))
     with monkeypatch.context() as earlier_version:
         earlier_version.setattr("api.dispatch.call.check_secret_references", lambda *_: [])
-        run(cluster, 1, "job", "create", "--name=dump", "--image=x", "--schedule=@yearly", flag, "settings", "true")
+        run_cli(cluster, 1, "job", "create", "--name=dump", "--image=x", "--schedule=@yearly", flag, "settings", "true")
     (alert,) = wait_until(lambda: list_unresolved(cluster), 10)
     assert f"{REFERENCE} in {noun.replace('-', ' ')} settings" in alert["message"]
-    run(cluster, 1, "job", "run", "dump", "--wait")
+    run_cli(cluster, 1, "job", "run", "dump", "--wait")
     file.write_text("password = new-password")
-    run(cluster, 1, noun, "update", "settings", str(file))
+    run_cli(cluster, 1, noun, "update", "settings", str(file))
     wait_until(lambda: not list_unresolved(cluster), 10)

@@ -1,4 +1,4 @@
-"""An upgrade or a restart of the node that writes a replicated volume, among whole daemons."""
+"""Tests upgrading and restarting the node that writes a replicated volume."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 
 from hivemind.upgrade import rollout
 from tests.sim.cluster.test_replicas import Replicated
-from tests.sim.cluster.test_upgrades import statuses, upgrade
+from tests.sim.cluster.test_upgrades import get_node_statuses, upgrade
 from tests.support.leaders import wait_all_voting
 from tests.support.simulated.faults import Faults
 from tests.support.simulated.machines import NEW, Machines
@@ -39,14 +39,14 @@ def list_replicas(volume: Replicated) -> list[tuple[str, str]]:
     return [(each["id"], each["status"]) for each in json.loads(volume.run("ps", "-o", "json"))]
 
 
-def test_a_version_that_stays_down_causes_no_failover(volume: Replicated, machines: Machines) -> None:
+def test_an_upgrade_that_rolls_back_slowly_causes_no_volume_failover(volume: Replicated, machines: Machines) -> None:
     cluster, writer = volume.cluster, volume.cluster.node(2)
     machines[2].outcome, machines[2].down_s = "rolled back", 70.0
     (warning,) = upgrade(cluster, 1, "--dry-run")["warnings"]
     assert f"volume default/data first moves off node {writer.name}" in warning
 
     report = upgrade(cluster, 1, code=1)
-    assert statuses(report)[writer.name] == "rolled_back"
+    assert get_node_statuses(report)[writer.name] == "rolled_back"
     assert "failed over" not in report["message"]
     replication = volume.read()
     assert (replication["last_failover"], replication["writer"] == writer.name) == (None, False)
@@ -91,7 +91,7 @@ def test_a_failover_during_an_upgrade_is_reported(volume: Replicated, machines: 
     assert re.search("lost up to [0-9]+ s of writes", message)
 
 
-def test_a_plain_restart_moves_nothing_and_a_daemon_that_stays_down_fails_over_within_the_documented_loss(
+def test_a_restart_causes_no_failover_but_an_outage_fails_over_within_the_documented_loss(
     volume: Replicated,
 ) -> None:
     cluster, replicas = volume.cluster, list_replicas(volume)

@@ -1,4 +1,4 @@
-"""`hivemind cluster upgrade` among whole daemons, which really restart. Only the machines' files are simulated."""
+"""Tests `hivemind cluster upgrade` with daemons that really restart. Only the machines' files are simulated."""
 
 from __future__ import annotations
 
@@ -46,13 +46,13 @@ def upgrade(cluster: SimulatedCluster, number: int, *options: str, code: int = 0
     return dict(json.loads(done.stdout))
 
 
-def refusal(cluster: SimulatedCluster, number: int, *options: str, code: int = 7) -> str:
+def upgrade_expecting_refusal(cluster: SimulatedCluster, number: int, *options: str, code: int = 7) -> str:
     done = cluster.cli(number, "cluster", "upgrade", *options)
     assert done.returncode == code, done.stdout + done.stderr
     return done.stderr
 
 
-def statuses(report: dict[str, Any]) -> dict[str, str]:
+def get_node_statuses(report: dict[str, Any]) -> dict[str, str]:
     return {node["node_id"]: node["status"] for node in report["nodes"]}
 
 
@@ -65,7 +65,7 @@ def test_nodes_are_upgraded_one_at_a_time_with_the_leader_last_after_a_backup(cl
     machines[source.number].install(NEW)
 
     planned = upgrade(cluster, chief.number, "--dry-run")
-    assert list(statuses(planned).items()) == [
+    assert list(get_node_statuses(planned).items()) == [
         (source.name, "current"),
         (second.name, "waiting"),
         (chief.name, "waiting"),
@@ -79,7 +79,7 @@ def test_nodes_are_upgraded_one_at_a_time_with_the_leader_last_after_a_backup(cl
     assert app.processes() == processes
 
     report = upgrade(cluster, second.number, "--status")
-    assert statuses(report) == {source.name: "current", second.name: "upgraded", chief.name: "upgraded"}
+    assert get_node_statuses(report) == {source.name: "current", second.name: "upgraded", chief.name: "upgraded"}
     assert f"{report['backup']} on {source.name}" in done.stdout
     assert backup_file.summarize_backup(Path(report["backup"]))["apps"] == 1
     assert Path(report["backup"]).stat().st_mode & 0o077 == 0
@@ -105,31 +105,31 @@ def test_an_upgrade_stops_at_a_node_that_rolls_back_and_continues_when_repeated(
     cluster.wait_ready([1, 2, 3])
     machines[second.number].outcome = "confirmed"
     upgrade(cluster, chief.number, "--detach")
-    assert "is running" in refusal(cluster, chief.number, "--from", chief.name)
+    assert "is running" in upgrade_expecting_refusal(cluster, chief.number, "--from", chief.name)
     cancelled = upgrade(cluster, source.number, "--cancel")
     assert cancelled["status"] == "cancelled"
-    assert statuses(cancelled) == {source.name: "current", second.name: "upgraded", chief.name: "waiting"}
-    assert "no upgrade is running" in refusal(cluster, 1, "--cancel")
+    assert get_node_statuses(cancelled) == {source.name: "current", second.name: "upgraded", chief.name: "waiting"}
+    assert "no upgrade is running" in upgrade_expecting_refusal(cluster, 1, "--cancel")
 
 
 def test_refusals_name_their_reason_and_change_nothing(cluster, machines: Machines) -> None:
     one, two, three = cluster.nodes
-    assert "no node knows of an upgrade" in refusal(cluster, 1, "--status", code=6)
-    assert "source: expected a node" in refusal(cluster, 1, "--from", "nobody", code=2)
+    assert "no node knows of an upgrade" in upgrade_expecting_refusal(cluster, 1, "--status", code=6)
+    assert "source: expected a node" in upgrade_expecting_refusal(cluster, 1, "--from", "nobody", code=2)
     machines[1].change(digest=NEW)
-    assert "--from NODE" in refusal(cluster, 1)
+    assert "--from NODE" in upgrade_expecting_refusal(cluster, 1)
     machines[1].change(feature_level=99)
-    assert f"which is below {one.name}" in refusal(cluster, 1, "--from", two.name)
+    assert f"which is below {one.name}" in upgrade_expecting_refusal(cluster, 1, "--from", two.name)
 
     blocker = one.data_dir / "upgrades"
     blocker.touch()
-    assert "could not be backed up" in refusal(cluster, 2)
+    assert "could not be backed up" in upgrade_expecting_refusal(cluster, 2)
     blocker.unlink()
-    assert "no node knows of an upgrade" in refusal(cluster, 1, "--status", code=6)
+    assert "no node knows of an upgrade" in upgrade_expecting_refusal(cluster, 1, "--status", code=6)
 
     three.sigterm()
     leader(cluster, [1, 2])
-    assert f"node {three.name}" in refusal(cluster, 1)
+    assert f"node {three.name}" in upgrade_expecting_refusal(cluster, 1)
     assert not machines.swaps
 
 
@@ -148,7 +148,7 @@ def test_an_upgrade_stops_at_a_node_that_fails(
     machines[source.number].install(NEW)
     machines[second.number].outcome = outcome
     report = upgrade(cluster, source.number, code=1)
-    assert statuses(report) == {source.name: "current", second.name: "failed", chief.name: "waiting"}
+    assert get_node_statuses(report) == {source.name: "current", second.name: "failed", chief.name: "waiting"}
     assert reason in report["message"]
     assert ("begin", chief.name) not in machines.swaps
 
@@ -165,11 +165,11 @@ def test_an_upgrade_stops_when_a_component_fails_in_the_new_version(cluster, mac
     machines[source.number].install(NEW)
     report = upgrade(cluster, source.number, code=1)
     assert report["message"] == f"since the upgrade of node {second.name}, its component proxy is failing"
-    assert statuses(report)[chief.name] == "waiting"
+    assert get_node_statuses(report)[chief.name] == "waiting"
 
 
 @pytest.mark.soak
-def test_no_node_restarts_while_the_source_may_still_roll_back(cluster, machines: Machines) -> None:
+def test_no_node_restarts_while_the_source_node_may_still_roll_back(cluster, machines: Machines) -> None:
     machines[1].install(NEW)
     swap = machines[1].installed.swap
     machines[1].change(swap=replace(swap, state=SwapState.TRYING))
@@ -182,7 +182,9 @@ def test_no_node_restarts_while_the_source_may_still_roll_back(cluster, machines
 
 
 @pytest.mark.soak
-def test_a_restart_of_the_source_ends_the_upgrade_and_a_second_one_finishes_it(cluster, machines: Machines) -> None:
+def test_a_restart_of_the_source_node_ends_the_upgrade_and_a_second_one_finishes_it(
+    cluster, machines: Machines
+) -> None:
     chief, (second, source) = leader(cluster), followers(cluster)
     machines[source.number].install(NEW)
     upgrade(cluster, source.number, "--detach")
@@ -192,8 +194,8 @@ def test_a_restart_of_the_source_ends_the_upgrade_and_a_second_one_finishes_it(c
     wait_until(lambda: ("end", second.name) in machines.swaps, 30, "its end")
     cluster.wait_ready([1, 2, 3])
     report = upgrade(cluster, chief.number, "--status")
-    assert (report["status"], statuses(report)[second.name]) == ("failed", "failed")
-    assert statuses(upgrade(cluster, source.number)) == {
+    assert (report["status"], get_node_statuses(report)[second.name]) == ("failed", "failed")
+    assert get_node_statuses(upgrade(cluster, source.number)) == {
         source.name: "current",
         second.name: "current",
         chief.name: "upgraded",
@@ -250,10 +252,10 @@ def test_package_installs_are_reported_and_released_versions_are_upgraded_over_s
         return subprocess.CompletedProcess(command, 0)
 
     monkeypatch.setattr(upgrade_by_ssh, "subprocess", type("Subprocess", (), {"run": ssh}))
-    assert "does not run the new version" in refusal(cluster, 1, "--ssh", "root", code=1)
+    assert "does not run the new version" in upgrade_expecting_refusal(cluster, 1, "--ssh", "root", code=1)
     report = upgrade(cluster, 1, "--ssh", "ada", "--sudo", code=1)
     assert logins[1:] == [["ssh", "-l", "ada", "--", old.address, "sudo -n sh -s"]]
-    assert (statuses(report)[old.name], statuses(report)[packaged.name]) == ("current", "manual")
+    assert (get_node_statuses(report)[old.name], get_node_statuses(report)[packaged.name]) == ("current", "manual")
 
 
 def test_an_incomplete_upgrade_is_completed_by_upgrading_the_remaining_nodes_manually(cluster, machines) -> None:
@@ -268,7 +270,7 @@ def test_an_incomplete_upgrade_is_completed_by_upgrading_the_remaining_nodes_man
     machines[3].change(digest=NEW)
     report = upgrade(cluster, 2, "--status")
     assert (report["status"], report["backup"]) == ("completed", started["backup"])
-    assert sorted(statuses(report).values()) == ["current", "upgraded", "upgraded"]
+    assert sorted(get_node_statuses(report).values()) == ["current", "upgraded", "upgraded"]
     cluster.node(3).kill9()
     assert upgrade(cluster, 1, "--status") == report
 

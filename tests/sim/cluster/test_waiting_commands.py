@@ -1,4 +1,4 @@
-"""Commands that wait survive the rate limit, a leader change and a restart of their node."""
+"""Tests that waiting CLI commands survive the rate limit, a leader change and a restart of their node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Operations wait for their turn on whole daemons, and the command line says what for."""
+"""Tests that conflicting stack operations queue, and that the CLI reports what they wait for."""
 
 from __future__ import annotations
 

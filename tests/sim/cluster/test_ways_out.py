@@ -1,4 +1,4 @@
-"""The manual's ways out for daemons that end at every start, on three nodes. The tests type its commands."""
+"""Tests the manual's recovery procedures for daemons that crash at every start, on three nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A deploy of a stack is all or nothing, and `stack rollback` takes it back, by the command line."""
+"""Tests that a stack deploy is atomic, and that `stack rollback` reverts it, through the CLI."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ async def serve(process):
         TOGETHER.append(set(SERVING))
 
 
-def server(version, *, is_broken=False, port=None, domain=None, **keys):
+def make_server_service(version, *, is_broken=False, port=None, domain=None, **keys):
     keys |= {"ports": [f"{port}:80"]} if port else {}
     keys |= {"x-hivemind": {"routes": [f"{domain}=80"]}} if domain else {}
     check = {**HEALTHY, "test": ["CMD", "false"]} if is_broken else HEALTHY
@@ -70,20 +70,20 @@ def list_changes(stack, services, **more):
     return [(each["change"], each["name"]) for each in answer["objects"] if each["change"] != "none"]
 
 
-def test_a_renamed_service_is_removed_only_when_its_successor_serves(stack):
-    old = {"web": server("web", port=28101, domain="a.test")}
+def test_a_renamed_service_is_removed_only_when_its_replacement_serves(stack):
+    old = {"web": make_server_service("web", port=28101, domain="a.test")}
     deploy(stack, old)
-    text = deploy(stack, {"front": server("front", is_broken=True, port=28101, domain="a.test")}, code=1)
+    text = deploy(stack, {"front": make_server_service("front", is_broken=True, port=28101, domain="a.test")}, code=1)
     assert ("a typo" in text, "Rolled back stack" in text) == (True, True), text
     assert list_changes(stack, old) == []
-    deploy(stack, {"front": server("front", port=28101, domain="a.test")})
+    deploy(stack, {"front": make_server_service("front", port=28101, domain="a.test")})
     assert all(each & {"web", "front"} for each in TOGETHER[TOGETHER.index({"web"}) :])
     assert stack.count_running() == {"front": 1}
 
 
 def test_a_renamed_database_never_runs_beside_the_old_one(stack):
     for name in ("db", "postgres"):
-        deploy(stack, {name: server(name, volumes=["data:/data"])}, volumes={"data": None})
+        deploy(stack, {name: make_server_service(name, volumes=["data:/data"])}, volumes={"data": None})
     assert stack.count_running() == {"postgres": 1}
     assert not any({"db", "postgres"} <= each for each in TOGETHER)
 
@@ -91,8 +91,12 @@ def test_a_renamed_database_never_runs_beside_the_old_one(stack):
 def test_a_rollback_reports_that_a_migration_is_not_reverted(stack):
     def make_services(version, is_broken):
         after = {"migrate": {"condition": "service_completed_successfully"}}
-        app = server(f"app{version}", is_broken=is_broken, depends_on=after)
-        return {"migrate": service(f"tell migration {version}"), "app": app, "worker": server(f"worker{version}")}
+        app = make_server_service(f"app{version}", is_broken=is_broken, depends_on=after)
+        return {
+            "migrate": service(f"tell migration {version}"),
+            "app": app,
+            "worker": make_server_service(f"worker{version}"),
+        }
 
     deploy(stack, make_services(1, False))
     text = deploy(stack, make_services(2, True), code=1)
@@ -102,7 +106,10 @@ def test_a_rollback_reports_that_a_migration_is_not_reverted(stack):
 
 
 def test_a_rollback_reverts_the_last_deploy_and_a_second_one_reverts_the_rollback(stack):
-    old, new = {"web": server("web1"), "old": server("old")}, {"web": server("web2"), "new": server("new")}
+    old, new = (
+        {"web": make_server_service("web1"), "old": make_server_service("old")},
+        {"web": make_server_service("web2"), "new": make_server_service("new")},
+    )
     deploy(stack, old)
     assert "has no deploy to roll back" in stack.run("stack", "rollback", stack.name, code=7)
     deploy(stack, new)
@@ -118,7 +125,9 @@ def make_project(rng, seed, *, is_broken):
     ports = rng.sample([28200 + 2 * seed, 28201 + 2 * seed, None], 3)
     domains = rng.sample([f"x{seed}.test", f"y{seed}.test", None], 3)
     return {
-        name: server(f"{name}{rng.randint(1, 2)}", is_broken=is_broken and name == names[0], port=port, domain=domain)
+        name: make_server_service(
+            f"{name}{rng.randint(1, 2)}", is_broken=is_broken and name == names[0], port=port, domain=domain
+        )
         for name, port, domain in zip(names, ports, domains, strict=False)
     }
 
@@ -140,7 +149,7 @@ def test_after_each_deploy_the_stack_fully_matches_the_last_successful_project(s
 def test_a_rollback_restores_the_config_versions(stack, keeps_worker):
     def deploy_with(text, code, worker="worker"):
         check = service("check-files && serve web", configs=["settings"], healthcheck=HEALTHY, restart="always")
-        services = {worker: server(worker, configs=["settings"], port=28103), "web": check}
+        services = {worker: make_server_service(worker, configs=["settings"], port=28103), "web": check}
         return deploy(stack, services, code, configs={"settings": {"content": text}})
 
     deploy_with("good", 0)

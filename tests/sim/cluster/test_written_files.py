@@ -1,4 +1,4 @@
-"""What replicas write to a small mounted file is kept, or is reported where it stays."""
+"""Tests that a replica's writes to a small mounted file are preserved, or that their location is reported."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 from runtime.container_gateway.client import ContainerGateway
 from runtime.data_mounts.written_files import WrittenFiles
 from tests.hivemind.cli.test_cp import Files
-from tests.sim.cluster.test_host_path_backups import read, write
+from tests.sim.cluster.test_host_path_backups import read_tree, write_tree
 from tests.sim.cluster.test_shared_folders import Server
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
@@ -86,7 +86,7 @@ def test_written_files_survive_until_edited_and_are_restored_by_a_rollback(clust
 def test_a_deploy_never_replaces_a_written_file_silently(simulate, tmp_path, monkeypatch):
     server = Server(simulate, tmp_path, monkeypatch)
     project = server.root / "shop"
-    write(project, {"conf/app.ini": "first", "other.ini": "other", "third.ini": "third"})
+    write_tree(project, {"conf/app.ini": "first", "other.ini": "other", "third.ini": "third"})
     monkeypatch.chdir(project)
     monkeypatch.setattr(ContainerGateway, "read_files", Files(tmp_path / "container").read_files)
 
@@ -101,7 +101,7 @@ def test_a_deploy_never_replaces_a_written_file_silently(simulate, tmp_path, mon
             if command.startswith("cp "):
                 # The simulated engine has no file system to copy from.
                 (path,) = re.findall(r"web:/(\S+)", command)
-                write(tmp_path / "container", {path: server.see("shop", f"/{path}").read_text()})
+                write_tree(tmp_path / "container", {path: server.see("shop", f"/{path}").read_text()})
             server.run(*shlex.split(command))
 
     server.release("shop", "./other.ini:/d/app.ini")
@@ -110,7 +110,7 @@ def test_a_deploy_never_replaces_a_written_file_silently(simulate, tmp_path, mon
     # A new version of the same file.
     (copy := see()).write_text("rewritten at the start")
     assert "written-files" not in server.release("shop", "./conf/app.ini:/d/app.ini")
-    write(project, {"conf/app.ini": "second"})
+    write_tree(project, {"conf/app.ini": "second"})
     assert f"written-files/{copy.parent.name}/content" in server.release("shop", "./conf/app.ini:/d/app.ini")
 
     # Another file.
@@ -140,15 +140,15 @@ def test_a_deploy_never_replaces_a_written_file_silently(simulate, tmp_path, mon
     assert not server.state.volumes
     follow(*list_steps(refusal)[:3])
     server.release("shop", "./conf:/d")
-    assert read(server.see("shop", "/d")) == {"app.ini": "latest"}
+    assert read_tree(server.see("shop", "/d")) == {"app.ini": "latest"}
 
     # Going on without the writes.
-    write(project, {"etc/app.ini": "local"})
+    write_tree(project, {"etc/app.ini": "local"})
     server.release("shop", "./third.ini:/etc/app/app.ini")
     server.see("shop", "/etc/app/app.ini").write_text("unwanted")
     follow(list_steps(server.release("shop", "./etc:/etc/app", fails=True))[-1])
     assert "written-files/" in server.release("shop", "./etc:/etc/app")
-    assert read(server.see("shop", "/etc/app")) == {"app.ini": "local"}
+    assert read_tree(server.see("shop", "/etc/app")) == {"app.ini": "local"}
 
 
 def test_a_deploy_warns_if_a_node_cannot_say_whether_a_file_was_written(simulate, tmp_path, monkeypatch):
@@ -156,7 +156,7 @@ def test_a_deploy_warns_if_a_node_cannot_say_whether_a_file_was_written(simulate
         raise OSError(5, "Input/output error")
 
     server = Server(simulate, tmp_path, monkeypatch)
-    write(server.root / "shop", {"conf/app.ini": "first"})
+    write_tree(server.root / "shop", {"conf/app.ini": "first"})
     server.release("shop", "./conf/app.ini:/d/app.ini")
     monkeypatch.setattr(WrittenFiles, "list_written", fail)
     assert "not every node could be asked" in " ".join(server.release("shop", "./conf:/d").split())

@@ -1,4 +1,4 @@
-"""Whole clusters whose clocks are wrong by hours or years, and are then corrected."""
+"""Tests clusters whose clocks are wrong by hours or years, and are then corrected."""
 
 from __future__ import annotations
 
@@ -194,7 +194,7 @@ def test_only_an_admin_can_correct_timestamps(simulate, tmp_path, settled_s):
 
 
 @SOAK
-def test_a_restart_does_not_make_the_wrong_one_of_two_clocks_win(simulate, tmp_path, settled_s):
+def test_a_restart_does_not_make_a_node_with_a_wrong_clock_trusted(simulate, tmp_path, settled_s):
     cluster = simulate(nodes=2, seed=1)
     site = open_old_site(cluster, tmp_path, settled_s)
     Faults(cluster).shift_clock(2, 10 * DAY_S)

@@ -1,4 +1,4 @@
-"""A database with copies under constant writes, while machines, daemons, connections and leaders fail at random.
+"""Tests a replicated database under constant writes, while machines, daemons, connections and leaders fail at random.
 
 - Only the container with the volume's present data answers clients. The exception is a person's order to promote the
   copy of a writer without a fence.
@@ -293,7 +293,7 @@ class World:
         self.seen["rows lost"] += len(lost)
 
 
-def simulate(seed, monkeypatch, history=World.run, world_type=World):
+def run_history(seed, monkeypatch, history=World.run, world_type=World):
     """Run one history, and return what has happened in it."""
 
     async def main():
@@ -316,7 +316,7 @@ def simulate(seed, monkeypatch, history=World.run, world_type=World):
 
 @pytest.mark.slow
 def test_only_one_writer_serves_and_losses_match_the_reports(monkeypatch):
-    seen = sum((simulate(seed, monkeypatch) for seed in (*range(25), *FOUND_FAULTS)), Counter())
+    seen = sum((run_history(seed, monkeypatch) for seed in (*range(25), *FOUND_FAULTS)), Counter())
     assert seen["failover, ordered: False"]
     assert seen["handover"]
 
@@ -325,14 +325,14 @@ def test_only_one_writer_serves_and_losses_match_the_reports(monkeypatch):
 @pytest.mark.parametrize("runs", [6, pytest.param(1000, marks=pytest.mark.soak)])
 @pytest.mark.parametrize("history", [World.run_harmless_fault, World.run_loss_of_writer])
 def test_a_single_persistent_fault_causes_a_failover_only_if_the_writer_is_lost(monkeypatch, history, runs):
-    seen = sum((simulate(seed, monkeypatch, history) for seed in range(runs)), Counter())
+    seen = sum((run_history(seed, monkeypatch, history) for seed in range(runs)), Counter())
     assert bool(seen["failover, ordered: False"]) == (history is World.run_loss_of_writer)
 
 
 @pytest.mark.soak
 def test_the_invariants_hold_in_thousands_of_histories(monkeypatch):
     first, runs = int(os.environ.get("HIVEMIND_COPIES_SEED", "0")), int(os.environ.get("HIVEMIND_COPIES_RUNS", "2000"))
-    seen = sum((simulate(seed, monkeypatch) for seed in range(first, first + runs)), Counter())
+    seen = sum((run_history(seed, monkeypatch) for seed in range(first, first + runs)), Counter())
     print(f"\n{runs} histories: {dict(sorted(seen.items()))}")
     assert seen["failover, ordered: True"]
 
@@ -376,5 +376,5 @@ def start_timers_after_the_response(monkeypatch):
 def test_the_simulation_detects_a_broken_lease(spoil, monkeypatch):
     spoil(monkeypatch)
     with pytest.raises(BaseExceptionGroup) as raised:
-        [simulate(seed, monkeypatch) for seed in range(3000)]
+        [run_history(seed, monkeypatch) for seed in range(3000)]
     assert raised.group_contains(AssertionError, match="a former writer answers|more was lost")

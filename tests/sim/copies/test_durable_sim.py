@@ -1,4 +1,4 @@
-"""The histories of `test_copies_sim` for an app with durable responses, in both modes of `without_copy`.
+"""Tests durable responses with the histories of `test_copies_sim`, in both modes of `without_copy`.
 
 Clients write through the proxy of any node, however old its state, and some requests last longer than a failover. A
 power cut also loses what was written since the last round.
@@ -30,7 +30,7 @@ from runtime.volumes.mirrors.barrier import NotConfirmed, ReplicationBarrier
 from runtime.volumes.mirrors.in_sync import InSyncMirrors
 from runtime.volumes.mirrors.promises import MirrorPromises
 from tests.sim.copies.machine import Machine, Row
-from tests.sim.copies.test_copies_sim import LOSSES, WRITE_EVERY_S, World, simulate
+from tests.sim.copies.test_copies_sim import LOSSES, WRITE_EVERY_S, World, run_history
 
 ALERT = AlertKind.RESPONSES_UNCONFIRMED.get_lifecycle_id("default")
 
@@ -219,7 +219,7 @@ HISTORIES = (
 
 
 def run_histories(seeds, monkeypatch, history):
-    return sum((simulate(seed, monkeypatch, history, DurableWorld) for seed in seeds), Counter())
+    return sum((run_history(seed, monkeypatch, history, DurableWorld) for seed in seeds), Counter())
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""The histories of `test_copies_sim` for an app with `database: postgres`, in both modes of `without_copy`.
+"""Tests `database: postgres` with the histories of `test_copies_sim`, in both modes of `without_copy`.
 
 - Neither a move, nor a failover that no person has ordered, loses an acknowledged commit.
 - Only the server with the volume's present data acknowledges commits.
@@ -24,7 +24,7 @@ from hivemind.orchestrator.volumes import failover
 from runtime.databases import sync_replication, sync_replication_fallback
 from runtime.databases.sync_replication import SyncReplication
 from tests.sim.copies.postgres import DatabaseMachine, Settings
-from tests.sim.copies.test_copies_sim import LOSSES, VOLUMES, WRITE_EVERY_S, World, simulate
+from tests.sim.copies.test_copies_sim import LOSSES, VOLUMES, WRITE_EVERY_S, World, run_history
 
 
 class _AllBut:
@@ -192,7 +192,7 @@ class DatabaseWorld(World):
 
 
 def run_seeds(seeds, monkeypatch, history):
-    return sum((simulate(seed, monkeypatch, history, DatabaseWorld) for seed in seeds), Counter())
+    return sum((run_history(seed, monkeypatch, history, DatabaseWorld) for seed in seeds), Counter())
 
 
 @pytest.mark.slow
@@ -209,7 +209,7 @@ def test_a_locked_out_daemon_neither_loses_nor_blocks_commits(monkeypatch):
 
 
 @pytest.mark.slow
-def test_a_new_replica_does_not_inherit_the_confirmation(monkeypatch):
+def test_a_new_replica_does_not_inherit_synchronous_standby_status(monkeypatch):
     assert not run_seeds(range(2), monkeypatch, DatabaseWorld.run_unfit_replica)["failover, ordered: False"]
 
 

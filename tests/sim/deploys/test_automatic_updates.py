@@ -1,4 +1,4 @@
-"""Deploys and waits while the leader gives a new version of a secret to the apps that use it."""
+"""Tests deploys and waits while the leader rolls out a new secret version to the apps that use it."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import trio
 
 from api.deploy_engine import deploying
 from hivemind.orchestrator.apps.secret_config_redeploys import SETTLE_S
-from tests.api.test_routes_helm import installed
+from tests.api.test_routes_helm import install_release
 from tests.sim.deploys.world import STACK, service
 
 EXTERNAL = {"secrets": {"key": {"external": True}}}
@@ -60,7 +60,7 @@ async def test_unchanged_manifests_apply_at_any_time_after_a_secret_update(
     objects = [{"kind": "Deployment", "metadata": {"name": "db"}, "spec": {"template": {"spec": pod}}}]
     await send("POST", f"/security/secrets/create?namespace={STACK}", {"name": "db.key", "value": "old"})
     if is_chart:
-        await installed(world.admin, values={"objects": objects})
+        await install_release(world.admin, values={"objects": objects})
         body = {"chart": "bitnami/nginx", "values": {"objects": objects}}
         request = "PUT", f"/helm/releases/my-release?namespace={STACK}", body
     else:

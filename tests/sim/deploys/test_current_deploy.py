@@ -1,4 +1,4 @@
-"""A stack's current deploy and its migrations, through rollbacks, restores and the upgrade from feature level 6."""
+"""Tests a stack's current deploy and migration records across rollbacks, restores and the upgrade from level 6."""
 
 from __future__ import annotations
 
@@ -89,7 +89,7 @@ async def test_every_rollback_restores_the_old_migration_without_running_it(cloc
 
 
 @pytest.mark.parametrize("is_first_migration", [False, True])
-async def test_a_backup_omits_the_migration_of_a_failed_deploy_that_stays(clock, world, is_first_migration):
+async def test_a_backup_omits_a_failed_migration_that_was_not_rolled_back(clock, world, is_first_migration):
     restores = Restores(world)
     await world.deploy({"web": service(1)} if is_first_migration else make_release(1))
     expected = world.versions()

@@ -1,4 +1,4 @@
-"""The automatic actions of a deploy do no harm in situations that only resemble their triggers."""
+"""Tests that a deploy's automatic actions do no harm in situations that only resemble their triggers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The alert of a git stack's failed run ends when its commit is deployed, and settings neither cause nor hide drift."""
+"""Tests when the alert about a git stack's failed run resolves, and that settings neither cause nor hide drift."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ async def change_settings(world):
     assert (await world.wait(response["deploy"]))["status"] == "succeeded"
 
 
-async def observe(world):
+async def read_git_status(world):
     """Return the status, the first digits of the running and the undeployed commit, and whether the alert is open."""
     stack = await world.admin.get(f"/stacks/{STACK}")
     run, has_alert = stack["source"]["last_run"], bool(world.fsm.state.list_alerts(AlertKind.PIPELINE_FAILED))
@@ -76,7 +76,7 @@ async def test_settings_repair_a_first_deploy_even_before_its_run_reports(clock,
     await world.wait_idle()
     for step in [lambda world: end_run(world, "web fails"), change_settings][:: -1 if is_late else 1]:
         await step(world)
-    assert await observe(world) == ("running", "a", "", False)
+    assert await read_git_status(world) == ("running", "a", "", False)
     await push(world, "b", {"web": service(2)})
     assert (await world.admin.send("POST", f"/stacks/{STACK}/rollback"))[1]["commit_hash"] == "a" * 40
 
@@ -88,7 +88,7 @@ async def test_the_upgrade_ends_the_alert_of_an_earlier_repair(clock):
         await change_settings(world)
         assert world.fsm.state.list_alerts(AlertKind.PIPELINE_FAILED)
         await world.upgrade()
-        assert await observe(world) == ("running", "a", "", False)
+        assert await read_git_status(world) == ("running", "a", "", False)
 
 
 async def test_a_deploy_that_finishes_after_its_run_ends_the_alert(clock, world):
@@ -96,7 +96,7 @@ async def test_a_deploy_that_finishes_after_its_run_ends_the_alert(clock, world)
     await begin_run(world, "b", {"web": service(2, "slow-100")})
     await end_run(world, "timed out")
     await world.wait_idle()
-    assert await observe(world) == ("running", "b", "", False)
+    assert await read_git_status(world) == ("running", "b", "", False)
     await push(world, "c", {"web": service(3, "broken")}, "web fails")
     assert world.serving() == {"web": {"2"}}
 
@@ -116,10 +116,10 @@ async def test_settings_and_restores_do_not_end_other_failures(clock, world, dig
     saved = restores.save()
     await push(world, digit, services, "it fails")
     await change_settings(world)
-    assert await observe(world) == ("deploy_failed", running, lacking, True)
+    assert await read_git_status(world) == ("deploy_failed", running, lacking, True)
     assert "`hivemind pipeline trigger shop -n shop`" in (await world.admin.get("/stacks/shop"))["summary"]["message"]
     await restore(restores, saved)
-    assert await observe(world) == ("deploy_failed", "a", digit.strip("a"), True)
+    assert await read_git_status(world) == ("deploy_failed", "a", digit.strip("a"), True)
     assert (await world.admin.send("DELETE", f"/stacks/{STACK}/source"))[0] == 200
     assert not world.fsm.state.list_alerts(AlertKind.PIPELINE_FAILED)
 
@@ -128,7 +128,7 @@ async def test_a_cancelled_run_leaves_its_commit_undeployed(clock, world):
     await push(world, "a", {"web": service(1)})
     await begin_run(world, "b")
     await world.propose(c.CancelPipelineRun(list_runs(world)[-1].id))
-    assert await observe(world) == ("unapplied", "a", "b", False)
+    assert await read_git_status(world) == ("unapplied", "a", "b", False)
 
 
 @pytest.mark.parametrize(
@@ -141,7 +141,7 @@ async def test_a_cancelled_run_leaves_its_commit_undeployed(clock, world):
         ("DELETE", "/apps/api", None, [("api", "deleted", [])]),
     ],
 )
-async def test_a_settings_change_is_no_drift_and_clears_none(clock, world, method, path, body, drift):
+async def test_a_settings_change_neither_causes_nor_clears_drift(clock, world, method, path, body, drift):
     async def list_drift():
         found = (await world.admin.get(f"/stacks/{STACK}"))["source"]["drift"]
         return [(each["name"], each["change"], each["fields"]) for each in found]
@@ -178,7 +178,7 @@ async def push_with_database(world):
 
 
 @pytest.mark.parametrize("rolls_back", [False, True])
-async def test_a_new_database_password_is_no_drift(clock, world, rolls_back):
+async def test_a_new_database_password_is_not_reported_as_drift(clock, world, rolls_back):
     await push_with_database(world)
     if rolls_back:
         assert (await world.admin.send("POST", f"/stacks/{STACK}/deploys/2/redeploy"))[0] == 200
@@ -188,7 +188,7 @@ async def test_a_new_database_password_is_no_drift(clock, world, rolls_back):
         assert await list_drift_fields(world) == {}
 
 
-async def test_hashes_with_secret_versions_from_before_the_upgrade_are_no_drift(clock):
+async def test_hashes_with_secret_versions_from_before_the_upgrade_are_not_reported_as_drift(clock):
     async with open_world(level=8) as world:
         await push_with_database(world)
         await world.upgrade()

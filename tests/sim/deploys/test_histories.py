@@ -1,4 +1,4 @@
-"""Seeded histories of deploys with broken services, lost clients and responses, overlaps and changes of the leader.
+"""Tests seeded deploy histories with broken services, lost clients and responses, overlaps and leader changes.
 
 Every deploy must reach a final state, and the stack must then equal exactly one submitted version, apart from manual
 changes. A failure prints its seed.
@@ -42,7 +42,7 @@ def draw_project(rng, number, previous, *, has_migration, may_fail):
     return services
 
 
-def describe(services, ignored):
+def get_service_versions(services, ignored):
     return {name: each["environment"]["VERSION"] for name, each in services.items() if name not in ignored}
 
 
@@ -171,7 +171,7 @@ class History:
         specs = self.rows[good].objects.apps
         expected = {name: spec.env["VERSION"] for name, spec in specs.items() if name not in self.manual}
         candidates = [self.projects[self.accepted[good]]] if good in self.accepted else self.projects.values()
-        assert expected in [describe(each, self.manual) for each in candidates]
+        assert expected in [get_service_versions(each, self.manual) for each in candidates]
         assert {name: version for name, version in world.versions().items() if name not in self.manual} == expected
         serving = {name: versions for name, versions in world.serving().items() if name not in self.manual}
         assert serving == {name: {version} for name, version in expected.items() if name != "migrate"}

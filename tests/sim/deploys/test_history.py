@@ -1,4 +1,4 @@
-"""The history of a stack's deploys, and the return to one of them."""
+"""Tests a stack's deploy history, and rollbacks to its entries."""
 
 from __future__ import annotations
 

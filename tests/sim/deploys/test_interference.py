@@ -1,4 +1,4 @@
-"""What happens to a deploy when another one, a person or a change of permissions comes in between."""
+"""Tests deploys that are interrupted by another deploy, a manual change or a permission change."""
 
 from __future__ import annotations
 
@@ -140,7 +140,7 @@ async def test_the_old_service_stays_if_its_successor_is_removed(clock, world, m
 
 
 @pytest.mark.parametrize("change", [("DELETE", "/users/olga"), ("PUT", "/users/olga/role", {"role": "viewer"})])
-async def test_the_last_stage_needs_the_authors_present_permissions_and_the_rollback_does_not(clock, world, change):
+async def test_the_last_deploy_stage_rechecks_permissions_but_its_rollback_does_not(clock, world, change):
     operator = await world.add_user("olga", Role.OPERATOR)
     await world.deploy(V1, operator)
     await world.submit(RENAME, operator)

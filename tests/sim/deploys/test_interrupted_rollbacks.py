@@ -1,4 +1,4 @@
-"""A rollback's failed update stays an unapplied update, also if a settings change has superseded the rollback."""
+"""Tests that a rollback's failed update still counts as unapplied after a settings change supersedes the rollback."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A migration runs once, also if its node is lost or drained."""
+"""Tests that a migration runs once, even if its node is lost or drained."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from consensus.model.task import TaskState
 from tests.sim.deploys.world import AFTER_MIGRATION, open_world, service
 
 
-def place(nodes):
+def make_placement(nodes):
     return {"deploy": {"placement": {"constraints": [f"node.id {nodes}"]}}}
 
 
 def make_release(version, migration="migrate-5", *, migration_nodes="!= n0", web_nodes="== n0"):
     """The leader runs on n0, so that node is never lost."""
     return {
-        "migrate": service(version, migration, **place(migration_nodes)),
-        "web": service(version, **AFTER_MIGRATION, **place(web_nodes)),
+        "migrate": service(version, migration, **make_placement(migration_nodes)),
+        "web": service(version, **AFTER_MIGRATION, **make_placement(web_nodes)),
     }
 
 
@@ -57,7 +57,7 @@ async def test_a_deploy_waits_for_the_node_of_its_migration(clock, cluster, is_f
 @pytest.mark.slow
 @pytest.mark.parametrize("is_new", [False, True])
 async def test_a_deploy_is_rolled_back_if_the_node_stays_lost(clock, cluster, is_new):
-    await cluster.deploy({"web": service(1, **place("== n0"))} if is_new else make_release(1))
+    await cluster.deploy({"web": service(1, **make_placement("== n0"))} if is_new else make_release(1))
     await cluster.submit(make_release(2, "migrate-100"))
     await trio.sleep(30)
     node = find_migration_node(cluster)
@@ -72,7 +72,7 @@ async def test_a_deploy_is_rolled_back_if_the_node_stays_lost(clock, cluster, is
 
 
 @pytest.mark.parametrize("action", ["cancel", "deploy"])
-async def test_a_user_need_not_wait_for_the_lost_node(clock, cluster, action):
+async def test_a_user_can_skip_waiting_for_the_lost_node(clock, cluster, action):
     await cluster.deploy(make_release(1))
     await cluster.submit(make_release(2, "migrate-100"))
     await trio.sleep(30)

@@ -1,4 +1,4 @@
-"""The progress of a deploy's services is told in sentences."""
+"""Tests the progress messages for a deploy's services."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The leader's part of restores, with the API and the orchestrator. The tests report for the nodes."""
+"""Tests the leader's steps in a restore, with the API and the orchestrator. The tests send the nodes' reports."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from hivemind.cli.commands.stacks.deploys import _merge_runs_and_deploys
 from hivemind.orchestrator.stacks.restores import CLOSED_LIMIT_S
 from hivemind.stack_drivers.restores import RestoreDriver
 from runtime.proxy.route_targets import build_app_targets
-from tests.api.test_routes_helm import installed
+from tests.api.test_routes_helm import install_release
 from tests.hivemind.certificates.making import make_certificate
 from tests.sim.deploys.world import STACK, open_world, route, service
 
@@ -113,7 +113,7 @@ async def test_a_restore_is_admitted_like_a_deploy(clock, world):
 
 
 @pytest.mark.parametrize("start_s", [30, 400])
-async def test_the_domain_opens_last_unless_a_service_is_slow(clock, world, start_s):
+async def test_the_domain_leaves_maintenance_when_all_services_start_or_the_wait_times_out(clock, world, start_s):
     restores = Restores(world)
     await world.deploy({"web": service(1, **route()), "search": service(1, f"slow-{start_s}")})
     await restores.begin(restores.save())
@@ -295,7 +295,7 @@ async def test_certificates_network_policies_and_helm_releases_are_restored(cloc
     await send("POST", "/certificates", {"name": "own", "certificate": own.pem, "key": own.key_pem()})
     policy = {"name": "closed", "namespace": STACK, "selector": {"labels": {"app": "other"}}}
     await send("POST", "/security/network-policies", policy)
-    await installed(world.admin)
+    await install_release(world.admin)
     await send("PUT", release, {"chart": "bitnami/nginx", "values": {"image": "nginx:2"}})
     saved = restores.save()
     assert (list(saved.certificates), list(saved.policies)) == (["own"], ["closed"])

@@ -1,4 +1,4 @@
-"""The cluster finishes an atomic deploy or rolls it back, and reports only what it has observed."""
+"""Tests that the cluster finishes an atomic deploy or rolls it back, and reports only what it has observed."""
 
 from __future__ import annotations
 
@@ -129,7 +129,7 @@ async def test_a_new_service_gets_the_time_that_its_file_or_the_timeout_allow(
     assert after_s <= trio.current_time() - began_s < after_s + 60
 
 
-async def test_a_plain_request_applies_everything_and_warns_of_a_serving_service(clock, world):
+async def test_a_non_atomic_deploy_applies_everything_and_warns_about_removing_a_serving_service(clock, world):
     await world.deploy(V1)
     response = await world.submit({"api": service(2), "front": service(2, "broken", **route())}, atomic=False)
     assert [each.partition(",")[0] for each in response["warnings"] if "--atomic" in each] == ["web was serving"]

@@ -1,4 +1,4 @@
-"""The API names the first failure of a deploy once, and what follows from it."""
+"""Tests that the API reports the root cause of a failed deploy once, with its consequences."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ async def test_after_a_cancelled_rollback_the_next_step_is_the_same_rollback(clo
     assert result["cause"]["next_step"]["summary"] == "Roll back again when you are ready."
 
 
-async def test_the_root_of_the_site_is_its_first_url(clock, world):
+async def test_the_root_url_of_the_site_is_listed_first(clock, world):
     api = {"x-hivemind": {"routes": [{"domain": "shop.example.com", "path": "/api", "port": 80, "tls": "off"}]}}
     await world.deploy({"api": service(1, **api), "web": service(1, **route())})
     assert ["/api" in url for url in (await world.admin.get("/stacks/shop"))["urls"]] == [False, True]
@@ -101,7 +101,7 @@ async def add_reader(world, name: str, *resources: str) -> Client:
     return Client(world.api, await world.api.login(name))
 
 
-async def test_the_logs_of_the_cause_need_their_permission(clock, world):
+async def test_the_logs_of_the_root_cause_require_the_log_permission(clock, world):
     await world.deploy({"web": service(1, "broken")})
     reader, allowed = await add_reader(world, "reader", "apps"), await add_reader(world, "allowed", "apps", "logs")
     for path in ("/stacks/shop", "/stacks/shop/deploys/1"):

@@ -1,4 +1,4 @@
-"""No rename or volume edit leaves two writers on a volume, in any format and after any way back.
+"""Tests that no rename, volume edit or rollback leaves two writers on a volume, in any file format.
 
 The check runs at each start of a container. The site and its worker share `uploads`, as their files declare.
 """

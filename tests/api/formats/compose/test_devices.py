@@ -1,4 +1,4 @@
-"""The ways in which compose files ask for GPUs and CDI devices."""
+"""Tests the translation of GPU and CDI device requests in compose files."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def translate(keys):
     )
 
 
-def reserve(request):
+def make_reservation_yaml(request):
     return f"deploy: {{resources: {{reservations: {{devices: [{{{request}}}]}}}}}}"
 
 
@@ -30,11 +30,16 @@ def reserve(request):
         ("gpus: all", "all", None, []),
         ("gpus: [{count: -1}]", "all", None, []),
         ("gpus: [{driver: amd, count: 2}]", 2, "amd.com", []),
-        (reserve("capabilities: [gpu]"), "all", None, []),
-        (reserve("driver: nvidia, count: 1, capabilities: [gpu, video]"), 1, "nvidia.com", []),
-        (reserve("count: 0, capabilities: [gpu]"), None, None, []),
-        (reserve("device_ids: [0, GPU-f00d], capabilities: [gpu]"), None, None, ["0", "GPU-f00d"]),
-        (reserve("driver: cdi, device_ids: [nvidia.com/gpu=all], capabilities: [gpu]"), None, None, ["all"]),
+        (make_reservation_yaml("capabilities: [gpu]"), "all", None, []),
+        (make_reservation_yaml("driver: nvidia, count: 1, capabilities: [gpu, video]"), 1, "nvidia.com", []),
+        (make_reservation_yaml("count: 0, capabilities: [gpu]"), None, None, []),
+        (make_reservation_yaml("device_ids: [0, GPU-f00d], capabilities: [gpu]"), None, None, ["0", "GPU-f00d"]),
+        (
+            make_reservation_yaml("driver: cdi, device_ids: [nvidia.com/gpu=all], capabilities: [gpu]"),
+            None,
+            None,
+            ["all"],
+        ),
         ("devices: [nvidia.com/gpu=all, 'nvidia.com/gpu=1:0']", None, None, ["all", "1:0"]),
     ],
 )
@@ -50,12 +55,15 @@ def test_gpu_and_device_requests_become_app_fields(keys, gpus, vendor, devices):
 @pytest.mark.parametrize(
     ("keys", "refusal"),
     [
-        (reserve("count: 1, device_ids: ['0']"), "devices[0]: expected `count` or `device_ids`, not both"),
-        (reserve("driver: other"), "expected the driver nvidia, amd or cdi"),
-        (reserve("driver: cdi, device_ids: ['0']"), "expected `device_ids` such as nvidia.com/gpu=0"),
-        (reserve("options: {virtualization: no}"), "`options` are not supported"),
-        (reserve("cuont: 1"), "unknown field `cuont`"),
-        (f"gpus: all, {reserve('count: 1')}", "expected one `count`"),
+        (
+            make_reservation_yaml("count: 1, device_ids: ['0']"),
+            "devices[0]: expected `count` or `device_ids`, not both",
+        ),
+        (make_reservation_yaml("driver: other"), "expected the driver nvidia, amd or cdi"),
+        (make_reservation_yaml("driver: cdi, device_ids: ['0']"), "expected `device_ids` such as nvidia.com/gpu=0"),
+        (make_reservation_yaml("options: {virtualization: no}"), "`options` are not supported"),
+        (make_reservation_yaml("cuont: 1"), "unknown field `cuont`"),
+        (f"gpus: all, {make_reservation_yaml('count: 1')}", "expected one `count`"),
         ("gpus: [{device_ids: ['a b']}]", "expected a CDI name"),
     ],
 )

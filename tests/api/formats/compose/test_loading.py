@@ -1,4 +1,4 @@
-"""Projects are loaded as docker compose loads them.
+"""Tests that projects are loaded as docker compose loads them.
 
 `expected.json` in each folder of projects/ is the output of ``docker compose config --format json`` (version 2), with
 FOLDER for the path of the project.
@@ -30,8 +30,10 @@ def test_a_project_is_loaded_as_by_docker_compose(name: str) -> None:
     expected = json.loads((folder / "expected.json").read_text().replace("FOLDER", str(folder)))
     project = load_folder(folder)
     assert project.name == expected["name"]
-    services = {key: comparable(service) for key, service in project.document["services"].items()}
-    assert services == {key: comparable(without_escapes(service)) for key, service in expected["services"].items()}
+    services = {key: strip_compose_defaults(service) for key, service in project.document["services"].items()}
+    assert services == {
+        key: strip_compose_defaults(without_escapes(service)) for key, service in expected["services"].items()
+    }
 
 
 def without_escapes(value: Any) -> Any:
@@ -46,7 +48,7 @@ def without_escapes(value: Any) -> Any:
     return value
 
 
-def comparable(service: dict[str, Any]) -> dict[str, Any]:
+def strip_compose_defaults(service: dict[str, Any]) -> dict[str, Any]:
     """Without what docker compose adds: default networks and targets, empty values, and variables without a value."""
     result = {key: value for key, value in service.items() if value not in (None, {}, [])}
     if result.get("networks") == {"default": None}:

@@ -1,4 +1,4 @@
-"""Files of the project's folder in the project."""
+"""Tests how files in the project folder become configs, secrets and volumes."""
 
 from __future__ import annotations
 

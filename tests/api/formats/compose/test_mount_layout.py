@@ -1,4 +1,4 @@
-"""What the mounts of a project's folder become: configs, volumes or parts of volumes, with which modes and warnings."""
+"""Tests how project folder mounts become configs, volumes or volume subpaths, with their modes and warnings."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ from consensus.model.mounts import DataDirectory
 from consensus.model.volume import Volume
 
 
-def write(folder, files):
+def write_files(folder, files):
     for name, content in files.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).mkdir() if name.endswith("/") else (folder / name).write_text(content)
 
 
-def embed(folder, services, volumes=None, *, top=None, **options):
+def embed_project_files(folder, services, volumes=None, *, top=None, **options):
     """`services` has the keys of each service, or only its mounts.
 
     `volumes` are those of an earlier version, each with whether it began as a copy of project files.
@@ -63,11 +63,13 @@ def map_volume_mounts(project):
 @pytest.mark.slow
 def test_nested_mounts_share_their_files_whichever_is_writable(tmp_path):
     """All pairs of paths and modes. A second deploy, which finds the volumes of the first, decides alike."""
-    write(tmp_path, {"data/x.conf": "x", "data/uploads/old": "x", "data/uploads/small/a": "x", "data/app.db": "x"})
+    write_files(
+        tmp_path, {"data/x.conf": "x", "data/uploads/old": "x", "data/uploads/small/a": "x", "data/app.db": "x"}
+    )
     paths = ("data", "data/uploads", "data/uploads/small", "data/x.conf", "data/app.db", "data/missing")
     for (outer, inner), modes in product(combinations(paths, 2), product(("ro", "rw"), repeat=2)):
         services = {"a": [f"./{outer}:/m:{modes[0]}"], "b": [f"./{inner}:/m:{modes[1]}"]}
-        first = embed(tmp_path, services)
+        first = embed_project_files(tmp_path, services)
         found, case = map_volume_mounts(first), (outer, inner, modes)
         keeps_data = modes[0] == "rw" or (modes[1] == "rw" and inner != "data/x.conf")
         if inner.startswith(f"{outer}/") and keeps_data:
@@ -75,36 +77,40 @@ def test_nested_mounts_share_their_files_whichever_is_writable(tmp_path):
             assert found == {"a": [(volume, "")], "b": [(volume, inner.removeprefix(f"{outer}/"))]}, case
         else:
             assert not {name for name, _ in found["a"]} & {name for name, _ in found["b"]}, case
-        assert embed(tmp_path, services, dict.fromkeys(first.folders, True)).document == first.document, case
+        assert embed_project_files(tmp_path, services, dict.fromkeys(first.folders, True)).document == first.document, (
+            case
+        )
         translate(first)
 
 
-def test_volumes_of_a_stored_stack_keep_their_use(tmp_path):
-    write(tmp_path, {"data/uploads/old": "x"})
+def test_volumes_of_a_stored_stack_stay_in_use(tmp_path):
+    write_files(tmp_path, {"data/uploads/old": "x"})
     stored = {"data": False, "data.uploads": False}
-    project = embed(tmp_path, {"a": ["./data:/data"], "b": ["./data/uploads:/in"]}, stored)
+    project = embed_project_files(tmp_path, {"a": ["./data:/data"], "b": ["./data/uploads:/in"]}, stored)
     assert map_volume_mounts(project) == {"a": [("data", "")], "b": [("data.uploads", "")]}
     assert not project.warnings
 
 
 def test_data_stays_in_its_volume_when_the_outer_mount_is_removed(tmp_path):
-    write(tmp_path, {"data/uploads/old": "x"})
-    assert map_volume_mounts(embed(tmp_path, {"b": ["./data/uploads:/in"]}, {"data": True})) == {
+    write_files(tmp_path, {"data/uploads/old": "x"})
+    assert map_volume_mounts(embed_project_files(tmp_path, {"b": ["./data/uploads:/in"]}, {"data": True})) == {
         "b": [("data", "uploads")]
     }
 
 
 def test_a_symlink_in_a_writable_folder_is_not_treated_as_part_of_it(tmp_path):
-    write(tmp_path, {"data/a": "x", "real.conf": "x"})
+    write_files(tmp_path, {"data/a": "x", "real.conf": "x"})
     (tmp_path / "data/x.conf").symlink_to("../real.conf")
-    project = embed(tmp_path, {"a": ["./data:/data", "./data/x.conf:/x.conf:ro"]})
+    project = embed_project_files(tmp_path, {"a": ["./data:/data", "./data/x.conf:/x.conf:ro"]})
     assert (map_volume_mounts(project), list(project.document["configs"])) == ({"a": [("data", "")]}, ["data.x.conf"])
 
 
 def test_a_read_only_folder_contains_only_its_own_files(tmp_path):
     files = {"site/a": "x", "site/.gitkeep": "", "site/empty/": "", "site/cache/old": "x", "site/b": "x", "b": "y"}
-    write(tmp_path, files)
-    project = embed(tmp_path, {"a": {"volumes": ["./site:/www:ro", "./b:/www/b:ro"], "tmpfs": "/www/cache"}})
+    write_files(tmp_path, files)
+    project = embed_project_files(
+        tmp_path, {"a": {"volumes": ["./site:/www:ro", "./b:/www/b:ro"], "tmpfs": "/www/cache"}}
+    )
     app = translate(project).apps["a"]
     assert app.data_directories == [DataDirectory(mount_path="/www", empty=[".gitkeep", "b", "empty/"])]
     assert [(mount.name, mount.target) for mount in app.configs] == [("site.a", "/www/a"), ("b", "/www/b")]
@@ -116,8 +122,8 @@ def test_a_read_only_folder_contains_only_its_own_files(tmp_path):
     ids=lambda value: value[:9],
 )
 def test_a_data_file_gets_a_volume(tmp_path, name, content, mode):
-    write(tmp_path, {name: content})
-    project = embed(tmp_path, {"a": [f"./{name}:/m:{mode}"]})
+    write_files(tmp_path, {name: content})
+    project = embed_project_files(tmp_path, {"a": [f"./{name}:/m:{mode}"]})
     assert (map_volume_mounts(project), project.warnings) == (
         {"a": [(f"{name}.file" + ".ro" * (mode == "ro"), name)]},
         (),
@@ -125,18 +131,18 @@ def test_a_data_file_gets_a_volume(tmp_path, name, content, mode):
 
 
 def test_a_large_folder_is_on_all_nodes_only_while_no_service_writes_to_it(tmp_path):
-    write(tmp_path, {"site/photo": "x" * 900_000, "site/uploads/old": "x"})
-    project = embed(tmp_path, {"a": ["./site:/m:ro"]})
+    write_files(tmp_path, {"site/photo": "x" * 900_000, "site/uploads/old": "x"})
+    project = embed_project_files(tmp_path, {"a": ["./site:/m:ro"]})
     assert (map_volume_mounts(project), project.folders["site.ro"].on_all_nodes) == ({"a": [("site.ro", "")]}, True)
     for writer in ("./site:/m", "./site/uploads:/m"):
-        project = embed(tmp_path, {"a": ["./site:/m:ro"], "b": [writer]}, volumes={"site.ro": True})
+        project = embed_project_files(tmp_path, {"a": ["./site:/m:ro"], "b": [writer]}, volumes={"site.ro": True})
         assert [(name, each.on_all_nodes) for name, each in project.folders.items()] == [("site", False)]
 
 
 @pytest.mark.parametrize("volume", ["site", "site.ro"])
 @pytest.mark.parametrize("copies", [True, False])
 def test_a_read_only_folder_keeps_its_volume_without_its_files(tmp_path, volume, copies):
-    project = embed(tmp_path, {"a": ["./site:/m:ro"]}, volumes={volume: True}, copies=copies)
+    project = embed_project_files(tmp_path, {"a": ["./site:/m:ro"]}, volumes={volume: True}, copies=copies)
     assert map_volume_mounts(project) == {"a": [(volume, "")]}
 
 
@@ -151,9 +157,11 @@ def test_a_read_only_folder_keeps_its_volume_without_its_files(tmp_path, volume,
     ],
 )
 def test_a_mounted_file_keeps_its_mode_and_gets_a_suitable_owner(tmp_path, mode, suffix, user, owner, warning):
-    write(tmp_path, {"id": "x"})
+    write_files(tmp_path, {"id": "x"})
     service = {"volumes": [f"./id:/id{suffix}"], **({"user": user} if user else {})}
-    project = embed(tmp_path, {"a": service}, get_access=lambda path: FileAccess(mode=mode, uid=1000, gid=1000))
+    project = embed_project_files(
+        tmp_path, {"a": service}, get_access=lambda path: FileAccess(mode=mode, uid=1000, gid=1000)
+    )
     (mount,) = translate(project).apps["a"].configs
     assert (mount.mode, mount.uid, mount.gid, mount.writable) == (mode, owner, owner, not suffix)
     assert [warning in text for text in project.warnings] == ([True] if warning else [])
@@ -162,14 +170,18 @@ def test_a_mounted_file_keeps_its_mode_and_gets_a_suitable_owner(tmp_path, mode,
 @pytest.mark.parametrize("mode", ["0440", "0o440", "440", "288"])
 def test_the_mode_and_owner_of_a_secret_are_preserved(tmp_path, mode):
     service = {"secrets": [{"source": "key", "mode": mode, "uid": "103", "gid": "104"}]}
-    write(tmp_path, {"key": "x"})
-    (mount,) = translate(embed(tmp_path, {"a": service}, top={"secrets": {"key": {"file": "key"}}})).apps["a"].secrets
+    write_files(tmp_path, {"key": "x"})
+    (mount,) = (
+        translate(embed_project_files(tmp_path, {"a": service}, top={"secrets": {"key": {"file": "key"}}}))
+        .apps["a"]
+        .secrets
+    )
     assert (mount.mode, mount.uid, mount.gid) == ("0440", 103, 104)
 
 
 def test_older_nodes_get_none_of_the_new_fields(tmp_path):
-    write(tmp_path, {"site/a": "x", "x.conf": "x"})
-    wanted = translate(embed(tmp_path, {"a": ["./site:/www:ro", "./x.conf:/x.conf", "./none:/none:ro"]}))
+    write_files(tmp_path, {"site/a": "x", "x.conf": "x"})
+    wanted = translate(embed_project_files(tmp_path, {"a": ["./site:/www:ro", "./x.conf:/x.conf", "./none:/none:ro"]}))
     older = downgrade_mounts(wanted)
     assert [compute_required_feature_level(DeployApp(spec=each.apps["a"])) for each in (wanted, older)] == [4, 3]
     assert "its mounted files are read-only" in str(older.notes[-1])

@@ -1,4 +1,4 @@
-"""A secret variable in any field of a compose file gives the same container as a plain one."""
+"""Tests that a secret variable in any field of a compose file gives the same container as a plain variable."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ volumes:
 """
 
 
-def read(text: str, variables: Mapping[str, str], secret_values: Mapping[str, str] = {}) -> Project:
+def load_project(text: str, variables: Mapping[str, str], secret_values: Mapping[str, str] = {}) -> Project:
     files = {FOLDER / "compose.yaml": text.encode(), FOLDER / "web.env": b"FROM_FILE=1"}
 
     def read_file(path: Path) -> bytes:
@@ -97,12 +97,12 @@ def read(text: str, variables: Mapping[str, str], secret_values: Mapping[str, st
 
 
 def translate(text: str, value: str, *, is_secret: bool) -> DesiredObjects:
-    project = embed_local_files(read(text, {"V": REFERENCE if is_secret else value}), FOLDER)
+    project = embed_local_files(load_project(text, {"V": REFERENCE if is_secret else value}), FOLDER)
     document = json.loads(json.dumps(project.document_for_deploy))
     return translate_stack(State(cluster=CLUSTER), document, "shop", secret_values={"V": value} if is_secret else {})
 
 
-def describe(wanted: DesiredObjects, value: str) -> Any:
+def describe_resolved_objects(wanted: DesiredObjects, value: str) -> Any:
     """Return the objects as containers get them."""
     text = msgspec.json.encode([wanted.apps, wanted.jobs, wanted.volumes, wanted.secrets, wanted.configs]).decode()
     return json.loads(text.replace(REFERENCE, json.dumps(value)[1:-1])), sorted(wanted.external), wanted.refusals
@@ -148,7 +148,7 @@ def parse(text: str) -> dict[str, Any]:
 SAMPLES = {"everything": (EVERYTHING / "compose.yaml").read_text(), "other fields": OTHER_FIELDS}
 
 
-def test_the_samples_have_every_field() -> None:
+def test_the_sample_files_cover_every_field() -> None:
     keys = {key for text in SAMPLES.values() for service in parse(text)["services"].values() for key in service}
     assert set(ComposeService.__struct_encode_fields__) - keys == {"x-directories"}
 
@@ -173,7 +173,7 @@ def test_a_secret_variable_gives_the_same_objects_as_a_plain_one(sample: str) ->
         if needs_plain_value(path, text, value):
             if not any("set it with --no-secret" in each for each in problems):
                 failures.append(f"{place}: {problems}")
-        elif problems or describe(secret, value) != describe(plain, value):
+        elif problems or describe_resolved_objects(secret, value) != describe_resolved_objects(plain, value):
             failures.append(f"{place}: {problems or 'differs'}")
         elif left := [each for each in find_unresolved_secret_references(secret) if not each.is_expandable]:
             failures.append(f"{place}: {left}")
@@ -183,12 +183,12 @@ def test_a_secret_variable_gives_the_same_objects_as_a_plain_one(sample: str) ->
     assert compared > 70
 
 
-def compose(**fields: Any) -> str:
+def make_compose_text(**fields: Any) -> str:
     return json.dumps({"services": {"web": {"image": "example", **fields}}})
 
 
 def test_a_warning_names_the_variable_and_the_field_but_not_the_value() -> None:
-    text = compose(image="example:${V}", ports=["${V}:80"], environment={"A": "${V}"}, command="run ${V}")
+    text = make_compose_text(image="example:${V}", ports=["${V}:80"], environment={"A": "${V}"}, command="run ${V}")
     wanted = translate(text, "18080", is_secret=True)
     shows = "shows the secret variable V to all who may see the stack"
     assert list(map(str, wanted.notes)) == [f"services.web.image: {shows}", f"services.web.ports[0]: {shows}"]
@@ -197,7 +197,9 @@ def test_a_warning_names_the_variable_and_the_field_but_not_the_value() -> None:
 
 def test_labels_and_ignored_fields_keep_the_reference() -> None:
     labels = {"traefik.http.routers.web.rule": "Host(`${V}`)", "note": "${V}"}
-    text = compose(labels=labels, expose=["80"], logging={"driver": "splunk", "options": {"splunk-token": "${V}"}})
+    text = make_compose_text(
+        labels=labels, expose=["80"], logging={"driver": "splunk", "options": {"splunk-token": "${V}"}}
+    )
     wanted = translate(text, "shop.example.test", is_secret=True)
     assert wanted.apps["web"].domains
     assert "shop.example.test" not in str(wanted.apps["web"].labels)
@@ -211,13 +213,13 @@ def test_labels_and_ignored_fields_keep_the_reference() -> None:
     ids=str,
 )
 def test_a_refusal_does_not_quote_the_value(fields: dict[str, Any]) -> None:
-    refusals = translate(compose(**fields), "Hunter 2!", is_secret=True).refusals
+    refusals = translate(make_compose_text(**fields), "Hunter 2!", is_secret=True).refusals
     assert refusals
     assert "hunter" not in str(refusals).lower()
 
 
 def test_a_reference_without_a_value_is_reported() -> None:
-    document = read(compose(ports=["${V}:80"]), {"V": REFERENCE}).document
+    document = load_project(make_compose_text(ports=["${V}:80"]), {"V": REFERENCE}).document
     with pytest.raises(UnresolvedReference, match=r"\$\(HIVEMIND_SECRET_V\) in services.web.ports\[0\]"):
         translate_stack(State(cluster=CLUSTER), document, "shop")
 
@@ -233,7 +235,7 @@ def test_a_reference_without_a_value_is_reported() -> None:
     ids=str,
 )
 def test_a_deploy_from_git_fills_the_fields_that_it_interprets(fields: dict[str, Any], value: str) -> None:
-    secret = read(compose(**fields), {"V": REFERENCE}, {"V": value})
-    assert secret.document == read(compose(**fields), {"V": value}).document
+    secret = load_project(make_compose_text(**fields), {"V": REFERENCE}, {"V": value})
+    assert secret.document == load_project(make_compose_text(**fields), {"V": value}).document
     assert secret.warnings
     assert all("secret variable V" in each and value not in each for each in secret.warnings)

@@ -1,4 +1,4 @@
-"""Variables in texts, and files with variables."""
+"""Tests variable interpolation in compose files, and the parsing of env files."""
 
 from __future__ import annotations
 

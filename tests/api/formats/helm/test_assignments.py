@@ -1,4 +1,4 @@
-"""`--set` and its like mean what they mean in Helm (version 4.2), whose answers these are."""
+"""Tests the parsing of `--set` and related flags against the results of Helm 4.2."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Subcharts that a chart lists but does not contain, and folders as archives."""
+"""Tests downloading missing subcharts, and packing chart folders into archives."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ def write_files(folder: Path, files: dict[str, str]) -> Path:
     return folder
 
 
-def chart(name: str, version: str) -> str:
+def make_chart_yaml(name: str, version: str) -> str:
     return f"{{apiVersion: v2, name: {name}, version: {version}}}"
 
 
 async def test_missing_subcharts_come_from_their_repositories(tmp_path: Path) -> None:
-    write_files(tmp_path / "local", {"Chart.yaml": chart("local", "0.1.0")})
+    write_files(tmp_path / "local", {"Chart.yaml": make_chart_yaml("local", "0.1.0")})
     lock = "dependencies: [{name: cache, version: 1.0.5}, {name: db, version: 1.9.0}]"
     folder = write_files(tmp_path / "shop", {"Chart.yaml": CHART, "Chart.lock": lock})
     asked = []
@@ -42,7 +42,7 @@ async def test_missing_subcharts_come_from_their_repositories(tmp_path: Path) ->
     async def fetch(repository: ChartRepository, name: str, version: str) -> bytes:
         asked.append((repository.url, name, version))
         return pack_folder(
-            write_files(tmp_path / name, {"Chart.yaml": chart(name, "1.0.5" if name == "cache" else "2.3.0")})
+            write_files(tmp_path / name, {"Chart.yaml": make_chart_yaml(name, "1.0.5" if name == "cache" else "2.3.0")})
         )
 
     def repository_at(place: str) -> ChartRepository | None:

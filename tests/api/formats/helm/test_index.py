@@ -1,4 +1,4 @@
-"""Charts are found in large indexes without parsing them."""
+"""Tests searching large Helm repository indexes without parsing them completely."""
 
 from __future__ import annotations
 

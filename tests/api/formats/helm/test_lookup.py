@@ -1,4 +1,4 @@
-"""`lookup` in templates, which charts use to keep generated passwords.
+"""Tests Helm's `lookup` template function, which charts use to keep generated passwords.
 
 https://helm.sh/docs/chart_template_guide/functions_and_pipelines/#using-the-lookup-function
 """
@@ -23,13 +23,13 @@ PASSWORD = {"password": "cHc="}
         {"data": {"password": "b2xk"}, "stringData": {"password": "pw"}},
     ],
 )
-def test_secrets_have_their_values_in_data(fields: dict[str, Any]) -> None:
+def test_lookup_returns_secret_values_in_the_data_field(fields: dict[str, Any]) -> None:
     """Kubernetes stores `stringData` there."""
     found = make_lookup([{**SECRET, **fields}])("v1", "Secret", "default", "db")
     assert (found["data"], "stringData" in found) == (PASSWORD, False)
 
 
-def test_a_missing_name_means_all_objects_of_the_kind() -> None:
+def test_a_lookup_without_a_name_returns_all_objects_of_the_kind() -> None:
     lookup = make_lookup([SECRET, {**SECRET, "kind": "ConfigMap"}])
     assert [each["metadata"]["name"] for each in lookup("v1", "Secret", "", "")["items"]] == ["db"]
     assert lookup("v1", "Secret", "", "other") == lookup("v1", "Pod", "", "") == {}

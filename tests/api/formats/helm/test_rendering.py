@@ -1,4 +1,4 @@
-"""Charts are rendered as Helm renders them.
+"""Tests that charts are rendered as Helm renders them.
 
 expected.yaml is the output of `helm template web shop -n blog --set …` with the values of `VALUES` (version 4).
 """
@@ -45,7 +45,7 @@ def make_archive(*names: str, prefix: str = "shop/") -> bytes:
     return data.getvalue()
 
 
-def test_an_archive_has_the_same_chart() -> None:
+def test_a_chart_archive_loads_like_its_folder() -> None:
     assert read_archive(make_archive()) == make_chart(read_files(FOLDER))
 
 

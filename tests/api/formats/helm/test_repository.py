@@ -1,4 +1,4 @@
-"""Charts from the index of an HTTP repository and from a real OCI registry."""
+"""Tests fetching charts from an HTTP repository and from a real OCI registry."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def test_an_empty_index_has_no_charts_and_a_non_index_is_refused() -> None:
         find_chart_entries(b"<html>", "web")
 
 
-def push(registry: DockerRegistry, version: str) -> str:
+def push_chart(registry: DockerRegistry, version: str) -> str:
     """Push a chart as `helm push` does, and return its digest. The archive is only a text here."""
     helm = "application/vnd.cncf.helm"
     config, chart = (f"{helm}.config.v1+json", b"{}"), (f"{helm}.chart.content.v1.tar+gzip", version.encode())
@@ -61,7 +61,7 @@ def push(registry: DockerRegistry, version: str) -> str:
 async def test_charts_are_pulled_from_a_registry_with_token_authentication(tmp_path: Path) -> None:
     with DockerRegistry(tmp_path, tokens=True) as registry:
         registry.passwords["ann"] = "secret"
-        digests = [push(registry, version) for version in ("1.0.0", "1.1.0+build.1", "2.0.0-rc.1")]
+        digests = [push_chart(registry, version) for version in ("1.0.0", "1.1.0+build.1", "2.0.0-rc.1")]
 
         def repository(**login: Any) -> ChartRepository:
             return ChartRepository(name="team", url=f"oci://{registry.host}/team", **login)

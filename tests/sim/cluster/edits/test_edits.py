@@ -1,4 +1,4 @@
-"""Sequences of project edits that have found faults, and a few random ones. `scripts/sim edits` runs more."""
+"""Tests regression sequences and a few random sequences of project edits. `scripts/sim edits` runs more."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ REGRESSIONS = [
 """Sequences that need no decision."""
 
 
-def check(steps: Steps) -> Result:
+def check_edit_sequence(steps: Steps) -> Result:
     result = run_steps(steps)
     print("\n".join(result.lines))
     assert result.violation is None, f"./scripts/sim edits --replay '{format_steps(steps)}'"
@@ -86,14 +86,14 @@ def check(steps: Steps) -> Result:
 
 @pytest.mark.parametrize(("text", "followed"), DECISIONS)
 def test_the_suggested_commands_of_a_refusal_work(text: str, followed: str) -> None:
-    assert ", ".join(check(parse_steps(text)).followed) == followed
+    assert ", ".join(check_edit_sequence(parse_steps(text)).followed) == followed
 
 
 @pytest.mark.parametrize("text", REGRESSIONS)
-def test_services_keep_their_data(text: str) -> None:
-    assert check(parse_steps(text)).followed == []
+def test_regression_edit_sequences_preserve_service_data(text: str) -> None:
+    assert check_edit_sequence(parse_steps(text)).followed == []
 
 
 @pytest.mark.parametrize("seed", [*range(10), *(pytest.param(each, marks=pytest.mark.soak) for each in range(10, 300))])
 def test_a_random_sequence_of_edits_keeps_all_data(seed: int) -> None:
-    check(draw_steps(seed))
+    check_edit_sequence(draw_steps(seed))

@@ -1,4 +1,4 @@
-"""Folders that several stacks reach: by the same name, as a second stack of one project, or as a host path."""
+"""Tests project folders that several stacks use: same-named projects, second stacks of a project, and host paths."""
 
 from __future__ import annotations
 
@@ -93,15 +93,15 @@ def list_commands(output: str) -> list[list[str]]:
     return [shlex.split(each) for each in re.findall(r"Step \d: .* Run `hivemind (.*)`", output)]
 
 
-def git(folder: Path, *words: str) -> None:
+def run_git(folder: Path, *words: str) -> None:
     user = ("-c", "user.name=Test", "-c", "user.email=test@example.org", "-c", "commit.gpgsign=false")
     subprocess.run(["git", *user, *words], cwd=folder, check=True, capture_output=True)
 
 
-def commit(folder: Path) -> None:
+def init_git_repository(folder: Path) -> None:
     (folder / "README").write_text(str(folder))
     for words in (("init",), ("add", "README"), ("commit", "-m", "first")):
-        git(folder, *words)
+        run_git(folder, *words)
 
 
 def use_machine(patch: pytest.MonkeyPatch, name: str) -> None:
@@ -129,7 +129,7 @@ def test_another_project_in_a_folder_of_the_same_name_gets_its_own_stack(
 ) -> None:
     first, second = server.create("q1", file=file), server.create("q2", file=file)
     for each in repositories:
-        commit(server.root / each)
+        init_git_repository(server.root / each)
     if machines:
         use_machine(monkeypatch, machines[0])
     server.start(first)
@@ -149,13 +149,13 @@ def test_another_project_in_a_folder_of_the_same_name_gets_its_own_stack(
 def test_the_same_project_in_another_folder_keeps_its_data(server: Server, way: str) -> None:
     first, second = server.create("q1", file="seed" * (way == "copy")), server.root / "q2" / server.name
     if way == "clone":
-        commit(first)
+        init_git_repository(first)
     server.start(first)
     second.parent.mkdir()
     if way == "move":
         first.rename(second)
     elif way == "clone":
-        git(first, "clone", ".", str(second))
+        run_git(first, "clone", ".", str(second))
     else:
         shutil.copytree(first, second)
     if way == "move to another disk":
@@ -219,7 +219,7 @@ def test_a_second_stack_of_a_project_does_not_own_its_folder(
     assert not map_split_problems(state, list_splits(state.volumes.values()))
 
 
-def send(server: Server, method: str, path: str, body: object) -> tuple[int, dict[str, object]]:
+def send_request(server: Server, method: str, path: str, body: object) -> tuple[int, dict[str, object]]:
     with server.cluster.client(1) as client:
         response = client.request(method, f"/api{path}", json=body)
     return response.status_code, response.json().get("error") or {}
@@ -230,7 +230,7 @@ WAYS = ("set", "app", "update", "sidecar", "job", "batch", "volume", "driver_opt
 
 
 @pytest.mark.parametrize("way", WAYS)
-def test_no_request_mounts_the_old_copy_of_a_folder(server: Server, way: str) -> None:
+def test_the_api_refuses_to_mount_the_stale_host_copy_of_a_project_folder(server: Server, way: str) -> None:
     server.start(project := server.create("a"))
     path, stack = str(project / "data"), f"{server.name}-other"
     server.deploy(other := server.create("b", name=stack), web="./data:/own")
@@ -245,7 +245,7 @@ def test_no_request_mounts_the_old_copy_of_a_folder(server: Server, way: str) ->
             assert server.read(f"{stack}/web") == ["customers"]
             return
         case "update":
-            assert send(server, "POST", "/deploy", plain)[0] < 300
+            assert send_request(server, "POST", "/deploy", plain)[0] < 300
             request = ("PUT", f"/apps/new?namespace={stack}", plain | binds)
         case "sidecar":
             request = ("POST", "/deploy", plain | {"sidecars": [{"name": "side", "image": "app", **binds}]})
@@ -256,7 +256,7 @@ def test_no_request_mounts_the_old_copy_of_a_folder(server: Server, way: str) ->
             request = ("POST", "/batch", {"operations": [operation], "atomic": True})
         case "volume":
             volume = {"name": "host", "namespace": stack, "type": "hostpath", "path": path}
-            assert send(server, "POST", "/volumes/create", volume)[0] < 300
+            assert send_request(server, "POST", "/volumes/create", volume)[0] < 300
             request = ("POST", "/deploy", plain | {"volumes": [{"name": "host", "mount_path": "/d"}]})
         case "driver_opts":
             volumes = {"host": {"driver_opts": {"type": "none", "o": "bind", "device": path}}}
@@ -271,10 +271,10 @@ def test_no_request_mounts_the_old_copy_of_a_folder(server: Server, way: str) ->
             server.run(*list_commands(server.run(*words, code=ExitCode.CONFLICT))[1])
             server.run(*words, "--dry-run")
             return
-    status, error = send(server, *request)
+    status, error = send_request(server, *request)
     assert (status, "has only old files" in str(error)) == (409, True), error
     server.run(*error["next_steps"][1]["command"])
-    assert send(server, *request)[0] < 300
+    assert send_request(server, *request)[0] < 300
 
 
 def test_a_volume_command_for_a_missing_stack_or_path_reports_it(server: Server) -> None:
@@ -285,7 +285,7 @@ def test_a_volume_command_for_a_missing_stack_or_path_reports_it(server: Server)
     assert "does not exist" not in server.run("volume", "bind", "data", "./x", *own, "--subpath", "customers")
 
 
-def test_one_refusal_has_the_commands_for_all_replaced_folders(server: Server) -> None:
+def test_one_error_suggests_commands_for_all_replaced_folders(server: Server) -> None:
     server.deploy(project := server.create("a"), crm="./one:/d", web="./two:/d")
     mounts = {"crm": "./first:/d", "web": "./second:/d"}
     for each in re.findall("`hivemind (volume bind .*?)`", server.deploy(project, code=ExitCode.CONFLICT, **mounts)):

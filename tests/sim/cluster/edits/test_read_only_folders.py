@@ -1,4 +1,4 @@
-"""A folder that becomes read-only keeps the files that another copy of the project lacks."""
+"""Tests that a folder that becomes read-only keeps the files that another copy of the project lacks."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import pytest
 
 from tests.sim.cluster.edits.projects import HOME
 from tests.sim.cluster.edits.runner import open_site
-from tests.sim.cluster.edits.test_released_uses import DATA, list_containers, perform
+from tests.sim.cluster.edits.test_released_uses import DATA, list_containers, perform_steps
 
 pytestmark = pytest.mark.slow
 
@@ -19,7 +19,7 @@ def test_only_the_checkout_that_had_a_file_can_delete_it(machine: str) -> None:
             (container,) = list_containers(site, "a/db")
             return {path.name for path in site.machines.locate_mount(container, "/d").glob("own-*")}
 
-        perform(site, DATA)
+        perform_steps(site, DATA)
         server, laptop = (site.machines.locate(each, HOME / "a/data") for each in ("server", "laptop"))
         for path in (
             server / "own-upload",
@@ -27,7 +27,7 @@ def test_only_the_checkout_that_had_a_file_can_delete_it(machine: str) -> None:
             *(top / name for top in (server, laptop) for name in "xyz"),
         ):
             path.write_text(path.name)
-        perform(site, "deploy a server; toggle-ro a db /d; deploy a server")
+        perform_steps(site, "deploy a server; toggle-ro a db /d; deploy a server")
         (server / "own-old").unlink()
-        perform(site, f"deploy a server; deploy a {machine}; touch a; deploy a {machine}")
+        perform_steps(site, f"deploy a server; deploy a {machine}; touch a; deploy a {machine}")
         assert list_own_files() == {"own-upload"}

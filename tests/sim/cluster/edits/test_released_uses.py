@@ -1,4 +1,4 @@
-"""Released ways of working with mounts, which the rule of one home for written data must not refuse."""
+"""Tests that the one-volume-per-written-folder rule accepts the mount workflows of released versions."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import PurePosixPath
 import pytest
 
 from runtime import file_identity
-from tests.api.test_previews import SETTINGS, github
+from tests.api.test_previews import SETTINGS, make_github_event
 from tests.sim.cluster.edits.generation import parse_steps
 from tests.sim.cluster.edits.machines import read_rows, write_row
 from tests.sim.cluster.edits.runner import Site, open_site
@@ -29,13 +29,13 @@ def site(request: pytest.FixtureRequest) -> Iterator[Site]:
         print("\n".join(opened.result.lines))
 
 
-def perform(site: Site, text: str) -> None:
+def perform_steps(site: Site, text: str) -> None:
     """Take steps, none of which may be refused."""
     site.perform(parse_steps(text))
     assert site.result.followed == []
 
 
-def require(site: Site, *words: str) -> None:
+def require_success(site: Site, *words: str) -> None:
     done = site.run(*words)
     assert done.returncode == 0, done.stderr
 
@@ -45,7 +45,7 @@ def list_containers(site: Site, app: str) -> list[Process]:
     return [each for each in running if each.spec.labels["hivemind.app"] == app]
 
 
-def read(site: Site, app: str, target: str = "/d") -> set[str]:
+def read_mounted_rows(site: Site, app: str, target: str = "/d") -> set[str]:
     (container,) = list_containers(site, app)
     return set(map(str, read_rows(site.machines.locate_mount(container, target))))
 
@@ -53,26 +53,29 @@ def read(site: Site, app: str, target: str = "/d") -> set[str]:
 @pytest.mark.parametrize("names", [("-", "staging"), ("staging", "-"), ("production", "staging")])
 def test_one_folder_under_two_names_gets_separate_data_and_a_note(site: Site, names: tuple[str, str]) -> None:
     one, other = names
-    perform(site, f"{DATA}; name a {one}; deploy a server; name a {other}; deploy a server")
+    perform_steps(site, f"{DATA}; name a {one}; deploy a server; name a {other}; deploy a server")
     assert "gets its own data" in site.result.lines[-1]
-    perform(site, f"name a {one}; touch a; deploy a server; name a {other}; deploy a server")
-    assert [len(read(site, f"{name.replace('-', 'a')}/db")) for name in names] == [4, 3]
+    perform_steps(site, f"name a {one}; touch a; deploy a server; name a {other}; deploy a server")
+    assert [len(read_mounted_rows(site, f"{name.replace('-', 'a')}/db")) for name in names] == [4, 3]
 
 
 def test_a_clone_can_be_deployed_from_the_folder_of_its_stack(site: Site) -> None:
-    perform(site, f"{DATA}; deploy a server")
-    require(site, "node", "label", site.cluster.node(1).name, "hivemind.unguarded=*")
-    require(site, "stack", "clone", "a", "copy")
+    perform_steps(site, f"{DATA}; deploy a server")
+    require_success(site, "node", "label", site.cluster.node(1).name, "hivemind.unguarded=*")
+    require_success(site, "stack", "clone", "a", "copy")
     write_row(site.machines.locate_mount(list_containers(site, "copy/db")[0], "/d"), "row-of-the-clone")
-    perform(site, "touch a")
+    perform_steps(site, "touch a")
     with chdir(site.machines.check_out(site.workspace.projects["a"], "server")[0]):
-        require(site, "stack", "deploy", "copy")
-    assert (read(site, "a/db"), read(site, "copy/db")) == ({"row-1"}, {"row-1", "row-of-the-clone"})
+        require_success(site, "stack", "deploy", "copy")
+    assert (read_mounted_rows(site, "a/db"), read_mounted_rows(site, "copy/db")) == (
+        {"row-1"},
+        {"row-1", "row-of-the-clone"},
+    )
 
 
 def test_a_preview_gets_separate_data_even_after_its_branch_renames_the_folder(site: Site) -> None:
-    perform(site, f"{DATA}; deploy a server; deploy a git")
-    require(site, "stack", "previews", "enable", "a", "--domain", SETTINGS["domain"], "--no-isolated")
+    perform_steps(site, f"{DATA}; deploy a server; deploy a git")
+    require_success(site, "stack", "previews", "enable", "a", "--domain", SETTINGS["domain"], "--no-isolated")
     with site.cluster.client(1) as client:
         hook = client.post("/api/cicd/pipelines/a/webhook?namespace=a").raise_for_status().json()["data"]
 
@@ -81,34 +84,34 @@ def test_a_preview_gets_separate_data_even_after_its_branch_renames_the_folder(s
             return [(each["status"], each["commit_hash"]) for each in previews]
 
         for number, edit in enumerate(("touch a", "mv a ./data ./storage")):
-            perform(site, edit)
+            perform_steps(site, edit)
             commit = site.push(site.machines.check_out(site.workspace.projects["a"], "git")[0])
-            event = github(commit=commit, after_s=number)
+            event = make_github_event(commit=commit, after_s=number)
             client.post(hook["path"], json=event, headers={"X-Gitlab-Token": hook["secret"]}).raise_for_status()
             wait_until(lambda commit=commit: read_state() == [("deployed", commit)], 60, lambda: str(read_state()))
-            assert read(site, "a-pr-7/db") == set()
+            assert read_mounted_rows(site, "a-pr-7/db") == set()
             write_row(site.machines.locate_mount(list_containers(site, "a-pr-7/db")[0], "/d"), "row-of-the-preview")
-    assert read(site, "a/db") == {"row-1", "row-2"}
+    assert read_mounted_rows(site, "a/db") == {"row-1", "row-2"}
 
 
 def test_every_checkout_resolves_to_the_same_volume(site: Site) -> None:
     machines = ("laptop", "clone", "clone", "git", "server", "laptop")
-    perform(site, "; ".join([DATA, *(f"touch a; deploy a {machine}" for machine in machines)]))
-    assert len(read(site, "a/db")) == len(machines)
+    perform_steps(site, "; ".join([DATA, *(f"touch a; deploy a {machine}" for machine in machines)]))
+    assert len(read_mounted_rows(site, "a/db")) == len(machines)
 
 
 @pytest.mark.parametrize("birth_times_ns", [(1, 2), (0, 0)])
-def test_a_reused_inode_is_not_the_same_folder(
+def test_a_folder_with_a_reused_inode_is_not_treated_as_the_original(
     site: Site, monkeypatch: pytest.MonkeyPatch, birth_times_ns: tuple[int, int]
 ) -> None:
     """A move with a new birth time, or without one, looks like a deleted folder whose inode a new one has got."""
     monkeypatch.setattr(file_identity, "_read_linux_birth_time_ns", lambda _: birth_times_ns[0])
-    perform(site, f"{DATA}; deploy a server")
+    perform_steps(site, f"{DATA}; deploy a server")
     monkeypatch.setattr(file_identity, "_read_linux_birth_time_ns", lambda _: birth_times_ns[1])
     home = site.machines.locate("server", PurePosixPath("/home"))
     (home / "a/data").rename(home / "b/cache")
-    perform(site, "mount b web ./cache:/d; deploy b server")
-    assert read(site, "b/web") == {"row-3"}
+    perform_steps(site, "mount b web ./cache:/d; deploy b server")
+    assert read_mounted_rows(site, "b/web") == {"row-3"}
 
 
 @pytest.mark.parametrize("machine", ["server", "git"])
@@ -128,26 +131,26 @@ def test_a_reused_inode_is_not_the_same_folder(
     ],
 )
 def test_removing_and_adding_mounts_abandons_no_data(site: Site, machine: str, edit: str) -> None:
-    perform(site, f"{DATA}; create a ./html files; mount a web ./html:/html:ro; deploy a {machine}")
-    perform(site, f"{edit}; deploy a {machine}; mount a reader ./data:/d:ro; deploy a {machine}")
-    assert "row-1" in read(site, "a/reader")
+    perform_steps(site, f"{DATA}; create a ./html files; mount a web ./html:/html:ro; deploy a {machine}")
+    perform_steps(site, f"{edit}; deploy a {machine}; mount a reader ./data:/d:ro; deploy a {machine}")
+    assert "row-1" in read_mounted_rows(site, "a/reader")
 
 
 def test_a_volume_that_no_container_could_write_to_can_be_replaced(site: Site) -> None:
-    perform(site, "create a ./html empty; mount a web ./html:/html:ro; deploy a server")
-    perform(site, "create a ./public files; mount a web ./public:/html; deploy a server")
-    assert read(site, "a/web", "/html") == {"row-1"}
+    perform_steps(site, "create a ./html empty; mount a web ./html:/html:ro; deploy a server")
+    perform_steps(site, "create a ./public files; mount a web ./public:/html; deploy a server")
+    assert read_mounted_rows(site, "a/web", "/html") == {"row-1"}
 
 
 @pytest.mark.parametrize("site", [3], indirect=True)
 def test_a_host_path_of_several_replicas_stays_unpinned(site: Site) -> None:
-    perform(site, "join; mount a web /media:/d; mount b web /media:/d")
+    perform_steps(site, "join; mount a web /media:/d; mount b web /media:/d")
     file = site.machines.check_out(site.workspace.projects["a"], "server")[0] / "compose.yaml"
     project = json.loads(file.read_text())
     for revision in range(2):
         project["services"]["web"] |= {"deploy": {"replicas": 3}, "environment": {"REVISION": str(revision)}}
         file.write_text(json.dumps(project))
-        require(site, "stack", "deploy", "-f", str(file))
+        require_success(site, "stack", "deploy", "-f", str(file))
         wait_until(lambda: len(list_containers(site, "a/web")) == 3, 60, "the end of the old replicas")
         assert {each.node for each in list_containers(site, "a/web")} == {1, 2, 3}
 
@@ -157,5 +160,5 @@ def test_a_host_path_of_several_replicas_stays_unpinned(site: Site) -> None:
     for node in site.cluster.nodes[1:]:
         project["services"]["web"]["deploy"] = {"placement": {"constraints": [f"node.hostname == {node.name}"]}}
         file.write_text(json.dumps(project))
-        require(site, "stack", "deploy", node.name, "-f", str(file))
+        require_success(site, "stack", "deploy", node.name, "-f", str(file))
         assert [each.node for each in list_containers(site, f"{node.name}/web")] == [node.number]

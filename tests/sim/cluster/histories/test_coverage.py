@@ -1,4 +1,4 @@
-"""The history test draws every write in its areas, stays independent of the product, and can shrink and replay."""
+"""Tests the random history generator: coverage of write routes, independence of the product, shrinking and replay."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The invariants can fail: each of the product's guards is disabled in turn, and a history must notice."""
+"""Tests that the history invariants can fail: with each product guard disabled in turn, a history must fail."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 
 from tests.sim.cluster.histories.notation import parse_history
 from tests.sim.cluster.histories.runner import run_history
-from tests.sim.cluster.histories.test_histories import describe
+from tests.sim.cluster.histories.test_histories import describe_violation
 
 pytestmark = pytest.mark.soak
 
@@ -100,10 +100,10 @@ def test_a_history_fails_without_the_guard(guard, monkeypatch):
     replacement, invariant, text = GUARDS[guard]
     history = parse_history(text)
     control = run_history(history, closes=False)
-    assert control.record.violation is None, describe(control)
+    assert control.record.violation is None, describe_violation(control)
 
     # Other modules have imported the function, so its code is replaced.
     monkeypatch.setattr(pkgutil.resolve_name(guard), "__code__", replacement.__code__)
     result = run_history(history, closes=False)
-    assert result.record.violation is not None, describe(result)
-    assert result.record.violation.invariant == invariant, describe(result)
+    assert result.record.violation is not None, describe_violation(result)
+    assert result.record.violation.invariant == invariant, describe_violation(result)

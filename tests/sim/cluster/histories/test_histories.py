@@ -1,4 +1,4 @@
-"""Shrunken histories that have found faults, and a few random ones. `scripts/sim histories` runs more."""
+"""Tests cluster invariants on regression histories and a few random ones. `scripts/sim histories` runs more."""
 
 from __future__ import annotations
 
@@ -174,13 +174,13 @@ SLOW_REGRESSIONS = [
 SEEDS = [pytest.param(9, marks=pytest.mark.soak), 12]
 
 
-def describe(result: Result) -> str:
+def describe_violation(result: Result) -> str:
     record = result.record
     return "\n".join([str(record.violation), f"./scripts/sim histories --replay '{record.history}'", *record.lines])
 
 
 def check_invariants(result: Result) -> None:
-    assert result.record.violation is None, describe(result)
+    assert result.record.violation is None, describe_violation(result)
 
 
 @pytest.mark.parametrize(
@@ -188,7 +188,7 @@ def check_invariants(result: Result) -> None:
 )
 def test_a_regression_history_has_no_violation(text):
     result = run_history(parse_history(text), closes=False)
-    assert (result.record.violation, result.missed) == (None, []), describe(result)
+    assert (result.record.violation, result.missed) == (None, []), describe_violation(result)
 
 
 DRAWN_REGRESSIONS = [
@@ -226,12 +226,12 @@ DROPPED_MIGRATIONS = [
 @pytest.mark.parametrize(
     "text", [DROPPED_MIGRATIONS[0], *(pytest.param(each, marks=pytest.mark.soak) for each in DROPPED_MIGRATIONS[1:])]
 )
-def test_neither_a_dropped_migration_nor_its_version_starts(text):
+def test_a_dropped_migration_does_not_run_and_its_version_does_not_start(text):
     """The migration still waits for the new database when a deploy without it arrives."""
     result = run_history(parse_history(text), closes=False)
     check_invariants(result)
     versions = {each.version for each in result.record.containers if each.role != "db"}
-    assert versions <= {1, max(result.record.projects)}, describe(result)
+    assert versions <= {1, max(result.record.projects)}, describe_violation(result)
 
 
 @pytest.mark.soak
@@ -239,15 +239,15 @@ def test_a_restore_keeps_an_unmounted_volume_on_the_node_of_the_other_volumes():
     """The closing sequence restores the stack, and then deploys the version that mounts both."""
     text = "3 copies seed=27; power-off spare; wait 8; heal; deploy other-volume; until finishing; freeze web; wait 15"
     result = run_history(parse_history(f"{text}; heal; deploy bad-migration second-volume"))
-    assert result.record.violation is None, describe(result)
+    assert result.record.violation is None, describe_violation(result)
 
 
 @pytest.mark.soak
-def test_a_replica_that_a_restore_leaves_behind_is_listed_at_once():
+def test_volume_data_retained_by_a_restore_is_listed_at_once():
     """The closing sequence deletes the kept copies that are listed, and then expects that nothing is left."""
     result = run_history(parse_history("3 copies; power-off data; drain data; until moving; restore; until starting"))
-    assert (result.record.violation, result.missed) == (None, []), describe(result)
-    assert any("copy_kept" in line for line in result.trace), describe(result)
+    assert (result.record.violation, result.missed) == (None, []), describe_violation(result)
+    assert any("copy_kept" in line for line in result.trace), describe_violation(result)
 
 
 @pytest.mark.parametrize("volume", ["copies", pytest.param("plain", marks=pytest.mark.soak)])
@@ -255,16 +255,20 @@ def test_a_migration_that_loses_its_database_reports_the_lost_node(volume):
     """The second migration runs on another node than the database. Only the replicated volume fails over."""
     text = f"3 {volume}+; deploy; settle; deploy; until migrating; power-off data; wait 20"
     result = run_history(parse_history(text), closes=False)
-    assert (result.record.violation, result.missed) == (None, []), describe(result)
+    assert (result.record.violation, result.missed) == (None, []), describe_violation(result)
     deploy, power_cut = result.record.operations[-2:]
-    assert deploy.status == "rolled_back", describe(result)
-    assert re.search(rf"loss of node node-{power_cut.node}\S* \(with volume data\)", deploy.message), describe(result)
+    assert deploy.status == "rolled_back", describe_violation(result)
+    assert re.search(rf"loss of node node-{power_cut.node}\S* \(with volume data\)", deploy.message), (
+        describe_violation(result)
+    )
 
 
 @pytest.mark.soak
 def test_a_migration_that_loses_power_with_its_database_runs_again():
     result = run_history(parse_history("1 plain+; deploy; until migrating; power-off data; wait 8"), closes=False)
-    assert (result.record.violation, result.record.operations[-2].status) == (None, "succeeded"), describe(result)
+    assert (result.record.violation, result.record.operations[-2].status) == (None, "succeeded"), describe_violation(
+        result
+    )
 
 
 @pytest.mark.soak
@@ -274,7 +278,7 @@ def test_the_advice_repairs_a_restore_whose_migration_lost_its_database(outage_s
     result = run_history(parse_history(text), closes=False)
     check_invariants(result)
     restore, _, start = result.record.operations[-3:]
-    assert (restore.status, start.name) == ("failed", "start"), describe(result)
+    assert (restore.status, start.name) == ("failed", "start"), describe_violation(result)
 
 
 @pytest.mark.parametrize(
@@ -291,7 +295,7 @@ def test_a_recovery_replaces_the_volume_of_a_lost_node(start):
     result = run_history(parse_history(text))
     check_invariants(result)
     (recovery,) = (each for each in result.record.operations if each.name == "recover")
-    assert recovery.status == "succeeded", describe(result)
+    assert recovery.status == "succeeded", describe_violation(result)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -311,7 +315,7 @@ def test_many_random_histories_keep_the_invariants(first):
 def test_each_command_keeps_the_invariants_in_each_situation(situation):
     for history in (history for name, history in list_overlaps() if name == situation):
         result = run_history(history)
-        assert not result.missed, describe(result)
+        assert not result.missed, describe_violation(result)
         check_invariants(result)
 
 

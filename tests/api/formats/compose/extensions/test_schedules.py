@@ -1,4 +1,4 @@
-"""The jobs that services with a schedule become."""
+"""Tests the translation of compose services with a schedule into jobs."""
 
 from __future__ import annotations
 

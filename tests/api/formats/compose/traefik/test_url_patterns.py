@@ -1,4 +1,4 @@
-"""Patterns of Traefik's labels, compared with Python's `re`, which agrees with Go on this subset."""
+"""Tests Traefik URL patterns against Python's `re`, which agrees with Go on this subset."""
 
 from __future__ import annotations
 
