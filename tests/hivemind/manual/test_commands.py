@@ -76,7 +76,7 @@ def test_commands_for_machines_are_run_on_machines() -> None:
     in_blocks += [command for page in others for _, command in of_blocks(page, "#")]
     commands = [command.partition("  #")[0] for command in in_blocks]
     commands += [command for page in PAGES for command in commands_in_text(page) if command.startswith(ON_HOSTS)]
-    files = [*(ROOT / "tests/e2e").glob("*.py"), ROOT / "tests/sim/cluster/test_ways_out.py"]
+    files = [*(ROOT / "tests/e2e").glob("*.py"), ROOT / "tests/sim/cluster/test_crash_loop_recovery.py"]
     files += [ROOT / "tests/integration/test_manual_recovery.py"]
     sources = " ".join(" ".join(path.read_text().split()) for path in files)
     sources = sources.replace("\\\\ ", "").replace("{VERSION}", VERSION)

@@ -10,8 +10,8 @@ import pytest
 import trio
 
 from api.formats.compose.loader.loading import load
-from tests.sim.cluster.test_stack_intent import Site
 from tests.sim.cluster.test_stack_settings import BOX, PASSWORD, STARTS, Shop, read_environment, serve
+from tests.sim.cluster.test_stack_status_advice import Site
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.simulated.pipelines import OPTIONS, serve_runs
 

@@ -8,12 +8,12 @@ import pytest
 
 from hivemind.deploying import watch
 from hivemind.terminal.notes_and_exit_codes import ExitCode
-from tests.sim.cluster import test_whole_deploys
+from tests.sim.cluster import test_atomic_stack_deploys
+from tests.sim.cluster.test_atomic_stack_deploys import deploy, list_changes, make_server_service
 from tests.sim.cluster.test_repeated_deploys import AFTER_MIGRATION, STORY, service
-from tests.sim.cluster.test_whole_deploys import deploy, list_changes, make_server_service
 
 pytestmark = pytest.mark.slow
-one_node, stack = test_whole_deploys.one_node, test_whole_deploys.stack
+one_node, stack = test_atomic_stack_deploys.one_node, test_atomic_stack_deploys.stack
 
 SLOW = service("sleep 9999", healthcheck={"test": ["CMD", "told", "ready"], "interval": "1s", "start_period": "1h"})
 """Becomes healthy when the story has `ready`."""

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from consensus.log import feature_levels
+from tests.sim.cluster.test_atomic_stack_deploys import deploy, list_changes, make_server_service, serve
 from tests.sim.cluster.test_repeated_deploys import PROGRAMS, Stack
-from tests.sim.cluster.test_whole_deploys import deploy, list_changes, make_server_service, serve
 
 
 @pytest.mark.slow

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.sim.cluster.test_stack_intent import Site
 from tests.sim.cluster.test_stack_settings import BOX
 from tests.sim.cluster.test_stack_settings import cluster as cluster
 from tests.sim.cluster.test_stack_settings import git as git
+from tests.sim.cluster.test_stack_status_advice import Site
 
 pytestmark = pytest.mark.slow
 

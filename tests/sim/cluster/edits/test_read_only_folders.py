@@ -6,7 +6,7 @@ import pytest
 
 from tests.sim.cluster.edits.projects import HOME
 from tests.sim.cluster.edits.runner import open_site
-from tests.sim.cluster.edits.test_released_uses import DATA, list_containers, perform_steps
+from tests.sim.cluster.edits.test_released_mount_workflows import DATA, list_containers, perform_steps
 
 pytestmark = pytest.mark.slow
 
