@@ -26,7 +26,7 @@ from scripts.bench import domains
 from scripts.bench.requirements import require_programs, require_root
 from tests.runtime.proxy.test_answers import HTTP, HTTPS
 from tests.runtime.proxy.test_config import target
-from tests.runtime.proxy.test_guards import proxy, started
+from tests.runtime.proxy.test_guards import proxy, run_server
 from tests.support import traefik
 from tests.support.addresses import free_addresses
 from tests.support.certificates import self_signed
@@ -137,7 +137,7 @@ def start_traefik(folder: Path, ports: dict[str, int]) -> Iterator[str]:
         labels = {f"{router}.rule": f"Host(`{domain}`)", f"{router}.tls": "true"}
         containers.append(traefik.container(f"app{port}", labels, "127.0.0.1", port))
     command = [TRAEFIK, f"--entrypoints.websecure.address={address}:{HTTPS}"]
-    with traefik.docker_api(containers) as flags, started([*command, *flags], folder, address, HTTPS):
+    with traefik.docker_api(containers) as flags, run_server([*command, *flags], folder, address, HTTPS):
         wait_until(lambda: domains.answers(f"https://{address}:{HTTPS}/", FAST_SITE), 60)
         yield address
 
@@ -192,7 +192,9 @@ def run(options: argparse.Namespace) -> None:
         large = folder / "large"
         large.write_bytes(bytes(LARGE_BYTES))
         (folder / "fast.cfg").write_text(domains.REPLICA.replace("$PORT", str(FAST_PORT)))
-        stack.enter_context(started(["haproxy", "-db", "-n", "1000", "-f", "fast.cfg"], folder, FAST_SITE, FAST_PORT))
+        stack.enter_context(
+            run_server(["haproxy", "-db", "-n", "1000", "-f", "fast.cfg"], folder, FAST_SITE, FAST_PORT)
+        )
         ports = {SITE: stack.enter_context(traefik.serving(Replica)), FAST_SITE: FAST_PORT}
         proxies = {"Traefik": stack.enter_context(start_traefik(folder, ports))}
         for suite in (None, *options.suites):

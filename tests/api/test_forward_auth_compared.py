@@ -12,7 +12,7 @@ from tests.api.test_stack_traefik_compared import run_traefik
 from tests.api.traefik_files import PORT, compose, router, translate
 from tests.runtime.proxy.test_answers import HTTP
 from tests.runtime.proxy.test_config import target
-from tests.runtime.proxy.test_forward_auth import App, AuthServer, send
+from tests.runtime.proxy.test_forward_auth import App, AuthServer, send_request
 from tests.runtime.proxy.test_guards import proxy
 from tests.support.addresses import free_addresses
 from tests.support.traefik import serving
@@ -32,7 +32,7 @@ ASKED = ("cookie", *(f"x-forwarded-{name}" for name in ("method", "proto", "host
 
 def observe(server, host, answer, method):
     """Return what the login server, the app and the client get."""
-    status, headers, body = send(server, host, answer, "/a%20b?c=d", method=method, body=b"x", headers=SENT)
+    status, headers, body = send_request(server, host, answer, "/a%20b?c=d", method=method, body=b"x", headers=SENT)
     asked_by, path, asked = AuthServer.asked[-1]
     if "backend" in headers:
         seen = json.loads(body)

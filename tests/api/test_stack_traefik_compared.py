@@ -49,7 +49,7 @@ from tests.api.traefik_files import (
     translate,
 )
 from tests.runtime.proxy.test_answers import HTTP, HTTPS
-from tests.runtime.proxy.test_guards import proxy, started
+from tests.runtime.proxy.test_guards import proxy, run_server
 from tests.support import traefik
 from tests.support.addresses import free_addresses
 from tests.support.certificates import self_signed
@@ -172,7 +172,7 @@ def run_traefik(services, backends, folder):
     ]
     with ExitStack() as stack:
         flags += stack.enter_context(traefik.docker_api(containers))
-        stack.enter_context(started([os.environ[traefik.VARIABLE], *flags], folder, address, READY))
+        stack.enter_context(run_server([os.environ[traefik.VARIABLE], *flags], folder, address, READY))
         for client in (api, *clients):
             stack.callback(client.close)
         log = folder / f"{READY}.log"

@@ -1,4 +1,4 @@
-"""Added PostgreSQL, MariaDB and Redis servers on real hosts, which clients reach with nothing but their URLs."""
+"""Tests added PostgreSQL, MariaDB and Redis databases on real hosts, reached through their URLs alone."""
 
 from __future__ import annotations
 
@@ -133,7 +133,7 @@ def test_the_data_survives_a_failover_a_clone_a_restore_and_the_removal_of_its_d
 
 
 @pytest.mark.timeout(900)
-def test_the_shown_commands_work_and_a_new_password_reaches_the_real_server(tmp_path):
+def test_the_printed_commands_work_and_a_new_password_reaches_the_real_server(tmp_path):
     if missing := missing_programs() or (not MARIADB.exists() and "mariadb-server"):
         pytest.skip(f"not installed: {missing}")
     major = int(find_postgres().name)

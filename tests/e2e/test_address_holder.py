@@ -1,4 +1,4 @@
-"""What the daemon around keepalived does for a floating address, on two hosts."""
+"""Tests how the daemon manages keepalived for a floating address, on two hosts."""
 
 from __future__ import annotations
 

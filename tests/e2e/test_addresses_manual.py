@@ -1,4 +1,4 @@
-"""The manual's page about floating addresses, and what a creation refuses, on three hosts."""
+"""Tests the manual's page on floating addresses, and the refusal of addresses in use, on three hosts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A whole server moves from real docker compose into stacks, and a project back, by the commands of the guide."""
+"""Tests adopting a server's docker compose projects as stacks, and reverting one, with the guide's commands."""
 
 from __future__ import annotations
 
@@ -193,7 +193,7 @@ def test_a_folder_is_followed_through_links_and_not_after_a_move(server):
         assert set(server.acknowledged[site]) <= set(posts)
 
 
-def test_a_database_whose_journal_is_in_the_container_stays_with_the_project(server):
+def test_a_database_whose_journal_is_in_the_container_is_not_adopted(server):
     (folder := server.folder / "journal").mkdir()
     (folder / "app.db").write_bytes(b"SQLite format 3\0")
     server.up("journal", {"web": make_service(STORE, volumes=["./app.db:/app/app.db", "/data"], ports=["8099:80"])})

@@ -1,4 +1,4 @@
-"""`stack deploy --adopt` with real engines. `tests/sim/cluster/test_adoption_faults.py` interrupts each step."""
+"""Tests `stack deploy --adopt` with real engines. `tests/sim/cluster/test_adoption_faults.py` interrupts each step."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.lab
 PLACES = ("/data", "/cache", "/uploads")
 
 
-def locate(site, container, place):
+def find_mount_directory(site, container, place):
     """Return the directory of a container's mount, as this machine sees it."""
     mounts = site.cluster.node(1).inspect(container)["Mounts"]
     source = next(each["Source"] for each in mounts if each["Destination"] == place)
@@ -53,7 +53,7 @@ def describe_unusual_files(top):
 def test_a_project_is_reverted_after_a_failure_and_then_adopted_with_all_its_data(cluster, tmp_path):
     site = AdoptedSite(cluster, "moving", tmp_path, 18431)
     try:
-        old = [locate(site, site.container, place) for place in PLACES]
+        old = [find_mount_directory(site, site.container, place) for place in PLACES]
         for top in old:
             add_unusual_files(top)
         before = list(map(describe_unusual_files, old))
@@ -67,7 +67,7 @@ def test_a_project_is_reverted_after_a_failure_and_then_adopted_with_all_its_dat
             done = site.adopt()
             assert done.returncode == 0, done.stderr
         site.check(is_adopted=True)
-        new = [locate(site, site.list_new()[0], place) for place in PLACES]
+        new = [find_mount_directory(site, site.list_new()[0], place) for place in PLACES]
         assert list(map(describe_unusual_files, new)) == list(map(describe_unusual_files, old)) == before
         assert site.acknowledged[-1] not in (old[0] / "posts").read_text().split()
     finally:
@@ -158,14 +158,14 @@ def test_pooled_volumes_are_copied_straight_into_the_pool(server, tmp_path):
     cluster = server[0]
     site = AdoptedSite(cluster, "pooled", tmp_path, 18482)
     site.settings["x-hivemind"] = {"pooled": True}
-    add_unusual_files(old := locate(site, site.container, "/data"))
+    add_unusual_files(old := find_mount_directory(site, site.container, "/data"))
     (site.file.parent / "uploads/page").write_text("old")
     with site.keep_posting():
         done = site.adopt()
     assert done.returncode == 0, done.stderr
     site.check(is_adopted=True)
     (container,) = site.list_new()
-    assert describe_unusual_files(locate(site, container, "/data")) == describe_unusual_files(old)
+    assert describe_unusual_files(find_mount_directory(site, container, "/data")) == describe_unusual_files(old)
     for place in ("/data", "/uploads"):
         assert site.host.docker("exec", container, "stat", "-f", "-c", "%t", place).strip() == "9123683e"
 

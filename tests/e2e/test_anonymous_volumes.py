@@ -1,4 +1,4 @@
-"""Data in an image's `VOLUME` and in anonymous volumes, on three real engines. No acknowledged row may be lost."""
+"""Tests that data in an image's `VOLUME` and in anonymous volumes is never lost, on three real engines."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Deploys and inspects apps on three engines, through any node."""
+"""Tests deploying and inspecting apps on three engines, through any node."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def hostname_of(cluster: LabCluster, number: int, port: int) -> str:
         return client.get(f"http://{cluster.node(number).address}:{port}/hostname").text.strip()
 
 
-def inspected(cluster: LabCluster, container: dict[str, Any]) -> dict[str, Any]:
+def inspect_container(cluster: LabCluster, container: dict[str, Any]) -> dict[str, Any]:
     """`docker inspect` of a container, on the engine of its node."""
     return cluster.node(cluster.number_of(container["node_id"])).inspect(container["engine_id"])
 
@@ -55,7 +55,7 @@ def test_six_replicas_run_two_per_node_and_every_node_reaches_all(cluster: LabCl
     cluster.wait_nodes_agree("web")
     containers = cluster.containers(1, "web")
     for container in containers:
-        found = inspected(cluster, container)
+        found = inspect_container(cluster, container)
         assert found["State"]["Running"], container
         assert found["Config"]["Labels"][labels.TASK] == container["id"]
     names = {container["engine_id"][:12] for container in containers}
@@ -81,7 +81,7 @@ def test_the_spec_is_applied_to_the_container(cluster: LabCluster) -> None:
         ports=[{"container_port": 80, "host_port": 8090, "protocol": "tcp"}],
         command=["sh", "-c", "echo $GREETING > /data/greeting; exec httpd -f -p 80 -h /data"],
     )
-    found = inspected(cluster, container)
+    found = inspect_container(cluster, container)
     assert "GREETING=hello" in found["Config"]["Env"]
     assert found["HostConfig"]["NanoCpus"] == 500_000_000
     assert found["HostConfig"]["Memory"] == 64 * 1024 * 1024

@@ -1,4 +1,4 @@
-"""A host path that a container keeps writing to is backed up, restored and brought back, on Docker."""
+"""Tests backup, restore and undo of a host path that a container keeps writing to, on Docker."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""SIGKILL at 30 random moments of backups, prunes and restores, with a real daemon on Docker."""
+"""Tests SIGKILL at 30 random moments of backups, prunes and restores, with a real daemon on Docker."""
 
 from __future__ import annotations
 
@@ -153,7 +153,7 @@ def kill_restores(site):
     assert set((site.home / "log/starts").read_text().splitlines()) == {"old old old old", "new new new new"}
 
 
-def test_every_listed_point_restores_and_no_stack_is_half_restored(tmp_path):
+def test_every_listed_recovery_point_restores_and_no_stack_is_half_restored(tmp_path):
     print("seed", seed := random.randrange(1 << 32))
     with Lab(1) as lab, LabCluster(lab, data_dir=tmp_path / "cluster") as cluster:
         site = Site(cluster, tmp_path, random.Random(seed))

@@ -1,4 +1,4 @@
-"""A daemon gets a large backup through a store that keeps failing, and sends little of it twice."""
+"""Tests that a real daemon completes a large backup on an unreliable store and uploads little data twice."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""From nothing to a running cluster, on three machines that have only what Debian has, with systemd.
+"""Tests installation, upgrade and recovery of a cluster on three bare Debian machines with systemd.
 
 The commands are those of the README and the install page. Two things stand in for the internet, which the machines
 do not reach: apt's cache has the packages, and the image is loaded instead of pulled.
@@ -28,7 +28,7 @@ def package() -> Path:
     return build_package()
 
 
-def newer(package: Path, folder: Path) -> Path:
+def make_newer_package(package: Path, folder: Path) -> Path:
     """The same package with a higher version and another file."""
     tree, version = folder / "tree", "9.9.9"
     subprocess.run(["dpkg-deb", "--raw-extract", package, tree], check=True)
@@ -80,7 +80,7 @@ def test_three_bare_machines_are_installed_and_run_a_container(package: Path, la
 
 def test_an_upgrade_fails_no_request(package: Path, lab: DebianLab, tmp_path: Path) -> None:
     first, *others = lab.machines
-    first.copy(newer(package, tmp_path), "/root")
+    first.copy(make_newer_package(package, tmp_path), "/root")
     urls = [f"http://{machine.address}:8080/hostname" for machine in lab.machines]
     with Requests(*urls) as requests:
         typed(first, "apt install ./hivemind_NEW_amd64.deb", **{"apt install": "apt-get install -y"})
@@ -130,7 +130,7 @@ def test_a_machine_joins_manually(package: Path, lab: DebianLab) -> None:
     typed(first, "hivemind leave --server http://NODE:4483", **words)
 
 
-def test_a_cluster_without_most_of_its_machines_is_recovered(lab: DebianLab) -> None:
+def test_a_cluster_is_recovered_after_losing_most_machines(lab: DebianLab) -> None:
     """From the data of the machine that is left, then from a backup alone."""
     first, second, last = lab.machines
     token = first.shell("hivemind cluster token").split()[0]

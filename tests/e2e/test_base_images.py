@@ -1,4 +1,4 @@
-"""Builds on base images that are not on the node, from a registry that asks for Bearer tokens as Docker Hub does."""
+"""Tests builds whose base images come from a registry that requires Bearer tokens, as Docker Hub does."""
 
 from __future__ import annotations
 
@@ -97,13 +97,13 @@ _USES = {
 
 @pytest.mark.parametrize("use", _USES)
 @pytest.mark.parametrize("owner", ["library", "team"], ids=["public", "private"])
-def test_a_base_is_fetched_however_the_dockerfile_names_it(site, owner, use):
+def test_a_base_image_is_pulled_for_every_form_of_reference(site, owner, use):
     image = site.publish(f"{owner}/{use}:1", secrets.token_hex(4))
     assert_built(site.build(_USES[use].format(image=image), "-n", "shop", "--build-arg", f"BASE={image}"))
 
 
 @pytest.mark.parametrize("owner", ["library", "team"], ids=["public", "private"])
-def test_pull_gets_the_newer_base(site, owner):
+def test_the_pull_option_gets_the_newer_base_image(site, owner):
     image = site.publish(f"{owner}/newer:1", "old")
     assert_built(site.build(f"FROM {image}\n{_SHOW}", "-n", "shop"), "is-old")
     site.publish(f"{owner}/newer:1", "new")

@@ -1,4 +1,4 @@
-"""Isolation at its edges: a bridge that does not filter, flushed or missing rules, and containers that are starting."""
+"""Tests network isolation with a non-filtering bridge, flushed or missing rules, and starting containers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Templates in both formats on real hosts: installed, reached by HTTPS, updated, and whole after a power cut."""
+"""Tests catalog templates in both formats on real hosts: install, HTTPS access, update and a power cut."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def make_source(version: str) -> dict[str, str]:
 
 @pytest.mark.browser
 @pytest.mark.parametrize("hosts", [1, pytest.param(3, marks=pytest.mark.soak)])
-def test_apps_are_installed_and_updated_and_outlive_their_machine(visitor: Visitor, hosts: int) -> None:
+def test_apps_are_installed_and_updated_and_survive_the_loss_of_their_machine(visitor: Visitor, hosts: int) -> None:
     """In CI, tests/applications/test_durable_responses.py cuts the power of a template's machine."""
     site = visitor.site
     replace_public_sources(site.cluster, "team", make_source("first"))

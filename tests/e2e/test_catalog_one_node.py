@@ -1,4 +1,4 @@
-"""The promises of an install plan on a single Docker host."""
+"""Tests that a catalog install does what its plan shows, on a single Docker host."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A Helm chart with hooks, a network policy and an Ingress on real engines, from its installation to its end."""
+"""Tests the lifecycle of a Helm chart with hooks, a network policy and an Ingress, on real engines."""
 
 from __future__ import annotations
 

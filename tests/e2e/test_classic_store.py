@@ -1,4 +1,4 @@
-"""A node whose Docker has the classic image store, as installations from before Docker 29 do."""
+"""Tests a node whose Docker uses the classic image store, as installations before Docker 29 do."""
 
 from __future__ import annotations
 

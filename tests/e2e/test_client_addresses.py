@@ -1,4 +1,4 @@
-"""Ports of the mode `host`, and published ports over IPv6, as a client on another machine sees them."""
+"""Tests client address preservation on `host` mode ports, and published ports over IPv6, from another machine."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def two(tmp_path: Path) -> Iterator[LabCluster]:
         yield cluster
 
 
-def _ask(address: str, port: int) -> list[str]:
+def _read_reply(address: str, port: int) -> list[str]:
     """The version of the replica that answers, and the client's address as the replica sees it."""
     with socket.create_connection((address, port), timeout=5) as client:
         client.sendall(_REQUEST)
@@ -73,20 +73,24 @@ def _make_body(version: str, address: str) -> dict[str, Any]:
     }
 
 
-def test_replicas_see_clients_through_an_update_and_ports_answer_over_ipv6(two: LabCluster) -> None:
+def test_client_addresses_are_preserved_during_an_update_and_ports_respond_over_ipv6(two: LabCluster) -> None:
     client, first = two.lab.place.observer, two.node(1).address
     (replica,) = two.deploy(1, "web", 1, **_make_body("one", first))
     near = two.number_of(replica["node_id"])
     far = 3 - near
     here, there = two.node(near).address, two.node(far).address
     for port in (OWN, RANGE[0]):
-        wait_until(lambda: _ask(here, port) == ["one", client], 60, f"the client at {port}", errors=(OSError,))  # noqa: B023
-    assert wait_until(lambda: _ask(there, USUAL), 60, "the usual port", errors=(OSError,))[1] != client
+        wait_until(lambda: _read_reply(here, port) == ["one", client], 60, f"the client at {port}", errors=(OSError,))  # noqa: B023
+    assert wait_until(lambda: _read_reply(there, USUAL), 60, "the usual port", errors=(OSError,))[1] != client
     for port in (OWN, RANGE[0]):
         with pytest.raises(ConnectionRefusedError):
-            _ask(there, port)
+            _read_reply(there, port)
 
-    assert {_ask(address, IPV4_ONLY)[0] for address in (here, there)} == {_ask(first, ONE_ADDRESS)[0]} == {"one"}
+    assert (
+        {_read_reply(address, IPV4_ONLY)[0] for address in (here, there)}
+        == {_read_reply(first, ONE_ADDRESS)[0]}
+        == {"one"}
+    )
     ports = (OWN, RANGE[0], USUAL, IPV4_ONLY, ONE_ADDRESS)
     answering = {(number, port) for number in (near, far) for port in ports if _ask_over_ipv6(two, number, port)}
     assert answering == {(near, OWN), (near, RANGE[0]), (near, USUAL), (far, USUAL)}
@@ -94,7 +98,7 @@ def test_replicas_see_clients_through_an_update_and_ports_answer_over_ipv6(two: 
     done = threading.Event()
 
     def ask_until_done() -> set[tuple[str, ...]]:
-        return {tuple(_ask(here, OWN)) for _ in iter(lambda: done.wait(0.02), True)}
+        return {tuple(_read_reply(here, OWN)) for _ in iter(lambda: done.wait(0.02), True)}
 
     with ThreadPoolExecutor() as pool, two.client(far) as api:
         # Only the daemon supports this strategy, and would hide the client.

@@ -1,4 +1,4 @@
-"""Machines that have only what Debian has become nodes: one that a cloud provider creates, and one over SSH.
+"""Tests adding bare Debian machines as nodes, through a cloud provider and over SSH.
 
 The provider is a server on this machine. The test does what cloud-init would do with the user data: it writes the files
 and runs the commands. `ssh` is a program that enters the machine.
@@ -40,7 +40,7 @@ def lab() -> Iterator[DebianLab]:
         yield lab
 
 
-def boot(machine: Machine, user_data: str) -> None:
+def run_cloud_init(machine: Machine, user_data: str) -> None:
     """What cloud-init does at the first boot."""
     content = yaml.safe_load(user_data)
     for file in content["write_files"]:
@@ -83,7 +83,7 @@ def test_machines_join_as_nodes_and_are_removed(package: Path, lab: DebianLab, t
         ssh.write_text(f'#!/bin/sh\n[ "$*" = "-p 2222 -- root@third sh -s" ] || exit 9\nexec {enter}\n')
         ssh.chmod(0o755)
         add = [sys.executable, "-m", "hivemind", "node", "add", "-p", "2222", "root@third"]
-        booted = pool.submit(boot, second, user_data)
+        booted = pool.submit(run_cloud_init, second, user_data)
         added = subprocess.run(add, env={**os.environ, **environment}, capture_output=True, text=True, check=False)
         assert added.returncode == 0, added.stderr
         assert "root@third is node m3" in added.stdout
@@ -107,7 +107,9 @@ def test_machines_join_as_nodes_and_are_removed(package: Path, lab: DebianLab, t
         wait_until(lambda: name not in first.shell("hivemind node ls"), 60.0, "its node is gone")
 
 
-def test_a_pool_has_a_machine_while_a_container_needs_it(package: Path, lab: DebianLab, tmp_path: Path) -> None:
+def test_a_node_pool_keeps_a_machine_only_while_a_container_needs_it(
+    package: Path, lab: DebianLab, tmp_path: Path
+) -> None:
     first, second, _ = lab.machines
     provider = Servers()
     with served(provider, lab.place.observer) as url:
@@ -119,7 +121,7 @@ def test_a_pool_has_a_machine_while_a_container_needs_it(package: Path, lab: Deb
         def ordered() -> list[str]:
             return [body["user_data"] for name, body in provider.asked if name == "POST /v1/servers"]
 
-        boot(second, wait_until(ordered, 60.0, "the order of a machine")[0])
+        run_cloud_init(second, wait_until(ordered, 60.0, "the order of a machine")[0])
         archive = write_busybox_archive(tmp_path)
         second.copy(archive, "/root")
         second.shell(f"docker load -i {archive.name}")

@@ -1,4 +1,4 @@
-"""`hivemind cluster upgrade` on three installed machines with Docker, under requests through each of them."""
+"""Tests `hivemind cluster upgrade` on three installed machines with Docker, while each serves requests."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ DOMAIN = "shop.internal"
 FAULT = 'assert not os.path.exists("/root/broken"), "this version is broken"'
 
 
-def read(machine: Machine, command: str):
+def run_json_command(machine: Machine, command: str):
     return json.loads(machine.shell(f"hivemind {command} -o json"))
 
 
@@ -67,25 +67,27 @@ def test_no_request_fails_and_a_version_that_does_not_start_leaves_a_working_clu
 
         with expect_no_failed_request(lab, "a version that does not start"):
             install(source, new)
-            if (status := read(chief, "cluster status"))["leader"] != status["node_id"]:
+            if (status := run_json_command(chief, "cluster status"))["leader"] != status["node_id"]:
                 source.shell(f"hivemind cluster transfer-leader {status['node_id']}")
             printed = chief.shell("hivemind cluster upgrade 2>&1; echo exit $?")
             print(printed)
             assert printed.endswith("exit 1")
             assert "this version is broken" in printed
-            nodes = read(follower, "cluster upgrade --status")["nodes"]
+            nodes = run_json_command(follower, "cluster upgrade --status")["nodes"]
             assert [node["status"] for node in nodes] == ["current", "rolled_back", "waiting"]
             follower.shell("hivemind wait --nodes 3 && hivemind run --name other busybox:local sleep 3600")
-            assert read(follower, "cluster status")["feature_level"] == LEVEL
+            assert run_json_command(follower, "cluster status")["feature_level"] == LEVEL
 
         follower.shell("rm /root/broken")
         with expect_no_failed_request(lab, "an upgrade"):
             print(typed(chief, "hivemind cluster upgrade"))
-            wait_until(lambda: read(chief, "cluster status")["feature_level"] == LEVEL + 1, 60, "the next level")
+            wait_until(
+                lambda: run_json_command(chief, "cluster status")["feature_level"] == LEVEL + 1, 60, "the next level"
+            )
 
-        report = read(follower, "cluster upgrade --status")
+        report = run_json_command(follower, "cluster upgrade --status")
         print(report["started_at"], "to", report["finished_at"])
         assert [node["status"] for node in report["nodes"]] == ["current", "upgraded", "upgraded"]
         assert json.loads(follower.shell("hivemind cluster upgrade -o json"))["backup"] is None
-        assert read(source, f"admin inspect {report['backup']}")["apps"] == 2
+        assert run_json_command(source, f"admin inspect {report['backup']}")["apps"] == 2
         assert list_containers(lab) == containers

@@ -1,4 +1,4 @@
-"""A database as its makers run it: as a user of its own, with a read-only root and a volume for each replica."""
+"""Tests a database run like its official image: non-root, with a read-only root and a volume per replica."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ exec postgres -h '*' -k /run/postgresql -c ssl_ca_file=/certificates/ca.pem
 """
 
 
-def database(**more: Any) -> dict[str, Any]:
+def make_database_spec(**more: Any) -> dict[str, Any]:
     return {
         "name": "db",
         "image": POSTGRES_IMAGE,
@@ -50,7 +50,7 @@ def test_a_database_keeps_its_rows(cluster: LabCluster) -> None:
         pytest.skip("PostgreSQL is not installed (Debian: apt-get install postgresql)")
     host = cluster.node(2).host
     host.engine.load_image(postgres_archive(server))
-    cluster.post(1, "/deploy", database())
+    cluster.post(1, "/deploy", make_database_spec())
     reason = f"no node fits: 3 nodes without {CERTIFICATES}"
     wait_until(lambda: [each["message"] for each in cluster.containers(1, "db")] == [reason], 60, reason)
     host.exec("mkdir", CERTIFICATES)
@@ -77,7 +77,7 @@ def test_a_database_keeps_its_rows(cluster: LabCluster) -> None:
     cluster.wait_no_containers("db")
     scratch = ("volume", "ls", "-q", "--filter", f"label={labels.SCRATCH}")
     wait_until(lambda: host.docker(*scratch) == "", 60, "the end of its scratch directories")
-    cluster.post(3, "/deploy", database())
+    cluster.post(3, "/deploy", make_database_spec())
     wait_until(lambda: rows() == ["42"], 60, "its row in the new app", errors=refusals)
     volumes = cluster.get(1, "/volumes", consistent="true")["volumes"]
     # Nothing is mounted at the image's VOLUME, so each of the two apps got an anonymous volume there.

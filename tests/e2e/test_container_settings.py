@@ -1,4 +1,4 @@
-"""The settings that concern a container's network, in a cluster with an overlay."""
+"""Tests the network settings of containers in a cluster with an overlay."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ _EDGE = 8081
 _SERVE_NODE = "echo $NODE > /tmp/hostname; exec httpd -f -p 8081 -h /tmp"
 
 
-def _run(cluster: LabCluster, container: dict[str, Any], script: str) -> str:
+def _exec_in_container(cluster: LabCluster, container: dict[str, Any], script: str) -> str:
     host = cluster.node(cluster.number_of(container["node_id"])).host
     return str(host.docker("exec", container["engine_id"], "sh", "-c", script, check=False))
 
 
-def _fetch(cluster: LabCluster, container: dict[str, Any], host: str, port: int) -> str:
+def _fetch_hostname(cluster: LabCluster, container: dict[str, Any], host: str, port: int) -> str:
     """The last line of the answer to GET /hostname, requested in a container."""
     request = "printf 'GET /hostname HTTP/1.0\\r\\n\\r\\n'"
-    return _run(cluster, container, f"{request} | nc -w 2 {host} {port} | tail -n 1").strip()
+    return _exec_in_container(cluster, container, f"{request} | nc -w 2 {host} {port} | tail -n 1").strip()
 
 
 def test_replicas_with_host_networking_are_reached_everywhere_and_updated(cluster: LabCluster) -> None:
@@ -41,7 +41,7 @@ def test_replicas_with_host_networking_are_reached_everywhere_and_updated(cluste
     for number in cluster.numbers:
         address = cluster.node(number).address
         (replica,) = (each for each in edge if each["node_id"] == cluster.node(number).name)
-        assert (replica["ip_address"], _run(cluster, replica, "echo $IP")) == (address, address)
+        assert (replica["ip_address"], _exec_in_container(cluster, replica, "echo $IP")) == (address, address)
         wait_until(
             lambda address=address: set(count_responses(address, 8085, 6)) == names,
             60,
@@ -56,13 +56,13 @@ def test_replicas_with_host_networking_are_reached_everywhere_and_updated(cluste
         2, "web", 1, command=["httpd", "-f", "-p", "80", "-h", "/etc"], ports=[{"container_port": 80}]
     )
     wait_until(
-        lambda: _fetch(cluster, web, "edge", _EDGE) in names,
+        lambda: _fetch_hostname(cluster, web, "edge", _EDGE) in names,
         60,
         "the service's name",
     )
     for each in edge:
         wait_until(
-            lambda each=each: _fetch(cluster, each, "web", 80) == web["engine_id"][:12],
+            lambda each=each: _fetch_hostname(cluster, each, "web", 80) == web["engine_id"][:12],
             60,
             f"a container reached by name from the network of {each['node_id']}",
         )
@@ -86,7 +86,9 @@ def test_names_resolve_with_custom_resolver_settings(cluster: LabCluster) -> Non
         (client,) = cluster.deploy(1, name, 1, **fields)
 
         def resolves(client: dict[str, Any] = client, asked: str = asked) -> bool:
-            return web["ip_address"] in _run(cluster, client, f"timeout 2 ping -c1 -W1 {asked} 2>&1 | head -n 1")
+            return web["ip_address"] in _exec_in_container(
+                cluster, client, f"timeout 2 ping -c1 -W1 {asked} 2>&1 | head -n 1"
+            )
 
         if found:
             wait_until(resolves, 60, f"{asked} in {name}", errors=NOT_YET)

@@ -1,4 +1,4 @@
-"""PostgreSQL under constant inserts during common operations.
+"""Tests that PostgreSQL loses no rows under constant inserts during common operations.
 
 No acknowledged row may be lost, and two servers must never run on the same data.
 """
@@ -65,7 +65,7 @@ class Servers:
                 self.looks += 1
 
 
-def body(name: str, image: str) -> dict[str, Any]:
+def make_app_body(name: str, image: str) -> dict[str, Any]:
     return {
         "name": name,
         "image": image,
@@ -76,7 +76,7 @@ def body(name: str, image: str) -> dict[str, Any]:
 
 
 def test_a_database_loses_no_row(cluster: LabCluster, image: str) -> None:
-    cluster.post(1, "/deploy", body("pg", image))
+    cluster.post(1, "/deploy", make_app_body("pg", image))
     (container,) = cluster.wait_running(1, "pg", 1)
     home = cluster.number_of(container["node_id"])
     door = next(number for number in cluster.numbers if number != home)
@@ -109,7 +109,7 @@ def test_a_database_loses_no_row(cluster: LabCluster, image: str) -> None:
     def renew(name: str) -> None:
         for app in cluster.get(door, "/apps")["apps"]:
             cluster.delete(door, f"/apps/{app['name']}")
-        cluster.post(door, "/deploy", body(name, image))
+        cluster.post(door, "/deploy", make_app_body(name, image))
 
     def restart_engine() -> None:
         host.kill_engine()

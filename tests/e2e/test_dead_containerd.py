@@ -1,4 +1,4 @@
-"""Docker keeps responding while containerd is down, and lists containers that have exited meanwhile as running."""
+"""Tests container exits that Docker misses while containerd is down."""
 
 from __future__ import annotations
 
@@ -19,27 +19,29 @@ WAIT_S = 120
 
 
 @pytest.fixture(scope="module")
-def lone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabCluster]:
+def single_node_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabCluster]:
     with Lab(1) as lab, LabCluster(lab, data_dir=tmp_path_factory.mktemp("containerd")) as cluster:
         yield cluster
 
 
 @pytest.mark.parametrize("daemon", ["running", pytest.param("stopped", marks=pytest.mark.soak)])
-def test_an_exit_that_docker_has_missed_is_shown_and_follows_the_restart_policy(lone: LabCluster, daemon: str) -> None:
-    node = lone.node(1)
+def test_an_exit_that_docker_has_missed_is_shown_and_follows_the_restart_policy(
+    single_node_cluster: LabCluster, daemon: str
+) -> None:
+    node = single_node_cluster.node(1)
     policies = {"crashed": "on-failure", "ended": "no", "spared": "no"}
     for name, policy in policies.items():
-        lone.deploy(1, f"{name}-{daemon}", 1, restart={"policy": policy}, stop_grace_period="1s")
+        single_node_cluster.deploy(1, f"{name}-{daemon}", 1, restart={"policy": policy}, stop_grace_period="1s")
 
     def read(name: str) -> dict[str, Any]:
-        (container,) = lone.containers(1, f"{name}-{daemon}")
+        (container,) = single_node_cluster.containers(1, f"{name}-{daemon}")
         return container
 
     def read_pid(name: str) -> int:
         return node.host.engine.call("GET", f"/containers/{engine_ids[name]}/json")["State"]["Pid"]
 
     def is_unavailable() -> bool:
-        return "engine_unavailable" in str(lone.get(1, f"/nodes/{node.name}")["conditions"])
+        return "engine_unavailable" in str(single_node_cluster.get(1, f"/nodes/{node.name}")["conditions"])
 
     engine_ids = {name: read(name)["engine_id"] for name in policies}
     pids = {name: read_pid(name) for name in policies}
@@ -53,7 +55,7 @@ def test_an_exit_that_docker_has_missed_is_shown_and_follows_the_restart_policy(
         node.start()
 
     wait_until(is_unavailable, WAIT_S, "the node's condition", errors=NOT_YET)
-    assert lone.get(1, "/health")["status"] != "healthy"
+    assert single_node_cluster.get(1, "/health")["status"] != "healthy"
     node.host.start_engine()
 
     wait_until(lambda: read("ended")["status"] == "failed", WAIT_S, lambda: str(read("ended")))
@@ -64,6 +66,6 @@ def test_an_exit_that_docker_has_missed_is_shown_and_follows_the_restart_policy(
     assert (read("crashed")["engine_id"], read("crashed")["restart_count"]) == (engine_ids["crashed"], 1)
     assert (read_pid("spared"), read("spared")["status"], is_unavailable()) == (pids["spared"], "running", False)
     for name in policies:
-        lone.delete(1, f"/apps/{name}-{daemon}")
+        single_node_cluster.delete(1, f"/apps/{name}-{daemon}")
     for name in policies:
-        lone.wait_no_containers(f"{name}-{daemon}")
+        single_node_cluster.wait_no_containers(f"{name}-{daemon}")

@@ -1,4 +1,4 @@
-"""GPUs of a CDI file that the test writes, in the containers of a Docker with CDI."""
+"""Tests GPU assignment from a generated CDI file, on a Docker with CDI support."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ services:
 """
 
 
-def _describe(name, *paths):
+def _make_cdi_device(name, *paths):
     return {
         "name": name,
         "containerEdits": {"deviceNodes": [{"path": each, "hostPath": _FILES[each]} for each in paths]},
@@ -35,7 +35,11 @@ def _describe(name, *paths):
 def test_replicas_get_gpus_of_their_own(tmp_path):
     if reason := why_no_releases():
         pytest.skip(reason)
-    devices = [_describe("0", "/dev/card0"), _describe("1", "/dev/card1"), _describe("all", *_FILES)]
+    devices = [
+        _make_cdi_device("0", "/dev/card0"),
+        _make_cdi_device("1", "/dev/card1"),
+        _make_cdi_device("all", *_FILES),
+    ]
     lab = Lab(1, release=RELEASES["docker-28"], place=fresh_place(), dockerd_args=("--cdi-spec-dir=/run/cdi",))
     with lab, LabCluster(lab, data_dir=tmp_path / "cluster") as cluster:
         spec = json.dumps({"cdiVersion": "0.6.0", "kind": "example.com/gpu", "devices": devices})

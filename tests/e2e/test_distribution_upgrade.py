@@ -1,4 +1,4 @@
-"""A node that began with the last release loses its Python, as in a distribution upgrade, under a real systemd."""
+"""Tests that an upgraded node starts after a distribution upgrade removes its Python, under a real systemd."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from hivemind.installation.method import FOLDER
 from hivemind.installation.services import BEGIN_SWAP, INSTALLATION
 from tests.e2e.installed import install, open_cluster, pack_checkout, pack_release
-from tests.e2e.test_swap import call, wait_for_end
+from tests.e2e.test_swap import call_daemon_service, wait_for_end
 from tests.support.released import LAST_RELEASE
 
 pytestmark = [pytest.mark.lab, pytest.mark.soak, pytest.mark.timeout(1800)]
@@ -22,7 +22,9 @@ def test_an_upgraded_node_starts_without_its_python(tmp_path: Path) -> None:
         for archive in (pack_checkout(tmp_path), release, pack_checkout(tmp_path)):
             assert "runs the new version" in install(first, archive)
         # As in `cluster upgrade`, the release unpacks the new version.
-        call(last, BEGIN_SWAP, {"source": first.name, "digest": call(first, INSTALLATION)["digest"]})
+        call_daemon_service(
+            last, BEGIN_SWAP, {"source": first.name, "digest": call_daemon_service(first, INSTALLATION)["digest"]}
+        )
         assert wait_for_end(last)["swap"]["state"] == "confirmed"
         assert "survives a distribution upgrade" in last.shell("hivemind doctor", check=False)
 

@@ -1,4 +1,4 @@
-"""Domains of containers on three machines: the proxies reach all replicas through the overlay."""
+"""Tests domain routing on three machines, where the proxies reach all replicas through the overlay."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ def test_every_node_routes_requests_to_all_containers(cluster: LabCluster) -> No
     assert len({each["node_id"] for each in web}) == 3
 
     def statuses(address: str) -> set[int]:
-        return {_get(address).status_code for _ in range(3)}
+        return {_fetch_hostname(address).status_code for _ in range(3)}
 
     def all_reached() -> bool:
-        return all({_get(address).text.strip() for _ in range(6)} == names for address in addresses)
+        return all({_fetch_hostname(address).text.strip() for _ in range(6)} == names for address in addresses)
 
     wait_until(all_reached, 60, "requests to all containers", errors=(httpx2.TransportError,))
     for node in cluster.nodes:
@@ -58,5 +58,5 @@ def test_every_node_routes_requests_to_all_containers(cluster: LabCluster) -> No
     wait_until(lambda: all(statuses(address) == {200} for address in addresses), 60, "accepted requests", errors=late)
 
 
-def _get(address: str) -> httpx2.Response:
+def _fetch_hostname(address: str) -> httpx2.Response:
     return httpx2.get(f"http://{address}/hostname", headers={"host": DOMAIN}, trust_env=False, timeout=5)

@@ -1,4 +1,4 @@
-"""An image whose digest cannot be pulled reaches a second machine from the first."""
+"""Tests that a node gets an image from a peer when its digest can no longer be pulled."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ ERRORS = (
         for pair in product((CLASSIC, CONTAINERD), repeat=2)
     ],
 )
-def test_a_node_gets_a_dropped_digest_from_another_node(tmp_path, sender, receiver):
+def test_a_node_gets_an_unpullable_digest_from_another_node(tmp_path, sender, receiver):
     """Docker's two image stores give the same image different IDs."""
     if CONTAINERD in (sender, receiver) and (reason := why_no_releases()):
         pytest.skip(reason)

@@ -1,4 +1,4 @@
-"""Each write that a durable route has acknowledged survives a power cut, with plain files.
+"""Tests that each write that a durable route has acknowledged survives a power cut, with plain files.
 
 CI has this guarantee with SQLite, in tests/applications/test_durable_responses.py.
 """

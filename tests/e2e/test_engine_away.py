@@ -1,4 +1,4 @@
-"""Engines that stop, hang, or start later than their node's daemon. Their replicas do not count as ended."""
+"""Tests engines that stop, hang or start after their daemon. Their replicas must not count as exited."""
 
 from __future__ import annotations
 
@@ -26,19 +26,19 @@ def cluster_options() -> tuple[str, ...]:
     return ("--restart-grace", str(GRACE_S))
 
 
-def summaries(cluster: LabCluster, app: str) -> list[tuple[Any, ...]]:
+def list_container_fields(cluster: LabCluster, app: str) -> list[tuple[Any, ...]]:
     names = ("id", "node_id", "engine_id", "status", "restart_count")
     return [tuple(each[name] for name in names) for each in cluster.containers(1, app)]
 
 
-def alerts(cluster: LabCluster) -> dict[str, str]:
+def map_alert_messages(cluster: LabCluster) -> dict[str, str]:
     return {each["id"]: each["message"] for each in cluster.get(1, "/alerts")["alerts"]}
 
 
 def test_replicas_return_with_their_engine_without_counting_a_restart(cluster: LabCluster) -> None:
     cluster.deploy(1, "web", 3, command=ENDS_WELL, restart={"policy": "on-failure", "max_attempts": 5})
     cluster.deploy(1, "always", 3)
-    before = summaries(cluster, "web") + summaries(cluster, "always")
+    before = list_container_fields(cluster, "web") + list_container_fields(cluster, "always")
     node = cluster.node(2)
     node.host.stop_engine()
     cluster.wait_status(1, 2, ENGINE_UNAVAILABLE)
@@ -46,7 +46,7 @@ def test_replicas_return_with_their_engine_without_counting_a_restart(cluster: L
     def has_alert() -> bool:
         """Both texts follow the errors of the engine, which change while it stops."""
         conditions = cluster.get(1, f"/nodes/{node.name}")["conditions"]
-        message = alerts(cluster).get(f"engine-unavailable.{node.name}", "")
+        message = map_alert_messages(cluster).get(f"engine-unavailable.{node.name}", "")
         return "/run/docker.sock" in message and conditions[0]["message"] in message
 
     wait_until(has_alert, 60, "its alert")
@@ -57,8 +57,12 @@ def test_replicas_return_with_their_engine_without_counting_a_restart(cluster: L
     cluster.wait_status(1, 2, "ready")
     cluster.wait_engines_agree(1, "web", 3)
     cluster.wait_engines_agree(1, "always", 3)
-    wait_until(lambda: summaries(cluster, "web") + summaries(cluster, "always") == before, 60, "the same containers")
-    wait_until(lambda: not alerts(cluster), 60, "the end of the alert", errors=NOT_YET)
+    wait_until(
+        lambda: list_container_fields(cluster, "web") + list_container_fields(cluster, "always") == before,
+        60,
+        "the same containers",
+    )
+    wait_until(lambda: not map_alert_messages(cluster), 60, "the end of the alert", errors=NOT_YET)
 
 
 @pytest.mark.soak
@@ -82,7 +86,7 @@ def test_a_hung_engine_is_detected_and_its_replicas_keep_running(cluster: LabClu
 def test_replicas_of_a_missing_engine_are_moved_and_run_once_when_it_returns(cluster: LabCluster) -> None:
     cluster.deploy(1, "web", 3)
     cluster.deploy(1, "once", 3, keep_lost=True)
-    kept = summaries(cluster, "once")
+    kept = list_container_fields(cluster, "once")
     host = cluster.node(2).host
     host.stop_engine()
 
@@ -95,13 +99,13 @@ def test_replicas_of_a_missing_engine_are_moved_and_run_once_when_it_returns(clu
     cluster.wait_status(1, 2, "ready")
     cluster.wait_engines_agree(1, "web", 3)
     cluster.wait_engines_agree(1, "once", 3)
-    assert summaries(cluster, "once") == kept
+    assert list_container_fields(cluster, "once") == kept
 
 
 def test_replicas_return_after_a_reboot_in_which_the_daemon_starts_first(cluster: LabCluster) -> None:
     """Everything stops in an orderly way. Then the daemon starts before its engine."""
     cluster.deploy(1, "web", 3, command=ENDS_WELL, restart={"policy": "on-failure"})
-    before = summaries(cluster, "web")
+    before = list_container_fields(cluster, "web")
     node = cluster.node(2)
     assert node.sigterm() == 0
     node.host.stop_engine()
@@ -117,7 +121,7 @@ def test_replicas_return_after_a_reboot_in_which_the_daemon_starts_first(cluster
     node.host.start_engine()
     cluster.wait_status(1, 2, "ready")
     cluster.wait_engines_agree(1, "web", 3)
-    wait_until(lambda: summaries(cluster, "web") == before, 60, "the same containers")
+    wait_until(lambda: list_container_fields(cluster, "web") == before, 60, "the same containers")
 
 
 @pytest.mark.soak
@@ -131,7 +135,10 @@ def test_a_node_with_a_full_disk_gets_no_new_replicas(tmp_path: Path) -> None:
             balloon = "/var/lib/docker/balloon"
             host.exec("dd", "if=/dev/zero", f"of={balloon}", "bs=1M", check=False)
             cluster.wait_status(1, 1, "disk_full")
-            assert "the disk of /var/lib/docker is full" in alerts(cluster)[f"disk-full.{cluster.node(1).name}"]
+            assert (
+                "the disk of /var/lib/docker is full"
+                in map_alert_messages(cluster)[f"disk-full.{cluster.node(1).name}"]
+            )
             cluster.post(1, "/deploy", {"name": "web", "image": "busybox:local", "command": ["sleep", "3600"]})
             reason = "no node fits: 1 node with condition disk_full"
             wait_until(lambda: cluster.containers(1, "web")[0]["message"] == reason, 60, "the reason")

@@ -1,4 +1,4 @@
-"""Each Dockerfile of the manual's page on other languages is built, with Debian's packages in place of its images."""
+"""Tests building each Dockerfile of the manual's page on other languages, with Debian packages as base images."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Each part of a daemon with Docker, the overlay and HAProxy works again after an error."""
+"""Tests that each component of a daemon with Docker, the overlay and HAProxy recovers from an error."""
 
 import httpx2
 import pytest

@@ -1,4 +1,4 @@
-"""Nodes that are temporarily absent: their daemon is stopped, their host is frozen, or they are disconnected.
+"""Tests temporary node outages: a stopped daemon, a frozen host and a network partition.
 
 Their replicas are moved to other nodes. When a node returns, it must remove its copies.
 """
@@ -91,7 +91,7 @@ def test_moved_replicas_run_once_after_the_node_returns(
     assert cluster.spread(others[0], "news")[away] >= 1
 
 
-def test_a_node_that_is_cut_off_from_the_leader_alone_keeps_working(cluster: LabCluster) -> None:
+def test_a_node_partitioned_only_from_the_leader_keeps_working(cluster: LabCluster) -> None:
     leader = cluster.leader(1)
     cut, hub = (number for number in cluster.numbers if number != leader)
     cluster.lab.partition([leader], [cut])

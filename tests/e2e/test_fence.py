@@ -1,4 +1,4 @@
-"""The fence around a volume's writer, on hosts with real engines."""
+"""Tests fencing of a volume's writer, on hosts with real engines."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Clients that know only a floating address, while machines lose power, are drained and are cut off.
+"""Tests access through a floating address while machines lose power, are drained or are partitioned.
 
 `-s` shows the figures. A gap ends with the first request after which all are answered within a second.
 """
@@ -76,7 +76,7 @@ def measure_downtime(clients: dict[str, Client], since_s: float) -> dict[str, fl
     return {name: round(client.wait_steady(since_s), 1) for name, client in clients.items()}
 
 
-def summarise(what: str, times_s: list[float]) -> None:
+def print_timing_summary(what: str, times_s: list[float]) -> None:
     print(f"{what}: median {median(times_s):.1f} s, at most {max(times_s):.1f} s, of {len(times_s)}", flush=True)
 
 
@@ -104,7 +104,7 @@ def test_the_address_fails_over_when_the_holder_loses_power(tmp_path: Path, host
             measure_downtime(clients, time.monotonic())
             assert site.list_holders() == [heir], "a node that returns takes nothing back"
             assert [client.list_errors(since_s) for client in clients.values()] == [[], []]
-        summarise(f"{hosts} hosts, power cut", gaps_s)
+        print_timing_summary(f"{hosts} hosts, power cut", gaps_s)
 
 
 @pytest.mark.parametrize("hosts", [2, 3])
@@ -144,8 +144,8 @@ def test_one_holder_remains_after_a_partition(tmp_path: Path, hosts: int) -> Non
             site.wait_all_nodes_ready()
             wait_all_reached(site)
             assert len(site.list_holders()) == 1
-        summarise(f"{hosts} hosts, one holder after a partition", times_s)
-        summarise(f"{hosts} hosts, steady answers after a partition", gaps_s)
+        print_timing_summary(f"{hosts} hosts, one holder after a partition", times_s)
+        print_timing_summary(f"{hosts} hosts, steady answers after a partition", gaps_s)
 
 
 STACK = f"""
@@ -213,7 +213,7 @@ def test_a_stack_with_a_database_survives_the_loss_of_each_machine(tmp_path: Pat
                 answers = {each.text for each in client.requests if each.began_s >= since_s and each.text}
                 assert answers == {" ".join(stored)}
                 site.power_on(victim)
-        summarise("a stack with a database, power cut", gaps_s)
+        print_timing_summary("a stack with a database, power cut", gaps_s)
 
 
 def wait_replicated(site: FloatingSite) -> int:

@@ -1,4 +1,4 @@
-"""Stacks that follow repositories at a real Gitea, on three machines with Docker and HAProxy, while leaders die."""
+"""Tests stacks deployed from a real Gitea, on three machines with Docker and HAProxy, during leader failures."""
 
 from __future__ import annotations
 
@@ -203,7 +203,7 @@ def test_a_renamed_and_broken_service_fails_no_request_and_its_revert_does_not_w
 
 
 @pytest.mark.soak
-def test_a_stack_follows_pushes_and_survives_broken_ones(cluster, server, figure):
+def test_a_stack_deploys_each_push_and_survives_broken_ones(cluster, server, figure):
     site = Site(cluster, server, "shop")
     repository, push = site.repository, site.repository.push
     files = {"compose.yaml": site.compose + DATABASE, "Dockerfile": DOCKERFILE, "page": "one"}

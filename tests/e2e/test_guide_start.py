@@ -1,4 +1,4 @@
-"""The first three guides and those on backups are typed on fresh machines with systemd, Docker and default settings.
+"""Tests the first three guides and the backup guides on fresh machines with systemd, Docker and default settings.
 
 The machines reach no other network. So they find the libraries in a folder and the images in their engines, and the
 domains end with `.test`, for which the cluster signs the certificates itself.

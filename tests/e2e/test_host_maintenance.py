@@ -1,4 +1,4 @@
-"""After maintenance on the host of a database, every protection returns unaided. `-s` shows the times."""
+"""Tests that a database's protections recover automatically after host maintenance. `-s` shows the times."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def check_event(site: MaintainedSite, event: Event, *, is_daemon_stopped: bool, 
     print(f"{event.__name__} on node {node.number}: protected after {time.monotonic() - began_s:.1f} s", flush=True)
 
 
-def test_protections_return_after_one_event_of_each_kind(site: MaintainedSite) -> None:
+def test_protections_recover_after_one_event_of_each_kind(site: MaintainedSite) -> None:
     check_event(site, maintained_site.restart_docker, is_daemon_stopped=False)
     check_event(site, maintained_site.kill_containerd, is_daemon_stopped=False)
     check_event(site, maintained_site.kill_haproxy, is_daemon_stopped=False)
@@ -57,12 +57,12 @@ def test_protections_return_after_one_event_of_each_kind(site: MaintainedSite) -
 @pytest.mark.parametrize("daemon", ["running", "stopped"])
 @pytest.mark.parametrize("event", EVENTS)
 @pytest.mark.parametrize("role", ["writer", "standby"])
-def test_protections_return_after_every_event(site: MaintainedSite, event: Event, daemon: str, role: str) -> None:
+def test_protections_recover_after_every_event(site: MaintainedSite, event: Event, daemon: str, role: str) -> None:
     check_event(site, event, is_daemon_stopped=daemon == "stopped", role=role)
 
 
 @pytest.mark.soak
-def test_protections_return_after_maintenance_longer_than_the_lease(site: MaintainedSite) -> None:
+def test_protections_recover_after_maintenance_longer_than_the_lease(site: MaintainedSite) -> None:
     def prune_after_failover(node: LabNode) -> None:
         maintained_site.kill_service(node)
         site.wait_failover(node)

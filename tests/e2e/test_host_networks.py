@@ -1,4 +1,4 @@
-"""An app's network on hosts with a typical configuration."""
+"""Tests app networking on hosts with a typical firewall, MTU and LAN configuration."""
 
 from __future__ import annotations
 
@@ -31,11 +31,16 @@ def test_an_app_is_reachable_despite_a_firewall_a_small_mtu_and_a_colliding_lan(
         wait_until(lambda: not failures(cluster, web), 60, "a reachable app after the firewall's reload")
         with cluster.client(1) as client:
             client.put("/api/services/web", json={"load_balancing_strategy": "least-connections"}).raise_for_status()
-        wait_until(lambda: all(map(_proxies, map(cluster.node, cluster.numbers))), 60, "the proxy", errors=(LabError,))
+        wait_until(
+            lambda: all(map(_redirects_to_proxy, map(cluster.node, cluster.numbers))),
+            60,
+            "the proxy",
+            errors=(LabError,),
+        )
         wait_until(lambda: not failures(cluster, web), 60, "an app that is reachable through the proxy")
 
 
-def _proxies(node: LabNode) -> bool:
+def _redirects_to_proxy(node: LabNode) -> bool:
     """Whether the node's kernel redirects the published port to the proxy."""
     chain = node.host.exec("nft", "list", "chain", "ip", "hivemind", f"published_tcp_{PUBLISHED}")
     return re.search(rf"dnat to [0-9.]+\.1:{PUBLISHED}$", chain, re.MULTILINE) is not None

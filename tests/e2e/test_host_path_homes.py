@@ -1,4 +1,4 @@
-"""On three hosts with separate disks, deploys, a rebalance and joining nodes keep each service with its files."""
+"""Tests that deploys, rebalancing and joins keep each service on the node with its host paths, on three hosts."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def own_lab() -> Iterator[Lab]:
         yield lab
 
 
-def test_services_stay_with_their_files(own_lab: Lab, tmp_path: Path) -> None:
+def test_services_stay_on_the_node_with_their_host_paths(own_lab: Lab, tmp_path: Path) -> None:
     lab, disk = own_lab, tmp_path / "disk"
     disk.mkdir()
     for host in lab.hosts:

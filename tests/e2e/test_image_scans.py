@@ -1,4 +1,4 @@
-"""An image that only one host has is scanned on another one, which has the vulnerability database."""
+"""Tests that an image on one host is scanned on another host that has the vulnerability database."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Images that the cluster holds: built or pushed by users, on the engines of all nodes, also when a holder is lost."""
+"""Tests that images built or pushed to the cluster run on all nodes, also after the loss of a holder."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def _forget_images(cluster: LabCluster, number: int) -> None:
                 engine.request("DELETE", f"/images/{quote(name)}")
 
 
-def test_built_images_run_everywhere_and_outlive_a_node(cluster: LabCluster, tmp_path: Path) -> None:
+def test_built_images_run_everywhere_and_survive_a_node_loss(cluster: LabCluster, tmp_path: Path) -> None:
     (tmp_path / "compose.yaml").write_text(COMPOSE)
     (tmp_path / "Dockerfile").write_text(DOCKERFILE)
     page = tmp_path / "page"

@@ -1,4 +1,4 @@
-"""Stacks return without their registry, on both of Docker's image stores."""
+"""Tests that stacks are restored without their registry, on both Docker image stores."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ CLASSIC, CONTAINERD = "installed", "docker-28-containerd"
 
 
 @pytest.mark.parametrize(("before", "after"), [(CLASSIC, CONTAINERD), (CONTAINERD, CLASSIC)])
-def test_a_private_image_returns_only_for_its_stack_also_after_a_failover(tmp_path, monkeypatch, before, after):
+def test_a_private_image_is_restored_only_for_its_stack_also_after_a_failover(tmp_path, monkeypatch, before, after):
     if reason := why_no_releases():
         pytest.skip(reason)
     (repository := tmp_path / "backups").mkdir()

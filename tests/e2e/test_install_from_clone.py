@@ -1,4 +1,4 @@
-"""The program is installed from a clone, and by uv, on machines that have only what Debian has.
+"""Tests installation from a git clone and with uv, on bare Debian machines.
 
 They do not reach PyPI, so pip and uv find the libraries in a folder.
 """

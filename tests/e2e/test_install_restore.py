@@ -1,4 +1,4 @@
-"""The install script restores a lost server on machines with a real systemd."""
+"""Tests that the install script restores a lost server on machines with a real systemd."""
 
 import shutil
 

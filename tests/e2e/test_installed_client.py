@@ -1,4 +1,4 @@
-"""A program with only the installed wheel manages a stack and follows its events, while its node fails."""
+"""Tests that a client using only the installed wheel manages a stack and streams its events during a node failure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Programs as their makers run them: nginx, PostgreSQL and Redis with users of their own and read-only roots."""
+"""Tests nginx, PostgreSQL and Redis run like their official images: non-root and with read-only roots."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`hivemind leave`: a node's replicas are moved, and it can join again as a new member."""
+"""Tests `hivemind leave`: the node's replicas are moved, and it can rejoin as a new member."""
 
 from __future__ import annotations
 
@@ -26,14 +26,16 @@ def test_a_node_leaves_without_its_replicas_and_joins_again(cluster: LabCluster,
     assert node.wait(60) == 0
     cluster.wait_running(others[0], "web", 6, on=others)
     for other in others:
-        wait_until(lambda other=other: _members(cluster, other) == others, 60, f"its end in the list of node {other}")
+        wait_until(
+            lambda other=other: _list_members(cluster, other) == others, 60, f"its end in the list of node {other}"
+        )
     wait_until(lambda: node.name not in cluster.get(others[0], "/cluster")["voters"], 60, "the end of its vote")
     assert node.inspect_all() == []
     assert node.host.docker("volume", "ls", "-q", "--filter", f"label={labels.SCRATCH}") == ""
     assert node.inspect(foreign)["State"]["Running"]
     node.host.docker("rm", "-f", foreign)
 
-    _join(cluster, node, through=others[0])
+    _start_joining_daemon(cluster, node, through=others[0])
     cluster.wait_ready(cluster.numbers)
     cluster.deploy(number, "news", 3)
     assert cluster.spread(others[0], "news")[number] >= 1
@@ -58,16 +60,16 @@ def test_all_nodes_but_one_leave(cluster: LabCluster) -> None:
     cluster.wait_engines_agree(last, "web", 4)
     for number in cluster.numbers:
         if number != last:
-            _join(cluster, cluster.node(number), through=last)
+            _start_joining_daemon(cluster, cluster.node(number), through=last)
     cluster.wait_ready(cluster.numbers)
 
 
-def _members(cluster: LabCluster, number: int) -> list[int]:
+def _list_members(cluster: LabCluster, number: int) -> list[int]:
     """The numbers of the nodes in the list of node `number`."""
     return sorted(cluster.number_of(each["id"]) for each in cluster.get(number, "/nodes")["nodes"])
 
 
-def _join(cluster: LabCluster, node: LabNode, through: int) -> None:
+def _start_joining_daemon(cluster: LabCluster, node: LabNode, through: int) -> None:
     """Starts the node's daemon with the options of a joining node, even if it founded the cluster before."""
     if "--admin-password-file" in node.argv:
         at = node.argv.index("--admin-password-file")

@@ -1,4 +1,4 @@
-"""The API of real daemons is linearizable under SIGKILL, SIGSTOP and dropped packets."""
+"""Tests that the API of real daemons is linearizable under SIGKILL, SIGSTOP and packet loss."""
 
 from __future__ import annotations
 

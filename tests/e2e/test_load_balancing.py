@@ -1,4 +1,4 @@
-"""Virtual addresses, published ports and network policies on three hosts."""
+"""Tests virtual addresses, published ports and network policies on three hosts."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def count_responses_to(
 
 
 def test_every_node_balances_evenly_and_flushed_rules_are_restored(cluster: LabCluster) -> None:
-    wait_until(lambda: _statuses(cluster) == {"connected"}, 60, "a connected overlay")
+    wait_until(lambda: _read_overlay_statuses(cluster) == {"connected"}, 60, "a connected overlay")
     ports = [{"container_port": 80, "host_port": PUBLISHED}]
     web = cluster.deploy(1, "web", 6, command=SERVE_HOSTNAME, ports=ports)
     names = {each["engine_id"][:12] for each in web}
@@ -56,7 +56,7 @@ def test_every_node_balances_evenly_and_flushed_rules_are_restored(cluster: LabC
     even = dict.fromkeys(names, 3)
 
     for number in cluster.numbers:
-        wait_until(lambda n=number: "published_tcp_8080" in _rules(cluster, n), 60, f"rules on node {number}")
+        wait_until(lambda n=number: "published_tcp_8080" in _read_ruleset(cluster, n), 60, f"rules on node {number}")
         # A replica runs some milliseconds before its server listens.
         wait_until(
             lambda n=number: count_external_responses(cluster, n, 18) == even,
@@ -87,13 +87,13 @@ def test_every_node_balances_evenly_and_flushed_rules_are_restored(cluster: LabC
 
 
 def test_policies_apply_to_every_pair_of_containers(cluster: LabCluster) -> None:
-    wait_until(lambda: _statuses(cluster) == {"connected"}, 60, "a connected overlay")
+    wait_until(lambda: _read_overlay_statuses(cluster) == {"connected"}, 60, "a connected overlay")
     ports = [{"container_port": port} for port in PORTS]
     (server,) = cluster.deploy(1, "server", 1, command=SERVE_HOSTNAME, ports=ports, labels={"role": "server"})
     clients = {app: cluster.deploy(1, app, 3, labels={"role": app}) for app in ("friend", "foe")}
     everything = set(_cells(clients, server))
     assert {app for app, _, _ in everything} == {"friend", "foe"}
-    _expect(cluster, clients, server, everything)
+    _wait_for_reachability(cluster, clients, server, everything)
 
     policy: dict[str, Any] = {
         "name": "friends",
@@ -104,14 +104,16 @@ def test_policies_apply_to_every_pair_of_containers(cluster: LabCluster) -> None
         "traffic_logging": True,
     }
     cluster.post(2, POLICIES, policy)
-    _expect(cluster, clients, server, {cell for cell in everything if cell[0] == "friend" and cell[2] == 80})
+    _wait_for_reachability(
+        cluster, clients, server, {cell for cell in everything if cell[0] == "friend" and cell[2] == 80}
+    )
     node = cluster.node(cluster.number_of(server["node_id"]))
     wait_until(lambda: "policy_traffic" in node.log.read_text(), 60, "a logged connection")
 
     policy["ingress_rules"] = [{"ports": [{"port_min": 81}], "from": [{"ip_block": "10.244.0.0/16"}]}]
     with cluster.client(3) as client:
         client.put(f"/api{POLICIES}/friends", json=policy).raise_for_status()
-    _expect(cluster, clients, server, {cell for cell in everything if cell[2] == 81})
+    _wait_for_reachability(cluster, clients, server, {cell for cell in everything if cell[2] == 81})
 
     egress = {
         "name": "no-way-out",
@@ -120,13 +122,15 @@ def test_policies_apply_to_every_pair_of_containers(cluster: LabCluster) -> None
         "egress_rules": [{"to": [{"ip_block": "192.0.2.0/24"}]}],
     }
     cluster.post(3, POLICIES, egress)
-    _expect(cluster, clients, server, {cell for cell in everything if cell[0] == "friend" and cell[2] == 81})
+    _wait_for_reachability(
+        cluster, clients, server, {cell for cell in everything if cell[0] == "friend" and cell[2] == 81}
+    )
     for name in ("friends", "no-way-out"):
         cluster.delete(1, f"{POLICIES}/{name}")
-    _expect(cluster, clients, server, everything)
+    _wait_for_reachability(cluster, clients, server, everything)
 
 
-def _statuses(cluster: LabCluster) -> set[str]:
+def _read_overlay_statuses(cluster: LabCluster) -> set[str]:
     return {each["overlay_status"] for each in cluster.get(1, "/overlay")["nodes"]}
 
 
@@ -138,7 +142,7 @@ def _can_make_networks(cluster: LabCluster, number: int) -> bool:
     return created
 
 
-def _rules(cluster: LabCluster, number: int) -> str:
+def _read_ruleset(cluster: LabCluster, number: int) -> str:
     return cluster.node(number).host.exec("nft", "list", "ruleset")
 
 
@@ -166,7 +170,7 @@ def _list_reachable_ports(
         yield app, _describe_locality(container, server), int(port)
 
 
-def _expect(
+def _wait_for_reachability(
     cluster: LabCluster, clients: dict[str, list[dict[str, Any]]], server: dict[str, Any], allowed: set[Cell]
 ) -> None:
     """Waits until clients reach the server in exactly these cells."""

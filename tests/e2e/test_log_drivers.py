@@ -1,4 +1,4 @@
-"""Logs can be followed with engines whose log driver is not json-file."""
+"""Tests following logs on engines whose log driver is not json-file."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Common operations on an app, on different kinds of machines.
+"""Tests common app operations on different kinds of machines.
 
 Each kind of machine has a cluster of two hosts. Its tests build on each other, and run in the order of this file.
 CI has these operations on the default engine, and the containerd image store in test_dropped_digests.py.

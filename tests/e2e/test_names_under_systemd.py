@@ -1,4 +1,4 @@
-"""The DNS standby beside the real systemd unit, on a machine with a Debian of its own."""
+"""Tests the DNS standby with the real systemd unit, on a separate Debian machine."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Names in containers while daemons restart, are killed, or are replaced by another version.
+"""Tests DNS resolution in containers while daemons restart, are killed or change version.
 
 Each look-up is a single query, so that a lost one is a failure and not only a delay.
 """
@@ -114,7 +114,7 @@ class DnsProber:
 
 
 @contextmanager
-def _deployed(cluster: LabCluster) -> Iterator[DnsProber]:
+def _run_dns_clients(cluster: LabCluster) -> Iterator[DnsProber]:
     """Runs containers and an upstream resolver on node 1. Yields their look-ups, which work by then."""
     node = cluster.node(1)
     resolv_conf = node.host.folder / "resolv.conf"
@@ -147,7 +147,7 @@ def _deployed(cluster: LabCluster) -> Iterator[DnsProber]:
         upstream.kill()
 
 
-def standbys(node: LabNode) -> set[psutil.Process]:
+def list_standbys(node: LabNode) -> set[psutil.Process]:
     found = set()
     for pid in node.host.all_pids():
         try:
@@ -161,7 +161,7 @@ def standbys(node: LabNode) -> set[psutil.Process]:
 
 def _wait_replaced(node: LabNode, old: set[psutil.Process]) -> set[psutil.Process]:
     """Waits until the node has a single standby, which is none of `old`."""
-    return wait_until(lambda: len(now := standbys(node)) == 1 and now - old, 120, "a new standby", poll_s=0.2)
+    return wait_until(lambda: len(now := list_standbys(node)) == 1 and now - old, 120, "a new standby", poll_s=0.2)
 
 
 def test_names_resolve_through_a_restart_and_while_all_daemons_are_down(cluster: LabCluster) -> None:
@@ -173,7 +173,7 @@ def test_names_resolve_through_a_restart_and_while_all_daemons_are_down(cluster:
 def test_names_resolve_through_half_a_minute_of_daemon_downtime(hosts: int, tmp_path: Path) -> None:
     with Lab(hosts) as lab, LabCluster(lab, data_dir=tmp_path) as cluster:
         durations_s = sorted(_restart_and_kill(cluster, down_s=30).durations_s)
-        (standby,) = standbys(cluster.node(1))
+        (standby,) = list_standbys(cluster.node(1))
         cpu_s = sum(standby.cpu_times()[:2])
         time.sleep(30)
         idle_cpu_s, memory = sum(standby.cpu_times()[:2]) - cpu_s, standby.memory_full_info()
@@ -186,7 +186,7 @@ def test_names_resolve_through_half_a_minute_of_daemon_downtime(hosts: int, tmp_
 
 def _restart_and_kill(cluster: LabCluster, *, down_s: float) -> DnsProber:
     node = cluster.node(1)
-    with _deployed(cluster) as look_ups, look_ups:
+    with _run_dns_clients(cluster) as look_ups, look_ups:
         standby = _wait_replaced(node, set())
         assert node.sigterm() == 0
         look_ups.check_round()
@@ -225,8 +225,8 @@ def test_an_upgrade_starts_the_standby_and_a_downgrade_stops_it(tmp_path: Path) 
             node.start()
             cluster.wait_ready(cluster.numbers)
 
-        with _deployed(cluster) as look_ups:
-            assert not standbys(node)
+        with _run_dns_clients(cluster) as look_ups:
+            assert not list_standbys(node)
             restart_as(*PROGRAM, *arguments)
             _wait_replaced(node, set())
             with look_ups:
@@ -236,7 +236,7 @@ def test_an_upgrade_starts_the_standby_and_a_downgrade_stops_it(tmp_path: Path) 
             node.start()
             cluster.wait_ready(cluster.numbers)
             restart_as(*released, *arguments)
-            wait_until(lambda: not standbys(node), 60, "the end of the standby")
+            wait_until(lambda: not list_standbys(node), 60, "the end of the standby")
             new = cluster.deploy(1, "new", 1, node_affinity=f"node.id in ({node.name})")[0]
             pid, own = network_of(cluster, new), gateway(cluster.get(1, f"/nodes/{node.name}")["network"]["subnet"])
             wait_until(lambda: look_up(pid, "new", 5, at=own), 60, "a new name", errors=(OSError, DNSException))
@@ -244,13 +244,13 @@ def test_an_upgrade_starts_the_standby_and_a_downgrade_stops_it(tmp_path: Path) 
             restart_as(*PROGRAM, *arguments)
             _wait_replaced(node, set())
             restart_as(*PROGRAM, *arguments, "--overlay", "off")
-            wait_until(lambda: not standbys(node), 60, "the end of the standby without an overlay")
+            wait_until(lambda: not list_standbys(node), 60, "the end of the standby without an overlay")
 
 
 @pytest.mark.soak
 def test_the_standby_outlives_the_container_of_its_daemon(tmp_path: Path) -> None:
     """The container has the options of the page "Installation", and this machine's programs in place of an image."""
-    with Lab(1) as lab, LabCluster(lab, data_dir=tmp_path) as cluster, _deployed(cluster) as look_ups:
+    with Lab(1) as lab, LabCluster(lab, data_dir=tmp_path) as cluster, _run_dns_clients(cluster) as look_ups:
         node = cluster.node(1)
         standby = _wait_replaced(node, set())
         shared = {"/usr", "/etc", "/lib", "/lib64", "/sbin", sys.prefix, sys.base_prefix, _ROOT}
@@ -273,7 +273,7 @@ def test_the_standby_outlives_the_container_of_its_daemon(tmp_path: Path) -> Non
                     node.host.docker(*ending, "hivemind")
                 node.host.docker("rm", "-f", "hivemind")
                 look_ups.check_round()
-                assert standbys(node) == standby
+                assert list_standbys(node) == standby
             node.start()
             _wait_replaced(node, standby)
             look_ups.check_round()

@@ -1,4 +1,4 @@
-"""Who reaches whom: two compose projects with networks, on three hosts."""
+"""Tests network isolation between two compose projects, on three hosts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Jobs and one-off containers run the release that the files describe, on real engines."""
+"""Tests that jobs and one-off containers run the newly built release, on real engines."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ services:
 """
 
 
-def test_a_built_release_reaches_jobs_and_one_off_containers(cluster: LabCluster, tmp_path: Path) -> None:
+def test_jobs_and_one_off_containers_use_the_built_release(cluster: LabCluster, tmp_path: Path) -> None:
     (tmp_path / "compose.yaml").write_text(COMPOSE)
     (tmp_path / "Dockerfile").write_text("FROM busybox:local\nCOPY release /\n")
     file, own = ("-f", str(tmp_path / "compose.yaml")), ("-n", "billing")

@@ -1,4 +1,4 @@
-"""A node as a container of the machine's own engine, by the commands of the page "Installation".
+"""Tests running a node as a container on its machine's engine, with the commands of the page "Installation".
 
 The base image is made from the Debian of tests/lab, since the machines do not reach a registry. Its apt has the
 packages in its cache.
@@ -52,7 +52,7 @@ def import_base(machine: Machine) -> None:
     assert tar.returncode == 0
 
 
-def start(machine: Machine) -> None:
+def start_node_container(machine: Machine) -> None:
     """By the page's command. On machines that lack a capability, such as some containers, no engine can give it."""
     (bounds,) = (line for line in Path("/proc/self/status").read_text().splitlines() if line.startswith("CapBnd"))
     lacking = ALL_CAPABILITIES & ~int(bounds.split()[1], 16)
@@ -60,7 +60,7 @@ def start(machine: Machine) -> None:
     typed(machine, RUN, **({"--privileged": NEARLY_PRIVILEGED} if lacking else {}))
 
 
-def test_nodes_in_containers_run_containers(package: Path, lab: DebianLab, tmp_path: Path) -> None:
+def test_containerized_nodes_can_run_apps(package: Path, lab: DebianLab, tmp_path: Path) -> None:
     first, second = lab.machines
     for machine in lab.machines:
         machine.shell("apt-get install -y docker.io")
@@ -73,14 +73,14 @@ def test_nodes_in_containers_run_containers(package: Path, lab: DebianLab, tmp_p
     second.copy(first.root / "root/hivemind.tar", "/root")
     second.shell("docker load -i hivemind.tar")
 
-    start(first)
+    start_node_container(first)
     command = "docker exec -i hivemind hivemind"
     first.shell(f"{command} wait --nodes 1")
     password = typed(first, "docker logs hivemind | grep password").split()[-1]
     first.shell(f"{command} login --password {password}")
     token = first.shell(f"{command} cluster token").split()[-1]
     second.shell(f"mkdir -p /etc/hivemind && echo 'join: {first.address}\ntoken: {token}' > /etc/hivemind/config.yaml")
-    start(second)
+    start_node_container(second)
     first.shell(f"{command} wait --nodes 2")
 
     archive = write_busybox_archive(tmp_path)
@@ -91,17 +91,17 @@ def test_nodes_in_containers_run_containers(package: Path, lab: DebianLab, tmp_p
     started = first.shell("docker ps -q --filter name=web")
     assert started
     for machine in lab.machines:
-        assert fetch(machine)
+        assert fetch_hostname(machine)
 
     # A new daemon container finds the replicas of the old one.
     first.shell("docker rm -f hivemind")
-    assert fetch(second)
-    start(first)
+    assert fetch_hostname(second)
+    start_node_container(first)
     first.shell(f"{command} wait --nodes 2")
     assert first.shell("docker ps -q --filter name=web") == started
-    assert fetch(first)
+    assert fetch_hostname(first)
 
 
-def fetch(machine: Machine) -> bytes:
+def fetch_hostname(machine: Machine) -> bytes:
     with urllib.request.urlopen(f"http://{machine.address}:8080/hostname", timeout=20) as answer:
         return bytes(answer.read())

@@ -1,4 +1,4 @@
-"""A node loses power and returns later.
+"""Tests rescheduling when a node loses power and later returns.
 
 Prints how long it takes until its replicas run elsewhere, with the presets `lan` (the default) and `local`.
 """

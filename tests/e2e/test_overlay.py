@@ -1,4 +1,4 @@
-"""The overlay: connections and DNS names between containers of all nodes, repair of damage, and encryption."""
+"""Tests the overlay network: cross-node connections and DNS, self-repair, and encryption."""
 
 from __future__ import annotations
 
@@ -67,7 +67,11 @@ def test_containers_resolve_names_of_the_local_network_as_their_host_does(cluste
             _wait_resolved(cluster, container, name, {"192.0.2.1"})
         for name in ("shop.local", "web", "shop"):
             _wait_resolved(cluster, container, name, addresses)
-        wait_until(lambda: "PING dc1 (192.0.2.1)" in _run(cluster, container, "ping -c1 -W1 dc1"), 60, "dc1 for ping")
+        wait_until(
+            lambda: "PING dc1 (192.0.2.1)" in _exec_in_container(cluster, container, "ping -c1 -W1 dc1"),
+            60,
+            "dc1 for ping",
+        )
     finally:
         resolv_conf.write_text(before)
         resolvers.kill()
@@ -79,15 +83,21 @@ def test_encrypted_packets_are_not_readable_and_the_tunnel_is_restored(cluster: 
     wait_until(lambda: _all_reach_all(cluster, web), 60, "every container reached from every other by name")
     assert _is_readable_on_the_wire(cluster, web), "without encryption the test can read packets"
     assert cluster.cli(2, "overlay", "encrypt", "wireguard").returncode == 0
-    wait_until(lambda: _encrypted(cluster), 60, "a tunnel of WireGuard on every node", errors=NOT_YET)
+    wait_until(lambda: _is_encrypted(cluster), 60, "a tunnel of WireGuard on every node", errors=NOT_YET)
     wait_until(lambda: _all_reach_all(cluster, web), 60, "every container reached through it")
     assert not _is_readable_on_the_wire(cluster, web)
 
     cluster.node(1).host.exec("ip", "link", "del", WIREGUARD)
     cluster.node(2).host.exec("sh", "-c", "kill -9 $(pidof wireguard-go)")
-    wait_until(lambda: _encrypted(cluster) and _all_reach_all(cluster, web), 60, "the tunnels again", errors=NOT_YET)
+    wait_until(lambda: _is_encrypted(cluster) and _all_reach_all(cluster, web), 60, "the tunnels again", errors=NOT_YET)
     assert cluster.cli(3, "overlay", "encrypt", "off").returncode == 0
-    wait_until(lambda: not _tunnels(cluster, WIREGUARD) and _tunnels(cluster, VXLAN) == 3, 60, "plain tunnels again")
+    wait_until(
+        lambda: (
+            not _count_nodes_with_interface(cluster, WIREGUARD) and _count_nodes_with_interface(cluster, VXLAN) == 3
+        ),
+        60,
+        "plain tunnels again",
+    )
 
 
 def _uses_direct_routes(node: LabNode) -> bool:
@@ -96,16 +106,16 @@ def _uses_direct_routes(node: LabNode) -> bool:
     return sum("/24 via " in route and " dev eth0" in route for route in routes) == 2
 
 
-def _tunnels(cluster: LabCluster, name: str) -> int:
+def _count_nodes_with_interface(cluster: LabCluster, name: str) -> int:
     """The number of nodes that have the interface `name`."""
     return sum(f" {name}: " in cluster.node(number).host.exec("ip", "-o", "link") for number in cluster.numbers)
 
 
-def _encrypted(cluster: LabCluster) -> bool:
+def _is_encrypted(cluster: LabCluster) -> bool:
     overlay = cluster.get(1, "/overlay")
     if overlay["encryption"] != "wireguard" or {each["overlay_status"] for each in overlay["nodes"]} != {"connected"}:
         return False
-    return (_tunnels(cluster, WIREGUARD), _tunnels(cluster, VXLAN)) == (3, 0)
+    return (_count_nodes_with_interface(cluster, WIREGUARD), _count_nodes_with_interface(cluster, VXLAN)) == (3, 0)
 
 
 _LOCAL_RESOLVERS = """
@@ -142,7 +152,7 @@ def _is_readable_on_the_wire(cluster: LabCluster, containers: Containers) -> boo
     log.unlink(missing_ok=True)
     sniffer = host.popen([sys.executable, "-c", _SNIFFER], log=log)
     wait_until(lambda: log.exists() and "ready" in log.read_text(), 60, "the sniffer")
-    answer = _run(
+    answer = _exec_in_container(
         cluster,
         client,
         f"echo 'GET /{_MARK}' | nc -w 2 {server['ip_address']} 80; wget -qO- http://{server['ip_address']}/hostname",
@@ -165,7 +175,7 @@ def _wait_connected(cluster: LabCluster) -> None:
     wait_until(lambda: statuses() == {"connected"}, 60, "a connected overlay", errors=NOT_YET)
 
 
-def _run(cluster: LabCluster, container: dict[str, Any], command: str) -> str:
+def _exec_in_container(cluster: LabCluster, container: dict[str, Any], command: str) -> str:
     node = cluster.node(cluster.number_of(container["node_id"]))
     return node.host.docker("exec", container["engine_id"], "sh", "-c", command, check=False)
 
@@ -173,7 +183,7 @@ def _run(cluster: LabCluster, container: dict[str, Any], command: str) -> str:
 def _all_reach_all(cluster: LabCluster, containers: Containers) -> bool:
     names = " ".join(each["id"] for each in containers)
     ask = f"for name in {names}; do ping -c1 -W1 $name >/dev/null || exit 1; done; echo reached"
-    return all("reached" in _run(cluster, each, ask) for each in containers)
+    return all("reached" in _exec_in_container(cluster, each, ask) for each in containers)
 
 
 def _wait_resolved(cluster: LabCluster, container: dict[str, Any], name: str, addresses: set[str]) -> None:
@@ -182,5 +192,5 @@ def _wait_resolved(cluster: LabCluster, container: dict[str, Any], name: str, ad
 
 def _resolve(cluster: LabCluster, container: dict[str, Any], name: str) -> set[str]:
     """The addresses to which a container resolves a name."""
-    lines = _run(cluster, container, f"nslookup {name}").splitlines()
+    lines = _exec_in_container(cluster, container, f"nslookup {name}").splitlines()
     return {line.split()[1] for line in lines if line.startswith("Address: ") and ":53" not in line}

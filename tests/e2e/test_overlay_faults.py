@@ -1,4 +1,4 @@
-"""DNS names, requests and connections while nodes, daemons, engines and the overlay's ports fail.
+"""Tests DNS, requests and connections while nodes, daemons, engines and the overlay's ports fail.
 
 These tests take long, and have the marker `soak`. They print the measured times.
 """
@@ -40,7 +40,7 @@ def _wait_connected(cluster: LabCluster) -> None:
 
 
 @contextmanager
-def _repeat(action: Callable[[], object], pause_s: float) -> Iterator[list[tuple[float, object]]]:
+def _repeat_action(action: Callable[[], object], pause_s: float) -> Iterator[list[tuple[float, object]]]:
     """Repeats an action. Yields its results, including exceptions, each with the Unix time at which it began."""
     seen: list[tuple[float, object]] = []
 
@@ -87,13 +87,13 @@ def _block_the_tunnel(cluster: LabCluster) -> None:
     print(f"opened: connected after {time.monotonic() - opened_s:.1f} s")
 
 
-def test_a_network_that_drops_containers_addresses_is_crossed_by_the_tunnel(cluster: LabCluster) -> None:
+def test_the_tunnel_is_used_if_the_network_drops_packets_with_container_addresses(cluster: LabCluster) -> None:
     """Clouds drop such packets. If a network begins to do so, existing connections survive."""
     _wait_connected(cluster)
     web = cluster.deploy(1, "web", 3, command=["sh", "-c", "while :; do nc -l -p 81 -e cat; done"])
     by_node = {cluster.number_of(each["node_id"]): each for each in web}
     wait_until(lambda: not _count_tunnel_routes(cluster), 15, "no tunnel on one LAN")
-    with _connection(cluster, by_node[1], by_node[2]) as echoes:
+    with _open_echo_connection(cluster, by_node[1], by_node[2]) as echoes:
         with _network_that_drops_containers_addresses(cluster):
             began_s, before = time.monotonic(), echoes()
             wait_until(lambda: _count_tunnel_routes(cluster) == 6, 40, "all in the tunnel")
@@ -143,7 +143,7 @@ def test_addresses_of_a_killed_node_disappear_when_gossip_reports_its_death(clus
         return set(host.exec("dig", f"@{gateway}", "shop.local", "+short", "+tries=1", "+time=2").split())
 
     wait_until(lambda: len(names()) == 6, 15, "all six in the name")
-    with _repeat(request, 0.02) as requests, _repeat(names, 0.01) as answers:
+    with _repeat_action(request, 0.02) as requests, _repeat_action(names, 0.01) as answers:
         killed_s = time.time()
         cluster.node(dead).host.kill_host()
         found = re.compile(rf"^(\S+) .*nodes_gone.*{cluster.node(dead).name}", re.MULTILINE)
@@ -174,7 +174,7 @@ def test_connections_survive_killed_daemons_and_deleted_rules_are_restored(clust
     web = cluster.deploy(1, "web", 3, command=["sh", "-c", f"httpd -p 80 -h /etc; {serve}"], reschedule_after="10m")
     by_node = {cluster.number_of(each["node_id"]): each for each in web}
     rules = _engine_rules(cluster)
-    with _connection(cluster, by_node[1], by_node[2]) as echoes:
+    with _open_echo_connection(cluster, by_node[1], by_node[2]) as echoes:
         before = echoes()
         for number in (1, 2):
             cluster.node(number).kill9()
@@ -204,7 +204,9 @@ def _engine_rules(cluster: LabCluster) -> list[str]:
 
 
 @contextmanager
-def _connection(cluster: LabCluster, client: dict[str, Any], server: dict[str, Any]) -> Iterator[Callable[[], int]]:
+def _open_echo_connection(
+    cluster: LabCluster, client: dict[str, Any], server: dict[str, Any]
+) -> Iterator[Callable[[], int]]:
     """Opens a TCP connection between containers, over which ten lines per second are echoed.
 
     Yields a function that returns the number of echoed lines.

@@ -1,4 +1,4 @@
-"""IPv6 addresses of containers: DNS names, connections across nodes, policies and encryption.
+"""Tests IPv6 for containers: DNS, cross-node connections, policies and encryption.
 
 This test takes long, and has the marker `soak`.
 """
@@ -47,14 +47,20 @@ def test_an_ipv6_range_connects_all_containers(cluster: LabCluster) -> None:
     wait_until(
         lambda: _resolve_addresses(cluster, foe[0], "shop.local") >= addresses, 20, "the IPv6 addresses of the name"
     )
-    wait_until(lambda: _reach(cluster, [*web, *foe], web) == 18, 30, "each server reached by each container")
+    wait_until(
+        lambda: _count_reachable_pairs(cluster, [*web, *foe], web) == 18, 30, "each server reached by each container"
+    )
 
     assert _reach_on_link(cluster, foe, web) == 3
 
     rule = {"ports": [{"port_min": 80}], "from": [{"selector": {"labels": {"role": "server"}}}]}
     policy = {"name": "friends", "selector": {"labels": {"role": "server"}}, "ingress_rules": [rule]}
     cluster.post(2, POLICIES, policy)
-    wait_until(lambda: (_reach(cluster, web, web), _reach(cluster, foe, web)) == (9, 0), 30, "only friends")
+    wait_until(
+        lambda: (_count_reachable_pairs(cluster, web, web), _count_reachable_pairs(cluster, foe, web)) == (9, 0),
+        30,
+        "only friends",
+    )
     assert _reach_on_link(cluster, foe, web) == 0
 
     assert cluster.cli(2, "overlay", "encrypt", "wireguard").returncode == 0
@@ -62,12 +68,18 @@ def test_an_ipv6_range_connects_all_containers(cluster: LabCluster) -> None:
         lambda: _read_overlay_statuses(cluster) == {("connected", "")}, 60, "an encrypted overlay", errors=NOT_YET
     )
     wait_until(
-        lambda: (_reach(cluster, web, web), _reach(cluster, foe, web)) == (9, 0), 30, "only friends through the tunnel"
+        lambda: (_count_reachable_pairs(cluster, web, web), _count_reachable_pairs(cluster, foe, web)) == (9, 0),
+        30,
+        "only friends through the tunnel",
     )
     cluster.delete(1, f"{POLICIES}/friends")
 
     db = cluster.deploy(1, "db", 3, namespace="shop", networks=["back"], command=_HTTPD)
-    wait_until(lambda: (_reach(cluster, db, db), _reach(cluster, foe, db)) == (9, 0), 30, "only the network")
+    wait_until(
+        lambda: (_count_reachable_pairs(cluster, db, db), _count_reachable_pairs(cluster, foe, db)) == (9, 0),
+        30,
+        "only the network",
+    )
     assert _reach_on_link(cluster, foe, db) == 0
     assert not any(node.get("conditions") for node in cluster.get(1, "/nodes")["nodes"])
 
@@ -78,9 +90,9 @@ def _reach_on_link(cluster: LabCluster, clients: list[dict[str, Any]], servers: 
     assert pairs
     reached = 0
     for client, server in pairs:
-        address = _run(cluster, server, "ip -6 address show dev eth0 | grep -o 'fe80[0-9a-f:]*'").strip()
+        address = _exec_in_container(cluster, server, "ip -6 address show dev eth0 | grep -o 'fe80[0-9a-f:]*'").strip()
         assert address
-        reached += _reach(cluster, [client], [{"ip6_address": f"{address}%eth0"}])
+        reached += _count_reachable_pairs(cluster, [client], [{"ip6_address": f"{address}%eth0"}])
     return reached
 
 
@@ -88,18 +100,18 @@ def _read_overlay_statuses(cluster: LabCluster) -> set[tuple[str, str]]:
     return {(each["overlay_status"], each["overlay_message"]) for each in cluster.get(1, "/overlay")["nodes"]}
 
 
-def _run(cluster: LabCluster, container: dict[str, Any], command: str) -> str:
+def _exec_in_container(cluster: LabCluster, container: dict[str, Any], command: str) -> str:
     host = cluster.node(cluster.number_of(container["node_id"])).host
     return host.docker("exec", container["engine_id"], "sh", "-c", command, check=False)
 
 
 def _resolve_addresses(cluster: LabCluster, container: dict[str, Any], name: str) -> set[str]:
-    lines = _run(cluster, container, f"nslookup -type=AAAA {name}").splitlines()
+    lines = _exec_in_container(cluster, container, f"nslookup -type=AAAA {name}").splitlines()
     return {line.split()[1] for line in lines if line.startswith("Address: ")}
 
 
-def _reach(cluster: LabCluster, clients: list[dict[str, Any]], servers: list[dict[str, Any]]) -> int:
+def _count_reachable_pairs(cluster: LabCluster, clients: list[dict[str, Any]], servers: list[dict[str, Any]]) -> int:
     """The number of client and server pairs for which an HTTP request over IPv6 succeeds."""
     ask = r"(printf 'GET /hostname HTTP/1.0\r\n\r\n' | nc -w 2 %s 80 | grep -q '200 OK' && echo reached) &"
     script = " ".join(ask % server["ip6_address"] for server in servers) + " wait"
-    return sum(_run(cluster, client, script).split().count("reached") for client in clients)
+    return sum(_exec_in_container(cluster, client, script).split().count("reached") for client in clients)

@@ -1,4 +1,4 @@
-"""A stack with PostgreSQL and uploads loses nodes on real hosts. The user types only what Hivemind prints."""
+"""Tests recovery of a stack with PostgreSQL and uploads after node losses, using only the commands Hivemind prints."""
 
 from __future__ import annotations
 
@@ -145,7 +145,7 @@ def test_an_outdated_replica_is_skipped_and_kept_with_the_time_of_its_data(tmp_p
         assert copy["reason"] == "the volume got other data"
 
 
-def test_an_unreplicated_database_returns_from_its_wal_archive_and_the_uploads_stay(tmp_path: Path) -> None:
+def test_an_unreplicated_database_is_restored_from_its_wal_archive_and_the_uploads_stay(tmp_path: Path) -> None:
     with open_shop(tmp_path, database_copies=1, uploads_node=3) as shop:
         shop.wait_archived()
         cut_power(shop, 2)

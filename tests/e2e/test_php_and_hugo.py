@@ -1,4 +1,4 @@
-"""The generated Dockerfiles for PHP and Hugo are built on a real engine, and their sites are requested."""
+"""Tests the generated Dockerfiles for PHP and Hugo, by building them on a real engine and requesting their sites."""
 
 from __future__ import annotations
 
@@ -236,7 +236,7 @@ def test_a_framework_works_once_the_advice_of_its_deploy_is_followed(site, tmp_p
 
 
 @needs_hugo
-def test_a_hugo_site_deploys_and_stays_when_its_theme_is_missing(site, tmp_path, monkeypatch):
+def test_a_hugo_site_deploys_and_keeps_serving_when_its_theme_is_missing(site, tmp_path, monkeypatch):
     sources = {str(path)[1:]: path.resolve() for path in libraries([Path(HUGO)])} | {HUGO[1:]: Path(HUGO)}
     path = f"PATH={Path(HUGO).parent}:/usr/bin:/bin:/busybox"
     load_image(site, assemble("hugo:local", sources, Env=[path], User="1000"))

@@ -1,4 +1,4 @@
-"""Pipelines on three engines: from a push to running replicas under requests, and what must not harm anything."""
+"""Tests pipelines on three engines: from a push to running replicas under load, and the isolation of failing runs."""
 
 from __future__ import annotations
 
@@ -82,7 +82,9 @@ def run_of(cluster: LabCluster, number: int, run_id: str) -> dict[str, Any]:
     return cluster.get(number, f"/cicd/pipelines/web/runs/{run_id}")
 
 
-def ended(cluster: LabCluster, run_id: str, *, at: int = 1, timeout_s: float = 120.0) -> tuple[dict[str, Any], str]:
+def wait_for_run_end(
+    cluster: LabCluster, run_id: str, *, at: int = 1, timeout_s: float = 120.0
+) -> tuple[dict[str, Any], str]:
     """The run when it has ended, and the seconds that each of its steps took."""
     steps: dict[str, float] = {}
     run: dict[str, Any] = {}
@@ -127,21 +129,21 @@ def test_a_push_leads_to_running_replicas(cluster: LabCluster, git: GitServer, f
         assert "repository_url: expected a URL that begins with https://" in refused.output
     cluster.post(1, "/cicd/pipelines", {**PIPELINE, "repository_url": git.url})
     pushes = GitPusher(cluster, git)
-    first, _ = ended(cluster, pushes.send("one"))
+    first, _ = wait_for_run_end(cluster, pushes.send("one"))
     assert first["status"] == "success", first
     published = hivemind("app", "update", "web", "--publish", f"{PORT}:80", "--drain-timeout", STALL)
     assert published.exit_code == 0, published.output
     shows("one")
 
     with Requests(*urls) as requests:
-        failed, took = ended(cluster, pushes.send("wrong"))
+        failed, took = wait_for_run_end(cluster, pushes.send("wrong"))
         figure(f"a push that fails its tests: {took}")
         assert (failed["status"], failed["step"], failed["deployment_id"]) == ("failed", "test", None)
         assert failed["message"] == "test: 1 of 1 tests failed\n  pages front: expected no wrong page"
 
         pushes.deliver(failed["commit_hash"], secret="guess", expected=401)
         mended_id = pushes.send("two")
-        mended, took = ended(cluster, mended_id)
+        mended, took = wait_for_run_end(cluster, mended_id)
         figure(f"a push that is deployed: {took}")
         assert (mended["status"], mended["message"]) == ("success", "")
         assert pushes.deliver(mended["commit_hash"])["data"]["run_id"] is None, "this delivery had arrived before"
@@ -186,7 +188,7 @@ def test_a_run_is_deployed_once_although_the_leader_and_the_building_node_are_ki
     build = {**PIPELINE["build_config"], "build_command": "cp page built; echo begun; sleep 12"}
     cluster.post(1, "/cicd/pipelines", {**PIPELINE, "repository_url": git.url, "build_config": build})
     pushes = GitPusher(cluster, git)
-    first, _ = ended(cluster, pushes.send("one"))
+    first, _ = wait_for_run_end(cluster, pushes.send("one"))
     assert first["status"] == "success", first
     deployed = len(cluster.get(1, "/deployments")["deployments"])
 
@@ -195,7 +197,7 @@ def test_a_run_is_deployed_once_although_the_leader_and_the_building_node_are_ki
     _restart_after_kill(cluster, cluster.leader(1), run)
     run = _wait_for_log_line(cluster, run_id, "build: begun", 2)
     _restart_after_kill(cluster, cluster.number_of(run["node_id"]), run)
-    done, _ = ended(cluster, run_id)
+    done, _ = wait_for_run_end(cluster, run_id)
     assert (done["status"], done["message"]) == ("success", ""), done
     deployments = cluster.get(1, "/deployments")["deployments"]
     assert len(deployments) == deployed + 1
@@ -252,7 +254,7 @@ def test_runs_that_hang_or_fill_the_disk_fail_and_harm_nothing_else(
             hangs = {"test_command": "sleep 600", "timeout_seconds": 2}
             cluster.post(1, "/cicd/pipelines", {**PIPELINE, "repository_url": git.url, "test_config": hangs})
             pushes = GitPusher(cluster, git)
-            failed, _ = ended(cluster, pushes.send("zero"))
+            failed, _ = wait_for_run_end(cluster, pushes.send("zero"))
             assert failed["status"] == "failed"
             assert failed["message"].startswith("test: not finished within 2 s")
 
@@ -260,7 +262,7 @@ def test_runs_that_hang_or_fill_the_disk_fail_and_harm_nothing_else(
                 build = {**PIPELINE["build_config"], "build_command": fill}
                 body = {**PIPELINE, "repository_url": git.url, "build_config": build}
                 assert client.put("/api/cicd/pipelines/web", json=body).status_code == 200
-            failed, _ = ended(cluster, pushes.send("one"))
+            failed, _ = wait_for_run_end(cluster, pushes.send("one"))
             assert (failed["status"], failed["step"]) == ("failed", "build")
             assert "No space left on device" in failed["message"] or "is nearly full" in failed["message"]
 
@@ -275,6 +277,6 @@ def test_runs_that_hang_or_fill_the_disk_fail_and_harm_nothing_else(
             cluster.wait_status(1, 3, "ready", 60)
             changed = hivemind("pipeline", "update", "--name", "web", "--build-command", "cp page built")
             assert changed.exit_code == 0, changed.output
-            mended, _ = ended(cluster, pushes.send("two"))
+            mended, _ = wait_for_run_end(cluster, pushes.send("two"))
             assert mended["status"] == "success", mended
         assert {each["id"] for each in cluster.containers(1, "steady")} == before

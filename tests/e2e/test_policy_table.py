@@ -1,5 +1,4 @@
-"""Checks network policies for all pairs of containers: before, during and after changes of policies and moves of
-replicas.
+"""Tests network policies for all container pairs before, during and after policy changes and replica moves.
 
 Clients differ in label, address range, and whether they are on the server's node. Each pair and port is a cell of a
 table. The expected value of a cell is computed from the policies by `allowed`, independently of the implementation.
@@ -36,14 +35,14 @@ def test_policies_apply_at_all_times_during_changes_and_moves(cluster: LabCluste
     table.expect([])
 
     near, far = (cluster.get(1, f"/nodes/{cluster.node(number).name}")["network"]["subnet"] for number in (1, 2))
-    first = _ingress([("friend", 80), (near, 80)])
+    first = _make_ingress_policy([("friend", 80), (near, 80)])
     table.change("POST", first, [], [first])
-    second = _ingress([("friend", 80), ("friend", 81), (far, 81)])
+    second = _make_ingress_policy([("friend", 80), ("friend", 81), (far, 81)])
     table.change("PUT", second, [first], [second])
 
-    inward = _egress("foe", [("server", 81), (near, 80)])
+    inward = _make_egress_policy("foe", [("server", 81), (near, 80)])
     table.change("POST", inward, [second], [second, inward])
-    outward = _egress("foe", [("server", 80), ("server", 81)])
+    outward = _make_egress_policy("foe", [("server", 80), ("server", 81)])
     table.change("PUT", outward, [second, inward], [second, outward])
 
     with table.never_wrong([second, outward]):
@@ -61,7 +60,7 @@ def _peer(text: str) -> dict[str, Any]:
     return {"ip_block": text} if "/" in text else {"selector": {"labels": {"role": text}}}
 
 
-def _ingress(rules: Iterable[tuple[str, int]]) -> dict[str, Any]:
+def _make_ingress_policy(rules: Iterable[tuple[str, int]]) -> dict[str, Any]:
     """A policy by which only these peers reach the servers, at these ports."""
     return {
         "name": "inward",
@@ -70,7 +69,7 @@ def _ingress(rules: Iterable[tuple[str, int]]) -> dict[str, Any]:
     }
 
 
-def _egress(app: str, rules: Iterable[tuple[str, int]]) -> dict[str, Any]:
+def _make_egress_policy(app: str, rules: Iterable[tuple[str, int]]) -> dict[str, Any]:
     """A policy by which the app reaches only these peers, at these ports."""
     return {
         "name": "outward",
@@ -141,7 +140,7 @@ class Table:
         def watch() -> None:
             while not done.is_set():
                 found = self._describe_mismatches(*lists)
-                wrong.extend(found if len(lists) > 1 else _leaks(found))
+                wrong.extend(found if len(lists) > 1 else _list_leaks(found))
                 rounds[0] += 1
 
         watcher = Thread(target=watch)
@@ -191,17 +190,17 @@ class Table:
     def _describe_mismatches(self, *lists: list[dict[str, Any]]) -> list[str]:
         """Describes the cells that do not agree with any of these lists of policies."""
         return [
-            _words(client, server, port, reached)
+            _describe_connection(client, server, port, reached)
             for client, server, port, reached in self._cells()
             if all(reached != allowed(policies, client, server, port) for policies in lists)
         ]
 
 
-def _words(client: Container, server: Container, port: int, reached: bool) -> str:
+def _describe_connection(client: Container, server: Container, port: int, reached: bool) -> str:
     where = "same" if client["node_id"] == server["node_id"] else "other"
     result = "reached" if reached else "did not reach"
     return f"{client['name']} {result} {server['name']} on the {where} node at {port}"
 
 
-def _leaks(wrong: Iterable[str]) -> list[str]:
+def _list_leaks(wrong: Iterable[str]) -> list[str]:
     return [each for each in wrong if " reached " in each]

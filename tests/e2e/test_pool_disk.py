@@ -1,4 +1,4 @@
-"""The script that nodes serve formats an empty disk for the storage pool, and no other.
+"""Tests that the setup script served by nodes formats only an empty disk for the storage pool.
 
 In CI, test_install_from_clone.py makes the same checks with `./scripts/install`, which runs this script.
 """

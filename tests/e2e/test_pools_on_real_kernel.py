@@ -1,4 +1,4 @@
-"""The tests of pools, copies and fences on Debian 13's own kernel, which is older than this machine's may be.
+"""Tests pools, volume replicas and fences on Debian 13's own kernel, which may be older than this machine's.
 
 The virtual machine gets this checkout, its Python and its packages at the same paths, and runs pytest without Docker.
 """

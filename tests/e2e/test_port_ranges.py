@@ -1,4 +1,4 @@
-"""Large ranges of ports on Docker hosts, where the kernel forwards them."""
+"""Tests large port ranges on Docker hosts, forwarded by the kernel."""
 
 from __future__ import annotations
 

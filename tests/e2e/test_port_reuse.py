@@ -1,4 +1,4 @@
-"""Clients that reuse their ports lose no connection when Docker cleans up after a replica."""
+"""Tests that clients that reuse their ports lose no connection when Docker cleans up after a replica."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Ports of services and ports at one address, from containers and from outside, by kernel rules and by the proxy.
+"""Tests service ports and address-bound ports, from containers and from outside, via kernel rules and the proxy.
 
 A firewall drops the published ports on one node, as ufw would.
 """
@@ -28,7 +28,7 @@ HOST_PORT = 8089
 """Published at one address."""
 
 
-def test_services_and_published_ports_lead_to_container_ports(cluster: LabCluster) -> None:
+def test_services_and_published_ports_forward_to_container_ports(cluster: LabCluster) -> None:
     wait_until(
         lambda: {each["overlay_status"] for each in cluster.get(1, "/overlay")["nodes"]} == {"connected"},
         60,

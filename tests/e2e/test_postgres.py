@@ -1,4 +1,4 @@
-"""A database loses no commit with its machine, rolls back to any second, and gets another major version.
+"""Tests PostgreSQL failover without lost commits, point-in-time recovery and major upgrades.
 
 The soaks in test_postgres_faults.py have the other faults, versions and sizes.
 """
@@ -123,7 +123,7 @@ def check_initialization(site: Site, folder: Path) -> None:
     assert execute(moved, "cat", "/etc/hostname") == hostname
 
 
-def test_a_major_upgrade_is_rolled_back_and_the_database_becomes_plain_again(site: Site, tmp_path: Path) -> None:
+def test_a_major_upgrade_is_rolled_back_and_the_database_becomes_unmanaged_again(site: Site, tmp_path: Path) -> None:
     database = Postgres(site, 15, site.take_port())
     site.deploy(database, node=2)
     database.wait_connected()

@@ -1,4 +1,4 @@
-"""A WAL archive on a real S3 server, whose objects are damaged and which hangs."""
+"""Tests a WAL archive on a real S3 server that has damaged objects or hangs."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def list_keys(shop: Shop, part: str) -> list[str]:
     return sorted(each["Key"] for each in objects if part in each["Key"] and each["Key"].startswith("nightly"))
 
 
-def damage(shop: Shop, key: str) -> None:
+def corrupt_object(shop: Shop, key: str) -> None:
     client = shop.garage.open_client()
     data = client.get_object(Bucket=BUCKET, Key=key)["Body"].read()
     client.put_object(Bucket=BUCKET, Key=key, Body=data[:-80] + bytes(64) + data[-16:])
@@ -63,7 +63,7 @@ def count_restored(shop: Shop, command: str = RESTORE) -> tuple[int, str]:
     return count, printed
 
 
-def test_damage_is_found_and_avoided(shop: Shop) -> None:
+def test_damaged_objects_are_detected_and_skipped(shop: Shop) -> None:
     def read_schedule() -> dict:
         return shop.read("/backup-schedules/nightly")
 
@@ -74,7 +74,7 @@ def test_damage_is_found_and_avoided(shop: Shop) -> None:
         key = list_keys(shop, ".wal.")[-1]
         count = archive_order(shop)
         if fault == "overwritten":
-            damage(shop, key)
+            corrupt_object(shop, key)
             (command,) = find_commands(refusal := shop.type(RESTORE, fails=True))
             assert key.rpartition("/")[2] in refusal
             assert before <= count_restored(shop, command)[0] < count
@@ -87,7 +87,7 @@ def test_damage_is_found_and_avoided(shop: Shop) -> None:
         assert count_restored(shop)[0] == count
 
     count, newest = archive_order(shop), list_keys(shop, ".tar.")[-1]
-    damage(shop, newest)
+    corrupt_object(shop, newest)
     restored, printed = count_restored(shop)
     assert restored == count
     assert f"{newest.rpartition('/')[2]} is damaged" in printed
@@ -97,7 +97,7 @@ def test_damage_is_found_and_avoided(shop: Shop) -> None:
     shop.type("hivemind volume backup-schedule run nightly -n shop --wait")
     count = archive_order(shop)
     for key in list_keys(shop, ".tar."):
-        damage(shop, key)
+        corrupt_object(shop, key)
     # For a given time, the newest base backup is tried first.
     restored, printed = count_restored(shop, RESTORE.replace("latest", datetime.now(UTC).isoformat()))
     assert restored == count

@@ -1,4 +1,4 @@
-"""A user's own configuration on real hosts, under constant writes: it neither blocks commits nor loses any.
+"""Tests that a custom PostgreSQL configuration neither blocks nor loses commits, on real hosts under constant writes.
 
 tests/runtime/databases/test_guarantees.py has every setting and layout, against a server without a cluster.
 """

@@ -1,4 +1,4 @@
-"""A plain PostgreSQL replays the WAL that `backup export` has extracted, by the commands of the manual."""
+"""Tests that a plain PostgreSQL replays the WAL from `backup export`, with the manual's commands."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Two major versions of PostgreSQL with `database: postgres`, under constant writes, through all faults.
+"""Tests two major versions of managed PostgreSQL (`database: postgres`) under constant writes and injected faults.
 
 After each fault, `Load.settle` checks that no acknowledged row is lost, and that two writers never answered. `-s` shows
 the figures. HIVEMIND_POWER_CUTS, HIVEMIND_RESTORES and HIVEMIND_UPGRADE_MB set the sizes.

@@ -1,4 +1,4 @@
-"""A reader follows the pages about PostgreSQL on three hosts, and then on three new ones."""
+"""Tests the commands of the manual's PostgreSQL pages on three hosts, and then on three new ones."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Each recovery that the product or a guide advises, typed as it is written, ends with all archived rows.
+"""Tests that each recovery procedure advised by the product or a guide restores all archived rows.
 
 A person takes a while between two commands. In that time, an empty database is archived and backed up like any other.
 """
@@ -32,7 +32,7 @@ PAUSE_S = 30.0
 LATEST = "hivemind database restore db -n shop --to latest --replace"
 
 
-def follow(shop: Shop, commands: Iterable[str]) -> str:
+def run_advised_commands(shop: Shop, commands: Iterable[str]) -> str:
     """Return what the last command prints."""
     printed = ""
     for command in commands:
@@ -100,7 +100,7 @@ def test_a_database_is_restored_after_a_node_is_lost(tmp_path: Path) -> None:
             ]
             # They are one path, so one run proves all.
             assert [set(each) for each in advices] == [set(alert)] * len(advices)
-            follow(shop, [f"{each} --yes" for each in dict.fromkeys(alert)])
+            run_advised_commands(shop, [f"{each} --yes" for each in dict.fromkeys(alert)])
             assert shop.count_orders() == count
 
         # Who takes the path for databases without an archive is told of it, and gets the rest.
@@ -108,27 +108,27 @@ def test_a_database_is_restored_after_a_node_is_lost(tmp_path: Path) -> None:
         with without_its_node(shop):
             steps = read_guide("database-dumps", "The running database loads the dump", "Check the data before")
             start = "hivemind start web -n shop"
-            printed = follow(shop, steps)
+            printed = run_advised_commands(shop, steps)
             assert shop.count_orders() == 20
             shop.wait_archived()
             (history,) = set(re.findall(r"--history (\w+)", printed))
             assert f"is from history {history}" in shop.type(f"{LATEST} --dry-run")
-            follow(shop, [*dict.fromkeys(select_restores(printed)), start])
+            run_advised_commands(shop, [*dict.fromkeys(select_restores(printed)), start])
             assert shop.count_orders() == count
 
         count = add_wal_only_orders(shop)
         with without_its_node(shop):
             stop, restore = "hivemind stop db -n shop", "hivemind volume backup-schedule restore nightly -n shop"
-            printed = follow(shop, [stop, restore])
-            follow(shop, ["hivemind start db -n shop"])
+            printed = run_advised_commands(shop, [stop, restore])
+            run_advised_commands(shop, ["hivemind start db -n shop"])
             assert shop.count_orders() == count - 30
             shop.wait_archived()
             assert "may lack commits" in shop.type(LATEST, fails=True)
-            follow(shop, dict.fromkeys(select_restores(printed)))
+            run_advised_commands(shop, dict.fromkeys(select_restores(printed)))
             assert shop.count_orders() == count
 
 
-def wipe(lab: Lab) -> None:
+def replace_machine(lab: Lab) -> None:
     """Replace the machine by a new one, which has only the image."""
     host = lab.host(1)
     host.kill_host()
@@ -151,7 +151,7 @@ def restore_state(lab: Lab, garage: Garage, lost: Shop, folder: Path, *, name: s
     (command,) = re.findall(r"the data of volume data .*\n +(hivemind .*)", printed)
     with cluster:
         yield Shop(cluster, garage, lost.home), command
-        wipe(lab)
+        replace_machine(lab)
 
 
 def test_a_database_is_restored_after_all_machines_are_lost(tmp_path: Path) -> None:
@@ -162,17 +162,17 @@ def test_a_database_is_restored_after_all_machines_are_lost(tmp_path: Path) -> N
             first.type("hivemind admin backup cluster.backup")
             shutil.copytree(cluster.node(1).data_dir / "identity", first.home / "keys/identity")
             count = add_wal_only_orders(first)
-            wipe(lab)
+            replace_machine(lab)
 
         with restore_state(lab, garage, first, tmp_path / "second") as (shop, command):
-            follow(shop, [command])
+            run_advised_commands(shop, [command])
             assert shop.count_orders() == count
             count = add_wal_only_orders(shop)
 
         # The same backup of the state, which knows nothing of the second cluster, and a machine with the old name.
         with restore_state(lab, garage, first, tmp_path / "third", name=cluster.node(1).name) as (shop, _):
             alert = shop.wait_for(lambda: shop.map_alerts().get("volume-missing"), "the advice")
-            follow(shop, select_restores(alert)[:1])
+            run_advised_commands(shop, select_restores(alert)[:1])
             assert shop.count_orders() == count
             count = add_wal_only_orders(shop)
 
@@ -180,18 +180,18 @@ def test_a_database_is_restored_after_all_machines_are_lost(tmp_path: Path) -> N
             shop = Shop(cluster, garage, tmp_path / "home")
             deploy, schedule, *rest = read_guide("postgres-recovery", "## Disaster recovery", "## Histories")
             (shop.home / "passphrase.txt").write_text("wrong horse")
-            assert select_restores(follow(shop, [deploy, schedule]))[0] == LATEST
+            assert select_restores(run_advised_commands(shop, [deploy, schedule]))[0] == LATEST
             shop.wait_archived()
             assert "passphrase cannot decrypt" in shop.type("hivemind database info db -n shop")
             (update,) = find_commands(refusal := shop.type(rest[0], fails=True))
             assert "passphrase cannot decrypt" in refusal
             (shop.home / "FILE").write_text("correct horse")
-            follow(shop, [update])
+            run_advised_commands(shop, [update])
             shop.wait_archived()
             shop.type("hivemind database info db -n shop")
             ranges = shop.list_ranges()
             assert len({each["cluster_id"] for each in ranges}) == len({each["history"] for each in ranges}) == 4
-            assert follow(shop, rest).split() == [str(count)]
+            assert run_advised_commands(shop, rest).split() == [str(count)]
 
             # Any other history can be named.
             shop.type(f"hivemind database restore db -n shop --to latest --history {ranges[0]['history']}")

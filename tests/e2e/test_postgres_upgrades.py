@@ -1,4 +1,4 @@
-"""Major upgrades of a compose project with its own configuration, and all that stops a database with dependents."""
+"""Tests major PostgreSQL upgrades of a compose project with custom configuration and dependent services."""
 
 from __future__ import annotations
 
@@ -113,7 +113,7 @@ def project(site: Site, tmp_path: Path) -> Iterator[Project]:
     made.run("stack", "rm", made.name)
 
 
-def test_the_check_has_the_files_and_arguments_and_changes_no_mount(project: Project) -> None:
+def test_the_upgrade_check_uses_the_config_files_and_arguments_and_changes_no_mount(project: Project) -> None:
     settings = "listen_addresses = '*'\nwal_level = logical\nmaintenance_work_mem = 70MB\n"
     (project.folder / "pg.conf").write_text(f"{settings}{REMOVED} = 0\n")
     command = ["postgres", "-c", "config_file=/etc/pg.conf"]

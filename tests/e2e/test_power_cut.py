@@ -1,4 +1,4 @@
-"""All hosts lose power, and one comes back alone."""
+"""Tests a power cut of all hosts, after which only one restarts."""
 
 from __future__ import annotations
 

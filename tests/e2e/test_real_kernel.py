@@ -1,4 +1,4 @@
-"""The life of a node on Debian 13 with its own kernel, behind a real firewall: from the install to the uninstall.
+"""Tests a node from install to uninstall, on Debian 13 with its own kernel and a real firewall.
 
 The hosts of the other tests share this machine's kernel, which may have all modules built in or loaded, and cgroup v1.
 The tests of a machine run in this order, and each needs the ones before it. The command line runs on this machine, as
@@ -219,7 +219,7 @@ def test_installation_works_behind_the_firewall(node: Node) -> None:
     assert f"version {node.setup.docker}." in machine.shell("dockerd --version")
 
 
-def test_doctor_sees_the_closed_ports_until_the_commands_of_the_manual_open_them(node: Node) -> None:
+def test_doctor_reports_the_closed_ports_until_the_commands_of_the_manual_open_them(node: Node) -> None:
     machine = node.machine
     assert "drops 4483/tcp" in str(node.run_doctor_check("firewall"))
     with pytest.raises(LabError):
@@ -361,13 +361,13 @@ def list_memory_alerts(node: Node) -> list[str]:
     ]
 
 
-def test_a_kill_at_the_limit_of_a_container_is_reported(node: Node) -> None:
+def test_an_oom_kill_at_the_limit_of_a_container_is_reported(node: Node) -> None:
     message = run_until_killed(node, "limited", 2 * LIMIT_MIB, "--memory-limit", f"{LIMIT_MIB}Mi")
     assert message.startswith("killed: it ran out of memory")
     assert list_memory_alerts(node) == []
 
 
-def test_a_kill_at_the_limit_of_all_containers_raises_an_alert_and_spares_the_rest(node: Node) -> None:
+def test_an_oom_kill_at_the_limit_of_all_containers_raises_an_alert_and_spares_the_rest(node: Node) -> None:
     machine = node.machine
     total = int(machine.shell("grep MemTotal /proc/meminfo").split()[1]) * 1024
     limit = int(machine.shell(f"cat /sys/fs/cgroup/{SLICE}/memory.max"))

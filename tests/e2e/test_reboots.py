@@ -1,4 +1,4 @@
-"""`hivemind node reboot` on installed machines with systemd and Docker.
+"""Tests `hivemind node reboot` on installed machines with systemd and Docker.
 
 The machines are pid namespaces, in which `systemctl reboot` ends only the namespace's own first process.
 """
@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.installed import PASSWORD, open_cluster, pack_checkout
-from tests.e2e.test_cluster_upgrade import DOMAIN, deploy_web, read
+from tests.e2e.test_cluster_upgrade import DOMAIN, deploy_web, run_json_command
 from tests.lab.debian import Machine
 from tests.support.cluster import API_PORT, PROGRAM, clean_environment
 from tests.support.constant_requests import Requests
@@ -44,7 +44,9 @@ def test_no_request_fails_while_all_machines_reboot(tmp_path: Path) -> None:
         assert [machine.boots for machine in lab.machines] == [2, 2, 2]
         assert not requests.problems
         assert len(requests.answers) > 2, "replicas were replaced"
-        assert [(node["status"], node["maintenance"]) for node in read(first, "node ls")] == [("ready", False)] * 3
+        assert [(node["status"], node["maintenance"]) for node in run_json_command(first, "node ls")] == [
+            ("ready", False)
+        ] * 3
 
 
 def test_a_single_machine_reboots_only_with_accepted_downtime_and_keeps_its_data(tmp_path: Path) -> None:

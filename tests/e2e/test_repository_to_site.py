@@ -1,4 +1,4 @@
-"""A tenant's operator takes a repository to an HTTPS site with a database, in the dashboard and with the CLI.
+"""Tests a tenant operator's path from a repository to an HTTPS site with a database, in the dashboard and the CLI.
 
 The repository has a Dockerfile and a package.json, and no compose file.
 """

@@ -1,4 +1,4 @@
-"""The reserve on a machine with systemd, whose engine changes from the cgroup driver cgroupfs to systemd."""
+"""Tests the system reserve under systemd, while the engine's cgroup driver changes from cgroupfs to systemd."""
 
 from __future__ import annotations
 

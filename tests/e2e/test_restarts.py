@@ -1,4 +1,4 @@
-"""Restarts of daemons and engines."""
+"""Tests restarts of daemons and engines."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.lab
 
 
-def runs(cluster: LabCluster, app: str) -> dict[str, tuple[str, str, int]]:
+def list_container_runs(cluster: LabCluster, app: str) -> dict[str, tuple[str, str, int]]:
     """The task, start time and pid of each of the app's containers, by engine id."""
     return {
         found["Id"]: (found["Config"]["Labels"][labels.TASK], found["State"]["StartedAt"], found["State"]["Pid"])
@@ -25,7 +25,7 @@ def runs(cluster: LabCluster, app: str) -> dict[str, tuple[str, str, int]]:
     }
 
 
-def summary(container: dict[str, Any]) -> tuple[Any, ...]:
+def get_container_fields(container: dict[str, Any]) -> tuple[Any, ...]:
     names = ("id", "node_id", "engine_id", "status", "started_at", "restart_count")
     return tuple(container[name] for name in names)
 
@@ -34,7 +34,10 @@ def test_containers_and_state_survive_kill_9_of_all_daemons(cluster: LabCluster)
     cluster.deploy(1, "web", 6, volumes=[{"name": "kept", "mount_path": "/kept"}])
     cluster.wait_engines_agree(1, "web", 6)
     cluster.wait_nodes_agree("web")
-    engines, listed = runs(cluster, "web"), [summary(each) for each in cluster.containers(1, "web")]
+    engines, listed = (
+        list_container_runs(cluster, "web"),
+        [get_container_fields(each) for each in cluster.containers(1, "web")],
+    )
     app = cluster.get(2, "/apps/web")
     for number in cluster.numbers:
         cluster.node(number).sigstop()
@@ -47,13 +50,13 @@ def test_containers_and_state_survive_kill_9_of_all_daemons(cluster: LabCluster)
     print(f"\nall daemons were ready {time.monotonic() - started_s:.1f} s after their start")
     for number in cluster.numbers:
         cluster.wait_running(number, "web", 6)
-        assert [summary(each) for each in cluster.containers(number, "web")] == listed
+        assert [get_container_fields(each) for each in cluster.containers(number, "web")] == listed
         assert cluster.get(number, "/apps/web") == app
         assert [each["name"] for each in cluster.get(number, "/volumes")["volumes"]] == ["kept"]
     assert all(each[5] == 0 for each in listed)
     # A new deploy shows that the agents have caught up, and so have done what they do after a start.
     cluster.deploy(3, "news", 3)
-    assert runs(cluster, "web") == engines
+    assert list_container_runs(cluster, "web") == engines
 
 
 def test_a_container_that_ended_while_no_daemon_ran_is_restarted(cluster: LabCluster) -> None:
@@ -81,7 +84,10 @@ def test_a_daemon_ends_on_sigterm_and_its_containers_stay(cluster: LabCluster, v
     leader = cluster.leader(1)
     number = leader if victim == "leader" else next(n for n in cluster.numbers if n != leader)
     other = next(n for n in cluster.numbers if n != number)
-    engines, listed = runs(cluster, "web"), [summary(each) for each in cluster.containers(other, "web")]
+    engines, listed = (
+        list_container_runs(cluster, "web"),
+        [get_container_fields(each) for each in cluster.containers(other, "web")],
+    )
 
     assert cluster.node(number).sigterm() == 0
     cluster.wait_status(other, number, "restarting")
@@ -91,15 +97,15 @@ def test_a_daemon_ends_on_sigterm_and_its_containers_stay(cluster: LabCluster, v
     until_s = time.monotonic() + 8
     while time.monotonic() < until_s:
         assert cluster.get(other, f"/nodes/{cluster.node(number).name}")["status"] == "restarting"
-        assert [summary(each) for each in cluster.containers(other, "web")] == unobserved
+        assert [get_container_fields(each) for each in cluster.containers(other, "web")] == unobserved
         time.sleep(0.3)
-    assert runs(cluster, "web") == engines
+    assert list_container_runs(cluster, "web") == engines
 
     cluster.node(number).start()
     cluster.wait_ready(cluster.numbers)
     cluster.deploy(number, "news", 3)
-    assert [summary(each) for each in cluster.containers(number, "web")] == listed
-    assert runs(cluster, "web") == engines
+    assert [get_container_fields(each) for each in cluster.containers(number, "web")] == listed
+    assert list_container_runs(cluster, "web") == engines
 
 
 def test_a_second_daemon_on_the_same_data_dir_is_refused(cluster: LabCluster) -> None:
@@ -130,15 +136,15 @@ def test_containers_that_survive_an_engine_restart_are_kept(tmp_path: Path) -> N
         Lab(1, dockerd_args=["--live-restore"]) as lab,
         LabCluster(lab, data_dir=tmp_path) as cluster,
     ):
-        listed = [summary(each) for each in cluster.deploy(1, "web", 2)]
-        engines = runs(cluster, "web")
+        listed = [get_container_fields(each) for each in cluster.deploy(1, "web", 2)]
+        engines = list_container_runs(cluster, "web")
         host = cluster.node(1).host
         host.kill_engine()
         wait_until(
             lambda: "engine_unavailable" in cluster.node(1).log.read_text(), 60, "a log entry about the engine's end"
         )
         unobserved = [tuple("unknown" if value == "running" else value for value in each) for each in listed]
-        wait_until(lambda: [summary(each) for each in cluster.containers(1, "web")] == unobserved, 60)
+        wait_until(lambda: [get_container_fields(each) for each in cluster.containers(1, "web")] == unobserved, 60)
         host.start_engine()
         wait_until(
             lambda: "engine_answers_again" in cluster.node(1).log.read_text(),
@@ -146,5 +152,5 @@ def test_containers_that_survive_an_engine_restart_are_kept(tmp_path: Path) -> N
             "a log entry about the engine's return",
         )
         cluster.post(1, "/scale", {"name": "web", "replicas": 3})
-        assert listed == [summary(each) for each in cluster.wait_running(1, "web", 3)][:2]
-        assert engines.items() <= runs(cluster, "web").items()
+        assert listed == [get_container_fields(each) for each in cluster.wait_running(1, "web", 3)][:2]
+        assert engines.items() <= list_container_runs(cluster, "web").items()

@@ -1,4 +1,4 @@
-"""A cluster is restored from its backup on the same hosts, as the manual says."""
+"""Tests restoring a cluster from its backup on the same hosts, following the manual."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Restores on Docker, btrfs, PostgreSQL and Garage, with each kind of data that a stack can have."""
+"""Tests stack restores with every kind of stack data, on Docker, btrfs, PostgreSQL and Garage."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import httpx2
 from tests.e2e.archived_shop import Shop, open_shop_lab
 from tests.e2e.lab_cluster import LabCluster
 from tests.e2e.test_postgres_recovery import pytestmark as _needs
-from tests.e2e.test_postgres_recovery import wipe
+from tests.e2e.test_postgres_recovery import replace_machine
 from tests.support.images import BUSYBOX_IMAGE
 from tests.support.postgres_images import name_image
 
@@ -50,7 +50,7 @@ volumes:
 FILES = "/built /run/secrets/token /theme/v /large/v /uploads/v /anonymous/v"
 
 
-def release(shop, version):
+def deploy_version(shop, version):
     """Deploy a version, and write its name to all data."""
     files = {
         "compose.yaml": COMPOSE.replace("COPIES", str(len(shop.cluster.nodes))),
@@ -72,7 +72,7 @@ def read_versions(shop):
     return shop.query("TABLE v"), {*files, shop.query("TABLE v", "plain")}
 
 
-def visit(shop):
+def fetch_page(shop):
     url = f"http://{shop.cluster.node(1).address}/v"
     return httpx2.get(url, headers={"Host": "shop.test"}, timeout=30, trust_env=False).text.strip()
 
@@ -90,25 +90,25 @@ def back_up(shop):
 def test_a_replicated_stack_is_restored_in_place_and_undone(tmp_path):
     with open_shop_lab(tmp_path, 2) as (lab, garage), LabCluster(lab, data_dir=tmp_path / "cluster") as cluster:
         shop = Shop(cluster, garage, tmp_path / "home")
-        release(shop, "old")
+        deploy_version(shop, "old")
         shop.type(f"hivemind backup init {REPOSITORY}")
         point = back_up(shop)
-        release(shop, "new")
+        deploy_version(shop, "new")
 
         def wait_for_stage(*stages):
             shop.wait_for(lambda: cluster.get(1, "/stacks/shop/restores/1")["status"] in stages, str(stages), 180)
 
         shop.type(f"hivemind backup restore shop --point {point} --detach")
         wait_for_stage("loading", "starting", "failed")
-        shop.wait_for(lambda: "maintenance" in visit(shop), "the closed domain")
+        shop.wait_for(lambda: "maintenance" in fetch_page(shop), "the closed domain")
         wait_for_stage("succeeded", "failed")
-        assert visit(shop) == "old", "the domain is open as soon as the restore has ended"
+        assert fetch_page(shop) == "old", "the domain is open as soon as the restore has ended"
         assert "succeeded" in shop.type("hivemind backup restores shop")
         assert read_versions(shop) == ("old", {"old"})
         shop.wait_for(lambda: shop.read("/databases/db")["protection"] == "synchronous", "the replica")
 
         shop.type("hivemind backup undo shop")
-        assert visit(shop) == "new"
+        assert fetch_page(shop) == "new"
         assert read_versions(shop) == ("new", {"new"})
         shop.wait_for(lambda: shop.read("/databases/db")["protection"] == "synchronous", "the replica")
         assert not {"copy-kept", "volume-missing", "part-failing"} & shop.map_alerts().keys()
@@ -118,13 +118,13 @@ def test_another_cluster_gets_the_stack_with_its_last_commits(tmp_path):
     with open_shop_lab(tmp_path, 1) as (lab, garage):
         with LabCluster(lab, data_dir=tmp_path / "first") as cluster:
             shop = Shop(cluster, garage, tmp_path / "home")
-            release(shop, "old")
+            deploy_version(shop, "old")
             shop.type(f"hivemind backup init {REPOSITORY}")
             shop.wait_archived()
             point = back_up(shop)
             shop.query("UPDATE v SET text = 'latest'")
             shop.wait_archived()
-            wipe(lab)
+            replace_machine(lab)
 
         with LabCluster(lab, data_dir=tmp_path / "second") as cluster:
             shop = Shop(cluster, garage, tmp_path / "home")
@@ -133,5 +133,5 @@ def test_another_cluster_gets_the_stack_with_its_last_commits(tmp_path):
             shop.type(f"hivemind backup restore shop --point {point} --from {REPOSITORY}")
             assert read_versions(shop) == ("old", {"old"})
             # A restored stack takes the next deploy like any other.
-            release(shop, "new")
+            deploy_version(shop, "new")
             assert read_versions(shop) == ("new", {"new"})

@@ -1,4 +1,4 @@
-"""Machines with the same file found exactly one cluster, in whatever order and with whatever mishaps they start."""
+"""Tests that machines with the same settings bootstrap exactly one cluster, in any start order and despite faults."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ class Machines:
         self._running[host.name].wait(10)
 
 
-def clusters(lab: Lab) -> set[str]:
+def list_cluster_ids(lab: Lab) -> set[str]:
     """The ids of the clusters that the machines belong to. Fails an assertion until each has three ready nodes."""
     found = set()
     for host in lab.hosts:
@@ -94,7 +94,7 @@ def test_machines_with_the_same_settings_form_one_cluster(lab: Lab, tmp_path: Pa
         found: set[str] = set()
 
         def agreed() -> bool:
-            found.update(clusters(lab))
+            found.update(list_cluster_ids(lab))
             return True
 
         wait_until(agreed, 120, "three ready nodes", poll_s=0.5, errors=(httpx2.TransportError, AssertionError))

@@ -1,4 +1,4 @@
-"""The names of services on real engines: nginx looks its upstream up once, and a check asks for its own service."""
+"""Tests service DNS names on real engines, with an nginx that resolves its upstream only once."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes in different networks: one is behind 1:1 NAT, on a link with Tailscale's MTU."""
+"""Tests nodes in different networks, one of them behind 1:1 NAT on a link with Tailscale's MTU."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Replicas with sidecars in a real cluster: their network, and the restart of their machine."""
+"""Tests replicas with sidecars in a real cluster: their shared network, also after a machine restart."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""On real engines, a scheduler stops before its successor starts, and a server that declares no port does not."""
+"""Tests on real engines that a singleton stops before its successor starts, unlike a server without ports."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ services:
 """
 
 
-def test_only_the_scheduler_stops_first_and_it_returns_after_a_failure(cluster, tmp_path):
+def test_only_the_scheduler_stops_first_and_is_restored_after_a_failure(cluster, tmp_path):
     run, file = command_line(cluster, 1), tmp_path / "compose.yaml"
 
     def deploy(release, command=""):

@@ -1,4 +1,4 @@
-"""Ordinary breaks behind an open port, with nginx and PostgreSQL: none stays green, and each leads to its cause.
+"""Tests that common outages behind an open port are detected and traced to their cause, with nginx and PostgreSQL.
 
 `-s` shows how long each took to be shown.
 """

@@ -1,4 +1,4 @@
-"""Faults of machines, as the visitors of an ordinary site see them. `-s` shows the figures.
+"""Tests the availability of a typical site during machine faults. `-s` shows the measurements.
 
 HIVEMIND_SITE_FAULTS chooses the cases of `test_the_site_survives_each_database_fault`. HIVEMIND_SITE_SEED and
 HIVEMIND_SITE_SECONDS are for `test_the_site_survives_random_fault_histories`.

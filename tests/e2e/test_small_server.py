@@ -1,4 +1,4 @@
-"""Encrypted backups fit the smallest server that the manual allows, and a lack of memory raises an alert."""
+"""Tests that encrypted backups fit the smallest supported server, and that an OOM kill raises an alert."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def run_all(cluster: LabCluster, action: str, field: str) -> list[str]:
 
 
 @pytest.mark.soak
-def test_ten_volumes_are_backed_up_and_verified_and_nothing_is_killed(small: LabCluster) -> None:
+def test_ten_volumes_are_backed_up_and_verified_without_an_oom_kill(small: LabCluster) -> None:
     """With a schedule for each volume. CI has the next test, with the backup policy."""
     node = small.node(1)
     (holder,), idle_mib = node.host.pids("dd"), read_peak_mib(node.pid)
@@ -81,7 +81,7 @@ def test_ten_volumes_are_backed_up_and_verified_and_nothing_is_killed(small: Lab
     assert "out-of-memory" not in list_alerts(small)
 
 
-def test_the_policy_backs_up_ten_volumes_and_nothing_is_killed(small: LabCluster, tmp_path: Path) -> None:
+def test_the_policy_backs_up_ten_volumes_without_an_oom_kill(small: LabCluster, tmp_path: Path) -> None:
     node = small.node(1)
     (holder,) = node.host.pids("dd")
     (secret := tmp_path / "secret").write_text("correct horse")

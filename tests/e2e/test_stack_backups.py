@@ -1,4 +1,4 @@
-"""Each consistency method of the backup policy, on containers that keep writing."""
+"""Tests each consistency method of the backup policy, on containers that keep writing."""
 
 from __future__ import annotations
 
@@ -132,7 +132,7 @@ def test_a_managed_database_is_restored_to_any_point_in_time(site, target, tmp_p
     assert ((done := verify()).returncode, "the WAL archive of volume data" in done.stderr) == (1, True), done.stderr
 
 
-def test_a_directory_that_one_node_does_not_share_is_refused(site, target, tmp_path):
+def test_a_backup_directory_that_is_not_shared_by_all_nodes_is_refused(site, target, tmp_path):
     (own := tmp_path / "own").mkdir()
     site.cluster.node(3).host.exec("mount", "-t", "tmpfs", "own", str(own))
     with pytest.raises(ApiFailed, match=f"{site.cluster.node(3).name}.*must mount the same directory"):

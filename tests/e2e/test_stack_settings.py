@@ -1,4 +1,4 @@
-"""A stack's settings with real containers and proxies, also when the command line of 0.6.0 deploys."""
+"""Tests stack settings with real containers and proxies, including deploys by the 0.6.0 CLI."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def write_project(file: Path, version: int) -> None:
     file.write_text(json.dumps({"services": {"web": web | {"environment": {"KEY": "${KEY:-none}"}}}}))
 
 
-def test_a_saved_domain_restarts_nothing_and_settings_survive_an_older_client(
+def test_a_domain_change_restarts_no_container_and_settings_survive_an_older_client(
     cluster: LabCluster, tmp_path: Path
 ) -> None:
     def run(*words: str) -> None:

@@ -1,4 +1,4 @@
-"""A compose project on real engines, from its files to answered requests."""
+"""Tests deploying a compose project on real engines until it serves requests."""
 
 from __future__ import annotations
 

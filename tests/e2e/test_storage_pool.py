@@ -1,4 +1,4 @@
-"""A volume in the storage pool, on a host with a real engine that loses power and forgets its volumes."""
+"""Tests a pooled volume on a host with a real engine that loses power and its volume records."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Swaps of the program under a real systemd. The tests share one cluster, which begins with the last release."""
+"""Tests in-place version upgrades under a real systemd.
+
+The tests share one cluster, which starts on the last release.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +52,7 @@ def lab(programs):
         yield lab
 
 
-def call(machine, service, request=None):
+def call_daemon_service(machine, service, request=None):
     """Call a service of the machine's daemon, as a node would."""
     command = [f"{FOLDER}/current/bin/python", "-c", _CALL, machine.address, service.name, json.dumps(request)]
     answer = json.loads(machine.shell(shlex.join(command)))
@@ -73,7 +76,7 @@ def has_heartbeat(machine):
     return (machine.root / FOLDER.relative_to("/") / "heartbeat").exists()
 
 
-def describe(machine):
+def read_program_and_unit(machine):
     """The program that runs, and its unit."""
     daemon = "cut -d '' -f 1 /proc/$(systemctl show --property MainPID --value hivemind)/cmdline"
     return machine.shell(f"{daemon}; cat /etc/systemd/system/hivemind.service")
@@ -89,7 +92,7 @@ def wait_for_end(machine):
 
     wait_until(has_ended, 600, lambda: f"the end of the swap: {machine.shell('journalctl -n 40')}", poll_s=0.5)
     machine.shell("hivemind wait --nodes 2")
-    return call(machine, INSTALLATION)
+    return call_daemon_service(machine, INSTALLATION)
 
 
 def test_the_script_upgrades_a_release(lab, programs):
@@ -103,14 +106,14 @@ def test_the_script_upgrades_a_release(lab, programs):
 def test_the_last_node_rolls_back_to_the_release_after_a_late_crash(lab, programs):
     """Both nodes run the new version for a while. A raised level would shut the release out."""
     first, last = lab.machines
-    before = describe(last)
+    before = read_program_and_unit(last)
     crashing = write_variant(
         pack_checkout(programs), programs / "crashing.tar", make_startup_fault(last, _CRASH_AFTER_JOINING)
     )
     with pytest.raises(LabError, match=r"(?s)a late crash.*to its previous version: the new daemon exited soon"):
         install(last, crashing)
     last.shell("hivemind wait --nodes 2")
-    assert (describe(last), read_level(first), read_level(last)) == (before, LAST_LEVEL, LAST_LEVEL)
+    assert (read_program_and_unit(last), read_level(first), read_level(last)) == (before, LAST_LEVEL, LAST_LEVEL)
     # A daemon that crashes announces no restart, so its replica may have moved.
     wait_until(lambda: count_replicas(lab) == 2, 120, "both replicas", poll_s=0.5)
 
@@ -131,10 +134,12 @@ def test_a_node_fetches_a_version_that_does_not_start_and_rolls_back(lab, progra
     first, last = lab.machines
     broken = write_variant(pack_checkout(programs), programs / "broken.tar", make_startup_fault(last))
     install(first, broken, "--no-rollback")
-    source, before, began_s = wait_for_end(first), describe(last), time.monotonic()
+    source, before, began_s = wait_for_end(first), read_program_and_unit(last), time.monotonic()
     assert source["swap"] is None
-    assert call(last, BEGIN_SWAP, {"source": first.name, "digest": source["digest"]})["state"] == "trying"
+    assert (
+        call_daemon_service(last, BEGIN_SWAP, {"source": first.name, "digest": source["digest"]})["state"] == "trying"
+    )
     swap = wait_for_end(last)["swap"]
     print(f"fetched, failed and back in {time.monotonic() - began_s:.0f} s")
-    assert (swap["state"], swap["digest"], describe(last)) == ("rolled_back", source["digest"], before)
+    assert (swap["state"], swap["digest"], read_program_and_unit(last)) == ("rolled_back", source["digest"], before)
     assert "RuntimeError: this version is broken" in swap["log"]

@@ -1,4 +1,4 @@
-"""Tenants of each isolation level on three hosts: whom their containers reach, and what their users may do.
+"""Tests network isolation and user permissions for tenants of each isolation level, on three hosts.
 
 Builds and quotas are checked here, too, because both need engines.
 """

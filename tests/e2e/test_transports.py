@@ -1,4 +1,4 @@
-"""Every path of traffic (`path_table`) over every transport between the nodes."""
+"""Tests every traffic path (`path_table`) over every transport between nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A neighbour that routes container addresses through a node reaches only published ports, unless it is admitted."""
+"""Tests that a neighbour routing to container addresses reaches only published ports, unless it is allowed."""
 
 from __future__ import annotations
 
@@ -278,7 +278,7 @@ def test_ports_are_closed_with_every_firewall(site: Site, firewall: Firewall, po
 
 @pytest.mark.soak
 @pytest.mark.parametrize("inside", [None, "10.244", "10.245"])
-def test_other_ways_to_a_container_are_closed(tmp_path: Path, inside: str | None) -> None:
+def test_other_routes_to_a_container_are_blocked(tmp_path: Path, inside: str | None) -> None:
     """Also if the LAN lies within a range of the overlay, which makes the neighbour look like a container."""
     options = ["--overlay", "host-gw"] if inside else []
     with Lab(1) as lab, LabCluster(lab, data_dir=tmp_path, options=options) as cluster:

@@ -1,4 +1,4 @@
-"""Upgrades from the last release under systemd, while an app acknowledges writes to a replicated volume."""
+"""Tests upgrades from the last release under systemd, while an app acknowledges writes to a replicated volume."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ import pytest
 
 from consensus.log.feature_levels import LEVEL
 from tests.e2e.installed import install, make_startup_fault, open_cluster, pack_checkout, pack_release, write_variant
-from tests.e2e.test_cluster_upgrade import read
+from tests.e2e.test_cluster_upgrade import run_json_command
 from tests.lab.debian import DebianLab, Machine
 from tests.support.images import write_busybox_archive
 from tests.support.released import LAST_RELEASE
@@ -49,7 +49,7 @@ def deploy_uploads(lab: DebianLab, folder: Path, writer: Machine) -> None:
 
 
 def read_replication(machine: Machine):
-    return read(machine, "volume info data")["replication"]
+    return run_json_command(machine, "volume info data")["replication"]
 
 
 def wait_until_protected(machine: Machine) -> None:
@@ -141,7 +141,7 @@ def test_a_version_that_cannot_start_on_the_writer_loses_no_write(tmp_path: Path
         third.shell("rm /root/broken")
         with expect_no_lost_write(lab, "a cluster upgrade that succeeds"):
             print(source.shell("hivemind cluster upgrade 2>&1"))
-            wait_until(lambda: read(first, "cluster status")["feature_level"] == LEVEL, 60, "the new level")
+            wait_until(lambda: run_json_command(first, "cluster status")["feature_level"] == LEVEL, 60, "the new level")
 
         writer = next(each for each in lab.machines if each.name == read_replication(first)["writer"])
         containers = writer.shell("docker ps -q --filter name=uploads")

@@ -1,4 +1,4 @@
-"""After an upgrade from the last release, real stacks keep their settings, and restore its dump and WAL."""
+"""Tests that real stacks keep their settings, dumps and WAL after an upgrade from the last release."""
 
 import pytest
 

@@ -1,4 +1,7 @@
-"""A database on a volume with copies survives the loss of its machine, and a drain. The soaks have the other faults."""
+"""Tests that a database on a replicated volume survives a machine loss and a drain.
+
+The soak tests cover other faults.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""PostgreSQL and SQLite on volumes with copies, under constant writes, through all faults. `-s` shows the figures.
+"""Tests PostgreSQL and SQLite on replicated volumes under constant writes and faults. `-s` shows the measurements.
 
 After each fault, `Load.settle` checks that the databases are sound, that no more is lost than was reported, and that
 two writers never answered.

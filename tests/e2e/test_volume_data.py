@@ -1,4 +1,4 @@
-"""A volume's machine dies, returns, loses its disk or is replaced, on three real engines. No row may be lost.
+"""Tests that no row is lost when a volume's machine dies, returns, loses its disk or is replaced, on three engines.
 
 The app's rows are the lines of a file. The tests change the cluster's members, so each has a cluster of its own.
 """

@@ -1,4 +1,4 @@
-"""The manual's examples in which a machine goes down, typed on three hosts with Docker and a real PostgreSQL."""
+"""Tests the manual's machine outage examples, on three hosts with Docker and a real PostgreSQL."""
 
 from __future__ import annotations
 
@@ -78,14 +78,14 @@ def site(tmp_path: Path, reboot_marker: Path) -> Iterator[Site]:
         yield opened
 
 
-def run(site: Site, *arguments: str) -> str:
+def run_cli(site: Site, *arguments: str) -> str:
     done = site.cluster.cli(1, *arguments, timeout_s=WAIT_S)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
 
-def query(site: Site, sql: str) -> str:
-    return run(site, "exec", "db", "-n", "shop", "--", "psql", "-U", "postgres", "-At", "-c", sql).strip()
+def run_sql(site: Site, sql: str) -> str:
+    return run_cli(site, "exec", "db", "-n", "shop", "--", "psql", "-U", "postgres", "-At", "-c", sql).strip()
 
 
 def read_volume(site: Site) -> dict:
@@ -98,11 +98,11 @@ def deploy_shop(site: Site, folder: Path) -> None:
     others = [f"/nodes/{node.name}/maintenance" for node in site.cluster.nodes[:2]]
     for path in others:
         site.call("POST", path, {"enable": True, "drain": False})
-    run(site, "stack", "deploy", "shop", "-f", str(file))
+    run_cli(site, "stack", "deploy", "shop", "-f", str(file))
     for path in others:
         site.call("POST", path, {"enable": False})
-    wait_until(lambda: query(site, "SELECT 1"), WAIT_S, "the database", poll_s=0.5, errors=(AssertionError,))
-    query(site, "CREATE TABLE orders AS SELECT generate_series(1, 1042) AS id")
+    wait_until(lambda: run_sql(site, "SELECT 1"), WAIT_S, "the database", poll_s=0.5, errors=(AssertionError,))
+    run_sql(site, "CREATE TABLE orders AS SELECT generate_series(1, 1042) AS id")
     assert read_volume(site)["node_id"] == site.cluster.node(3).name
 
 
@@ -122,15 +122,15 @@ def test_the_machine_of_a_database_is_rebooted(site: Site, reboot_marker: Path, 
     example.follow(2)
     assert not reboot_marker.exists()
     wait_until(is_copied, WAIT_S, "the copy", poll_s=0.5, errors=NOT_YET)
-    run(site, "wait", "db", "-n", "shop")
+    run_cli(site, "wait", "db", "-n", "shop")
     with ThreadPoolExecutor(1) as machine:
         rebooted = machine.submit(reboot)
         example.finish()
         rebooted.result()
     assert read_volume(site)["node_id"] != site.cluster.node(3).name
-    assert query(site, "SELECT count(*) FROM orders") == "1042"
+    assert run_sql(site, "SELECT count(*) FROM orders") == "1042"
 
-    run(site, "stack", "deploy", "shop", "-f", str(tmp_path / "shop.yaml"))
+    run_cli(site, "stack", "deploy", "shop", "-f", str(tmp_path / "shop.yaml"))
     assert read_volume(site)["replication"]["wanted"] == 2
 
 
@@ -144,12 +144,12 @@ def test_a_database_is_backed_up_lost_and_restored(site: Site, tmp_path: Path) -
         (file := tmp_path / "store").write_text(store)
         example = Example(site, "database-dumps", tmp_path, {"https://s3.example.com": f"$(cat {file})"})
         example.follow(3, "echo secret > key.txt")
-        query(site, "INSERT INTO orders VALUES (1043)")
+        run_sql(site, "INSERT INTO orders VALUES (1043)")
         site.cut_power(3)
         wait_until(is_reported, WAIT_S, "the alert about the database", poll_s=0.5, errors=NOT_YET)
         example.finish()
     assert read_volume(site)["node_id"] != site.cluster.node(3).name
-    assert query(site, "SELECT count(*) FROM orders") == "1042"
+    assert run_sql(site, "SELECT count(*) FROM orders") == "1042"
 
 
 def test_a_domain_with_three_records_survives_the_loss_of_a_machine(
@@ -174,8 +174,10 @@ def test_a_domain_with_three_records_survives_the_loss_of_a_machine(
             return bool(secured.getpeercert())
 
     # Otherwise the nodes would ask Let's Encrypt.
-    run(site, "admin", "config", "set", "domains.acme_directory", "cluster")
-    (ca := tmp_path / "ca.pem").write_text(run(site, "admin", "ca", "--data-dir", str(site.cluster.node(1).data_dir)))
+    run_cli(site, "admin", "config", "set", "domains.acme_directory", "cluster")
+    (ca := tmp_path / "ca.pem").write_text(
+        run_cli(site, "admin", "ca", "--data-dir", str(site.cluster.node(1).data_dir))
+    )
     monkeypatch.setenv("CURL_CA_BUNDLE", str(ca))
     monkeypatch.setenv("no_proxy", "*")
     addresses = {f"203.0.113.{node.number}": node.address for node in site.cluster.nodes}

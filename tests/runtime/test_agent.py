@@ -1,4 +1,4 @@
-"""The agent with an engine in memory, under virtual time."""
+"""Tests the node agent with an in-memory engine, under virtual time."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ WEB = AppSpec(name="web", image="busybox:local", replicas=3)
 
 
 @asynccontextmanager
-async def running(agent: Agent) -> AsyncIterator[None]:
+async def run_agent(agent: Agent) -> AsyncIterator[None]:
     async with trio.open_nursery() as nursery:
         await nursery.start(lambda task_status: agent.run(task_status=task_status))
         yield
@@ -71,7 +71,7 @@ async def test_a_task_waits_for_its_volume_and_reports_that(
     cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock
 ) -> None:
     agent = cluster.agent(engine)
-    async with running(agent):
+    async with run_agent(agent):
         with agent.volumes.uses.replacing("data"):
             (task_id,) = await cluster.deploy(replace(WEB, replicas=1, volumes=[VolumeMount("data", "/data")]))
             await trio.sleep(20)
@@ -88,7 +88,7 @@ async def test_an_image_of_another_architecture_is_reported_and_not_started(
 ) -> None:
     engine.image_architecture = "arm64"
     (task_id,) = await cluster.deploy(replace(WEB, replicas=1))
-    async with running(cluster.agent(engine)):
+    async with run_agent(cluster.agent(engine)):
         await trio.sleep(5)
         status = cluster.task(task_id).status
         assert (status.state, status.image_architecture) == (TaskState.FAILED, "arm64")
@@ -104,7 +104,7 @@ async def test_an_image_of_another_architecture_is_reported_and_not_started(
 async def test_a_deploy_runs_and_is_reported_in_batches(
     cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock
 ) -> None:
-    async with running(cluster.agent(engine)):
+    async with run_agent(cluster.agent(engine)):
         await cluster.deploy(WEB)
         await trio.sleep(1)
         tasks = cluster.in_state(TaskState.RUNNING)
@@ -125,7 +125,7 @@ async def test_a_deploy_runs_and_is_reported_in_batches(
 async def test_starts_are_parallel_and_bounded(
     cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock
 ) -> None:
-    async with running(cluster.agent(engine, AgentConfig(parallel_starts=4))):
+    async with run_agent(cluster.agent(engine, AgentConfig(parallel_starts=4))):
         await cluster.deploy(AppSpec(name="many", image="i", replicas=20))
         start_s = trio.current_time()
         while len(cluster.in_state(TaskState.RUNNING)) < 20:
@@ -137,14 +137,14 @@ async def test_starts_are_parallel_and_bounded(
 async def test_a_new_daemon_adopts_running_containers_without_restarts(
     cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock
 ) -> None:
-    async with running(cluster.agent(engine)):
+    async with run_agent(cluster.agent(engine)):
         await cluster.deploy(WEB)
         await trio.sleep(1)
     before = {c.engine_id: c.started_at_s for c in engine.containers.values()}
     state = cluster.fsm.state
     engine.calls.clear()
     agent = cluster.agent(engine)
-    async with running(agent):
+    async with run_agent(agent):
         await trio.sleep(1)
         assert {method for method, _ in engine.calls} == {"ping", "events", "list", "list_volumes"}
         assert {c.engine_id: c.started_at_s for c in engine.containers.values()} == before
@@ -155,14 +155,14 @@ async def test_a_new_daemon_adopts_running_containers_without_restarts(
 async def test_before_catching_up_the_agent_neither_creates_nor_removes(
     cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock
 ) -> None:
-    async with running(cluster.agent(engine)):
+    async with run_agent(cluster.agent(engine)):
         (kept,) = await cluster.deploy(AppSpec(name="kept", image="i"))
         (lost,) = await cluster.deploy(AppSpec(name="lost", image="i"))
         await trio.sleep(1)
     # An empty replica, as after a restart before the first message of a leader.
     later = LocalCluster()
     later.caught_up_now = trio.Event()
-    async with running(later.agent(engine, AgentConfig(offline_start_after_s=1000))):
+    async with run_agent(later.agent(engine, AgentConfig(offline_start_after_s=1000))):
         await trio.sleep(40)
         assert len(engine.containers) == 2
         later.learn_from(cluster)
@@ -177,7 +177,7 @@ async def test_before_catching_up_the_agent_neither_creates_nor_removes(
         assert engine.by_task(kept).started_at_s == later.task(kept).status.started_at_s
 
 
-async def test_after_long_without_a_leader_known_tasks_start_but_nothing_is_removed(
+async def test_after_a_long_time_without_a_leader_known_tasks_start_but_nothing_is_removed(
     cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock
 ) -> None:
     await cluster.deploy(WEB)
@@ -186,7 +186,7 @@ async def test_after_long_without_a_leader_known_tasks_start_but_nothing_is_remo
         name="stray", image="i", labels={**labels.make_node_ownership_labels(CLUSTER, NODE), labels.TASK: "x.1.y"}
     )
     await engine.start(await engine.create(stray))
-    async with running(cluster.agent(engine)):
+    async with run_agent(cluster.agent(engine)):
         await trio.sleep(59)
         assert len(engine.containers) == 1
         await trio.sleep(2)
@@ -204,7 +204,7 @@ async def test_containers_of_other_nodes_are_not_touched(
         ({}, labels.make_node_ownership_labels(CLUSTER, "n2"), labels.make_node_ownership_labels("other", NODE))
     ):
         await engine.create(ContainerSpec(name=f"x{number}", image="i", labels={**own, labels.TASK: f"t{number}"}))
-    async with running(cluster.agent(engine)):
+    async with run_agent(cluster.agent(engine)):
         await trio.sleep(100)
     assert len(engine.containers) == 3
 
@@ -213,7 +213,7 @@ async def test_crashing_containers_are_restarted_with_backoff(
     cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock
 ) -> None:
     engine.start_s = 0.0
-    async with running(cluster.agent(engine)):
+    async with run_agent(cluster.agent(engine)):
         (task_id,) = await cluster.deploy(AppSpec(name="crash", image="i"))
         await trio.sleep(1)
         engine_id = engine.by_task(task_id).engine_id
@@ -234,7 +234,7 @@ async def test_crashing_containers_are_restarted_with_backoff(
 async def test_scaling_down_and_deleting_remove_containers_and_tasks(
     cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock
 ) -> None:
-    async with running(cluster.agent(engine)):
+    async with run_agent(cluster.agent(engine)):
         await cluster.deploy(WEB)
         await trio.sleep(1)
         await cluster.do(ScaleApp(name="web", replicas=1))
@@ -254,7 +254,7 @@ async def test_a_returning_lost_node_removes_tasks_placed_elsewhere(
 ) -> None:
     """A partition: the cluster refuses the node's reports while it counts as lost, and has moved its tasks when it is
     back."""
-    async with running(cluster.agent(engine)):
+    async with run_agent(cluster.agent(engine)):
         task_ids = await cluster.deploy(WEB)
         await trio.sleep(1)
         await cluster.do(SetNodeStatus(node_id=NODE, expected=NodeStatus.READY, status=NodeStatus.LOST))
@@ -276,7 +276,7 @@ async def test_a_removed_agent_removes_its_containers_without_a_leader(
     cluster.caught_up_now = trio.Event()
     await cluster.deploy(WEB)
     agent = cluster.agent(engine)
-    async with running(agent):
+    async with run_agent(agent):
         await trio.sleep(70)
         assert len(cluster.in_state(TaskState.RUNNING)) == 3
         agent.remove_all_containers()
@@ -287,7 +287,7 @@ async def test_a_removed_agent_removes_its_containers_without_a_leader(
 async def test_reports_are_kept_while_there_is_no_leader(
     cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock
 ) -> None:
-    async with running(cluster.agent(engine)):
+    async with run_agent(cluster.agent(engine)):
         cluster.unavailable = True
         (task_id,) = await cluster.deploy(AppSpec(name="web", image="i"))
         await trio.sleep(30)
@@ -303,7 +303,7 @@ async def test_a_failed_pull_is_reported_with_the_engines_message(
 ) -> None:
     engine.pull_s = 5.0
     engine.pull_error = ImagePullFailed("cannot pull i: dial tcp: no such host")
-    async with running(cluster.agent(engine)):
+    async with run_agent(cluster.agent(engine)):
         task_ids = await cluster.deploy(AppSpec(name="web", image="i", replicas=2))
         await trio.sleep(1)
         assert cluster.task(task_ids[0]).status.message == "pulling i: 50 % of 1 MiB"
@@ -321,7 +321,7 @@ async def test_the_agent_survives_an_unavailable_engine(
     cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock
 ) -> None:
     agent = cluster.agent(engine)
-    async with running(agent):
+    async with run_agent(agent):
         (task_id,) = await cluster.deploy(AppSpec(name="web", image="i"))
         await trio.sleep(1)
         engine.down = True
@@ -348,7 +348,7 @@ async def test_exits_are_reported_while_a_ping_waits_for_the_next_engine(
     async def hang(method: str, subject: str) -> None:
         await trio.sleep_forever()
 
-    async with running(cluster.agent(engine)):
+    async with run_agent(cluster.agent(engine)):
         (task_id,) = await cluster.deploy(AppSpec(name="web", image="i"))
         await trio.sleep(1)
         counts = HealthCounts()
@@ -371,7 +371,7 @@ async def test_a_paused_container_is_shown_and_left_alone(
     absence: str,
 ) -> None:
     async with AsyncExitStack() as daemon:
-        await daemon.enter_async_context(running(cluster.agent(engine)))
+        await daemon.enter_async_context(run_agent(cluster.agent(engine)))
         (task_id,) = await cluster.deploy(AppSpec(name="web", image="i", health_check=check, image_volumes="discard"))
         await trio.sleep(5)
         before = cluster.task(task_id).status
@@ -380,7 +380,7 @@ async def test_a_paused_container_is_shown_and_left_alone(
         await trio.sleep(1)
         if absence == "while paused":
             await daemon.aclose()
-            await daemon.enter_async_context(running(cluster.agent(engine)))
+            await daemon.enter_async_context(run_agent(cluster.agent(engine)))
         await trio.sleep(120)
         status = cluster.task(task_id).status
         assert (status.health, status.message, engine.count("stop")) == (Health.UNREADY, PAUSED, 0)
@@ -389,7 +389,7 @@ async def test_a_paused_container_is_shown_and_left_alone(
         engine.set_paused(before.engine_id, is_paused=False)
         engine.exec_exit_code = 0
         if absence == "while unpaused":
-            await daemon.enter_async_context(running(cluster.agent(engine)))
+            await daemon.enter_async_context(run_agent(cluster.agent(engine)))
         await trio.sleep(5)
         assert before.serves
         assert cluster.task(task_id).status == before
@@ -405,7 +405,7 @@ async def test_an_image_that_is_pruned_after_its_pull_is_pulled_again(
         raise ImageNotFound("No such image: i")
 
     monkeypatch.setattr(engine, "create", fail_once)
-    async with running(cluster.agent(engine)):
+    async with run_agent(cluster.agent(engine)):
         (task_id,) = await cluster.deploy(AppSpec(name="web", image="i", restart=RestartPolicy(policy="no")))
         await trio.sleep(5)
         assert (cluster.task(task_id).status.state, engine.count("ensure_image")) == (TaskState.RUNNING, 2)
@@ -416,7 +416,7 @@ async def test_the_agent_starts_while_the_engine_is_unavailable(
 ) -> None:
     engine.down = True
     await cluster.deploy(WEB)
-    async with running(cluster.agent(engine)):
+    async with run_agent(cluster.agent(engine)):
         await trio.sleep(10)
         engine.down = False
         await trio.sleep(10)
@@ -426,7 +426,7 @@ async def test_the_agent_starts_while_the_engine_is_unavailable(
 async def test_a_missed_event_is_recovered_by_the_next_listing(
     cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock
 ) -> None:
-    async with running(cluster.agent(engine)):
+    async with run_agent(cluster.agent(engine)):
         (task_id,) = await cluster.deploy(AppSpec(name="web", image="i"))
         await trio.sleep(1)
         subscribers, engine._subscribers = engine._subscribers, []
@@ -436,13 +436,13 @@ async def test_a_missed_event_is_recovered_by_the_next_listing(
         assert cluster.task(task_id).status.restart_count == 1
 
 
-async def test_health_follows_the_probes_and_only_changes_are_reported(
+async def test_health_reflects_the_probes_and_only_changes_are_reported(
     cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock
 ) -> None:
     check = HealthCheck(command="probe", interval="2s", timeout="1s", retries=2)
     left_alone = RestartPolicy(policy="no")
     agent = cluster.agent(engine)
-    async with running(agent):
+    async with run_agent(agent):
         (task_id,) = await cluster.deploy(AppSpec(name="web", image="i", health_check=check, restart=left_alone))
         await trio.sleep(0.5)
         assert cluster.task(task_id).status.health is Health.STARTING
@@ -471,7 +471,7 @@ async def test_volumes_are_created_on_first_use_and_removed_with_their_name(
     cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock, level: int
 ) -> None:
     await engine.create_volume("of-somebody-else", labels={labels.VOLUME: "data"})
-    async with running(cluster.agent(engine)):
+    async with run_agent(cluster.agent(engine)):
         await cluster.deploy(
             AppSpec(name="db", image="i", volumes=[VolumeMount(name="data", mount_path="/data", read_only=False)])
         )
@@ -491,7 +491,7 @@ async def test_volumes_are_created_on_first_use_and_removed_with_their_name(
 async def test_a_container_without_a_check_has_a_health_that_all_nodes_know(
     cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock, health: Health
 ) -> None:
-    async with running(cluster.agent(engine)):
+    async with run_agent(cluster.agent(engine)):
         task_ids = await cluster.deploy(WEB)
         await trio.sleep(1)
         assert {cluster.task(task_id).health for task_id in task_ids} == {health}

@@ -1,4 +1,4 @@
-"""The agent and the published ports with real engines.
+"""Tests the node agent and published ports with real engines.
 
 The Docker engine is at $HIVEMIND_TEST_DOCKER_HOST, which scripts/test --full sets; no other engine is ever touched.
 """
@@ -84,7 +84,7 @@ async def test_a_missing_program_is_reported_with_the_engines_message(place: Pla
 
 
 @pytest.mark.needs("busybox")
-async def test_published_ports_lead_to_the_containers(place: Place) -> None:
+async def test_published_ports_forward_to_the_containers(place: Place) -> None:
     bind = f"127.{random.randint(1, 254)}.{random.randint(0, 254)}.1"
     port = random.randint(20000, 30000)
     async with running(place), trio.open_nursery() as nursery:
@@ -102,11 +102,11 @@ async def test_published_ports_lead_to_the_containers(place: Place) -> None:
         answer = b""
         with trio.fail_after(60):
             while b"200 OK" not in answer:
-                answer = await _get(bind, port)
+                answer = await _http_get(bind, port)
         nursery.cancel_scope.cancel()
 
 
-async def _get(host: str, port: int) -> bytes:
+async def _http_get(host: str, port: int) -> bytes:
     """One request; b"" if no server listens yet, because a container can run before it listens."""
     answer = b""
     try:

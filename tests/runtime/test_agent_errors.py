@@ -1,4 +1,4 @@
-"""An unexpected error about one task stops neither the agent nor its other tasks."""
+"""Tests that an unexpected error in one task stops neither the agent nor its other tasks."""
 
 import pytest
 import trio
@@ -31,7 +31,7 @@ def read_status(cluster, app):
 
 
 @pytest.mark.parametrize("field", AppSpec.__struct_fields__)
-async def test_no_field_of_one_spec_stops_the_agent(field, nursery, monkeypatch, autojump_clock):
+async def test_an_invalid_spec_field_never_stops_the_agent(field, nursery, monkeypatch, autojump_clock):
     def poison(spec):
         return replace(spec, **{field: Poison()}) if spec.name == "bad" else spec
 

@@ -1,4 +1,4 @@
-"""Transfers in threads: connections that pause, errors, and cancellation."""
+"""Tests bulk transfers in worker threads: stalled connections, errors and cancellation."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ def socket_pair() -> Iterator[tuple[trio.socket.SocketType, trio.socket.SocketTy
         yield left, right
 
 
-def _sending(connection: trio.socket.SocketType, data: bytes) -> Steps[None]:
+def _send_steps(connection: trio.socket.SocketType, data: bytes) -> Steps[None]:
     rest = memoryview(data)
     while rest:
         yield SocketWait(connection, writable=True)
         rest = rest[os.write(connection.fileno(), rest) :]
 
 
-def _receiving(connection: trio.socket.SocketType, count: int) -> Steps[bytes]:
+def _receive_steps(connection: trio.socket.SocketType, count: int) -> Steps[bytes]:
     received = b""
     while len(received) < count:
         yield SocketWait(connection, wanted_bytes=min(100_000, count - len(received)), gather_s=0.01)
@@ -45,14 +45,14 @@ async def test_data_arrives_complete_despite_pauses(
 
     async def receive() -> None:
         nonlocal received
-        received = await run_transfer_in_threads(_receiving(right, len(DATA)))
+        received = await run_transfer_in_threads(_receive_steps(right, len(DATA)))
 
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(receive)
-            await run_transfer_in_threads(_sending(left, DATA[:1_000_000]))
+            await run_transfer_in_threads(_send_steps(left, DATA[:1_000_000]))
             await trio.sleep(2 * bulk_transfer._THREAD_WAIT_S)  # The event loop waits now.
-            await run_transfer_in_threads(_sending(left, DATA[1_000_000:]))
+            await run_transfer_in_threads(_send_steps(left, DATA[1_000_000:]))
     assert received == DATA
 
 
@@ -75,7 +75,7 @@ async def test_idle_and_cancelled_transfers_end(
     assert len(ended) == 2
 
 
-async def test_steps_continue_without_a_connection_that_is_too_slow(
+async def test_a_transfer_can_continue_after_an_idle_timeout(
     socket_pair: tuple[trio.socket.SocketType, trio.socket.SocketType],
 ) -> None:
     closed = []
@@ -89,8 +89,8 @@ async def test_steps_continue_without_a_connection_that_is_too_slow(
     def steps() -> Steps[bytes]:
         with pytest.raises(trio.TooSlowError):
             yield from with_idle_timeout(silent(), 0.01)
-        yield from with_idle_timeout(_sending(socket_pair[0], b"late"), 60.0)
-        return (yield from with_idle_timeout(_receiving(socket_pair[1], 4), 60.0))
+        yield from with_idle_timeout(_send_steps(socket_pair[0], b"late"), 60.0)
+        return (yield from with_idle_timeout(_receive_steps(socket_pair[1], 4), 60.0))
 
     assert await run_transfer_in_threads(steps()) == b"late"
     assert closed == [True]
@@ -120,5 +120,5 @@ async def test_long_transfers_do_not_starve_others(
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(run_transfer_in_threads, endless())
-            await run_transfer_in_threads(_sending(socket_pair[1], b"x"))
+            await run_transfer_in_threads(_send_steps(socket_pair[1], b"x"))
             is_over = True

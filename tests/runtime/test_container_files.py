@@ -1,4 +1,4 @@
-"""What containers find in their file system, with real engines."""
+"""Tests the mounts and scratch directories of containers, with real engines."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.runtime.place import Place, all_serving, running, spec_of_web
 from tests.support.images import BUSYBOX_IMAGE
 
 
-async def output(place: Place, task: Task, script: str) -> str:
+async def read_command_output(place: Place, task: Task, script: str) -> str:
     assert task.status.engine_id is not None
     done = await place.engine.exec(task.status.engine_id, ["/bin/sh", "-c", script], timeout_s=60)
     return done.output.decode()
@@ -58,17 +58,17 @@ async def test_scratch_directories_and_binds_are_mounted(place: Place, tmp_path:
         assert not late.exists()
         late.mkdir(mode=0o777)
         (task,) = await place.until(all_serving(1))
-        assert await output(place, task, f"cat {dot}/etc/motd; touch {dot}/late/new") == "hello"
+        assert await read_command_output(place, task, f"cat {dot}/etc/motd; touch {dot}/late/new") == "hello"
         assert (late / "new").exists()
         # A container runs before its script has written anything.
         written = f"until [ -s {dot}/run/starts ]; do sleep 0.05; done"
-        await output(place, task, written)
+        await read_command_output(place, task, written)
         assert task.status.engine_id is not None
         await place.engine.kill(task.status.engine_id)
         restarts = task.status.restart_count
         (task,) = await place.until(lambda tasks: tasks[0].status.restart_count > restarts and tasks[0].serving)
         assert (
-            await output(
+            await read_command_output(
                 place, task, f"{written}; cat {dot}/var/cache/web/starts | wc -l; cat {dot}/run/starts | wc -l"
             )
             == "2\n1\n"
@@ -112,18 +112,18 @@ async def test_containers_of_a_replica_share_a_directory(place: Place) -> None:
         await place.cluster.deploy(spec_of_web(script, sidecars=[side], scratch=shared))
         (task,) = await place.until(all_serving(1))
         assert task.status.engine_id is not None
-        await written(place, task, dot, ["main", "side"])
+        await wait_for_shared_lines(place, task, dot, ["main", "side"])
         await place.engine.kill(task.status.engine_id)
         (task,) = await place.until(lambda tasks: tasks[0].status.restart_count > 0 and tasks[0].serving)
-        await written(place, task, dot, ["main", "main", "side"])
+        await wait_for_shared_lines(place, task, dot, ["main", "main", "side"])
 
 
-async def written(place: Place, task: Task, dot: str, expected: list[str]) -> None:
+async def wait_for_shared_lines(place: Place, task: Task, dot: str, expected: list[str]) -> None:
     """Returns when both shared directories have exactly these lines: containers run before their scripts have written
     them."""
     for path in ("run", "var"):
         found: list[str] = []
         with trio.move_on_after(60):
             while found != expected:
-                found = sorted((await output(place, task, f"cat {dot}/{path}/shared/who")).split())
+                found = sorted((await read_command_output(place, task, f"cat {dot}/{path}/shared/who")).split())
         assert found == expected

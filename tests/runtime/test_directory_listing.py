@@ -1,4 +1,4 @@
-"""Listings go on when an entry vanishes between the listing and the reading."""
+"""Tests that directory listings continue when an entry is deleted concurrently."""
 
 from pathlib import Path
 

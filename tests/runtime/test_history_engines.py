@@ -1,4 +1,4 @@
-"""What real containers use, and what they leave."""
+"""Tests that the usage metrics and logs of real containers are retained."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.runtime.place import Place, all_serving, running, spec_of_web
 
 
 @pytest.mark.slow
-async def test_a_container_leaves_its_metrics_and_its_log(place: Place, tmp_path: Path) -> None:
+async def test_metrics_and_logs_are_retained_after_a_container_is_removed(place: Place, tmp_path: Path) -> None:
     """The counters come from the kernel, and the log from the engine's own files. The clock jumps from slot to slot."""
     place.kept_logs = RetainedLogs(tmp_path / "kept")
     now_s = 1_000_000.0 * SLOT_S

@@ -1,4 +1,4 @@
-"""Checks and lifecycle actions in containers of real engines."""
+"""Tests health checks and lifecycle hooks in containers of real engines."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ PATIENT = "trap 'cat said; exit 0' TERM; echo up; while :; do sleep 0.05; done"
 SLOW_SERVER = 'mkdir -p www; cd www; echo hello > index.html; sleep 0.5; exec busybox httpd -f -p "${PORT:-8000}"'
 
 
-def _check(command: str | list[str]) -> HealthCheck:
+def _make_health_check(command: str | list[str]) -> HealthCheck:
     return HealthCheck(command=command, interval="200ms", timeout="60s", retries=1)
 
 
-def messages(agent: Agent, task_id: str) -> set[str]:
+def list_check_messages(agent: Agent, task_id: str) -> set[str]:
     report = agent.health(task_id)
     assert report is not None
     return {record.message for record in report.history}
@@ -33,9 +33,9 @@ async def test_a_container_is_started_checked_and_stopped_in_order(place: Place)
     spec = spec_of_web(
         PATIENT,
         post_start=LifecycleAction(command="echo 1 > stage"),
-        startup_check=_check(["/bin/sh", "-c", 'test "$(cat stage)" = 1 && echo 2 > stage']),
-        readiness_check=_check("test -e ready"),
-        health_check=_check(["test", "!", "-e", "sick"]),
+        startup_check=_make_health_check(["/bin/sh", "-c", 'test "$(cat stage)" = 1 && echo 2 > stage']),
+        readiness_check=_make_health_check("test -e ready"),
+        health_check=_make_health_check(["test", "!", "-e", "sick"]),
         pre_stop=LifecycleAction(command=["/bin/sh", "-c", "rm sick; sleep 0.2; echo bye > said"]),
         stop_grace_period="10s",
     )
@@ -56,13 +56,15 @@ async def test_a_container_is_started_checked_and_stopped_in_order(place: Place)
         (task,) = await place.until(lambda tasks: tasks[0].health is Health.UNREADY)
         assert task.status.message == waits
         # The history is short.
-        assert waits in messages(agent, task_id)
+        assert waits in list_check_messages(agent, task_id)
         await run("touch ready")
         (task,) = await place.until(all_serving(1))
         assert task.status.restart_count == 0
         await run("touch sick")
         await place.until(lambda tasks: tasks[0].status.restart_count == 1 and tasks[0].serving)
-        assert {"health_check: exit code 1", "unhealthy: health_check: exit code 1"} <= messages(agent, task_id)
+        assert {"health_check: exit code 1", "unhealthy: health_check: exit code 1"} <= list_check_messages(
+            agent, task_id
+        )
         said: list[bytes] = []
         with trio.fail_after(60):
             while len(said) < 3:

@@ -1,4 +1,4 @@
-"""OOM scores of the daemon and of what it starts. Lowering a score below 0 takes a capability that tests may lack."""
+"""Tests the OOM scores of the daemon and its children. A score below 0 needs a capability that tests may lack."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ PROTECTED = {
 
 
 @pytest.mark.slow
-def test_no_program_inherits_the_protection_by_accident() -> None:
+def test_child_processes_do_not_inherit_the_oom_protection() -> None:
     """If this fails, start the program by `oom_scores.unprotected`, or add its file to `PROTECTED`."""
     inheriting = set()
     for package in ("api", "consensus", "hivemind", "membership", "runtime"):

@@ -1,4 +1,4 @@
-"""The action before a stop, with an engine in memory and under virtual time."""
+"""Tests the pre-stop hook, with an in-memory engine under virtual time."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from consensus.model.health_check import LifecycleAction
 from runtime.tasks.task_driver import MIN_GRACE_S
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import LocalCluster
-from tests.runtime.test_agent import running
+from tests.runtime.test_agent import run_agent
 
 GRACE_S = 10
 
@@ -28,7 +28,7 @@ async def test_the_stop_continues_after_the_pre_stop_action_within_the_grace_per
     await cluster.add_node()
     engine.exec_exit_code, engine.exec_s, engine.ignores_signal = exit_code, action_s, True
     spec = AppSpec(name="web", image="i", pre_stop=LifecycleAction(command="x"), stop_grace_period=GRACE_S)
-    async with running(cluster.agent(engine)):
+    async with run_agent(cluster.agent(engine)):
         (task_id,) = await cluster.deploy(spec)
         await trio.sleep(5)
         engine.calls.clear()

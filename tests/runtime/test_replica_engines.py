@@ -1,4 +1,4 @@
-"""Replicas with init containers and sidecars on real engines."""
+"""Tests replicas with init containers and sidecars on real engines."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""URLs that users name do not lead to the node itself."""
+"""Tests that user-supplied URLs cannot reach the node itself (SSRF protection)."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_local_addresses_are_recognized() -> None:
 
 
 @pytest.fixture
-def port() -> Iterator[int]:
+def server_port() -> Iterator[int]:
     """A server at 127.0.0.1 and 127.0.0.2. It answers with the Host header, and redirects from /away to 127.0.0.2."""
 
     class Handler(BaseHTTPRequestHandler):
@@ -68,12 +68,12 @@ def port() -> Iterator[int]:
 
 
 @pytest.mark.slow
-async def test_redirects_are_checked_too(port: int, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_redirects_are_checked_too(server_port: int, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("http_proxy", "all_proxy", "HTTP_PROXY", "ALL_PROXY"):
         monkeypatch.delenv(name, raising=False)
     async with UserUrlGuard([ip_network("127.0.0.1")]).client(timeout_s=5, follow_redirects=True) as client:
-        assert (await client.get(f"http://localhost:{port}/")).text == f"localhost:{port}"
+        assert (await client.get(f"http://localhost:{server_port}/")).text == f"localhost:{server_port}"
         with pytest.raises(httpx2.ConnectError, match=r"may not lead to the node itself or its link \(127\.0\.0\.2\)"):
-            await client.get(f"http://localhost:{port}/away")
+            await client.get(f"http://localhost:{server_port}/away")
     async with UserUrlGuard([ip_network("127.0.0.0/8")]).client(timeout_s=5, follow_redirects=True) as client:
-        assert (await client.get(f"http://localhost:{port}/away")).text == f"127.0.0.2:{port}"
+        assert (await client.get(f"http://localhost:{server_port}/away")).text == f"127.0.0.2:{server_port}"

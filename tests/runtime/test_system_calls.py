@@ -1,4 +1,4 @@
-"""Hivemind works on the Pythons of conda and uv, which lack parts of the standard library."""
+"""Tests that Hivemind works on conda's and uv's Python builds, which lack parts of the standard library."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""Whatever one tenant's owner writes, the engine gets the same mounts, files and images for the containers of others,
-and none of these for that tenant's containers.
+"""Tests that no write by one tenant changes or exposes the mounts, files and images of another tenant's containers.
 
 The writes pass the real routes, state machine and agent. `tests/runtime/network/test_two_tenants.py` has the same
 property for names and ports.

@@ -19,7 +19,7 @@ from hivemind.client import Client
 from runtime.volumes.archives.archive import read_archive
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 from tests.hivemind.cli.test_tar_stream import open_archive
-from tests.runtime.volumes.archives.test_archive import packed
+from tests.runtime.volumes.archives.test_archive import pack_archive
 
 __all__ = ["bridge", "hivemind", "world"]
 
@@ -44,7 +44,7 @@ async def test_only_a_complete_archive_replaces_a_backup(tmp_path: Path, compres
     for name in ("volume", "backups", "restored"):
         (tmp_path / name).mkdir()
     (tmp_path / "volume/rows").write_bytes(os.urandom(5000))
-    archive, file = packed(tmp_path / "volume", compression), tmp_path / "backups/data"
+    archive, file = pack_archive(tmp_path / "volume", compression), tmp_path / "backups/data"
     assert await download_backup(Server(archive).backup_volume(), file, None) == len(archive)
     for answer in (b"", archive[:2000], archive[:-1], b"<html>Please log in</html>"):
         with pytest.raises(click.ClickException, match="was not written"):

@@ -1,4 +1,4 @@
-"""Probes for addresses, on a link to a real second kernel stack."""
+"""Tests IP address conflict detection, on a link to a second real network namespace."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ async def test_an_address_of_this_machine_is_found_on_any_interface():
         ("192.0.2.50", "lo", "not an Ethernet"),
     ],
 )
-async def test_an_address_that_cannot_be_held_reports_why(address, interface, problem):
+async def test_an_address_that_cannot_be_assigned_reports_why(address, interface, problem):
     assert problem in (await probe_for_address_conflict(ProbeRequest(address, interface))).problem
 
 

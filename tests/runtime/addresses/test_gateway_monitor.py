@@ -1,4 +1,4 @@
-"""The watch of routers, with the loopback interface as a router that always answers."""
+"""Tests the gateway monitor, with the loopback interface as a router that always responds."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Floating addresses with the real keepalived, on a LAN of network namespaces."""
+"""Tests floating addresses with the real keepalived, on a LAN of network namespaces."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def make_lan(own_network, tmp_path, monkeypatch):  # noqa: F811
     return partial(open_lan, tmp_path, monkeypatch)
 
 
-async def test_an_address_is_held_fails_over_and_is_deleted(make_lan):
+async def test_an_address_is_assigned_fails_over_and_is_deleted(make_lan):
     async with make_lan(3) as lan:
         await lan.create(V4, V6)
         for address in (V4, V6):
@@ -77,7 +77,7 @@ async def test_a_drain_breaks_no_connection(make_lan, address):
 
 
 @soak
-async def test_connections_to_containers_outlast_the_lease(make_lan, monkeypatch):
+async def test_connections_to_containers_survive_the_lease(make_lan, monkeypatch):
     """A published port has no socket on the node, only an entry of connection tracking."""
     monkeypatch.setattr("runtime.addresses.connection_forwarding.LEASE_S", 3)
     monkeypatch.setattr("runtime.addresses.handover._RENEW_S", 0.5)
@@ -139,7 +139,7 @@ async def test_new_nodes_new_addresses_and_restarts_of_the_daemon_move_nothing(m
 
 
 @soak
-async def test_a_partition_ends_with_one_holder_that_clients_know(make_lan):
+async def test_a_partition_heals_to_one_holder_that_clients_reach(make_lan):
     async with make_lan(2) as lan:
         await lan.create(V4, V6)
         await lan.wait_until_eligible(V4, V6)
@@ -226,7 +226,7 @@ async def test_a_node_that_leaves_hands_over_and_keeps_nothing(make_lan):
 
 
 @soak
-async def test_only_nodes_with_the_label_take_part(make_lan):
+async def test_only_nodes_with_the_label_can_hold_the_address(make_lan):
     async with make_lan(1) as lan:
         edge = await lan.add_node(labels={"edge": "yes"})
         await lan.create(V4, node_selector={"edge": "yes"})
@@ -311,7 +311,7 @@ async def test_a_former_holder_whose_daemon_dies_loses_the_address_automatically
 
 
 @soak
-async def test_a_lone_candidate_sends_no_adverts(make_lan):
+async def test_a_single_candidate_sends_no_vrrp_advertisements(make_lan):
     async with make_lan(1) as lan:
         lan.sh(
             "nft 'table bridge tap { counter adverts {}; chain arriving {"

@@ -1,4 +1,4 @@
-"""Other versions of keepalived accept the configuration. `--programs-of trixie` runs any test with Debian 13's."""
+"""Tests that other keepalived versions accept the configuration. `--programs-of trixie` selects Debian 13's."""
 
 import re
 from pathlib import Path
@@ -11,7 +11,7 @@ from tests.lab.engines import why_no_releases
 from tests.support.debian_programs import link_program
 
 
-def test_no_script_is_behind_a_linked_folder(tmp_path):
+def test_script_paths_contain_no_symlinked_directory(tmp_path):
     instance = keepalived_config.VrrpInstance(address="192.0.2.1", router_id=1, interface="eth0", source="192.0.2.2")
     programs = [
         Path(path) for path in re.findall(r'script "(\S+)', keepalived_config.render_config([instance], tmp_path))

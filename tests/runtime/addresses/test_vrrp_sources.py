@@ -1,4 +1,4 @@
-"""The interface, the source and the peers for an address, and the order of the priorities."""
+"""Tests the choice of VRRP interface, source address and peers, and the ordering of priorities."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A project is restored as docker compose would start it, and one container's problem stops no other."""
+"""Tests restoring a compose project in dependency order, where one container's failure stops no other."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ async def project():
         engine.restart_policies[engine_id := await engine.create(spec)] = "always"
         if service != "idle":
             await engine.start(engine_id)
-    containers = await describe(engine)
+    containers = await list_adopted_containers(engine)
     await stop_project(engine, containers)
-    assert {(each.is_running, each.restart_policy) for each in await describe(engine)} == {(False, "no")}
+    assert {(each.is_running, each.restart_policy) for each in await list_adopted_containers(engine)} == {(False, "no")}
     return engine, containers
 
 
-async def describe(engine):
+async def list_adopted_containers(engine):
     return [each.as_adopted() for each in await list_project_containers(engine, "shop")]
 
 
@@ -42,11 +42,11 @@ async def test_a_service_waits_until_its_database_is_healthy(project, autojump_c
         return replace(await inspect(engine_id), is_unready=trio.current_time() < healthy_at_s)
 
     monkeypatch.setattr(engine, "inspect_setup", inspect_setup)
-    assert (await restore_project(engine, containers), await describe(engine)) == ("", containers)
+    assert (await restore_project(engine, containers), await list_adopted_containers(engine)) == ("", containers)
     assert engine.containers["c2"].started_at_s < healthy_at_s < engine.containers["c1"].started_at_s
 
 
-async def test_problems_are_named_and_the_rest_is_restored(project, autojump_clock, monkeypatch):
+async def test_failures_are_reported_and_the_other_containers_are_restored(project, autojump_clock, monkeypatch):
     engine, containers = project
     await engine.remove("c2")
 
@@ -55,12 +55,12 @@ async def test_problems_are_named_and_the_rest_is_restored(project, autojump_clo
 
     monkeypatch.setattr(engine, "start", start)
     assert await restore_project(engine, containers) == "db was removed; web: the port is taken"
-    assert {each.restart_policy for each in await describe(engine)} == {"always"}
+    assert {each.restart_policy for each in await list_adopted_containers(engine)} == {"always"}
 
 
 @pytest.mark.parametrize("more", [{}, {"hivemind.cluster": "c", "com.docker.compose.oneoff": "False"}])
-async def test_other_containers_do_not_count_although_their_image_has_the_label(project, autojump_clock, more):
+async def test_other_containers_are_ignored_even_if_their_image_has_the_project_label(project, autojump_clock, more):
     engine, containers = project
     labels = {"com.docker.compose.project": "shop", **more}
     await engine.create(ContainerSpec(name="ours", image="app", labels=labels))
-    assert len(await describe(engine)) == len(containers)
+    assert len(await list_adopted_containers(engine)) == len(containers)

@@ -1,4 +1,4 @@
-"""A scan decides that a volume needs no freeze, and that a live copy has a database."""
+"""Tests the volume scan that detects changes and SQLite databases during a backup."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def rewrite_keeping_times(path):
 @pytest.mark.parametrize(
     "change", [rewrite_keeping_times, os.unlink, lambda path: path.chmod(0o600), lambda path: path.rename(f"{path}2")]
 )
-def test_any_change_is_noticed(tmp_path, change):
+def test_any_change_is_detected(tmp_path, change):
     (file := tmp_path / "volume" / "folder" / "file").parent.mkdir(parents=True)
     file.write_text("old")
     before = scan(tmp_path / "volume")

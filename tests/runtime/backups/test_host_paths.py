@@ -1,4 +1,4 @@
-"""Host paths are opened through no untrusted link, and no interruption of their exchange loses a file."""
+"""Tests backup access to host paths: no untrusted symlink is followed, and an interrupted swap loses no file."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from runtime.volumes.results import VolumeError
 OLD, NEW = {"a": "old", "b/c": "old", "cache/d": "old"}, {"a": "new", "e/f": "new"}
 
 
-def write(root, files):
+def write_tree(root, files):
     for name, text in files.items():
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).write_text(text)
     return root
 
 
-def read(root):
+def read_tree(root):
     files = (each for each in root.rglob("*") if each.is_file() and ".hivemind" not in str(each.relative_to(root)))
     return {str(each.relative_to(root)): each.read_text() for each in files}
 
@@ -44,7 +44,7 @@ def make_access(home, *written, is_local=True):
 
 @pytest.mark.parametrize("target", ["../real", "{home}/real", "../real/media/.."])
 async def test_a_link_is_followed_only_where_nobody_else_can_change_it(tmp_path, target):
-    write(tmp_path / "real/media", OLD)
+    write_tree(tmp_path / "real/media", OLD)
     (tmp_path / "srv").mkdir(0o755)
     (tmp_path / "srv/link").symlink_to(target.format(home=tmp_path))
     for below in ("", "/media"):
@@ -74,7 +74,7 @@ async def test_other_paths_are_refused(tmp_path, name, message):
 
 
 def test_a_download_is_inaccessible_to_other_users(tmp_path):
-    path = write(tmp_path / "media", OLD)
+    path = write_tree(tmp_path / "media", OLD)
     with open_work_directory(ResolvedHostPath(tmp_path, str(path), {"own": str(path)}), is_file=False) as work:
         work.require_not_writable_by_containers()
     with (
@@ -100,7 +100,7 @@ class Killed(BaseException):
 def test_an_interrupted_exchange_is_resumed_or_undone(tmp_path, monkeypatch, error, resumes):
     rename, is_excluded = os.rename, make_exclusion_filter(["cache"])
     for step in itertools.count():
-        path, calls = write(tmp_path / f"{step}/media", OLD), itertools.count()
+        path, calls = write_tree(tmp_path / f"{step}/media", OLD), itertools.count()
         path.chmod(0o751)
 
         def interrupt(*names, step=step, calls=calls):
@@ -109,7 +109,7 @@ def test_an_interrupted_exchange_is_resumed_or_undone(tmp_path, monkeypatch, err
             rename(*names)
 
         with open_work_directory(ResolvedHostPath(path.parent, str(path), {}), is_file=False) as work:
-            write(work.path / "new-1", NEW).chmod(0o710)
+            write_tree(work.path / "new-1", NEW).chmod(0o710)
             with monkeypatch.context() as patch:
                 patch.setattr(os, "rename", interrupt)
                 try:
@@ -120,21 +120,21 @@ def test_an_interrupted_exchange_is_resumed_or_undone(tmp_path, monkeypatch, err
                     break
             if resumes:
                 work.exchange("new-1", "before-1", is_excluded)
-                assert (read(path), path.stat().st_mode & 0o777) == (NEW | {"cache/d": "old"}, 0o710)
+                assert (read_tree(path), path.stat().st_mode & 0o777) == (NEW | {"cache/d": "old"}, 0o710)
             for _ in range(2):
                 work.exchange("before-1", "before-2", None)
-                assert (read(path), path.stat().st_mode & 0o777) == (OLD, 0o751)
+                assert (read_tree(path), path.stat().st_mode & 0o777) == (OLD, 0o751)
     assert step > 6
 
 
 def test_a_mount_point_keeps_its_work_directory_inside(tmp_path, monkeypatch):
-    path = write(tmp_path / "media", OLD)
+    path = write_tree(tmp_path / "media", OLD)
     monkeypatch.setattr("runtime.volumes.host_paths.content_swap._list_mount_points", lambda: mounts)
     mounts = ["/", str(path)]
     with open_work_directory(ResolvedHostPath(tmp_path, str(path), {}), is_file=False) as work:
-        write(work.path / "new-1", NEW)
+        write_tree(work.path / "new-1", NEW)
         work.exchange("new-1", "before-1", make_exclusion_filter(["c"]))
-    assert (read(path), read(path / ".hivemind-restore/before-1")) == (NEW | {"b/c": "old"}, OLD)
+    assert (read_tree(path), read_tree(path / ".hivemind-restore/before-1")) == (NEW | {"b/c": "old"}, OLD)
     mounts.append(f"{path}/e")
     with (
         pytest.raises(VolumeError, match="e is a mount point"),
@@ -150,15 +150,20 @@ def test_excluded_files_are_kept_without_following_a_link(tmp_path, monkeypatch,
 
     if not can_link:
         monkeypatch.setattr(os, "link", refuse)
-    live = write(tmp_path / "live", dict.fromkeys(["a.log", "saved.log", "x/y/b.log", "x/other", "out/c.log"], "live"))
-    restored, outside = write(tmp_path / "restored", {"saved.log": "saved"}), write(tmp_path / "outside", {"d.log": ""})
+    live = write_tree(
+        tmp_path / "live", dict.fromkeys(["a.log", "saved.log", "x/y/b.log", "x/other", "out/c.log"], "live")
+    )
+    restored, outside = (
+        write_tree(tmp_path / "restored", {"saved.log": "saved"}),
+        write_tree(tmp_path / "outside", {"d.log": ""}),
+    )
     (restored / "out").symlink_to(outside)
     (live / "in").symlink_to(outside)
     (live / "link.log").symlink_to("nowhere")
     for name in ("a.log", "x"):
         (live / name).chmod(0o751)
     assert keep_excluded(live, restored, make_exclusion_filter(["*.log"])) == ["out/c.log"]
-    assert (read(restored), read(outside)) == (
+    assert (read_tree(restored), read_tree(outside)) == (
         {"a.log": "live", "saved.log": "saved", "x/y/b.log": "live"},
         {"d.log": ""},
     )
@@ -167,8 +172,8 @@ def test_excluded_files_are_kept_without_following_a_link(tmp_path, monkeypatch,
 
 
 def test_excluded_files_are_kept_while_others_vanish(tmp_path):
-    live = write(tmp_path / "live", dict.fromkeys(["a.log", "gone.log", "gone/b.log", "x/c.log"], "live"))
-    restored = write(tmp_path / "restored", {"saved": "saved"})
+    live = write_tree(tmp_path / "live", dict.fromkeys(["a.log", "gone.log", "gone/b.log", "x/c.log"], "live"))
+    restored = write_tree(tmp_path / "restored", {"saved": "saved"})
 
     def delete_and_match(path):
         if path == "gone":
@@ -178,4 +183,4 @@ def test_excluded_files_are_kept_while_others_vanish(tmp_path):
         return path.endswith(".log")
 
     assert keep_excluded(live, restored, delete_and_match) == []
-    assert read(restored) == {"a.log": "live", "saved": "saved", "x/c.log": "live"}
+    assert read_tree(restored) == {"a.log": "live", "saved": "saved", "x/c.log": "live"}

@@ -1,4 +1,4 @@
-"""Image layers in a repository: bounded parts, resumed uploads, damage, pruning, and the archives of engines."""
+"""Tests image layers in a backup repository: chunking, resumed uploads, damage, pruning and engine archives."""
 
 import gzip
 import io
@@ -45,16 +45,16 @@ def uploads(monkeypatch):
     return names
 
 
-async def stream(data):
+async def stream_chunks(data):
     for start in range(0, len(data), 1000):
         yield data[start : start + 1000]
 
 
-async def write(repository, data):
-    return (await (await BlobFolder.open(repository)).write(stream(data)))[0]
+async def write_blob(repository, data):
+    return (await (await BlobFolder.open(repository)).write(stream_chunks(data)))[0]
 
 
-async def read(repository, digest):
+async def read_blob(repository, digest):
     return b"".join([piece async for piece in ImageBlobReader(repository).read(digest)])
 
 
@@ -65,7 +65,7 @@ def list_objects(tmp_path):
 async def test_blobs_of_any_size_are_stored_once_in_bounded_objects(repository, tmp_path, uploads):
     blobs = [LAYER[:size] for size in (0, 1, PART - 1, PART, PART + 1, 2 * PART, len(LAYER))] + [bytes(3 * PART)]
     for data in blobs * 2:
-        assert await read(repository, await write(repository, data)) == data
+        assert await read_blob(repository, await write_blob(repository, data)) == data
     assert len(uploads) == len(set(uploads))
     assert max(each.stat().st_size for each in list_objects(tmp_path)) < PART + 200
 
@@ -80,7 +80,9 @@ async def test_a_check_reads_the_objects_of_earlier_versions_once_and_finds_trun
     async def store_without_sizes():
         for folder in tmp_path.glob("repository/clusters/first/*"):
             shutil.rmtree(folder)
-        await (await BlobFolder.open(repository)).write_with_digest(stream(LAYER), compute_digest(LAYER), len(LAYER))
+        await (await BlobFolder.open(repository)).write_with_digest(
+            stream_chunks(LAYER), compute_digest(LAYER), len(LAYER)
+        )
         for marker in tmp_path.rglob("*.size-*"):
             marker.unlink()
         return sorted(tmp_path.glob("repository/clusters/first/*/*"))
@@ -100,17 +102,17 @@ async def test_a_check_reads_the_objects_of_earlier_versions_once_and_finds_trun
 
 
 async def test_an_interrupted_upload_resumes(repository, tmp_path, uploads):
-    await write(repository, LAYER)
+    await write_blob(repository, LAYER)
     for name in (uploads[1], uploads[-1]):
         (list_objects(tmp_path)[0].parent / name).unlink()
     missing, uploads[:] = [uploads[1], uploads[-1]], []
     assert await (await BlobFolder.open(repository)).measure(compute_digest(LAYER)) is None
-    assert await read(repository, await write(repository, LAYER)) == LAYER
+    assert await read_blob(repository, await write_blob(repository, LAYER)) == LAYER
     assert uploads == missing
 
 
 async def test_the_next_backup_replaces_any_damaged_objects_without_deleting(repository, tmp_path, monkeypatch):
-    digest = await write(repository, LAYER)
+    digest = await write_blob(repository, LAYER)
     files = list_objects(tmp_path)
     monkeypatch.delattr(EncryptedStore, "remove_many")
     for damaged in (*([each] for each in files), [each for each in files if not each.suffix]):
@@ -119,20 +121,20 @@ async def test_the_next_backup_replaces_any_damaged_objects_without_deleting(rep
         for check in (ImageBlobReader.check, ImageBlobReader.measure):
             with pytest.raises(RepositoryDamaged, match=digest):
                 await check(ImageBlobReader(repository), digest)
-        await write(repository, LAYER)
-        assert await read(repository, digest) == LAYER
+        await write_blob(repository, LAYER)
+        assert await read_blob(repository, digest) == LAYER
         assert await ImageBlobReader(repository).measure(digest) > len(LAYER)
 
 
 @pytest.mark.parametrize("size", [0, 1000, PART])
 async def test_a_truncated_object_is_found_without_reading_it_and_replaced(repository, tmp_path, size):
-    digest = await write(repository, LAYER)
+    digest = await write_blob(repository, LAYER)
     for file in (each for each in list_objects(tmp_path) if each.stat().st_size > size):
         file.write_bytes(file.read_bytes()[:size])
         (found,) = await ImageBlobReader(repository).list_damaged_objects(digest)
         assert found.endswith(file.name)
-        await write(repository, LAYER)
-        assert await read(repository, digest) == LAYER
+        await write_blob(repository, LAYER)
+        assert await read_blob(repository, digest) == LAYER
     await (await BlobFolder.open(repository)).prune(lambda _: False)
     assert not list(tmp_path.glob("repository/clusters/first/layers/*"))
 
@@ -140,23 +142,23 @@ async def test_a_truncated_object_is_found_without_reading_it_and_replaced(repos
 async def test_a_reader_continues_from_another_incarnation_or_the_old_format(repository, tmp_path):
     former = Repository(repository.location, repository.key, "former")
     former.writes_restic = False
-    await (await BlobFolder.open(former)).write_with_digest(stream(LAYER), compute_digest(LAYER), len(LAYER))
-    digest = await write(repository, LAYER)
+    await (await BlobFolder.open(former)).write_with_digest(stream_chunks(LAYER), compute_digest(LAYER), len(LAYER))
+    digest = await write_blob(repository, LAYER)
     next(tmp_path.glob(f"repository/**/*{compute_digest(LAYER[2 * PART : 3 * PART])[7:]}")).write_bytes(b"damaged")
-    assert await read(repository, digest) == LAYER
+    assert await read_blob(repository, digest) == LAYER
 
 
 async def test_a_prune_keeps_the_parts_that_needed_blobs_share(repository, tmp_path):
-    kept = await write(repository, LAYER)
+    kept = await write_blob(repository, LAYER)
     before = list_objects(tmp_path)
     for data in (LAYER[:PART], LAYER[: 2 * PART] + b"other", b"small"):
-        await write(repository, data)
+        await write_blob(repository, data)
     await (await BlobFolder.open(repository)).prune({kept}.__contains__)
     assert list_objects(tmp_path) == before
-    assert await read(repository, kept) == LAYER
+    assert await read_blob(repository, kept) == LAYER
 
 
-async def test_the_previous_release_rejects_a_point_with_stored_images(repository):
+async def test_the_previous_release_rejects_a_recovery_point_with_stored_images(repository):
     class ReleasedPoint(msgspec.Struct):
         images: tuple[str, ...] = ()
 
@@ -187,7 +189,7 @@ async def test_an_archive_gives_the_same_blobs_however_its_layers_are_compressed
     files = {"a": compress(empty), "b": config, "VERSION": b"1.0", "c": compress(base)}
     files["manifest.json"] = b'[{"Config": "b", "Layers": ["c", "a", "a"]}]'
     folder = await BlobFolder.open(repository)
-    found = await store_image_archive_as_blobs(folder, stream(pack(files)))
+    found = await store_image_archive_as_blobs(folder, stream_chunks(pack(files)))
     assert found == [(compute_digest(each), len(each)) for each in (config, *layers)]
 
     image = SavedImage(name="web", blobs=tuple(each for each, _ in found), sizes=tuple(each for _, each in found))
@@ -199,5 +201,5 @@ async def test_an_archive_gives_the_same_blobs_however_its_layers_are_compressed
     for lacking in ("b", "c", "manifest.json"):
         with pytest.raises(LayersMissing):
             await store_image_archive_as_blobs(
-                folder, stream(pack({name: files[name] for name in files if name != lacking}))
+                folder, stream_chunks(pack({name: files[name] for name in files if name != lacking}))
             )

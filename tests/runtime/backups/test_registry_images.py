@@ -1,4 +1,4 @@
-"""The cluster's images in a backup repository."""
+"""Tests backing up and loading the cluster's registry images."""
 
 import pytest
 
@@ -13,7 +13,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-async def world(tmp_path, nursery, monkeypatch):
+async def nodes_with_images(tmp_path, nursery, monkeypatch):
     """Node n1 has two images, and n2 has none."""
     monkeypatch.setattr("runtime.volumes.archives.encryption.MEMORY_BYTES", 8192)
     registries = Registries(tmp_path, nursery)
@@ -26,8 +26,8 @@ async def world(tmp_path, nursery, monkeypatch):
     return repository, registries.nodes["n1"], registries.nodes["n2"], versions
 
 
-async def test_blobs_are_stored_once_and_loaded_after_a_prune(world, tmp_path):
-    repository, source, target, (web, api) = world
+async def test_blobs_are_stored_once_and_loaded_after_a_prune(nodes_with_images, tmp_path):
+    repository, source, target, (web, api) = nodes_with_images
     await upload_image_blobs(repository, source.content, [web])
     source.content.blobs.remove(web.blobs)
     await upload_image_blobs(repository, source.content, [web, api])
@@ -38,16 +38,16 @@ async def test_blobs_are_stored_once_and_loaded_after_a_prune(world, tmp_path):
         await download_image_blobs(repository, target.content, [api])
 
 
-async def test_a_blob_that_is_damaged_on_its_node_is_not_stored_and_stops_no_other_image(world):
-    repository, source, _, (web, api) = world
+async def test_a_blob_that_is_damaged_on_its_node_is_not_stored_and_stops_no_other_image(nodes_with_images):
+    repository, source, _, (web, api) = nodes_with_images
     source.content.blobs.path(compute_digest(b"web")).write_bytes(b"wob")
     with pytest.raises(StoreError, match="damaged"):
         await upload_image_blobs(repository, source.content, [web, api])
     assert await ImageBlobReader(repository).list_digests() == {*web.blobs, *api.blobs} - {compute_digest(b"web")}
 
 
-async def test_a_blob_that_is_damaged_in_the_repository_is_not_loaded(world, tmp_path):
-    repository, source, target, (web, _) = world
+async def test_a_blob_that_is_damaged_in_the_repository_is_not_loaded(nodes_with_images, tmp_path):
+    repository, source, target, (web, _) = nodes_with_images
     await upload_image_blobs(repository, source.content, [web])
     (file,) = tmp_path.glob(f"repository/**/*{compute_digest(b'web')[-20:]}")
     file.write_bytes(file.read_bytes()[:-1])

@@ -1,4 +1,4 @@
-"""Which recovery points are base backups, and whose WAL an archive in the repository reads."""
+"""Tests the WAL archive in a backup repository: base backups, retention and replay."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A build that another node carries out: when its context travels, and what its client sees."""
+"""Tests forwarding a build to another node: the context upload and the events that the client receives."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ def connect(nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPat
 
 
 @pytest.mark.parametrize("level", LEVELS)
-async def test_the_builder_gets_the_context_and_its_bases(connect: Any, level: int) -> None:
+async def test_the_builder_gets_the_context_and_the_base_images(connect: Any, level: int) -> None:
     (entry, builder), upload = connect(level), Upload()
     upload.may_end.set()
     builder.finish.set()
@@ -103,7 +103,7 @@ async def test_a_forbidden_dockerfile_is_refused_before_the_build(connect: Any, 
 
 
 @pytest.mark.parametrize("level", LEVELS)
-async def test_a_client_that_leaves_cancels_the_build(connect: Any, level: int) -> None:
+async def test_a_client_that_disconnects_cancels_the_build(connect: Any, level: int) -> None:
     (entry, builder), upload = connect(level), Upload()
     upload.may_end.set()
     async with entry.build(REQUEST, upload) as events:

@@ -1,4 +1,4 @@
-"""The images that a Dockerfile builds on."""
+"""Tests parsing of base images from a Dockerfile."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def test_other_angle_brackets_begin_no_heredoc(line):
         ("", "regular file"),
     ],
 )
-def test_members_get_no_frontend_and_no_download_from_the_node(dockerfile: str, word: str) -> None:
+def test_members_may_not_use_custom_frontends_or_download_from_the_node(dockerfile: str, word: str) -> None:
     assert word in explain_forbidden_dockerfile(dockerfile, {})
     assert not explain_forbidden_dockerfile(
         "# syntax=docker/dockerfile:1\nFROM a\nADD app-$V.tar /x\nRUN wget http://a.test", {}

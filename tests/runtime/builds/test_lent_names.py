@@ -1,4 +1,4 @@
-"""A build gives a base image of its namespace a plain name, which containers of other namespaces may have, too."""
+"""Tests that a build temporarily retags its namespace's base image without affecting other namespaces."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class FakeImageEngine:
 
 
 @pytest.mark.docker
-async def test_others_keep_their_image_while_a_build_borrows_its_tag(docker_host, tmp_path):
+async def test_other_namespaces_keep_their_image_while_a_build_borrows_its_tag(docker_host, tmp_path):
     plain, held, fresh = (f"local/{word}-{secrets.token_hex(4)}:1" for word in ("plain", "held", "fresh"))
     seen = []
 

@@ -1,4 +1,4 @@
-"""Builds that never end or fill a disk, on a real engine."""
+"""Tests the memory, time and disk limits of builds, on a real engine."""
 
 from __future__ import annotations
 

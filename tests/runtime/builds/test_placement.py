@@ -1,4 +1,4 @@
-"""Where images are built, by the tenant of their namespace."""
+"""Tests the choice of the build node, depending on the namespace's tenant."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def test_a_node_builds_locally_unless_it_is_busy() -> None:
     assert choose_build_node(state, "shop", "n3", is_busy=True) == "n1"
 
 
-def test_the_node_with_the_cache_builds_the_next_version_while_it_can() -> None:
+def test_the_node_with_the_build_cache_is_preferred() -> None:
     feed = cluster()
     version = ImageVersion(digest="sha256:1", size_bytes=1, blobs=[], holders=["n1"], built_by="n4")
     feed.accepted(c.PushImage(namespace="shop", image="web", version=version))
@@ -54,7 +54,7 @@ def test_a_node_in_maintenance_builds_nothing() -> None:
     assert choose_build_node(feed.state, "shop", "n3", is_busy=False) == "n2"
 
 
-def test_a_hard_tenant_builds_on_its_own_nodes_and_others_do_not() -> None:
+def test_a_tenant_with_hard_isolation_builds_on_its_own_nodes_and_others_do_not() -> None:
     feed = cluster(isolation_level="hard")
     with pytest.raises(GatewayError, match="no node of tenant 'red'"):
         choose_build_node(feed.state, "shop", "n1", is_busy=False)
@@ -77,7 +77,7 @@ def test_all_builds_of_a_tenant_with_a_quota_are_on_one_node() -> None:
     )
 
 
-def test_commands_of_pipelines_get_no_more_than_the_quota() -> None:
+def test_pipeline_commands_are_limited_to_the_quota() -> None:
     most = StepLimits(cpu_cores=4, memory_bytes=8 * 1024**3)
     state = cluster(resource_quotas=Quotas(cpu_limit=1.5, memory_limit="1G")).state
     assert compute_step_limits(state, "shop", most) == StepLimits(cpu_cores=1.5, memory_bytes=1024**3)

@@ -1,4 +1,4 @@
-"""A build gets its context and sends its events alike, whether it runs on this node or another."""
+"""Tests the transfer of build contexts and events for local and remote builds."""
 
 from __future__ import annotations
 

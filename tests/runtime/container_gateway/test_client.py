@@ -1,4 +1,4 @@
-"""Logs, statistics and health of a container, requested from its own node and from another."""
+"""Tests requests for a container's logs, statistics and health, from its own node and from another."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class Pair:
 
 
 @asynccontextmanager
-async def pair() -> AsyncIterator[Pair]:
+async def open_node_pair() -> AsyncIterator[Pair]:
     async with trio.open_nursery() as nursery:
         net, engine, cluster = PeerNet(nursery), FakeEngine(), LocalCluster()
         engine.start_s = 0.0
@@ -62,7 +62,7 @@ async def pair() -> AsyncIterator[Pair]:
 
 @pytest.mark.parametrize("node_id", ["n1", "n2"])
 async def test_any_node_serves_requests_for_the_container(node_id: str) -> None:
-    async with pair() as it:
+    async with open_node_pair() as it:
         it.engine.log_lines = [LogLine("stdout", 1.5, b"one"), LogLine("stderr", 2.5, b"two \xff")]
         gateway = it.gateways[node_id]
         assert (await gateway.stats(it.task)).cpu_percent == 12.5
@@ -77,8 +77,8 @@ async def test_any_node_serves_requests_for_the_container(node_id: str) -> None:
 
 
 @pytest.mark.parametrize("node_id", ["n1", "n2"])
-async def test_a_followed_log_ends_at_its_node_when_the_reader_leaves(node_id: str) -> None:
-    async with pair() as it:
+async def test_log_following_stops_on_the_node_when_the_reader_disconnects(node_id: str) -> None:
+    async with open_node_pair() as it:
         with trio.fail_after(5):
             async with it.gateways[node_id].logs(it.task, follow=True) as lines:
                 for text in (b"now", b"later"):
@@ -90,7 +90,7 @@ async def test_a_followed_log_ends_at_its_node_when_the_reader_leaves(node_id: s
 
 
 async def test_a_slow_reader_gets_a_long_log_completely() -> None:
-    async with pair() as it:
+    async with open_node_pair() as it:
         it.engine.log_lines = [LogLine("stdout", n, b"x" * 500) for n in range(3000)]
         async with it.gateways["n2"].logs(it.task) as lines:
             await trio.sleep(0.1)
@@ -98,7 +98,7 @@ async def test_a_slow_reader_gets_a_long_log_completely() -> None:
 
 
 async def test_errors_are_the_same_on_both_nodes() -> None:
-    async with pair() as it:
+    async with open_node_pair() as it:
         gone = replace(it.task, id="web.9.nosuch")
         for gateway in it.gateways.values():
             for ask in (gateway.stats, gateway.health):
@@ -116,7 +116,7 @@ async def test_errors_are_the_same_on_both_nodes() -> None:
 
 
 async def test_a_node_that_does_not_respond_is_reported() -> None:
-    async with pair() as it:
+    async with open_node_pair() as it:
         it.net.unreachable.add("n1")
         gateway = it.gateways["n2"]
         with pytest.raises(NodeUnreachable, match="node n1 does not respond"):
@@ -127,7 +127,7 @@ async def test_a_node_that_does_not_respond_is_reported() -> None:
 
 
 async def test_invalid_requests_and_responses_of_a_peer_are_rejected() -> None:
-    async with pair() as it:
+    async with open_node_pair() as it:
         async with it.net.channel("n2").open_stream("n1", "container.logs", {"tail": "x"}) as stream:
             assert b"invalid request" in await stream.receive()
         it.net.channel("n1")._calls["container.stats"] = _invalid_answer
@@ -141,7 +141,7 @@ async def _invalid_answer(peer: str, body: object) -> object:
 
 @pytest.mark.parametrize("node_id", ["n1", "n2"])
 async def test_a_command_runs_at_the_containers_node(node_id: str) -> None:
-    async with pair() as it:
+    async with open_node_pair() as it:
         gateway = it.gateways[node_id]
         async with gateway.exec(it.task, ["cat"], tty=False) as command:
             await command.send(b"hello")

@@ -1,4 +1,4 @@
-"""Commands in containers of another node, with their input and output open, and connections to ports there."""
+"""Tests interactive exec and port forwarding to containers on another node."""
 
 from __future__ import annotations
 
@@ -76,14 +76,16 @@ async def cluster() -> AsyncIterator[tuple[PeerNet, Local]]:
         nursery.cancel_scope.cancel()
 
 
-def request(task_id: str = "t1", command: Sequence[str] = ("sh",), env: Mapping[str, str] | None = None) -> ExecRequest:
+def make_exec_request(
+    task_id: str = "t1", command: Sequence[str] = ("sh",), env: Mapping[str, str] | None = None
+) -> ExecRequest:
     return ExecRequest(task_id=task_id, command=list(command), tty=True, env=dict(env or {}))
 
 
-async def test_input_output_size_and_exit_code_are_transferred() -> None:
+async def test_input_output_terminal_size_and_exit_code_are_transferred() -> None:
     async with cluster() as (net, local):
         peers = net.channel("n2").nodes
-        async with peers.call_streaming("n1", EXEC, request(env={"A": "b"})) as remote:
+        async with peers.call_streaming("n1", EXEC, make_exec_request(env={"A": "b"})) as remote:
             await remote.resize(columns=80, rows=24)
             await remote.send(b"hello \xff")
             assert await remote.receive() == ("stdout", b"hello \xff")
@@ -94,7 +96,7 @@ async def test_input_output_size_and_exit_code_are_transferred() -> None:
             assert await remote.receive() == ("stdout", b"")
             assert await remote.exit_code() == 7
         assert local.command.sizes == [(80, 24)]
-        assert local.asked == request(env={"A": "b"})
+        assert local.asked == make_exec_request(env={"A": "b"})
         with trio.fail_after(2):
             await local.command.left.wait()
 
@@ -110,7 +112,7 @@ async def test_a_connection_to_a_port_is_forwarded() -> None:
 
 async def test_the_command_ends_when_its_client_disconnects() -> None:
     async with cluster() as (net, local):
-        async with net.channel("n2").nodes.call_streaming("n1", EXEC, request()):
+        async with net.channel("n2").nodes.call_streaming("n1", EXEC, make_exec_request()):
             pass
         with trio.fail_after(2):
             await local.command.left.wait()
@@ -120,12 +122,12 @@ async def test_errors_are_sent_to_the_client() -> None:
     async with cluster() as (net, _):
         peers = net.channel("n2").nodes
         with pytest.raises(ContainerGone):
-            async with peers.call_streaming("n1", EXEC, request("gone")):
+            async with peers.call_streaming("n1", EXEC, make_exec_request("gone")):
                 pass
         with pytest.raises(NodeUnreachable):
-            async with peers.call_streaming("n3", EXEC, request()):
+            async with peers.call_streaming("n3", EXEC, make_exec_request()):
                 pass
-        async with peers.call_streaming("n1", EXEC, request()) as remote:
+        async with peers.call_streaming("n1", EXEC, make_exec_request()) as remote:
             await remote.send(b"break")
             with pytest.raises(EngineTrouble, match="went away"):
                 await remote.receive()

@@ -1,4 +1,4 @@
-"""Files of containers on another node."""
+"""Tests file transfers to and from containers on another node."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ async def cluster() -> AsyncIterator[tuple[PeerNet, Local]]:
         nursery.cancel_scope.cancel()
 
 
-async def test_archives_of_any_length_arrive_whole() -> None:
+async def test_archives_of_any_length_arrive_intact() -> None:
     async with cluster() as (net, local):
         peers = net.channel("n2").nodes
         async with peers.call_streaming("n1", READ_FILES, FileRequest("t1", "/data")) as archive:

@@ -1,4 +1,4 @@
-"""The files of secrets and configs, on a real tmpfs and without one."""
+"""Tests the files of secrets and configs, with a real tmpfs and without one."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ SETTINGS = ContainerSettings(
 )
 
 
-def test_a_plan_mounts_two_folders_whole_and_other_files_singly() -> None:
+def test_a_mount_plan_uses_two_directory_mounts_and_single_file_mounts_for_the_rest() -> None:
     plan = plan_data_mounts(SETTINGS, Path("/mem"))
     assert [(mount.source, mount.target, mount.read_only) for mount in plan.mounts] == [
         ("/mem/files/run/secrets", "/run/secrets", True),

@@ -1,4 +1,4 @@
-"""Secrets and configs in containers of real engines."""
+"""Tests the delivery of secrets and configs to containers of real engines."""
 
 from __future__ import annotations
 
@@ -47,11 +47,11 @@ async def memory(place: Place) -> AsyncIterator[MemoryFolder]:
     folder.remove()
 
 
-async def gone(memory: MemoryFolder) -> bool:
+async def is_memory_folder_removed(memory: MemoryFolder) -> bool:
     return not memory.path.exists()
 
 
-async def read(place: Place, task: Task, script: str) -> str:
+async def read_in_container(place: Place, task: Task, script: str) -> str:
     assert task.status.engine_id is not None
     done = await place.engine.exec(task.status.engine_id, ["sh", "-c", script], timeout_s=60)
     assert done.exit_code == 0, done.output
@@ -73,7 +73,7 @@ async def test_files_and_variables_are_added_changed_and_removed(place: Place, m
         await place.cluster.deploy(spec_of_web(LOOP, secrets=secrets, configs=configs, user="999", **strict))
         (task,) = await place.until(all_serving(1))
         everything = "cat run/secrets/password etc/motd; echo $PASSWORD"
-        assert await read(place, task, everything) == "password-1motd-1password-1\n"
+        assert await read_in_container(place, task, everything) == "password-1motd-1password-1\n"
 
         assert task.status.engine_id is not None
         async with place.engine.logs(task.status.engine_id, follow=True) as lines:
@@ -86,17 +86,17 @@ async def test_files_and_variables_are_added_changed_and_removed(place: Place, m
                 # The shell may first report that the signal ended its `sleep`, too.
                 while "got password-2" not in str(await anext(lines)):
                     pass
-        assert await read(place, task, everything) == "password-2motd-1password-1\n"
+        assert await read_in_container(place, task, everything) == "password-2motd-1password-1\n"
 
         for path in (memory.path / task.id).rglob("*"):
             if path.is_file():
                 path.unlink()
         await place.engine.kill(task.status.engine_id)
         (task,) = await place.until(lambda tasks: all_serving(1)(tasks) and tasks[0].status.restart_count == 1)
-        assert await read(place, task, everything) == "password-2motd-1password-1\n"
+        assert await read_in_container(place, task, everything) == "password-2motd-1password-1\n"
         await place.cluster.do(DeleteApp(name="web"))
         await place.until(lambda tasks: not tasks)
-        await wait_until_async(lambda: gone(memory), 60, "the end of the files")
+        await wait_until_async(lambda: is_memory_folder_removed(memory), 60, "the end of the files")
 
 
 async def test_an_engine_on_another_machine_gets_no_files(place: Place, memory: MemoryFolder) -> None:
@@ -110,7 +110,7 @@ async def test_an_engine_on_another_machine_gets_no_files(place: Place, memory: 
 
 
 @pytest.mark.needs("root")
-async def test_a_value_that_cannot_be_read_fails_the_task_by_name(place: Place, memory: MemoryFolder) -> None:
+async def test_an_unreadable_value_fails_the_task_and_is_named_in_the_error(place: Place, memory: MemoryFolder) -> None:
     async with running(place):
         await place.cluster.deploy(spec_of_web(LOOP, secrets=[DataMount(name="lost")]))
         (task,) = await place.until(lambda tasks: any(task.status.state.terminal for task in tasks))

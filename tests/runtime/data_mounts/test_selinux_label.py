@@ -1,4 +1,4 @@
-"""With SELinux, the folder of secrets gets the label that containers may read."""
+"""Tests that the secrets folder gets an SELinux label that containers may read."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ LABEL = "context=system_u:object_r:container_file_t:s0"
 
 @pytest.mark.parametrize("has_selinux", [False, True])
 @pytest.mark.parametrize("known", [set(), {"noswap"}, {LABEL}, {"noswap", LABEL}])
-def test_the_tmpfs_has_all_options_that_the_kernel_knows(has_selinux, known, tmp_path, monkeypatch):
+def test_the_tmpfs_is_mounted_with_all_options_that_the_kernel_supports(has_selinux, known, tmp_path, monkeypatch):
     mounted = []
 
     def mount(source, path, kind, flags, options):

@@ -1,4 +1,4 @@
-"""Whichever object of an archive is damaged or deleted, a verification leaves no time on offer that needs it."""
+"""Tests that WAL archive verification excludes all restore times that need a damaged or deleted object."""
 
 import pytest
 
@@ -18,7 +18,7 @@ def scenario(tmp_path, monkeypatch):
     return Scenario(tmp_path / "target")
 
 
-async def fill(scene):
+async def fill_archive(scene):
     """Make three base backups with WAL between them, and return all objects."""
     for sizes in ((SEGMENT,), (SEGMENT,), (SEGMENT, 10)):
         await scene.back_up()
@@ -67,7 +67,7 @@ async def list_restorable_times(scene):
 )
 async def test_each_listed_time_can_be_restored_afterwards(scenario, number, fault, is_running):
     async with scenario.archiving() as archiver:
-        paths = await fill(scenario)
+        paths = await fill_archive(scenario)
         assert len(paths) <= OBJECTS
         before, path = await list_restorable_times(scenario), paths[number % len(paths)]
         path.write_bytes(b"x" * 64) if fault == "damaged" else path.unlink()
@@ -88,16 +88,18 @@ async def test_each_listed_time_can_be_restored_afterwards(scenario, number, fau
 
 async def test_a_complete_archive_passes(scenario):
     async with scenario.archiving() as archiver:
-        paths = await fill(scenario)
+        paths = await fill_archive(scenario)
         assert await verify(scenario, archiver) == ""
     assert all(path.exists() for path in paths)
     assert (scenario.gaps, list(scenario.root.rglob("*.damaged"))) == ([], [])
 
 
 @pytest.mark.parametrize(("place", "fails_again"), [(2, False), (-2, True)])
-async def test_a_gap_is_found_without_an_archiver_and_counts_until_a_base_backup_follows(scenario, place, fails_again):
+async def test_a_gap_is_detected_without_an_archiver_and_reported_until_the_next_base_backup(
+    scenario, place, fails_again
+):
     async with scenario.archiving():
-        await fill(scenario)
+        await fill_archive(scenario)
     scenario.list_chunks()[place].unlink()
     assert "WAL is missing after" in await verify(scenario)
     assert bool(await verify(scenario)) == fails_again
@@ -105,7 +107,7 @@ async def test_a_gap_is_found_without_an_archiver_and_counts_until_a_base_backup
 
 async def test_a_repaired_object_is_valid_again(scenario):
     async with scenario.archiving():
-        await fill(scenario)
+        await fill_archive(scenario)
     before, path = await list_restorable_times(scenario), scenario.list_chunks()[2]
     whole = path.read_bytes()
     path.write_bytes(whole[:-9])
@@ -131,7 +133,7 @@ async def test_wal_of_the_current_segment_is_sent_again(scenario):
 
 async def test_damage_markers_expire_with_their_objects(scenario):
     async with scenario.archiving() as archiver:
-        await fill(scenario)
+        await fill_archive(scenario)
         path = scenario.list_chunks()[0]
         path.write_bytes(b"")
         assert await verify(scenario, archiver)

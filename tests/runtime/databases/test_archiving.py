@@ -1,4 +1,4 @@
-"""The state and the alert of an archive follow the age of the oldest unarchived commit, whatever holds it up."""
+"""Tests that a WAL archive's status and alert reflect the age of the oldest unarchived commit."""
 
 from contextlib import asynccontextmanager
 from functools import partial
@@ -116,7 +116,7 @@ async def test_the_lag_is_that_of_the_oldest_commit(autojump_clock, monkeypatch,
         assert not site.is_reported
 
 
-async def test_wal_without_usable_base_backups_is_late(autojump_clock, monkeypatch):
+async def test_the_archive_is_lagging_without_a_usable_base_backup(autojump_clock, monkeypatch):
     async with open_site(monkeypatch) as site:
         site.has_session = False  # The archiver goes on, and only the problem is there.
         await trio.sleep(MAX_ARCHIVE_LAG_S + NOTICED_S)
@@ -130,6 +130,6 @@ async def test_without_commits_a_hanging_target_has_no_lag(autojump_clock, monke
         assert (site.status.lag_s < NOTICED_S, site.is_reported) == (True, False)
 
 
-async def test_a_long_first_backup_is_not_late(autojump_clock, monkeypatch):
+async def test_a_long_first_base_backup_does_not_count_as_lag(autojump_clock, monkeypatch):
     async with open_site(monkeypatch, backup_s=3 * MAX_ARCHIVE_LAG_S) as site:
         assert site.status.lag_s < NOTICED_S

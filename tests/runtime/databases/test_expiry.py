@@ -1,4 +1,4 @@
-"""A week of WAL expires, with 100 ms of latency for each request, and the uploads go on."""
+"""Tests that WAL uploads continue while a week of WAL expires, with 100 ms of latency per request."""
 
 import time
 from concurrent.futures import ThreadPoolExecutor

@@ -1,4 +1,4 @@
-"""The files of a data directory: names of segments, settings, added WAL, versions, and the place of new data."""
+"""Tests PostgreSQL data directory files: WAL segment names, settings, added WAL, versions and data location."""
 
 import os
 from types import SimpleNamespace
@@ -69,7 +69,7 @@ def test_only_hiveminds_lines_are_added_and_removed(lines, limits_slots, replays
     assert config_files.strip_auto_conf(promoted) == own
 
 
-def test_the_standby_that_alter_system_has_copied_is_removed():
+def test_a_standby_setting_copied_by_alter_system_is_removed():
     assert (
         config_files.strip_auto_conf(config_files.render_hivemind_conf("hivemind_1") + "hot_standby = 'off'")
         == "hot_standby = 'off'\n"
@@ -179,7 +179,7 @@ def test_a_missing_segment_is_noticed(tmp_path, names, is_unbroken):
 HOME = "/var/lib/postgresql"
 
 
-def mount(**paths):
+def make_spec_with_mounts(**paths):
     return spec("db", volumes=[VolumeMount(name, path) for name, path in paths.items()])
 
 
@@ -192,11 +192,11 @@ def mount(**paths):
         (f"{HOME}2", None),
     ],
 )
-def test_a_path_is_in_the_deepest_volume_above_it(path, place):
-    assert map_container_path_to_volume(mount(data=HOME, inner=f"{HOME}/in/"), path) == place
+def test_a_path_resolves_to_its_deepest_enclosing_volume(path, place):
+    assert map_container_path_to_volume(make_spec_with_mounts(data=HOME, inner=f"{HOME}/in/"), path) == place
 
 
-def test_a_sub_path_counts_from_the_root_of_the_volume():
+def test_a_sub_path_is_relative_to_the_volume_root():
     own = spec("db", volumes=[VolumeMount("data", HOME, sub_path="pg")])
     assert map_container_path_to_volume(own, f"{HOME}/data") == ("data", "pg/data")
 
@@ -223,7 +223,7 @@ async def test_an_image_starts_only_on_data_of_its_version(tmp_path, directories
 
     image, problem = SimpleNamespace(env={"PG_MAJOR": major, "PGDATA": f"{HOME}/18/docker"}), ""
     try:
-        await check_major_version(mount(data=HOME), image, SimpleNamespace(existing=existing))
+        await check_major_version(make_spec_with_mounts(data=HOME), image, SimpleNamespace(existing=existing))
     except InvalidSpec as error:
         problem = str(error)
     assert advice in problem if advice else not problem
@@ -249,8 +249,8 @@ async def test_an_added_database_with_the_wrong_image_names_the_command_that_set
         (f"{HOME}/data/", f"{HOME}/18/docker", (HOME, "18/docker")),
     ],
 )
-def test_the_volume_moves_up_only_if_the_new_image_needs_that(path, data_directory, layout):
-    chosen = choose_data_mount_layout(mount(data=path), "data", data_directory)
+def test_the_mount_moves_to_the_parent_directory_only_if_the_new_image_requires_it(path, data_directory, layout):
+    chosen = choose_data_mount_layout(make_spec_with_mounts(data=path), "data", data_directory)
     assert (chosen.mount_path, chosen.directory) == layout
 
 
@@ -260,4 +260,4 @@ def test_the_volume_moves_up_only_if_the_new_image_needs_that(path, data_directo
 )
 def test_data_outside_of_the_volume_is_refused(paths, data_directory):
     with pytest.raises(DatabaseFailed, match="set PGDATA"):
-        choose_data_mount_layout(replace(mount(**paths), image="postgres:18"), "data", data_directory)
+        choose_data_mount_layout(replace(make_spec_with_mounts(**paths), image="postgres:18"), "data", data_directory)

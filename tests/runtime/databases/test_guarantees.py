@@ -1,4 +1,4 @@
-"""The supported settings of `hivemind help postgres`, against real servers.
+"""Tests the durability guarantees of `hivemind help postgres` under various settings, on real servers.
 
 With each setting and layout, the guarantee holds, or it is withdrawn with an alert that names the cause. Commits go on
 in both cases. One version runs a sample in CI, and the soak runs all cases with the oldest and the newest version.
@@ -105,7 +105,7 @@ IN_CI = {("command line", "max_wal_senders"), ("ALTER SYSTEM", "fsync"), ("inclu
         for name, value in UNSAFE
     ],
 )
-async def test_an_unsafe_setting_withdraws_the_protection(synchronous, place, name, value):
+async def test_an_unsafe_setting_voids_the_guarantee(synchronous, place, name, value):
     async with synchronous() as server:
         await apply_setting(server, place, name, value)
         if place != "command line":
@@ -152,7 +152,7 @@ async def test_other_settings_keep_the_guarantee(synchronous, place, name, value
 @soak
 @pytest.mark.parametrize("place", PLACES[1:])
 @pytest.mark.parametrize(("name", "value"), [("wal_level", "minimal"), ("max_replication_slots", "0")])
-async def test_our_slots_do_not_keep_a_server_from_starting(synchronous, place, name, value):
+async def test_hiveminds_replication_slots_do_not_prevent_a_server_start(synchronous, place, name, value):
     async with synchronous() as server:
         await server.ask("SELECT pg_create_physical_replication_slot('hivemind_archive_0', true)")
         await apply_setting(server, place, name, value)
@@ -172,7 +172,7 @@ async def test_our_slots_do_not_keep_a_server_from_starting(synchronous, place, 
         pytest.param("ROLE ALL", "'REMOTE_APPLY'", "REMOTE_APPLY for all roles", marks=soak),
     ],
 )
-async def test_a_setting_of_a_role_or_database_counts_until_its_sessions_end(synchronous, owner, value, cause):
+async def test_a_setting_of_a_role_or_database_applies_until_its_sessions_end(synchronous, owner, value, cause):
     async with synchronous() as server, server.hold_session("app"):
         await server.wait_observed()
         await server.ask(f"ALTER {owner} SET synchronous_commit = {value}")
@@ -435,7 +435,7 @@ async def test_a_statement_that_waits_for_a_blocked_commit_does_not_block_it_for
 
 
 @soak
-async def test_with_wait_lost_access_keeps_the_receiver_and_then_blocks_with_a_critical_alert(synchronous):
+async def test_in_wait_mode_lost_access_keeps_the_receiver_and_then_blocks_with_a_critical_alert(synchronous):
     async with synchronous(without_copy="wait") as server, trio.open_nursery() as clients:
         await require_peer(server)
         await server.stop_daemon()
@@ -513,7 +513,7 @@ def move_out(server, path, how):
         pytest.param("pg_twophase", "tmpfs", marks=soak),
     ],
 )
-async def test_data_outside_the_volume_withdraws_the_protection(synchronous, path, how):
+async def test_data_outside_the_volume_voids_the_guarantee(synchronous, path, how):
     async with synchronous() as server:
         await server.stop()
         move_out(server, path, how)

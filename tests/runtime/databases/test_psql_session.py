@@ -1,4 +1,4 @@
-"""A session with a model of `psql`, whose output arrives in pieces of any size."""
+"""Tests the psql session against a fake `psql` whose output arrives in chunks of any size."""
 
 import math
 import re

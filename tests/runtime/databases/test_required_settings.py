@@ -1,4 +1,4 @@
-"""The spellings and sources of settings. test_guarantees.py has their effects on real servers."""
+"""Tests parsing of required PostgreSQL settings and their sources. test_guarantees.py uses real servers."""
 
 import re
 
@@ -46,7 +46,7 @@ def test_values_are_read_as_postgres_does():
         ("configuration file", "off", ["on"], "in the running server"),
     ],
 )
-def test_both_the_current_value_and_the_next_one_count(source, running, in_files, place):
+def test_both_the_current_and_the_pending_value_are_checked(source, running, in_files, place):
     entries = [
         ConfigFileSetting(name="fsync", value=value, file=f"{number}.conf") for number, value in enumerate(in_files)
     ]

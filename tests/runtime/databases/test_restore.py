@@ -1,4 +1,4 @@
-"""Which objects a restore reads from real directories, when some are damaged. A stub stands for PostgreSQL."""
+"""Tests which objects a database restore reads when some are damaged, with a stub for PostgreSQL."""
 
 import itertools
 import math
@@ -151,7 +151,7 @@ async def test_any_two_damaged_objects_are_avoided_if_a_complete_chain_is_left(t
             path.write_bytes(data)
 
 
-async def test_latest_does_not_silently_end_earlier(tmp_path):
+async def test_restoring_latest_never_silently_stops_early(tmp_path):
     site = await Site().start(tmp_path, "nightly", "weekly")
     history = await site.write("nightly", bases=(0,))
     await site.write("weekly", bases=(0,), chunks=1)
@@ -163,7 +163,7 @@ async def test_latest_does_not_silently_end_earlier(tmp_path):
 
 
 @pytest.mark.parametrize("passphrase", [b"wrong", None])
-async def test_a_wrong_passphrase_is_not_a_missing_archive(tmp_path, passphrase):
+async def test_a_wrong_passphrase_is_not_reported_as_a_missing_archive(tmp_path, passphrase):
     site = await Site().start(tmp_path, "nightly")
     site.parts.passphrase, site.parts.owner = b"right", "000000"
     lost = await site.write("nightly", bases=(0,), line="aaaaaaaaaa")
@@ -203,7 +203,7 @@ async def test_latest_warns_of_commits_after_missing_wal(tmp_path):
     assert not (await site.restore(START_S + 50)).warnings
 
 
-async def test_the_ranges_omit_times_that_need_a_damaged_point(tmp_path):
+async def test_restorable_ranges_omit_times_that_need_a_damaged_recovery_point(tmp_path):
     site = await Site().start(tmp_path, "nightly")
     await site.write("nightly", bases=(0, 1, 2))
     points = [next(tmp_path.glob(f"nightly/*-{n + 1}.*.tar.zst")).name for n in range(3)]

@@ -1,4 +1,4 @@
-"""When the first start after an upgrade is over, and when it may be rolled back."""
+"""Tests when the first start after a database upgrade is complete, and when it may be rolled back."""
 
 import itertools
 
@@ -10,7 +10,7 @@ from runtime.databases.upgrade_first_start import START_TIMEOUT_S, evaluate_firs
 RUNS = {"state": TaskState.RUNNING, "health": Health.NONE}
 
 
-def evaluate(has_opened, waited_s=0.0, **status):
+def evaluate_task_start(has_opened, waited_s=0.0, **status):
     task = Task(id="db.1", app="db", slot=1, revision=1, generation=0, created_at_s=0.0, status=TaskStatus(**status))
     return evaluate_first_start([task], is_stopped=False, has_opened=has_opened, waited_s=waited_s)
 
@@ -31,13 +31,13 @@ def evaluate(has_opened, waited_s=0.0, **status):
     ],
 )
 def test_first_start_outcomes_are_classified(has_opened, waited_s, status, verdict):
-    assert evaluate(has_opened, waited_s, **status) == verdict
+    assert evaluate_task_start(has_opened, waited_s, **status) == verdict
 
 
 def test_every_start_ends_and_data_that_may_have_commits_is_never_rolled_back():
     for has_opened, state, health, count in itertools.product((True, None), TaskState, Health, (0, 3)):
-        assert evaluate(has_opened, state=state, health=health, restart_count=count) != "failed"
-        assert evaluate(has_opened, START_TIMEOUT_S, state=state, health=health, restart_count=count) in (
+        assert evaluate_task_start(has_opened, state=state, health=health, restart_count=count) != "failed"
+        assert evaluate_task_start(has_opened, START_TIMEOUT_S, state=state, health=health, restart_count=count) in (
             "serving",
             "unhealthy",
         )

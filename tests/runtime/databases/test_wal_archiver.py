@@ -1,4 +1,4 @@
-"""An archiver between a model of a server and a real directory, and the objects that it writes there."""
+"""Tests the WAL archiver with a fake server and a real directory."""
 
 import random
 from contextlib import asynccontextmanager
@@ -227,7 +227,7 @@ async def test_a_deleted_object_is_reported_once(scenario):
     assert not await scenario.can_restore(lost_s)
 
 
-async def test_damage_that_another_node_has_marked_leaves_the_cached_listing_on_request(scenario):
+async def test_an_object_marked_damaged_by_another_node_leaves_the_catalog_after_a_refresh(scenario):
     async with scenario.archiving() as archiver:
         await scenario.back_up()
         await scenario.send(2 * SEGMENT)

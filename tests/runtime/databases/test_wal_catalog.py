@@ -1,4 +1,4 @@
-"""Which times an archive offers, against generated histories of a database whose true commits are known."""
+"""Tests the restorable times of a WAL archive against generated histories with known commits."""
 
 import math
 from dataclasses import dataclass, field

@@ -1,4 +1,4 @@
-"""The functions of workbench.sh against real servers, outside containers."""
+"""Tests the functions of workbench.sh against real PostgreSQL servers, outside containers."""
 
 from __future__ import annotations
 
@@ -169,7 +169,7 @@ def test_an_upgrade_keeps_everything_that_it_does_not_list_as_dropped(site):
     assert [each.name for each in (site.root / "volume").iterdir()] == ["18"]
 
 
-def test_the_load_has_the_settings_of_files_and_arguments(site):
+def test_the_dump_is_loaded_with_the_settings_from_files_and_arguments(site):
     """The constraint stands for an index that needs memory, or an extension that needs its settings."""
     (mounted := site.root / "mounted.conf").write_text("maintenance_work_mem = 512MB\nsynchronous_standby_names = x\n")
     options = f"-c config_file={mounted} -c 'app.motto=two words' -c synchronous_commit=local"
@@ -275,7 +275,7 @@ def test_an_upgrade_lists_all_that_it_drops_and_its_advice_resumes_a_subscriptio
     ],
 )
 @pytest.mark.soak
-def test_an_upgrade_refuses_what_a_dump_would_leave_out(site, statement, named):
+def test_an_upgrade_is_refused_if_a_dump_would_omit_data(site, statement, named):
     old = site.create(OLD, settings="max_prepared_transactions = 1\nallow_in_place_tablespaces = on").start()
     old.ask(statement)
     with pytest.raises(Failed, match=named):

@@ -1,4 +1,4 @@
-"""Every engine fulfils the contract of `runtime.engine.base.Engine`."""
+"""Tests that every engine fulfils the contract of `runtime.engine.base.Engine`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Files that are copied into and out of containers."""
+"""Tests copying files into and out of containers."""
 
 from __future__ import annotations
 

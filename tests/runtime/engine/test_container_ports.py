@@ -1,4 +1,4 @@
-"""Connections to ports of containers, as `hivemind port-forward` makes them."""
+"""Tests connections to container ports, as used by `hivemind port-forward`."""
 
 from __future__ import annotations
 

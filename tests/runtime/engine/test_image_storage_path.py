@@ -1,4 +1,4 @@
-"""The directory of an engine's images, and the parts that watch its disk."""
+"""Tests locating an engine's image directory, and monitoring its disk."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from runtime.node import disks
 from runtime.node.conditions import NodeConditions
 
 
-def describe(folder, **fields):
+def make_engine_info(folder, **fields):
     sizes = {"cpu_cores": 1, "memory_bytes": 1, "containers_running": 0}
     places = {"data_root": str(folder / "docker"), "containerd_socket": str(folder / "run/containerd.sock")}
     return EngineInfo(name="docker", version="29", architecture="amd64", **sizes, **places, **fields)
@@ -33,19 +33,19 @@ def describe(folder, **fields):
         (True, {"config.toml": 'root = "{}/unseen"'}, "docker"),
     ],
 )
-def test_images_are_where_the_engines_containerd_keeps_them(tmp_path, has_store, files, root):
+def test_the_image_directory_is_that_of_the_engines_containerd(tmp_path, has_store, files, root):
     for name in ("docker/own", "default", "moved", "run"):
         (tmp_path / name).mkdir(parents=True)
     for name, text in files.items():
         (tmp_path / name).write_text(text.format(tmp_path))
-    info = describe(tmp_path, has_containerd_store=has_store)
+    info = make_engine_info(tmp_path, has_containerd_store=has_store)
     assert (
         find_image_storage_directory(info, config=tmp_path / "config.toml", default=tmp_path / "default")
         == tmp_path / root
     )
 
 
-async def test_a_full_disk_of_containerd_is_noticed(tmp_path, monkeypatch):
+async def test_a_full_containerd_disk_is_detected(tmp_path, monkeypatch):
     """/dev/shm stands for another disk."""
     for name in ("run", "docker"):
         (tmp_path / name).mkdir()
@@ -53,7 +53,7 @@ async def test_a_full_disk_of_containerd_is_noticed(tmp_path, monkeypatch):
     monkeypatch.setattr(
         disks, "measure_disk", lambda path: disks.DiskSpace(1 << 40, 0 if path.name == "shm" else 1 << 39)
     )
-    info, conditions = describe(tmp_path, has_containerd_store=True), NodeConditions()
+    info, conditions = make_engine_info(tmp_path, has_containerd_store=True), NodeConditions()
 
     async def read_info():
         return info

@@ -1,4 +1,4 @@
-"""The client of registries: at Debian's registry, at stand-ins for hosted ones, and with faulty answers."""
+"""Tests the registry client against Debian's registry server, fakes of hosted registries, and faulty responses."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.support.hosted_registries import ALL, BASIC, CHART, LOGIN, STORAGE, A
 MIB = 1024 * 1024
 
 
-def connect(handler, *login, host="registry.test"):
+def make_client(handler, *login, host="registry.test"):
     # Helm's HTTP client follows redirects automatically.
     http = httpx2.AsyncClient(transport=httpx2.MockTransport(handler), follow_redirects=True)
     return RegistryClient(http, host, *login)
@@ -34,17 +34,17 @@ async def pull(client, repository="team/web"):
     return await client.fetch_blob(repository, layer, max_bytes=MIB)
 
 
-def fill(kind=HostedRegistry, **options):
+def fill_registry(kind=HostedRegistry, **options):
     registry = kind(**options)
     registry.push("1", b"layer")
     return registry
 
 
-def redirect(url):
+def make_redirect(url):
     return httpx2.Response(307, headers={"Location": str(url)})
 
 
-def challenge(header):
+def make_auth_challenge(header):
     return httpx2.Response(401, headers={"WWW-Authenticate": header})
 
 
@@ -96,8 +96,8 @@ async def test_images_are_pulled_from_a_real_registry(tmp_path, tokens, tls):
 @pytest.mark.parametrize("kind", ALL)
 async def test_hosted_registry_authentication_works(kind, autojump_clock):
     for public, login in ((False, LOGIN), (True, LOGIN), (True, ())):
-        registry = fill(kind, public=public)
-        client = connect(registry, *login, host=kind.name)
+        registry = fill_registry(kind, public=public)
+        client = make_client(registry, *login, host=kind.name)
         assert await pull(client) == b"layer"
         for_tokens = [each for each in registry.requests if str(each.url).startswith(kind.realm)]
         assert len(for_tokens) == (2 if kind is Acr else 1)
@@ -107,20 +107,20 @@ async def test_hosted_registry_authentication_works(kind, autojump_clock):
         assert await pull(client) == b"layer"
     for login in ((), ("ann", "wrong")):
         with pytest.raises(AccessRefused, match=r"\(40[13]\): (authentication required|incorrect username|denied)"):
-            await pull(connect(fill(kind), *login, host=kind.name))
+            await pull(make_client(fill_registry(kind), *login, host=kind.name))
 
 
 async def test_a_token_that_was_revoked_is_replaced():
-    registry = fill()
-    client = connect(registry, *LOGIN)
+    registry = fill_registry()
+    client = make_client(registry, *LOGIN)
     await pull(client)
     registry._tokens.clear()
     assert await pull(client) == b"layer"
 
 
 async def count_requests():
-    registry = fill()
-    await pull(connect(registry, *LOGIN))
+    registry = fill_registry()
+    await pull(make_client(registry, *LOGIN))
     return len(registry.requests)
 
 
@@ -137,29 +137,33 @@ async def test_no_redirect_takes_credentials_to_another_server(login):
     headers = ('Basic realm="x"', 'Bearer realm="https://other.test/elsewhere/token"')
     reached = 0
     for step, other, header in product(range(await count_requests()), others, headers):
-        usual, seen = inject_responses(fill(public=True), step, [redirect(f"{other}/elsewhere")]), []
+        usual, seen = inject_responses(fill_registry(public=True), step, [make_redirect(f"{other}/elsewhere")]), []
 
         def handle(request, usual=usual, seen=seen, header=header):
             if "/elsewhere" not in request.url.path:
                 return usual(request)
             seen.append((request.headers.get("Authorization"), request.content, LOGIN[1] in str(request.url)))
-            return httpx2.Response(200, json={"token": "own"}) if "token" in request.url.path else challenge(header)
+            return (
+                httpx2.Response(200, json={"token": "own"})
+                if "token" in request.url.path
+                else make_auth_challenge(header)
+            )
 
         with pytest.raises(RegistryError):
-            await pull(connect(handle, *login))
+            await pull(make_client(handle, *login))
         assert set(seen) <= {(None, b"", False), ("Bearer own", b"", False)}, (step, other, header)
         reached += bool(seen)
     assert reached > 10
 
 
 async def test_a_registry_that_redirects_to_a_public_one_works():
-    registry = fill(public=True)
+    registry = fill_registry(public=True)
 
     def handle(request):
         is_alias = request.url.host == "alias.test"
-        return redirect(request.url.copy_with(host=registry.host)) if is_alias else registry(request)
+        return make_redirect(request.url.copy_with(host=registry.host)) if is_alias else registry(request)
 
-    assert await pull(connect(handle, *LOGIN, host="alias.test")) == b"layer"
+    assert await pull(make_client(handle, *LOGIN, host="alias.test")) == b"layer"
     assert BASIC not in [each.headers.get("Authorization") for each in registry.requests]
 
 
@@ -171,22 +175,26 @@ async def test_credentials_are_never_sent_in_plain_text(host, realm):
     def handle(request):
         assert request.url.path.startswith("/v2/")
         assert "Authorization" not in request.headers
-        return challenge(f'Bearer realm="{realm}",service="x"')
+        return make_auth_challenge(f'Bearer realm="{realm}",service="x"')
 
     with pytest.raises(RegistryError, match=f"its credentials would go to {realm} in plain text"):
-        await pull(connect(handle, *LOGIN, host=host))
+        await pull(make_client(handle, *LOGIN, host=host))
 
 
-async def test_only_blobs_may_come_without_tls():
-    registry = fill()
+async def test_only_blobs_may_be_downloaded_without_tls():
+    registry = fill_registry()
 
     def handle(request):
         answer = registry(request)
-        return redirect(answer.headers["Location"].replace("https:", "http:")) if answer.status_code == 307 else answer
+        return (
+            make_redirect(answer.headers["Location"].replace("https:", "http:"))
+            if answer.status_code == 307
+            else answer
+        )
 
-    assert await pull(connect(handle, *LOGIN)) == b"layer"
+    assert await pull(make_client(handle, *LOGIN)) == b"layer"
     with pytest.raises(RegistryError, match=r"it redirects to http://other\.test in plain text"):
-        await connect(lambda _: redirect("http://other.test/")).fetch_manifest("team/web", "1")
+        await make_client(lambda _: make_redirect("http://other.test/")).fetch_manifest("team/web", "1")
 
 
 @pytest.mark.parametrize(
@@ -198,20 +206,20 @@ async def test_only_blobs_may_come_without_tls():
         (503, {}, 0.5),
     ],
 )
-async def test_each_request_is_retried_after_retry_after(status, headers, pause_s, autojump_clock):
+async def test_each_request_is_retried_after_the_retry_after_delay(status, headers, pause_s, autojump_clock):
     for step in range(await count_requests()):
         start_s, busy = trio.current_time(), fail(status, "TOOMANYREQUESTS", "Rate exceeded", headers)
-        assert await pull(connect(inject_responses(fill(), step, [busy]), *LOGIN)) == b"layer"
+        assert await pull(make_client(inject_responses(fill_registry(), step, [busy]), *LOGIN)) == b"layer"
         assert trio.current_time() - start_s == pause_s
 
 
 async def test_a_persistent_rate_limit_is_explained(autojump_clock):
     start_s = trio.current_time()
     with pytest.raises(RegistryError, match=r"rate of requests \(429\): pull limit; try again in 21600 s"):
-        await pull(connect(lambda _: fail(429, "TOOMANYREQUESTS", "pull limit", {"Retry-After": "21600"})))
+        await pull(make_client(lambda _: fail(429, "TOOMANYREQUESTS", "pull limit", {"Retry-After": "21600"})))
     assert trio.current_time() == start_s
     with pytest.raises(RegistryError, match=r"rate of requests \(429\): Rate exceeded$"):
-        await pull(connect(lambda _: fail(429, "TOOMANYREQUESTS", "Rate exceeded")))
+        await pull(make_client(lambda _: fail(429, "TOOMANYREQUESTS", "Rate exceeded")))
 
 
 async def test_content_must_match_its_digest():
@@ -221,10 +229,10 @@ async def test_content_must_match_its_digest():
         changed = digest if is_manifest else compute_digest(b"layer")
         registry.content[changed] += b" "
         with pytest.raises(RegistryError, match=f"sent other content than {changed}"):
-            await pull(connect(registry, *LOGIN))
+            await pull(make_client(registry, *LOGIN))
     wrong = httpx2.Response(200, json={}, headers={"Docker-Content-Digest": digest})
     with pytest.raises(RegistryError, match=f"sent other content than {digest}"):
-        await connect(lambda _: wrong).fetch_manifest("team/web", "1")
+        await make_client(lambda _: wrong).fetch_manifest("team/web", "1")
 
 
 @pytest.mark.slow
@@ -240,7 +248,7 @@ async def test_faulty_responses_to_any_request_are_errors_without_secrets(autoju
     failed = 0
     for step, fault in product(range(await count_requests()), faults):
         try:
-            layer = await pull(connect(inject_responses(fill(), step, [httpx2.Response(**fault)]), *LOGIN))
+            layer = await pull(make_client(inject_responses(fill_registry(), step, [httpx2.Response(**fault)]), *LOGIN))
         except RegistryError as error:
             text, failed = str(error), failed + 1
         else:
@@ -255,17 +263,17 @@ async def test_faulty_responses_to_any_request_are_errors_without_secrets(autoju
 
 async def test_endless_responses_are_aborted():
     with pytest.raises(RegistryError, match="redirects more than 10 times"):
-        await pull(connect(lambda request: redirect(request.url)))
+        await pull(make_client(lambda request: make_redirect(request.url)))
     scopes = count()
 
     def ask_for_ever(request):
         if request.url.path == "/token":
             return httpx2.Response(200, json={"token": "t"})
-        return challenge(f'Bearer realm="/token",scope="{next(scopes)}"')
+        return make_auth_challenge(f'Bearer realm="/token",scope="{next(scopes)}"')
 
     with pytest.raises(AccessRefused):
-        await pull(connect(ask_for_ever))
-    client, digest = connect(lambda _: httpx2.Response(200, content=bytes(MIB + 1))), compute_digest(b"")
+        await pull(make_client(ask_for_ever))
+    client, digest = make_client(lambda _: httpx2.Response(200, content=bytes(MIB + 1))), compute_digest(b"")
     for size in (1, MIB + 1):
         with pytest.raises(RegistryError, match="expected 1 MiB at most"):
             await client.fetch_blob("team/web", Descriptor(digest, size), max_bytes=MIB)
@@ -278,7 +286,7 @@ async def test_tag_lists_are_paginated():
                 return httpx2.Response(200, json={"tags": ["2"]})
             return httpx2.Response(200, json={"tags": ["1"]}, headers={"Link": f'<{link}>; rel="next"'})
 
-        return connect(handle)
+        return make_client(handle)
 
     assert await serve("/v2/team/web/tags/list?last=1").list_tags("team/web") == ["1", "2"]
     with pytest.raises(RegistryError, match="expected the same host"):
@@ -288,8 +296,8 @@ async def test_tag_lists_are_paginated():
 
 
 @pytest.mark.parametrize("bad", ["", "../x", "a/../b", "a?b", "a#b", "a b", "a\n", "ä", "sha256:0"])
-async def test_names_cannot_change_the_url(bad):
-    client = connect(lambda request: pytest.fail(str(request.url)))
+async def test_image_names_cannot_inject_url_components(bad):
+    client = make_client(lambda request: pytest.fail(str(request.url)))
     for repository, reference in ((bad, "1"), ("team/web", bad)):
         with pytest.raises(RegistryError, match="cannot have"):
             await client.fetch_manifest(repository, reference)
@@ -304,10 +312,12 @@ async def test_the_token_request_is_well_formed():
 
         def handle(request, asked=asked, scope=scope):
             asked.append(request.url.params.multi_items())
-            return challenge(f'Bearer realm="https://auth.test/?realm=1",service="s",error="invalid_token"{scope}')
+            return make_auth_challenge(
+                f'Bearer realm="https://auth.test/?realm=1",service="s",error="invalid_token"{scope}'
+            )
 
         with suppress(AccessRefused):
-            await pull(connect(handle))
+            await pull(make_client(handle))
         assert asked[1] == [("realm", "1"), ("service", "s"), *(("scope", each) for each in wanted)]
 
 

@@ -1,4 +1,4 @@
-"""Image lookups trust what the cluster and the container engine trust, and nothing else."""
+"""Tests that image lookups trust exactly what the cluster and the container engine trust."""
 
 import ssl
 from contextlib import ExitStack
@@ -27,7 +27,7 @@ from tests.support.tls_servers import serving
         ("secure name in an insecure range", False, None),
     ],
 )
-async def test_a_lookup_reaches_what_the_engine_reaches(tmp_path, monkeypatch, trust, has_tls, scheme):
+async def test_a_lookup_reaches_the_same_registries_as_the_engine(tmp_path, monkeypatch, trust, has_tls, scheme):
     # Loopback stands in for a remote registry.
     monkeypatch.setattr(registry_client, "_is_loopback", lambda url: False)
     monkeypatch.setattr(registry_connection, "CERTIFICATE_FOLDERS", (tmp_path,))

@@ -1,4 +1,4 @@
-"""Which login an image gets, and what users read when there is none or a wrong one."""
+"""Tests the selection of registry credentials for an image, and the errors for missing or wrong ones."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_the_longest_matching_registry_prefix_is_used(image: str, place: str | N
     assert find_longest_registry_prefix(image, ("docker.io", "docker.io/team", "ghcr.io", "ghcr.io/team")) == place
 
 
-def test_no_message_has_the_password() -> None:
+def test_no_message_contains_the_password() -> None:
     login = RegistryLogin(place="ghcr.io", username="ann", password="s3cret", source="secret 'ghcr'")
     for text in (repr(login), str(login), format_access_denied("ghcr.io/web:1", "shop", login, "unauthorized")):
         assert "s3cret" not in text

@@ -1,4 +1,4 @@
-"""The selection of a node's engine."""
+"""Tests the selection of a node's engine."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The settings of containers on real engines."""
+"""Tests container settings on real engines."""
 
 from __future__ import annotations
 

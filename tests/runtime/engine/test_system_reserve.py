@@ -1,4 +1,4 @@
-"""The reserve on imitated cgroup trees of both versions. tests/e2e/test_reserve.py has a real kernel and engine."""
+"""Tests the system reserve on fake cgroup v1 and v2 trees. tests/e2e/test_reserve.py uses a real kernel."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ DEFAULTS = {"memory": 4 * GIB - 512 * MIB, "pids": 32768 - 4096}
 INFO = {"KernelVersion": os.uname().release, "CgroupDriver": "cgroupfs", "SecurityOptions": ["name=seccomp"]}
 
 
-def machine(folder: Path, version: int) -> Cgroups:
+def make_machine(folder: Path, version: int) -> Cgroups:
     """A machine with 4 GiB and 32,768 process ids."""
     files = {
         "proc/meminfo": f"MemTotal: {4 * GIB >> 10} kB\nMemFree: 1 kB\n",
@@ -40,11 +40,11 @@ def machine(folder: Path, version: int) -> Cgroups:
         files |= {"groups/memory/cgroup.procs": "", "groups/pids/cgroup.procs": ""}
         files["groups/memory/memory.limit_in_bytes"] = "9223372036854771712\n"
     for name, text in files.items():
-        write(folder / name, text)
+        write_file(folder / name, text)
     return Cgroups(folder / "groups", folder / "proc")
 
 
-def write(path: Path, text: str) -> None:
+def write_file(path: Path, text: str) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(text)
 
@@ -57,7 +57,7 @@ def write(path: Path, text: str) -> None:
     ],
 )
 async def test_cgroup_limits_are_set_and_removed_with_off(tmp_path: Path, version: int, memory: str, pids: str) -> None:
-    cgroups = machine(tmp_path, version)
+    cgroups = make_machine(tmp_path, version)
     assert (await NodeReserveLimiter(ReserveSettings(), cgroups).ensure_limits(CgroupPlacement())).amounts == DEFAULTS
     assert [int((cgroups.root / name).read_text()) for name in (memory, pids)] == list(DEFAULTS.values())
     assert not (
@@ -67,7 +67,7 @@ async def test_cgroup_limits_are_set_and_removed_with_off(tmp_path: Path, versio
 
 
 async def test_a_removed_cgroup_is_created_again(tmp_path: Path) -> None:
-    cgroups = machine(tmp_path, 2)
+    cgroups = make_machine(tmp_path, 2)
     reserve = NodeReserveLimiter(ReserveSettings(), cgroups)
     await reserve.ensure_limits(CgroupPlacement())
     (cgroups.root / "hivemind").rename(tmp_path / "removed")
@@ -77,17 +77,17 @@ async def test_a_removed_cgroup_is_created_again(tmp_path: Path) -> None:
 
 async def test_a_limit_below_the_current_usage_is_not_set(tmp_path: Path) -> None:
     """The kernel would kill containers at once."""
-    cgroups = machine(tmp_path, 2)
+    cgroups = make_machine(tmp_path, 2)
     await NodeReserveLimiter(ReserveSettings(), cgroups).ensure_limits(CgroupPlacement())
-    write(cgroups.root / "hivemind/memory.stat", f"anon {3 * GIB}\nfile 1\n")
+    write_file(cgroups.root / "hivemind/memory.stat", f"anon {3 * GIB}\nfile 1\n")
     limits = await NodeReserveLimiter(ReserveSettings(memory=2 * GIB), cgroups).ensure_limits(CgroupPlacement())
     assert limits.amounts == DEFAULTS
     assert "use 3 GiB, which is more than 2 GiB" in limits.problems[0]
 
 
-async def test_a_reserve_beyond_the_machine_and_a_missing_controller_are_logged(tmp_path: Path) -> None:
-    cgroups = machine(tmp_path, 2)
-    write(cgroups.root / "cgroup.controllers", "cpu pids\n")
+async def test_a_reserve_larger_than_the_machine_and_a_missing_controller_are_logged(tmp_path: Path) -> None:
+    cgroups = make_machine(tmp_path, 2)
+    write_file(cgroups.root / "cgroup.controllers", "cpu pids\n")
     with capture_logs() as logs:
         limits = await NodeReserveLimiter(ReserveSettings(pids=40_000), cgroups).ensure_limits(CgroupPlacement())
     assert limits.amounts == {"pids": DEFAULTS["pids"]}
@@ -99,7 +99,7 @@ async def test_a_reserve_beyond_the_machine_and_a_missing_controller_are_logged(
 
 async def test_limits_that_systemd_accepts_without_effect_are_not_shown(tmp_path: Path) -> None:
     calls: list[Sequence[str]] = []
-    reserve = NodeReserveLimiter(ReserveSettings(), machine(tmp_path, 2), calls.append, units=tmp_path)
+    reserve = NodeReserveLimiter(ReserveSettings(), make_machine(tmp_path, 2), calls.append, units=tmp_path)
     limits = await reserve.ensure_limits(CgroupPlacement(uses_systemd=True))
     assert ["set-property", "--runtime", "hivemind.slice", f"MemoryMax={DEFAULTS['memory']}"] in calls
     assert not limits.amounts
@@ -161,14 +161,14 @@ async def placer_for(docker: Any, cgroups: Cgroups, **differences: Any) -> Paren
 
 async def test_a_container_gets_half_of_the_process_ids_unless_it_has_a_limit(tmp_path: Path) -> None:
     docker = FakeDocker()
-    placer = await placer_for(docker, machine(tmp_path, 2))
+    placer = await placer_for(docker, make_machine(tmp_path, 2))
     await placer.create({"HostConfig": {}}, "a")
     await placer.create({"HostConfig": {"PidsLimit": 20_000}}, "b")
     assert docker.asked == [{"CgroupParent": "/hivemind", "PidsLimit": limit} for limit in (14_336, 20_000)]
 
 
-async def test_the_limits_are_restored_before_the_start_and_not_read_for_the_creation(tmp_path: Path) -> None:
-    docker, cgroups, limits_at_start = FakeDocker(), machine(tmp_path, 2), []
+async def test_limits_are_reapplied_before_a_container_start_and_not_read_at_creation(tmp_path: Path) -> None:
+    docker, cgroups, limits_at_start = FakeDocker(), make_machine(tmp_path, 2), []
     placer = await placer_for(docker, cgroups)
     (cgroups.root / "hivemind").rename(tmp_path / "removed")
 
@@ -183,9 +183,9 @@ async def test_the_limits_are_restored_before_the_start_and_not_read_for_the_cre
     assert limits_at_start == [DEFAULTS["pids"]]
 
 
-async def test_incomplete_limits_are_not_remembered_forever(tmp_path: Path, mock_clock: MockClock) -> None:
-    cgroups = machine(tmp_path, 2)
-    write(cgroups.root / "hivemind", "a file, where no group can be made")
+async def test_incomplete_limits_are_not_cached_forever(tmp_path: Path, mock_clock: MockClock) -> None:
+    cgroups = make_machine(tmp_path, 2)
+    write_file(cgroups.root / "hivemind", "a file, where no group can be made")
     reserve = NodeReserveLimiter(ReserveSettings(), cgroups)
     assert not (await reserve.ensure_limits(CgroupPlacement())).amounts
     (cgroups.root / "hivemind").unlink()
@@ -195,9 +195,9 @@ async def test_incomplete_limits_are_not_remembered_forever(tmp_path: Path, mock
 
 @pytest.mark.parametrize("obstacle", ["the engine", "the kernel", "systemd"])
 async def test_a_container_is_created_without_a_reserve(tmp_path: Path, obstacle: str) -> None:
-    docker, cgroups = FakeDocker(refuses_parents=obstacle == "the engine"), machine(tmp_path, 2)
+    docker, cgroups = FakeDocker(refuses_parents=obstacle == "the engine"), make_machine(tmp_path, 2)
     if obstacle == "the kernel":
-        write(cgroups.root / "hivemind", "a file, where no group can be made")
+        write_file(cgroups.root / "hivemind", "a file, where no group can be made")
     with capture_logs() as logs:
         placer = await placer_for(docker, cgroups, CgroupDriver="systemd" if obstacle == "systemd" else "cgroupfs")
         assert await placer.create({"HostConfig": {}}, "a") == "a"
@@ -206,15 +206,15 @@ async def test_a_container_is_created_without_a_reserve(tmp_path: Path, obstacle
 
 
 def test_tasks_of_the_process_engine_do_not_escape_a_limit_of_the_daemon(tmp_path: Path) -> None:
-    cgroups = machine(tmp_path, 2)
+    cgroups = make_machine(tmp_path, 2)
     assert task_cgroups.detect_cgroup_placement(cgroups) == CgroupPlacement()
-    write(cgroups.root / "system.slice/memory.max", f"{GIB}\n")
+    write_file(cgroups.root / "system.slice/memory.max", f"{GIB}\n")
     assert "/system.slice has a limit" in task_cgroups.detect_cgroup_placement(cgroups).obstacle
 
 
-async def test_the_slice_is_kept_out_of_the_start_of_a_shutdown(tmp_path: Path) -> None:
+async def test_the_systemd_slice_is_not_stopped_early_in_a_shutdown(tmp_path: Path) -> None:
     calls: list[Sequence[str]] = []
-    reserve = NodeReserveLimiter(ReserveSettings(), machine(tmp_path, 2), calls.append, units=tmp_path)
+    reserve = NodeReserveLimiter(ReserveSettings(), make_machine(tmp_path, 2), calls.append, units=tmp_path)
     for _ in range(2):
         await reserve.ensure_limits(CgroupPlacement(uses_systemd=True))
     assert "DefaultDependencies=no" in (tmp_path / "hivemind.slice.d/shutdown.conf").read_text()

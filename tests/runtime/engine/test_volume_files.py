@@ -1,4 +1,4 @@
-"""Permissions of volumes and directories in them, set by the daemon itself and through the engine."""
+"""Tests permissions of volumes and their directories, set directly and through the engine."""
 
 from __future__ import annotations
 
@@ -103,7 +103,7 @@ def test_a_directory_stays_within_its_volume(tmp_path: Path) -> None:
             make_sub_directory(volume, path)
 
 
-async def test_a_part_of_a_volume_is_mounted(bench: Any) -> None:
+async def test_a_volume_sub_path_is_mounted(bench: Any) -> None:
     engine = bench.engine
     volume = await engine.create_volume(f"{bench.labels['hivemind.test']}-data", labels=bench.labels)
     await engine.make_directory(volume, "sites/one", image="busybox:local")

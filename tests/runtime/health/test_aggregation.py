@@ -1,4 +1,4 @@
-"""The health of a container that has several checks, as Kubernetes combines liveness, readiness and startup probes."""
+"""Tests the aggregation of liveness, readiness and startup checks into container health, as in Kubernetes."""
 
 from __future__ import annotations
 
@@ -36,14 +36,14 @@ def _record_results(checkup: HealthAggregator, name: CheckName, *problems: str) 
     return [checkup.record_probe_result(name, problem, float(n)) for n, problem in enumerate(problems)]
 
 
-def _health(verdicts: list[HealthVerdict]) -> list[Health]:
+def _list_health_states(verdicts: list[HealthVerdict]) -> list[Health]:
     return [verdict.health for verdict in verdicts]
 
 
 def test_one_check_controls_both_traffic_and_restarts() -> None:
     checkup = _make_aggregator(health=PLAN)
     verdicts = _record_results(checkup, "health_check", "", "a", "b", "c", "d", "")
-    assert _health(verdicts) == [
+    assert _list_health_states(verdicts) == [
         *(Health.HEALTHY, Health.DEGRADED, Health.DEGRADED, Health.UNHEALTHY, Health.UNHEALTHY, Health.HEALTHY)
     ]
     # The verdict changes only with the health, since each change is a log entry.
@@ -71,16 +71,16 @@ def test_the_newest_results_are_kept() -> None:
     assert report.consecutive_failures == HISTORY_LENGTH + 10
 
 
-def test_a_readiness_check_only_removes_traffic() -> None:
+def test_a_failed_readiness_check_only_stops_traffic() -> None:
     checkup = _make_aggregator(health=PLAN, readiness=PLAN)
     assert checkup.due == ("health_check", "readiness_check")
-    assert _health(_record_results(checkup, "health_check", "")) == [Health.STARTING]
-    assert set(_health(_record_results(checkup, "readiness_check", *["no"] * 100))) == {Health.STARTING}
-    assert _health(_record_results(checkup, "readiness_check", "", "x", "x", "x")) == [
+    assert _list_health_states(_record_results(checkup, "health_check", "")) == [Health.STARTING]
+    assert set(_list_health_states(_record_results(checkup, "readiness_check", *["no"] * 100))) == {Health.STARTING}
+    assert _list_health_states(_record_results(checkup, "readiness_check", "", "x", "x", "x")) == [
         *(Health.HEALTHY, Health.DEGRADED, Health.DEGRADED, Health.UNREADY)
     ]
     assert checkup.verdict.message == "readiness_check: x"
-    assert _health(_record_results(checkup, "health_check", "y", "y")) == [Health.UNREADY] * 2
+    assert _list_health_states(_record_results(checkup, "health_check", "y", "y")) == [Health.UNREADY] * 2
     assert _record_results(checkup, "health_check", "y") == [
         make_check_verdict(Health.UNHEALTHY, "health_check", "health_check: y")
     ]
@@ -102,7 +102,7 @@ def test_a_container_that_does_not_get_ready_reports_few_of_its_failures() -> No
     assert checkup.report().history[0].message == "readiness_check: 500"
     assert checkup.report().consecutive_failures == 500
     late = [checkup.record_probe_result("readiness_check", "late", READY_WITHIN_S + n) for n in range(4)]
-    assert _health(late) == [Health.STARTING, Health.STARTING, Health.UNREADY, Health.UNREADY]
+    assert _list_health_states(late) == [Health.STARTING, Health.STARTING, Health.UNREADY, Health.UNREADY]
 
 
 @pytest.mark.parametrize("earlier", [["refused"] * 70, [*map(str, range(70))]], ids=["constant", "varying"])
@@ -125,7 +125,7 @@ def test_the_verdict_has_the_newest_persistent_failure(
 
 
 @pytest.mark.parametrize("repeats", [1, 2, 7])
-def test_a_reason_that_keeps_changing_is_reported_rarely(repeats: int) -> None:
+def test_a_frequently_changing_failure_reason_is_rate_limited(repeats: int) -> None:
     hour = [f"failed at {n // repeats}" for n in range(3600)]
     verdicts = _record_results(_make_aggregator(health=PLAN), "health_check", *hour)
     assert 12 <= sum(new != old for old, new in pairwise(verdicts)) <= 21
@@ -135,10 +135,10 @@ def test_other_checks_wait_for_the_startup_check() -> None:
     checkup = _make_aggregator(startup=PLAN, health=PLAN, readiness=PLAN)
     assert checkup.due == ("startup_check",)
     assert checkup.pause_s("startup_check", 0.0) > 0
-    assert _health(_record_results(checkup, "startup_check", "no", "no", "")) == [Health.STARTING] * 3
+    assert _list_health_states(_record_results(checkup, "startup_check", "no", "no", "")) == [Health.STARTING] * 3
     assert checkup.due == ("health_check", "readiness_check")
     assert checkup.pause_s("readiness_check", 3.0) == 0
-    assert _health(_record_results(checkup, "readiness_check", "")) == [Health.HEALTHY]
+    assert _list_health_states(_record_results(checkup, "readiness_check", "")) == [Health.HEALTHY]
 
 
 def test_too_many_failures_of_the_startup_check_are_unhealthy() -> None:
@@ -154,9 +154,9 @@ def test_too_many_failures_of_the_startup_check_are_unhealthy() -> None:
         Health.UNHEALTHY, "startup_check", "startup_check: c"
     )
     slow = _make_aggregator(startup=PLAN)
-    assert _health([slow.record_probe_result("startup_check", "timeout", at_s) for at_s in (25.0, 50.0, 75.0)]) == [
-        *(Health.STARTING, Health.STARTING, Health.UNHEALTHY)
-    ]
+    assert _list_health_states(
+        [slow.record_probe_result("startup_check", "timeout", at_s) for at_s in (25.0, 50.0, 75.0)]
+    ) == [*(Health.STARTING, Health.STARTING, Health.UNHEALTHY)]
     checkup = _make_aggregator(startup=PLAN)
     assert _record_results(checkup, "startup_check", "") == [HealthVerdict(Health.HEALTHY)]
     assert checkup.due == ()
@@ -214,7 +214,7 @@ def test_a_restarted_daemon_keeps_the_health_until_a_check_changes_it() -> None:
         health=PLAN,
         readiness=PLAN,
     )
-    assert _health(_record_results(checkup, "health_check", "")) == [Health.STARTING]
+    assert _list_health_states(_record_results(checkup, "health_check", "")) == [Health.STARTING]
 
 
 def test_a_recovery_of_any_length_is_never_unhealthy() -> None:
@@ -230,7 +230,7 @@ def test_a_recovery_of_any_length_is_never_unhealthy() -> None:
     assert Health.UNHEALTHY not in {
         checkup.record_probe_result("health_check", "no", at_s).health for at_s in range(0, 7200, 10)
     }
-    assert _health(_record_results(checkup, "health_check", "", "a", "b", "c"))[::3] == [
+    assert _list_health_states(_record_results(checkup, "health_check", "", "a", "b", "c"))[::3] == [
         Health.HEALTHY,
         Health.UNHEALTHY,
     ]

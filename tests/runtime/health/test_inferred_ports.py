@@ -1,4 +1,4 @@
-"""Which inferred ports a container waits for, and when that wait ends."""
+"""Tests which inferred ports a container must open before it is ready, and when that wait ends."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def test_expose_counts_only_for_the_server_of_the_image(own, given, is_server):
     assert list_awaited_image_ports(image, None, shlex.split(given) or None) == (8000,) * is_server
 
 
-def plan(*, previous=None, declared=(), image=(), has_check=False, has_awaited=False, **more):
+def plan_wait(*, previous=None, declared=(), image=(), has_check=False, has_awaited=False, **more):
     known = None if previous is None else frozenset(previous)
     expected = ExpectedPorts(
         replica="a", previous=known, declared=frozenset(declared), may_use_image=bool(image), **more
@@ -56,7 +56,7 @@ def plan(*, previous=None, declared=(), image=(), has_check=False, has_awaited=F
     ],
 )
 def test_without_a_reason_nothing_is_awaited(facts):
-    assert plan(**facts) is None
+    assert plan_wait(**facts) is None
 
 
 @pytest.mark.parametrize(
@@ -77,7 +77,7 @@ def test_without_a_reason_nothing_is_awaited(facts):
     ],
 )
 def test_the_wait_ends_when_no_further_port_is_likely(facts, seen, after_s):
-    wait = plan(**facts)
+    wait = plan_wait(**facts)
     assert next((each for each in range(100) if wait.has_opened_all_ports(frozenset(seen), each)), None) == after_s
 
 

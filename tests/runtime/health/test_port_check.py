@@ -1,4 +1,4 @@
-"""The ports that a replica without a check must listen on: which they are, how they are judged, and real sockets."""
+"""Tests the listening port check for replicas without a health check, including real sockets."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ def test_one_published_port_is_enough_but_each_route_needs_its_port():
     assert verdict.message == "nothing listens on 81 in web-1; it listens on 80"
 
 
-def test_a_replica_that_serves_keeps_its_requests():
+def test_a_serving_replica_keeps_receiving_requests():
     assert evaluate_for(10, ["tcp :: 80"], serves=True) == PORTS_OPEN_VERDICT
     assert evaluate_for(21, ["tcp :: 80"], serves=True).health is Health.DEGRADED
 

@@ -1,4 +1,4 @@
-"""The ping against a real PostgreSQL."""
+"""Tests the PostgreSQL readiness ping against a real server."""
 
 from __future__ import annotations
 

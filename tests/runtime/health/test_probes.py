@@ -1,4 +1,4 @@
-"""Probe plans, and probes over real sockets."""
+"""Tests health probe planning, and probes over real sockets."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ def test_an_invalid_restart_policy_is_rejected_with_its_field(restart: dict[str,
 
 
 @asynccontextmanager
-async def _server(answer: bytes | None) -> AsyncIterator[int]:
+async def _run_server(answer: bytes | None) -> AsyncIterator[int]:
     """A port whose connections get `answer`, or no answer if it is None."""
 
     async def serve(stream: trio.SocketStream) -> None:
@@ -112,7 +112,7 @@ async def _server(answer: bytes | None) -> AsyncIterator[int]:
         nursery.cancel_scope.cancel()
 
 
-def _target(port: int, **probe: Any) -> HttpTarget:
+def _make_target(port: int, **probe: Any) -> HttpTarget:
     container = msgspec.structs.replace(CONTAINER, port_map={80: port})
     target = make_probe_plan(HealthCheck(http=HttpProbe(**probe)), container, WEB.first_tcp_port).target
     assert isinstance(target, HttpTarget)
@@ -124,14 +124,14 @@ def _target(port: int, **probe: Any) -> HttpTarget:
     [(204, "200-399", ""), (302, "200-399", ""), (503, "200-399", "GET /: status 503"), (503, 503, "")],
 )
 async def test_only_the_status_of_an_http_probe_counts(status: int, expected: int | str, message: str) -> None:
-    async with _server(f"HTTP/1.1 {status} X\r\nContent-Length: 3\r\n\r\nabc".encode()) as port:
-        result = await ProbeRunner(FakeEngine()).probe(_target(port, status=expected), timeout_s=5.0)
+    async with _run_server(f"HTTP/1.1 {status} X\r\nContent-Length: 3\r\n\r\nabc".encode()) as port:
+        result = await ProbeRunner(FakeEngine()).probe(_make_target(port, status=expected), timeout_s=5.0)
     assert result == ProbeResult(message)
 
 
-async def test_headers_are_sent_and_an_invalid_answer_fails() -> None:
-    async with _server(b"rubbish\r\n\r\n") as port:
-        result = await ProbeRunner(FakeEngine()).probe(_target(port, headers={"X-Probe": "1"}), timeout_s=5.0)
+async def test_headers_are_sent_and_an_invalid_response_fails() -> None:
+    async with _run_server(b"rubbish\r\n\r\n") as port:
+        result = await ProbeRunner(FakeEngine()).probe(_make_target(port, headers={"X-Probe": "1"}), timeout_s=5.0)
     assert result is not None
     assert result.message.startswith("GET /: ")
 
@@ -146,21 +146,21 @@ async def test_headers_are_sent_and_an_invalid_answer_fails() -> None:
 )
 async def test_a_stored_header_that_cannot_be_sent_fails_the_probe(headers: dict[str, str], reason: str) -> None:
     assert list(HealthCheck(http=HttpProbe(headers=headers)).problems(has_tcp_port=True))
-    async with _server(None) as port:
-        result = await ProbeRunner(FakeEngine()).probe(_target(port, headers=headers), timeout_s=5.0)
+    async with _run_server(None) as port:
+        result = await ProbeRunner(FakeEngine()).probe(_make_target(port, headers=headers), timeout_s=5.0)
     assert result is not None
     assert reason in result.message
 
 
-async def test_a_probe_without_an_answer_in_time_fails(autojump_clock: MockClock) -> None:
-    async with _server(None) as port:
-        result = await ProbeRunner(FakeEngine()).probe(_target(port), timeout_s=2.0)
+async def test_a_probe_fails_on_timeout(autojump_clock: MockClock) -> None:
+    async with _run_server(None) as port:
+        result = await ProbeRunner(FakeEngine()).probe(_make_target(port), timeout_s=2.0)
     assert result == ProbeResult("no response within 2 s")
 
 
 async def test_an_accepted_connection_passes_and_a_closed_port_fails() -> None:
     probes = ProbeRunner(FakeEngine())
-    async with _server(b"") as port:
+    async with _run_server(b"") as port:
         assert await probes.probe(TcpTarget("127.0.0.1", port), timeout_s=5.0) == ProbeResult()
     closed = f"127.{random.randint(1, 254)}.{random.randint(0, 254)}.9"
     result = await probes.probe(TcpTarget(closed, 9), timeout_s=5.0)

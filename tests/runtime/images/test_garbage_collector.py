@@ -1,4 +1,4 @@
-"""Which unused images go, in which order, and which stay."""
+"""Tests which unused images are garbage collected, and in which order."""
 
 from __future__ import annotations
 
@@ -216,7 +216,7 @@ async def test_the_images_of_retained_deploys_stay_until_the_disk_is_full(harnes
     assert harness.left == ["gone"]
 
 
-async def test_images_that_the_cluster_holds_have_another_tag_on_the_engine(harness: Harness) -> None:
+async def test_cluster_images_are_collected_under_their_engine_side_tag(harness: Harness) -> None:
     """Those of jobs stay. Those of apps' revisions go, because the cluster gives them again."""
     for number, name in enumerate(("pinned", "plain", "revision", "old")):
         digest = f"sha256:{number:064}"

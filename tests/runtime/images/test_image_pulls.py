@@ -1,4 +1,4 @@
-"""Pulls with logins, on an engine that refuses some."""
+"""Tests image pulls with credentials, on an engine that rejects some of them."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ async def test_rejected_credentials_are_retried_after_a_delay_or_a_change(
     assert (await pulls.ensure(ImageRequest("ghcr.io/web:1", "shop"), lambda _: None)).image_id
 
 
-async def test_tags_of_one_digest_are_one_pull(autojump_clock: trio.testing.MockClock) -> None:
+async def test_tags_with_the_same_digest_share_one_pull(autojump_clock: trio.testing.MockClock) -> None:
     engine = FakeEngine()
     engine.pull_s = 1.0
     pulls = ImagePuller(engine, parallel_pulls=3)
@@ -66,7 +66,7 @@ class FakePullSource:
         return None if name is None else PullSource(name, login)
 
 
-async def test_images_of_the_cluster_have_another_tag_on_the_engine() -> None:
+async def test_cluster_images_have_a_different_tag_on_the_engine() -> None:
     engine = FakeEngine()
     pulls = ImagePuller(engine, source=FakePullSource(), parallel_pulls=1)
     found = await pulls.ensure(ImageRequest("web:1", "shop"), lambda _: None)

@@ -1,4 +1,4 @@
-"""After any failure to pull a pinned digest, the image comes from this node or another."""
+"""Tests the fallback to a local or peer copy of an image when pulling its pinned digest fails."""
 
 import pytest
 import trio
@@ -79,7 +79,7 @@ async def test_a_peer_provides_the_image_as_soon_as_it_has_it(failure, policy):
 
 
 @pytest.mark.parametrize("failure", FAILURES, ids=repr)
-async def test_the_policy_always_falls_back_to_this_nodes_image(failure):
+async def test_pull_policy_always_falls_back_to_the_local_image(failure):
     node = Node(failure)
     node.images.add(IMAGE)
     await node.ensure(policy="always")

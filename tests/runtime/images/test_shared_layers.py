@@ -1,4 +1,4 @@
-"""The space that the removal of images frees, compared with a set of all layers."""
+"""Tests the estimate of space freed by removing images with shared layers, against a simple model."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Followed logs are buffered for a reader that is slower than the writer."""
+"""Tests that followed logs are buffered for a reader that is slower than the writer."""
 
 from __future__ import annotations
 
@@ -34,19 +34,21 @@ class FakeLogStream(AsyncIterator[LogLines]):
         raise StopAsyncIteration
 
 
-def batches(count: int, timestamp_s: float = _BEGAN_S) -> list[LogLines]:
+def make_line_batches(count: int, timestamp_s: float = _BEGAN_S) -> list[LogLines]:
     """Batches of ten lines."""
     return [[LogLine("stdout", timestamp_s, _TEXT)] * 10 for _ in range(count)]
 
 
-async def test_a_line_after_silence_arrives_at_once(autojump_clock: trio.testing.MockClock) -> None:
-    async with read_ahead(FakeLogStream(batches(1), silent=True), lambda: _BEGAN_S) as lines:
+async def test_a_line_after_an_idle_period_is_delivered_immediately(autojump_clock: trio.testing.MockClock) -> None:
+    async with read_ahead(FakeLogStream(make_line_batches(1), silent=True), lambda: _BEGAN_S) as lines:
         assert len(await anext(lines)) == 10
         assert trio.current_time() == 0
 
 
 async def test_lines_that_a_slow_reader_misses_are_counted(autojump_clock: trio.testing.MockClock) -> None:
-    async with read_ahead(FakeLogStream(batches(100)), lambda: _BEGAN_S, LogBuffer(max_bytes=100_000)) as lines:
+    async with read_ahead(
+        FakeLogStream(make_line_batches(100)), lambda: _BEGAN_S, LogBuffer(max_bytes=100_000)
+    ) as lines:
         await trio.sleep(10)
         first, *rest = [line async for found in lines for line in found]
     assert first.stream == "stderr"
@@ -56,7 +58,7 @@ async def test_lines_that_a_slow_reader_misses_are_counted(autojump_clock: trio.
 
 async def test_no_line_written_before_the_request_is_missing(autojump_clock: trio.testing.MockClock) -> None:
     """The engine keeps these lines until they are read."""
-    written = FakeLogStream(batches(100, _BEGAN_S - 1))
+    written = FakeLogStream(make_line_batches(100, _BEGAN_S - 1))
     async with read_ahead(written, lambda: _BEGAN_S, LogBuffer(max_bytes=100_000)) as lines:
         await trio.sleep(10)
         assert written.left
@@ -65,13 +67,15 @@ async def test_no_line_written_before_the_request_is_missing(autojump_clock: tri
 
 async def test_a_failure_comes_after_the_lines_before_it() -> None:
     with pytest.raises(EngineUnavailable, match="gone"):
-        async with read_ahead(FakeLogStream(batches(2), EngineUnavailable("gone")), lambda: _BEGAN_S) as lines:
+        async with read_ahead(
+            FakeLogStream(make_line_batches(2), EngineUnavailable("gone")), lambda: _BEGAN_S
+        ) as lines:
             assert sum([len(found) async for found in lines if len(found) < 20]) <= 20
 
 
 def test_many_lines_are_returned_in_several_batches() -> None:
     buffer = LogBuffer()
-    for lines in batches(100):
+    for lines in make_line_batches(100):
         buffer.put(lines)
     taken = []
     while buffer:

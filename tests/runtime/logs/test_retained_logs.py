@@ -1,4 +1,4 @@
-"""The logs of containers are readable after their removal."""
+"""Tests that container logs stay readable after the container is removed."""
 
 from __future__ import annotations
 
@@ -135,7 +135,7 @@ async def test_every_removed_container_leaves_its_log_if_the_log_files_are_local
         assert await again.former(namespace="other", app="web") == []
 
 
-async def test_logs_of_failed_tasks_outlast_those_of_others(tmp_path: Path) -> None:
+async def test_logs_of_failed_tasks_are_retained_longer_than_others(tmp_path: Path) -> None:
     engine = LocalFiles(tmp_path / "engine")
     (engine.folder / "c1-json.log").write_bytes(b"")
     kept = RetainedLogs(tmp_path / "kept")

@@ -1,4 +1,4 @@
-"""Balancing strategies, weights, session affinity, locality and circuit breaking."""
+"""Tests load balancing strategies, weights, session affinity, locality and circuit breaking."""
 
 from __future__ import annotations
 

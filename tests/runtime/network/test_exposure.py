@@ -1,4 +1,4 @@
-"""Where published ports answer: with the mode `host` only at their replicas' nodes, and by default over IPv6."""
+"""Tests where published ports are reachable: `host` mode only on replicas' nodes, and over IPv6 by default."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from tests.consensus.making import running, spec
 from tests.runtime.network.nft.overlay_state import overlay_cluster
 from tests.runtime.network.nft.test_compiler import OVERLAY
 from tests.runtime.network.test_mesh import Net, two_nodes
-from tests.runtime.network.test_port_groups import until
+from tests.runtime.network.test_port_groups import wait_for_condition
 from tests.support.addresses import free_port
 
 
@@ -73,17 +73,17 @@ async def test_a_node_without_a_replica_refuses_a_host_mode_port(first: int, cou
     async with two_nodes() as net:
         usual = free_port(net.addresses["n1"])
         task_id = await _deploy(net, [Port(80, usual), *(Port(80 + i, first + i, mode="host") for i in range(count))])
-        await until(lambda: net.meshes["n1"].has_opened(first) and net.meshes["n2"].has_opened(usual))
+        await wait_for_condition(lambda: net.meshes["n1"].has_opened(first) and net.meshes["n2"].has_opened(usual))
         assert await net.name_at("n1", first) == await net.name_at("n2", usual) == b"web"
         assert _is_refused(net.addresses["n2"], first)
         await net.cluster.do(c.RemoveTasks([task_id]))
-        await until(lambda: not net.meshes["n1"].has_opened(first))
+        await wait_for_condition(lambda: not net.meshes["n1"].has_opened(first))
         assert _is_refused(net.addresses["n1"], first)
 
 
 @pytest.mark.parametrize(("first", "count"), [(21_300, 1), (21_310, 40)])
 @pytest.mark.parametrize("address", [None, "0.0.0.0", "127.0.0.1"])
-async def test_ipv4_works_while_a_program_has_the_port_for_ipv6(nursery, first: int, count: int, address) -> None:
+async def test_ipv4_works_while_another_program_holds_the_ipv6_port(nursery, first: int, count: int, address) -> None:
     """Once that program has ended, the port answers over IPv6, too, unless it is published at an address of IPv4."""
     net = Net(nursery)
     net.addresses = {"n1": "::"}
@@ -96,14 +96,14 @@ async def test_ipv4_works_while_a_program_has_the_port_for_ipv6(nursery, first: 
 
     with open_bound_socket("::1", first, "tcp"):
         await _deploy(net, [*ports, Port(80, probe)])
-        await until(lambda: is_open(ports[0].published) and is_open(PublishedPort(probe, "tcp", "::")))
+        await wait_for_condition(lambda: is_open(ports[0].published) and is_open(PublishedPort(probe, "tcp", "::")))
         net.addresses["n1"] = "127.0.0.1"
         assert await net.name_at("n1", first) == b"web"
         assert not mesh.taken_for_good
         assert mesh.taken == ({PublishedPort(first, "tcp", "::")} if address is None else set())
     second = PublishedPort(first, "tcp", "::")
     if address is None:
-        await until(lambda: is_open(second))
+        await wait_for_condition(lambda: is_open(second))
         net.addresses["n1"] = "::1"
         assert await net.name_at("n1", first) == b"web"
     else:
@@ -111,12 +111,12 @@ async def test_ipv4_works_while_a_program_has_the_port_for_ipv6(nursery, first: 
         assert first not in mesh._groups.sockets._wanted.get(("tcp", "::"), ())
         assert _is_refused("::1", first)
     await net.cluster.do(c.DeleteApp("web"))
-    await until(lambda: not mesh.list_own_port_numbers()["tcp"])
+    await wait_for_condition(lambda: not mesh.list_own_port_numbers()["tcp"])
     assert _is_refused("::1", first)
 
 
 @pytest.mark.parametrize("protocol", ["tcp", "udp"])
-async def test_a_port_for_ipv4_stays_closed_at_floating_addresses_of_ipv6(nursery, monkeypatch, protocol: str) -> None:
+async def test_an_ipv4_port_stays_closed_at_ipv6_floating_addresses(nursery, monkeypatch, protocol: str) -> None:
     """The daemon listens at one address. The sockets bind freely, so no address is put on an interface."""
     four, six = "198.51.100.50", "2001:db8::50"
     monkeypatch.setattr("runtime.network.floating_listeners.list_unbound_addresses", _as_if_on_a_lan)
@@ -131,17 +131,17 @@ async def test_a_port_for_ipv4_stays_closed_at_floating_addresses_of_ipv6(nurser
         return {each for each in (four, six) if list_listening_ports(each, protocol, lambda port: port == number)}
 
     await _deploy(net, [Port(80, number, protocol=protocol)])
-    await until(lambda: list_open() == {four, six})
+    await wait_for_condition(lambda: list_open() == {four, six})
     for address, expected in (("0.0.0.0", {four}), (None, {four, six})):
         changed = AppSpec(name="web", image="i", ports=[Port(80, number, protocol=protocol, host_address=address)])
         await net.cluster.do(c.CreateDeployment("web", Change(spec=changed), execute=True))
         assert net.fsm.state.apps["web"].spec.ports == changed.ports
-        await until(lambda expected=expected: list_open() == expected)
+        await wait_for_condition(lambda expected=expected: list_open() == expected)
         await wait_all_tasks_blocked()
         assert list_open() == expected
 
 
-async def test_urls_of_users_do_not_lead_to_a_program_that_has_a_published_port_for_ipv6(nursery, monkeypatch) -> None:
+async def test_user_urls_cannot_reach_a_program_that_holds_a_published_ipv6_port(nursery, monkeypatch) -> None:
     four, six = "198.51.100.7", "2001:db8::7"
     monkeypatch.setattr(ssrf_protection, "own_addresses", lambda: {ip_address(four), ip_address(six)})
     net = Net(nursery)
@@ -151,11 +151,11 @@ async def test_urls_of_users_do_not_lead_to_a_program_that_has_a_published_port_
     urls, second = ssrf_protection.UserUrlGuard(leads_to_apps=mesh.has_opened), PublishedPort(number, "tcp", "::")
     with open_bound_socket("::1", number, "tcp"):
         await _deploy(net, [Port(80, number)])
-        await until(lambda: mesh.has_opened(number) and second in mesh.taken)
+        await wait_for_condition(lambda: mesh.has_opened(number) and second in mesh.taken)
         assert await urls.addresses(four, number) == [ip_address(four)]
         with pytest.raises(httpx2.ConnectError, match="the node itself"):
             await urls.addresses(six, number)
-    await until(lambda: second in mesh.open_ports)
+    await wait_for_condition(lambda: second in mesh.open_ports)
     assert await urls.addresses(six, number) == [ip_address(six)]
 
 

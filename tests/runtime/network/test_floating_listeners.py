@@ -1,4 +1,4 @@
-"""Sockets at floating addresses. None of the addresses is put on an interface, and no packet is sent."""
+"""Tests listening sockets for floating addresses, without configuring an interface or sending packets."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_only_addresses_without_a_listening_socket_get_one(listening: list[str],
     assert list_unbound_addresses(with_addresses(FOUR, SIX).state, listening) == expected
 
 
-async def test_servers_follow_the_table_and_survive_a_port_in_use(autojump_clock, nursery) -> None:
+async def test_listeners_track_the_address_table_and_survive_a_port_in_use(autojump_clock, nursery) -> None:
     feed, served, taken = with_addresses(FOUR), set(), {SIX}
 
     async def serve(address: str) -> None:

@@ -1,4 +1,4 @@
-"""The routing mesh of two nodes over loopback: real sockets, one shared State."""
+"""Tests the routing mesh of two nodes with real loopback sockets and one shared State."""
 
 from __future__ import annotations
 
@@ -141,10 +141,10 @@ class Net:
 
     async def name_at(self, node_id: str, port: int) -> bytes:
         async with await self.connect(node_id, port) as stream:
-            return await _line(stream)
+            return await _read_line(stream)
 
 
-async def _line(stream: trio.SocketStream) -> bytes:
+async def _read_line(stream: trio.SocketStream) -> bytes:
     line = b""
     with trio.fail_after(10):
         while not line.endswith(b"\n"):
@@ -182,7 +182,7 @@ async def test_bytes_and_half_closes_are_forwarded_to_another_node() -> None:
         sent = random.randbytes(3_000_000)
         got = bytearray()
         async with await net.connect("n1", port) as stream:
-            assert await _line(stream) == b"b"
+            assert await _read_line(stream) == b"b"
 
             async def write() -> None:
                 await stream.send_all(sent)
@@ -208,7 +208,7 @@ async def test_unreachable_replicas_and_nodes_are_skipped() -> None:
         assert {await net.name_at("n2", port)} == {b"b"}
         net.peers.unreachable.add("n2")
         async with await net.connect("n1", port) as stream:
-            assert await _line(stream) == b""
+            assert await _read_line(stream) == b""
 
 
 async def test_a_connection_may_queue_for_a_dial_slot(autojump_clock: Any) -> None:
@@ -234,11 +234,11 @@ async def test_a_deleted_apps_port_closes_and_its_open_connections_continue() ->
         await net.deploy("web", port, {"n2": await net.container("b")})
         await net.opened("n1", port)
         async with await net.connect("n1", port) as stream:
-            assert await _line(stream) == b"b"
+            assert await _read_line(stream) == b"b"
             await net.cluster.do(DeleteApp(name="web"))
             await net.closed("n1", port)
             await stream.send_all(b"still\n")
-            assert await _line(stream) == b"still"
+            assert await _read_line(stream) == b"still"
         try:
             await net.connect("n1", port)
         except OSError:
@@ -313,7 +313,7 @@ async def test_datagrams_reach_a_replica_from_every_node_and_return() -> None:
             net.nursery.cancel_scope.cancel()
 
 
-async def test_datagrams_are_answered_from_the_address_that_was_asked() -> None:
+async def test_udp_replies_come_from_the_address_that_the_client_used() -> None:
     """The route to the client has another source, as for a container that asks its own node."""
     async with trio.open_nursery() as nursery:
         net = Net(nursery)
@@ -335,7 +335,7 @@ async def test_datagrams_are_answered_from_the_address_that_was_asked() -> None:
         nursery.cancel_scope.cancel()
 
 
-async def test_the_bind_address_of_both_families_opens_ports_on_both() -> None:
+async def test_a_dual_stack_bind_address_opens_ports_on_both_families() -> None:
     """``::`` means all IPv4 and IPv6 addresses."""
     async with trio.open_nursery() as nursery:
         net = Net(nursery)
@@ -380,7 +380,7 @@ async def test_apps_publish_a_port_at_different_addresses() -> None:
         nursery.cancel_scope.cancel()
 
 
-async def test_a_daemon_with_one_address_publishes_no_port_at_another() -> None:
+async def test_a_daemon_bound_to_one_address_publishes_no_port_at_another() -> None:
     async with two_nodes() as net:
         port, address = free_port(net.addresses["n2"]), net.addresses["n2"]
         await net.deploy("web", port, {"n1": await net.container("a")}, address=address)
@@ -396,7 +396,7 @@ async def test_the_proxy_protocol_sends_the_clients_address() -> None:
         await net.cluster.do(UpdateService(name="web", proxy_protocol="v2"))
         await net.opened("n1", port)
         async with await net.connect("n1", port) as stream:
-            assert await _line(stream) == b"b"
+            assert await _read_line(stream) == b"b"
             client, server = stream.socket.getsockname(), stream.socket.getpeername()
             await stream.send_all(b"hello")
             await stream.send_eof()

@@ -1,4 +1,4 @@
-"""The fixture `own_network` holds for worker threads, too, from which trio starts programs."""
+"""Tests that the `own_network` fixture also applies to worker threads, from which trio starts programs."""
 
 import os
 

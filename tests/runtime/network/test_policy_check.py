@@ -1,4 +1,4 @@
-"""Network policies for proxied connections, with the semantics of Kubernetes."""
+"""Tests network policy checks for proxied connections, with Kubernetes semantics."""
 
 from __future__ import annotations
 

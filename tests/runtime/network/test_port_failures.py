@@ -1,4 +1,4 @@
-"""The node condition for published ports that cannot be opened."""
+"""Tests the node condition that reports published ports that cannot be opened."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ WEB = PublishedPort(80, "tcp")
 IN_USE = OSError(errno.EADDRINUSE, "in use")
 
 
-def closed(conditions: NodeConditions) -> PortOpenFailureReporter:
+def make_failure_reporter(conditions: NodeConditions) -> PortOpenFailureReporter:
     return PortOpenFailureReporter(conditions, lambda port: "web" if port == WEB else None)
 
 
-def messages(conditions: NodeConditions) -> str:
+def join_condition_messages(conditions: NodeConditions) -> str:
     return "".join(condition.message for condition in conditions.all())
 
 
 async def test_a_privileged_port_is_reported_at_once() -> None:
     conditions = NodeConditions()
-    ports = closed(conditions)
+    ports = make_failure_reporter(conditions)
     ports.record_failure(WEB, OSError(errno.EACCES, "denied"))
     message = (
         "port 80/tcp of web cannot be opened: permission denied"
@@ -36,20 +36,20 @@ async def test_a_privileged_port_is_reported_at_once() -> None:
 
 async def test_a_port_that_moves_between_apps_is_not_reported() -> None:
     conditions = NodeConditions()
-    ports = closed(conditions)
+    ports = make_failure_reporter(conditions)
     ports.record_failure(WEB, IN_USE)
     ports.resolved(WEB)
     ports.record_failure(WEB, IN_USE)
-    assert messages(conditions) == ""
+    assert join_condition_messages(conditions) == ""
     ports.record_failure(WEB, IN_USE)
-    assert messages(conditions) == "port 80/tcp of web cannot be opened: address already in use"
+    assert join_condition_messages(conditions) == "port 80/tcp of web cannot be opened: address already in use"
 
 
 async def test_further_ports_are_only_counted() -> None:
     conditions = NodeConditions()
-    ports = closed(conditions)
+    ports = make_failure_reporter(conditions)
     for number in range(MAX_REPORTED_PORTS + 5):
         for _ in range(2):
             ports.record_failure(PublishedPort(9000 + number, "udp"), IN_USE)
-    assert messages(conditions).startswith("port 9000/udp cannot be opened: address already in use; ")
-    assert messages(conditions).endswith("; 5 more")
+    assert join_condition_messages(conditions).startswith("port 9000/udp cannot be opened: address already in use; ")
+    assert join_condition_messages(conditions).endswith("; 5 more")

@@ -1,4 +1,4 @@
-"""Groups of ports: the same routes as single ports, at a cost that does not grow with their size."""
+"""Tests port groups, which route like single ports at a cost independent of their size."""
 
 from __future__ import annotations
 
@@ -110,13 +110,13 @@ def test_groups_leave_file_descriptors_for_single_ports_and_the_daemon(monkeypat
         files.acquire(1)
 
 
-async def until(condition) -> None:
+async def wait_for_condition(condition) -> None:
     with trio.fail_after(20):
         while not condition():  # noqa: ASYNC110
             await trio.sleep(0.01)
 
 
-async def test_ports_of_a_group_reach_their_container_ports_on_another_node(nursery: trio.Nursery) -> None:
+async def test_grouped_ports_forward_to_their_container_ports_on_another_node(nursery: trio.Nursery) -> None:
     """One port is held by another program at first, and is opened when that has ended."""
     net = Net(nursery)
     await net.start()
@@ -125,27 +125,27 @@ async def test_ports_of_a_group_reach_their_container_ports_on_another_node(nurs
         (task_id,) = await net.cluster.deploy(
             AppSpec(name="turn", image="i", ports=port_range(64, shift=-20_000, protocol="tcp")), "n1"
         )
-        await until(lambda: mesh.taken == {held})
+        await wait_for_condition(lambda: mesh.taken == {held})
         assert mesh.taken_for_good == {held}
     port_map = {1000 + offset: await net.container(f"c{offset}") for offset in (0, 7, 63)}
     status = TaskStatus(
         state=TaskState.RUNNING, health=Health.HEALTHY, ip_address=net.container_address, port_map=port_map
     )
     await net.cluster.do(c.ReportTasks(node_id="n1", reports=[c.TaskReport(task_id, status)]))
-    await until(lambda: not mesh.taken)
+    await wait_for_condition(lambda: not mesh.taken)
     assert [await net.name_at("n2", FIRST + offset) for offset in (0, 7, 63)] == [b"c0", b"c7", b"c63"]
     await net.cluster.do(c.DeleteApp("turn"))
-    await until(lambda: not mesh.list_own_port_numbers()["tcp"])
+    await wait_for_condition(lambda: not mesh.list_own_port_numbers()["tcp"])
     with socket.socket() as client:
         assert client.connect_ex((net.addresses["n2"], FIRST)) == errno.ECONNREFUSED
 
 
 @pytest.mark.parametrize("count", [1, 64])
-async def test_a_udp_client_follows_its_replica_to_another_port(nursery: trio.Nursery, count: int) -> None:
+async def test_a_udp_flow_is_redirected_when_its_replica_changes_port(nursery: trio.Nursery, count: int) -> None:
     net = Net(nursery)
     await net.start()
     (task_id,) = await net.cluster.deploy(AppSpec(name="turn", image="i", ports=port_range(count)), "n1")
-    await until(lambda: len(net.meshes["n2"].list_own_port_numbers()["udp"]) == count)
+    await wait_for_condition(lambda: len(net.meshes["n2"].list_own_port_numbers()["udp"]) == count)
     with trio.socket.socket(type=socket.SOCK_DGRAM) as client:
         for _ in range(2):
             with trio.socket.from_stdlib_socket(open_bound_socket(net.container_address, 0, "udp")) as server:

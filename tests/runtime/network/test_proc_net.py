@@ -1,4 +1,4 @@
-"""Ports in use on this machine, parsed from samples of /proc/net and for real sockets."""
+"""Tests detection of ports in use, with samples of /proc/net and with real sockets."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from runtime.network.proc_net import parse_listening_tcp_ports, parse_listening_
 _REST = "00000000:00000000 00:00000000 00000000     0        0 21 1 0000000000000000 100 0 0 10 0"
 
 
-def _lines(*sockets: tuple[str, str]) -> list[str]:
+def _make_proc_net_lines(*sockets: tuple[str, str]) -> list[str]:
     return [f"   {i}: {local} 00000000:0000 {state} {_REST}\n" for i, (local, state) in enumerate(sockets)]
 
 
@@ -36,13 +36,13 @@ def _lines(*sockets: tuple[str, str]) -> list[str]:
 )
 def test_only_sockets_on_overlapping_addresses_conflict(local: str, bind: str, taken: bool) -> None:
     expected = [PublishedPort(80, "tcp")] if taken else []
-    assert list(parse_listening_tcp_ports(_lines((local, "0A")), bind)) == expected
+    assert list(parse_listening_tcp_ports(_make_proc_net_lines((local, "0A")), bind)) == expected
 
 
 def test_connected_sockets_do_not_occupy_a_port() -> None:
-    tcp = _lines(("00000000:0016", "0A"), ("0100007F:0050", "01"))
+    tcp = _make_proc_net_lines(("00000000:0016", "0A"), ("0100007F:0050", "01"))
     assert list(parse_listening_tcp_ports(tcp, "0.0.0.0")) == [PublishedPort(22, "tcp")]
-    udp = _lines(("0100007F:0050", "01"), ("00000000:0035", "07"))
+    udp = _make_proc_net_lines(("0100007F:0050", "01"), ("00000000:0035", "07"))
     assert list(parse_listening_udp_ports(udp, "0.0.0.0")) == [PublishedPort(53, "udp")]
 
 
@@ -50,7 +50,7 @@ def test_connected_sockets_do_not_occupy_a_port() -> None:
 def test_a_real_socket_conflicts_with_its_own_address_only(kind: socket.SocketKind, protocol: str) -> None:
     first = int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()[0])
     with socket.socket(socket.AF_INET, kind) as occupied:
-        port = next(number for number in range(first - 1, 1024, -1) if _bind(occupied, number))
+        port = next(number for number in range(first - 1, 1024, -1) if _try_bind(occupied, number))
         if protocol == "tcp":
             occupied.listen()
         assert PublishedPort(port, protocol) in ports_in_use("127.0.0.1")
@@ -58,7 +58,7 @@ def test_a_real_socket_conflicts_with_its_own_address_only(kind: socket.SocketKi
     assert PublishedPort(port, protocol) not in ports_in_use("127.0.0.1")
 
 
-def _bind(candidate: socket.socket, port: int) -> bool:
+def _try_bind(candidate: socket.socket, port: int) -> bool:
     try:
         candidate.bind(("127.0.0.1", port))
     except OSError:

@@ -1,4 +1,4 @@
-"""Backends and weights of each frontend, and the incremental updates of the route table."""
+"""Tests the backends and weights of each frontend, and incremental updates of the route table."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def test_a_virtual_address_has_all_apps_and_external_endpoints_by_weight() -> No
     assert all_routes(feed)[address].backends[-1].port == 8000
 
 
-def test_a_service_port_leads_to_the_container_port_of_each_revision() -> None:
+def test_a_service_port_routes_to_the_container_port_of_each_revision() -> None:
     """Also to replicas whose revision does not have the service port yet, or no longer."""
     feed = Feed()
     feed.add_nodes(1)
@@ -91,7 +91,7 @@ def test_a_service_port_leads_to_the_container_port_of_each_revision() -> None:
     assert ports() == {80: [8080, 8080], 81: [9090, 9091], 82: [8080, 8080]}
 
 
-def test_a_replica_leaves_only_the_service_whose_check_fails() -> None:
+def test_a_replica_is_removed_only_from_the_service_whose_check_fails() -> None:
     feed = Feed()
     feed.add_nodes(1)
     feed.accepted(c.DeployApp(spec("web", 2, ports=[Port(80, 8080), Port(90, 9090, service="metrics")])))
@@ -112,7 +112,7 @@ def test_a_replica_leaves_only_the_service_whose_check_fails() -> None:
     assert backends() == {8080: [second.id], 9090: both}
 
 
-def test_a_port_of_a_service_leads_to_the_port_of_that_name_in_each_app() -> None:
+def test_a_service_port_routes_to_the_same_named_port_of_each_app() -> None:
     feed = Feed()
     feed.add_nodes(1)
     feed.accepted(

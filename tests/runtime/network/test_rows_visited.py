@@ -1,4 +1,4 @@
-"""Packet rules and names follow a container's start without reading more rows in a larger cluster."""
+"""Tests that updating packet rules and DNS for a container start reads no more rows in a larger cluster."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.runtime.network.nft.overlay_state import serve
 from tests.support.row_visits import count_visits, find_growth, grow
 
 
-def test_a_start_visits_no_more_rows_among_ten_times_the_apps():
+def test_rows_read_per_container_start_do_not_grow_with_the_app_count():
     feed, compiler, touched, counts = Feed(), RulesetCompiler("n1"), set(), []
     feed.fsm.add_app_change_listener(touched.update)
     about = replace(facts(1, engine="docker"), overlay=OverlayMode.VXLAN)

@@ -1,4 +1,4 @@
-"""Whatever one tenant's owner writes through the API, another tenant's names, ports, files and images stay as they are.
+"""Tests that no API write by one tenant's owner changes another tenant's names, ports, files or images.
 
 The writes pass the real routes and the real state machine, and every container that they ask for runs. The packets
 pass the real kernel, as UDP and TCP over IPv4 and IPv6.

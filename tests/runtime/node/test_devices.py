@@ -1,4 +1,4 @@
-"""The devices in CDI files, and how Docker is asked for them."""
+"""Tests device discovery from CDI files, and device requests to Docker."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def test_each_device_counts_once_and_a_broken_file_hides_no_other(tmp_path):
     }
 
 
-def test_docker_without_cdi_gets_only_gpus_of_nvidia():
+def test_docker_without_cdi_gets_only_nvidia_gpus():
     request = make_cdi_device_request(["nvidia.com/gpu=1", "nvidia.com/gpu=GPU-f00d"], has_cdi=False)
     assert (request["Driver"], request["DeviceIDs"]) == ("nvidia", ["1", "GPU-f00d"])
     with pytest.raises(InvalidSpec, match="fpga=a needs CDI"):

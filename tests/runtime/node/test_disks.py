@@ -1,4 +1,4 @@
-"""When a disk counts as full and as recovered, and its message."""
+"""Tests the thresholds and messages for full and recovered disks."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ DATA, ENGINE = Path("/data"), Path("/var/lib/docker")
         (DiskSpace(0, 0), True),
     ],
 )
-def test_full_disk_thresholds(disk: DiskSpace, full: bool) -> None:
+def test_a_disk_is_full_at_the_thresholds(disk: DiskSpace, full: bool) -> None:
     disks = FullDiskTracker()
     disks.apply_measurements({DATA: disk})
     assert bool(disks.message) is full

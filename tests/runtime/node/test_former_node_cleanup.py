@@ -1,4 +1,4 @@
-"""What earlier nodes of a machine have left on its engine."""
+"""Tests cleanup of containers that a machine's former nodes left on its engine."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ async def _engine(*owners: tuple[str, str]) -> FakeEngine:
     return engine
 
 
-def _names(engine: FakeEngine) -> set[str]:
+def _list_container_names(engine: FakeEngine) -> set[str]:
     return {container.name for container in engine.containers.values()}
 
 
@@ -54,8 +54,8 @@ async def test_containers_of_a_former_member_are_removed(
             await trio.sleep(RETRY_S / 2)
             engine.down = False
             await trio.sleep(RETRY_S)
-            assert _names(engine) == {f"{CLUSTER}-{NODE}", f"{CLUSTER}-member", "another-gone"}
+            assert _list_container_names(engine) == {f"{CLUSTER}-{NODE}", f"{CLUSTER}-member", "another-gone"}
 
             # It may come back until it is removed from the cluster.
             await cluster.do(RemoveNode("member", force=True))
-    assert _names(engine) == {f"{CLUSTER}-{NODE}", "another-gone"}
+    assert _list_container_names(engine) == {f"{CLUSTER}-{NODE}", "another-gone"}

@@ -1,4 +1,4 @@
-"""Only kills for lack of the node's memory count. `tests/e2e` has real ones, for the machine's version of cgroups."""
+"""Tests detection of node-wide OOM kills. `tests/e2e` has real ones, for the machine's cgroup version."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from runtime.node.oom_kills import LOOK_BACK_S, OomKill, OomKillDetector
 SIZES = "total-vm:530000kB, anon-rss:327680kB, file-rss:0kB, shmem-rss:0kB, UID:0 pgtables:700kB oom_score_adj:0"
 
 
-def watch(folder: Path, *, look_back: bool = False) -> closing[OomKillDetector]:
+def open_detector(folder: Path, *, look_back: bool = False) -> closing[OomKillDetector]:
     (folder / "cgroup.controllers").touch()
     return closing(OomKillDetector(look_back=look_back, cgroups=Cgroups(folder), kernel_log=str(folder / "kmsg")))
 
@@ -41,16 +41,18 @@ def write_events(folder: Path, oom: int, oom_kill: int = 0) -> None:
 )
 def test_the_kernel_log_reports_machine_wide_oom_kills(tmp_path: Path, text: str, priority: int, process: str) -> None:
     write_log(tmp_path, "Out of memory: Killed process 1 (earlier)")
-    with watch(tmp_path) as kills:
+    with open_detector(tmp_path) as kills:
         write_log(tmp_path, text, priority=priority)
         assert [kills.poll(), kills.poll()] == [OomKill(False, process) if process else None, None]
 
 
-def test_after_a_crash_the_kill_of_the_last_daemon_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_oom_kill_of_the_previous_daemon_is_detected_after_a_crash(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(time, "monotonic", lambda: 9000.0)
     for age_s, expected in ((LOOK_BACK_S + 1, None), (5, OomKill(False, "hivemind"))):
         write_log(tmp_path, "Out of memory: Killed process 1 (hivemind)", age_s=age_s)
-        with watch(tmp_path, look_back=True) as kills:
+        with open_detector(tmp_path, look_back=True) as kills:
             assert kills.poll() == expected
 
 
@@ -60,7 +62,7 @@ def test_after_a_crash_the_kill_of_the_last_daemon_is_found(tmp_path: Path, monk
 )
 def test_cgroups_report_oom_kills_at_their_own_limits(tmp_path: Path, group: str, expected: OomKill | None) -> None:
     write_events(tmp_path / group, 3)
-    with watch(tmp_path) as kills:
+    with open_detector(tmp_path) as kills:
         write_events(tmp_path / group, 3, oom_kill=1)
         assert kills.poll() is None
         write_events(tmp_path / group, 4)

@@ -1,4 +1,4 @@
-"""Node vitals are encoded compactly, and invalid ones are ignored."""
+"""Tests that node metrics are encoded compactly and invalid ones are ignored."""
 
 from __future__ import annotations
 

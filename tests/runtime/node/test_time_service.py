@@ -1,4 +1,4 @@
-"""The question whether the clock is synchronised, which a daemon repeats for as long as it runs."""
+"""Tests the clock synchronisation check, which the daemon calls repeatedly."""
 
 from __future__ import annotations
 

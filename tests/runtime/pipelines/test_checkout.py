@@ -1,4 +1,4 @@
-"""Commits of a repository that git serves over HTTPS on loopback."""
+"""Tests checkouts from a git repository served over HTTPS on loopback."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ async def _ignore(line: str) -> None:
     pass
 
 
-def _new(folder: Path) -> Path:
+def _make_folder(folder: Path) -> Path:
     folder.mkdir()
     return folder
 
@@ -35,13 +35,15 @@ async def test_the_newest_or_a_given_commit_is_checked_out(tmp_path: Path, monke
     with GitServer(tmp_path) as git:
         monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))
         old, new = git.push("One\n\nText", {"a": "1"}), git.push("Two", {"a": "2"})
-        newest = await _make_repository(git.url).check_out("main", None, _new(tmp_path / "new"), _ignore)
+        newest = await _make_repository(git.url).check_out("main", None, _make_folder(tmp_path / "new"), _ignore)
         assert newest == Commit(new, "Two", "Ann")
-        known = await _make_repository(git.url).check_out("main", Commit(old, "", ""), _new(tmp_path / "old"), _ignore)
+        known = await _make_repository(git.url).check_out(
+            "main", Commit(old, "", ""), _make_folder(tmp_path / "old"), _ignore
+        )
         assert known == Commit(old, "One", "Ann")
         assert (tmp_path / "old" / "a").read_text() == "1"
         git.push("Three", {".gitconfig": "[user"})
-        dotfiles = await _make_repository(git.url).check_out("main", None, _new(tmp_path / "dotfiles"), _ignore)
+        dotfiles = await _make_repository(git.url).check_out("main", None, _make_folder(tmp_path / "dotfiles"), _ignore)
         assert dotfiles.message == "Three", "the settings in a repository do not count"
         lines = list[str]()
 
@@ -51,12 +53,12 @@ async def test_the_newest_or_a_given_commit_is_checked_out(tmp_path: Path, monke
         without = CheckoutOptions(submodules=False, lfs=False)
         git.add_submodule("theme", "../missing.git", old)
         git.push("Four", {".gitattributes": "*.bin filter=lfs diff=lfs merge=lfs -text\n"})
-        await _make_repository(git.url).check_out("main", None, _new(tmp_path / "modules"), show, without)
+        await _make_repository(git.url).check_out("main", None, _make_folder(tmp_path / "modules"), show, without)
         git.push("Five", {"a.bin": "version https://git-lfs.github.com/spec/v1\n"})
-        await _make_repository(git.url).check_out("main", None, _new(tmp_path / "lfs"), show, without)
+        await _make_repository(git.url).check_out("main", None, _make_folder(tmp_path / "lfs"), show, without)
         assert ["submodules" in line or "LFS" in line for line in lines].count(True) == 3, lines
         with pytest.raises(CheckoutFailed, match="has no branch other"):
-            await _make_repository(git.url).check_out("other", None, _new(tmp_path / "other"), _ignore)
+            await _make_repository(git.url).check_out("other", None, _make_folder(tmp_path / "other"), _ignore)
 
 
 @pytest.mark.slow
@@ -70,16 +72,19 @@ async def test_the_highest_tag_and_changed_files_are_found(tmp_path: Path, monke
         spec = PipelineSpec(repository_url=git.url, trigger_config=PipelineTriggers(tags=["v*", "!*-rc*"]))
         found = await _make_repository(git.url).newest(spec, tmp_path)
         assert found == Commit(old, tag="v10"), "an annotated tag has a hash of its own"
-        assert await _make_repository(git.url).check_out("main", found, _new(tmp_path / "tag"), _ignore) == Commit(
-            old, "One", "Ann", "v10"
-        )
+        assert await _make_repository(git.url).check_out(
+            "main", found, _make_folder(tmp_path / "tag"), _ignore
+        ) == Commit(old, "One", "Ann", "v10")
         by_name = await _make_repository(git.url).check_out(
-            "main", Commit(tag="other"), _new(tmp_path / "name"), _ignore
+            "main", Commit(tag="other"), _make_folder(tmp_path / "name"), _ignore
         )
         assert (by_name.hash, by_name.tag) == (old, "other")
         assert (await _make_repository(git.url).newest(PipelineSpec(repository_url=git.url), tmp_path)).hash == new
-        assert await _make_repository(git.url).changed_paths(old, new, _new(tmp_path / "changes")) == ["b/c", "é"]
-        assert await _make_repository(git.url).changed_paths("1" * 40, new, _new(tmp_path / "unknown")) is None
+        assert await _make_repository(git.url).changed_paths(old, new, _make_folder(tmp_path / "changes")) == [
+            "b/c",
+            "é",
+        ]
+        assert await _make_repository(git.url).changed_paths("1" * 40, new, _make_folder(tmp_path / "unknown")) is None
         with pytest.raises(CheckoutFailed, match="no tag that matches w"):
             await _make_repository(git.url).newest(
                 PipelineSpec(repository_url=git.url, trigger_config=PipelineTriggers(tags=["w"])), tmp_path
@@ -92,17 +97,21 @@ async def test_missing_and_rejected_credentials_are_reported(tmp_path: Path, mon
         monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))
         git.push("One", {"a": "1"})
         with pytest.raises(CheckoutFailed, match="requires credentials: set repository_secret"):
-            await _make_repository(git.url).check_out("main", None, _new(tmp_path / "none"), _ignore)
+            await _make_repository(git.url).check_out("main", None, _make_folder(tmp_path / "none"), _ignore)
         with pytest.raises(CheckoutFailed, match="rejects the credentials in repository_secret"):
-            await _make_repository(git.url, "ann:wrong").check_out("main", None, _new(tmp_path / "wrong"), _ignore)
-        found = await _make_repository(git.url, "ann:secret").check_out("main", None, _new(tmp_path / "right"), _ignore)
+            await _make_repository(git.url, "ann:wrong").check_out(
+                "main", None, _make_folder(tmp_path / "wrong"), _ignore
+            )
+        found = await _make_repository(git.url, "ann:secret").check_out(
+            "main", None, _make_folder(tmp_path / "right"), _ignore
+        )
         assert found.message == "One"
 
 
 @pytest.mark.parametrize("url", ["file:///", "ext::true", "http://127.0.0.1:1/a", "ssh://127.0.0.1:1/a"])
 async def test_other_protocols_are_refused(tmp_path: Path, url: str) -> None:
     with pytest.raises(CheckoutFailed, match="not allowed"):
-        await _make_repository(url).check_out("main", None, _new(tmp_path / "a"), _ignore)
+        await _make_repository(url).check_out("main", None, _make_folder(tmp_path / "a"), _ignore)
 
 
 @pytest.mark.slow
@@ -133,13 +142,15 @@ async def test_a_sha256_repository_is_supported(tmp_path: Path, monkeypatch: pyt
     with GitServer(tmp_path, hashes="sha256") as git:
         monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))
         old, new = git.push("One", {"a": "1"}), git.push("Two", {"b": "2"})
-        assert (await _make_repository(git.url).check_out("main", None, _new(tmp_path / "new"), _ignore)).hash == new
         assert (
-            await _make_repository(git.url).check_out("main", Commit(old), _new(tmp_path / "old"), _ignore)
+            await _make_repository(git.url).check_out("main", None, _make_folder(tmp_path / "new"), _ignore)
+        ).hash == new
+        assert (
+            await _make_repository(git.url).check_out("main", Commit(old), _make_folder(tmp_path / "old"), _ignore)
         ).hash == old
-        assert await _make_repository(git.url).changed_paths(old, new, _new(tmp_path / "changes")) == ["b"]
+        assert await _make_repository(git.url).changed_paths(old, new, _make_folder(tmp_path / "changes")) == ["b"]
         with pytest.raises(CheckoutFailed, match="no branch master: name its branch with --branch"):
-            await _make_repository(git.url).check_out("master", None, _new(tmp_path / "none"), _ignore)
+            await _make_repository(git.url).check_out("master", None, _make_folder(tmp_path / "none"), _ignore)
 
 
 @pytest.mark.parametrize(("host", "user"), [("bitbucket.org", "x-token-auth"), ("github.com", "x-access-token")])

@@ -1,4 +1,4 @@
-"""Repositories over SSH. The soaks use a real ssh and a real Gitea."""
+"""Tests deploy keys and repositories over SSH. The soak tests use a real ssh and a real Gitea."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""When the deployment of a run begins."""
+"""Tests when the deploy step of a pipeline run starts."""
 
 from __future__ import annotations
 

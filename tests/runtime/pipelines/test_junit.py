@@ -1,4 +1,4 @@
-"""Reports as test runners write them."""
+"""Tests parsing of JUnit reports from test runners."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The logs of runs: whole lines with their step, also for clients that have read an earlier log."""
+"""Tests pipeline run logs: complete lines tagged with their step, also for clients that read an earlier log."""
 
 from __future__ import annotations
 

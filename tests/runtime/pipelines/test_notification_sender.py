@@ -1,4 +1,4 @@
-"""The documented answers of git servers to the status of a commit, against what Hivemind does with them.
+"""Tests how the documented responses of git servers to a commit status are handled.
 
 Sources: those of `poster`; VirtusLab/git-machete#1212 for moved projects; the answers of Gitea 1.25.
 """
@@ -49,7 +49,7 @@ class Server:
         return None
 
 
-def _status(kind: Any, tag: str = "") -> NotificationRequest:
+def _make_status_request(kind: Any, tag: str = "") -> NotificationRequest:
     pipeline = Pipeline(name="web", spec=PipelineSpec(repository_url="https://git.test/ann/web", branch="release"))
     commit = Commit(COMMIT, tag=tag)
     run = PipelineRun(
@@ -61,7 +61,8 @@ def _status(kind: Any, tag: str = "") -> NotificationRequest:
 @pytest.mark.parametrize("kind", KINDS)
 async def test_only_temporary_http_statuses_are_retried(kind: str) -> None:
     found = {
-        code: await Server(lambda _, code=code: httpx2.Response(code)).post(_status(kind)) for code in range(300, 600)
+        code: await Server(lambda _, code=code: httpx2.Response(code)).post(_make_status_request(kind))
+        for code in range(300, 600)
     }
     assert None not in found.values()
     expected = {408, 425, 429, *range(500, 600), *[409] * (kind == "gitlab")}
@@ -81,7 +82,7 @@ async def test_only_temporary_http_statuses_are_retried(kind: str) -> None:
 )
 async def test_github_rate_limits_are_recognized(code: int, headers: dict[str, str], text: str, pause_s: float) -> None:
     error = await Server(lambda _: httpx2.Response(code, headers=headers, json={"message": text})).post(
-        _status("github")
+        _make_status_request("github")
     )
     assert error is not None
     assert (error.temporary, error.retry_after_s) == (pause_s > 0, pause_s)
@@ -92,7 +93,7 @@ async def test_github_rate_limits_are_recognized(code: int, headers: dict[str, s
 async def test_a_status_follows_a_renamed_repository(code: int, location: str) -> None:
     moved = httpx2.Response(code, headers={"location": location})
     server = Server(lambda request: httpx2.Response(201) if request.url.path == "/new" else moved)
-    assert await server.post(_status("gitea")) is None
+    assert await server.post(_make_status_request("gitea")) is None
     first, second = server.requests
     assert (second.method, second.content, second.headers["authorization"]) == ("POST", first.content, "token t0ken")
 
@@ -110,16 +111,16 @@ async def test_a_status_follows_a_renamed_repository(code: int, location: str) -
 )
 async def test_a_token_follows_no_redirect_to_another_server(kind: str, location: str) -> None:
     server = Server(lambda _: httpx2.Response(307, headers={"location": location}))
-    error = await server.post(_status(kind))
+    error = await server.post(_make_status_request(kind))
     assert "the token is only sent to the original server" in str(error)
     assert len(server.requests) == 1
 
 
 async def test_redirects_to_a_non_api_url_fail() -> None:
     moved, page = httpx2.Response(302, headers={"location": "/login"}), httpx2.Response(200, html="Sign in")
-    assert "more than 5 times" in str(await Server(lambda _: moved).post(_status("gitea")))
+    assert "more than 5 times" in str(await Server(lambda _: moved).post(_make_status_request("gitea")))
     server = Server(lambda request: page if request.url.path == "/login" else moved)
-    assert "a web page" in str(await server.post(_status("gitea")))
+    assert "a web page" in str(await server.post(_make_status_request("gitea")))
     assert (
         str(await server.post(NotificationRequest("webhook_url", "https://git.test/hook", {}, b"{}"))) == "status 302"
     )
@@ -133,14 +134,14 @@ async def test_a_moved_project_of_gitlab_is_found_by_its_id() -> None:
     }
     moved = httpx2.Response(405, json={"message": "Non GET methods are not allowed for moved projects"})
     server = Server(lambda request: answers.get((request.method, request.url.raw_path), moved))
-    assert await server.post(_status("gitlab")) is None
+    assert await server.post(_make_status_request("gitlab")) is None
     assert server.requests[-1].content == server.requests[0].content
 
 
 async def test_a_duplicate_status_at_gitlab_is_not_an_error() -> None:
     again = httpx2.Response(400, json={"message": "Cannot transition status via :run from :running (Reason(s): …)"})
-    assert await Server(lambda _: again).post(_status("gitlab")) is None
+    assert await Server(lambda _: again).post(_make_status_request("gitlab")) is None
 
 
 def test_gitlab_receives_the_branch_or_the_tag() -> None:
-    assert [json.loads(_status("gitlab", tag).body)["ref"] for tag in ("", "v1")] == ["release", "v1"]
+    assert [json.loads(_make_status_request("gitlab", tag).body)["ref"] for tag in ("", "v1")] == ["release", "v1"]

@@ -1,4 +1,4 @@
-"""Notices about runs, sent to small servers that answer as their API documentation says."""
+"""Tests pipeline run notifications, against fake servers that follow their API documentation."""
 
 from __future__ import annotations
 
@@ -38,14 +38,14 @@ def receiver() -> Iterator[Receiver]:
         yield made
 
 
-def _secret(namespace: str, name: str) -> bytes:
+def _read_secret(namespace: str, name: str) -> bytes:
     values = {"login": b"ann:t0ken\n", "key": b"key\n"}
     if name not in values:
         raise LookupError(f"there is no secret {name!r}")
     return values[name]
 
 
-def _notifier(feed: Feed, node_id: str, logs: RunLogs, *pauses_s: float) -> Notifier:
+def _make_notifier(feed: Feed, node_id: str, logs: RunLogs, *pauses_s: float) -> Notifier:
     async def report(command: c.AnyCommand) -> None:
         feed.accepted(command)
 
@@ -53,21 +53,21 @@ def _notifier(feed: Feed, node_id: str, logs: RunLogs, *pauses_s: float) -> Noti
         feed.fsm,
         NoticePoster(LOCAL),
         node_id=node_id,
-        secret=_secret,
+        secret=_read_secret,
         logs=logs,
         report=report,
         pauses_s=(0.0, *pauses_s),
     )
 
 
-async def _until(receiver: Receiver, number: int) -> None:
+async def _wait_for_notices(receiver: Receiver, number: int) -> None:
     async def arrived() -> bool:
         return len(receiver.taken) >= number
 
     await wait_until_async(arrived, 20.0, "the notices", poll_s=0.01)
 
 
-def _feed(receiver: Receiver, kind: Any) -> Feed:
+def _make_pipeline_state(receiver: Receiver, kind: Any) -> Feed:
     """A pipeline at nodes n1 and n2, with a webhook and a status."""
     feed = Feed()
     feed.add_nodes(2, engine="docker")
@@ -103,17 +103,17 @@ def _start_run(feed: Feed) -> str:
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["github", "gitea", "gitlab"])
 async def test_the_start_and_end_of_a_run_are_sent_once(receiver: Receiver, kind: Any, tmp_path: Path) -> None:
-    feed, logs = _feed(receiver, kind), RunLogs(tmp_path)
+    feed, logs = _make_pipeline_state(receiver, kind), RunLogs(tmp_path)
     receiver.refusals = [500]
     async with trio.open_nursery() as nursery:
         for node_id in ("n1", "n2"):
-            nursery.start_soon(_notifier(feed, node_id, logs, 0.01).run)
+            nursery.start_soon(_make_notifier(feed, node_id, logs, 0.01).run)
         await trio.testing.wait_all_tasks_blocked()
         run_id = _start_run(feed)
-        await _until(receiver, 2)
+        await _wait_for_notices(receiver, 2)
         feed.accepted(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST))
         feed.accepted(c.EndPipelineRun(run_id=run_id, attempt=1, reason="test: exit code 1\nlines"))
-        await _until(receiver, 4)
+        await _wait_for_notices(receiver, 4)
         nursery.cancel_scope.cancel()
     (line,) = (await logs.read(run_id, 0)).lines
     assert line.endswith("status 500; more attempts follow")
@@ -134,10 +134,10 @@ def test_a_canceled_run_sends_its_status() -> None:
 
 @pytest.mark.slow
 async def test_a_rejected_notification_is_in_the_run_log(receiver: Receiver, tmp_path: Path) -> None:
-    feed, logs = _feed(receiver, "github"), RunLogs(tmp_path)
+    feed, logs = _make_pipeline_state(receiver, "github"), RunLogs(tmp_path)
     receiver.refusals = [404, 404]
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(_notifier(feed, "n1", logs, 9.0).run)
+        nursery.start_soon(_make_notifier(feed, "n1", logs, 9.0).run)
         await trio.testing.wait_all_tasks_blocked()
         run_id = _start_run(feed)
 
@@ -152,7 +152,7 @@ async def test_a_rejected_notification_is_in_the_run_log(receiver: Receiver, tmp
 
 @pytest.mark.slow
 async def test_retry_after_is_respected(receiver: Receiver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    feed, times_s = _feed(receiver, "github"), []
+    feed, times_s = _make_pipeline_state(receiver, "github"), []
 
     async def post(self: NoticePoster, notice: NotificationRequest) -> None:
         if notice.target == "status_config":
@@ -163,7 +163,7 @@ async def test_retry_after_is_respected(receiver: Receiver, tmp_path: Path, monk
     monkeypatch.setattr(NoticePoster, "post", post)
     _start_run(feed)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(_notifier(feed, "n1", RunLogs(tmp_path), 0.0).run)
+        nursery.start_soon(_make_notifier(feed, "n1", RunLogs(tmp_path), 0.0).run)
         while feed.state.pipeline_notices:
             await feed.fsm.watch.wait_past_index(feed.fsm.watch.index)
         nursery.cancel_scope.cancel()
@@ -172,10 +172,10 @@ async def test_retry_after_is_respected(receiver: Receiver, tmp_path: Path, monk
 
 @pytest.mark.slow
 async def test_pending_notifications_survive_a_daemon_restart(receiver: Receiver, tmp_path: Path) -> None:
-    feed, logs = _feed(receiver, "github"), RunLogs(tmp_path)
+    feed, logs = _make_pipeline_state(receiver, "github"), RunLogs(tmp_path)
     receiver.refusals = [503, 503]
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(_notifier(feed, "n1", logs, 900.0).run)
+        nursery.start_soon(_make_notifier(feed, "n1", logs, 900.0).run)
         _start_run(feed)
 
         async def refused() -> bool:
@@ -185,8 +185,8 @@ async def test_pending_notifications_survive_a_daemon_restart(receiver: Receiver
         nursery.cancel_scope.cancel()
     assert not receiver.taken
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(_notifier(feed, "n1", logs).run)
-        await _until(receiver, 2)
+        nursery.start_soon(_make_notifier(feed, "n1", logs).run)
+        await _wait_for_notices(receiver, 2)
         while feed.state.pipeline_notices:
             await feed.fsm.watch.wait_past_index(feed.fsm.watch.index)
         nursery.cancel_scope.cancel()

@@ -1,4 +1,4 @@
-"""Which node looks for new commits, and when a run begins for the one that it finds."""
+"""Tests which node polls for new commits, and when a new commit starts a run."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from tests.support.git_server import GitServer
 NEW, OLD = "2" * 40, "1" * 40
 
 
-def _feed() -> Feed:
+def _make_pipeline_state() -> Feed:
     feed = Feed()
     feed.add_nodes(3, engine="docker")
     for number in range(20):
@@ -38,14 +38,14 @@ def _feed() -> Feed:
 
 
 def test_each_pipeline_is_polled_by_one_node() -> None:
-    state = _feed().state
+    state = _make_pipeline_state().state
     shares = [{one.name for one in poller.list_pipelines_polled_by(state, node_id)} for node_id in state.nodes]
     assert all(shares)
     assert sorted(name for share in shares for name in share) == sorted({*state.pipelines} - {"web-0"})
 
 
 def test_a_run_begins_once_for_each_new_commit() -> None:
-    feed = _feed()
+    feed = _make_pipeline_state()
 
     def command(commit: str) -> c.PushToPipeline | None:
         return poller.build_start_run_command(feed.state, feed.state.pipelines["web-1"], Commit(commit))
@@ -67,7 +67,7 @@ def test_a_run_begins_once_for_each_new_commit() -> None:
 
 @pytest.mark.parametrize("status", [RestoreStatus.LOADING, RestoreStatus.SUCCEEDED])
 def test_a_stack_is_not_built_during_its_restore(status) -> None:
-    draft = Draft(_feed().state, index=0, time_s=0.0, command_id=CommandId("test", 1))
+    draft = Draft(_make_pipeline_state().state, index=0, time_s=0.0, command_id=CommandId("test", 1))
     draft.put(Restore(stack="shop", number=1, status=status, source=RestoreSource(stack="shop")))
     spec = PipelineSpec(repository_url="https://example.com/shop", stack_config=PipelineStack())
     command = poller.build_start_run_command(
@@ -77,7 +77,7 @@ def test_a_stack_is_not_built_during_its_restore(status) -> None:
 
 
 def test_a_run_without_a_known_commit_is_waited_for() -> None:
-    feed = _feed()
+    feed = _make_pipeline_state()
     outcome = feed(c.TriggerPipeline("web-1"))
     assert isinstance(outcome, RunStarted)
     pipeline = feed.state.pipelines["web-1"]
@@ -182,7 +182,7 @@ async def test_a_requested_poll_finds_files_that_a_force_push_dropped(
 
 async def test_a_poll_does_not_replace_the_run_of_a_newer_push(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The webhook of a push arrives while the repository's answer, from before that push, is on its way."""
-    feed = _feed()
+    feed = _make_pipeline_state()
 
     async def newest(*_: Any) -> Commit:
         feed.accepted(c.PushToPipeline(name="web-1", delivery="", commit=Commit(NEW)))

@@ -1,4 +1,4 @@
-"""What the node of a run cleans up."""
+"""Tests the cleanup after pipeline runs on their node."""
 
 from __future__ import annotations
 

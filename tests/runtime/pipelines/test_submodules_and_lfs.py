@@ -1,4 +1,4 @@
-"""Submodules and files in Git LFS, compared with git, and the guards on the URLs that a repository names."""
+"""Tests submodule and Git LFS checkouts against git, and the checks of URLs that a repository names."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.git_server import GitServer, needs_lfs
 
 
 @pytest.fixture(autouse=True)
-def trust(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def trust_server_certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("GIT_SSL_CAINFO", str(tmp_path / GitServer.CERTIFICATE))
 
 
@@ -116,7 +116,7 @@ async def test_repository_urls_pass_the_ssrf_checks(tmp_path: Path, personal: bo
 
 @needs_lfs
 @pytest.mark.soak
-async def test_contents_in_lfs_are_checked(tmp_path: Path) -> None:
+async def test_lfs_contents_are_verified(tmp_path: Path) -> None:
     with GitServer(tmp_path) as site:
         site.track_in_lfs("*.png")
         site.push("Site", {"logo.png": "picture"})

@@ -1,4 +1,4 @@
-"""The archives of a run: what the builder gets, and that links lead nowhere."""
+"""Tests pipeline workspace archives: the files sent to the builder, and symlink safety."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from runtime.pipelines import workspace_archives
 
 
-def _packed(tmp_path: Path, files: dict[str, str]) -> Path:
+def _pack_files(tmp_path: Path, files: dict[str, str]) -> Path:
     source = tmp_path / "source"
     for name, text in files.items():
         path = source / name
@@ -23,7 +23,7 @@ def _packed(tmp_path: Path, files: dict[str, str]) -> Path:
 def test_the_builder_gets_only_files_that_are_not_ignored(tmp_path: Path) -> None:
     ignored = "node_modules\n*.txt\n!KEPT.txt\nDockerfile\n"
     names = ("Dockerfile", "app.js", "a.txt", "KEPT.txt", "node_modules/x.js", ".git/config")
-    files = _packed(tmp_path, {".dockerignore": ignored, **dict.fromkeys(names, "FROM a")})
+    files = _pack_files(tmp_path, {".dockerignore": ignored, **dict.fromkeys(names, "FROM a")})
     context = workspace_archives.build_context(files, "Dockerfile", tmp_path / "context.tar")
     assert context is not None
     assert context.dockerfile == "FROM a"
@@ -36,7 +36,7 @@ def test_links_are_not_followed(tmp_path: Path) -> None:
     (tmp_path / "secret").write_text("[wrong pattern")
     (tmp_path / "source").mkdir()
     (tmp_path / "source" / ".dockerignore").symlink_to(tmp_path / "secret")
-    files = _packed(tmp_path, {"Dockerfile": "FROM a"})
+    files = _pack_files(tmp_path, {"Dockerfile": "FROM a"})
     assert workspace_archives.build_context(files, "Dockerfile", tmp_path / "context.tar") is not None
     (tmp_path / "source" / "Dockerfile").unlink()
     (tmp_path / "source" / "Dockerfile").symlink_to(tmp_path / "secret")
@@ -48,7 +48,7 @@ def test_links_within_the_repository_lead_to_the_dockerfile_and_the_ignore_file(
     (tmp_path / "source").mkdir()
     (tmp_path / "source/.dockerignore").symlink_to("docker/ignored")
     (tmp_path / "source/dockerfile").symlink_to("./docker/web")
-    files = _packed(tmp_path, {"docker/web": "FROM a", "docker/ignored": "docker\n.env", ".env": "SECRET=1"})
+    files = _pack_files(tmp_path, {"docker/web": "FROM a", "docker/ignored": "docker\n.env", ".env": "SECRET=1"})
     context = workspace_archives.build_context(files, "./Dockerfile", tmp_path / "context.tar")
     assert context is not None
     assert context.dockerfile == "FROM a"
@@ -57,7 +57,7 @@ def test_links_within_the_repository_lead_to_the_dockerfile_and_the_ignore_file(
 
 
 def test_an_invalid_ignore_file_is_reported(tmp_path: Path) -> None:
-    files = _packed(tmp_path, {"Dockerfile": "FROM a", ".dockerignore": "!\n"})
+    files = _pack_files(tmp_path, {"Dockerfile": "FROM a", ".dockerignore": "!\n"})
     with pytest.raises(workspace_archives.ContextInvalid, match="dockerignore: expected a pattern"):
         workspace_archives.build_context(files, "Dockerfile", tmp_path / "context.tar")
 
@@ -65,7 +65,7 @@ def test_an_invalid_ignore_file_is_reported(tmp_path: Path) -> None:
 def test_a_hard_link_whose_first_name_is_omitted_becomes_a_file(tmp_path: Path) -> None:
     """Cargo links its programs so."""
     source = tmp_path / "source"
-    _packed(tmp_path, {"Dockerfile": "FROM a", "deps/web-1a2b": "program", ".dockerignore": "deps\n"})
+    _pack_files(tmp_path, {"Dockerfile": "FROM a", "deps/web-1a2b": "program", ".dockerignore": "deps\n"})
     for name in ("web", "web-copy"):
         (source / name).hardlink_to(source / "deps" / "web-1a2b")
     workspace_archives.pack_checkout(source, tmp_path / "files.tar")
@@ -80,7 +80,7 @@ def test_a_hard_link_whose_first_name_is_omitted_becomes_a_file(tmp_path: Path) 
 
 def test_the_files_of_steps_are_unpacked_with_their_modes_and_links(tmp_path: Path) -> None:
     source = tmp_path / "source"
-    _packed(tmp_path, {"bin/run": "program"})
+    _pack_files(tmp_path, {"bin/run": "program"})
     (source / "bin/run").chmod(0o4755)
     (source / "copy").hardlink_to(source / "bin/run")
     (source / "link").symlink_to("bin")

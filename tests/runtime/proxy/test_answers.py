@@ -1,4 +1,4 @@
-"""What clients and replicas see of the proxy: one HAProxy with a route for each option."""
+"""Tests route options as clients and replicas observe them, with one real HAProxy."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ class Replica(BaseHTTPRequestHandler):
 
 
 @pytest.fixture(scope="module")
-def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+def proxy_address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """Where HAProxy listens."""
     folder = tmp_path_factory.mktemp("proxy")
     (own,) = free_addresses(1, (HTTP, HTTPS))
@@ -117,7 +117,7 @@ def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     with (folder / "log").open("wb") as log:
         process = subprocess.Popen([find_haproxy_binary(), "-db", "-f", folder / "haproxy.cfg"], stdout=log, stderr=log)
     try:
-        wait_until(lambda: _listens(own), 60, lambda: (folder / "log").read_text())
+        wait_until(lambda: _is_listening(own), 60, lambda: (folder / "log").read_text())
         yield own
     finally:
         process.kill()
@@ -127,7 +127,7 @@ def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
             server.server_close()
 
 
-def _listens(address: str) -> bool:
+def _is_listening(address: str) -> bool:
     try:
         socket.create_connection((address, HTTP), CONNECT_TIMEOUT_S).close()
     except OSError:
@@ -159,9 +159,11 @@ def send_request(
         ("127.0.0.9", "10.9.9.9, 198.51.100.1", "10.9.9.9, 198.51.100.1, 127.0.0.9"),
     ],
 )
-def test_replicas_get_the_address_of_the_client(address: str, client: str, given: str, seen: str) -> None:
+def test_replicas_get_the_address_of_the_client(proxy_address: str, client: str, given: str, seen: str) -> None:
     """Only a trusted proxy may name another one."""
-    got: Mapping[str, str] = send_request(address, client=client, x_forwarded_for=given, x_real_ip="10.8.8.8").json()
+    got: Mapping[str, str] = send_request(
+        proxy_address, client=client, x_forwarded_for=given, x_real_ip="10.8.8.8"
+    ).json()
     assert got["x-forwarded-for"] == seen
     assert got["x-real-ip"] == seen.split(", ")[-2 if "," in seen else 0]
     assert (got["x-forwarded-proto"], got["x-forwarded-host"], got["host"]) == ("http", HOST, HOST)
@@ -186,70 +188,70 @@ def test_replicas_get_the_address_of_the_client(address: str, client: str, given
         ("/.well-known/x", 200),
     ],
 )
-def test_no_spelling_of_a_path_avoids_its_rules(address: str, path: str, status: int) -> None:
-    with socket.create_connection((address, HTTP)) as client:
+def test_no_path_encoding_bypasses_the_route_rules(proxy_address: str, path: str, status: int) -> None:
+    with socket.create_connection((proxy_address, HTTP)) as client:
         client.sendall(f"GET {path} HTTP/1.1\r\nhost: {HOST}\r\nconnection: close\r\n\r\n".encode())
         assert client.recv(12).decode().split()[1] == str(status)
 
 
-def test_basic_auth_checks_the_password(address: str) -> None:
+def test_basic_auth_checks_the_password(proxy_address: str) -> None:
     def status(password: str) -> int:
         return send_request(
-            address, "/staff", authorization=f"Basic {b64encode(f'ann:{password}'.encode()).decode()}"
+            proxy_address, "/staff", authorization=f"Basic {b64encode(f'ann:{password}'.encode()).decode()}"
         ).status_code
 
     assert [status("wrong"), status("secret"), status("wrong"), status("secret")] == [401, 200, 401, 200]
 
 
-def test_path_body_and_redirect_rules_apply(address: str) -> None:
-    got = send_request(address, "/api/v1?q=1").json()
+def test_path_body_and_redirect_rules_apply(proxy_address: str) -> None:
+    got = send_request(proxy_address, "/api/v1?q=1").json()
     assert (got["path"], got["x-forwarded-prefix"]) == ("/v1?q=1", "/api")
-    assert send_request(address, "/api").json()["path"] == "/"
-    assert send_request(address, "/api", body=b"0123456789").status_code == 200
-    assert send_request(address, "/api", body=b"0123456789a").status_code == 413
-    moved = send_request(address, "/cart?id=7", "old.example.com")
+    assert send_request(proxy_address, "/api").json()["path"] == "/"
+    assert send_request(proxy_address, "/api", body=b"0123456789").status_code == 200
+    assert send_request(proxy_address, "/api", body=b"0123456789a").status_code == 413
+    moved = send_request(proxy_address, "/cart?id=7", "old.example.com")
     assert (moved.status_code, moved.headers["location"]) == (308, "https://new.example.com/shop/cart?id=7")
-    moved = send_request(address, "/?id=7", "old.example.com")
+    moved = send_request(proxy_address, "/?id=7", "old.example.com")
     assert moved.headers["location"] == "https://new.example.com/50%25'off?id=7"
     for path, status, place in (
         ("/sale/shoes?id=7", 301, "https://new.example.com/%25'$x?a=1&b=%20#c"),
         ("/closed/shoes?id=7", 302, "https://new.example.com"),
         ("/moved/shoes?id=7", 307, "https://new.example.com/moved/shoes?id=7"),
     ):
-        moved = send_request(address, path)
+        moved = send_request(proxy_address, path)
         assert (moved.status_code, moved.headers["location"]) == (status, place)
     # A client that names no port has come through a load balancer.
     for port, other in (("", ""), (f":{HTTP}", f":{HTTPS}")):
-        moved = send_request(address, "/cart?id=7", f"Secure.Example.com.{port}")
+        moved = send_request(proxy_address, "/cart?id=7", f"Secure.Example.com.{port}")
         assert (moved.status_code, moved.headers["location"]) == (308, f"https://secure.example.com{other}/cart?id=7")
-    assert send_request(address, "/", "a.example.org").status_code == 200
-    assert send_request(address, "/", "b.a.example.org").status_code == 404
-    assert send_request(address, "/", "unknown.example.com").status_code == 404
+    assert send_request(proxy_address, "/", "a.example.org").status_code == 200
+    assert send_request(proxy_address, "/", "b.a.example.org").status_code == 404
+    assert send_request(proxy_address, "/", "unknown.example.com").status_code == 404
 
 
 @pytest.mark.parametrize(("size", "status"), [(0, 200), (10, 200), (11, 413), (1_000_000, 413)])
-def test_requests_without_a_length_have_a_limit(address: str, size: int, status: int) -> None:
+def test_the_body_limit_applies_without_a_content_length(proxy_address: str, size: int, status: int) -> None:
     """As `git push` sends them."""
     chunk = f"{size:x}\r\n".encode() + size * b"x" + b"\r\n0\r\n\r\n" if size else b"0\r\n\r\n"
-    with socket.create_connection((address, HTTP), timeout=60) as client:
+    with socket.create_connection((proxy_address, HTTP), timeout=60) as client:
         with suppress(ConnectionError):
             client.sendall(f"POST /api HTTP/1.1\r\nhost: {HOST}\r\ntransfer-encoding: chunked\r\n\r\n".encode() + chunk)
         assert client.recv(12).decode().split()[1] == str(status)
 
 
-def test_a_cookie_keeps_a_client_at_its_replica(address: str) -> None:
-    assert len({send_request(address, "/other").json()["port"] for _ in range(6)}) == 2
-    first = send_request(address, "/sticky")
+def test_a_sticky_cookie_pins_a_client_to_its_replica(proxy_address: str) -> None:
+    assert len({send_request(proxy_address, "/other").json()["port"] for _ in range(6)}) == 2
+    first = send_request(proxy_address, "/sticky")
     cookie = first.headers["set-cookie"].partition(";")[0]
     assert cookie.startswith(STICKY_COOKIE)
-    later = [send_request(address, "/sticky", cookie=cookie) for _ in range(6)]
+    later = [send_request(proxy_address, "/sticky", cookie=cookie) for _ in range(6)]
     assert {each.json()["port"] for each in later} == {first.json()["port"]}
     assert "set-cookie" not in later[0].headers
 
 
 @pytest.mark.parametrize("secure", [False, True])
-def test_websockets_are_proxied(address: str, secure: bool) -> None:
-    with _connection(address, secure=secure, protocols=["http/1.1"]) as client:
+def test_websockets_are_proxied(proxy_address: str, secure: bool) -> None:
+    with _open_tls_connection(proxy_address, secure=secure, protocols=["http/1.1"]) as client:
         headers = f"host: {HOST}\r\nconnection: upgrade\r\nupgrade: websocket\r\nsec-websocket-version: 13\r\n"
         # The example of RFC 6455, §1.3.
         key = "sec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n"
@@ -262,8 +264,8 @@ def test_websockets_are_proxied(address: str, secure: bool) -> None:
         assert client.recv(5) == b"HELLO"
 
 
-def test_clients_may_speak_http_2(address: str) -> None:
-    with _connection(address, secure=True, protocols=["h2"]) as client:
+def test_clients_may_speak_http_2(proxy_address: str) -> None:
+    with _open_tls_connection(proxy_address, secure=True, protocols=["h2"]) as client:
         connection = H2Connection()
         connection.initiate_connection()
         headers = {":method": "GET", ":path": "/two", ":scheme": "https", ":authority": HOST}
@@ -277,7 +279,7 @@ def test_clients_may_speak_http_2(address: str) -> None:
     assert (got["path"], got["x-forwarded-proto"]) == ("/two", "https")
 
 
-def _connection(address: str, *, secure: bool, protocols: list[str]) -> socket.socket:
+def _open_tls_connection(address: str, *, secure: bool, protocols: list[str]) -> socket.socket:
     client = socket.create_connection((address, HTTPS if secure else HTTP), timeout=60)
     if not secure:
         return client
@@ -287,14 +289,19 @@ def _connection(address: str, *, secure: bool, protocols: list[str]) -> socket.s
     return context.wrap_socket(client, server_hostname=HOST)
 
 
-def test_two_sticky_apps_share_a_domain(address):
-    with httpx2.Client(base_url=f"http://{address}:{HTTP}", headers={"host": HOST}, trust_env=False) as browser:
+def test_two_sticky_apps_share_a_domain(proxy_address):
+    with httpx2.Client(base_url=f"http://{proxy_address}:{HTTP}", headers={"host": HOST}, trust_env=False) as browser:
         reached = {(path, browser.get(path).json()["port"]) for path in ("/sticky", "/live") * 4}
     assert len(reached) == 2
 
 
-def test_the_sticky_cookie_of_earlier_versions_still_counts(address):
+def test_the_sticky_cookie_of_earlier_versions_is_still_accepted(proxy_address):
     assert (
-        len({send_request(address, "/sticky", cookie=f"{STICKY_COOKIE}=web.1.0a").json()["port"] for _ in range(4)})
+        len(
+            {
+                send_request(proxy_address, "/sticky", cookie=f"{STICKY_COOKIE}=web.1.0a").json()["port"]
+                for _ in range(4)
+            }
+        )
         == 1
     )

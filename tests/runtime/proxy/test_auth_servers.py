@@ -1,4 +1,4 @@
-"""Forward authentication asks only replicas to which the app's own containers may connect."""
+"""Tests that forward authentication uses only auth servers that the app's own containers may connect to."""
 
 import pytest
 import trio
@@ -24,7 +24,7 @@ from consensus.model.tenant import Tenant
 from runtime.proxy.route_targets import build_app_targets
 from tests.consensus.making import ADMIN
 from tests.runtime.local_cluster import FACTS, NODE, LocalCluster
-from tests.runtime.proxy.test_driver import SHOP, Load, proxies
+from tests.runtime.proxy.test_driver import SHOP, Load, run_proxies
 from tests.runtime.proxy.test_route_targets import Table
 from tests.support.waiting import wait_until_async
 
@@ -38,21 +38,21 @@ def make_protected_app(url, path="/", **fields):
     return AppSpec(name="web", image="i", ports=[Port(80)], routes=[route], **fields)
 
 
-async def run(cluster, spec, address):
+async def run_app(cluster, spec, address):
     (task_id,) = await cluster.deploy(spec)
     status = TaskStatus(state=TaskState.RUNNING, health=Health.HEALTHY, ip_address=address)
     await cluster.do(ReportTasks(node_id=NODE, reports=[TaskReport(task_id, status)]))
     return cluster.task(task_id).app
 
 
-async def find(url, server=None, *, app=None, before=(), address="10.244.0.3"):
+async def resolve_auth_server(url, server=None, *, app=None, before=(), address="10.244.0.3"):
     """Return the ports and the path that `shop/web` asks of the app `sso`, or else the problem."""
     cluster = LocalCluster()
     facts = replace(FACTS, overlay=OverlayMode.VXLAN)
     for command in (AddNode(NODE, facts), StartNode(NODE, "b1", facts), *before):
         await cluster.do(command)
-    await run(cluster, AppSpec(**{"name": "sso", "namespace": "shop", "image": "i", **(server or {})}), address)
-    key = await run(cluster, make_protected_app(url, namespace="shop", **(app or {})), "10.244.0.2")
+    await run_app(cluster, AppSpec(**{"name": "sso", "namespace": "shop", "image": "i", **(server or {})}), address)
+    key = await run_app(cluster, make_protected_app(url, namespace="shop", **(app or {})), "10.244.0.2")
     (target,) = build_app_targets(cluster.fsm.state, cluster.fsm.state.apps[key])
     assert not (target.verifier.problem and target.verifier.backends)
     return target.verifier.problem or ([each.port for each in target.verifier.backends], target.verifier.target)
@@ -62,7 +62,7 @@ def make_route_fields(**route):
     return {"ports": [Port(4180)], "routes": [HttpRoute(**{"domain": "auth.example.com", **route})]}
 
 
-def tenant(namespace):
+def make_create_tenant(namespace):
     about = {"owner_id": ADMIN.id, "isolation_level": "hard", "created_at_s": 1.0, "updated_at_s": 1.0}
     return CreateTenant(Tenant(id=namespace, name=namespace, namespaces=[namespace], **about))
 
@@ -85,12 +85,12 @@ def make_deny_policy(namespace, direction):
     ],
 )
 async def test_a_url_names_a_service_or_a_domain(url, server, port, path):
-    assert await find(url, server) == ([port], path)
+    assert await resolve_auth_server(url, server) == ([port], path)
 
 
 async def test_a_shared_network_reaches_an_auth_server_in_another_namespace():
     shared = {"networks": ["proxy"]}
-    assert await find("http://sso:9091", {"namespace": "auth", **shared}, app=shared) == ([9091], "")
+    assert await resolve_auth_server("http://sso:9091", {"namespace": "auth", **shared}, app=shared) == ([9091], "")
 
 
 @pytest.mark.parametrize(
@@ -98,15 +98,15 @@ async def test_a_shared_network_reaches_an_auth_server_in_another_namespace():
     [
         ("http://other:9091", {}, {}, UNKNOWN),
         ("http://sso.auth:9091", {"namespace": "auth", "networks": ["inner"]}, {}, UNKNOWN),
-        ("http://sso.auth:9091", {"namespace": "auth"}, {"before": [tenant("auth")]}, UNKNOWN),
-        ("http://sso.auth:9091", {"namespace": "auth"}, {"before": [tenant("shop")]}, UNKNOWN),
+        ("http://sso.auth:9091", {"namespace": "auth"}, {"before": [make_create_tenant("auth")]}, UNKNOWN),
+        ("http://sso.auth:9091", {"namespace": "auth"}, {"before": [make_create_tenant("shop")]}, UNKNOWN),
         ("http://sso.auth:9091", {"namespace": "auth"}, {"before": [make_deny_policy("auth", "ingress")]}, BARRED),
         ("http://sso.auth:9091", {"namespace": "auth"}, {"before": [make_deny_policy("shop", "egress")]}, BARRED),
         ("https://auth.example.com", {"namespace": "auth", "networks": ["inner"], **make_route_fields()}, {}, BARRED),
         (
             "https://auth.example.com",
             {"namespace": "auth", **make_route_fields()},
-            {"before": [tenant("auth")]},
+            {"before": [make_create_tenant("auth")]},
             NO_ROUTE,
         ),
         ("https://auth.example.com", make_route_fields(allow_from=("10.0.0.0/8",)), {}, NO_ROUTE),
@@ -123,25 +123,25 @@ async def test_a_shared_network_reaches_an_auth_server_in_another_namespace():
     ],
 )
 async def test_an_auth_server_that_the_app_cannot_reach_is_not_called(url, server, more, problem):
-    assert problem in await find(url, server, **more)
+    assert problem in await resolve_auth_server(url, server, **more)
 
 
-async def test_the_table_follows_the_server_and_nothing_else():
+async def test_the_route_table_is_updated_only_for_changes_that_affect_the_auth_server():
     cluster = LocalCluster()
     await cluster.add_node()
     table = Table(cluster)
-    await run(cluster, make_protected_app("http://sso:9091"), "10.244.0.2")
+    await run_app(cluster, make_protected_app("http://sso:9091"), "10.244.0.2")
     assert table.update()
-    await run(cluster, AppSpec(name="sso", image="i"), "10.244.0.3")
+    await run_app(cluster, AppSpec(name="sso", image="i"), "10.244.0.3")
     assert table.update()
-    await run(cluster, AppSpec(name="other", image="i"), "10.244.0.4")
+    await run_app(cluster, AppSpec(name="other", image="i"), "10.244.0.4")
     assert not table.update()
     await cluster.do(make_deny_policy("default", "ingress"))
     assert table.update()
 
 
 @pytest.mark.haproxy
-async def test_nodes_follow_the_servers_replicas_also_on_other_nodes(tmp_path):
+async def test_nodes_track_auth_server_replicas_across_the_cluster(tmp_path):
     async def wait_status(status, host=SHOP):
         async def have_all():
             answers = [await net.get(node_id, host=host) for node_id in net.addresses]
@@ -157,7 +157,7 @@ async def test_nodes_follow_the_servers_replicas_also_on_other_nodes(tmp_path):
     async def reports_unknown():
         return any(UNKNOWN in each for each in list_problems())
 
-    async with proxies(tmp_path) as net:
+    async with run_proxies(tmp_path) as net:
         (web,) = await net.deploy(make_protected_app("http://sso/verify"))
         await net.running(web, await net.container("web"))
         await wait_status(503)

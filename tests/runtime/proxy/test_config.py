@@ -1,4 +1,4 @@
-"""The configuration of HAProxy: whatever users write stays text."""
+"""Tests generation of the HAProxy configuration, including escaping of user input."""
 
 from __future__ import annotations
 
@@ -184,7 +184,9 @@ def test_haproxy_accepts_all_options(tmp_path: Path) -> None:
         ({"path": "/a%0Aother.example.com/%09no-route"}, ["path"]),
     ],
 )
-def test_a_stored_route_with_odd_values_harms_no_other(route: dict, refused: list[str], tmp_path: Path) -> None:
+def test_a_stored_route_with_invalid_values_does_not_affect_others(
+    route: dict, refused: list[str], tmp_path: Path
+) -> None:
     odd = target(**route)
     assert [name for name, _ in odd.route.problems()] == refused
     config = compiled(odd, folder=tmp_path)
@@ -219,7 +221,7 @@ def test_clients_without_sni_get_the_certificate_of_an_address() -> None:
     assert "strict-sni" in compiled(shop, served=served).text
 
 
-def test_names_of_targets_name_the_app() -> None:
+def test_target_names_contain_the_app_name() -> None:
     shop = RouteTarget(
         app="shop/web", namespace="shop", route=HttpRoute(domain="a.example.com"), strategy="", replicas=()
     )
@@ -227,7 +229,7 @@ def test_names_of_targets_name_the_app() -> None:
     assert parse_app_from_target_name("no-route") is None
 
 
-def test_large_weights_fit() -> None:
+def test_large_weights_fit_haproxys_range() -> None:
     web = target(ports=(1, 2))
     weighted = [Replica(replica.backend, weight) for replica, weight in zip(web.replicas, (999, 1), strict=True)]
     web = RouteTarget(app="web", namespace="default", route=web.route, strategy="", replicas=tuple(weighted))

@@ -1,4 +1,4 @@
-"""Open WebSockets and requests while routes change and replicas leave, with the real HAProxy on two nodes."""
+"""Tests connection draining while routes change and replicas stop, with the real HAProxy on two nodes."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from consensus.model.http_route import HttpRoute
 from runtime.proxy import config, drain, driver, old_workers
 from runtime.proxy.old_workers import find_outdated_targets
 from tests.runtime.proxy.test_config import compiled, target
-from tests.runtime.proxy.test_driver import SHOP, proxies, web
+from tests.runtime.proxy.test_driver import SHOP, make_web_spec, run_proxies
 
 UPGRADE = "connection: upgrade\r\nupgrade: echo\r\n"
 
@@ -44,35 +44,35 @@ class Container:
 async def start_web(net, **fields):
     container = Container()
     listeners = await net.nursery.start(partial(trio.serve_tcp, container.serve, 0, host=net.container_address))
-    (task,) = await net.deploy(replace(web(), replicas=1, **fields))
+    (task,) = await net.deploy(replace(make_web_spec(), replicas=1, **fields))
     await net.running(task, listeners[0].socket.getsockname()[1])
     for node_id in net.addresses:
         await net.answers(node_id, "a")
     return task, container
 
 
-async def send(net, path, headers="", *, node_id="n1"):
+async def start_request(net, path, headers="", *, node_id="n1"):
     """Return the connection once the response has begun."""
     stream = await trio.open_tcp_stream(net.addresses[node_id], net.ports.http_port)
-    net.nursery.start_soon(close_at_the_end, stream)
+    net.nursery.start_soon(hold_open_until_cancelled, stream)
     await stream.send_all(f"GET {path} HTTP/1.1\r\nhost: {SHOP}\r\n{headers}\r\n".encode())
     assert (await stream.receive_some()).split()[1] == (b"101" if headers else b"200")
     return stream
 
 
-async def close_at_the_end(stream):
+async def hold_open_until_cancelled(stream):
     async with stream:
         await trio.sleep_forever()
 
 
-async def echoes(stream):
+async def is_echo_working(stream):
     with suppress(trio.BrokenResourceError), trio.fail_after(60):
         await stream.send_all(b"x")
         return await stream.receive_some() == b"x"
     return False
 
 
-async def until(condition):
+async def wait_for_condition(condition):
     with trio.fail_after(60):
         while not await condition():  # noqa: ASYNC110
             await trio.sleep(0.02)
@@ -88,7 +88,7 @@ async def add_app(net, number, **route):
         answer = await net.get("n1", routes[0].path, routes[0].domain)
         return await net.reloads("n1") != before and answer is not None and answer.status_code in (403, 503)
 
-    await until(has_reloaded)
+    await wait_for_condition(has_reloaded)
 
 
 async def count_workers(net):
@@ -96,7 +96,7 @@ async def count_workers(net):
 
 
 @pytest.fixture
-def quick(monkeypatch):
+def short_reload_intervals(monkeypatch):
     monkeypatch.setattr(driver, "RELOAD_PAUSE_S", 0.0)
     monkeypatch.setattr(old_workers, "POLL_S", 0.1)
     monkeypatch.setattr(old_workers, "OLD_GUARDS_S", 0)
@@ -104,13 +104,15 @@ def quick(monkeypatch):
 
 @pytest.mark.haproxy
 @pytest.mark.parametrize("changes", [3, pytest.param(70, marks=pytest.mark.soak)])
-async def test_a_websocket_outlives_other_apps_changes_but_not_a_new_access_rule(tmp_path, quick, changes):
-    async with proxies(tmp_path) as net:
+async def test_a_websocket_survives_changes_to_other_apps_but_not_a_new_access_rule(
+    tmp_path, short_reload_intervals, changes
+):
+    async with run_proxies(tmp_path) as net:
         await start_web(net)
-        socket = await send(net, "/admin/socket", UPGRADE)
+        socket = await start_request(net, "/admin/socket", UPGRADE)
         for number in range(changes):
             await add_app(net, number, allow_from=("192.0.2.1",))
-            assert await echoes(socket)
+            assert await is_echo_working(socket)
         assert "hard-stop-after" not in net.haproxy("n1").config_path.read_text()
         await add_app(net, changes, domain=SHOP, path="/admin", allow_from=("192.0.2.1",))
         with trio.fail_after(60):
@@ -118,37 +120,46 @@ async def test_a_websocket_outlives_other_apps_changes_but_not_a_new_access_rule
 
 
 @pytest.mark.haproxy
-async def test_the_old_worker_with_the_fewest_connections_is_stopped_first(tmp_path, quick, monkeypatch):
+async def test_the_old_worker_with_the_fewest_connections_is_stopped_first(
+    tmp_path, short_reload_intervals, monkeypatch
+):
     monkeypatch.setattr(old_workers, "MAX_OLD_WORKERS", 2)
-    async with proxies(tmp_path) as net:
+    async with run_proxies(tmp_path) as net:
         await start_web(net)
         sockets = []
         for number, count in enumerate((2, 0, 1, 3)):
             # An idle connection keeps a worker, too.
-            await send(net, "/")
-            sockets.append([await send(net, "/", UPGRADE) for _ in range(count)])
+            await start_request(net, "/")
+            sockets.append([await start_request(net, "/", UPGRADE) for _ in range(count)])
             await add_app(net, number)
 
         async def has_ended():
             return await count_workers(net) == 3
 
-        await until(has_ended)
-        assert [[await echoes(each) for each in own] for own in sockets] == [[True] * 2, [], [False], [True] * 3]
+        await wait_for_condition(has_ended)
+        assert [[await is_echo_working(each) for each in own] for own in sockets] == [
+            [True] * 2,
+            [],
+            [False],
+            [True] * 3,
+        ]
 
 
 @pytest.mark.haproxy
-async def test_an_old_worker_takes_no_requests_under_outdated_access_rules(tmp_path, quick, monkeypatch):
+async def test_an_old_worker_takes_no_requests_under_outdated_access_rules(
+    tmp_path, short_reload_intervals, monkeypatch
+):
     monkeypatch.setattr(config, "OLD_GUARDS_S", -1)
-    async with proxies(tmp_path) as net:
+    async with run_proxies(tmp_path) as net:
         _, container = await start_web(net)
-        held = await send(net, "/held")
+        held = await start_request(net, "/held")
         await add_app(net, 0)
         old = (await net.haproxy("n1").processes()).workers[-1]
 
         async def is_stopping():
             return "Stopping: 1" in await net.haproxy("n1").ask(f"@!{old} show info")
 
-        await until(is_stopping)
+        await wait_for_condition(is_stopping)
         container.release.set()
         assert await held.receive_some() == b"a"
         await held.send_all(f"GET / HTTP/1.1\r\nhost: {SHOP}\r\n\r\n".encode())
@@ -165,7 +176,7 @@ async def test_an_old_worker_takes_no_requests_under_outdated_access_rules(tmp_p
     ],
 )
 @pytest.mark.parametrize("domain", ["a.example.com", "*.example.com"])
-def test_only_access_rules_on_its_paths_outdate_a_route(domain, others, is_outdated):
+def test_only_access_rule_changes_on_its_own_paths_make_a_route_stale(domain, others, is_outdated):
     chat = target(domain=domain, path="/chat")
     before, after = compiled(chat).guards, compiled(chat, *(target("other", **each) for each in others)).guards
     assert find_outdated_targets(before, after) == ({chat.name} if is_outdated else set())
@@ -174,16 +185,16 @@ def test_only_access_rules_on_its_paths_outdate_a_route(domain, others, is_outda
 
 
 @pytest.mark.haproxy
-async def test_a_replica_is_awaited_for_requests_through_any_node_and_worker(tmp_path, quick):
-    async with proxies(tmp_path) as net:
+async def test_draining_waits_for_requests_on_all_nodes_and_workers(tmp_path, short_reload_intervals):
+    async with run_proxies(tmp_path) as net:
         task, container = await start_web(net, stop_grace_period="1h")
         for node_id in net.addresses:
-            await send(net, "/", node_id=node_id)
-            await send(net, "/", UPGRADE, node_id=node_id)
+            await start_request(net, "/", node_id=node_id)
+            await start_request(net, "/", UPGRADE, node_id=node_id)
         with trio.fail_after(60):
             await net.drains["n1"].wait(task)
 
-        held = {node_id: await send(net, "/held", node_id=node_id) for node_id in net.addresses}
+        held = {node_id: await start_request(net, "/held", node_id=node_id) for node_id in net.addresses}
         await add_app(net, 0)
         await net.cluster.do(RemoveTasks([task]))
         assert [await each.find_replicas_with_requests([task, "other"]) for each in net.drivers.values()] == [

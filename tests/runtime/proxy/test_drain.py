@@ -1,4 +1,4 @@
-"""How long a replica that leaves is awaited, under simulated time."""
+"""Tests connection draining before a replica stops, under simulated time."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from runtime.peers.rpc import NodeRpc
 from runtime.proxy.drain import RequestDrain
 from tests.runtime.local_cluster import LocalCluster
 from tests.runtime.peer_net import PeerNet
-from tests.runtime.proxy.test_driver import web
+from tests.runtime.proxy.test_driver import make_web_spec
 
 
 @pytest.mark.parametrize(
@@ -42,7 +42,7 @@ async def test_the_drain_ends_with_the_last_request_or_its_timeout(
         facts = NodeFacts(address="127.0.0.1", api_port=1, peer_port=number, feature_level=LEVEL)
         await cluster.do(AddNode(node_id=node_id, facts=facts))
         await cluster.do(StartNode(node_id=node_id, boot_id="b", facts=facts))
-    tasks = await cluster.deploy(replace(web(), **fields), "n1")
+    tasks = await cluster.deploy(replace(make_web_spec(), **fields), "n1")
     status = TaskStatus(state=TaskState.RUNNING, health=Health.HEALTHY)
     await cluster.do(ReportTasks(node_id="n1", reports=[TaskReport(task, status) for task in tasks]))
     await cluster.do(RemoveTasks(tasks[:1]))

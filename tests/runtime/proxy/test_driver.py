@@ -1,4 +1,4 @@
-"""The driver with the real HAProxy, on two nodes of one machine that share a State."""
+"""Tests the proxy driver with the real HAProxy, on two local nodes that share a State."""
 
 from __future__ import annotations
 
@@ -200,7 +200,7 @@ class Proxies:
 
 
 @asynccontextmanager
-async def proxies(folder: Path) -> AsyncIterator[Proxies]:
+async def run_proxies(folder: Path) -> AsyncIterator[Proxies]:
     async with trio.open_nursery() as nursery:
         net = Proxies(nursery, folder)
         try:
@@ -251,14 +251,14 @@ class Load:
                         break
 
 
-def web(**route: object) -> AppSpec:
+def make_web_spec(**route: object) -> AppSpec:
     routes = [HttpRoute(**{"domain": SHOP, "tls": "off", **route})]
     return AppSpec(name="web", image="i", replicas=2, ports=[Port(container_port=80)], routes=routes)
 
 
-async def test_no_request_fails_while_everything_changes(tmp_path: Path) -> None:
-    async with proxies(tmp_path) as net, trio.open_nursery() as load:
-        first, second = await net.deploy(web())
+async def test_no_request_fails_during_configuration_changes(tmp_path: Path) -> None:
+    async with run_proxies(tmp_path) as net, trio.open_nursery() as load:
+        first, second = await net.deploy(make_web_spec())
         ports = {name: await net.container(name) for name in ("a", "b", "c")}
         await net.running(first, ports["a"])
         await net.running(second, ports["b"])
@@ -316,14 +316,14 @@ async def test_no_request_fails_while_everything_changes(tmp_path: Path) -> None
 
 
 async def test_a_certificate_is_renewed_under_load(tmp_path: Path) -> None:
-    async with proxies(tmp_path) as net, trio.open_nursery() as load:
-        (task,) = await net.deploy(replace(web(tls="auto"), replicas=1))
+    async with run_proxies(tmp_path) as net, trio.open_nursery() as load:
+        (task,) = await net.deploy(replace(make_web_spec(tls="auto"), replicas=1))
         await net.running(task, await net.container("a"))
-        waiting = await _until(net, 503)
+        waiting = await _poll_until(net, 503)
         assert "certificate" in waiting.text
 
-        await _issue(net, self_signed(SHOP))
-        moved = await _until(net, 308)
+        await _issue_certificate(net, self_signed(SHOP))
+        moved = await _poll_until(net, 308)
         assert moved.headers["location"] == f"https://{SHOP}/x?y=1"
 
         requests = Load(f"https://{net.addresses['n1']}:{net.ports.https_port}/")
@@ -332,7 +332,7 @@ async def test_a_certificate_is_renewed_under_load(tmp_path: Path) -> None:
         before = await _fetch_served_certificate(net)
         for _ in range(3):
             renewed = self_signed(SHOP)
-            await _issue(net, renewed)
+            await _issue_certificate(net, renewed)
             with trio.fail_after(60):
                 while await _fetch_served_certificate(net) != ssl.PEM_cert_to_DER_cert(renewed.chain):  # noqa: ASYNC110
                     await trio.sleep(0.02)
@@ -351,8 +351,8 @@ async def test_a_new_haproxy_version_takes_over(tmp_path: Path, monkeypatch: pyt
     folder.mkdir()
     shutil.copy(program, folder / "haproxy")
     monkeypatch.setenv("PATH", f"{folder}:{os.environ['PATH']}")
-    async with proxies(tmp_path) as net, trio.open_nursery() as load:
-        (task,) = await net.deploy(replace(web(), replicas=1))
+    async with run_proxies(tmp_path) as net, trio.open_nursery() as load:
+        (task,) = await net.deploy(replace(make_web_spec(), replicas=1))
         await net.running(task, await net.container("a"))
         await net.answers("n1", "a")
         requests = Load(f"http://{net.addresses['n1']}:{net.ports.http_port}/")
@@ -372,14 +372,14 @@ async def test_a_new_haproxy_version_takes_over(tmp_path: Path, monkeypatch: pyt
     assert requests.problems == []
 
 
-async def _until(net: Proxies, status: int) -> httpx2.Response:
+async def _poll_until(net: Proxies, status: int) -> httpx2.Response:
     with trio.fail_after(60):
         while (answer := await net.get("n1", "/x?y=1")) is None or answer.status_code != status:  # noqa: ASYNC110
             await trio.sleep(0.02)
     return answer
 
 
-async def _issue(net: Proxies, bundle: PemBundle, domain: str = SHOP) -> None:
+async def _issue_certificate(net: Proxies, bundle: PemBundle, domain: str = SHOP) -> None:
     issued = IssuedCertificate(
         chain=bundle.chain, domains=(domain,), key=b"", data_key="", not_before_s=0.0, not_after_s=9e9, issuer="test"
     )
@@ -401,13 +401,13 @@ async def _fetch_served_certificate(net: Proxies) -> bytes:
 
 
 async def test_a_taken_port_is_reported_and_opened_later(tmp_path: Path) -> None:
-    async with proxies(tmp_path) as net:
+    async with run_proxies(tmp_path) as net:
         with socket.socket() as other:
             # Its holder would share the port.
             other.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
             other.bind((net.addresses["n1"], net.ports.http_port))
             other.listen()
-            (task,) = await net.deploy(replace(web(), replicas=1))
+            (task,) = await net.deploy(replace(make_web_spec(), replicas=1))
             await net.running(task, await net.container("a"))
             with trio.fail_after(60):
                 await net.conditions["n1"].wait_until_set(ConditionKind.DOMAINS_CLOSED)
@@ -432,10 +432,10 @@ async def test_a_taken_port_is_reported_and_opened_later(tmp_path: Path) -> None
 
 
 async def test_only_the_route_that_haproxy_rejects_is_omitted_at_a_cold_start(tmp_path: Path) -> None:
-    async with proxies(tmp_path) as net:
-        await _issue(net, PemBundle(chain=self_signed(SHOP).chain, key=self_signed(SHOP).key))
+    async with run_proxies(tmp_path) as net:
+        await _issue_certificate(net, PemBundle(chain=self_signed(SHOP).chain, key=self_signed(SHOP).key))
         routes = [HttpRoute(domain=SHOP, tls="off"), HttpRoute(domain=SHOP, path="/admin", keep_http=True)]
-        (task,) = await net.deploy(replace(web(), replicas=1, routes=routes))
+        (task,) = await net.deploy(replace(make_web_spec(), replicas=1, routes=routes))
         await net.running(task, await net.container("a"))
         await net.answers("n1", "a")
         closed = await net.get("n1", "/admin")
@@ -445,14 +445,14 @@ async def test_only_the_route_that_haproxy_rejects_is_omitted_at_a_cold_start(tm
             await net.conditions["n1"].wait_until_set(ConditionKind.DOMAINS_CLOSED)
         (condition,) = net.conditions["n1"].all()
         assert condition.message.startswith(f"{SHOP}: route /admin is left out: haproxy refuses it: ")
-        await _issue(net, self_signed(SHOP))
+        await _issue_certificate(net, self_signed(SHOP))
         await net.answers("n1", "a", path="/admin")
 
 
 async def test_open_connections_end_with_a_response_after_a_handover(tmp_path: Path) -> None:
     """The client then connects anew, and so reaches the successor of a floating address."""
-    async with proxies(tmp_path) as net, httpx2.AsyncClient(timeout=30, trust_env=False) as client:
-        first, _ = await net.deploy(web())
+    async with run_proxies(tmp_path) as net, httpx2.AsyncClient(timeout=30, trust_env=False) as client:
+        first, _ = await net.deploy(make_web_spec())
         await net.running(first, await net.container("a"))
         await net.answers("n1", "a")
 
@@ -474,8 +474,8 @@ async def test_replica_changes_do_not_recompute_other_routes(tmp_path, monkeypat
         return assemble_config(node, *arguments, **options)
 
     monkeypatch.setattr(driver, "assemble_config", note_assembly)
-    async with proxies(tmp_path) as net:
-        first, second = await net.cluster.deploy(web(), "n1")
+    async with run_proxies(tmp_path) as net:
+        first, second = await net.cluster.deploy(make_web_spec(), "n1")
         ports = {name: await net.container(name) for name in "abc"}
         await net.running(first, ports["a"])
         await net.answers("n1", "a")
@@ -498,23 +498,23 @@ async def test_replica_changes_do_not_recompute_other_routes(tmp_path, monkeypat
 
 
 async def test_no_request_fails_while_a_domain_moves_to_another_app(tmp_path: Path) -> None:
-    async with proxies(tmp_path) as net, trio.open_nursery() as nursery:
-        (old,) = await net.deploy(replace(web(), replicas=1))
-        (new,) = await net.deploy(replace(web(), name="front", replicas=1, routes=[]))
+    async with run_proxies(tmp_path) as net, trio.open_nursery() as nursery:
+        (old,) = await net.deploy(replace(make_web_spec(), replicas=1))
+        (new,) = await net.deploy(replace(make_web_spec(), name="front", replicas=1, routes=[]))
         await net.running(new, await net.container("new"))
         await net.running(old, await net.container("old"))
         await net.answers("n1", "old")
         load = Load(f"http://{net.addresses['n1']}:{net.ports.http_port}/")
         nursery.start_soon(load.run)
         await load.wait_served_by("old")
-        front = replace(web(), name="front", replicas=1)
+        front = replace(make_web_spec(), name="front", replicas=1)
         await net.cluster.do(Batch([DeleteApp("web"), CreateDeployment("front", Change(spec=front), execute=True)]))
         await load.wait_served_by("new")
         load.end()
     assert load.problems == []
 
 
-async def test_a_relay_is_closed_while_a_connection_arrives(tmp_path: Path) -> None:
+async def test_a_relay_can_be_closed_while_a_connection_arrives(tmp_path: Path) -> None:
     class NoReplicas:
         def dial_tcp(self, backend):
             raise DialFailed("the replica is gone")

@@ -1,4 +1,4 @@
-"""What clients get of a durable route with the real HAProxy, while the test plays the app and the replication."""
+"""Tests durable routes with the real HAProxy, with the app and the replication simulated."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from consensus.model.http_route import HttpRoute
 from runtime.proxy import durable_response_gate
 from runtime.volumes.mirrors.barrier import NotConfirmed
-from tests.runtime.proxy.test_driver import SHOP, _issue, proxies, web
+from tests.runtime.proxy.test_driver import SHOP, _issue_certificate, make_web_spec, run_proxies
 from tests.support.certificates import self_signed
 from tests.support.waiting import wait_until_async
 
@@ -47,7 +47,7 @@ class DurableApp:
         self.ages_s.append(trio.current_time() - began_s)
         self.waiting += 1
         try:
-            await until(lambda: self.verdict is not None)
+            await wait_for_condition(lambda: self.verdict is not None)
         finally:
             self.waiting -= 1
         if not self.verdict:
@@ -72,12 +72,12 @@ class DurableApp:
 
     async def wait_for_held_response(self):
         """Return when a response waits, and the proxy has since served a read, so that it could have sent the write."""
-        await until(lambda: self.waiting)
+        await wait_for_condition(lambda: self.waiting)
         assert (await self.net.get("n1")).text == "a"
 
     async def decide(self, verdict, client):
         self.verdict = verdict
-        await until(lambda: client.status is not None and not self.waiting)
+        await wait_for_condition(lambda: client.status is not None and not self.waiting)
 
 
 class Client:
@@ -91,7 +91,7 @@ class Client:
         self.status = process.returncode
 
 
-async def until(condition):
+async def wait_for_condition(condition):
     async def check():
         return condition()
 
@@ -100,16 +100,16 @@ async def until(condition):
 
 @asynccontextmanager
 async def open_shop(folder):
-    async with proxies(folder) as net:
+    async with run_proxies(folder) as net:
         shop = DurableApp(net)
         listeners = await net.nursery.start(partial(trio.serve_tcp, shop.serve, 0, host=net.container_address))
-        await _issue(net, self_signed(SHOP))
+        await _issue_certificate(net, self_signed(SHOP))
         route = HttpRoute(domain=SHOP, keep_http=True, durable_responses=True)
         others = (
             replace(route, path="/gzip", compress=True, max_body="1M"),
             replace(route, path="/plain", durable_responses=False),
         )
-        (task,) = await net.deploy(replace(web(), replicas=1, routes=[route, *others]))
+        (task,) = await net.deploy(replace(make_web_spec(), replicas=1, routes=[route, *others]))
         await net.running(task, listeners[0].socket.getsockname()[1])
         await net.answers("n1", "a")
         yield shop
@@ -142,7 +142,7 @@ async def test_no_success_response_is_sent_before_replication_is_confirmed(tmp_p
                     client, app = await shop.write(protocol, "--compressed", path=path)
                     shop.verdict = True
                     await app.send_all(start)
-                    await until(lambda client=client: b"\r\n\r\nfir" in client.output)
+                    await wait_for_condition(lambda client=client: b"\r\n\r\nfir" in client.output)
                     shop.verdict = None
                     await app.send_all(end)
                     await shop.wait_for_held_response()
@@ -161,14 +161,16 @@ async def test_random_streams_arrive_intact_and_waiting_does_not_spin(tmp_path, 
             pieces = [rng.randbytes(rng.choice([1, 100, 9000, 16384, 70_000])) for _ in range(30)]
             shop.verdict = True
             await app.send_all(CHUNKED + b"5\r\nfirst\r\n")
-            await until(lambda client=client: client.output)
+            await wait_for_condition(lambda client=client: client.output)
             for piece in pieces:
                 shop.verdict = rng.choice([True, None, None])
                 await app.send_all(b"%x\r\n%b\r\n" % (len(piece), piece))
                 await trio.sleep(rng.choice([0, 0.005]))
             shop.verdict = None
             await app.send_all(b"4\r\ndone\r\n")
-            await until(lambda client=client, pieces=pieces: len(client.output) > sum(map(len, pieces)) - 17_000)
+            await wait_for_condition(
+                lambda client=client, pieces=pieces: len(client.output) > sum(map(len, pieces)) - 17_000
+            )
             await trio.sleep(0.1)
             streams = await shop.net.haproxy("n1").ask("@1 show sess")
             assert int(re.search(r":writes .* calls=(\d+)", streams)[1]) < 2000
@@ -200,7 +202,7 @@ async def test_a_held_response_survives_a_daemon_restart_and_reports_its_age(tmp
         await app.send_all(WHOLE)
         await shop.wait_for_held_response()
         shop.net.stop("n1")
-        await until(lambda: not shop.waiting)
+        await wait_for_condition(lambda: not shop.waiting)
         passed_s = time.perf_counter() - began_s
         shop.net.run("n1")
         await shop.wait_for_held_response()
@@ -210,7 +212,7 @@ async def test_a_held_response_survives_a_daemon_restart_and_reports_its_age(tmp
         assert shop.ages_s[-1] >= passed_s
 
 
-async def test_the_waiting_responses_of_a_namespace_are_limited(tmp_path, monkeypatch):
+async def test_held_responses_are_limited_per_namespace(tmp_path, monkeypatch):
     monkeypatch.setattr(durable_response_gate, "MAX_WAITING", 1)
     async with open_shop(tmp_path) as shop:
         first, app = await shop.write()
@@ -218,6 +220,6 @@ async def test_the_waiting_responses_of_a_namespace_are_limited(tmp_path, monkey
         await shop.wait_for_held_response()
         second, app = await shop.write()
         await app.send_all(WHOLE)
-        await until(lambda: second.status is not None)
+        await wait_for_condition(lambda: second.status is not None)
         await shop.decide(True, first)
         assert [each.output.split()[1] for each in (first, second)] == [b"200", b"502"]

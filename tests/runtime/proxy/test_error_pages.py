@@ -1,4 +1,4 @@
-"""Pages in place of an app, compression, HSTS and a proxy in front, with the real HAProxy."""
+"""Tests error pages, compression, HSTS and an upstream proxy, with the real HAProxy."""
 
 from __future__ import annotations
 
@@ -111,7 +111,7 @@ def test_hsts_is_sent_only_over_https(send_request):
     assert seen == [(200, "max-age=15552000"), (200, "max-age=15552000"), (308, None), (200, None)]
 
 
-def test_a_challenge_that_the_proxy_in_front_has_redirected_does_not_reach_the_app(send_request):
+def test_an_acme_challenge_redirected_by_an_upstream_proxy_does_not_reach_the_app(send_request):
     """It goes to the node's API, which does not run here."""
     assert send_request("secure.test", f"{CHALLENGES}token", tls=True, client=FRONT).status_code == 503
 

@@ -1,4 +1,4 @@
-"""Forward authentication in the real HAProxy: no request passes unless the server has answered it with 2xx."""
+"""Tests forward authentication in the real HAProxy: a request passes only after a 2xx from the auth server."""
 
 import http.client
 import json
@@ -91,7 +91,7 @@ def make_protected_target(name, app_port, ports, *, route=None, **auth):
     return replace(own, verifier=ResolvedAuthServer(backends=backends))
 
 
-def send(server, host, answer, path="/", *, method="GET", body=None, headers=None):
+def send_request(server, host, answer, path="/", *, method="GET", body=None, headers=None):
     """Return the status, the headers and the body of the response."""
     with closing(http.client.HTTPConnection(*server, timeout=60)) as connection:
         connection.request(method, path, body, {"Host": f"{host}.test", "Answer": answer, **(headers or {})})
@@ -122,21 +122,21 @@ def site(tmp_path_factory):
 
 @pytest.mark.parametrize("host", SETTINGS)
 def test_only_2xx_lets_a_request_pass(site, host):
-    passed = {answer for answer in RESPONSES if "backend" in send(site, host, answer)[1]}
+    passed = {answer for answer in RESPONSES if "backend" in send_request(site, host, answer)[1]}
     assert passed == {"ok", "anonymous", "long"}
 
 
 @pytest.mark.parametrize(
     ("host", "status"), [("none", 503), ("half", 200), pytest.param("down", 503, marks=pytest.mark.soak)]
 )
-def test_a_route_is_closed_while_no_replica_of_the_server_answers(site, host, status):
-    assert {send(site, host, "ok")[0] for _ in range(2 if host == "half" else 1)} == {status}
+def test_a_route_is_closed_while_no_auth_server_replica_responds(site, host, status):
+    assert {send_request(site, host, "ok")[0] for _ in range(2 if host == "half" else 1)} == {status}
 
 
 def test_the_auth_server_gets_the_forwarded_headers_and_no_body(site):
     forged = dict.fromkeys(("X-Forwarded-Uri", "X_Forwarded_Host", "X-Original-URL", "X-Hivemind-Verifier"), "forged")
     headers = {**forged, "Cookie": "s=1", "Authorization": "Bearer a, b"}
-    _, _, body = send(site, "traefik", "ok", "/a%20b?c=d", method="POST", body=b"x" * 300_000, headers=headers)
+    _, _, body = send_request(site, "traefik", "ok", "/a%20b?c=d", method="POST", body=b"x" * 300_000, headers=headers)
     assert json.loads(body)["size"] == 300_000
     method, path, asked = AuthServer.asked[-1]
     assert (method, path) == ("GET", "/verify?a=%22")
@@ -156,21 +156,21 @@ def test_the_auth_server_gets_the_forwarded_headers_and_no_body(site):
 
 
 def test_method_and_headers_of_the_auth_request_are_configurable(site):
-    send(site, "few", "ok", method="POST", body=b"x", headers={"Cookie": "s=1"})
+    send_request(site, "few", "ok", method="POST", body=b"x", headers={"Cookie": "s=1"})
     method, _, asked = AuthServer.asked[-1]
     assert (method, asked["content-length"], "cookie" in asked) == ("POST", ["0"], False)
 
 
 def test_an_auth_server_on_the_same_domain_gets_the_full_path(site):
-    assert json.loads(send(site, "own", "ok", "/a/b")[2])["path"] == "/b"
+    assert json.loads(send_request(site, "own", "ok", "/a/b")[2])["path"] == "/b"
     _, path, asked = AuthServer.asked[-1]
     assert (path, asked["host"], asked["x-forwarded-uri"]) == ("/oauth2/auth", ["own.test"], ["/a/b"])
 
 
-def test_replicas_get_the_identity_only_from_the_server(site):
+def test_replicas_get_identity_headers_only_from_the_auth_server(site):
     forged = dict.fromkeys(("Remote-User", "remote_user", "Remote.User", "X-Auth-Role"), "forged")
     for answer, expected in (("ok", {"remote-user": ["ann"], "x-auth-group": ["a", "b"]}), ("anonymous", {})):
-        _, headers, body = send(site, "traefik", answer, headers=forged)
+        _, headers, body = send_request(site, "traefik", answer, headers=forged)
         seen = json.loads(body)["headers"]
         assert {name: seen[name] for name in seen if name.startswith(("remote", "x-auth", "other"))} == expected
         assert headers["set-cookie"] == ["own=1", *["s=1; Path=/"] * bool(expected)]
@@ -178,12 +178,12 @@ def test_replicas_get_the_identity_only_from_the_server(site):
 
 def test_large_cookies_reach_the_server(site):
     cookie = "s=" + "x" * 50_000
-    assert send(site, "nginx", "unknown", headers={"Cookie": cookie})[0] == 401
+    assert send_request(site, "nginx", "unknown", headers={"Cookie": cookie})[0] == 401
     assert AuthServer.asked[-1][2]["cookie"] == [cookie]
 
 
 def test_a_request_without_space_for_the_identity_headers_is_refused(site):
-    assert send(site, "traefik", "long", headers={"Filler": "x" * 40_000})[0] == 431
+    assert send_request(site, "traefik", "long", headers={"Filler": "x" * 40_000})[0] == 431
 
 
 @pytest.mark.parametrize(
@@ -213,30 +213,30 @@ def test_a_request_without_space_for_the_identity_headers_is_refused(site):
     ],
 )
 def test_clients_get_the_auth_response_according_to_the_style(site, host, answer, status, headers, body):
-    got_status, got_headers, got_body = send(site, host, answer, "/a?b=%25&c")
+    got_status, got_headers, got_body = send_request(site, host, answer, "/a?b=%25&c")
     assert (got_status, {name: got_headers.get(name) for name in headers}) == (status, headers)
     assert body is None or got_body == body
 
 
 def test_the_nginx_style_sends_the_original_url(site):
-    send(site, "nginx", "ok", "/a?b", method="POST", headers={"X-Original-URL": "http://public.test/"})
+    send_request(site, "nginx", "ok", "/a?b", method="POST", headers={"X-Original-URL": "http://public.test/"})
     asked = AuthServer.asked[-1][2]
     assert (asked["x-original-url"], asked["x-original-method"]) == (["http://nginx.test/a?b"], ["POST"])
 
 
 @pytest.mark.parametrize("path", ["/public/../admin", "/public/%2e%2E/admin", "/public/..;/admin", "/public%2f..%2fa"])
 def test_the_app_gets_no_other_path_than_the_auth_server_checked(site, path):
-    assert send(site, "traefik", "ok", path)[0] == 400
+    assert send_request(site, "traefik", "ok", path)[0] == 400
 
 
-def test_other_spellings_of_a_protected_path_are_checked(site):
-    assert [send(site, "parts", "unknown", path)[0] for path in ("/", "/admin", "/%41dmin")] == [200, 401, 401]
+def test_other_encodings_of_a_protected_path_are_checked(site):
+    assert [send_request(site, "parts", "unknown", path)[0] for path in ("/", "/admin", "/%41dmin")] == [200, 401, 401]
 
 
 def test_concurrent_requests_get_their_own_responses(site):
     answers = ["ok", "unknown"] * 40
     with ThreadPoolExecutor(4) as threads:
-        assert list(threads.map(lambda answer: send(site, "traefik", answer)[0], answers)) == [200, 401] * 40
+        assert list(threads.map(lambda answer: send_request(site, "traefik", answer)[0], answers)) == [200, 401] * 40
 
 
 def test_each_http2_stream_is_checked(site):
@@ -255,8 +255,8 @@ def test_each_http2_stream_is_checked(site):
 
 def test_a_websocket_is_checked_as_a_plain_request(site):
     upgrade = {"Connection": "Upgrade", "Upgrade": "websocket", "Sec-WebSocket-Key": "a2V5a2V5a2V5a2V5a2V5aw=="}
-    assert send(site, "traefik", "unknown", headers=upgrade)[0] == 401
-    assert json.loads(send(site, "traefik", "ok", headers=upgrade)[2])["headers"]["upgrade"] == ["websocket"]
+    assert send_request(site, "traefik", "unknown", headers=upgrade)[0] == 401
+    assert json.loads(send_request(site, "traefik", "ok", headers=upgrade)[2])["headers"]["upgrade"] == ["websocket"]
     assert "upgrade" not in AuthServer.asked[-1][2]
 
 
@@ -267,7 +267,7 @@ def test_a_half_closed_client_is_still_checked(site):
         assert client.recv(12) == b"HTTP/1.1 401"
 
 
-def test_a_proxy_without_such_routes_loads_nothing_for_them():
+def test_forward_auth_is_not_loaded_without_routes_that_use_it():
     config = compiled(target())
     assert "verifier" not in config.text
     assert "forward_auth.lua" not in config.files

@@ -1,4 +1,4 @@
-"""The client's address behind chains of proxies, compared with nginx's `real_ip_recursive`."""
+"""Tests client address detection behind proxy chains, compared with nginx's `real_ip_recursive`."""
 
 import json
 import random
@@ -11,7 +11,7 @@ import pytest
 from runtime.proxy.forwarded_headers import MAX_HOPS
 from tests.runtime.proxy.test_answers import HOST, HTTP
 from tests.runtime.proxy.test_config import target
-from tests.runtime.proxy.test_guards import proxy, started
+from tests.runtime.proxy.test_guards import proxy, run_server
 from tests.runtime.proxy.test_messages import BALANCER, Replica
 from tests.support import traefik
 from tests.support.addresses import free_addresses
@@ -36,7 +36,7 @@ MALFORMED = (
 
 
 @pytest.fixture(scope="module")
-def ours(tmp_path_factory):
+def hivemind_proxy(tmp_path_factory):
     with traefik.serving(Replica) as port:
         targets = [target(ports=(port,)), target(path="/office", allow_from=[CLIENT], ports=(port,))]
         with proxy(tmp_path_factory.mktemp("proxy"), targets, trusted_proxies=TRUSTED) as address:
@@ -55,7 +55,7 @@ def nginx(tmp_path):
             {trusted} real_ip_header X-Forwarded-For; real_ip_recursive on;
             server {{ listen {address}:{HTTP}; location / {{ return 200 $remote_addr; }} }}
         }}""")
-    with started(["nginx", "-e", "stderr", "-c", tmp_path / "nginx.conf"], tmp_path, address, HTTP):
+    with run_server(["nginx", "-e", "stderr", "-c", tmp_path / "nginx.conf"], tmp_path, address, HTTP):
         yield address
 
 
@@ -63,7 +63,7 @@ def connect(address, peer):
     return closing(HTTPConnection(address, HTTP, timeout=60, source_address=(peer, 0)))
 
 
-def send(connection, lines, path="/"):
+def send_request(connection, lines, path="/"):
     connection.putrequest("GET", path, skip_host=True)
     connection.putheader("Host", HOST)
     for line in lines:
@@ -86,14 +86,14 @@ def send(connection, lines, path="/"):
         (STRANGER, [f"{CLIENT}, {CDN}"], 403),
     ],
 )
-def test_allow_from_checks_the_rightmost_untrusted_address(ours, peer, lines, status):
-    with connect(ours, peer) as connection:
-        assert send(connection, lines, "/office")[0] == status
+def test_allow_from_checks_the_rightmost_untrusted_address(hivemind_proxy, peer, lines, status):
+    with connect(hivemind_proxy, peer) as connection:
+        assert send_request(connection, lines, "/office")[0] == status
 
 
 @pytest.mark.needs("nginx")
 @pytest.mark.parametrize("peer", [BALANCER, STRANGER])
-def test_generated_chains_give_the_same_client_as_nginx(ours, nginx, peer):
+def test_generated_chains_give_the_same_client_as_nginx(hivemind_proxy, nginx, peer):
     rng = random.Random(1)
 
     def make_line():
@@ -101,10 +101,10 @@ def test_generated_chains_give_the_same_client_as_nginx(ours, nginx, peer):
         return rng.choice((", ", ",", " , ")).join(hops).strip(", ") or CDN
 
     # One connection each: a request must not inherit the client of the previous one.
-    with connect(ours, peer) as to_ours, connect(nginx, peer) as to_nginx:
+    with connect(hivemind_proxy, peer) as to_ours, connect(nginx, peer) as to_nginx:
         for _ in range(500):
             lines = [make_line() for _ in range(rng.randint(0, 3))]
-            headers = dict(json.loads(send(to_ours, lines)[1]))
-            assert headers["x-real-ip"] == send(to_nginx, lines)[1].removeprefix("::ffff:"), lines
+            headers = dict(json.loads(send_request(to_ours, lines)[1]))
+            assert headers["x-real-ip"] == send_request(to_nginx, lines)[1].removeprefix("::ffff:"), lines
             chain = ",".join([*lines, peer]) if peer == BALANCER else peer
             assert re.split("[, ]+", headers["x-forwarded-for"]) == re.split("[, ]+", chain)

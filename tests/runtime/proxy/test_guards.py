@@ -1,4 +1,4 @@
-"""No spelling of a request gets a guarded file, through the real HAProxy and from real servers."""
+"""Tests that no request encoding bypasses a protected path, with the real HAProxy and real servers."""
 
 import re
 import shutil
@@ -48,7 +48,7 @@ http { access_log off; server { listen 127.0.0.1:%d; root .; } }"""
 
 
 @contextmanager
-def started(command, folder, address, port):
+def run_server(command, folder, address, port):
     def listens():
         with socket.socket() as probe:
             return probe.connect_ex((address, port)) == 0
@@ -70,7 +70,7 @@ def proxy(folder, targets, **options):
     lists = {name: "".join(f"{each}\n" for each in listed) for name, listed in config.addresses.items()}
     for name, content in {**config.files, **lists, "haproxy.cfg": config.text}.items():
         (folder / name).write_text(content)
-    with started([find_haproxy_binary(), SHARED_POOLS, "-db", "-f", "haproxy.cfg"], folder, address, HTTP):
+    with run_server([find_haproxy_binary(), SHARED_POOLS, "-db", "-f", "haproxy.cfg"], folder, address, HTTP):
         yield address
 
 
@@ -96,7 +96,9 @@ def site(tmp_path_factory):
                 continue
             port = free_port("127.0.0.1")
             (folder / "nginx.conf").write_text(NGINX % port)
-            servers.enter_context(started([w.replace("PORT", str(port)) for w in command], folder, "127.0.0.1", port))
+            servers.enter_context(
+                run_server([w.replace("PORT", str(port)) for w in command], folder, "127.0.0.1", port)
+            )
             for domain in (f"{name}.test", f"*.{name}.test"):
                 targets += [
                     target(name, domain=domain, ports=(port,), tls="auto", keep_http=True, **route)

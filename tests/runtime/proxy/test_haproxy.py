@@ -1,4 +1,4 @@
-"""The start of HAProxy, in the installed version and in the newest one of Debian."""
+"""Tests starting and reloading HAProxy, in the installed version and in Debian's newest."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ async def test_a_failed_start_is_reported(haproxy):
         await haproxy.use(write_config(other.getsockname()[1]))
 
 
-async def test_a_start_that_gets_no_answer_leaves_no_process_with_its_ports(haproxy, monkeypatch):
+async def test_a_start_that_times_out_leaves_no_process_holding_the_ports(haproxy, monkeypatch):
     port = free_port("127.0.0.1")
 
     async def stay_silent(command):

@@ -1,4 +1,4 @@
-"""Requests wait through every entry of a planned move, in whichever order the leader and the nodes act."""
+"""Tests request holding at each step of a planned move, in any order of leader and node actions."""
 
 import random
 from itertools import product
@@ -81,7 +81,7 @@ class Site(Cluster):
 @pytest.mark.parametrize(
     ("move", "apps"), [*product(["pool", "protect", "handover"], ["web", "db", "web db"]), ("drain", "web db")]
 )
-def test_requests_wait_exactly_while_the_app_or_its_database_does_not_serve(move, apps):
+def test_requests_are_held_exactly_while_the_app_or_its_database_is_unavailable(move, apps):
     for seed in range(12):
         site = Site(("started", "healthy")[seed % 2], **({"copies": 2} if move in ("handover", "drain") else {}))
         chance, table, touched, history = random.Random(seed), TargetTable(), {"web"}, []

@@ -1,4 +1,4 @@
-"""When requests wait, and when they get the error page."""
+"""Tests when the proxy holds requests and when it returns the error page."""
 
 import pytest
 from msgspec.structs import replace

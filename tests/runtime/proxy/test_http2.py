@@ -1,4 +1,4 @@
-"""Uploads over HTTP/2, and streams that the replica ends first, with each generation of HAProxy."""
+"""Tests HTTP/2 uploads and streams that the replica ends first, with each HAProxy version."""
 
 from __future__ import annotations
 
@@ -102,7 +102,7 @@ def serving_grpc():
 
 
 @pytest.fixture(scope="module", params=["installed", pytest.param("trixie", marks=pytest.mark.soak), "forky"])
-def address(request, tmp_path_factory):
+def proxy_address(request, tmp_path_factory):
     """Where the proxy listens. While it does, `find_haproxy_binary` returns its program."""
     folder, bundle = tmp_path_factory.mktemp("proxy"), self_signed(HOST)
     if request.param != "installed":
@@ -185,13 +185,13 @@ class Client:
         self.wait_for(0, PingAckReceived)
 
 
-def test_a_slow_upload_has_a_large_window_and_delays_other_requests_by_no_more(address):
+def test_a_slow_upload_delays_other_requests_by_at_most_its_flow_control_window(proxy_address):
     """HAProxy's default of 64 KiB limits an upload to 1.3 MB/s at a round trip of 50 ms.
 
     A request waits for what was sent before it on its connection, so the window also bounds that delay.
     """
     most = 7 * MIB if has_version("3.1") else MIB
-    with closing(Client(address)) as client:
+    with closing(Client(proxy_address)) as client:
         upload, windows = client.begin_upload("/slow"), []
         # More than the buffers of HAProxy and of the kernel take.
         while sum(windows) < 24 * MIB:
@@ -202,8 +202,8 @@ def test_a_slow_upload_has_a_large_window_and_delays_other_requests_by_no_more(a
 
 
 @pytest.mark.parametrize("port", [HTTP, HTTPS])
-def test_a_response_before_the_end_of_an_upload_is_complete(address, port):
-    with closing(Client(address, port)) as client:
+def test_a_response_sent_before_the_upload_ends_arrives_complete(proxy_address, port):
+    with closing(Client(proxy_address, port)) as client:
         upload = client.begin_upload("/early")
         client.fill_window(upload)
         assert client.read_headers(upload)[":status"] == "413"
@@ -214,10 +214,10 @@ def test_a_response_before_the_end_of_an_upload_is_complete(address, port):
 
 @pytest.mark.parametrize("port", [HTTP, HTTPS])
 @pytest.mark.parametrize(("method", "status"), [("feed", "0"), ("deny", "7")])
-def test_a_grpc_stream_that_the_server_ends_first_has_its_status(address, port, method, status):
+def test_a_grpc_stream_that_the_server_ends_first_has_its_status(proxy_address, port, method, status):
     if not has_version("3.0"):
         pytest.skip("older versions cancel such a stream, as the manual says")
-    with closing(Client(address, port)) as client:
+    with closing(Client(proxy_address, port)) as client:
         for _ in range(20):
             call = client.begin("POST", f"/grpc/{method}", *GRPC)
             assert client.read_headers(call)["grpc-status"] == status
@@ -226,8 +226,8 @@ def test_a_grpc_stream_that_the_server_ends_first_has_its_status(address, port, 
 
 
 @pytest.mark.parametrize("method", ["break", "hang"])
-def test_a_truncated_grpc_stream_has_no_status_and_keeps_its_connection(address, method):
-    with closing(Client(address)) as client:
+def test_a_truncated_grpc_stream_has_no_status_and_keeps_its_connection(proxy_address, method):
+    with closing(Client(proxy_address)) as client:
         call = client.begin("POST", f"/grpc/{method}", *GRPC)
         client.peer.end_stream(call)
         assert "grpc-status" not in client.read_headers(call)
@@ -235,12 +235,12 @@ def test_a_truncated_grpc_stream_has_no_status_and_keeps_its_connection(address,
 
 
 @pytest.mark.parametrize("port", [HTTP, HTTPS])
-def test_a_replica_that_resets_probes_is_observed_at_any_place_in_a_round(address, port):
+def test_a_replica_that_resets_probes_gets_a_result_at_any_position_in_a_probe_round(proxy_address, port):
     """The probes of a round share a connection. Without a result, a domain would stay `unknown`."""
     paths, statuses = ["/grpc", "/grpc", "/", "/grpc", "/"], []
     requests = [
         ProbeRequest(target=path, host=HOST, path=path, port=port, is_secure=port == HTTPS, is_quiet=True)
         for path in paths
     ]
-    trio.run(Prober(address).probe, requests, lambda request, probe: statuses.append(probe and probe.status))
+    trio.run(Prober(proxy_address).probe, requests, lambda request, probe: statuses.append(probe and probe.status))
     assert sorted(statuses, key=str) == [200, 200, 502, 502, 502]

@@ -1,4 +1,4 @@
-"""A trusted proxy's idle connection outlasts the timeouts for clients, which are shortened here."""
+"""Tests that idle connections from trusted proxies are exempt from the client timeouts, shortened here."""
 
 import socket
 

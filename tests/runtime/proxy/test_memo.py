@@ -1,4 +1,4 @@
-"""What is kept from earlier configurations changes no later one."""
+"""Tests that caching of compiled routes does not change the generated configuration."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def test_memoized_configurations_equal_uncached_ones(targets, history):
         assert make(some, memo, **surroundings) == make(some, None, **surroundings)
 
 
-def test_a_new_route_is_compiled_alone_and_a_removed_one_is_forgotten(monkeypatch):
+def test_only_new_routes_are_compiled_and_removed_ones_are_evicted(monkeypatch):
     compiled, sections = [], config._render_target_sections
     monkeypatch.setattr(
         config, "_render_target_sections", lambda one, *more: compiled.append(one.app) or sections(one, *more)

@@ -1,4 +1,4 @@
-"""Where the proxy listens."""
+"""Tests the check that the proxy's listening ports are free."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Requests wait in the real HAProxy while their app is interrupted."""
+"""Tests that the real HAProxy holds requests while their app is temporarily unavailable."""
 
 from __future__ import annotations
 
@@ -28,8 +28,16 @@ from runtime.proxy.config import NodeEnvironment
 from runtime.proxy.durable_response_gate import DurableResponseGate
 from runtime.proxy.route_targets import HoldReason
 from runtime.proxy.worker_queries import list_streams
-from tests.runtime.proxy.test_connections import UPGRADE, add_app, close_at_the_end, echoes, send, start_web, until
-from tests.runtime.proxy.test_driver import SHOP, proxies, web
+from tests.runtime.proxy.test_connections import (
+    UPGRADE,
+    add_app,
+    hold_open_until_cancelled,
+    is_echo_working,
+    start_request,
+    start_web,
+    wait_for_condition,
+)
+from tests.runtime.proxy.test_driver import SHOP, make_web_spec, run_proxies
 
 pytestmark = pytest.mark.haproxy
 
@@ -58,7 +66,9 @@ class Site:
         self.received = []
 
     async def deploy(self, port=None, **route):
-        (self.task,) = await self.net.deploy(replace(web(domain=self.domain, **route), name=self.name, replicas=1))
+        (self.task,) = await self.net.deploy(
+            replace(make_web_spec(domain=self.domain, **route), name=self.name, replicas=1)
+        )
         await self.start(port)
         await self.wait_for_proxy(HoldReason.NONE, [self.task])
         return self
@@ -82,12 +92,12 @@ class Site:
             ]
             return found == [(hold, replicas)]
 
-        await until(is_applied)
+        await wait_for_condition(is_applied)
 
     async def request(self, path="/", headers="", body="", stream=None):
         if stream is None:
             stream = await trio.open_tcp_stream(self.net.addresses[self.node_id], self.net.ports.http_port)
-            self.net.nursery.start_soon(close_at_the_end, stream)
+            self.net.nursery.start_soon(hold_open_until_cancelled, stream)
         first = f"POST {path} HTTP/1.1\r\ncontent-length: {len(body)}" if body else f"GET {path} HTTP/1.1"
         self.net.nursery.start_soon(stream.send_all, f"{first}\r\nhost: {self.domain}\r\n{headers}\r\n{body}".encode())
         return stream
@@ -98,7 +108,7 @@ class Site:
             streams = await list_streams(haproxy, (await haproxy.processes()).workers[0])
             return sum(f":{self.name}:" in each for each in streams.values()) == count
 
-        await until(are_open)
+        await wait_for_condition(are_open)
 
     async def _serve(self, stream):
         with suppress(trio.BrokenResourceError):
@@ -123,7 +133,7 @@ def open_net(tmp_path, monkeypatch):
     @asynccontextmanager
     async def open_(limit_s=50):
         """The default limit is below the default hold, so a request that waits in vain fails the test."""
-        async with proxies(tmp_path) as net:
+        async with run_proxies(tmp_path) as net:
             try:
                 with trio.fail_after(limit_s):
                     yield net
@@ -149,7 +159,7 @@ async def test_held_requests_reach_the_next_replica_once_and_unchanged(open_net,
         await site.start()
         assert re.findall(r"set-cookie: \w+=([^;]+)", await read_message(upload)) == [site.task]
         assert await read_status(tunnel) == 101
-        assert await echoes(tunnel)
+        assert await is_echo_working(tunnel)
         assert [each == site.received[0] for each in site.received if each.startswith("POST /a/b ")] == [True, True]
         assert await net.drivers[node_id].find_replicas_with_requests([site.task]) == []
         assert (await net.drivers[node_id].figures.read()).apps["default", "web"].answers[1] == 2
@@ -172,7 +182,7 @@ async def test_a_held_request_does_not_pass_a_login_that_was_added_meanwhile(ope
         await site.interrupt()
         held = await site.request()
         await site.wait_for_open(1)
-        guarded = replace(web(login=RouteLogin(forward=ForwardAuth(url="http://sso/check"))), replicas=1)
+        guarded = replace(make_web_spec(login=RouteLogin(forward=ForwardAuth(url="http://sso/check"))), replicas=1)
         await net.cluster.do(CreateDeployment("web", Change(spec=guarded), execute=True))
         await site.start()
         assert (await read_status(held), site.received) == (503, [])
@@ -218,7 +228,7 @@ async def test_a_held_request_reaches_an_http2_replica_after_a_reload(open_net):
         assert await read_status(held) == 204
 
 
-async def test_a_request_whose_connection_never_opened_waits_too(open_net):
+async def test_a_request_whose_backend_connection_failed_is_held_too(open_net):
     async with open_net() as net:
         with socket.socket() as closed:
             closed.bind((net.container_address, 0))
@@ -282,7 +292,7 @@ async def test_probes_and_visitors_of_an_app_that_is_down_do_not_wait(open_net, 
             assert "This site is unavailable" in await read_message(stream)
 
 
-async def test_the_wait_is_bounded_without_the_daemon_and_once_for_each_interruption(open_net):
+async def test_holding_is_bounded_without_the_daemon_and_happens_once_per_interruption(open_net):
     async with open_net() as net:
         site = await Site(net).deploy(hold_timeout="2s")
         reloads = await net.reloads("n1")
@@ -301,17 +311,17 @@ async def test_the_wait_is_bounded_without_the_daemon_and_once_for_each_interrup
         async def is_logged():
             return (net.folder / "n1.log").read_text().count("total_ms") == 4
 
-        await until(is_logged)
+        await wait_for_condition(is_logged)
         waits_ms = map(int, re.findall(r'"total_ms":(\d+)', (net.folder / "n1.log").read_text()))
         assert [each >= 2000 for each in waits_ms] == [True, False, True, False]
         assert await net.reloads("n1") == reloads
 
 
-async def test_a_dependency_that_never_returns_does_not_lock_out_impatient_clients(open_net):
+async def test_a_dependency_that_never_returns_does_not_lock_out_clients_with_short_timeouts(open_net):
     async with open_net() as net:
         (database,) = await net.deploy(AppSpec(name="db", image="i"))
         await net.running(database, 1)
-        routes = web(hold_timeout="1s", timeout=NO_TIMEOUT).routes
+        routes = make_web_spec(hold_timeout="1s", timeout=NO_TIMEOUT).routes
         task, _ = await start_web(net, depends_on=[Dependency(app="db")], routes=routes)
         site, status = Site(net), None
         await replace_task(net, database)
@@ -348,7 +358,7 @@ async def test_a_flood_of_held_requests_leaves_other_sites_alone(open_net, monke
             async def is_rest_refused():
                 return len(statuses) >= 7.9 * limit
 
-            await until(is_rest_refused)
+            await wait_for_condition(is_rest_refused)
             held = await restarting.request()
             await restarting.wait_for_open(1)
             await restarting.start()
@@ -364,7 +374,7 @@ async def test_a_database_stops_after_the_open_requests_and_new_ones_wait_for_it
         (database,) = await net.deploy(AppSpec(name="db", image="i", stop_grace_period="1h"))
         await net.running(database, 1)
         task, container = await start_web(net, depends_on=[Dependency(app="db")])
-        site, open_request = Site(net), await send(net, "/held", node_id="n2")
+        site, open_request = Site(net), await start_request(net, "/held", node_id="n2")
         await net.cluster.do(RemoveTasks([database]))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(net.drains["n1"].wait, database)
@@ -387,7 +397,7 @@ async def test_a_database_stops_after_the_open_requests_and_new_ones_wait_for_it
 
 
 @pytest.mark.soak
-async def test_a_hold_may_outlast_the_timeouts_of_the_client_and_the_route(open_net):
+async def test_a_hold_may_exceed_the_timeouts_of_the_client_and_the_route(open_net):
     async with open_net(200) as net:
         site = await Site(net).deploy(hold_timeout="3m", timeout="5s")
         await site.interrupt()

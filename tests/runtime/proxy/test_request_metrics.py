@@ -1,4 +1,4 @@
-"""The requests of apps, added up over workers that come and go."""
+"""Tests per-app request metrics, summed across HAProxy workers."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ async def test_a_worker_that_ends_meanwhile_changes_no_count(answer: str) -> Non
     assert (await figures.read()).apps["default", "web"].count == 3
 
 
-async def test_requests_before_the_daemon_do_not_count() -> None:
+async def test_requests_before_the_daemon_started_are_not_counted() -> None:
     haproxy: Any = FakeHaproxy()
     haproxy.counts = {7: {"default:web:0a": (1000, 0)}}
     figures = RequestMetricsCollector(haproxy)

@@ -1,4 +1,4 @@
-"""When the responses of a route count as a trouble, over simulated hours."""
+"""Tests detection of persistently failing routes, over simulated hours of traffic."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Headers, CORS, rate limits, redirects and rewrites of routes, through the real HAProxy."""
+"""Tests route headers, CORS, rate limits, redirects and rewrites, with the real HAProxy."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ class Echo(QuietHandler):
 
 
 @pytest.fixture(scope="module")
-def send(tmp_path_factory):
+def send_request(tmp_path_factory):
     """Returns the status and the headers of the response, and what the replica has seen."""
 
     def send(name, path="/", headers=None, *, method="GET", source="127.0.0.1"):
@@ -82,41 +82,46 @@ def send(tmp_path_factory):
 
 
 @pytest.mark.haproxy
-def test_headers_stay_text_and_cannot_be_forged(send):
+def test_header_values_are_escaped_and_cannot_be_forged(send_request):
     forged = dict.fromkeys(("X-Team", "X_Team", "x-user", "X_USER"), "forged")
-    status, headers, seen = send("headers", headers=LOGIN | forged)
+    status, headers, seen = send_request("headers", headers=LOGIN | forged)
     assert (status, seen["x-team"], seen["x-user"], seen["host"]) == (200, ODD, "ann", "inner.test")
     assert "forged" not in seen.values()
     assert "authorization" not in seen
     assert (headers["X-Note"], headers["X-Own"], headers["Strict-Transport-Security"]) == (ODD, None, None)
-    status, headers, _ = send("headers")
+    status, headers, _ = send_request("headers")
     assert (status, headers["X-Note"]) == (401, ODD)
 
 
 @pytest.mark.haproxy
-def test_cors_admits_only_its_origins(send):
-    status, headers, seen = send("cors", headers=PREFLIGHT, method="OPTIONS")
+def test_cors_admits_only_its_origins(send_request):
+    status, headers, seen = send_request("cors", headers=PREFLIGHT, method="OPTIONS")
     assert (status, seen) == (200, None)
     names = ("Allow-Origin", "Allow-Methods", "Allow-Credentials", "Max-Age")
     assert [headers[f"Access-Control-{name}"] for name in names] == [ORIGIN, "GET,PUT", "true", "60"]
-    assert send("closed-cors", headers=PREFLIGHT, method="OPTIONS")[0] == 401
-    assert send("cors", headers=PREFLIGHT)[0] == 401
+    assert send_request("closed-cors", headers=PREFLIGHT, method="OPTIONS")[0] == 401
+    assert send_request("cors", headers=PREFLIGHT)[0] == 401
     for origin, allowed in ((ORIGIN, ORIGIN), (f"{ORIGIN}.evil.test", None), (f"https://evil.test, {ORIGIN}", None)):
-        _, headers, _ = send("cors", headers=LOGIN | {"Origin": origin})
+        _, headers, _ = send_request("cors", headers=LOGIN | {"Origin": origin})
         assert (headers["Access-Control-Allow-Origin"], headers.get_all("Vary")) == (allowed, ["Accept", "Origin"])
 
 
 @pytest.mark.haproxy
-def test_each_client_has_its_own_burst_and_wrong_passwords_count(send):
-    assert [send("limited", headers=headers)[0] for headers in (LOGIN, {}, LOGIN, LOGIN)] == [200, 401, 200, 429]
-    assert send("limited")[1]["Retry-After"] == "3600"
-    assert send("limited", headers=LOGIN, source="127.0.0.2")[0] == 200
+def test_rate_limits_are_per_client_and_count_wrong_passwords(send_request):
+    assert [send_request("limited", headers=headers)[0] for headers in (LOGIN, {}, LOGIN, LOGIN)] == [
+        200,
+        401,
+        200,
+        429,
+    ]
+    assert send_request("limited")[1]["Retry-After"] == "3600"
+    assert send_request("limited", headers=LOGIN, source="127.0.0.2")[0] == 200
 
 
 @pytest.mark.haproxy
-def test_refused_requests_do_not_keep_the_bucket_empty(send):
+def test_rate_limited_requests_consume_no_tokens(send_request):
     for status in (429, 200, 429, 200):
-        wait_until(lambda status=status: any(send("refilled")[0] == status for _ in range(20)), 60)
+        wait_until(lambda status=status: any(send_request("refilled")[0] == status for _ in range(20)), 60)
 
 
 @pytest.mark.haproxy
@@ -142,17 +147,17 @@ def test_refused_requests_do_not_keep_the_bucket_empty(send):
     ],
     ids=lambda value: str(value)[:30],
 )
-def test_no_spelling_avoids_a_rewrite(send, name, path, expected):
-    status, _, seen = send(name, path)
+def test_no_path_encoding_bypasses_a_rewrite(send_request, name, path, expected):
+    status, _, seen = send_request(name, path)
     assert (seen["path"] if seen else status) == expected
 
 
 @pytest.mark.haproxy
-def test_only_matching_urls_are_redirected(send):
+def test_only_matching_urls_are_redirected(send_request):
     for path in ("/blog/12?q=1", "//%62log/12?q=1"):
-        status, headers, _ = send("moved", path)
+        status, headers, _ = send_request("moved", path)
         assert (status, headers["Location"]) == (302, "https://b.test/120?q=1")
-    assert send("moved", "/blog/new")[2]["path"] == "/blog/new"
+    assert send_request("moved", "/blog/new")[2]["path"] == "/blog/new"
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""The routes of a State, and which replicas are behind them."""
+"""Tests which replicas are the backends of each route."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from tests.runtime.local_cluster import NODE, LocalCluster
 SHOP = HttpRoute(domain="shop.example.com")
 
 
-def spec(*routes: HttpRoute, **more: Any) -> AppSpec:
+def make_web_spec(*routes: HttpRoute, **more: Any) -> AppSpec:
     ports = [Port(container_port=80, name="http"), Port(container_port=90, name="admin")]
     return AppSpec(**{"name": "web", "image": "i", "replicas": 2, "ports": ports, "routes": list(routes), **more})
 
@@ -51,25 +51,25 @@ class Table:
         return [[replica.backend.port for replica in target.replicas] for target in self._table.targets]
 
 
-async def report(cluster: LocalCluster, task_id: str, health: Health = Health.HEALTHY) -> None:
+async def report_task_status(cluster: LocalCluster, task_id: str, health: Health = Health.HEALTHY) -> None:
     status = TaskStatus(state=TaskState.RUNNING, health=health, ip_address="127.0.0.1", port_map={80: 8000, 90: 9000})
     await cluster.do(ReportTasks(node_id=NODE, reports=[TaskReport(task_id, status)]))
 
 
-async def test_only_replicas_that_serve_are_behind_a_route() -> None:
+async def test_only_serving_replicas_are_route_backends() -> None:
     cluster = LocalCluster()
     await cluster.add_node()
     table = Table(cluster)
     admin = HttpRoute(domain="shop.example.com", path="/admin", port="admin")
-    first, second = await cluster.deploy(spec(replace(SHOP, port=80), admin))
+    first, second = await cluster.deploy(make_web_spec(replace(SHOP, port=80), admin))
     assert table.update()
     assert table.ports() == [[], []]
-    await report(cluster, first)
-    await report(cluster, second)
+    await report_task_status(cluster, first)
+    await report_task_status(cluster, second)
     assert table.update()
     assert table.ports() == [[8000, 8000], [9000, 9000]]
     assert not table.update()
-    await report(cluster, first, Health.UNHEALTHY)
+    await report_task_status(cluster, first, Health.UNHEALTHY)
     assert table.update()
     assert table.ports() == [[8000], [9000]]
     await cluster.do(DeleteApp(name="web"))
@@ -80,15 +80,15 @@ async def test_only_replicas_that_serve_are_behind_a_route() -> None:
 async def test_each_version_gets_requests_at_the_port_of_its_own_route() -> None:
     cluster = LocalCluster()
     await cluster.add_node()
-    (old,) = await cluster.deploy(spec(replace(SHOP, port=80), replicas=1))
-    moved = Change(spec=spec(replace(SHOP, port=90), replicas=1, image="other"))
+    (old,) = await cluster.deploy(make_web_spec(replace(SHOP, port=80), replicas=1))
+    moved = Change(spec=make_web_spec(replace(SHOP, port=90), replicas=1, image="other"))
     await cluster.do(CreateDeployment(app="web", change=moved, execute=True))
     state = cluster.fsm.state
     await cluster.do(CreateTasks("web", [1], state.find_active_deployment(state.apps["web"]).new_revision))
     (new,) = set(cluster.fsm.state.tasks) - {old}
     await cluster.do(PlaceTasks([Placement(new, NODE)]))
-    await report(cluster, old)
-    await report(cluster, new)
+    await report_task_status(cluster, old)
+    await report_task_status(cluster, new)
     state = cluster.fsm.state
     (target,) = build_app_targets(state, state.apps["web"])
     assert {each.backend.task_id: each.backend.port for each in target.replicas} == {old: 8000, new: 9000}
@@ -98,8 +98,8 @@ async def test_apps_without_routes_change_nothing() -> None:
     cluster = LocalCluster()
     await cluster.add_node()
     table = Table(cluster)
-    (task_id, _) = await cluster.deploy(spec())
-    await report(cluster, task_id)
+    (task_id, _) = await cluster.deploy(make_web_spec())
+    await report_task_status(cluster, task_id)
     assert not table.update()
 
 
@@ -107,8 +107,8 @@ async def test_replicas_of_a_lost_node_are_omitted() -> None:
     cluster = LocalCluster()
     await cluster.add_node()
     table = Table(cluster)
-    (task_id,) = await cluster.deploy(spec(replace(SHOP, port="http"), replicas=1))
-    await report(cluster, task_id)
+    (task_id,) = await cluster.deploy(make_web_spec(replace(SHOP, port="http"), replicas=1))
+    await report_task_status(cluster, task_id)
     table.update()
     assert table.ports() == [[8000]]
     await cluster.do(SetNodeStatus(NODE, NodeStatus.READY, NodeStatus.LOST))

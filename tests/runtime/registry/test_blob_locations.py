@@ -1,4 +1,4 @@
-"""Which nodes have a blob, while images are pushed and forgotten."""
+"""Tests the index of which nodes hold each blob, as images are pushed and deleted."""
 
 from __future__ import annotations
 
@@ -19,20 +19,27 @@ class ScanCounter(list[str]):
         return super().__iter__()
 
 
-def _row(name: str, *holders: str, namespace: str = "shop") -> ClusterImage:
+def _make_cluster_image(name: str, *holders: str, namespace: str = "shop") -> ClusterImage:
     version = ImageVersion(digest=name, size_bytes=1, blobs=ScanCounter([name, "base"]), holders=list(holders))
     return ClusterImage(id=f"{namespace}/{name}", namespace=namespace, name=name, versions=[version])
 
 
-def test_holders_follow_the_images() -> None:
-    images = {row.id: row for row in (_row("a", "n1"), _row("b", "n2"), _row("c", "n3", namespace="blog"))}
+def test_blob_holders_are_updated_when_images_change() -> None:
+    images = {
+        row.id: row
+        for row in (
+            _make_cluster_image("a", "n1"),
+            _make_cluster_image("b", "n2"),
+            _make_cluster_image("c", "n3", namespace="blog"),
+        )
+    }
     state = Map(images)
     holders = BlobHolders(lambda: state)
     assert holders.find_holders("base") == {"n1", "n2", "n3"}
     assert holders.find_holders("base", "shop") == {"n1", "n2"}
     assert holders.find_holders("a", "shop") == {"n1"}
     assert holders.find_holders("a", "blog") is None
-    state = state.set("shop/a", _row("a", "n4"))
+    state = state.set("shop/a", _make_cluster_image("a", "n4"))
     assert holders.find_holders("base", "shop") == {"n2", "n4"}
     state = state.delete("shop/a")
     assert holders.find_holders("a") is None
@@ -40,11 +47,11 @@ def test_holders_follow_the_images() -> None:
 
 def test_a_push_reads_only_its_own_image() -> None:
     """The cluster may have thousands of images, and the event loop waits."""
-    state = Map({row.id: row for row in (_row(f"i{number}", "n1") for number in range(100))})
+    state = Map({row.id: row for row in (_make_cluster_image(f"i{number}", "n1") for number in range(100))})
     holders = BlobHolders(lambda: state)
     holders.find_holders("i1", "shop")
     ScanCounter.reads = 0
-    state = state.set("shop/i1", _row("i1", "n2"))
+    state = state.set("shop/i1", _make_cluster_image("i1", "n2"))
     assert holders.find_holders("i1", "shop") == {"n2"}
     assert holders.find_holders("i2", "shop") == {"n1"}
     assert ScanCounter.reads <= 1

@@ -1,4 +1,4 @@
-"""Blobs from other nodes, which can fail in the middle."""
+"""Tests reading blobs from other nodes that may fail mid-transfer."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.runtime.registry.frozen import frozen_stream
 DATA = os.urandom(300_000)
 
 
-def _blob(net: PeerNet, *nodes: str) -> RemoteBlob:
+def _make_remote_blob(net: PeerNet, *nodes: str) -> RemoteBlob:
     return RemoteBlob("sha256:1", nodes, net.channel("here"))
 
 
@@ -43,11 +43,11 @@ async def test_a_read_resumes_from_another_node(net: PeerNet) -> None:
         yield from ()
         received.extend(data)
 
-    async with _blob(net, "gone", "breaks", "whole") as blob:
+    async with _make_remote_blob(net, "gone", "breaks", "whole") as blob:
         assert await blob.begin(7) == len(DATA)
         await blob.drain_into(take)
     assert received == DATA[7:]
-    async with _blob(net, "breaks", "whole") as blob:
+    async with _make_remote_blob(net, "breaks", "whole") as blob:
         await blob.begin(0)
         assert b"".join([piece async for piece in blob]) == DATA
 
@@ -94,7 +94,7 @@ async def test_a_client_that_reads_nothing_ends_the_transfer(net: PeerNet) -> No
         yield SocketWait(client, idle_s=0.01)
 
     with trio.socket.from_stdlib_socket(ours) as client, theirs:
-        async with _blob(net, "whole", "whole") as blob:
+        async with _make_remote_blob(net, "whole", "whole") as blob:
             await blob.begin(0)
             with pytest.raises(trio.TooSlowError):
                 await blob.drain_into(take)
@@ -105,13 +105,13 @@ async def test_a_read_fails_without_another_node(net: PeerNet) -> None:
     def take(data: Bytes) -> Steps[None]:
         yield from ()
 
-    async with _blob(net, "breaks") as blob:
+    async with _make_remote_blob(net, "breaks") as blob:
         await blob.begin(0)
         with pytest.raises(BlobUnavailable):
             await blob.drain_into(take)
 
 
-async def test_a_receiver_that_fails_gets_nothing_twice(net: PeerNet) -> None:
+async def test_a_failing_receiver_gets_no_duplicate_data(net: PeerNet) -> None:
     taken = []
 
     def take(data: Bytes) -> Steps[None]:
@@ -119,7 +119,7 @@ async def test_a_receiver_that_fails_gets_nothing_twice(net: PeerNet) -> None:
         taken.append(len(data))
         raise OSError("the disk is full")
 
-    async with _blob(net, "whole", "whole") as blob:
+    async with _make_remote_blob(net, "whole", "whole") as blob:
         await blob.begin(0)
         with pytest.raises(OSError, match="the disk is full"):
             await blob.drain_into(take)

@@ -1,4 +1,4 @@
-"""The store of blobs on a node's disk."""
+"""Tests the on-disk blob store of a node."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from runtime.registry.blob_store import BlobStore, DiskTooFull
 from runtime.registry.digests import BlobError, WrongDigest, compute_digest
 
 
-def _files(folder: Path) -> list[str]:
+def _list_files(folder: Path) -> list[str]:
     return [path.name for path in folder.rglob("*") if path.is_file()]
 
 
@@ -35,11 +35,11 @@ def test_a_blob_is_committed_only_with_the_right_digest(tmp_path: Path) -> None:
     with pytest.raises(WrongDigest, match="expected data with the digest"):
         wrong.commit(compute_digest(data))
     assert blobs.read(compute_digest(data)) == data
-    assert _files(tmp_path) == [compute_digest(data).removeprefix("sha256:")]
+    assert _list_files(tmp_path) == [compute_digest(data).removeprefix("sha256:")]
 
 
 @pytest.mark.parametrize("name", ["", "sha256:", "sha256:../../../etc/passwd", "md5:" + "0" * 32, "sha256:" + "A" * 64])
-def test_only_digests_name_files(tmp_path: Path, name: str) -> None:
+def test_only_valid_digests_are_used_as_file_names(tmp_path: Path, name: str) -> None:
     with pytest.raises(BlobError, match="expected a digest"):
         BlobStore(tmp_path, lambda: 0.0).size(name)
 
@@ -51,7 +51,7 @@ def test_a_disk_without_space_is_refused_before_anything_is_written(tmp_path: Pa
     share = 0.9999
     with pytest.raises(DiskTooFull, match=r"images\.min_free"):
         blobs.begin()
-    assert _files(tmp_path) == [compute_digest(b"before").removeprefix("sha256:")]
+    assert _list_files(tmp_path) == [compute_digest(b"before").removeprefix("sha256:")]
 
 
 @pytest.mark.parametrize(
@@ -92,9 +92,9 @@ def test_old_uploads_and_unneeded_blobs_are_removed(tmp_path: Path) -> None:
     abandoned = blobs.begin()
     abandoned.write(b"half")
     blobs.remove_uploads(before_s=0.0)
-    assert len(_files(tmp_path)) == 2
+    assert len(_list_files(tmp_path)) == 2
     blobs.remove_uploads(before_s=float(2**40))
-    assert _files(tmp_path) == [kept.removeprefix("sha256:")]
+    assert _list_files(tmp_path) == [kept.removeprefix("sha256:")]
     trio.run(abandoned.discard)
 
 
@@ -112,6 +112,6 @@ async def test_an_upload_is_discarded_outside_the_event_loop(tmp_path: Path, mon
     with trio.CancelScope() as scope:
         scope.cancel()
         await upload.discard()
-    assert _files(tmp_path) == []
+    assert _list_files(tmp_path) == []
     assert len(threads) == 1
     assert threads[0] is not threading.current_thread()

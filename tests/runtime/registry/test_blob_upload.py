@@ -1,4 +1,4 @@
-"""A blob is written by two nodes while it arrives."""
+"""Tests that a blob upload is written to two nodes as it arrives."""
 
 from __future__ import annotations
 
@@ -110,7 +110,7 @@ async def test_an_upload_continues_without_a_second_node_that_hangs(
     assert blobs.read(compute_digest(DATA)) == DATA
 
 
-async def test_an_upload_ends_without_the_answer_of_a_second_node_that_hangs(
+async def test_an_upload_finishes_without_the_response_of_a_hanging_second_node(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(blob_upload, "PEER_IDLE_S", 0.01)

@@ -1,4 +1,4 @@
-"""Chunked bodies are decoded in the buffer that receives them."""
+"""Tests in-place decoding of chunked request bodies."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def test_invalid_chunks_are_rejected(wire: bytes) -> None:
         decode(wire, [2000])
 
 
-def test_memory_is_used_only_as_far_as_data_arrives() -> None:
+def test_memory_is_allocated_only_as_data_arrives() -> None:
     """Clients without a login may begin many uploads and send nothing."""
     process = psutil.Process()
     before = process.memory_info().rss

@@ -1,4 +1,4 @@
-"""What a namespace may push and read, on three nodes without engines."""
+"""Tests what a namespace may push to and read from the registry, on three nodes without engines."""
 
 from __future__ import annotations
 
@@ -98,7 +98,7 @@ async def test_an_index_gives_no_access_to_layers_of_other_namespaces(cluster: R
     assert await node.content.size("shop", theirs["digest"]) is None
 
 
-async def test_an_index_may_name_blobs(cluster: Registries) -> None:
+async def test_an_index_may_reference_blobs(cluster: Registries) -> None:
     """BuildKit before 0.21 stores its cache so."""
     node = cluster.nodes["n1"]
     parts = [

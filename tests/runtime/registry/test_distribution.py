@@ -1,4 +1,4 @@
-"""The routes of a registry: uploads that their clients leave, and what clients ask for beside images."""
+"""Tests the registry's distribution API: abandoned uploads, and requests for objects other than images."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def distribution(content: Content) -> DistributionApi:
     return DistributionApi(content)
 
 
-async def _ask(
+async def _send_request(
     distribution: DistributionApi, method: str, path: str, body: bytes = b"", **query: str
 ) -> RegistryResponse:
     async def pieces() -> AsyncIterator[bytes]:
@@ -51,7 +51,7 @@ async def _ask(
     return await distribution.handle_request(request, CALLER)
 
 
-def _code(answer: RegistryResponse) -> str:
+def _get_error_code(answer: RegistryResponse) -> str:
     assert isinstance(answer.body, bytes)
     return str(json.loads(answer.body)["errors"][0]["code"])
 
@@ -63,7 +63,7 @@ def clock() -> MockClock:
 
 async def test_idle_uploads_expire(distribution: DistributionApi, clock: MockClock, tmp_path: Path) -> None:
     """One that was used lately stays, however long ago it began."""
-    idle, used = [(await _ask(distribution, "POST", UPLOADS)).headers["Location"] for _ in range(2)]
+    idle, used = [(await _send_request(distribution, "POST", UPLOADS)).headers["Location"] for _ in range(2)]
 
     async def count() -> bool:
         return len(list((tmp_path / "uploads").iterdir())) == 1
@@ -71,17 +71,17 @@ async def test_idle_uploads_expire(distribution: DistributionApi, clock: MockClo
     async with trio.open_nursery() as nursery:
         nursery.start_soon(distribution.run)
         clock.jump(0.7 * UPLOAD_IDLE_S)
-        assert (await _ask(distribution, "PATCH", used, b"x")).status == 202
+        assert (await _send_request(distribution, "PATCH", used, b"x")).status == 202
         clock.jump(0.7 * UPLOAD_IDLE_S)
         await wait_until_async(count, 60, "the end of the idle upload")
         nursery.cancel_scope.cancel()
-    assert [(await _ask(distribution, "DELETE", each)).status for each in (idle, used)] == [404, 204]
+    assert [(await _send_request(distribution, "DELETE", each)).status for each in (idle, used)] == [404, 204]
 
 
-async def test_the_first_blobs_of_a_slow_push_wait_for_its_manifest(
+async def test_early_blobs_of_a_slow_push_are_kept_until_its_manifest_arrives(
     content: Content, distribution: DistributionApi
 ) -> None:
-    assert (await _ask(distribution, "POST", UPLOADS, b"first", digest=compute_digest(b"first"))).status == 201
+    assert (await _send_request(distribution, "POST", UPLOADS, b"first", digest=compute_digest(b"first"))).status == 201
     unused: Any = None
     later_s = time.time() + 20 * 3600
     await RegistryMaintenance(
@@ -95,13 +95,13 @@ async def test_missing_referrers_support_is_not_a_missing_repository(distributio
 
     Source: OCI distribution specification 1.1, "Unavailable Referrers API".
     """
-    answer = await _ask(distribution, "GET", f"/v2/shop/web/referrers/{compute_digest(b'')}")
-    assert (answer.status, _code(answer)) == (404, "UNSUPPORTED")
+    answer = await _send_request(distribution, "GET", f"/v2/shop/web/referrers/{compute_digest(b'')}")
+    assert (answer.status, _get_error_code(answer)) == (404, "UNSUPPORTED")
 
 
 async def test_a_non_manifest_blob_is_not_an_image(distribution: DistributionApi) -> None:
     """Users take the id of an image, which is the digest of its configuration, for the image's digest."""
     config = json.dumps({"architecture": "amd64"}).encode()
-    assert (await _ask(distribution, "POST", UPLOADS, config, digest=compute_digest(config))).status == 201
-    answer = await _ask(distribution, "GET", f"/v2/shop/web/manifests/{compute_digest(config)}")
-    assert (answer.status, _code(answer)) == (404, "MANIFEST_UNKNOWN")
+    assert (await _send_request(distribution, "POST", UPLOADS, config, digest=compute_digest(config))).status == 201
+    answer = await _send_request(distribution, "GET", f"/v2/shop/web/manifests/{compute_digest(config)}")
+    assert (answer.status, _get_error_code(answer)) == (404, "MANIFEST_UNKNOWN")

@@ -1,4 +1,4 @@
-"""The HTTP server of the registry, without an engine."""
+"""Tests the registry's HTTP server, without an engine."""
 
 from __future__ import annotations
 
@@ -94,7 +94,7 @@ async def test_files_are_sent_from_their_offset(nursery: trio.Nursery, tmp_path:
 
 
 @pytest.mark.slow
-async def test_large_uploads_arrive_whole_or_are_refused(nursery: trio.Nursery, tmp_path: Path) -> None:
+async def test_large_uploads_arrive_intact_or_are_refused(nursery: trio.Nursery, tmp_path: Path) -> None:
     data, blobs, broken = os.urandom(3_500_000), BlobStore(tmp_path, lambda: 0.0), trio.Event()
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
 

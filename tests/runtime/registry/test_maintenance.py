@@ -1,4 +1,4 @@
-"""One image that cannot be copied must not keep the others from it, nor the disk from being cleaned."""
+"""Tests registry maintenance, where one failing image must not block other replication or disk cleanup."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Registries]:
         nursery.cancel_scope.cancel()
 
 
-def _holders(cluster: Registries, images: Sequence[str] = IMAGES) -> dict[str, str]:
+def _map_holders(cluster: Registries, images: Sequence[str] = IMAGES) -> dict[str, str]:
     return {image: " ".join(cluster.holders(f"{image}:1")) for image in images}
 
 
@@ -42,7 +42,7 @@ async def test_a_full_node_leaves_replication_to_others(cluster: Registries) -> 
     await cluster.join("n3")
     cluster.nodes["n2"].min_free = 1.0
     await cluster.nodes["n1"].upkeep.check_once()
-    assert _holders(cluster) == dict.fromkeys(IMAGES, "n1 n3")
+    assert _map_holders(cluster) == dict.fromkeys(IMAGES, "n1 n3")
     assert compute_digest(b"unused") not in cluster.nodes["n1"].blobs
 
 
@@ -50,7 +50,7 @@ async def test_a_lost_blob_affects_only_its_image(cluster: Registries) -> None:
     cluster.nodes["n1"].content.blobs.remove([compute_digest(b"a")])
     await cluster.join("n2")
     await cluster.nodes["n1"].upkeep.check_once()
-    assert _holders(cluster) == {
+    assert _map_holders(cluster) == {
         "a": "n1",
         **dict.fromkeys(IMAGES[1:], "n1 n2"),
     }
@@ -61,7 +61,7 @@ async def test_a_node_with_an_empty_disk_stops_counting_as_a_holder(cluster: Reg
     blobs = cluster.nodes["n1"].content.blobs
     blobs.remove([digest for digest, _ in blobs.list_blobs()])
     await cluster.nodes["n1"].upkeep.check_once()
-    assert _holders(cluster) == dict.fromkeys(IMAGES, "")
+    assert _map_holders(cluster) == dict.fromkeys(IMAGES, "")
 
 
 async def test_a_leaving_node_hands_over_its_blobs(cluster: Registries) -> None:
@@ -71,10 +71,12 @@ async def test_a_leaving_node_hands_over_its_blobs(cluster: Registries) -> None:
     await cluster.join("n3")
     cluster.nodes["n2"].min_free = 1.0
     await cluster.nodes["n1"].upkeep.hand_over_images()
-    assert _holders(cluster, IMAGES[1:]) == dict.fromkeys(IMAGES[1:], "n3")
+    assert _map_holders(cluster, IMAGES[1:]) == dict.fromkeys(IMAGES[1:], "n3")
 
 
-async def test_a_node_waits_until_another_one_has_room(cluster: Registries, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_node_waits_until_another_one_has_free_space(
+    cluster: Registries, monkeypatch: pytest.MonkeyPatch
+) -> None:
     await cluster.join("n2")
     cluster.nodes["n2"].min_free = 1.0
 
@@ -84,7 +86,7 @@ async def test_a_node_waits_until_another_one_has_room(cluster: Registries, monk
 
     monkeypatch.setattr(trio, "sleep", make_room)
     await cluster.nodes["n1"].upkeep.hand_over_images()
-    assert _holders(cluster) == dict.fromkeys(IMAGES, "n2")
+    assert _map_holders(cluster) == dict.fromkeys(IMAGES, "n2")
 
 
 async def test_a_node_waits_for_one_that_restarts(cluster: Registries, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -92,7 +94,7 @@ async def test_a_node_waits_for_one_that_restarts(cluster: Registries, monkeypat
     await cluster.set_status("n2", NodeStatus.RESTARTING)
     monkeypatch.setattr(trio, "sleep", lambda pause_s: cluster.set_status("n2", NodeStatus.READY))
     await cluster.nodes["n1"].upkeep.hand_over_images()
-    assert _holders(cluster) == dict.fromkeys(IMAGES, "n2")
+    assert _map_holders(cluster) == dict.fromkeys(IMAGES, "n2")
 
 
 @pytest.mark.parametrize("has_room", [True, False])
@@ -104,7 +106,7 @@ async def test_a_node_that_left_keeps_the_images_that_no_other_has(
     await cluster.join("n2")
     cluster.nodes["n2"].min_free = 0.0 if has_room else 1.0
     await cluster.nodes["n1"].upkeep.hand_over_images()
-    assert _holders(cluster) == dict.fromkeys(IMAGES, "n2" if has_room else "n1")
+    assert _map_holders(cluster) == dict.fromkeys(IMAGES, "n2" if has_room else "n1")
     await cluster.proposer.propose(RemoveNode("n1"))
     data_dir = tmp_path / "data"
     data_dir.mkdir()

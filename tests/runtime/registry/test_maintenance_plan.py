@@ -1,4 +1,4 @@
-"""Which images are copied and forgotten, against simple rules."""
+"""Tests which images registry maintenance replicates and deletes, against simple rules."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ def test_a_node_that_leaves_hands_its_copies_over(statuses: dict[str, NodeStatus
         assert set(copy.targets) == ready - holders
 
 
-def test_a_lost_node_has_time_to_come_back() -> None:
+def test_a_lost_node_gets_a_grace_period() -> None:
     state = _state({"a": NodeStatus.READY, "b": NodeStatus.LOST, "c": NodeStatus.READY}, [_version("x", ["a", "b"])])
     assert not list(plan_image_replication(state, "a", now_s=LOST_NODE_GRACE_S - 1))
     assert [(copy.holders, copy.targets) for copy in plan_image_replication(state, "a", now_s=LOST_NODE_GRACE_S)] == [
@@ -91,7 +91,7 @@ def test_a_lost_node_has_time_to_come_back() -> None:
     ]
 
 
-def test_a_node_that_drains_gets_no_copies() -> None:
+def test_a_draining_node_gets_no_copies() -> None:
     state = _state({"a": NodeStatus.READY, "b": NodeStatus.READY, "c": NodeStatus.READY}, [_version("x", ["a"])])
     state = replace(state, nodes=state.nodes.set("b", replace(state.nodes["b"], draining=True)))
     assert [copy.targets for copy in plan_image_replication(state, "a", now_s=LOST_NODE_GRACE_S)] == [["c"]]

@@ -1,4 +1,4 @@
-"""The registries of three nodes with a real engine: push, pull through another node, lost copies, collection."""
+"""Tests the registries of three nodes with a real engine: push, remote pull, lost copies and garbage collection."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ async def _start(cluster: Registries, nursery: trio.Nursery) -> dict[str, Engine
     return outside
 
 
-async def _push(engine: DockerEngine, docker: Docker, door: RegistryListener) -> None:
+async def _push_new_image(engine: DockerEngine, docker: Docker, door: RegistryListener) -> None:
     """Push a new image as web:1 of namespace shop, and remove it from the engine."""
     name, layer = to_engine_name(door.address, "shop", "web:1"), busybox_layer()
     archive = image_archive(name, layer, busybox_config(layer, env={"ID": secrets.token_hex(8)}))
@@ -60,7 +60,7 @@ async def test_images_survive_node_loss_and_are_deleted_when_unused(docker_host:
     async with Docker(docker_host) as docker, trio.open_nursery() as nursery:
         engine, cluster = DockerEngine(docker), Registries(tmp_path, nursery)
         nodes = await _start(cluster, nursery)
-        await _push(engine, docker, nodes["n1"].door)
+        await _push_new_image(engine, docker, nodes["n1"].door)
         first = cluster.image("web:1").digest
         assert len(cluster.holders("web:1")) == 2
         assert "n1" in cluster.holders("web:1")
@@ -90,7 +90,7 @@ async def test_images_survive_node_loss_and_are_deleted_when_unused(docker_host:
         await cluster.check_once()
         assert cluster.nodes["n2"].blobs == cluster.nodes["n3"].blobs == whole
 
-        await _push(engine, docker, nodes["n3"].door)
+        await _push_new_image(engine, docker, nodes["n3"].door)
         second = cluster.image("web:1").digest
         await cluster.check_once()
         assert cluster.nodes["n3"].blobs > whole

@@ -1,4 +1,4 @@
-"""Names of images as repository paths."""
+"""Tests the mapping between image names and repository paths."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def test_each_namespace_and_image_has_a_path_of_its_own(namespace: str, image: s
 
 
 @pytest.mark.parametrize("image", ["web:1", "web", "team/web:1", "localhost:5000/web:1", "ghcr.io/team/web"])
-def test_users_see_the_name_that_they_gave(image: str) -> None:
+def test_the_original_image_name_is_shown_to_users(image: str) -> None:
     address = "127.0.0.1:4484"
     assert to_user_facing_name(address, to_engine_name(address, "shop", image)) == tagged(image)
     assert to_user_facing_name(address, f"{address}/{to_repository_path('shop', 'web')}@sha256:1") == "web@sha256:1"

@@ -1,4 +1,4 @@
-"""An archive that lacks a layer is refused with its cause."""
+"""Tests that an image archive with a missing layer is refused with the reason."""
 
 import io
 import tarfile

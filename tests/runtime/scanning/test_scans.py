@@ -1,4 +1,4 @@
-"""Trivy finds in images what Debian's changelogs say, and an answer tells what it is based on."""
+"""Tests Trivy scans against Debian's changelogs, and the reporting of what a scan is based on."""
 
 from __future__ import annotations
 
@@ -121,7 +121,7 @@ async def test_debian_updates_change_the_findings(harness: Harness, monkeypatch:
 
 
 @pytest.fixture
-def spring(harness: Harness, docker_host: str, monkeypatch: pytest.MonkeyPatch) -> Harness:
+def spring_image(harness: Harness, docker_host: str, monkeypatch: pytest.MonkeyPatch) -> Harness:
     """The engine also has a Spring application, whose vulnerabilities the database knows."""
     EngineApi(docker_host).load_image(java_images.spring_archive())
     write_trivy_db(harness.trivy.folder, java_images.ADVISORIES, updated=datetime.fromtimestamp(NOW_S, UTC))
@@ -129,21 +129,23 @@ def spring(harness: Harness, docker_host: str, monkeypatch: pytest.MonkeyPatch) 
     return harness
 
 
-async def test_java_archives_are_identified_or_reported(spring: Harness, tmp_path: Path, monkeypatch) -> None:
+async def test_java_archives_are_identified_or_reported(spring_image: Harness, tmp_path: Path, monkeypatch) -> None:
     with Registry() as registry:
         now_s = NOW_S
-        spring.scans._java = JavaDatabase(spring.trivy, f"{registry.host}/trivy-java-db:1", now_s=lambda: now_s)
-        await spring.scan(VULNERABLE)
+        spring_image.scans._java = JavaDatabase(
+            spring_image.trivy, f"{registry.host}/trivy-java-db:1", now_s=lambda: now_s
+        )
+        await spring_image.scan(VULNERABLE)
         assert not registry.asked, "only images with Java archives need the download"
 
-        report = await spring.scan(SPRING_APP)
+        report = await spring_image.scan(SPRING_APP)
         assert [one.id for one in report.vulnerabilities] == [LOG4SHELL]
         assert report.warnings[0] == (
             "6 Java archives were not identified for lack of the Java database, such as app.jar, own-1.jar,"
             " spring-beans-5.3.17.jar, tomcat-embed-core-9.0.30.jar, torn.jar"
         )
         assert re.match(r"there is no Java database: Trivy failed: .*--trivy-java-db-repository", report.warnings[1])
-        assert spring.cluster.fsm.state.image_scans[report.scan.key].is_partial
+        assert spring_image.cluster.fsm.state.image_scans[report.scan.key].is_partial
 
         java_images.write_java_db(tmp_path / "published", updated=datetime.fromtimestamp(NOW_S + 1, UTC))
         packed = io.BytesIO()
@@ -153,33 +155,35 @@ async def test_java_archives_are_identified_or_reported(spring: Harness, tmp_pat
         layer = "application/vnd.aquasec.trivy.javadb.layer.v1.tar+gzip"
         registry.push_artifact("trivy-java-db:1", layer, packed.getvalue(), title="javadb.tar.gz")
         now_s += 3600
-        report = await spring.scan(SPRING_APP)
+        report = await spring_image.scan(SPRING_APP)
     assert {one.id for one in report.vulnerabilities} == {LOG4SHELL, SPRING4SHELL, GHOSTCAT}
     assert report.warnings == ["4 Java archives were not identified: app.jar, own-1.jar, torn.jar, x.war"]
-    stored = spring.cluster.fsm.state.image_scans[report.scan.key]
+    stored = spring_image.cluster.fsm.state.image_scans[report.scan.key]
     assert (stored.is_partial, stored.later) == (False, [GHOSTCAT, SPRING4SHELL])
 
     # The database is newer than the image, so neither is fetched again.
     now_s += 30 * 86400
     monkeypatch.setattr(scanning, "READ_TIMEOUT_S", 0.0)
-    assert (await spring.scan(SPRING_APP)).warnings == report.warnings
+    assert (await spring_image.scan(SPRING_APP)).warnings == report.warnings
 
 
-async def test_a_java_database_copied_to_another_disk_works_during_an_upgrade(spring: Harness, monkeypatch) -> None:
+async def test_a_java_database_copied_to_another_disk_works_during_an_upgrade(
+    spring_image: Harness, monkeypatch
+) -> None:
     def refuse(*_: object) -> None:
         raise OSError(errno.EXDEV, "Invalid cross-device link")
 
-    java_images.write_java_db(spring.trivy.folder / JAVA.name, updated=datetime.fromtimestamp(NOW_S, UTC))
+    java_images.write_java_db(spring_image.trivy.folder / JAVA.name, updated=datetime.fromtimestamp(NOW_S, UTC))
     monkeypatch.setattr(Path, "hardlink_to", refuse)
-    spring.scans._feature_level = lambda: 3
-    report = await spring.scan(SPRING_APP)
+    spring_image.scans._feature_level = lambda: 3
+    report = await spring_image.scan(SPRING_APP)
     assert SPRING4SHELL in [one.id for one in report.vulnerabilities]
     assert report.warnings[0].startswith("4 Java archives")
-    assert spring.cluster.fsm.state.image_scans[report.scan.key].unidentified is None
-    async with create_temp_cache_dir(spring.trivy.folder, with_java=True) as left_by_a_crash:
-        await Trivy(None, spring.trivy.folder / "other").remove_leftover_files()
+    assert spring_image.cluster.fsm.state.image_scans[report.scan.key].unidentified is None
+    async with create_temp_cache_dir(spring_image.trivy.folder, with_java=True) as left_by_a_crash:
+        await Trivy(None, spring_image.trivy.folder / "other").remove_leftover_files()
         assert left_by_a_crash.exists()
-        await spring.trivy.remove_leftover_files()
+        await spring_image.trivy.remove_leftover_files()
         assert not left_by_a_crash.exists()
 
 
@@ -192,7 +196,7 @@ async def test_the_reason_of_a_failure_has_no_debug_log(data_dir: Path) -> None:
     assert ".go:" not in str(failed.value)
 
 
-async def test_no_run_has_trivys_own_limit_of_five_minutes(data_dir: Path) -> None:
+async def test_trivys_default_five_minute_timeout_never_applies(data_dir: Path) -> None:
     with tempfile.TemporaryDirectory() as folder:
         os.chmod(folder, 0o755)
         program = Path(folder) / "trivy"

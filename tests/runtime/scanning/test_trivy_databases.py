@@ -1,4 +1,4 @@
-"""Trivy downloads its database from a mirror, and the old one serves while the mirror is away."""
+"""Tests Trivy database downloads from a mirror, and use of the old database while the mirror is unreachable."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _LAYER = "application/vnd.aquasec.trivy.db.layer.v1.tar+gzip"
 DAY_S = 86400.0
 
 
-def _packed(folder: Path, updated_s: float) -> bytes:
+def _pack_database(folder: Path, updated_s: float) -> bytes:
     write_trivy_db(folder, ADVISORIES, updated=datetime.fromtimestamp(updated_s, UTC))
     archive = io.BytesIO()
     with tarfile.open(fileobj=archive, mode="w:gz") as tar:
@@ -37,7 +37,7 @@ def _packed(folder: Path, updated_s: float) -> bytes:
 async def test_the_database_is_updated_when_it_is_due(tmp_path: Path) -> None:
     start_s = now_s = float(int(time.time()))
     with Registry() as registry:
-        registry.push_artifact("trivy-db:2", _LAYER, _packed(tmp_path / "first", start_s), title="db.tar.gz")
+        registry.push_artifact("trivy-db:2", _LAYER, _pack_database(tmp_path / "first", start_s), title="db.tar.gz")
         trivy = Trivy(os.environ[VARIABLE], tmp_path / "trivy")
         database = VulnerabilityDatabase(trivy, f"{registry.host}/trivy-db:2", now_s=lambda: now_s)
         assert await database.ensure_up_to_date() == start_s
@@ -46,7 +46,9 @@ async def test_the_database_is_updated_when_it_is_due(tmp_path: Path) -> None:
         assert len(registry.asked) == asked
         assert {path.name for path in trivy.folder.iterdir()} == {"db"}
 
-        registry.push_artifact("trivy-db:2", _LAYER, _packed(tmp_path / "second", start_s + DAY_S), title="db.tar.gz")
+        registry.push_artifact(
+            "trivy-db:2", _LAYER, _pack_database(tmp_path / "second", start_s + DAY_S), title="db.tar.gz"
+        )
         now_s += DAY_S + 1
         assert await database.ensure_up_to_date() == start_s + DAY_S
 

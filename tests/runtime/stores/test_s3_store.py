@@ -1,4 +1,4 @@
-"""S3 stores that are overloaded, unreachable, or list in their own way."""
+"""Tests the S3 client against overloaded and unreachable stores, and ones with nonstandard listings."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def server(tmp_path, monkeypatch):
 
 
 @pytest.fixture
-def pauses(monkeypatch):
+def instant_retry_pauses(monkeypatch):
     """The pauses between attempts take no time, and only they move the clock."""
     pauses = []
 
@@ -39,9 +39,9 @@ def pauses(monkeypatch):
 
 
 @pytest.mark.parametrize("fault", FAULTS)
-async def test_every_request_survives_minutes_of_transient_errors(server, pauses, fault):
+async def test_every_request_survives_minutes_of_transient_errors(server, instant_retry_pauses, fault):
     store = S3Store(server.target, "secret", "nightly", has_worked=True)
-    server.choose_fault = lambda _: fault if sum(pauses) < 180 else ""
+    server.choose_fault = lambda _: fault if sum(instant_retry_pauses) < 180 else ""
     for request, expected in (
         (lambda: write_bytes(store, "a", b"0123456789"), 10),
         (lambda: read_first_bytes(store, "a", 100), b"0123456789"),
@@ -49,20 +49,20 @@ async def test_every_request_survives_minutes_of_transient_errors(server, pauses
         (store.list_folders, []),
         (lambda: store.remove("a"), None),
     ):
-        pauses.clear()
+        instant_retry_pauses.clear()
         assert await request() == expected
-        assert sum(pauses) >= 180 or fault == "cut"
+        assert sum(instant_retry_pauses) >= 180 or fault == "cut"
 
 
 @pytest.mark.parametrize("fault", FAULTS)
-async def test_the_check_of_an_upload_is_retried_without_an_error_code(server, pauses, fault):
+async def test_the_check_of_an_upload_is_retried_without_an_error_code(server, instant_retry_pauses, fault):
     faults = iter([fault])
     server.choose_fault = lambda method: next(faults, "") if method == "HEAD" else ""
     await S3Store(server.target, "secret", "nightly", has_worked=True).put("a", b"0123456789")
-    assert (server.received_bytes, len(pauses)) == (10, 1)
+    assert (server.received_bytes, len(instant_retry_pauses)) == (10, 1)
 
 
-async def test_permanent_errors_are_not_retried_for_long(server, pauses):
+async def test_permanent_errors_are_not_retried_for_long(server, instant_retry_pauses):
     store = S3Store(server.target, "secret", "nightly")
     for fault in ("reset", "403 AccessDenied", "507 InsufficientStorage"):
         server.choose_fault = lambda _, fault=fault: fault
@@ -71,10 +71,10 @@ async def test_permanent_errors_are_not_retried_for_long(server, pauses):
     server.choose_fault = lambda _: "503 SlowDown"
     with retries.limit_retries_to_seconds(), pytest.raises(StoreError, match="SlowDown"):
         await store.stored()
-    assert not pauses
+    assert not instant_retry_pauses
     with pytest.raises(StoreError, match="SlowDown"):
         await store.stored()
-    assert retries.RETRY_S <= sum(pauses) < retries.RETRY_S + 60
+    assert retries.RETRY_S <= sum(instant_retry_pauses) < retries.RETRY_S + 60
 
 
 async def test_a_truncated_listing_without_a_token_is_continued_or_fails(server):

@@ -1,4 +1,4 @@
-"""Which expected failures count as lasting."""
+"""Tests when a recurring expected failure is reported as persistent."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Containment of errors, restarts, and the record of what fails."""
+"""Tests error isolation, restarts and failure reporting of supervised components."""
 
 from itertools import pairwise
 
@@ -31,7 +31,7 @@ def test_an_error_outside_of_a_component_is_raised():
         raise KeyError
 
 
-def test_a_unit_that_fails_halfway_contributes_nothing():
+def test_partial_output_of_a_failing_unit_is_discarded():
     def make(name):
         yield name
         yield 1 // int(name)
@@ -54,13 +54,13 @@ def test_exactly_the_failing_names_are_omitted(is_bad):
     assert errors.keys() == {f"app {name}" for name, bad in is_bad.items() if bad}
 
 
-def test_no_name_is_blamed_for_an_error_that_occurs_without_names():
+def test_an_error_that_occurs_without_any_unit_is_not_attributed_to_one():
     with record_failures() as errors, pytest.raises(ZeroDivisionError):
         leave_out_failing("app", ["a", "b"], lambda names: 1 / 0)
     assert not errors
 
 
-def test_the_description_of_an_error_has_its_place_but_not_its_text():
+def test_an_error_description_has_its_source_location_but_not_its_message():
     with record_failures() as errors:
         collect_skipping_failures("app", ["hunter2"], lambda name: [int(name)])
     assert describe_error_location(ExceptionGroup("", [errors["app hunter2"]])).startswith(

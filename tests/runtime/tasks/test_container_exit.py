@@ -1,4 +1,4 @@
-"""The exit reason of a container in which the kernel killed a process for memory."""
+"""Tests the exit reason of a container in which the kernel OOM-killed a process."""
 
 from __future__ import annotations
 

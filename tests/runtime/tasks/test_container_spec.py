@@ -1,4 +1,4 @@
-"""The engine's container spec, from the specs of apps and their side containers."""
+"""Tests building the engine's container spec from the specs of apps and their sidecars."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def replica(attachment: NetworkAttachment | None = OVERLAY, **fields: Any) -> Re
     )
 
 
-def main(attachment: NetworkAttachment | None = OVERLAY, **fields: Any) -> ContainerSpec:
+def make_main_container_spec(attachment: NetworkAttachment | None = OVERLAY, **fields: Any) -> ContainerSpec:
     one = replica(attachment, **fields)
     return container_spec(one, one.spec)
 
@@ -48,12 +48,12 @@ def main(attachment: NetworkAttachment | None = OVERLAY, **fields: Any) -> Conta
 def test_with_an_entrypoint_the_command_follows_docker_semantics(
     fields: dict[str, Any], command: object, args: object
 ) -> None:
-    found = main(**fields)
+    found = make_main_container_spec(**fields)
     assert (found.command, found.args) == (command, args)
 
 
 def test_settings_are_normalised() -> None:
-    found = main(
+    found = make_main_container_spec(
         group_add=[100, "video"],
         cap_add=["net_admin", "CAP_SYS_TIME"],
         cap_drop=["all"],
@@ -98,13 +98,13 @@ def test_only_custom_resolvers_replace_those_of_the_cluster(
     search: tuple[str, ...],
     options: tuple[str, ...],
 ) -> None:
-    found = main(attachment, **fields)
+    found = make_main_container_spec(attachment, **fields)
     assert (found.network, found.dns, found.dns_search, found.dns_opt) == (network, dns, search, options)
 
 
 def test_env_fields_are_filled_with_task_metadata() -> None:
     facts = ("id", "name", "app", "namespace", "slot", "node", "node_address")
-    found = main(env_fields={fact.upper(): fact for fact in facts}, env={"SLOT": "mine"})
+    found = make_main_container_spec(env_fields={fact.upper(): fact for fact in facts}, env={"SLOT": "mine"})
     assert found.env == {
         "ID": "web.2.abc",
         "NAME": "web-2",
@@ -115,22 +115,22 @@ def test_env_fields_are_filled_with_task_metadata() -> None:
         "NODE_ADDRESS": "10.0.0.1",
     }
     with pytest.raises(InvalidSpec, match=r"env_fields.IP"):
-        main(env_fields={"IP": "address"})
-    assert main(env_fields={"IP": "address"}, network_mode="host").env == {"IP": "10.0.0.1"}
+        make_main_container_spec(env_fields={"IP": "address"})
+    assert make_main_container_spec(env_fields={"IP": "address"}, network_mode="host").env == {"IP": "10.0.0.1"}
 
 
 def test_a_stable_name_is_the_host_name() -> None:
-    found = main(stable_names=True, env_fields={"POD_NAME": "name"})
+    found = make_main_container_spec(stable_names=True, env_fields={"POD_NAME": "name"})
     assert (found.hostname, found.env["POD_NAME"]) == ("web-1", "web-1"), "slot 2 is the second one"
 
 
 def test_task_metadata_is_interpolated_into_strings() -> None:
     texts = {"env": {"URL": "http://$(SLOT).web", "SHELL": "$(date)"}, "args": ["--id=$(SLOT)", "$SLOT"]}
-    spec = main(env_fields={"SLOT": "slot"}, **texts)
+    spec = make_main_container_spec(env_fields={"SLOT": "slot"}, **texts)
     assert (spec.env["URL"], spec.env["SHELL"], spec.args) == ("http://2.web", "$(date)", ("--id=2", "$SLOT"))
 
 
-def test_a_container_that_joins_anothers_network_has_none_of_its_settings() -> None:
+def test_a_container_that_joins_another_network_namespace_has_no_network_settings() -> None:
     side = SideContainer(name="proxy", image="envoy", user="101", env_fields={"SLOT": "slot"})
     one = replica(
         ports=[Port(80)],

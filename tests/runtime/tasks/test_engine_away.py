@@ -1,4 +1,4 @@
-"""The task machine while the engine does not answer, and containers that stopped with the engine or the machine."""
+"""Tests the task state machine during engine outages, and containers that stopped with the engine or machine."""
 
 from __future__ import annotations
 
@@ -95,7 +95,9 @@ def _prune_during_the_start(spec: AppSpec) -> Bench:
 @pytest.mark.parametrize(
     "prune", [_prune_without_daemon, _prune_before_the_listing, _prune_after_the_listing, _prune_during_the_start]
 )
-def test_a_pruned_container_returns_whatever_its_policy(spec: AppSpec, prune: Callable[[AppSpec], Bench]) -> None:
+def test_a_pruned_container_is_recreated_under_any_restart_policy(
+    spec: AppSpec, prune: Callable[[AppSpec], Bench]
+) -> None:
     bench = prune(spec)
     assert not bench.status.serves
     # The prune may have removed the image, too.
@@ -124,7 +126,7 @@ def test_a_jobs_attempt_fails_if_its_engine_stops() -> None:
     bench.none(StartContainer)
 
 
-def test_a_reported_exit_stays_one_after_an_engine_restart() -> None:
+def test_a_reported_exit_is_still_an_exit_after_an_engine_restart() -> None:
     bench = Bench(ON_FAILURE)
     bench.running()
     bench.give(ContainerEvent("c1", "die"))

@@ -1,4 +1,4 @@
-"""Which replicas wait for their ports, also after an upgrade and after a restart of the daemon."""
+"""Tests which replicas wait for their ports to open, also after an upgrade or a daemon restart."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def publish(feed, name, host_port, **more):
     return feed.tasks(name)[0]
 
 
-def test_only_apps_of_this_version_are_held_for_a_published_tcp_port():
+def test_only_apps_deployed_by_this_version_wait_for_a_published_tcp_port():
     feed = Feed(level=3)
     stored = publish(feed, "stored", 8000)
     assert find_awaited_ports(feed.state, stored) is None
@@ -59,7 +59,7 @@ def test_a_successor_expects_the_former_ports_except_those_that_the_spec_has_dro
     assert find_expected_ports(replace(state, cluster=replace(state.cluster, feature_level=6)), task) is None
 
 
-def follow(ports, status=None):
+def adopt_running_container(ports, status=None):
     """Return a new daemon's lifecycle that has found the running container."""
     bench = Bench()
     task = bench.task if status is None else replace(bench.task, status=status)
@@ -70,15 +70,15 @@ def follow(ports, status=None):
 
 @pytest.mark.parametrize("holds_traffic", [True, False])
 def test_a_replica_serves_when_its_port_listens_or_the_wait_has_expired(holds_traffic):
-    bench = follow(replace(AWAITED, holds_traffic=holds_traffic))
+    bench = adopt_running_container(replace(AWAITED, holds_traffic=holds_traffic))
     assert bench.status.serves is bench.only(StartPortCheck).serves is not holds_traffic
     bench.give(PortsProbed(0, Health.HEALTHY))
     assert (bench.status.health, bench.status.message) == (Health.NONE, "")
 
 
 def test_a_new_daemon_continues_the_wait_and_removes_no_traffic():
-    waiting = follow(AWAITED).status
-    adopted = follow(AWAITED, waiting)
+    waiting = adopt_running_container(AWAITED).status
+    adopted = adopt_running_container(AWAITED, waiting)
     assert (adopted.status, adopted.only(StartPortCheck).serves) == (waiting, False)
-    adopted = follow(AWAITED, replace(waiting, health=Health.HEALTHY, message=""))
+    adopted = adopt_running_container(AWAITED, replace(waiting, health=Health.HEALTHY, message=""))
     assert (adopted.status.health, adopted.only(StartPortCheck).serves) == (Health.NONE, True)

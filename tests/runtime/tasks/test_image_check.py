@@ -1,4 +1,4 @@
-"""The HEALTHCHECK of an image is used if its app has no check."""
+"""Tests that an image's HEALTHCHECK is used if the app defines no check."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Readiness, startup checks and the actions after a start and before a stop, in the task machine."""
+"""Tests readiness checks, startup checks and post-start and pre-stop hooks in the task state machine."""
 
 from __future__ import annotations
 
@@ -29,26 +29,30 @@ CHECK = HealthCheck(command=["true"])
 DONE = LifecycleAction(command=["bye", "now"])
 
 
-def pending(check: str) -> Findings:
+def make_pending_finding(check: str) -> Findings:
     return (TaskFinding(FindingKind.PENDING_CHECK, check=check),)
 
 
-def _bench(**fields: Any) -> Bench:
+def _make_bench(**fields: Any) -> Bench:
     return Bench(AppSpec(name="web", image="i", **fields))
 
 
-def _stopped(bench: Bench, started_at_s: float = 200.0) -> None:
+def _complete_stop(bench: Bench, started_at_s: float = 200.0) -> None:
     """The outstanding stop succeeds, and the container's exit is inspected."""
     bench.give(OperationSucceeded(bench.only(StopContainer).number))
     bench.give(OperationSucceeded(bench.lifecycle.operations, exited_container(143)))
 
 
 def test_an_unready_replica_gets_no_requests_and_keeps_running() -> None:
-    bench = _bench(health_check=CHECK, readiness_check=CHECK)
+    bench = _make_bench(health_check=CHECK, readiness_check=CHECK)
     bench.running()
     bench.give(HealthProbed(0, Health.HEALTHY))
     assert bench.status.serves
-    bench.give(HealthProbed(0, Health.UNREADY, "readiness_check: exit code 1", findings=pending("readiness_check")))
+    bench.give(
+        HealthProbed(
+            0, Health.UNREADY, "readiness_check: exit code 1", findings=make_pending_finding("readiness_check")
+        )
+    )
     bench.none(StopContainer)
     assert not bench.status.serves
     assert bench.only(ReportStatus).status.message == "readiness_check: exit code 1"
@@ -69,7 +73,7 @@ def test_an_unready_replica_of_an_earlier_daemon_is_not_restarted() -> None:
     )
     bench = Bench(AppSpec(name="web", image="i", readiness_check=CHECK), status)
     bench.give(TaskAssigned(bench.task, bench.spec), ContainerListed(container()), AllowedActions(True, True))
-    assert bench.status == replace(status, findings=pending("readiness_check"))
+    assert bench.status == replace(status, findings=make_pending_finding("readiness_check"))
     probes = bench.only(StartProbes)
     assert (probes.health, probes.message) == (Health.UNREADY, message)
     assert bench.only(ReportStatus).status == bench.status
@@ -77,11 +81,15 @@ def test_an_unready_replica_of_an_earlier_daemon_is_not_restarted() -> None:
 
 
 def test_a_failed_post_start_stops_and_restarts_the_container() -> None:
-    bench = _bench(post_start=DONE)
+    bench = _make_bench(post_start=DONE)
     bench.running()
     assert (bench.status.health, bench.status.message) == (Health.STARTING, "post_start is running")
-    bench.give(HealthProbed(0, Health.UNHEALTHY, "post_start: exit code 3: no table", findings=pending("post_start")))
-    _stopped(bench)
+    bench.give(
+        HealthProbed(
+            0, Health.UNHEALTHY, "post_start: exit code 3: no table", findings=make_pending_finding("post_start")
+        )
+    )
+    _complete_stop(bench)
     assert (bench.status.state, bench.status.message) == (TaskState.FAILED, "post_start: exit code 3: no table")
     bench.later()
     bench.give(OperationSucceeded(bench.only(StartContainer).number, container(started_at_s=200.0)))
@@ -91,23 +99,29 @@ def test_a_failed_post_start_stops_and_restarts_the_container() -> None:
 
 
 def test_a_failed_post_start_stops_also_a_container_that_is_not_restarted() -> None:
-    bench = _bench(post_start=DONE, restart=RestartPolicy(policy="no"))
+    bench = _make_bench(post_start=DONE, restart=RestartPolicy(policy="no"))
     bench.running()
-    bench.give(HealthProbed(0, Health.UNHEALTHY, "post_start: exit code 3", findings=pending("post_start")))
-    _stopped(bench)
+    bench.give(
+        HealthProbed(0, Health.UNHEALTHY, "post_start: exit code 3", findings=make_pending_finding("post_start"))
+    )
+    _complete_stop(bench)
     assert (bench.status.state, bench.status.final) == (TaskState.FAILED, True)
-    bench = _bench(startup_check=CHECK, restart=RestartPolicy(policy="no"))
+    bench = _make_bench(startup_check=CHECK, restart=RestartPolicy(policy="no"))
     bench.running()
-    bench.give(HealthProbed(0, Health.UNHEALTHY, "startup_check: exit code 3", findings=pending("startup_check")))
+    bench.give(
+        HealthProbed(0, Health.UNHEALTHY, "startup_check: exit code 3", findings=make_pending_finding("startup_check"))
+    )
     bench.none(StopContainer)
 
 
 def test_a_failed_post_start_ends_the_attempt_of_a_job() -> None:
-    bench = _bench(post_start=DONE)
+    bench = _make_bench(post_start=DONE)
     bench.task = replace(TASK, run="backup-1")
     bench.running()
-    bench.give(HealthProbed(0, Health.UNHEALTHY, "post_start: exit code 3", findings=pending("post_start")))
-    _stopped(bench)
+    bench.give(
+        HealthProbed(0, Health.UNHEALTHY, "post_start: exit code 3", findings=make_pending_finding("post_start"))
+    )
+    _complete_stop(bench)
     assert (bench.status.state, bench.status.message) == (TaskState.FAILED, "post_start: exit code 3")
     bench.now_s += 100
     bench.give(TimerFired())
@@ -115,7 +129,7 @@ def test_a_failed_post_start_ends_the_attempt_of_a_job() -> None:
 
 
 def test_pre_stop_runs_after_the_drain() -> None:
-    bench = _bench(pre_stop=DONE, drain_timeout="5s", stop_grace_period="20s")
+    bench = _make_bench(pre_stop=DONE, drain_timeout="5s", stop_grace_period="20s")
     bench.running()
     bench.task = replace(bench.task, desired_state=DesiredState.REMOVED)
     bench.assign()
@@ -127,7 +141,7 @@ def test_pre_stop_runs_after_the_drain() -> None:
 
 def test_pre_stop_runs_before_a_restart_when_the_replica_has_left_its_endpoints() -> None:
     request = LifecycleAction(http=HttpProbe(path="/quit", port=80), timeout="3s")
-    bench = _bench(pre_stop=request, health_check=CHECK, drain_timeout="5s")
+    bench = _make_bench(pre_stop=request, health_check=CHECK, drain_timeout="5s")
     bench.running()
     bench.give(HealthProbed(0, Health.HEALTHY))
     bench.give(HealthProbed(0, Health.UNHEALTHY, "exit code 1"))

@@ -1,4 +1,4 @@
-"""Replicas with init containers and sidecars: the order of their containers, and what survives which failure."""
+"""Tests replicas with init containers and sidecars: start and stop order, and recovery from failures."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ UP = {HOLDER_IMAGE: "running", "fetch:1": "exited", "migrate:1": "exited"} | dic
 
 
 @asynccontextmanager
-async def running(agent: Agent) -> AsyncIterator[None]:
+async def run_agent(agent: Agent) -> AsyncIterator[None]:
     async with trio.open_nursery() as nursery:
         await nursery.start(lambda task_status: agent.run(task_status=task_status))
         yield
@@ -54,7 +54,7 @@ class Harness:
     async def agent(self) -> AsyncIterator[None]:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._end_inits)
-            async with running(self.cluster.agent(self.engine)):
+            async with run_agent(self.cluster.agent(self.engine)):
                 yield
             nursery.cancel_scope.cancel()
 
@@ -136,7 +136,9 @@ async def test_each_container_is_restarted_alone(harness: Harness, autojump_cloc
         assert harness.task.failing
 
 
-async def test_the_end_of_the_network_restarts_all_in_order(harness: Harness, autojump_clock: MockClock) -> None:
+async def test_an_exit_of_the_network_holder_restarts_all_containers_in_order(
+    harness: Harness, autojump_clock: MockClock
+) -> None:
     async with harness.agent():
         await harness.deploy()
         await trio.sleep(10)
@@ -193,7 +195,7 @@ async def test_nothing_is_left_of_an_app_that_was_deleted_without_the_daemon(
         assert not harness.engine.containers
 
 
-async def test_a_failed_init_container_is_retried_and_seen(harness: Harness, autojump_clock: MockClock) -> None:
+async def test_a_failed_init_container_is_retried_and_reported(harness: Harness, autojump_clock: MockClock) -> None:
     harness.fail = {"migrate:1"}
     async with harness.agent():
         await harness.deploy()
@@ -253,7 +255,7 @@ async def test_an_unhealthy_sidecar_makes_the_replica_unhealthy(harness: Harness
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
-async def test_after_any_failures_all_run_again_in_one_network(
+async def test_all_containers_share_one_network_again_after_any_failures(
     harness: Harness, autojump_clock: MockClock, seed: int
 ) -> None:
     """Containers end or are removed, the engine and the daemon stop, in any order and at any time."""

@@ -1,4 +1,4 @@
-"""When a failing health check restarts its container, and which exits are clean."""
+"""Tests the grace period before a failing health check restarts a container, and which exits count as clean."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ IMAGE_CHECK = ImageHealthCheck(command=("true",), interval_s=1.0, timeout_s=1.0,
 PASSES = HealthProbed(0, Health.HEALTHY)
 
 
-def fail(check="health_check"):
+def make_failed_probe(check="health_check"):
     return HealthProbed(
         0, Health.UNHEALTHY, "exit code 1", findings=make_check_verdict(Health.UNHEALTHY, check, "").findings
     )
@@ -54,10 +54,10 @@ def start(spec, *, has_data=True):
 @pytest.mark.parametrize("has_passed", [False, True])
 @pytest.mark.parametrize("has_data", [False, True])
 @pytest.mark.parametrize("kind", [*DOCKER_STYLE, *LIVENESS])
-def test_only_docker_style_checks_wait(kind, has_data, has_passed):
+def test_only_docker_style_checks_have_a_grace_period(kind, has_data, has_passed):
     bench = start(replace((DOCKER_STYLE | LIVENESS)[kind], drain_timeout="0s"), has_data=has_data)
     began_s = bench.now_s
-    bench.give(*[PASSES] * has_passed, fail())
+    bench.give(*[PASSES] * has_passed, make_failed_probe())
     assert bench.status.health is Health.UNHEALTHY
     if kind in DOCKER_STYLE and (has_data or not has_passed):
         bench.none(StopContainer)
@@ -71,24 +71,24 @@ def test_only_docker_style_checks_wait(kind, has_data, has_passed):
 
 def test_only_an_explicit_startup_check_limits_the_start():
     explicit, copied = start(replace(SPEC, startup_check=CHECK)), start(DOCKER_STYLE["awaited compose sidecar"])
-    explicit.give(fail("startup_check"))
+    explicit.give(make_failed_probe("startup_check"))
     explicit.only(StopContainer)
-    copied.give(fail("startup_check"))
+    copied.give(make_failed_probe("startup_check"))
     copied.none(StopContainer)
 
 
 def test_a_pass_resets_the_grace_period():
     bench = start(COMPOSE)
-    bench.give(PASSES, fail())
+    bench.give(PASSES, make_failed_probe())
     bench.now_s += GRACE_S - 1
-    bench.give(PASSES, fail())
+    bench.give(PASSES, make_failed_probe())
     bench.now_s += GRACE_S - 1
     assert bench.give(TimerFired()) == []
 
 
 def test_a_restarted_daemon_neither_skips_the_grace_period_nor_waits_forever():
     before = start(COMPOSE)
-    before.give(PASSES, fail())
+    before.give(PASSES, make_failed_probe())
     bench = Bench(COMPOSE, before.status)
     bench.give(
         TaskAssigned(bench.task, COMPOSE), ContainerListed(before.lifecycle.container), AllowedActions(True, True)

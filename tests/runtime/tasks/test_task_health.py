@@ -1,4 +1,4 @@
-"""Restart policies and health checks in the task machine."""
+"""Tests restart policies and health checks in the task state machine."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ from tests.runtime.tasks.test_transitions import TASK, WITH_LIVENESS, Bench, con
 SERVICE_CHECK = ServiceCheck(protocol="tcp", interval="1s")
 
 
-def _bench(restart: RestartPolicy, check: HealthCheck | None = None) -> Bench:
+def _make_bench(restart: RestartPolicy, check: HealthCheck | None = None) -> Bench:
     return Bench(AppSpec(name="web", image="busybox:local", restart=restart, health_check=check))
 
 
@@ -62,7 +62,7 @@ def _runs_again(bench: Bench, started_at_s: float) -> None:
     ],
 )
 def test_the_policy_decides_about_restarts(policy: str, exit_code: int, final: bool) -> None:
-    bench = _bench(RestartPolicy(policy=policy))  # type: ignore[arg-type]
+    bench = _make_bench(RestartPolicy(policy=policy))  # type: ignore[arg-type]
     bench.running()
     _exit_container(bench, exit_code)
     assert bench.status.final is final
@@ -85,7 +85,7 @@ def test_a_final_exit_stays_final_after_a_daemon_restart() -> None:
 
 
 def test_a_manually_started_container_is_a_new_run() -> None:
-    bench = _bench(RestartPolicy(policy="no"))
+    bench = _make_bench(RestartPolicy(policy="no"))
     bench.running()
     _exit_container(bench, 0)
     bench.give(ContainerListed(container(started_at_s=300.0)))
@@ -93,7 +93,7 @@ def test_a_manually_started_container_is_a_new_run() -> None:
 
 
 def test_backoff_doubles_and_is_reset_by_a_long_run() -> None:
-    bench = _bench(RestartPolicy(backoff="1s", max_backoff="3s"))
+    bench = _make_bench(RestartPolicy(backoff="1s", max_backoff="3s"))
     bench.running()
     pauses = []
     for run in range(5):
@@ -103,8 +103,8 @@ def test_backoff_doubles_and_is_reset_by_a_long_run() -> None:
     assert pauses == pytest.approx([1.0, 2.0, 3.0, 3.0, 1.0])
 
 
-def test_after_its_last_attempt_a_task_is_final_with_the_reason() -> None:
-    bench = _bench(RestartPolicy(max_attempts=2))
+def test_a_task_ends_with_the_reason_after_its_last_attempt() -> None:
+    bench = _make_bench(RestartPolicy(max_attempts=2))
     bench.running()
     for run in range(2):
         _exit_container(bench, 7)
@@ -115,7 +115,7 @@ def test_after_its_last_attempt_a_task_is_final_with_the_reason() -> None:
 
 
 def test_only_restarts_within_the_window_count() -> None:
-    bench = _bench(RestartPolicy(max_attempts=2, window="1m", backoff="1s", max_backoff="1s"))
+    bench = _make_bench(RestartPolicy(max_attempts=2, window="1m", backoff="1s", max_backoff="1s"))
     bench.running()
     for run in range(6):
         _exit_container(bench, 7)
@@ -131,7 +131,7 @@ def test_only_restarts_within_the_window_count() -> None:
 
 
 def test_a_failed_pull_is_retried_under_every_policy() -> None:
-    bench = _bench(RestartPolicy(policy="no"))
+    bench = _make_bench(RestartPolicy(policy="no"))
     bench.give(AllowedActions(True, True), TaskAssigned(bench.task, bench.spec), ContainerListed(None))
     bench.give(OperationFailed(bench.lifecycle.operations, "no such image"))
     assert not bench.status.final
@@ -140,7 +140,7 @@ def test_a_failed_pull_is_retried_under_every_policy() -> None:
 
 
 def test_an_unhealthy_container_is_stopped_with_grace_and_started_again() -> None:
-    bench = _bench(RestartPolicy(), HealthCheck(command="true"))
+    bench = _make_bench(RestartPolicy(), HealthCheck(command="true"))
     bench.running()
     bench.give(HealthProbed(0, Health.HEALTHY))
     bench.give(HealthProbed(0, Health.DEGRADED, "exit code 1"))
@@ -159,7 +159,7 @@ def test_an_unhealthy_container_is_stopped_with_grace_and_started_again() -> Non
 
 
 def test_an_unhealthy_container_without_restarts_keeps_running() -> None:
-    bench = _bench(RestartPolicy(policy="no"), HealthCheck(command="true"))
+    bench = _make_bench(RestartPolicy(policy="no"), HealthCheck(command="true"))
     bench.running()
     bench.give(HealthProbed(0, Health.UNHEALTHY, "exit code 1"))
     bench.none(StopContainer)

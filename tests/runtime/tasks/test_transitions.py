@@ -1,4 +1,4 @@
-"""The pure machine of one task; reported states never go backwards."""
+"""Tests the pure state machine of one task, whose reported states never go backwards."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Usage is read from the kernel's files."""
+"""Tests reading container resource usage from the kernel's files."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def container(pid: int, engine_id: str = ID) -> ContainerState:
     )
 
 
-def write(root: Path, files: dict[str, str]) -> None:
+def write_files(root: Path, files: dict[str, str]) -> None:
     for name, text in files.items():
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).write_text(text)
@@ -55,8 +55,8 @@ def write(root: Path, files: dict[str, str]) -> None:
     ],
 )
 def test_counters_are_read_from_cgroup_v1_and_v2(membership: str, files: dict[str, str], tmp_path: Path) -> None:
-    write(tmp_path / "groups", files)
-    write(tmp_path / "proc/7", {"cgroup": membership, "net/dev": NETWORK, "net/snmp": TCP})
+    write_files(tmp_path / "groups", files)
+    write_files(tmp_path / "proc/7", {"cgroup": membership, "net/dev": NETWORK, "net/snmp": TCP})
     for process, network in (("7", "net:[2]"), ("self", "net:[1]")):
         (tmp_path / "proc" / process / "ns").mkdir(parents=True)
         os.symlink(network, tmp_path / "proc" / process / "ns/net")
@@ -84,8 +84,8 @@ def test_processes_without_a_cgroup_are_summed() -> None:
     assert found["a"].received_bytes is None
 
 
-def test_without_the_memory_controller_the_cgroup_gives_the_cpu_and_the_processes_the_memory(tmp_path: Path) -> None:
-    write(tmp_path / "groups", {f"docker/{ID}/cpu.stat": "usage_usec 2500000\n"})
-    write(tmp_path / "proc/7", {"cgroup": f"0::/docker/{ID}\n", "stat": f"7 (web) S 1 {'0 ' * 19}3"})
+def test_without_the_memory_controller_cpu_is_read_from_the_cgroup_and_memory_from_processes(tmp_path: Path) -> None:
+    write_files(tmp_path / "groups", {f"docker/{ID}/cpu.stat": "usage_usec 2500000\n"})
+    write_files(tmp_path / "proc/7", {"cgroup": f"0::/docker/{ID}\n", "stat": f"7 (web) S 1 {'0 ' * 19}3"})
     found = UsageReader(proc=tmp_path / "proc", groups=tmp_path / "groups").read([container(7)])
     assert found == {ID: ContainerUsage(cpu_s=2.5, memory_bytes=3 * os.sysconf("SC_PAGE_SIZE"))}

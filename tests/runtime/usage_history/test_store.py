@@ -1,4 +1,4 @@
-"""The history of usage in memory."""
+"""Tests the in-memory usage history."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def test_only_the_last_containers_of_deleted_apps_are_kept(monkeypatch: pytest.M
     assert [series.name for series in store.read(query(0, 5))] == ["gone.4", "gone.5", "web.1"]
 
 
-def test_an_app_has_the_sum_of_its_containers_while_they_ran() -> None:
+def test_app_usage_is_the_sum_of_its_containers_usage() -> None:
     """A replica is replaced in the middle of an interval, and the next interval was not sampled."""
     store = UsageStore("n1")
     for slot in range(100, 104):
@@ -107,7 +107,7 @@ def test_means_match_a_naive_computation(steps: list[tuple[int, float]], slots: 
             assert value == (expected if expected is None else pytest.approx(expected, rel=1e-5, abs=1e-30))
 
 
-def test_requests_belong_to_nodes_apps_and_containers() -> None:
+def test_requests_are_attributed_to_nodes_apps_and_containers() -> None:
     """The app `shop/db` has no container on the node, which leads requests to one on another."""
     store = UsageStore("n1")
     requests = RequestSamples(

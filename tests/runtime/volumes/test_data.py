@@ -1,4 +1,4 @@
-"""Access to the data of volumes on any node, with real directories and an in-memory peer channel."""
+"""Tests backup, restore, copy and move of volume data across nodes, with real directories and an in-memory channel."""
 
 from __future__ import annotations
 
@@ -175,7 +175,7 @@ async def test_a_full_disk_is_reported_and_changes_nothing(
 
 
 @pytest.mark.parametrize("through", [0, 1])
-async def test_an_interrupted_backup_gives_the_reason(
+async def test_an_interrupted_backup_reports_the_reason(
     nodes: tuple[Node, Node], through: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await filled(nodes[0])
@@ -233,7 +233,7 @@ async def test_no_container_starts_on_the_old_node_during_a_move(
 
 
 @pytest.mark.parametrize("through", [0, 1])
-async def test_a_stored_backup_is_listed_and_restored_by_the_node_that_sees_it(
+async def test_a_stored_backup_is_listed_and_restored_by_the_node_that_can_access_it(
     nodes: tuple[Node, Node], through: int, tmp_path: Path
 ) -> None:
     one, caller = nodes[0], nodes[through].nodes
@@ -320,7 +320,7 @@ async def test_a_restore_waits_for_an_operation_that_is_about_to_end(nodes: tupl
     assert [arrived_file(one, each) for each in results] == [held]
 
 
-async def test_operations_on_a_volume_exclude_each_other(
+async def test_operations_on_a_volume_are_mutually_exclusive(
     nodes: tuple[Node, Node], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(data_module, "_RELEASE_TIMEOUT_S", 0.2)

@@ -1,4 +1,4 @@
-"""Single files of a volume: no name and no link leads out of it."""
+"""Tests access to single files in a volume, which no path or symlink may escape."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def test_no_path_leads_out_of_the_volume(volume_with_links, path, in_place):
     assert {each.name: each.read_text() for each in (volume_with_links / "outside").iterdir()} == {"secret": "SECRET"}
 
 
-def test_a_listing_has_directories_first_and_odd_names(tmp_path, monkeypatch):
+def test_a_listing_sorts_directories_first_and_includes_unusual_names(tmp_path, monkeypatch):
     (tmp_path / "z").mkdir()
     (tmp_path / "a").symlink_to("/etc")
     for name in (b"b\xff", b"c"):

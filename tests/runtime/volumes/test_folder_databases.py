@@ -1,4 +1,4 @@
-"""A sync never changes a database that containers have written to, unless it is named; and each sync can be undone."""
+"""Tests that a folder sync changes a live database only on explicit request, and that each sync can be undone."""
 
 from __future__ import annotations
 
@@ -197,7 +197,7 @@ def test_neither_a_local_wal_nor_a_local_main_file_reaches_production(tmp_path, 
     theirs.close()
 
 
-def test_a_database_that_is_only_open_is_live(tmp_path):
+def test_an_open_database_counts_as_live_even_without_writes(tmp_path):
     pair = Pair(tmp_path, {"code": "x"})
     mine, theirs = Database(pair.local / "db", "delete"), Database(pair.volume / "db", "delete")
     mine.insert("seed", "closed")
@@ -220,7 +220,7 @@ def test_the_wal_of_a_singly_mounted_file_is_not_visible(tmp_path):
     assert pair.sync().skipped_databases
 
 
-def magic(offset, text):
+def make_magic_header(offset, text):
     return "\0" * offset + text
 
 
@@ -248,9 +248,9 @@ LAYOUTS = {
 @pytest.mark.slow
 @pytest.mark.parametrize("layout", LAYOUTS)
 @pytest.mark.parametrize(("top", "has_base"), [("", True), ("var/db/", True), ("var/db/", False)])
-def test_no_file_of_a_written_store_is_added_replaced_or_deleted(tmp_path, layout, top, has_base):
+def test_no_file_of_a_live_database_is_added_replaced_or_deleted(tmp_path, layout, top, has_base):
     names, added = [top + name for name in LAYOUTS[layout][0]], top + LAYOUTS[layout][1]
-    seed = magic(8, "DUCK") if layout == "duckdb" else "\0seed"
+    seed = make_magic_header(8, "DUCK") if layout == "duckdb" else "\0seed"
     pair, config = Pair(tmp_path, {**dict.fromkeys(names, seed), top + "server.conf": "one"}), top + "server.conf"
     write(pair.volume, {names[-1]: seed + "orders"})
     before = read(pair.volume)

@@ -1,4 +1,4 @@
-"""Merging a volume's files into its folder."""
+"""Tests merging a volume's files into its synced folder."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from runtime.volumes.sync.folder_plan import Entry
 SQLITE = "SQLite format 3\0"
 
 
-def write(root, files):
+def write_tree(root, files):
     root.mkdir(parents=True, exist_ok=True)
     for name, text in files.items():
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).write_text(text)
 
 
-def read(root):
+def read_tree(root):
     return {str(each.relative_to(root)): each.read_text() for each in root.rglob("*") if each.is_file()}
 
 
@@ -37,18 +37,18 @@ def skip_flushes(monkeypatch):
 class Scenario:
     def __init__(self, root, folder, uploaded=()):
         self.root, self.folder, self.attempts = root, root / "folder", count()
-        write(self.folder, folder)
+        write_tree(self.folder, folder)
         self.uploaded = {name: Entry("file", hashlib.sha256(uploaded[name].encode()).hexdigest()) for name in uploaded}
         self.uploaded |= {os.path.dirname(name): Entry("directory") for name in uploaded if "/" in name}
 
     def merge(self, volume, *, parts=("",), used=(), is_exposed=False, prepare=lambda unpacked: None):
         unpacked, kept = self.root / "unpacked", self.root / "kept" / str(next(self.attempts))
         shutil.rmtree(unpacked, ignore_errors=True)
-        write(unpacked, volume)
+        write_tree(unpacked, volume)
         prepare(unpacked)
         settings = {"parts": parts, "uploaded": self.uploaded, "used": used, "is_exposed": is_exposed}
         FolderMerge(unpacked, self.folder, **settings, journal=self.root / "journal").run(kept / "old", kept / "new")
-        return read(self.folder), read(kept)
+        return read_tree(self.folder), read_tree(kept)
 
 
 def test_live_files_win_and_deleted_uploads_do_not_return(tmp_path):
@@ -94,18 +94,18 @@ def test_a_writer_of_a_parent_directory_keeps_only_what_it_has_changed(tmp_path)
         ({"pg/PG_VERSION": "16", "pg/base/1": "1"}, {"pg/PG_VERSION": "16", "pg/base/2": "2"}),
     ],
 )
-def test_a_database_comes_from_one_side(tmp_path, old, new, is_used):
+def test_all_files_of_a_database_come_from_the_same_side(tmp_path, old, new, is_used):
     folder, _ = Scenario(tmp_path, old).merge(new, used=[""] * is_used)
     assert folder == (old if is_used else new)
 
 
 def test_links_in_the_folder_are_not_followed(tmp_path):
-    write(tmp_path / "outside", {"file": "outside"})
+    write_tree(tmp_path / "outside", {"file": "outside"})
     scene = Scenario(tmp_path, {})
     (scene.folder / "directory").symlink_to(tmp_path / "outside")
     (scene.folder / "file").symlink_to(tmp_path / "outside/file")
     assert scene.merge({"directory/file": "2", "file": "2"})[0] == {"directory/file": "2", "file": "2"}
-    assert read(tmp_path / "outside") == {"file": "outside"}
+    assert read_tree(tmp_path / "outside") == {"file": "outside"}
 
 
 @pytest.mark.needs("root")
@@ -153,10 +153,10 @@ def test_repeating_an_interrupted_merge_loses_nothing_and_gives_the_newest_files
             try:
                 scene.merge(first, used=[""] * is_used)
             except Crash:
-                assert (scene.root / "journal").exists() or read(scene.folder) == old
+                assert (scene.root / "journal").exists() or read_tree(scene.folder) == old
         folder, _ = scene.merge(second, used=[""] * is_used)
 
-        kept = {(name.split("/", 2)[2], text) for name, text in read(scene.root / "kept").items()}
+        kept = {(name.split("/", 2)[2], text) for name, text in read_tree(scene.root / "kept").items()}
         assert {*old.items(), *second.items()} <= {*folder.items(), *kept}, seed
         assert (old if is_used else second).items() <= folder.items(), seed
         assert not [text for text in folder.values() if text.startswith("first")], seed

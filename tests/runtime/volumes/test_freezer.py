@@ -1,4 +1,4 @@
-"""Thawing the containers that a dead daemon left frozen. Ordinary files stand for the kernel's."""
+"""Tests thawing containers that a dead daemon left frozen, with regular files in place of cgroup files."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from runtime.volumes import freezer
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import LocalCluster
 from tests.runtime.tasks.test_transitions import container
-from tests.runtime.test_agent import running
+from tests.runtime.test_agent import run_agent
 from tests.support.jumping_clock import clock_without_threads
 
 
@@ -45,10 +45,10 @@ def autojump_clock(monkeypatch):
 
 
 @pytest.mark.parametrize("is_engine_late", [False, True])
-async def test_a_starting_daemon_thaws_only_what_a_daemon_freezes(cgroups, autojump_clock, is_engine_late):
+async def test_a_starting_daemon_thaws_only_containers_frozen_by_a_daemon(cgroups, autojump_clock, is_engine_late):
     cluster, engine = LocalCluster(), FakeEngine()
     await cluster.add_node()
-    async with running(cluster.agent(engine)):
+    async with run_agent(cluster.agent(engine)):
         await cluster.deploy(AppSpec(name="db", image="i", volumes=[VolumeMount("data", "/data")]))
         await cluster.deploy(AppSpec(name="web", image="i"))
         await trio.sleep(5)
@@ -58,7 +58,7 @@ async def test_a_starting_daemon_thaws_only_what_a_daemon_freezes(cgroups, autoj
     for each in engine.containers.values():
         cgroups.freeze(each)
     engine.down = is_engine_late
-    async with running(cluster.agent(engine)):
+    async with run_agent(cluster.agent(engine)):
         await trio.sleep(5)
         engine.down = False
         await trio.sleep(5)
@@ -82,7 +82,7 @@ async def test_a_freeze_in_progress_is_not_abandoned(cgroups):
         assert not cgroups.is_thawed(state)
 
 
-async def test_a_freeze_ends_although_its_shell_is_killed(cgroups):
+async def test_containers_are_thawed_even_if_the_freeze_shell_is_killed(cgroups):
     switch = cgroups.locate(container())
     switch.parent.mkdir()
     before = set(psutil.Process().children())

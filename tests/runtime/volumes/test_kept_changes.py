@@ -1,4 +1,4 @@
-"""The comparison of a kept copy with its snapshot, and the merge of its files into a volume in use."""
+"""Tests comparing retained data with its snapshot, and merging its files into a volume in use."""
 
 import os
 import random
@@ -11,7 +11,7 @@ from runtime.volumes.kept.missing_file_merge import add_missing, fingerprint_pat
 from runtime.volumes.kept.unreplicated_changes import list_changes
 
 
-def write(root, *paths, text="old"):
+def write_files(root, *paths, text="old"):
     for path in paths:
         (root / path).parent.mkdir(parents=True, exist_ok=True)
         (root / path).write_text(text)
@@ -23,14 +23,14 @@ def read_files(root):
 
 
 @pytest.mark.parametrize("seed", range(15))
-def test_random_edits_are_found_whatever_their_times_and_merged_without_replacing(tmp_path, seed):
+def test_random_edits_are_detected_regardless_of_mtime_and_merged_without_overwriting(tmp_path, seed):
     rng, base, kept = random.Random(seed), tmp_path / "base", tmp_path / "kept"
     folders, names = ["a", "b c", "a/\udcff"], ["1", "é\n", "\udcfe"]
     paths = [f"{folder}/{name}" for folder in folders for name in names]
-    write(base, *rng.sample(paths, 5))
+    write_files(base, *rng.sample(paths, 5))
     shutil.copytree(base, kept)
     for path in rng.sample(paths, 4):
-        write(kept, path, text=rng.choice(["old", "new"]))
+        write_files(kept, path, text=rng.choice(["old", "new"]))
     with suppress(FileNotFoundError):
         (kept / rng.choice(folders)).rename(kept / "moved")
     old, new = read_files(base), read_files(kept)
@@ -44,8 +44,8 @@ def test_random_edits_are_found_whatever_their_times_and_merged_without_replacin
 def test_files_of_databases_and_locks_are_not_recoverable_and_a_lossless_database_is_skipped(tmp_path):
     base, kept = tmp_path / "base", tmp_path / "kept"
     for root in (base, kept):
-        write(root, "mysql/ibdata1", "pg/PG_VERSION")
-    write(kept, "mysql/blog/posts.ibd", "app.db-journal", "git/HEAD.lock", "pg/pg_wal/1", "photo.jpg")
+        write_files(root, "mysql/ibdata1", "pg/PG_VERSION")
+    write_files(kept, "mysql/blog/posts.ibd", "app.db-journal", "git/HEAD.lock", "pg/pg_wal/1", "photo.jpg")
     os.mkfifo(kept / "pipe")
     found = {each.path: each.is_recoverable for each in list_changes(kept, base, ["pg"])}
     assert found == {
@@ -59,7 +59,7 @@ def test_files_of_databases_and_locks_are_not_recoverable_and_a_lossless_databas
 
 def test_a_merge_keeps_modes_and_follows_no_link(tmp_path):
     source, live, outside = tmp_path / "source", tmp_path / "live", tmp_path / "outside"
-    write(source, "folder/a", "file", "new/script")
+    write_files(source, "folder/a", "file", "new/script")
     (source / "new/script").chmod(0o750)
     (source / "link").symlink_to(outside)
     live.mkdir()

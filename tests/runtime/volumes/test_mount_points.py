@@ -1,4 +1,4 @@
-"""Mount points inside read-only mounts."""
+"""Tests the creation of mount points inside read-only mounts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The engine gets the password of a network volume, which the cluster stores encrypted."""
+"""Tests that the engine receives a network volume's password, which the cluster stores encrypted."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An app and its volume are deleted and deployed again, while the node still removes the old data."""
+"""Tests redeploying a deleted app and volume while the node is still removing the old data."""
 
 from __future__ import annotations
 
@@ -19,7 +19,9 @@ STEPS = ("provide", "create", "check", "start")
 
 @pytest.mark.parametrize("level", [3, LEVEL])
 @pytest.mark.parametrize("ends_before", STEPS)
-async def test_the_new_volume_has_its_labels_whenever_the_removal_ends(tmp_path, monkeypatch, level, ends_before):
+async def test_the_new_volume_keeps_its_labels_regardless_of_when_the_removal_finishes(
+    tmp_path, monkeypatch, level, ends_before
+):
     """The cleaner has found the old volume unused, but the thread that removes it is late.
 
     If that thread takes away the volume that the new container has got, the process engine creates another one at the

@@ -1,4 +1,4 @@
-"""The server that a member names for a volume or a backup is checked where its name is resolved.
+"""Tests SSRF checks on the volume and backup servers that members configure, applied at DNS resolution.
 
 Users write through the real API. A stand-in answers all look-ups, and requests go only to servers of the tests.
 """
@@ -32,7 +32,7 @@ CIFS = {**NFS, "type": "network", "filesystem": "cifs", "mount_options": "userna
 
 
 @pytest.fixture
-def dns(monkeypatch):
+def fake_dns(monkeypatch):
     """The answers for each name. The last one of a list repeats; an answer may have several addresses."""
     answers, real = {}, socket.getaddrinfo
 
@@ -98,7 +98,7 @@ class Cluster:
 
 
 @pytest.fixture
-async def cluster(dns):
+async def cluster(fake_dns):
     return await Cluster().found()
 
 
@@ -106,30 +106,30 @@ async def cluster(dns):
 
 
 @pytest.mark.parametrize("body", [NFS, CIFS], ids=["nfs", "cifs"])
-async def test_a_members_server_may_not_be_on_a_node(cluster, dns, body):
+async def test_a_members_volume_server_may_not_be_a_node_address(cluster, fake_dns, body):
     await cluster.create_volume(cluster.member, body)
     for address in ("127.0.0.1", "::1", "::ffff:127.0.0.1", NODE, f"::ffff:{NODE}", "10.244.3.1"):
-        dns["nas.test"] = [address]
+        fake_dns["nas.test"] = [address]
         with pytest.raises(InvalidSpec, match=r"shop/films: servers may not be on a node .*nas\.test.*allowed_targets"):
             await cluster.mount()
-    dns["nas.test"] = [NODE]
+    fake_dns["nas.test"] = [NODE]
     assert (await cluster.mount(NODE)).options["o"].startswith(f"addr={NODE}")
-    del dns["nas.test"]
+    del fake_dns["nas.test"]
     with pytest.raises(EngineError, match=r"shop/films: server nas\.test: "):
         await cluster.mount()
 
 
-async def test_the_engine_gets_the_checked_address_and_no_name(cluster, dns):
+async def test_the_engine_gets_the_checked_address_and_no_name(cluster, fake_dns):
     await cluster.create_volume(cluster.member, CIFS)
-    dns["nas.test"] = [f"127.0.0.1 {NAS}", NAS, OTHER_NAS]
+    fake_dns["nas.test"] = [f"127.0.0.1 {NAS}", NAS, OTHER_NAS]
     first, again, moved = [await cluster.mount() for _ in range(3)]
     options = f"addr={NAS},nodfs,username=ann,password=tulip"
     assert first.options == {"type": "cifs", "o": options, "device": f"//{NAS}/films"}
     assert first.name == again.name != moved.name, "the engine keeps the options of a volume that it has"
 
 
-async def test_servers_of_admins_and_of_earlier_versions_are_left_to_the_engine(cluster, dns):
-    dns["nas.test"] = [NODE]
+async def test_servers_set_by_admins_or_earlier_versions_are_not_checked(cluster, fake_dns):
+    fake_dns["nas.test"] = [NODE]
     await cluster.create_volume(cluster.admin, NFS)
     assert (await cluster.mount()).options["o"] == "addr=nas.test"
     earlier = await Cluster().found(level=3)
@@ -157,7 +157,7 @@ class _EmptyStore(BaseHTTPRequestHandler):
 
 
 @pytest.fixture
-def stores():
+def store_servers():
     """Two servers with the same port, at 127.0.0.1 and 127.0.0.2. `hosts` has the Host header of each request."""
     with ExitStack() as stack:
         first = stack.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), _EmptyStore))
@@ -170,36 +170,36 @@ def stores():
 
 
 @pytest.mark.slow
-async def test_a_members_store_may_not_be_on_a_node(cluster, dns, stores):
-    dns["s3.test"], host = ["127.0.0.1"], f"s3.test:{stores[0].server_port}"
+async def test_a_members_backup_store_may_not_be_a_node_address(cluster, fake_dns, store_servers):
+    fake_dns["s3.test"], host = ["127.0.0.1"], f"s3.test:{store_servers[0].server_port}"
     await cluster.schedule(cluster.member, f"http://{host}")
     with pytest.raises(BackupStoreFailed, match=r"servers may not be on a node .*s3\.test, 127\.0\.0\.1"):
         await cluster.list_backups()
-    assert stores[0].hosts == []
+    assert store_servers[0].hosts == []
     assert await cluster.list_backups("127.0.0.1") == []
-    assert stores[0].hosts == [host]
-    del dns["s3.test"]
+    assert store_servers[0].hosts == [host]
+    del fake_dns["s3.test"]
     with pytest.raises(BackupStoreFailed, match="Could not connect"):
         await cluster.list_backups("127.0.0.1")
 
 
-async def test_a_second_dns_lookup_or_a_redirect_cannot_change_the_address(cluster, dns, stores):
-    allowed, other = stores
+async def test_a_second_dns_lookup_or_a_redirect_cannot_change_the_address(cluster, fake_dns, store_servers):
+    allowed, other = store_servers
     await cluster.schedule(cluster.member, f"http://s3.test:{allowed.server_port}")
-    dns["s3.test"] = ["127.0.0.1", "127.0.0.2"]
+    fake_dns["s3.test"] = ["127.0.0.1", "127.0.0.2"]
     assert await cluster.list_backups("127.0.0.1") == []
-    dns["s3.test"], allowed.redirect = ["127.0.0.1", "127.0.0.2"], f"http://127.0.0.2:{other.server_port}/backups"
+    fake_dns["s3.test"], allowed.redirect = ["127.0.0.1", "127.0.0.2"], f"http://127.0.0.2:{other.server_port}/backups"
     with pytest.raises(BackupStoreFailed, match="may not be on a node"):
         await cluster.list_backups("127.0.0.1")
     assert (len(allowed.hosts), other.hosts) == (2, [])
 
 
-async def test_tls_verifies_the_name_and_not_the_address(cluster, dns, tmp_path, monkeypatch):
+async def test_tls_verifies_the_name_and_not_the_address(cluster, fake_dns, tmp_path, monkeypatch):
     bundle, context = self_signed("s3.test"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     (tmp_path / "pem").write_text(bundle.chain + bundle.key)
     context.load_cert_chain(tmp_path / "pem")
     monkeypatch.setenv("AWS_CA_BUNDLE", str(tmp_path / "pem"))
-    dns["s3.test"] = dns["other.test"] = ["127.0.0.1"]
+    fake_dns["s3.test"] = fake_dns["other.test"] = ["127.0.0.1"]
     with ThreadingHTTPServer(("127.0.0.1", 0), _EmptyStore) as server, ExitStack() as stack:
         server.hosts, server.redirect, server.socket = [], "", context.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
@@ -211,8 +211,8 @@ async def test_tls_verifies_the_name_and_not_the_address(cluster, dns, tmp_path,
             await cluster.list_backups("127.0.0.1")
 
 
-async def test_store_address_checks_depend_on_who_configured_the_store(cluster, dns, stores):
-    dns["s3.test"], endpoint = ["127.0.0.1"], f"http://s3.test:{stores[0].server_port}"
+async def test_store_address_checks_depend_on_who_configured_the_store(cluster, fake_dns, store_servers):
+    fake_dns["s3.test"], endpoint = ["127.0.0.1"], f"http://s3.test:{store_servers[0].server_port}"
     await cluster.schedule(cluster.admin, endpoint)
     await cluster.schedule(cluster.member, endpoint, "PUT", access_key_id="renewed")
     assert await cluster.list_backups() == []
@@ -222,14 +222,14 @@ async def test_store_address_checks_depend_on_who_configured_the_store(cluster, 
             await cluster.list_backups()
 
 
-async def test_schedules_of_earlier_versions_keep_working(dns, stores):
-    dns["s3.test"], cluster = ["127.0.0.1"], await Cluster().found(level=3)
-    await cluster.schedule(cluster.member, f"http://s3.test:{stores[0].server_port}")
+async def test_schedules_of_earlier_versions_keep_working(fake_dns, store_servers):
+    fake_dns["s3.test"], cluster = ["127.0.0.1"], await Cluster().found(level=3)
+    await cluster.schedule(cluster.member, f"http://s3.test:{store_servers[0].server_port}")
     assert await cluster.list_backups() == []
 
 
-async def test_a_store_that_runs_in_the_cluster_is_reached_at_its_published_port(cluster, dns):
-    dns["s3.test"] = [NODE]
+async def test_a_store_that_runs_in_the_cluster_is_reached_at_its_published_port(cluster, fake_dns):
+    fake_dns["s3.test"] = [NODE]
     urls, state = UserUrlGuard(leads_to_apps=lambda port, ipv6: port == 9000), cluster.world.fsm.state
     assert list(map(str, await urls.addresses("s3.test", 9000, cluster=state))) == [NODE]
     with pytest.raises(httpx2.ConnectError):

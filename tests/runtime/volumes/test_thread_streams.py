@@ -1,4 +1,4 @@
-"""Bytes cross between threads and the event loop completely, and in few calls."""
+"""Tests byte streams between worker threads and the event loop: no data is lost, and calls are batched."""
 
 from __future__ import annotations
 

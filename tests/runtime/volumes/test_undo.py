@@ -1,4 +1,4 @@
-"""The copies that are kept for an undo: which order makes them, and when they go."""
+"""Tests undo of restores and syncs, and the expiry of the data retained for it."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ async def restore(host, archive):
     return find_undo_copy(host.world.state, host.world.state.volumes["v"])
 
 
-def undo(host):
+def undo_last_change(host):
     state = host.world.state
     host.world.feed.accepted(c.UndoVolume("v", find_undo_copy(state, state.volumes["v"]).id))
 
@@ -51,9 +51,9 @@ async def test_a_restore_is_undone_and_so_is_the_undo(host):
     await host.clean()
     (kept,) = host.world.state.kept_copies.values()
     assert (kept.size.files, await host.rows("v"), dict(host.world.state.alerts)) == (2, {"monday"}, {})
-    undo(host)
+    undo_last_change(host)
     assert await host.rows("v") == {"monday", "tuesday"}
-    undo(host)
+    undo_last_change(host)
     assert await host.rows("v") == {"monday"}
 
 
@@ -96,7 +96,7 @@ async def test_until_all_nodes_are_upgraded_a_large_volume_is_copied_only_for_co
     assert ("not kept" in report.kept, len(host.world.state.kept_copies)) == (True, 0)
     write(local, {"monday": "mine"})
     await host.sync("v", local, overwrite=["monday"])
-    undo(host)
+    undo_last_change(host)
     assert read(await host.mount("v"))["monday"] == "monday"
 
 
@@ -119,12 +119,12 @@ async def test_data_on_a_lost_node_never_expires_and_an_undo_returns_to_it(host)
     host = world.bring_back(host)
     await host.clean()
     assert list_expiring(host, 100 * WEEK_S) == []
-    undo(host)
+    undo_last_change(host)
     assert await host.rows("v") == {"monday"}
     assert list_expiring(host, 100 * WEEK_S) == []
 
 
-async def test_many_restores_keep_the_oldest_and_the_newest_and_a_full_disk_only_the_newest(host):
+async def test_repeated_restores_retain_the_oldest_and_newest_data_or_only_the_newest_on_a_full_disk(host):
     archive = await host.backup("v")
     kept = [(await restore(host, archive)).id for _ in range(MAX_UNDO_COPIES + 2)]
     assert list_expiring(host) == sorted(kept[1:3])

@@ -1,4 +1,4 @@
-"""A large backup gets through a store that keeps failing, and little of it is sent twice."""
+"""Tests that a large backup completes on an unreliable store and uploads little data twice."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every backup of a sequence restores exactly, and unchanged files are not opened."""
+"""Tests that every backup of a sequence restores exactly, and unchanged files are not opened."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ async def check_restores(repository, point, expected, folder):
 
 @pytest.mark.needs("restic")
 @pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=pytest.mark.soak) for each in range(1, 20))])
-async def test_each_point_of_a_generated_sequence_restores_exactly(repository, tmp_path, seed):
+async def test_each_recovery_point_of_a_generated_sequence_restores_exactly(repository, tmp_path, seed):
     repository, rng = Repository(repository.location, repository.key, "first", tmp_path / "cache"), random.Random(seed)
     generate_tree(root := tmp_path / "volume", rng)
     write_disk_image(root / "disk.img", rng)

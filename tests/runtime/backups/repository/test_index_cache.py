@@ -1,4 +1,4 @@
-"""A node's saved index spares it the index files, and never changes the result of an operation."""
+"""Tests the local index cache, which avoids loading index files and never changes results."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.restic import index, index_cache, packs
 from runtime.volumes.backups import increment_format
-from tests.runtime.backups.repository.test_restic_format import DAY_S, ONE, flip, list_packs, restore
+from tests.runtime.backups.repository.test_restic_format import DAY_S, ONE, corrupt_file, list_packs, restore
 from tests.support.repositories import back_up
 from tests.support.restic import describe_tree
 
@@ -68,7 +68,7 @@ def cache_staleness(request, monkeypatch):
         monkeypatch.setattr(index, "_MAX_STALE_SHARE", 100)
 
 
-async def test_no_operation_loads_a_saved_index_file(site, monkeypatch):
+async def test_no_operation_loads_a_cached_index_file(site, monkeypatch):
     monkeypatch.setattr(index.BlobIndex, "add", None)
     point = await site.back_up(site.node)
     await site.prune(site.node)
@@ -122,7 +122,7 @@ async def test_a_backup_survives_deletion_of_the_cache(site):
 
 
 async def test_a_restore_test_finds_a_damaged_index_file_behind_the_cache(site):
-    flip(path := next(site.folder.glob("index/*")), 20)
+    corrupt_file(path := next(site.folder.glob("index/*")), 20)
     with pytest.raises(RepositoryDamaged, match=path.name):
         await site.node.check_restic_only_objects(await site.node.find_point("shop"))
     await site.check_next_backup()

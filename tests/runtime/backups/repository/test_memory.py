@@ -1,4 +1,4 @@
-"""The memory of a backup and a restore hardly depends on the size of the volume."""
+"""Tests that backup and restore memory use is nearly independent of the volume size."""
 
 from __future__ import annotations
 

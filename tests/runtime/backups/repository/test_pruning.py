@@ -1,4 +1,4 @@
-"""A prune deletes only what was expired or recorded as failed, and a large stack walks its trees once a day."""
+"""Tests that pruning deletes only expired or failed backups, and scans a large stack's trees once a day."""
 
 from __future__ import annotations
 
@@ -122,7 +122,7 @@ async def test_a_snapshot_that_a_user_has_tagged_stays_until_it_is_deleted(shop)
     assert len(shop.list_data_packs()) == 1
 
 
-async def test_a_large_stack_walks_its_trees_daily_and_after_a_loss(shop, monkeypatch):
+async def test_the_trees_of_a_large_stack_are_scanned_daily_and_after_a_loss(shop, monkeypatch):
     monkeypatch.setattr(integrity_check_cache, "SMALL_COST", 0)
     for hour in (1, 2):
         await shop.back_up(hour)
@@ -139,7 +139,7 @@ async def test_a_large_stack_walks_its_trees_daily_and_after_a_loss(shop, monkey
     assert (await shop.prune(27)).damaged == {point.id: (str(pack),)}
 
 
-async def test_a_selection_by_time_warns_of_a_newer_point_without_a_manifest(repository, tmp_path):
+async def test_a_selection_by_time_warns_of_a_newer_recovery_point_without_a_manifest(repository, tmp_path):
     (root := tmp_path / "files").mkdir()
     old, absent, new = [await back_up(repository, "shop", {"data": root}, at_s=day * 86400) for day in (1, 2, 3)]
 

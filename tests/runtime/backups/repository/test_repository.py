@@ -1,4 +1,4 @@
-"""Every listed recovery point restores exactly, whatever was changed, pruned, interrupted or damaged."""
+"""Tests that every listed recovery point restores exactly after changes, pruning, interruptions and damage."""
 
 from __future__ import annotations
 
@@ -209,7 +209,7 @@ async def test_damage_to_any_object_is_reported(repository, root, damage):
 
 
 @in_old_format
-async def test_a_damaged_newest_point_is_neither_skipped_nor_trusted(repository, root):
+async def test_a_damaged_newest_recovery_point_is_neither_skipped_nor_trusted(repository, root):
     first, second = [await back_up(repository, "shop", {"data": root}, at_s=day * DAY_S) for day in (1, 2)]
     for pattern in (f"{second.id}*.index", f"shop.{second.id}"):
         list_objects(repository, pattern)[0].write_text("damaged")
@@ -264,7 +264,7 @@ async def test_a_read_error_stores_nothing(repository, root, monkeypatch):
     assert not [each for each in list_objects(repository) if "config" not in each.parts and "keys" not in each.parts]
 
 
-async def test_only_a_user_deletes_the_points_of_another_incarnation(repository, root):
+async def test_only_a_user_deletes_the_recovery_points_of_another_incarnation(repository, root):
     old = [await back_up(repository, "shop", {"data": root}, at_s=day * DAY_S) for day in (1, 2)]
     second = Repository(repository.location, repository.key, "second")
     new = [await back_up(second, "shop", {"data": root}, at_s=day * DAY_S) for day in (3, 400, 5)]

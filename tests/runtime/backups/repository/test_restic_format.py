@@ -1,4 +1,4 @@
-"""Stock restic reads what we write, little is stored twice, and damage costs only the files that it touches."""
+"""Tests compatibility with restic's repository format, deduplication, and containment of damage."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def list_packs(folder):
     return sorted(folder.glob("data/*/*"), key=os.path.getsize, reverse=True)
 
 
-def flip(path, at):
+def corrupt_file(path, at):
     data = bytearray(path.read_bytes())
     data[at] ^= 1
     path.write_bytes(data)
@@ -123,7 +123,7 @@ async def test_a_dump_is_readable_after_a_passphrase_change(repository, folder, 
     assert point.id in run_restic(folder, "snapshots", passphrase="caf\u00e9")
     with pytest.raises(AssertionError, match="wrong password"):
         run_restic(folder, "snapshots")
-    flip(list_packs(folder)[0], 100)
+    corrupt_file(list_packs(folder)[0], 100)
     with pytest.raises(FilesDamaged, match="the dump cannot be read"):
         await read_volume(repository, point)
 
@@ -217,7 +217,7 @@ async def test_damage_to_any_object_is_local_and_repaired(repository, root, fold
         changed = {"flipped": path.read_bytes(), "truncated": path.read_bytes()[:-600], "swapped": other.read_bytes()}
         path.write_bytes(changed.get(damage, b""))
         if damage in ("flipped", "deleted"):
-            flip(path, 50) if damage == "flipped" else path.unlink()
+            corrupt_file(path, 50) if damage == "flipped" else path.unlink()
         if path in paths[:3]:
             with pytest.raises(RepositoryDamaged, match=path.name) as caught:
                 await restore(repository, old, tmp_path / "copy")
@@ -244,7 +244,7 @@ async def test_damage_to_any_object_is_local_and_repaired(repository, root, fold
 async def test_a_suspect_backup_is_read_back_and_old_damage_blocks_no_prune(repository, root, folder, tmp_path):
     old = await back_up(repository, "shop", {"data": root}, at_s=DAY_S)
     for at in (50, 15_000):
-        flip(list_packs(folder)[0], at)
+        corrupt_file(list_packs(folder)[0], at)
     (root / "a/00").unlink()
     new = await back_up(repository, "shop", {"data": root}, at_s=2 * DAY_S, is_doubtful=True)
     await repository.prune("shop", PointRetention(), before_s=3 * DAY_S)
@@ -259,12 +259,12 @@ async def test_the_cache_hides_no_damaged_tree_from_a_backup(repository, root, f
     repository = Repository(repository.location, repository.key, "first", tmp_path / "cache")
     old = await back_up(repository, "shop", {"data": root})
     await repository.prune("shop", ONE, before_s=0)
-    flip(list_packs(folder)[-1], 50)
+    corrupt_file(list_packs(folder)[-1], 50)
     await back_up(repository, "shop", {"data": root})
     assert await restore(repository, old, tmp_path / "copy") == describe_tree(root)
 
 
-async def test_nothing_expires_while_the_newest_point_lacks_data(repository, root, folder):
+async def test_nothing_expires_while_the_newest_recovery_point_lacks_data(repository, root, folder):
     await back_up(repository, "shop", {"data": root}, at_s=DAY_S)
     before = set(list_packs(folder))
     (root / "new").write_bytes(random.Random("new").randbytes(50_000))

@@ -1,4 +1,4 @@
-"""Every listed point stays whole, for us and for stock restic, wherever a backup or a prune is killed or paused."""
+"""Tests that recovery points stay restorable, also by restic, when a backup or prune is killed or paused."""
 
 from __future__ import annotations
 
@@ -256,7 +256,7 @@ async def test_random_interleavings_of_backups_and_prunes_are_safe(site, monkeyp
     await site.check()
 
 
-async def test_a_restore_follows_the_blobs_that_a_prune_moves(site):
+async def test_a_restore_finds_blobs_that_a_concurrent_prune_repacks(site):
     await site.back_up("old", 1)
     point, copy = await site.back_up("new", 2), site.home / "copy"
     site.save("start")

@@ -1,4 +1,4 @@
-"""Which files of an archive a build gets. Real engines get them in tests/compared/test_build_keys.py."""
+"""Tests which files of an archive are sent to a build. tests/compared/test_build_keys.py uses real engines."""
 
 from __future__ import annotations
 

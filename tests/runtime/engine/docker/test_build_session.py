@@ -1,4 +1,4 @@
-"""The session of a build, as BuildKit's gRPC client sees it. Real engines use it in tests/e2e/test_base_images.py."""
+"""Tests the build session with a gRPC client like BuildKit's. tests/e2e/test_base_images.py uses real engines."""
 
 from __future__ import annotations
 
@@ -28,7 +28,9 @@ def send_call(client, method):
         ("/moby.buildkit.secrets.v1.Secrets/GetSecret", False, b"12", b""),
     ],
 )
-def test_calls_are_answered_beyond_the_first_window_and_after_cancelled_ones(method, local_only, status, body):
+def test_calls_are_served_beyond_the_initial_flow_control_window_and_after_cancellations(
+    method, local_only, status, body
+):
     session, client = BuildSession(local_only=local_only), H2Connection()
     client.initiate_connection()
     for _ in range(40):

@@ -1,4 +1,4 @@
-"""The log of a build from BuildKit's messages."""
+"""Tests the conversion of BuildKit messages into a build log."""
 
 from __future__ import annotations
 
@@ -31,26 +31,28 @@ def _encoded(*fields: tuple[int, int | bytes]) -> bytes:
     return out
 
 
-def _trace(*fields: tuple[int, int | bytes]) -> dict[str, Any]:
+def _make_trace(*fields: tuple[int, int | bytes]) -> dict[str, Any]:
     return {"id": "moby.buildkit.trace", "aux": base64.b64encode(_encoded(*fields)).decode()}
 
 
-def _vertex(digest: bytes, name: bytes, *more: tuple[int, int | bytes]) -> tuple[int, bytes]:
+def _make_vertex(digest: bytes, name: bytes, *more: tuple[int, int | bytes]) -> tuple[int, bytes]:
     return 1, _encoded((1, digest), (3, name), *more)
 
 
-def _output(digest: bytes, text: bytes) -> tuple[int, bytes]:
+def _make_output(digest: bytes, text: bytes) -> tuple[int, bytes]:
     return 3, _encoded((1, digest), (3, 1), (4, text))
 
 
-def test_steps_and_their_output_are_lines() -> None:
+def test_steps_and_their_output_become_log_lines() -> None:
     log = BuildLog()
-    started = _vertex(b"a", b"[1/2] FROM busybox", (4, 1)), _vertex(b"b", b"[2/2] RUN make", (5, b""))
-    assert log.format_document(_trace(*started)) == ["#1 [1/2] FROM busybox CACHED", "#2 [2/2] RUN make"]
-    assert log.format_document(_trace(_output(b"b", b"10 %\r20 %\r100 %\nsecond li"))) == ["#2 100 %"]
-    assert log.format_document(_trace(_output(b"b", b"ne\n"), _output(b"b", b"no end"))) == ["#2 second line"]
-    failed = _vertex(b"b", b"[2/2] RUN make", (5, b""), (6, b""), (7, b"exit code: 2"))
-    assert log.format_document(_trace(failed)) == ["#2 no end"]
+    started = _make_vertex(b"a", b"[1/2] FROM busybox", (4, 1)), _make_vertex(b"b", b"[2/2] RUN make", (5, b""))
+    assert log.format_document(_make_trace(*started)) == ["#1 [1/2] FROM busybox CACHED", "#2 [2/2] RUN make"]
+    assert log.format_document(_make_trace(_make_output(b"b", b"10 %\r20 %\r100 %\nsecond li"))) == ["#2 100 %"]
+    assert log.format_document(_make_trace(_make_output(b"b", b"ne\n"), _make_output(b"b", b"no end"))) == [
+        "#2 second line"
+    ]
+    failed = _make_vertex(b"b", b"[2/2] RUN make", (5, b""), (6, b""), (7, b"exit code: 2"))
+    assert log.format_document(_make_trace(failed)) == ["#2 no end"]
     reason = "executor failed running [/bin/sh -c make]: exit code: 2"
     assert log.describe_failure(reason) == "step [2/2] RUN make failed: exit code 2\n100 %\nsecond line\nno end"
 

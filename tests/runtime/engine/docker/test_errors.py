@@ -1,4 +1,4 @@
-"""Mapping of Docker's errors to engine errors."""
+"""Tests the mapping of Docker errors to engine errors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The end of a command that took too long: on an engine that is held up, and without orphans."""
+"""Tests killing an exec command after its timeout, on a slow engine and without leaving orphans."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Recovery of the lines that an engine skips in a followed log when its reader is slow."""
+"""Tests recovery of log lines that an engine skips when a follower reads slowly."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from runtime.engine.errors import ContainerNotFound
 _BEGAN_S = 1000.0
 
 
-def line(at_s: float) -> LogLine:
+def make_log_line(at_s: float) -> LogLine:
     return LogLine("stdout", at_s, b"%.1f" % at_s)
 
 
@@ -43,7 +43,7 @@ class Engine:
     """An engine that still has the lines `kept`. `read_at_s` are the times, by our clock, of reads of the live log."""
 
     def __init__(self, kept: Sequence[float], *, ahead_s: float = 0.0) -> None:
-        self.kept = [line(at_s) for at_s in kept]
+        self.kept = [make_log_line(at_s) for at_s in kept]
         self.ahead_s = ahead_s
         self.asked: list[tuple[float, float]] = []
         self.now_s = _BEGAN_S + ahead_s
@@ -59,7 +59,7 @@ class Engine:
     async def read(self, *live: tuple[float, Sequence[float]]) -> list[bytes]:
         """`live` has batches: the time of the read, by the engine's clock, and the times of the lines."""
         log = GapFillingLogStream(
-            FixedLogStream([[line(at_s) for at_s in times] for _, times in live]),
+            FixedLogStream([[make_log_line(at_s) for at_s in times] for _, times in live]),
             self.between,
             self.time_s,
             lambda: self.now_s,

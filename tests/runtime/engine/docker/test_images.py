@@ -1,4 +1,4 @@
-"""Look-ups of tags in a registry by a real engine, and images requested by digest."""
+"""Tests tag lookups in a registry and pulls by digest, with a real engine."""
 
 from __future__ import annotations
 

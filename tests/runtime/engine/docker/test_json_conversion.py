@@ -1,4 +1,4 @@
-"""Conversion between the engine interface's types and the documents of Docker's API."""
+"""Tests conversion between the engine interface's types and the documents of Docker's API."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Joins the messages of a container's log into lines."""
+"""Tests joining a container's log messages into lines."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _TIME_S = 1_767_323_045.5
 _CHUNK_BYTES = 16 * 1024
 
 
-def test_lines_have_their_time_and_no_line_end() -> None:
+def test_lines_have_a_timestamp_and_no_trailing_newline() -> None:
     messages = [
         Message(1, _STAMP + b"one\n"),
         Message(2, b"2026-01-02T03:04:06.000000001Z two \r\n"),

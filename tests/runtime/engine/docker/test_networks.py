@@ -1,4 +1,4 @@
-"""Networks that containers of other nodes can reach, on several versions of the engine."""
+"""Tests the creation of container networks on several Docker versions."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class FakeDocker:
         ("", set()),
     ],
 )
-async def test_a_network_is_created_with_options_that_the_engine_knows(
+async def test_a_network_is_created_with_options_that_the_engine_supports(
     version: str, modes: set[tuple[str, str]]
 ) -> None:
     """Docker 27 (API 1.46 and 1.47) rejects what Docker 28 needs (moby, newGwMode in libnetwork/drivers/bridge)."""

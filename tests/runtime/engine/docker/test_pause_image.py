@@ -1,4 +1,4 @@
-"""The image of the containers that hold a replica's network."""
+"""Tests the pause image, whose containers hold a replica's network namespace."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Pulls and look-ups with a login, from Debian's registry, by a real engine."""
+"""Tests authenticated pulls and lookups by a real engine, against Debian's registry server."""
 
 from __future__ import annotations
 

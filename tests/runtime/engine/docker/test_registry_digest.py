@@ -1,4 +1,4 @@
-"""The look-up of a tag's digest, as for Docker Hub: with an anonymous token, and without a GET of the manifest."""
+"""Tests resolving a tag to its digest as on Docker Hub: with an anonymous token and without a manifest GET."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Exits during a restart of Docker. Under systemd, docker.socket stays open: requests wait, and none of them fails."""
+"""Tests container exits during a Docker restart, when systemd's docker.socket makes requests wait instead of fail."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ EXITED = {
 }
 
 
-def answer(*documents, status=b"200 OK"):
+def make_json_responses(*documents, status=b"200 OK"):
     return [make_response(status, json.dumps(each).encode()) for each in documents]
 
 
@@ -33,16 +33,16 @@ def inspect_exited(request, fake):
 
     async def read(*documents):
         if request.param == "inspect":
-            fake.answers = answer(EXITED, *documents)
+            fake.answers = make_json_responses(EXITED, *documents)
             return await engine.inspect("c1")
-        fake.answers = answer([{"Id": "c1", "State": "exited"}], EXITED, *documents)
+        fake.answers = make_json_responses([{"Id": "c1", "State": "exited"}], EXITED, *documents)
         (found,) = await engine.list({})
         return found
 
     return read
 
 
-async def test_an_exit_is_compared_with_the_start_of_the_engine_that_answers_afterwards(inspect_exited):
+async def test_an_exit_time_is_compared_with_the_start_time_of_the_restarted_engine(inspect_exited):
     assert not (await inspect_exited("OK", {"Id": "b1", "Created": BEFORE})).interrupted
     assert (await inspect_exited("OK", {"Id": "b2", "Created": AFTER})).interrupted
 
@@ -54,10 +54,10 @@ async def test_no_exit_is_reported_by_an_engine_that_takes_no_new_connections(in
 
 
 @pytest.mark.parametrize(("started", "is_interrupted"), [(BEFORE, False), (AFTER, True)])
-async def test_podmans_start_is_read_once_for_each_stream_of_events(fake, started, is_interrupted):
+async def test_podmans_start_time_is_read_once_per_event_stream(fake, started, is_interrupted):
     """Podman 4 and 5 give their default network a new date after `podman network create`."""
     engine = DockerEngine(Docker(fake.url))
     documents = {"SystemTime": started}, {"Created": started}, {}, EXITED, "OK", {"Created": AFTER}
-    fake.answers = answer(*documents, status=b"200 OK\r\nLibpod-Api-Version: 5.4.2")
+    fake.answers = make_json_responses(*documents, status=b"200 OK\r\nLibpod-Api-Version: 5.4.2")
     async with engine.events({}):
         assert (await engine.inspect("c1")).interrupted is is_interrupted

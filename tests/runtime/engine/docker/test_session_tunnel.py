@@ -1,4 +1,4 @@
-"""The two ways to open a BuildKit session, with a real engine behind a proxy that refuses one of them, or both."""
+"""Tests both BuildKit session transports, with a real engine behind a proxy that refuses one or both."""
 
 from __future__ import annotations
 

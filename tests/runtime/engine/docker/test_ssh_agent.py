@@ -1,4 +1,4 @@
-"""OpenSSH's own client gets valid signatures from the agent of a build."""
+"""Tests that OpenSSH's client gets valid signatures from a build's SSH agent."""
 
 from __future__ import annotations
 
@@ -40,6 +40,6 @@ async def test_signatures_are_valid(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     await run("echo text | ssh-keygen -Y check-novalidate -n test -s signature")
 
 
-def test_other_files_are_refused_without_being_quoted() -> None:
+def test_non_key_files_are_refused_without_showing_their_content() -> None:
     with pytest.raises(ValueError, match=r"^expected a private Ed25519, ECDSA or RSA key without a passphrase$"):
         parse_private_key(b"-----BEGIN OPENSSH PRIVATE KEY-----\nsecret")

@@ -1,4 +1,4 @@
-"""The statistics of a real container, where the engine reports no memory."""
+"""Tests the statistics of a real container when the engine reports no memory usage."""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
-"""The stop signal of a container is that of its image. PostgreSQL's image sets SIGINT: on SIGTERM, the server would
-wait for its clients until it is killed."""
+"""Tests that the stop signal of a container is that of its image.
+
+PostgreSQL's image sets SIGINT: on SIGTERM, the server would wait for its clients until it is killed.
+"""
 
 from __future__ import annotations
 

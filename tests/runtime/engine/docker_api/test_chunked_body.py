@@ -1,4 +1,4 @@
-"""Chunked bodies (RFC 9112, 7.1) are read without h11, in pieces of any size."""
+"""Tests decoding of chunked bodies (RFC 9112, 7.1) without h11, from reads of any size."""
 
 from __future__ import annotations
 

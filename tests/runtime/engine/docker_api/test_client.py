@@ -1,4 +1,4 @@
-"""The client's resources against a real engine, under trio and asyncio."""
+"""Tests the Docker API client against a real engine, under trio and asyncio."""
 
 from __future__ import annotations
 

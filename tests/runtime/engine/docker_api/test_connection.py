@@ -1,4 +1,4 @@
-"""The client against engines that misbehave, under trio and asyncio alike."""
+"""Tests the Docker API client against misbehaving engines, under trio and asyncio."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from runtime.engine.errors import (
 _OK = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nConnection: close\r\n"
 
 
-def chunked(*chunks: bytes, end: bool = True) -> bytes:
+def make_chunked_response(*chunks: bytes, end: bool = True) -> bytes:
     """A chunked answer. Without `end`, the connection breaks after the chunks."""
     body = b"".join(b"%x\r\n%s\r\n" % (len(chunk), chunk) for chunk in chunks)
     return _OK + b"Transfer-Encoding: chunked\r\n\r\n" + body + (b"0\r\n\r\n" if end else b"")
@@ -215,7 +215,7 @@ def test_events_stream_until_the_connection_breaks(fake: FakeEngine, run: Any) -
     )
     event += b"\n"
     pieces = (event[:20], event[20:] + event[:7], event[7:])
-    fake.answers = [now, chunked(*pieces, end=False), now, chunked(*pieces)]
+    fake.answers = [now, make_chunked_response(*pieces, end=False), now, make_chunked_response(*pieces)]
 
     async def main() -> None:
         engine = DockerEngine(Docker(fake.url))
@@ -232,9 +232,9 @@ def test_events_stream_until_the_connection_breaks(fake: FakeEngine, run: Any) -
     run(main)
 
 
-def test_leaving_a_stream_early_leaves_nothing_behind(fake: FakeEngine, run: Any) -> None:
+def test_closing_a_stream_early_leaks_no_resources(fake: FakeEngine, run: Any) -> None:
     """Neither a socket nor an async generator is left to the garbage collector; its warnings would fail the test."""
-    fake.answers = [chunked(b'{"n":1}\n{"n":2}\n', b'{"n":3}\n', end=False)]
+    fake.answers = [make_chunked_response(b'{"n":1}\n{"n":2}\n', b'{"n":3}\n', end=False)]
 
     async def main() -> None:
         async with Docker(fake.url) as docker, docker.events.subscribe() as events:
@@ -246,9 +246,9 @@ def test_leaving_a_stream_early_leaves_nothing_behind(fake: FakeEngine, run: Any
 @pytest.mark.parametrize(
     ("answer", "kind", "words"),
     [
-        (chunked(b'{"error":"manifest unknown: manifest unknown"}\n'), ImageNotFound, "manifest unknown"),
-        (chunked(b'{"errorDetail":{"message":"manifest unknown"}}\n'), ImageNotFound, "manifest unknown"),
-        (chunked(b'{"errorDetail":{"code":500}}\n'), ImagePullFailed, "without a message"),
+        (make_chunked_response(b'{"error":"manifest unknown: manifest unknown"}\n'), ImageNotFound, "manifest unknown"),
+        (make_chunked_response(b'{"errorDetail":{"message":"manifest unknown"}}\n'), ImageNotFound, "manifest unknown"),
+        (make_chunked_response(b'{"errorDetail":{"code":500}}\n'), ImagePullFailed, "without a message"),
         (make_response(b"404 Not Found", b'{"message":"pull access denied for x"}'), RegistryRefused, "access denied"),
         *(
             (
@@ -260,7 +260,11 @@ def test_leaving_a_stream_early_leaves_nothing_behind(fake: FakeEngine, run: Any
         ),
         (make_response(b"401 Unauthorized", b'{"message":"error from registry: log in"}'), RegistryRefused, "log in"),
         (make_response(b"500 Oops", b'{"message":"dial tcp: no route"}'), ImagePullFailed, "no route"),
-        (chunked(b'{"status":"Pulling"}\n', b'{"error":"unexpected EOF"}\n'), ImagePullFailed, "unexpected EOF"),
+        (
+            make_chunked_response(b'{"status":"Pulling"}\n', b'{"error":"unexpected EOF"}\n'),
+            ImagePullFailed,
+            "unexpected EOF",
+        ),
         (make_response(b"400 Bad", b'{"message":"invalid reference format"}'), InvalidSpec, "invalid reference"),
     ],
 )
@@ -285,7 +289,7 @@ def test_pull_progress_is_reported(fake: FakeEngine, run: Any) -> None:
         b'{"status":"Download complete","id":"l1","progressDetail":{}}\n'
     )
     image = make_response(b"200 OK", b'{"Id":"sha256:1","RepoDigests":["x@sha256:2"],"Architecture":"amd64"}')
-    fake.answers = [make_response(b"404 No", b'{"message":"No such image"}'), chunked(layers), image]
+    fake.answers = [make_response(b"404 No", b'{"message":"No such image"}'), make_chunked_response(layers), image]
     seen: list[tuple[int, int]] = []
 
     async def main() -> Any:

@@ -1,4 +1,4 @@
-"""No answer of an engine can end the daemon: each yields a value or an EngineError."""
+"""Tests that any malformed engine response yields a value or an EngineError, and never crashes the daemon."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The stream format of Engine API "Attach to a container", in pieces of any size."""
+"""Tests the multiplexed stream format of the Engine API's "Attach to a container", from reads of any size."""
 
 from __future__ import annotations
 

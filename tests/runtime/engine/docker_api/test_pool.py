@@ -1,4 +1,4 @@
-"""Connections are used again only when they are clean, and none is left open."""
+"""Tests the connection pool: only clean connections are reused, and none is leaked."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ class Server:
 
 
 @asynccontextmanager
-async def serving(folder: Path) -> AsyncIterator[tuple[Server, ConnectionPool]]:
+async def run_server(folder: Path) -> AsyncIterator[tuple[Server, ConnectionPool]]:
     server, path, socket = Server(), str(folder / "engine.sock"), trio.socket.socket(trio.socket.AF_UNIX)
     await socket.bind(path)
     socket.listen()
@@ -87,7 +87,7 @@ async def get(pool: ConnectionPool, path: str, **options: object) -> bytes:
 
 
 async def test_complete_responses_share_a_connection(tmp_path: Path) -> None:
-    async with serving(tmp_path) as (server, pool):
+    async with run_server(tmp_path) as (server, pool):
         assert [await get(pool, path) for path in ("/ok", "/empty", "/chunked", "/ok")] == [b"{}", b"", b"{}", b"{}"]
         assert len(server.streams) == 1
 
@@ -149,7 +149,7 @@ async def test_a_broken_connection_is_closed_and_replaced(
     tmp_path: Path, spoil: Callable[[Server, ConnectionPool], Awaitable[object]]
 ) -> None:
     """Otherwise the next request could get the answer to an earlier one."""
-    async with serving(tmp_path) as (server, pool):
+    async with run_server(tmp_path) as (server, pool):
         await get(pool, "/ok")
         await spoil(server, pool)
         assert await get(pool, "/ok") == b"{}"
@@ -159,7 +159,7 @@ async def test_a_broken_connection_is_closed_and_replaced(
 
 
 async def test_a_ping_has_a_connection_of_its_own(tmp_path: Path) -> None:
-    async with serving(tmp_path) as (server, pool):
+    async with run_server(tmp_path) as (server, pool):
         await get(pool, "/ok")
         await get(pool, "/ok", own_connection=True)
         await server.wait_for_open(1)
@@ -167,8 +167,8 @@ async def test_a_ping_has_a_connection_of_its_own(tmp_path: Path) -> None:
         assert server.open == {server.streams[0]}
 
 
-async def test_an_answer_that_is_closed_twice_leaves_the_next_request_alone(tmp_path: Path) -> None:
-    async with serving(tmp_path) as (server, pool):
+async def test_closing_a_response_twice_does_not_affect_the_next_request(tmp_path: Path) -> None:
+    async with run_server(tmp_path) as (server, pool):
         first = await pool.send("GET", "/ok", HOST)
         await first.read()
         await pool.send("GET", "/half", HOST)
@@ -178,7 +178,7 @@ async def test_an_answer_that_is_closed_twice_leaves_the_next_request_alone(tmp_
 
 
 async def test_the_number_of_idle_connections_is_limited(tmp_path: Path) -> None:
-    async with serving(tmp_path) as (server, pool):
+    async with run_server(tmp_path) as (server, pool):
         for answer in [await pool.send("GET", "/ok", HOST) for _ in range(MAX_IDLE_CONNECTIONS + 3)]:
             await answer.read()
         await server.wait_for_open(MAX_IDLE_CONNECTIONS)
@@ -196,14 +196,14 @@ async def test_an_error_response_is_read_although_the_body_cannot_be_sent(tmp_pa
         finally:
             closed.append(True)
 
-    async with serving(tmp_path) as (_, pool):
+    async with run_server(tmp_path) as (_, pool):
         answer = await pool.send("PUT", "/refused", {**HOST, "Transfer-Encoding": "chunked"}, endless())
         await answer.read()
         assert (answer.status, answer.body, closed) == (413, b"no", [True])
 
 
-async def test_an_upgraded_connection_has_the_bytes_that_came_with_the_headers(tmp_path: Path) -> None:
-    async with serving(tmp_path) as (_, pool):
+async def test_an_upgraded_connection_keeps_bytes_received_with_the_headers(tmp_path: Path) -> None:
+    async with run_server(tmp_path) as (_, pool):
         answer = await pool.send("GET", "/upgrade", {**HOST, "Connection": "Upgrade", "Upgrade": "tcp"})
         stream = answer.take_stream()
         await stream.write(b"second")

@@ -1,4 +1,4 @@
-"""When a machine's address changes, tasks that listen at the old one are restarted at the new one."""
+"""Tests that tasks listening on a machine's old address are restarted on its new one."""
 
 from __future__ import annotations
 

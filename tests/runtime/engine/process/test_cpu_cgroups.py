@@ -1,4 +1,4 @@
-"""CPU limits with control groups v1 and v2."""
+"""Tests CPU limits with cgroup v1 and v2."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reading the shim's numbered files."""
+"""Tests reading the process shim's rotated log files."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from runtime.container_access import LogLine
 from runtime.engine.process.logs import LogReader, parse_log_record
 
 
-def record(number: int) -> bytes:
+def make_log_record(number: int) -> bytes:
     return b"%d.000000 o line %d\n" % (number, number)
 
 
-def texts(lines: list[LogLine]) -> list[int]:
+def list_line_numbers(lines: list[LogLine]) -> list[int]:
     return [int(line.timestamp_s) for line in lines]
 
 
@@ -33,19 +33,19 @@ def test_reading_continues_over_rotations(tmp_path: Path) -> None:
     reader = LogReader(tmp_path)
     assert reader.read() == []
     first, second, fourth = (tmp_path / f"{number:08}.log" for number in (1, 2, 4))
-    first.write_bytes(record(1) + record(2)[:8])
-    assert texts(reader.read()) == [1]
+    first.write_bytes(make_log_record(1) + make_log_record(2)[:8])
+    assert list_line_numbers(reader.read()) == [1]
     assert reader.read() == []
-    first.write_bytes(record(1) + record(2))
-    assert texts(reader.read()) == [2]
-    second.write_bytes(record(3))
-    assert texts(reader.read()) == [3]
+    first.write_bytes(make_log_record(1) + make_log_record(2))
+    assert list_line_numbers(reader.read()) == [2]
+    second.write_bytes(make_log_record(3))
+    assert list_line_numbers(reader.read()) == [3]
     first.unlink()
     second.unlink()
-    fourth.write_bytes(record(9))
+    fourth.write_bytes(make_log_record(9))
     notice, *lines = reader.read()
     assert notice.text.startswith(b"[hivemind: lines of 6.0 s are missing here")
-    assert texts(lines) == [9]
+    assert list_line_numbers(lines) == [9]
     assert reader.read() == []
 
 

@@ -1,4 +1,4 @@
-"""What the process engine makes of a container's settings, and which it refuses."""
+"""Tests which container settings the process engine applies, ignores or rejects."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ def test_ignored_settings_are_reported() -> None:
     assert list_ignored_by_process_engine(AppSpec(name="web", image="i", args=["a"], init=True)) == ()
 
 
-async def test_volumes_are_found_by_the_users_name(engine: ProcessEngine, tmp_path: Path) -> None:
+async def test_volumes_are_found_by_their_user_facing_name(engine: ProcessEngine, tmp_path: Path) -> None:
     mounts = (
         Mount(kind="volume", source="hivemind-c-n-pg.data", target="/data", name="pg.data"),
         Mount(kind="bind", source=str(tmp_path), target="/host", name="host"),

@@ -1,4 +1,4 @@
-"""How the shim finds the processes of its task."""
+"""Tests how the shim finds the processes of its task."""
 
 from __future__ import annotations
 

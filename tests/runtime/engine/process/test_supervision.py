@@ -1,4 +1,4 @@
-"""The process engine's shims, and tasks that survive their daemon."""
+"""Tests the process engine's shims, and that tasks survive a daemon restart."""
 
 from __future__ import annotations
 
@@ -232,11 +232,11 @@ async def test_limits_count_children_forked_by_threads(bench: Any, limit: str) -
     holds = "import time; held = bytearray(20 << 20); time.sleep(1000)"
     argv = (sys.executable, "-c", _FROM_A_THREAD, sys.executable, "-c", holds)
     most = 8 if limit == "pids_limit" else 150 << 20
-    assert await _killed(bench, bench.spec(args=argv, **{limit: most})) == limit
+    assert await _get_exceeded_limit(bench, bench.spec(args=argv, **{limit: most})) == limit
 
 
 @pytest.mark.slow
-async def test_memory_that_processes_share_counts_once(bench: Any) -> None:
+async def test_shared_memory_is_counted_once(bench: Any) -> None:
     """Redis forks to save its data, and servers fork their workers. Each shares its parent's pages until it writes."""
     script = """
 import os, time
@@ -262,10 +262,10 @@ for _ in range(4):
 
 async def test_exceeding_the_process_limit_kills_the_task(bench: Any) -> None:
     spec = bench.spec("for i in 1 2 3 4 5 6 7 8 9; do sleep 1000 & done; wait", pids_limit=5)
-    assert await _killed(bench, spec) == "pids_limit"
+    assert await _get_exceeded_limit(bench, spec) == "pids_limit"
 
 
-async def _killed(bench: Any, spec: ContainerSpec) -> str:
+async def _get_exceeded_limit(bench: Any, spec: ContainerSpec) -> str:
     """The name of the limit for which the task is killed."""
     async with bench.engine.events(bench.labels) as events:
         engine_id = await bench.engine.create(spec)

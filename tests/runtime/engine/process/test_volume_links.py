@@ -1,4 +1,4 @@
-"""The links to mounts in the directory of a task, which the task's user may change."""
+"""Tests the symlinks to mounts in a task's directory, which the task's user can modify."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def test_a_volume_of_any_depth_is_removed(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "inner", [Mount(kind="tmpfs", source="", target="/app/cache"), Mount(kind="bind", source="/", target="/app/config")]
 )
-def test_a_mount_inside_another_one_deletes_none_of_its_files(tmp_path: Path, inner: Mount) -> None:
+def test_a_nested_mount_deletes_no_files_of_the_outer_mount(tmp_path: Path, inner: Mount) -> None:
     """Docker only hides them. Here the outer mount is a link, so its files would be replaced."""
     root, app = tmp_path / "root", tmp_path / "app"
     root.mkdir()

@@ -1,4 +1,4 @@
-"""The addresses of names in stacks, in Services of Kubernetes, and with `endpoint_mode`."""
+"""Tests DNS resolution for stacks, Kubernetes Services and each `endpoint_mode`."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def test_names_keep_their_address_while_replicas_change(fields):
 
 
 @pytest.mark.parametrize(("level", "fields"), [(LEVEL, {}), (3, STACK)])
-def test_plain_apps_and_older_clusters_have_the_addresses_of_healthy_replicas(level, fields):
+def test_plain_apps_and_older_clusters_resolve_to_healthy_replicas(level, fields):
     cluster = NamedCluster(level)
     healthy, starting = cluster.deploy("api", HEALTHY, STARTING, **fields)
     assert resolve(cluster, "api", starting) == resolve(cluster, "tasks.api", starting) == [healthy]
@@ -89,7 +89,7 @@ def test_running_replicas_are_returned_while_none_is_healthy(name, fields):
 
 
 @pytest.mark.parametrize("guard", ["readiness", "service", "kubernetes"])
-def test_readiness_checks_also_remove_the_last_replica(guard):
+def test_a_failed_readiness_check_removes_even_the_last_replica(guard):
     cluster = NamedCluster()
     (client,) = cluster.deploy("front", HEALTHY)
     fields = {
@@ -106,7 +106,7 @@ def test_readiness_checks_also_remove_the_last_replica(guard):
 
 @pytest.mark.parametrize("name", ["db", "shop_db", "db.default"])
 @pytest.mark.parametrize("mode", [None, "dnsrr"])
-def test_a_replica_has_its_own_name_from_its_start(name, mode):
+def test_a_replicas_own_name_resolves_from_its_start(name, mode):
     """It may bind to the name, or check itself by it. Its predecessor must not answer that check."""
     cluster = NamedCluster()
     old, peer = cluster.deploy("db", STARTING, STARTING, aliases=["shop_db"], endpoint_mode=mode, **STACK)
@@ -131,7 +131,7 @@ async def test_the_resolver_gives_the_own_address_of_a_replica_to_no_other_clien
     assert resolver.counters.hits == 2
 
 
-async def test_a_container_that_is_reported_late_is_not_denied_its_name(autojump_clock):
+async def test_a_container_that_is_reported_late_can_resolve_its_own_name(autojump_clock):
     """A report may take more than 2 s, as during an election. Names outside of the cluster do not wait."""
     cluster, dead, answers = NamedCluster(), frozenset(), {}
     resolver = Resolver(cluster.fsm, dead=lambda: dead, upstream=UpstreamResolvers(lambda: ResolvConf((), ())))
@@ -153,7 +153,7 @@ async def test_a_container_that_is_reported_late_is_not_denied_its_name(autojump
     assert answers["db"] == ["10.244.0.9"]
 
 
-def test_services_of_kubernetes_have_their_address_also_for_their_pods_unless_they_are_headless():
+def test_kubernetes_services_resolve_to_their_virtual_address_unless_headless():
     cluster = NamedCluster()
     ports = [Port(80, service="db"), Port(80, service="peers")]
     ready, starting = cluster.deploy("pods", HEALTHY, STARTING, ports=ports, virtual_services=[VirtualService("db")])
@@ -161,7 +161,7 @@ def test_services_of_kubernetes_have_their_address_also_for_their_pods_unless_th
     assert resolve(cluster, "peers", starting) == resolve(cluster, "pods", starting) == [ready]
 
 
-def test_services_that_publish_unready_addresses_lead_to_all_replicas_that_run():
+def test_services_that_publish_unready_addresses_resolve_to_all_running_replicas():
     cluster = NamedCluster()
     text = "kind: Pod\nmetadata: {name: pods, labels: {a: b}}\nspec: {containers: [{name: c, image: i}]}"
     for name, address in (("db", "null"), ("peers", "None")):
@@ -178,14 +178,14 @@ def test_services_that_publish_unready_addresses_lead_to_all_replicas_that_run()
     assert resolve(cluster, "peers", both[0]) == both[:1]
 
 
-def test_names_of_other_networks_do_not_exist():
+def test_names_in_other_networks_do_not_resolve():
     cluster = NamedCluster()
     (client,) = cluster.deploy("front", HEALTHY, networks=["front"], **STACK)
     cluster.deploy("db", STARTING, networks=["back"], **STACK)
     assert [resolve(cluster, name, client) for name in ("db", "tasks.db", "vip.db")] == [None] * 3
 
 
-def test_a_node_without_packet_rules_gets_the_replicas():
+def test_a_node_without_packet_rules_returns_replica_addresses():
     cluster = NamedCluster()
     (client,) = cluster.deploy("front", HEALTHY)
     addresses = cluster.deploy("api", HEALTHY, endpoint_mode="vip")

@@ -1,4 +1,4 @@
-"""Names of services that several namespaces have."""
+"""Tests DNS resolution of service names that exist in several namespaces."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def test_a_name_is_found_in_the_clients_own_namespace_first(
 
 
 @pytest.mark.parametrize("address", ["10.244.0.1", "10.244.0.0"])
-def test_a_node_is_not_taken_for_a_new_container_over_any_route(cluster: Feed, address: str) -> None:
+def test_a_query_from_the_node_is_not_mistaken_for_one_from_a_new_container(cluster: Feed, address: str) -> None:
     assert ClientIdentifier(cluster.state).find_by_address(cluster.state, address) == Client()
 
 
@@ -163,7 +163,7 @@ def test_answers_depend_on_the_clients_namespace(cluster: Feed) -> None:
     assert addresses == {namespace: ADDRESSES["db", namespace] for namespace in ("default", "shop")}
 
 
-def test_aliases_are_found_as_the_app_is(cluster: Feed) -> None:
+def test_aliases_resolve_like_the_app_name(cluster: Feed) -> None:
     ports = [Port(container_port=80, host_port=8080)]
     outcome = cluster.accepted(c.DeployApp(replace(spec("web"), namespace="shop", aliases=["www"], ports=ports)))
     (task_id,) = outcome.task_ids  # type: ignore[union-attr]
@@ -198,7 +198,7 @@ def test_replicas_with_stable_names_are_found_before_they_are_ready(cluster: Fee
     assert resolve_name(cluster.state, frozenset(), "kafka", Client("shop")) == ()
 
 
-def test_names_lead_only_to_services_that_the_client_may_connect_to(cluster: Feed) -> None:
+def test_names_resolve_only_for_services_that_the_client_may_connect_to(cluster: Feed) -> None:
     """The names `db` of two stacks, one of which has a network with `proxy`, and one with `back`."""
     places = {
         "shop": {"web": ["front", "proxy"], "db": ["back"], "admin": []},

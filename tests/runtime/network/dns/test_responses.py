@@ -1,4 +1,4 @@
-"""The answers to queries about cluster names."""
+"""Tests DNS responses to queries for cluster names."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def resolve(
     return response
 
 
-def texts(response: dns.message.Message) -> set[str]:
+def list_record_texts(response: dns.message.Message) -> set[str]:
     assert response.rcode() == dns.rcode.NOERROR
     return {record.to_text() for rrset in response.answer for record in rrset}
 
@@ -43,13 +43,13 @@ def test_services_apps_and_tasks_resolve() -> None:
     first, second = cluster.deploy("shop", 2, service="web.local", ports=(Port(80), Port(53, protocol="udp")))
     both = {"10.244.0.2", "10.244.1.2"}
     for name in ("web.local", "WEB.local.", "web", "shop", "shop.local"):
-        assert texts(resolve(cluster, name)) == both, name
+        assert list_record_texts(resolve(cluster, name)) == both, name
     for name in (first, f"{first}.local", "1.shop", "shop-1.shop", f"{first}.shop", "1.shop.local"):
-        assert texts(resolve(cluster, name)) == {"10.244.0.2"}, name
-    assert texts(resolve(cluster, "2.shop")) == {"10.244.1.2"}
+        assert list_record_texts(resolve(cluster, name)) == {"10.244.0.2"}, name
+    assert list_record_texts(resolve(cluster, "2.shop")) == {"10.244.1.2"}
     response = resolve(cluster, "web.local")
     assert {rrset.ttl for rrset in response.answer} == {5}
-    assert texts(resolve(cluster, "web.local", "TXT")) == {
+    assert list_record_texts(resolve(cluster, "web.local", "TXT")) == {
         f'"task={first}" "app=shop" "node=n1" "ports=80/tcp,53/udp"',
         f'"task={second}" "app=shop" "node=n2" "ports=80/tcp,53/udp"',
     }
@@ -61,44 +61,49 @@ def test_dockers_host_and_container_names_resolve_on_all_nodes() -> None:
     _, second = cluster.deploy("shop", 2)
     cluster.report(second, engine_id="0123456789abcdef" * 4)
     for name in ("0123456789ab", "0123456789AB.hivemind", f"hivemind-{second}", f"hivemind-{second}.hivemind"):
-        assert texts(resolve(cluster, name)) == {"10.244.1.2"}, name
+        assert list_record_texts(resolve(cluster, name)) == {"10.244.1.2"}, name
     for name in ("localhost", "www.localhost"):
-        assert texts(resolve(cluster, name)) == {"127.0.0.1"}
-        assert texts(resolve(cluster, name, "AAAA")) == {"::1"}
+        assert list_record_texts(resolve(cluster, name)) == {"127.0.0.1"}
+        assert list_record_texts(resolve(cluster, name, "AAAA")) == {"::1"}
 
 
 def test_the_host_name_that_a_replica_keeps_resolves_on_all_nodes() -> None:
     cluster = Cluster()
     (task_id,) = cluster.deploy("mq", 1, volumes=[VolumeMount("data", "/data")])
     task = cluster.state.tasks[task_id]
-    assert texts(resolve(cluster, str(find_stable_hostname(cluster.state, task)))) == {task.status.ip_address}
+    assert list_record_texts(resolve(cluster, str(find_stable_hostname(cluster.state, task)))) == {
+        task.status.ip_address
+    }
 
 
-def test_srv_answers_contain_ports_and_additional_addresses() -> None:
+def test_srv_responses_contain_ports_and_additional_addresses() -> None:
     """RFC 2782."""
     cluster = Cluster()
     first, second = cluster.deploy(
         "shop", 2, service="web.local", ports=(Port(80), Port(8443), Port(53, protocol="udp"))
     )
     http = resolve(cluster, "_http._tcp.web.local", "SRV")
-    assert texts(http) == {f"0 1 80 {first}.local.", f"0 1 80 {second}.local."}
+    assert list_record_texts(http) == {f"0 1 80 {first}.local.", f"0 1 80 {second}.local."}
     assert {rrset.name.to_text(): rrset[0].to_text() for rrset in http.additional} == {
         f"{first}.local.": "10.244.0.2",
         f"{second}.local.": "10.244.1.2",
     }
-    assert texts(resolve(cluster, "_8443._tcp.1.shop", "SRV")) == {f"0 1 8443 {first}.local."}
-    assert texts(resolve(cluster, "_dns._udp.1.shop", "SRV")) == {f"0 1 53 {first}.local."}
-    assert texts(resolve(cluster, "_grpc._tcp.1.shop", "SRV")) == {f"0 1 80 {first}.local.", f"0 1 8443 {first}.local."}
-    assert not texts(resolve(cluster, "_99._tcp.1.shop", "SRV"))
+    assert list_record_texts(resolve(cluster, "_8443._tcp.1.shop", "SRV")) == {f"0 1 8443 {first}.local."}
+    assert list_record_texts(resolve(cluster, "_dns._udp.1.shop", "SRV")) == {f"0 1 53 {first}.local."}
+    assert list_record_texts(resolve(cluster, "_grpc._tcp.1.shop", "SRV")) == {
+        f"0 1 80 {first}.local.",
+        f"0 1 8443 {first}.local.",
+    }
+    assert not list_record_texts(resolve(cluster, "_99._tcp.1.shop", "SRV"))
 
 
-def test_a_task_with_a_range_of_ports_has_answers_that_fit() -> None:
+def test_responses_for_a_task_with_a_port_range_fit_the_size_limit() -> None:
     cluster = Cluster()
     (task,) = cluster.deploy("turn", 1, ports=tuple(Port(number, protocol="udp") for number in range(40_000, 50_001)))
-    assert texts(resolve(cluster, "turn")) == {"10.244.0.2"}
-    assert texts(resolve(cluster, "_50000._udp.turn", "SRV")) == {f"0 1 50000 {task}.local."}
-    assert len(texts(resolve(cluster, "turn", "SRV"))) == 64
-    (facts,) = texts(resolve(cluster, "turn", "TXT"))
+    assert list_record_texts(resolve(cluster, "turn")) == {"10.244.0.2"}
+    assert list_record_texts(resolve(cluster, "_50000._udp.turn", "SRV")) == {f"0 1 50000 {task}.local."}
+    assert len(list_record_texts(resolve(cluster, "turn", "SRV"))) == 64
+    (facts,) = list_record_texts(resolve(cluster, "turn", "TXT"))
     assert facts.endswith('40023/udp,..."')
 
 
@@ -107,36 +112,38 @@ def test_a_service_with_ports_of_its_own_resolves_to_its_virtual_address() -> No
     cluster = Cluster()
     (task,) = cluster.deploy("web", 1, ports=(Port(8080, service_port=80, name="web"), Port(9090, name="metrics")))
     virtual = {cluster.state.services["web"].virtual_ip}
-    assert texts(resolve(cluster, "web")) == texts(resolve(cluster, "vip.web")) == virtual
-    assert not texts(resolve(cluster, "web", "AAAA"))
-    assert texts(resolve(cluster, "1.web")) == {"10.244.0.2"}
+    assert list_record_texts(resolve(cluster, "web")) == list_record_texts(resolve(cluster, "vip.web")) == virtual
+    assert not list_record_texts(resolve(cluster, "web", "AAAA"))
+    assert list_record_texts(resolve(cluster, "1.web")) == {"10.244.0.2"}
     for service, port in (("web", 8080), ("80", 8080), ("8080", 8080), ("http", 8080), ("metrics", 9090)):
-        assert texts(resolve(cluster, f"_{service}._tcp.web", "SRV")) == {f"0 1 {port} {task}.local."}, service
+        assert list_record_texts(resolve(cluster, f"_{service}._tcp.web", "SRV")) == {f"0 1 {port} {task}.local."}, (
+            service
+        )
     cluster.report(task, health=Health.UNHEALTHY)
-    assert texts(resolve(cluster, "web")) == virtual
+    assert list_record_texts(resolve(cluster, "web")) == virtual
 
 
-def test_addresses_resolve_to_names() -> None:
+def test_reverse_lookups_return_names() -> None:
     cluster = Cluster()
     (task,) = cluster.deploy("shop", 1)
-    assert texts(resolve(cluster, "2.0.244.10.in-addr.arpa", "PTR")) == {f"{task}.local."}
+    assert list_record_texts(resolve(cluster, "2.0.244.10.in-addr.arpa", "PTR")) == {f"{task}.local."}
     assert resolve(cluster, "9.0.244.10.in-addr.arpa", "PTR").rcode() == dns.rcode.NXDOMAIN
     virtual = cluster.state.services["shop"].virtual_ip
     name = ".".join(reversed(virtual.split("."))) + ".in-addr.arpa"
-    assert texts(resolve(cluster, name, "PTR")) == {"vip.shop.local."}
-    assert texts(resolve(cluster, "vip.shop.local")) == {virtual}
+    assert list_record_texts(resolve(cluster, name, "PTR")) == {"vip.shop.local."}
+    assert list_record_texts(resolve(cluster, "vip.shop.local")) == {virtual}
 
 
 @pytest.mark.parametrize(
     ("name", "rdtype"),
     [("shop", "AAAA"), ("SHOP.local", "AAAA"), ("shop", "HTTPS"), ("_http._tcp.shop", "A")],
 )
-def test_a_missing_record_type_gets_an_empty_answer(name: str, rdtype: str) -> None:
+def test_a_missing_record_type_gets_an_empty_response(name: str, rdtype: str) -> None:
     """RFC 8020: NXDOMAIN would mean that the name has no A records, either."""
     cluster = Cluster()
     cluster.deploy("shop", 1, ports=(Port(80),))
     response = resolve(cluster, name, rdtype)
-    assert not texts(response)
+    assert not list_record_texts(response)
     assert response.authority
 
 
@@ -164,19 +171,19 @@ def test_queries_for_other_names_are_forwarded(name: str, rdtype: str) -> None:
     )
 
 
-def test_answers_contain_only_endpoints_that_take_traffic() -> None:
+def test_responses_contain_only_endpoints_that_receive_traffic() -> None:
     cluster = Cluster()
     first, second = cluster.deploy("shop", 2)
     cluster.report(second, health=Health.UNHEALTHY)
-    assert texts(resolve(cluster, "shop")) == {"10.244.0.2"}
+    assert list_record_texts(resolve(cluster, "shop")) == {"10.244.0.2"}
     cluster.report(second, health=Health.HEALTHY)
-    assert texts(resolve(cluster, "shop", dead={"n2"})) == {"10.244.0.2"}
-    assert not texts(resolve(cluster, f"{second}.local", dead={"n2"}))
+    assert list_record_texts(resolve(cluster, "shop", dead={"n2"})) == {"10.244.0.2"}
+    assert not list_record_texts(resolve(cluster, f"{second}.local", dead={"n2"}))
     cluster.accepted(c.SetNodeStatus("n2", NodeStatus.READY, NodeStatus.RESTARTING, "b1"))
-    assert len(texts(resolve(cluster, "shop", dead={"n2"}))) == 2
+    assert len(list_record_texts(resolve(cluster, "shop", dead={"n2"}))) == 2
     cluster.accepted(c.SetNodeStatus("n2", NodeStatus.RESTARTING, NodeStatus.LOST, "b1"))
-    assert texts(resolve(cluster, "shop")) == {"10.244.0.2"}
-    assert texts(resolve(cluster, first)) == {"10.244.0.2"}
+    assert list_record_texts(resolve(cluster, "shop")) == {"10.244.0.2"}
+    assert list_record_texts(resolve(cluster, first)) == {"10.244.0.2"}
 
 
 def test_a_service_outside_of_the_overlay_resolves_to_its_virtual_address() -> None:
@@ -185,19 +192,19 @@ def test_a_service_outside_of_the_overlay_resolves_to_its_virtual_address() -> N
     first, second = cluster.deploy("shop", 2, service="web.local")
     cluster.report(second, ip_address="172.17.0.2")
     for name in ("web.local", "shop"):
-        assert texts(resolve(cluster, name)) == {"10.244.0.2"}, name
-    assert not texts(resolve(cluster, "2.shop"))
+        assert list_record_texts(resolve(cluster, name)) == {"10.244.0.2"}, name
+    assert not list_record_texts(resolve(cluster, "2.shop"))
     cluster.report(first, ip_address="172.17.0.2")
     virtual_ip = cluster.state.services["web.local"].virtual_ip
-    assert texts(resolve(cluster, "web.local")) == {virtual_ip}
-    assert not texts(resolve(cluster, "web.local", dead={"n1", "n2"}))
+    assert list_record_texts(resolve(cluster, "web.local")) == {virtual_ip}
+    assert not list_record_texts(resolve(cluster, "web.local", dead={"n1", "n2"}))
 
 
-def test_a_truncated_answer_has_the_addresses_that_fit_and_its_variants_have_all() -> None:
+def test_variants_of_a_truncated_response_together_cover_all_addresses() -> None:
     """RFC 6891: the limit is 512 bytes, or the client's, up to 1,232. musl before 1.2.4 and busybox never use TCP."""
     cluster = Cluster()
     cluster.deploy("shop", 80, ports=(Port(80),))
-    whole = texts(resolve(cluster, "shop", tcp=True))
+    whole = list_record_texts(resolve(cluster, "shop", tcp=True))
     assert len(whole) == 80
     for query, most_bytes, least in (
         (dns.message.make_query("shop.local", "A"), 512, 30),
@@ -212,21 +219,21 @@ def test_a_truncated_answer_has_the_addresses_that_fit_and_its_variants_have_all
             response = dns.message.from_wire(b"\0\0" + variant)
             assert response.flags & dns.flags.TC
             assert len(response.answer[0]) >= least
-            named |= texts(response)
+            named |= list_record_texts(response)
         assert len(named) == 80
 
 
-def test_additional_addresses_are_dropped_before_an_answer_is_truncated() -> None:
+def test_additional_addresses_are_dropped_before_a_response_is_truncated() -> None:
     """RFC 2181 §9."""
     cluster = Cluster()
     cluster.deploy("shop", 8, ports=(Port(80),))
     response = resolve(cluster, "_http._tcp.shop", "SRV", tcp=False)
     assert not response.flags & dns.flags.TC
-    assert len(texts(response)) == 8
+    assert len(list_record_texts(response)) == 8
     assert not response.additional
 
 
-def test_each_endpoint_is_first_in_one_variant() -> None:
+def test_response_variants_rotate_the_first_endpoint() -> None:
     cluster = Cluster()
     cluster.deploy("shop", 3)
     query = dns.message.make_query("shop", "A").to_wire()
@@ -236,7 +243,7 @@ def test_each_endpoint_is_first_in_one_variant() -> None:
     assert sorted(firsts) == ["10.244.0.2", "10.244.0.3", "10.244.1.2"]
 
 
-def test_a_malformed_query_gets_an_error_or_no_answer() -> None:
+def test_a_malformed_query_gets_an_error_or_no_response() -> None:
     cluster = Cluster()
     query = dns.message.make_query("shop", "A")
     whole = query.to_wire()

@@ -1,4 +1,4 @@
-"""The resolver over real sockets, queried with dnspython and `dig`."""
+"""Tests the DNS server over real sockets, queried with dnspython and `dig`."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _TIMEOUT_S = 10
 
 
 @asynccontextmanager
-async def serving(cluster: Cluster, *search: str) -> AsyncIterator[tuple[Resolver, int, FakeResolver]]:
+async def run_dns_server(cluster: Cluster, *search: str) -> AsyncIterator[tuple[Resolver, int, FakeResolver]]:
     dead: frozenset[str] = frozenset()
     upstream = FakeResolver({"example.com": "198.51.100.7", "shop.example": "198.51.100.7"})
     async with running(upstream) as (servers, upstream_port), trio.open_nursery() as nursery:
@@ -61,7 +61,7 @@ async def dig(port: int, name: str, rdtype: str, *options: str) -> set[str]:
 
 
 async def test_a_forwarded_nxdomain_is_final_for_the_engine() -> None:
-    async with serving(Cluster()) as (_, port, _):
+    async with run_dns_server(Cluster()) as (_, port, _):
         for _ in ("forwarded", "cached"):
             response = await send_query(port, "nobody.example.com")
             assert (response.rcode(), response.flags & dns.flags.AA) == (dns.rcode.NXDOMAIN, dns.flags.AA)
@@ -79,7 +79,7 @@ async def test_dig_and_dnspython_agree_on_every_type() -> None:
         "PTR": "2.0.244.10.in-addr.arpa",
         "MX": "web.local",
     }
-    async with serving(cluster) as (_, port, _):
+    async with run_dns_server(cluster) as (_, port, _):
         for rdtype, name in questions.items():
             response = await send_query(port, name, rdtype)
             mine = {record.to_text() for rrset in response.answer for record in rrset}
@@ -89,10 +89,10 @@ async def test_dig_and_dnspython_agree_on_every_type() -> None:
         assert (await send_query(port, "nothing.local")).rcode() == dns.rcode.NXDOMAIN
 
 
-async def test_cookies_do_not_miss_the_cache_and_the_error_for_a_bad_option_is_not_cached() -> None:
+async def test_dns_cookies_do_not_bypass_the_cache_and_bad_option_errors_are_not_cached() -> None:
     cluster = Cluster()
     cluster.deploy("shop", 2)
-    async with serving(cluster) as (resolver, port, _):
+    async with run_dns_server(cluster) as (resolver, port, _):
 
         async def first_of(*options: dns.edns.Option) -> str:
             query = dns.message.make_query("shop", "A", use_edns=0, options=list(options))
@@ -113,7 +113,7 @@ async def test_cookies_do_not_miss_the_cache_and_the_error_for_a_bad_option_is_n
 async def test_an_answer_is_cached_until_the_state_changes() -> None:
     cluster = Cluster()
     first, second = cluster.deploy("shop", 2)
-    async with serving(cluster) as (resolver, port, _):
+    async with run_dns_server(cluster) as (resolver, port, _):
         for _ in range(5):
             assert len((await send_query(port, "shop")).answer[0]) == 2
         assert (resolver.counters.queries, resolver.counters.hits) == (5, 4)
@@ -125,7 +125,7 @@ async def test_an_answer_is_cached_until_the_state_changes() -> None:
 @pytest.mark.slow
 async def test_answers_for_other_names_are_forwarded_and_cached() -> None:
     cluster = Cluster()
-    async with serving(cluster) as (resolver, port, upstream):
+    async with run_dns_server(cluster) as (resolver, port, upstream):
         for _ in range(2):
             assert (await send_query(port, "example.com")).answer[0][0].to_text() == "198.51.100.7"
         assert upstream.asked == ["example.com"]
@@ -143,7 +143,7 @@ async def test_answers_for_other_names_are_forwarded_and_cached() -> None:
 async def test_names_of_the_local_network_resolve_unless_the_cluster_has_the_same() -> None:
     cluster = Cluster()
     cluster.deploy("shop", 1, service="web.local")
-    async with serving(cluster, "corp.local") as (_, port, upstream):
+    async with run_dns_server(cluster, "corp.local") as (_, port, upstream):
         upstream.hosts |= {f"{name}.corp.local": "192.0.2.1" for name in ("dc1", "shop", "web")}
         for name in ("dc1.corp.local", "dc1", "shop.corp.local"):
             assert (await send_query(port, name)).answer[-1][0].to_text() == "192.0.2.1", name
@@ -156,7 +156,7 @@ async def test_names_of_the_local_network_resolve_unless_the_cluster_has_the_sam
 
 async def test_nxdomain_for_a_possible_cluster_name_is_cached_only_briefly() -> None:
     """RFC 2308. Upstream resolvers say so for a day, but the name may be deployed within a minute."""
-    async with serving(Cluster()) as (_, port, upstream):
+    async with run_dns_server(Cluster()) as (_, port, upstream):
         for behavior in ("", "REFUSED"):
             upstream.behavior = behavior
             for name in ("nothing", "nothing.local", "x.y.local"):
@@ -183,7 +183,7 @@ def test_the_ttls_of_cached_answers_count_down() -> None:
 
 async def test_a_new_app_overrides_the_upstream_name_at_once() -> None:
     cluster = Cluster()
-    async with serving(cluster) as (_, port, _):
+    async with run_dns_server(cluster) as (_, port, _):
         assert (await send_query(port, "shop.example")).answer[0][0].to_text() == "198.51.100.7"
         cluster.deploy("shop.example", 1)
         assert (await send_query(port, "shop.example")).answer[0][0].to_text() == "10.244.0.2"
@@ -193,16 +193,16 @@ async def test_a_new_app_overrides_the_upstream_name_at_once() -> None:
 async def test_many_concurrent_queries_are_all_answered() -> None:
     cluster = Cluster()
     cluster.deploy("shop", 2)
-    async with serving(cluster) as (_, port, _), trio.open_nursery() as nursery:
+    async with run_dns_server(cluster) as (_, port, _), trio.open_nursery() as nursery:
         for number in range(200):
             nursery.start_soon(send_query, port, "shop" if number % 2 else f"x{number}.local")
 
 
-async def test_a_stream_takes_several_queries_and_malformed_ones_close_only_their_own_stream() -> None:
+async def test_a_tcp_connection_serves_several_queries_and_a_malformed_one_closes_only_it() -> None:
     """RFC 7766 §6.2.1.1: a connection serves many queries."""
     cluster = Cluster()
     cluster.deploy("shop", 60)
-    async with serving(cluster) as (_, port, _):
+    async with run_dns_server(cluster) as (_, port, _):
         for malformed in (b"\0\5hello", b"\xff\xff"):
             async with await trio.open_tcp_stream(_HOST, port) as stream:
                 await stream.send_all(malformed)

@@ -1,4 +1,4 @@
-"""The resolvers that new containers get: before this node's serves, while it does, and where its port is taken."""
+"""Tests which DNS resolvers new containers get, depending on whether the node's resolver is running."""
 
 from __future__ import annotations
 

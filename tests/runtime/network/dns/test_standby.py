@@ -1,4 +1,4 @@
-"""The real standby process on loopback, beside name services in this process that come and go like daemons."""
+"""Tests the real DNS standby process on loopback, with in-process resolvers that stop and start like daemons."""
 
 from __future__ import annotations
 
@@ -234,7 +234,7 @@ async def test_the_standby_answers_what_the_daemon_has_left_unanswered(node: Nod
 
 
 @pytest.mark.slow
-async def test_a_resolver_that_stops_finishes_a_forwarded_query() -> None:
+async def test_a_stopping_resolver_finishes_a_forwarded_query() -> None:
     slow, query = FakeResolver({"example.com": "198.51.100.7"}, "silent"), dns.message.make_query("example.com", "A")
     async with running(slow) as (servers, port):
         upstream = UpstreamResolvers(lambda: ResolvConf(tuple(servers)), port=port)
@@ -267,7 +267,7 @@ async def test_a_container_missing_from_the_last_records_cannot_resolve_other_co
     assert await resolver._answer_or_forward(query[:14], "10.244.0.9", None, tcp=False) is None
 
 
-def test_pending_queries_are_limited_and_an_oversized_one_spills_into_no_other() -> None:
+def test_pending_queries_are_limited_and_an_oversized_one_does_not_affect_others() -> None:
     client = "10.244.0.2", 5353
     with PendingQueries() as pending:
         slots = [pending.add(bytes(4096) if number % 2 else b"small", client) for number in range(MAX_PENDING)]
@@ -276,7 +276,7 @@ def test_pending_queries_are_limited_and_an_oversized_one_spills_into_no_other()
 
 
 @pytest.mark.slow
-def test_the_standby_loads_nothing_that_only_the_daemon_needs() -> None:
+def test_the_standby_imports_no_daemon_only_modules() -> None:
     """These would add about 9 MB on every node."""
     program = "import sys, runtime.network.dns.standby; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()

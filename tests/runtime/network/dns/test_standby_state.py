@@ -1,4 +1,4 @@
-"""The standby's copy of the state gives every client the answers that the daemon gives it."""
+"""Tests that the DNS standby's copy of the state yields the same responses as the daemon's."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def test_a_partial_change_has_no_effect() -> None:
     )
 
 
-def test_the_copy_has_every_table_that_answers_are_read_from() -> None:
+def test_the_standby_state_includes_every_table_used_for_responses() -> None:
     """Follows the attributes of `state` in the package through the methods of `State`."""
 
     def attributes(source: str, *holders: str) -> set[str]:

@@ -1,4 +1,4 @@
-"""Forwarding to the machine's own resolvers: failover between them, and search domains."""
+"""Tests DNS forwarding to the machine's upstream resolvers, including failover and search domains."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ async def send_query(upstream: UpstreamResolvers, name: str, rdtype: str = "A") 
     return response
 
 
-def texts(response: dns.message.Message) -> list[str]:
+def list_record_texts(response: dns.message.Message) -> list[str]:
     assert response.rcode() == dns.rcode.NOERROR
     return [record.to_text() for rrset in response.answer for record in rrset]
 
@@ -36,7 +36,7 @@ async def test_if_a_resolver_fails_the_next_one_is_queried(behavior: str) -> Non
     first, second = FakeResolver(behavior=behavior), FakeResolver({"www.example": "198.51.100.7"})
     async with running(first, second) as (servers, port):
         upstream = UpstreamResolvers(lambda: ResolvConf(tuple(servers)), port=port, timeouts=SHORT)
-        assert texts(await send_query(upstream, "www.example")) == ["198.51.100.7"]
+        assert list_record_texts(await send_query(upstream, "www.example")) == ["198.51.100.7"]
         assert (await send_query(upstream, "none.example")).rcode() == dns.rcode.NXDOMAIN
     assert first.asked[:1] == ["www.example"]
 
@@ -45,13 +45,13 @@ async def test_if_no_resolver_listens_the_next_one_is_queried_and_nxdomain_is_fi
     first, second = FakeResolver(), FakeResolver({"www.example": "198.51.100.7"})
     async with running(first, second) as (servers, port):
         upstream = UpstreamResolvers(lambda: ResolvConf((NOBODY, servers[1])), port=port, timeouts=SHORT)
-        assert texts(await send_query(upstream, "www.example")) == ["198.51.100.7"]
+        assert list_record_texts(await send_query(upstream, "www.example")) == ["198.51.100.7"]
         upstream = UpstreamResolvers(lambda: ResolvConf(tuple(servers)), port=port, timeouts=SHORT)
         assert (await send_query(upstream, "www.example")).rcode() == dns.rcode.NXDOMAIN
 
 
 @pytest.mark.slow
-async def test_a_silent_resolver_delays_one_query_and_not_each() -> None:
+async def test_an_unresponsive_resolver_delays_only_the_first_query() -> None:
     first, second = FakeResolver(behavior="silent"), FakeResolver({"www.example": "198.51.100.7"})
     async with running(first, second) as (servers, port):
         upstream = UpstreamResolvers(
@@ -60,29 +60,29 @@ async def test_a_silent_resolver_delays_one_query_and_not_each() -> None:
         times = []
         for _ in range(3):
             began = trio.current_time()
-            assert texts(await send_query(upstream, "www.example")) == ["198.51.100.7"]
+            assert list_record_texts(await send_query(upstream, "www.example")) == ["198.51.100.7"]
             times.append(trio.current_time() - began)
         assert sum(times[1:]) < times[0]
         assert len(first.asked) == 3, "a silent resolver is still asked"
 
 
 @pytest.mark.slow
-async def test_a_name_that_no_resolver_answers_does_not_make_them_count_as_silent() -> None:
+async def test_one_unanswered_name_does_not_mark_resolvers_unresponsive() -> None:
     """Otherwise the second resolver would be asked for names that only the first one knows, and answer NXDOMAIN."""
     internal, public = FakeResolver({"dc1.corp.example": "192.0.2.1"}), FakeResolver()
     internal.ignored = public.ignored = {"broken.example"}
     async with running(internal, public) as (servers, port):
         timeouts = Timeouts(server_s=0.5, total_s=1.2, outage_s=0)
         upstream = UpstreamResolvers(lambda: ResolvConf(tuple(servers)), port=port, timeouts=timeouts)
-        assert texts(await send_query(upstream, "dc1.corp.example")) == ["192.0.2.1"]
+        assert list_record_texts(await send_query(upstream, "dc1.corp.example")) == ["192.0.2.1"]
         with pytest.raises(NoAnswer):
             await send_query(upstream, "broken.example")
-        assert texts(await send_query(upstream, "dc1.corp.example")) == ["192.0.2.1"]
+        assert list_record_texts(await send_query(upstream, "dc1.corp.example")) == ["192.0.2.1"]
         assert set(public.asked) == {"broken.example"}
 
 
 @pytest.mark.slow
-async def test_while_all_resolvers_are_silent_queries_fail_fast_until_one_answers() -> None:
+async def test_queries_fail_fast_while_all_resolvers_are_unresponsive() -> None:
     """On a machine without a network, containers still ask for the names of apps that are not deployed yet."""
     resolver = FakeResolver({"www.example": "198.51.100.7"}, behavior="silent")
     async with running(resolver) as (servers, port):
@@ -97,7 +97,7 @@ async def test_while_all_resolvers_are_silent_queries_fail_fast_until_one_answer
             times.append(trio.current_time() - began)
         assert sum(times[1:]) < times[0]
         resolver.behavior = ""
-        assert texts(await send_query(upstream, "www.example")) == ["198.51.100.7"]
+        assert list_record_texts(await send_query(upstream, "www.example")) == ["198.51.100.7"]
 
 
 async def test_if_all_resolvers_fail_the_answer_is_an_error_and_not_nxdomain() -> None:
@@ -124,11 +124,15 @@ async def test_short_names_are_looked_up_in_the_search_domains() -> None:
         conf = ResolvConf(tuple(servers), ("lab.example", "corp.example"))
         upstream = UpstreamResolvers(lambda: conf, port=port, timeouts=SHORT)
         response = await send_query(upstream, "DC1")
-        assert texts(response) == ["DC1.corp.example.", "192.0.2.1"]
+        assert list_record_texts(response) == ["DC1.corp.example.", "192.0.2.1"]
         assert [rrset.ttl for rrset in response.answer] == [60, 60]
         assert resolver.asked == ["DC1.lab.example", "DC1.corp.example"]
-        assert texts(await send_query(upstream, "dc1", "AAAA")) == ["dc1.corp.example."], "it has no such address"
-        assert texts(await send_query(upstream, "nas")) == ["192.0.2.2"], "as routers at home name their hosts"
+        assert list_record_texts(await send_query(upstream, "dc1", "AAAA")) == ["dc1.corp.example."], (
+            "it has no such address"
+        )
+        assert list_record_texts(await send_query(upstream, "nas")) == ["192.0.2.2"], (
+            "as routers at home name their hosts"
+        )
         assert (await send_query(upstream, "none")).rcode() == dns.rcode.NXDOMAIN
 
         resolver.asked.clear()
@@ -136,7 +140,7 @@ async def test_short_names_are_looked_up_in_the_search_domains() -> None:
         assert (await send_query(upstream, "db.site")).rcode() == dns.rcode.NXDOMAIN
         assert resolver.asked == ["com", "db.site"]
         conf = ResolvConf(tuple(servers), ("not..a.domain", "x" * 64, "corp.example"), ndots=2)
-        assert texts(await send_query(upstream, "db.site")) == ["db.site.corp.example.", "192.0.2.3"]
+        assert list_record_texts(await send_query(upstream, "db.site")) == ["db.site.corp.example.", "192.0.2.3"]
 
 
 async def test_malformed_and_large_answers_for_expanded_names_are_handled() -> None:
@@ -148,7 +152,7 @@ async def test_malformed_and_large_answers_for_expanded_names_are_handled() -> N
         resolver.behavior = "large"
         response = await send_query(upstream, "dc1")
         assert response.flags & dns.flags.TC
-        assert len(texts(response)) > 20
+        assert len(list_record_texts(response)) > 20
 
 
 def test_resolv_conf_is_parsed_as_in_the_c_libraries(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

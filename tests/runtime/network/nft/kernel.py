@@ -16,7 +16,7 @@ from runtime.network.namespaces import run_in_new_netns
 from runtime.network.nft.compiler import RulesetCompiler
 from runtime.network.nft.ruleset import diff_rulesets, make_replace_table_commands
 from runtime.supervision.error_boundary import current_component
-from tests.runtime.network.nft.test_large_rulesets import apply
+from tests.runtime.network.nft.test_large_rulesets import apply_rules
 
 NODE, GATEWAY = "192.0.2.7", "10.244.0.1"
 PORTS = (53, 54)
@@ -146,7 +146,7 @@ class Wiring:
             ]
         self._in_kernel = []
         if commands:
-            apply(commands)
+            apply_rules(commands)
         self._in_kernel = wanted
 
     def _send(self, source: str, target: tuple[str, int], protocol: str = "udp") -> None:

@@ -1,4 +1,4 @@
-"""The bridge's settings, in a copy of the layout of /sys/class/net; hairpin mode also with the real kernel."""
+"""Tests bridge settings against a fake /sys/class/net, and hairpin mode against the real kernel."""
 
 from __future__ import annotations
 

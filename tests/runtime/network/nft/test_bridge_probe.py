@@ -1,4 +1,4 @@
-"""The probe of a real bridge, in a network namespace of the test's own."""
+"""Tests the probe that detects whether a real bridge filters packets, in a private network namespace."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def sh(script: str) -> str:
     return subprocess.run(["sh", "-ec", script], check=True, capture_output=True, text=True).stdout
 
 
-def test_ipv6_is_probed_by_its_own_packets() -> None:
+def test_ipv6_filtering_is_probed_separately() -> None:
     sh("ip link add name br0 type bridge; ip link set dev br0 up")
     sh("echo 1 > /proc/sys/net/bridge/bridge-nf-call-iptables; echo 1 > /proc/sys/net/bridge/bridge-nf-call-ip6tables")
     assert bridge_probe.probe("br0", IPV6) is None
@@ -29,7 +29,7 @@ def test_ipv6_is_probed_by_its_own_packets() -> None:
 
 
 @pytest.mark.parametrize("protocol", ["tcp", "udp"])
-def test_a_protocol_that_escapes_the_rules_is_noticed(protocol: str) -> None:
+def test_a_protocol_that_bypasses_the_rules_is_detected(protocol: str) -> None:
     """Packets that connection tracking ignores do not pass the rules of networks."""
     sh("ip link add name br0 type bridge; ip link set dev br0 up")
     sh("echo 1 > /proc/sys/net/bridge/bridge-nf-call-iptables")

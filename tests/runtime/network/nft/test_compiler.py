@@ -1,4 +1,4 @@
-"""The rulesets for a State, the size of incremental changes, and their acceptance by the real kernel."""
+"""Tests the nftables rule compiler: full rulesets, incremental changes, and acceptance by the real kernel."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def test_a_round_has_each_backend_in_proportion_to_its_weight(weights: list[int]
         assert abs(share - weight / total) < 0.02
 
 
-def test_preferred_local_backends_are_the_only_ones_if_there_are_any() -> None:
+def test_prefer_local_uses_only_local_backends_if_any_exist() -> None:
     assert {b.node_id for b in compute_round_robin_cycle(route((1, 1), prefer_local=True), OVERLAY)} == {"n1"}
     assert {b.node_id for b in compute_round_robin_cycle(route((0, 1), prefer_local=True), OVERLAY)} == {"n2"}
 
@@ -76,7 +76,7 @@ def test_kernel_support_for_policies_and_backends_is_detected() -> None:
     assert not kernel_can_balance(Route("s", BalancingPolicy(), (outside_the_overlay,), (1,)), OVERLAY)
 
 
-def summaries(commands: list[Command]) -> list[str]:
+def summarize_commands(commands: list[Command]) -> list[str]:
     """Each command as `verb kind name`."""
     found = []
     for command in commands:
@@ -109,7 +109,7 @@ def test_a_removed_backend_changes_one_chain_per_frontend_and_nothing_else() -> 
     feed.accepted(c.RemoveTasks([feed.tasks("web")[1].id]))
     after = compiler.update(feed.state, {"web"}, {})
     assert after is not None
-    assert sorted(summaries(diff_rulesets(before, after))) == sorted(
+    assert sorted(summarize_commands(diff_rulesets(before, after))) == sorted(
         [f"flush chain {chain}", f"add rule {chain}", "flush chain published_tcp_8080", "add rule published_tcp_8080"]
     )
     assert diff_rulesets(after, after) == []
@@ -218,7 +218,7 @@ def _apply_by_netlink(commands: list[Command]) -> bool:
     return True
 
 
-def _listed() -> list[str]:
+def _read_ruleset_words() -> list[str]:
     """The words of the kernel's ruleset, sorted because the elements of sets have no order."""
     done = subprocess.run(["nft", "-s", "list", "ruleset"], text=True, capture_output=True, check=True)
     return sorted(done.stdout.replace(",", " ").split())
@@ -226,7 +226,7 @@ def _listed() -> list[str]:
 
 @pytest.mark.lab
 @pytest.mark.needs("root", "nft")
-def test_the_kernel_accepts_all_changes_and_they_add_up_to_the_same_table(own_network: None) -> None:
+def test_incremental_changes_produce_the_same_kernel_table_as_a_full_ruleset(own_network: None) -> None:
     feed, compiler = overlay_cluster(), RulesetCompiler("n1")
     web = serve(feed, "web", {"10.244.0.2": "n1", "10.244.1.2": "n2"}, host_port=8080)
     serve(feed, "db", {"10.244.0.3": "n1"}, port=5432, host_port=5432, host_address="192.0.2.1")
@@ -262,13 +262,13 @@ def test_the_kernel_accepts_all_changes_and_they_add_up_to_the_same_table(own_ne
             else:
                 _apply_by_nft(commands)
         known = wanted
-        changed = _listed()
+        changed = _read_ruleset_words()
         chains = {(each.family.table, name) for each in wanted for name in each.chains}
         assert netlink.list_chains(TABLE) == chains
         assert set(netlink.read_counters("ip", TABLE)) == first.counters
         for new in wanted:
             _apply_by_nft(make_replace_table_commands(new))
-        assert _listed() == changed, step
+        assert _read_ruleset_words() == changed, step
     assert by_netlink >= 4, "changed backends and strategies"
 
 
@@ -302,14 +302,14 @@ def test_a_virtual_address_without_backends_is_rejected_for_local_and_forwarded_
         inside = ["nsenter", f"--net=/proc/{other.pid}/ns/net"]
         try:
             wait_until(lambda: os.readlink(f"/proc/{other.pid}/ns/net") != os.readlink("/proc/thread-self/ns/net"), 60)
-            _ip("link set lo up")
-            _ip("link add near type veth peer name far")
-            _ip(f"link set far netns {other.pid}")
+            _run_ip("link set lo up")
+            _run_ip("link add near type veth peer name far")
+            _run_ip(f"link set far netns {other.pid}")
             for within, link, own in (([], "near", "10.244.0.1"), (inside, "far", "10.244.0.9")):
-                _ip(f"address add {own}/24 dev {link}", within)
-                _ip(f"link set {link} up", within)
-            _ip("route add default via 10.244.0.9")
-            _ip("route add default via 10.244.0.1", inside)
+                _run_ip(f"address add {own}/24 dev {link}", within)
+                _run_ip(f"link set {link} up", within)
+            _run_ip("route add default via 10.244.0.9")
+            _run_ip("route add default via 10.244.0.1", inside)
             subprocess.run(["sysctl", "-qw", "net.ipv4.ip_forward=1"], check=True)
             for within in ([], inside):
                 argv = [*within, sys.executable, "-c", _CONNECT, address]
@@ -321,7 +321,7 @@ def test_a_virtual_address_without_backends_is_rejected_for_local_and_forwarded_
             other.kill()
 
 
-def _ip(words: str, within: Sequence[str] = ()) -> None:
+def _run_ip(words: str, within: Sequence[str] = ()) -> None:
     subprocess.run([*within, "ip", *words.split()], check=True)
 
 
@@ -333,14 +333,14 @@ def test_a_rejected_transaction_changes_nothing(own_network: None) -> None:
     first = compiler.update(feed.state, {"web"}, {})
     assert first is not None
     _apply_by_nft(make_replace_table_commands(first))
-    before, generation = _listed(), netlink.read_generation()
+    before, generation = _read_ruleset_words(), netlink.read_generation()
     (chain,) = (name for name in first.chains if name.startswith("service_"))
     table = {"family": "ip", "table": TABLE}
     with pytest.raises(NftError, match="No such file or directory"):
         _apply_by_netlink(
             [{"flush": {"chain": {**table, "name": chain}}}, {"flush": {"chain": {**table, "name": "none"}}}]
         )
-    assert (_listed(), netlink.read_generation()) == (before, generation)
+    assert (_read_ruleset_words(), netlink.read_generation()) == (before, generation)
     assert _apply_by_netlink([{"flush": {"chain": {**table, "name": chain}}}])
     assert netlink.read_generation() != generation
 
@@ -360,7 +360,7 @@ def test_unsupported_commands_are_left_to_nft() -> None:
 
 
 @pytest.mark.parametrize("is_seen_away", [True, False])
-def test_a_node_that_joined_again_has_no_rules_of_apps_that_ended_meanwhile(is_seen_away: bool) -> None:
+def test_a_rejoined_node_has_no_rules_for_apps_deleted_meanwhile(is_seen_away: bool) -> None:
     """Its containers with the addresses of those apps would be unreachable on their own node."""
     feed, compiler = overlay_cluster(), RulesetCompiler("n1")
     (task_id,) = serve(feed, "db", {"10.244.1.2": "n2"}, host_port=8080, networks=["back"])

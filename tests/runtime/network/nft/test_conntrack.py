@@ -1,4 +1,4 @@
-"""Connection tracking entries of backends that are gone or about to stop, in a network namespace with real rules."""
+"""Tests conntrack cleanup for removed and stopping backends, in a network namespace with real rules."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ _PORT, _PUBLISHED = 53, 5353
 
 
 @contextmanager
-def _backends() -> Iterator[None]:
+def _run_udp_backends() -> Iterator[None]:
     """Runs a server per backend that answers each datagram with its address."""
     servers = []
     for address in _BACKENDS:
@@ -63,7 +63,7 @@ def _backends() -> Iterator[None]:
             server.close()
 
 
-def _apply(feed: Feed, compiler: RulesetCompiler) -> int:
+def _apply_rules(feed: Feed, compiler: RulesetCompiler) -> int:
     """Applies the current rules. Returns the number of clients that were reassigned."""
     ruleset = compiler.update(feed.state, {"dns"}, {})
     assert ruleset is not None
@@ -84,9 +84,9 @@ def test_a_client_of_a_removed_backend_is_moved_to_another(own_network: None, pu
         subprocess.run(["ip", "address", "add", f"{address}/32", "dev", "lo"], check=True)
     feed, compiler = overlay_cluster(), RulesetCompiler("n1")
     tasks = serve(feed, "dns", dict.fromkeys(_BACKENDS, "n1"), port=_PORT, host_port=_PUBLISHED, protocol="udp")
-    assert _apply(feed, compiler) == 0
+    assert _apply_rules(feed, compiler) == 0
     frontend = (_NODE, _PUBLISHED) if published else (feed.state.services["dns"].virtual_ip, _PORT)
-    with _backends(), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
+    with _run_udp_backends(), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
         client.settimeout(60)
         client.connect(frontend)
 
@@ -97,20 +97,20 @@ def test_a_client_of_a_removed_backend_is_moved_to_another(own_network: None, pu
         first = ask()
         assert {ask() for _ in range(4)} == {first}
         feed.accepted(c.RemoveTasks([tasks[_BACKENDS.index(first)]]))
-        assert _apply(feed, RulesetCompiler("n1") if restarted else compiler) == 1
+        assert _apply_rules(feed, RulesetCompiler("n1") if restarted else compiler) == 1
         assert {ask() for _ in range(4)} == set(_BACKENDS) - {first}
-        assert _apply(feed, compiler) == 0
+        assert _apply_rules(feed, compiler) == 0
 
 
-def test_a_client_that_sent_before_the_replica_served_reaches_it_by_the_kernel(own_network: None) -> None:
+def test_an_early_client_is_forwarded_by_the_kernel_once_the_replica_serves(own_network: None) -> None:
     """Its entry would keep it with the daemon's socket, which hides it from the replica despite the mode `host`."""
     for words in ("link set lo up", *(f"address add {each}/32 dev lo" for each in (_NODE, *_BACKENDS))):
         subprocess.run(["ip", *words.split()], check=True)
     subprocess.run(["ip", "route", "add", "198.51.100.0/24", "dev", "lo", "src", _NODE], check=True)
     feed, compiler = overlay_cluster(), RulesetCompiler("n1")
     feed.accepted(c.DeployApp(spec("dns", ports=[Port(_PORT, _PUBLISHED, "udp", mode="host")])))
-    _apply(feed, compiler)
-    with _backends(), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
+    _apply_rules(feed, compiler)
+    with _run_udp_backends(), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
         client.settimeout(60)
         # The second entry is that of a server on another machine, and must stay.
         for address in (_NODE, "198.51.100.1"):
@@ -118,7 +118,7 @@ def test_a_client_that_sent_before_the_replica_served_reaches_it_by_the_kernel(o
         (task,) = feed.tasks("dns")
         feed.accepted(c.PlaceTasks([c.Placement(task.id, "n1")]))
         feed.report(replace(running(), ip_address=_BACKENDS[0]), task.id)
-        assert _apply(feed, compiler) == 1
+        assert _apply_rules(feed, compiler) == 1
         client.sendto(b"?", (_NODE, _PUBLISHED))
         assert client.recv(64).decode() == _BACKENDS[0]
 
@@ -130,14 +130,14 @@ def test_a_connection_attempt_to_a_lost_replica_moves_to_another(own_network: No
         subprocess.run(["ip", *words.split()], check=True)
     feed, compiler = overlay_cluster(), RulesetCompiler("n1")
     serve(feed, "dns", {lost: "n2"}, port=_PORT)
-    _apply(feed, compiler)
+    _apply_rules(feed, compiler)
     with socket.create_server((kept, _PORT)) as server, socket.socket() as client:
         client.setblocking(False)
         client.connect_ex((feed.state.services["dns"].virtual_ip, _PORT))
         (task,) = feed.state.list_app_tasks("dns")
         status = replace(task.status, ip_address=kept)
         feed.accepted(c.ReportTasks("n2", [c.TaskReport(task.id, status)]))
-        _apply(feed, compiler)
+        _apply_rules(feed, compiler)
         (attempt,) = conntrack.list_tcp_flows(False, mentioning=[socket.inet_aton(lost)])
         assert trio.run(reset_connections, [ipaddress.ip_network(lost)]) == 1
         assert select.select([], [client], [], 60)[1]
@@ -156,7 +156,7 @@ def test_a_connection_to_an_exempt_address_stays_open_while_its_server_knows_it(
         subprocess.run(["ip", *words.split()], check=True)
     feed = overlay_cluster()
     serve(feed, "dns", {address: "n2"}, port=_PORT)
-    _apply(feed, RulesetCompiler("n1"))
+    _apply_rules(feed, RulesetCompiler("n1"))
     with socket.create_server((address, _PORT)) as server, socket.create_connection((address, _PORT), 60) as client:
         accepted, _ = server.accept()
         with accepted:
@@ -175,7 +175,7 @@ def test_a_connection_to_an_exempt_address_stays_open_while_its_server_knows_it(
 @pytest.mark.parametrize(
     ("frontend", "leaving", "staying"), [(_NODE, *_BACKENDS), ("fd00::7", "fd00:0::2", "fd00::3")], ids=["v4", "v6"]
 )
-def test_only_the_closed_translated_connections_of_a_stopping_backend_are_deleted(
+def test_only_closed_nat_connections_of_a_stopping_backend_are_deleted(
     own_network: None, frontend: str, leaving: str, staying: str
 ) -> None:
     is_ipv6 = ":" in frontend

@@ -1,4 +1,4 @@
-"""When the kernel's rules change: after a start of the daemon, and after another program has flushed them."""
+"""Tests when nftables rules are applied: after a daemon start, and after another program flushes them."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ from runtime.network.nft.nft import Nft
 from runtime.network.nft_driver import NftablesController, NftablesControllerConfig
 from runtime.network.overlay import netlink_reader
 from tests.runtime.network.nft.overlay_state import overlay_cluster, serve
-from tests.runtime.network.nft.test_large_rulesets import apply, needs_kernel
+from tests.runtime.network.nft.test_large_rulesets import apply_rules, needs_kernel
 
 
-async def _never(_: object) -> None:
+async def _sleep_forever(_: object) -> None:
     await trio.sleep_forever()
 
 
@@ -57,7 +57,7 @@ def idle_mesh() -> Any:
     )
 
 
-def _rules(
+def _make_controller(
     kernel: Any, caught_up: trio.Event, *, feed: Any = None, drained: Any = None, **fields: Any
 ) -> NftablesController:
     feed = feed or overlay_cluster()
@@ -75,15 +75,15 @@ def _rules(
 
 
 @pytest.mark.parametrize("has_leader", [True, False])
-async def test_rules_of_an_earlier_daemon_stay_while_the_replica_is_behind(
+async def test_existing_rules_are_kept_until_the_raft_replica_catches_up(
     has_leader: bool, mock_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Those of an older state would close ports that were published since."""
-    monkeypatch.setattr(traffic_log, "follow", _never)
+    monkeypatch.setattr(traffic_log, "follow", _sleep_forever)
     monkeypatch.setattr(netlink_reader, "read_own_networks", lambda: ())
     kernel, caught_up = _Kernel(frozenset({("ip", "ports")})), trio.Event()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(_rules(kernel, caught_up).run)
+        nursery.start_soon(_make_controller(kernel, caught_up).run)
         await wait_all_tasks_blocked()
         assert not kernel.is_changed.is_set()
         if has_leader:
@@ -94,12 +94,12 @@ async def test_rules_of_an_earlier_daemon_stay_while_the_replica_is_behind(
         nursery.cancel_scope.cancel()
 
 
-async def test_the_first_rules_do_not_wait(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(traffic_log, "follow", _never)
+async def test_initial_rules_are_applied_without_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(traffic_log, "follow", _sleep_forever)
     monkeypatch.setattr(netlink_reader, "read_own_networks", lambda: ())
     kernel = _Kernel(frozenset())
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(_rules(kernel, trio.Event()).run)
+        nursery.start_soon(_make_controller(kernel, trio.Event()).run)
         # By the steady clock, which counts only waiting. A driver that waits for the cluster does so for a minute.
         with trio.fail_after(5):
             await kernel.is_changed.wait()
@@ -113,12 +113,12 @@ async def test_only_a_forgotten_replica_waits_for_the_proxy(daemon, proxy_s, cut
         asked.append(task_id)
         await trio.sleep(proxy_s)
 
-    monkeypatch.setattr(traffic_log, "follow", _never)
+    monkeypatch.setattr(traffic_log, "follow", _sleep_forever)
     monkeypatch.setattr(netlink_reader, "read_own_networks", lambda: ())
     monkeypatch.setattr(trio.to_thread, "run_sync", _run_here)
     feed, asked = overlay_cluster(), []
     kernel = SimpleNamespace(chains=AsyncMock(return_value=()), apply=AsyncMock())
-    rules = _rules(kernel, trio.Event(), feed=feed, drained=drained, networks=["back"])
+    rules = _make_controller(kernel, trio.Event(), feed=feed, drained=drained, networks=["back"])
     monkeypatch.setattr(rules, "_check_tables", AsyncMock())
     monkeypatch.setattr(rules, "_configure_and_verify_bridge", AsyncMock(return_value=None))
     (here,), (elsewhere,) = feed.tasks("web"), serve(feed, "api", {"10.244.1.2": "n2"}, networks=["back"])
@@ -143,7 +143,7 @@ async def test_only_a_forgotten_replica_waits_for_the_proxy(daemon, proxy_s, cut
         nursery.cancel_scope.cancel()
 
 
-def test_a_forgotten_replica_leaves_the_rules_when_its_address_is_reused():
+def test_a_forgotten_replica_is_removed_from_the_rules_when_its_address_is_reused():
     feed = overlay_cluster()
     (old,), forgotten = serve(feed, "web", {"10.244.0.2": "n1"}), AbandonedReplicas(feed.fsm, "n1")
     feed.accepted(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST), c.RemoveTasks([old]), c.DeleteApp("web"))
@@ -164,13 +164,13 @@ def test_flushed_elements_are_restored(elements: str, own_network: None, monkeyp
         changes = 0
 
         async def apply(self, commands: Any) -> None:
-            apply(commands)
+            apply_rules(commands)
             self.changes += 1
 
     async def check() -> None:
         kernel = Kernel()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(_rules(kernel, trio.Event(), networks=["back"], internal=True).run)
+            nursery.start_soon(_make_controller(kernel, trio.Event(), networks=["back"], internal=True).run)
             await trio.sleep(10)
             assert "10.244.0.2" in run_nft("list")
             assert kernel.changes == 1, "a complete table was replaced"
@@ -179,6 +179,6 @@ def test_flushed_elements_are_restored(elements: str, own_network: None, monkeyp
             assert "10.244.0.2" in run_nft("list")
             nursery.cancel_scope.cancel()
 
-    monkeypatch.setattr(traffic_log, "follow", _never)
+    monkeypatch.setattr(traffic_log, "follow", _sleep_forever)
     monkeypatch.setattr(trio.to_thread, "run_sync", _run_here)
     trio.run(check, clock=MockClock(autojump_threshold=0))

@@ -1,4 +1,4 @@
-"""No stored text makes the real nft refuse a ruleset, opens a container, or changes the rules of another object."""
+"""Tests that no stored text can break the nftables ruleset, expose a container or alter another object's rules."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""IPv6 clients of ports with the mode `host`, in network namespaces with real rules."""
+"""Tests IPv6 clients of `host` mode ports, in network namespaces with real rules."""
 
 from __future__ import annotations
 
@@ -39,7 +39,9 @@ def _run_ip(*commands: str, pass_fds: tuple[int, ...] = ()) -> None:
     subprocess.run(["ip", "-batch", "-"], input="\n".join(commands), text=True, check=True, pass_fds=pass_fds)
 
 
-def _connect(stack: ExitStack, link: str, address: str, gateway: str, kind: socket.SocketKind) -> socket.socket:
+def _open_client_socket(
+    stack: ExitStack, link: str, address: str, gateway: str, kind: socket.SocketKind
+) -> socket.socket:
     """A socket of another machine or a container, which reaches this node's `gateway` by the new `link`."""
     node = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
     stack.callback(os.close, node)
@@ -57,7 +59,7 @@ def _connect(stack: ExitStack, link: str, address: str, gateway: str, kind: sock
     return opened
 
 
-def _apply(feed: Feed, compiler: RulesetCompiler, taken: frozenset[PublishedPort] = frozenset()) -> None:
+def _apply_rules(feed: Feed, compiler: RulesetCompiler, taken: frozenset[PublishedPort] = frozenset()) -> None:
     compiler.update(feed.state, {"dns"}, {}, taken)
     rules = json.dumps({"nftables": make_replace_table_commands(compiler.ruleset6)})
     subprocess.run(["nft", "-j", "-f", "-"], input=rules, text=True, check=True)
@@ -65,7 +67,7 @@ def _apply(feed: Feed, compiler: RulesetCompiler, taken: frozenset[PublishedPort
 
 
 @pytest.mark.parametrize(("count", "address", "strategy"), [(1, None, "round-robin"), (40, NODE, "ip-hash")])
-def test_a_udp_client_that_keeps_its_socket_follows_the_replicas(own_network, count, address, strategy) -> None:
+def test_an_existing_udp_flow_is_redirected_when_replicas_change(own_network, count, address, strategy) -> None:
     """It begins at the socket of another program, which keeps the port until it ends."""
     feed, compiler = overlay_cluster(), RulesetCompiler("n1", publishes_ipv6=True)
     add_ipv6(feed)
@@ -76,7 +78,7 @@ def test_a_udp_client_that_keeps_its_socket_follows_the_replicas(own_network, co
     tasks = feed.tasks("dns")
     feed.accepted(c.PlaceTasks([c.Placement(task.id, "n1") for task in tasks]))
     with ExitStack() as stack:
-        client = _connect(stack, "uplink", CLIENT, NODE, socket.SOCK_DGRAM)
+        client = _open_client_socket(stack, "uplink", CLIENT, NODE, socket.SOCK_DGRAM)
         _run_ip("link set lo up", *(f"address add {each}/128 dev lo nodad" for each in REPLICAS))
 
         def check_arrival(at: str, port: int) -> None:
@@ -89,17 +91,17 @@ def test_a_udp_client_that_keeps_its_socket_follows_the_replicas(own_network, co
         for i, (task, replica) in enumerate(zip(tasks, REPLICAS, strict=True)):
             feed.report(replace(running(), ip_address=f"10.244.0.{i + 2}", ip6_address=replica), task.id)
             if i == 0:
-                _apply(feed, compiler, frozenset({PublishedPort(PUBLISHED + count - 1, "udp", address or "::")}))
+                _apply_rules(feed, compiler, frozenset({PublishedPort(PUBLISHED + count - 1, "udp", address or "::")}))
                 check_arrival(NODE, PUBLISHED)
-            _apply(feed, compiler)
+            _apply_rules(feed, compiler)
             check_arrival(replica, PORT)
             feed.accepted(c.RemoveTasks([task.id]))
-        _apply(feed, compiler)
+        _apply_rules(feed, compiler)
         check_arrival(NODE, PUBLISHED)
         assert not compiler.ruleset6.chains
 
 
-def test_a_client_passes_a_firewall_and_networks_to_a_replica_that_sees_it(own_network) -> None:
+def test_a_client_reaches_the_replica_through_a_firewall_with_its_source_address_preserved(own_network) -> None:
     feed, compiler = overlay_cluster(), RulesetCompiler("n1", publishes_ipv6=True)
     add_ipv6(feed)
     feed.accepted(c.DeployApp(spec("dns", ports=[Port(PORT, PUBLISHED, mode="host")], networks=["back"])))
@@ -107,8 +109,8 @@ def test_a_client_passes_a_firewall_and_networks_to_a_replica_that_sees_it(own_n
     feed.accepted(c.PlaceTasks([c.Placement(task.id, "n1")]))
     feed.report(replace(running(), ip_address="10.244.0.2", ip6_address=REPLICAS[0]), task.id)
     with ExitStack() as stack:
-        client = _connect(stack, "uplink", CLIENT, NODE, socket.SOCK_STREAM)
-        server = _connect(stack, BRIDGE, REPLICAS[0], "fd12::1", socket.SOCK_STREAM)
+        client = _open_client_socket(stack, "uplink", CLIENT, NODE, socket.SOCK_STREAM)
+        server = _open_client_socket(stack, BRIDGE, REPLICAS[0], "fd12::1", socket.SOCK_STREAM)
         Path("/proc/sys/net/ipv6/conf/all/forwarding").write_text("1")
         subprocess.run(["ip6tables", "-P", "FORWARD", "DROP"], check=True)
         saved = subprocess.run(["ip6tables-save"], capture_output=True, text=True, check=True).stdout
@@ -116,7 +118,7 @@ def test_a_client_passes_a_firewall_and_networks_to_a_replica_that_sees_it(own_n
             saved, replace(plan_of(2), subnet="fd12::/64", ranges=("fd12::/48",), service_range=""), "uplink"
         )
         subprocess.run(["ip6tables-restore", "--noflush"], input=rules, text=True, check=True)
-        _apply(feed, compiler)
+        _apply_rules(feed, compiler)
         server.bind(("::", PORT))
         server.listen()
         client.settimeout(20)

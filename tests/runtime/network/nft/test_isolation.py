@@ -1,4 +1,4 @@
-"""The rules for networks, against the definition of who may connect to whom."""
+"""Tests the packet rules for network isolation against a reference model of allowed connections."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def test_the_rules_match_the_reference_model(
     assert set(ruleset.sets["internal"].elements if "internal" in ruleset.sets else ()) == internal_ones
 
 
-def test_a_restarted_container_changes_elements_only() -> None:
+def test_a_container_restart_changes_only_set_elements() -> None:
     """Such changes are encoded as netlink messages, while others start the nft command."""
     feed, compiler = cluster(), RulesetCompiler("n1")
     run(feed, "db", "10.244.0.2", networks=["back"])

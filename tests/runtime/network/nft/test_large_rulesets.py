@@ -1,4 +1,4 @@
-"""Rules for many ports: netlink messages never overflow, and the real kernel leads each port to its backend."""
+"""Tests rulesets with many ports: netlink messages never overflow, and the kernel routes each port to its backend."""
 
 from __future__ import annotations
 
@@ -68,13 +68,13 @@ def test_a_transaction_is_well_formed_or_left_to_nft(
         )
 
 
-def test_an_attribute_has_at_most_16_bits_of_length() -> None:
+def test_a_netlink_attribute_length_fits_in_16_bits() -> None:
     assert len(encode_attribute(1, bytes(65_531))) == 65_536
     with pytest.raises(AttributeTooLong):
         encode_attribute(1, bytes(65_532))
 
 
-def deployed(ports: list[Port]) -> Feed:
+def make_deployed_state(ports: list[Port]) -> Feed:
     feed = overlay_cluster()
     feed.accepted(c.DeployApp(spec("turn", len(BACKENDS), ports=ports)))
     for task, address in zip(feed.tasks("turn"), BACKENDS, strict=True):
@@ -83,9 +83,10 @@ def deployed(ports: list[Port]) -> Feed:
     return feed
 
 
-def test_the_rules_of_a_range_do_not_grow_with_it() -> None:
+def test_the_rule_count_does_not_grow_with_the_port_range() -> None:
     small, large = (
-        RulesetCompiler("n1").update(deployed(port_range(count)).state, {"turn"}, {}) for count in (100, 10_001)
+        RulesetCompiler("n1").update(make_deployed_state(port_range(count)).state, {"turn"}, {})
+        for count in (100, 10_001)
     )
     assert len(str(make_replace_table_commands(large))) == len(str(make_replace_table_commands(small)))
 
@@ -96,13 +97,13 @@ def set_up_network() -> None:
     subprocess.run(["ip", "-batch", "-"], input=commands, text=True, check=True)
 
 
-def apply(commands: list) -> None:
+def apply_rules(commands: list) -> None:
     """As `Nft.apply`, but in this thread: the worker threads of trio are not in the test's network namespace."""
     if (script := apply_or_render_script(commands)) is not None:
         subprocess.run(["nft", "-j", "-f", "-"], input=script, text=True, check=True)
 
 
-def arrivals(target: tuple[str, int], candidates: list[tuple[str, int]], count: int = 4) -> Counter:
+def list_datagram_destinations(target: tuple[str, int], candidates: list[tuple[str, int]], count: int = 4) -> Counter:
     """Where the datagrams of `count` clients of `target` arrive. Loopback delivers them before `sendto` returns."""
     with ExitStack() as stack:
         servers = {each: stack.enter_context(socket.socket(type=socket.SOCK_DGRAM)) for each in candidates}
@@ -132,43 +133,43 @@ def arrivals(target: tuple[str, int], candidates: list[tuple[str, int]], count: 
 )
 def test_the_kernel_routes_ports_to_their_backends(own_network: None, ports: list[Port]) -> None:
     set_up_network()
-    feed, compiler = deployed(ports), RulesetCompiler("n1")
+    feed, compiler = make_deployed_state(ports), RulesetCompiler("n1")
     empty = RulesetCompiler("n1").update(overlay_cluster().state, (), {})
     full = compiler.update(feed.state, {"turn"}, {}, {ports[1].published})
-    apply(make_replace_table_commands(empty))
-    apply(diff_rulesets(empty, full))
+    apply_rules(make_replace_table_commands(empty))
+    apply_rules(diff_rulesets(empty, full))
     for port in (ports[0], ports[len(ports) // 2], ports[-1]):
         backends = [(address, port.container_port) for address in BACKENDS]
         for target in ((NODE, port.host_port), (feed.state.services["turn"].virtual_ip, port.container_port)):
-            assert arrivals(target, backends) == dict.fromkeys(backends, 2)
+            assert list_datagram_destinations(target, backends) == dict.fromkeys(backends, 2)
     taken = NODE, ports[1].host_port
-    assert arrivals(taken, [taken]) == {taken: 4}
+    assert list_datagram_destinations(taken, [taken]) == {taken: 4}
     assert conntrack.delete_stale_udp_entries(compiler.take_changed_udp_backends()[1], OVERLAY) == 0
     feed.accepted(c.RemoveTasks([feed.tasks("turn")[0].id]))
     compiler.update(feed.state, {"turn"}, {}, {ports[1].published})
     assert conntrack.delete_stale_udp_entries(compiler.take_changed_udp_backends()[1], OVERLAY) == 3 * 2 * 2
-    apply(diff_rulesets(full, empty))
+    apply_rules(diff_rulesets(full, empty))
 
 
 @needs_kernel
 @pytest.mark.lab
 def test_revisions_with_other_container_ports_share_a_range(own_network: None) -> None:
     set_up_network()
-    feed = deployed(port_range(100))
+    feed = make_deployed_state(port_range(100))
     start_update(feed, spec("turn", 2, ports=port_range(100, shift=500)))
-    apply(make_replace_table_commands(RulesetCompiler("n1").update(feed.state, {"turn"}, {})))
+    apply_rules(make_replace_table_commands(RulesetCompiler("n1").update(feed.state, {"turn"}, {})))
     backends = [(BACKENDS[0], 21_550), (BACKENDS[1], 21_050)]
-    assert arrivals((NODE, 21_050), backends) == dict.fromkeys(backends, 2)
+    assert list_datagram_destinations((NODE, 21_050), backends) == dict.fromkeys(backends, 2)
 
 
 @needs_kernel
 @pytest.mark.lab
 def test_the_proxy_of_a_group_learns_the_port_of_each_datagram(own_network: None) -> None:
     set_up_network()
-    feed, compiler = deployed(port_range(100)), RulesetCompiler("n1")
+    feed, compiler = make_deployed_state(port_range(100)), RulesetCompiler("n1")
     feed.accepted(c.UpdateService(name="turn", session_affinity="client-ip"))
     proxied = dict.fromkeys(compute_service_routes(feed.state, feed.state.services["turn"]), 999)
-    apply(make_replace_table_commands(compiler.update(feed.state, {"turn"}, proxied)))
+    apply_rules(make_replace_table_commands(compiler.update(feed.state, {"turn"}, proxied)))
     with socket.socket(type=socket.SOCK_DGRAM) as proxy, socket.socket(type=socket.SOCK_DGRAM) as client:
         proxy.bind((OVERLAY.gateway, 999))
         proxy.settimeout(30)

@@ -1,4 +1,4 @@
-"""The engine replaces a bridge that an earlier cluster has left, while the packet rules may be probing it."""
+"""Tests the bridge probe while the engine replaces a bridge left by an earlier cluster."""
 
 from __future__ import annotations
 
@@ -77,5 +77,5 @@ def disturb_each_step(script):
 
 @needs_kernel
 @pytest.mark.parametrize("script", [DELETE, f"{DELETE}; {ADD}"], ids=["removed", "replaced"])
-def test_only_the_present_bridge_decides_whether_a_node_isolates(script):
+def test_isolation_status_depends_only_on_the_current_bridge(script):
     run_in_own_network(f"import {__name__} as test; test.disturb_each_step({script!r})", timeout_s=120)

@@ -1,4 +1,4 @@
-"""Networks and policies hold from a container's first packet, and against nodes without rules. The kernel is real."""
+"""Tests that networks and policies apply from a container's first packet, with the real kernel."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ OPEN, MEMBER, NEW = "10.244.0.2", "10.244.0.3", "10.244.0.4"
 FAR_OPEN, FAR_MEMBER, FAR_NEW, OUTSIDE = "10.244.1.2", "10.244.1.3", "10.244.1.4", "192.0.2.50"
 
 
-def running(address):
+def make_running_status(address):
     return TaskStatus(state=TaskState.RUNNING, health=Health.HEALTHY, ip_address=address)
 
 
@@ -41,8 +41,8 @@ class Scenario:
             about = replace(facts(number), overlay=OverlayMode.VXLAN)
             self.feed.accepted(c.AddNode(f"n{number}", about), c.StartNode(f"n{number}", "b", about))
         for node, open_one, member in (("n1", OPEN, MEMBER), ("n2", FAR_OPEN, FAR_MEMBER)):
-            self.feed.report(running(open_one), self.place(f"open-{node}", node, namespace="blog"))
-            self.feed.report(running(member), self.place(f"web-{node}", node, networks=["back"]))
+            self.feed.report(make_running_status(open_one), self.place(f"open-{node}", node, namespace="blog"))
+            self.feed.report(make_running_status(member), self.place(f"web-{node}", node, networks=["back"]))
 
     def place(self, name, node="n1", **fields):
         (task_id,) = self.feed.accepted(c.DeployApp(replace(spec(name, 1), **fields))).task_ids
@@ -74,7 +74,7 @@ def test_a_network_isolates_a_container_before_the_cluster_knows_its_address(sce
     assert scenario.clients(OPEN, [MEMBER, FAR_OPEN]) == {MEMBER, FAR_OPEN}
     assert scenario.targets(NEW) == {OPEN, FAR_OPEN, OUTSIDE}, "it may be an ordinary container"
     before = scenario.compiler.ruleset
-    scenario.load(c.TaskReport(task_id, running(NEW)))
+    scenario.load(c.TaskReport(task_id, make_running_status(NEW)))
     assert scenario.clients(NEW) == {MEMBER, FAR_MEMBER}
     assert MEMBER in scenario.targets(NEW)
     assert encode_transaction(diff_rulesets(before, scenario.compiler.ruleset)), "a start needs the slow nft command"
@@ -85,7 +85,7 @@ def test_other_nodes_block_the_address_until_they_know_it(scenario):
     scenario.load()
     assert scenario.clients(FAR_NEW, [OPEN]) == set()
     assert scenario.clients(FAR_OPEN, [OPEN]) == {OPEN}
-    scenario.feed.report(running(FAR_NEW), task_id)
+    scenario.feed.report(make_running_status(FAR_NEW), task_id)
     scenario.load()
     assert scenario.clients(FAR_NEW, [OPEN, MEMBER]) == {MEMBER}
 
@@ -104,9 +104,9 @@ def test_a_container_is_confined_from_its_first_packet(scenario, guard, reached)
     scenario.load()
     assert scenario.targets(NEW) == reached
     assert scenario.targets(OPEN) == {FAR_OPEN, OUTSIDE}
-    scenario.load(c.TaskReport(ordinary, running(NEW)))
+    scenario.load(c.TaskReport(ordinary, make_running_status(NEW)))
     assert scenario.targets(NEW) == {OPEN, FAR_OPEN, OUTSIDE}, "an ordinary container waits for a leader"
-    scenario.load(c.TaskReport(task_id, running(NEW)))
+    scenario.load(c.TaskReport(task_id, make_running_status(NEW)))
     assert scenario.targets(NEW) == reached
 
 
@@ -116,14 +116,14 @@ def test_a_policy_protects_a_container_before_the_cluster_knows_its_address(scen
     task_id = scenario.place("db", namespace="shop")
     scenario.load()
     assert scenario.clients(NEW) == set()
-    scenario.load(c.TaskReport(task_id, running(NEW)))
+    scenario.load(c.TaskReport(task_id, make_running_status(NEW)))
     assert scenario.clients(NEW) == {MEMBER, FAR_MEMBER}
 
 
 @pytest.mark.parametrize("main", [TaskState.STARTING, TaskState.FAILED], ids=["init containers", "sidecars"])
 def test_network_isolation_applies_while_the_main_container_does_not_run(scenario, main):
     task_id = scenario.place("db", networks=["back"], internal=True)
-    report = c.TaskReport(task_id, TaskStatus(state=main), containers={"_network": running(NEW)})
+    report = c.TaskReport(task_id, TaskStatus(state=main), containers={"_network": make_running_status(NEW)})
     scenario.feed.accepted(c.ReportTasks(node_id="n1", reports=[report], removed=[]))
     scenario.load()
     assert scenario.clients(NEW, [OPEN, MEMBER]) == {MEMBER}
@@ -147,21 +147,21 @@ def test_a_clone_reaches_only_itself_from_its_first_packet(scenario, outbound):
         c.DeleteApp("blog/open-n2"), c.CreateClone(Clone(namespace="copy", source="a", outbound=outbound))
     )
     published = scenario.place("site", "n2", ports=[Port(53, host_port=5353, protocol="udp")])
-    scenario.feed.report(running(FAR_OPEN), published)
-    scenario.feed.report(running(FAR_NEW), scenario.place("db", "n2", namespace="copy", networks=["back"]))
+    scenario.feed.report(make_running_status(FAR_OPEN), published)
+    scenario.feed.report(make_running_status(FAR_NEW), scenario.place("db", "n2", namespace="copy", networks=["back"]))
     task_id = scenario.place("web", namespace="copy", networks=["back"])
     exits = {(OUTSIDE, 53), (NODE, 5353), (NODE, 443), (GATEWAY, 443)}
     places = exits | {(OPEN, 53), (MEMBER, 53), (FAR_MEMBER, 53)}
     with ExitStack() as stack:
         scenario.wiring.listen_on_node(443, stack)
-        for reports in ([], [c.TaskReport(task_id, running(NEW))]):
+        for reports in ([], [c.TaskReport(task_id, make_running_status(NEW))]):
             scenario.load(*reports)
             assert {place for place in places if scenario.wiring.follow(NEW, place)} == (exits if outbound else set())
             assert all(scenario.wiring.follow(MEMBER, place) for place in exits)
         assert scenario.clients(FAR_NEW, [NEW, OPEN, MEMBER]) == {NEW}
 
 
-def test_a_rehearsal_keeps_all_containers_inside_the_cluster(scenario):
+def test_a_restore_rehearsal_keeps_all_containers_inside_the_cluster(scenario):
     state = replace(scenario.feed.state, cluster=replace(scenario.feed.state.cluster, rehearsal=True))
     scenario.compiler.update(state, state.task_owners, {})
     scenario.wiring.load(scenario.compiler)

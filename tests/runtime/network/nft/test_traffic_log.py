@@ -1,4 +1,4 @@
-"""Messages of the kernel about logged packets: a recorded one, random data, and those of the real kernel."""
+"""Tests parsing of the kernel's packet log messages: recorded, random and live."""
 
 from __future__ import annotations
 
@@ -41,14 +41,14 @@ add rule ip t output udp dport 5000 log prefix "drop web-to-db" group 7
 """
 
 
-def attribute(kind: int, value: bytes) -> bytes:
+def encode_attribute(kind: int, value: bytes) -> bytes:
     data = struct.pack("=HH", 4 + len(value), kind) + value
     return data + b"\0" * (-len(data) % 4)
 
 
 def test_a_message_is_parsed() -> None:
     packet = bytes.fromhex("450000280000400040060000") + bytes([10, 244, 0, 2, 10, 244, 1, 3]) + b"\x9c\x40\x00\x50"
-    body = b"\x02\0\0\x07" + attribute(10, b"allow web-to-db\0") + attribute(9, packet)
+    body = b"\x02\0\0\x07" + encode_attribute(10, b"allow web-to-db\0") + encode_attribute(9, packet)
     message = struct.pack("=IHHII", 16 + len(body), 4 << 8, 0, 0, 0) + body
     assert list(parse_logged_packets(message + message)) == 2 * [
         LoggedPacket("allow", "web-to-db", "tcp", "10.244.0.2", 40000, "10.244.1.3", 80)

@@ -1,4 +1,4 @@
-"""Virtual addresses that lead to replicas on all ports, in the compiler and in the real kernel."""
+"""Tests virtual addresses that forward all ports to replicas, in the compiler and in the real kernel."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ from runtime.network.nft.ruleset import diff_rulesets, make_replace_table_comman
 from tests.runtime.network.named_cluster import STACK, NamedCluster
 from tests.runtime.network.nft.kernel import Wiring
 from tests.runtime.network.nft.overlay_state import policy
-from tests.runtime.network.nft.test_compiler import _listed
-from tests.runtime.network.nft.test_large_rulesets import apply
+from tests.runtime.network.nft.test_compiler import _read_ruleset_words
+from tests.runtime.network.nft.test_large_rulesets import apply_rules
 
 HEALTHY, STARTING = Health.HEALTHY, Health.STARTING
 needs_kernel = pytest.mark.needs("root", "nft")
@@ -92,9 +92,9 @@ def test_all_ports_route_to_the_replicas_that_get_traffic(own_network):
                     arrivals = {wiring.follow(client, (address, port), protocol) for _ in range(2)} - {None}
                     assert {at for _, at in arrivals} <= {port}
                     found.add(frozenset(host for host, _ in arrivals))
-            listed = _listed()
+            listed = _read_ruleset_words()
             wiring.load(compiler, whole=True)
-            assert _listed() == listed
+            assert _read_ruleset_words() == listed
             (hosts,) = found
             return hosts
 
@@ -146,7 +146,7 @@ def test_networks_tenants_and_policies_apply_to_the_address_as_to_the_replicas(o
 
 @pytest.mark.lab
 @needs_kernel
-def test_a_udp_client_that_keeps_its_socket_follows_an_update(own_network):
+def test_an_existing_udp_flow_is_redirected_after_an_update(own_network):
     cluster, compiler = NamedCluster(), RulesetCompiler("n1")
     (old,) = cluster.deploy("statsd", HEALTHY, **STACK)
     new = "10.244.0.3"
@@ -158,7 +158,7 @@ def test_a_udp_client_that_keeps_its_socket_follows_an_update(own_network):
     subprocess.run(["ip", "-batch", "-"], input="\n".join(setup), text=True, check=True)
 
     def load():
-        apply(make_replace_table_commands(update(compiler, cluster)))
+        apply_rules(make_replace_table_commands(update(compiler, cluster)))
         overlay, frontends = compiler.take_changed_udp_backends()
         return conntrack.delete_stale_udp_entries(frontends, overlay)
 

@@ -1,4 +1,4 @@
-"""Probes from within a container: a process in a network namespace that is connected by a veth link."""
+"""Tests connectivity probes from inside a container, simulated by a network namespace with a veth link."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class FakeOverlay:
         return self._pid
 
 
-async def test_a_silent_resolver_and_silent_containers_are_reported_until_they_answer(container: int) -> None:
+async def test_an_unresponsive_resolver_and_containers_are_reported_until_they_respond(container: int) -> None:
     overlay, others = FakeOverlay(container), [RemoteContainer("n2", _UNUSED)]
     reported: list[tuple[str, ...]] = []
     changed = trio.Event()

@@ -1,4 +1,4 @@
-"""Which notifications of the real kernel count as losses."""
+"""Tests which netlink notifications of the real kernel count as deletions of overlay objects."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ trio.run(main)
 
 
 @pytest.mark.lab
-def test_losses_of_the_overlay_are_recognized_and_a_containers_start_and_end_is_ignored() -> None:
+def test_overlay_deletions_are_detected_and_container_starts_and_stops_are_ignored() -> None:
     steps = [
         "loss ip link add name hivemind0 type bridge",
         "quiet ip addr add 10.9.0.1/24 dev hivemind0",

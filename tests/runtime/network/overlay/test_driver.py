@@ -1,4 +1,4 @@
-"""The driver with a fake kernel and a fake engine, under virtual time."""
+"""Tests the overlay network driver with a fake kernel and a fake engine, under virtual time."""
 
 from __future__ import annotations
 
@@ -178,7 +178,7 @@ class MemoryRuleStore:
 
 
 @asynccontextmanager
-async def running(
+async def run_overlay(
     feed: Feed, machine: Machine, rule_store: MemoryRuleStore | None = None, *, prober: Prober | None = None
 ) -> AsyncIterator[OverlayController]:
     overlay = OverlayController(
@@ -198,7 +198,7 @@ async def running(
         nursery.cancel_scope.cancel()
 
 
-async def status(overlay: OverlayController) -> tuple[OverlayStatus, str]:
+async def get_overlay_status(overlay: OverlayController) -> tuple[OverlayStatus, str]:
     await trio.sleep(20)
     assert overlay.report is not None
     return overlay.report.status, overlay.report.reason
@@ -207,11 +207,11 @@ async def status(overlay: OverlayController) -> tuple[OverlayStatus, str]:
 _CONNECTED = (OverlayStatus.CONNECTED, "")
 
 
-async def test_the_overlay_is_set_up_follows_the_cluster_and_is_repaired(autojump_clock: trio.abc.Clock) -> None:
+async def test_the_overlay_is_set_up_updated_and_repaired(autojump_clock: trio.abc.Clock) -> None:
     feed, machine = bootstrap(), Machine()
-    async with running(feed, machine) as overlay:
+    async with run_overlay(feed, machine) as overlay:
         assert await overlay.get_container_network() == NetworkAttachment(NETWORK, ("10.244.0.1",))
-        assert await status(overlay) == _CONNECTED
+        assert await get_overlay_status(overlay) == _CONNECTED
         assert machine.found[NETWORK].spec.subnet == "10.244.0.0/24"
         assert machine.tables.saved.count("HIVEMIND-OVERLAY") > 4
         feed.accepted(c.AddNode("n3", replace(facts(3), overlay=OverlayMode.VXLAN)))
@@ -231,13 +231,13 @@ async def test_the_overlay_is_set_up_follows_the_cluster_and_is_repaired(autojum
         assert "HIVEMIND-OVERLAY" in machine.tables.saved
 
 
-async def test_an_adjacent_node_that_answers_has_a_direct_route(autojump_clock: trio.abc.Clock) -> None:
+async def test_an_adjacent_node_that_responds_has_a_direct_route(autojump_clock: trio.abc.Clock) -> None:
     feed, machine = bootstrap(), Machine()
     direct = Route("10.244.1.0/24", "10.0.0.3", "eth0", False)
     prober = Prober(lambda node_id: True)
     machine.strict = True
-    async with running(feed, machine, prober=prober) as overlay:
-        assert await status(overlay) == _CONNECTED
+    async with run_overlay(feed, machine, prober=prober) as overlay:
+        assert await get_overlay_status(overlay) == _CONNECTED
         assert not overlay.adjacent
         assert {route.link for route in machine.kernel.routes} == {VXLAN}
         machine.strict = False
@@ -251,8 +251,8 @@ async def test_an_adjacent_node_that_answers_has_a_direct_route(autojump_clock: 
         assert direct in machine.kernel.routes
         assert "-i eth0 -o hivemind0 -j ACCEPT" in machine.tables.saved
     # A restarted daemon keeps direct routes.
-    async with running(feed, machine) as overlay:
-        assert await status(overlay) == _CONNECTED
+    async with run_overlay(feed, machine) as overlay:
+        assert await get_overlay_status(overlay) == _CONNECTED
         assert direct in machine.kernel.routes
         feed.accepted(c.SetSetting("overlay.direct", False))
         await trio.sleep(1)
@@ -267,17 +267,17 @@ async def test_the_machines_own_networks_are_excluded(autojump_clock: trio.abc.C
         "containers of n2 cannot be reached: their subnet 10.244.1.0/24 overlaps with 10.244.1.128/25, which this"
         " machine has on tun0"
     )
-    async with running(feed, machine) as overlay:
-        assert await status(overlay) == (OverlayStatus.DEGRADED, reason)
+    async with run_overlay(feed, machine) as overlay:
+        assert await get_overlay_status(overlay) == (OverlayStatus.DEGRADED, reason)
         assert not machine.kernel.routes
         assert "-d 10.244.1.128/25 -j MASQUERADE" in machine.tables.saved
         assert await overlay.get_container_network() is not None
         machine.kernel.own_networks = ()
-        assert await status(overlay) == _CONNECTED
+        assert await get_overlay_status(overlay) == _CONNECTED
     machine = Machine()
     machine.kernel.own_networks = (HostNetwork("10.244.0.0/20", "eth1"),)
-    async with running(feed, machine) as overlay:
-        report, reason = await status(overlay)
+    async with run_overlay(feed, machine) as overlay:
+        report, reason = await get_overlay_status(overlay)
         assert report is OverlayStatus.DEGRADED
         assert "this node's subnet 10.244.0.0/24 overlaps with 10.244.0.0/20, which this machine has on eth1" in reason
         assert await overlay.get_container_network() is None
@@ -287,26 +287,26 @@ async def test_the_machines_own_networks_are_excluded(autojump_clock: trio.abc.C
 async def test_without_iptables_everything_else_is_set_up(autojump_clock: trio.abc.Clock) -> None:
     machine = Machine()
     machine.has_iptables = False
-    async with running(bootstrap(), machine) as overlay:
-        assert await status(overlay) == (OverlayStatus.DEGRADED, "cannot run iptables-save")
+    async with run_overlay(bootstrap(), machine) as overlay:
+        assert await get_overlay_status(overlay) == (OverlayStatus.DEGRADED, "cannot run iptables-save")
         assert await overlay.get_container_network() is not None
         assert VXLAN in machine.kernel.links
         machine.has_iptables = True
-        assert await status(overlay) == _CONNECTED
+        assert await get_overlay_status(overlay) == _CONNECTED
 
 
 async def test_the_engines_rules_are_restored(autojump_clock: trio.abc.Clock) -> None:
     machine = Machine()
     machine.tables = FakeTables(DOCKER_20)
-    async with running(bootstrap(), machine) as overlay:
-        assert await status(overlay) == _CONNECTED
+    async with run_overlay(bootstrap(), machine) as overlay:
+        assert await get_overlay_status(overlay) == _CONNECTED
         machine.tables = FakeTables("")
         machine.notify()
         await trio.sleep(1)
         assert overlay.report is not None
         assert (overlay.report.status, overlay.report.reason) == (OverlayStatus.DEGRADED, RULES_LOST_MESSAGE)
         assert "HIVEMIND-OVERLAY" in machine.tables.saved, "the overlay's own rules are restored at once"
-        assert await status(overlay) == _CONNECTED
+        assert await get_overlay_status(overlay) == _CONNECTED
         assert "-A DOCKER-USER -j HIVEMIND-OVERLAY" in machine.tables.saved
         assert "--dport 8080 -j DNAT" in machine.tables.saved
 
@@ -314,19 +314,19 @@ async def test_the_engines_rules_are_restored(autojump_clock: trio.abc.Clock) ->
 async def test_engine_rules_lost_while_no_daemon_ran_are_restored(autojump_clock: trio.abc.Clock) -> None:
     feed, machine, rule_store = bootstrap(), Machine(), MemoryRuleStore()
     machine.tables = FakeTables(DOCKER_20)
-    async with running(feed, machine, rule_store) as overlay:
-        assert await status(overlay) == _CONNECTED
+    async with run_overlay(feed, machine, rule_store) as overlay:
+        assert await get_overlay_status(overlay) == _CONNECTED
     machine.tables = FakeTables("")
-    async with running(feed, machine, rule_store) as overlay:
+    async with run_overlay(feed, machine, rule_store) as overlay:
         await trio.sleep(1)
         assert overlay.report is not None
         assert overlay.report.reason == RULES_LOST_MESSAGE
-        assert await status(overlay) == _CONNECTED
+        assert await get_overlay_status(overlay) == _CONNECTED
         assert "--dport 8080 -j DNAT" in machine.tables.saved
     # The restored rules are stored again, so that they can be restored a second time.
     machine.tables = FakeTables("")
-    async with running(feed, machine, rule_store) as overlay:
-        assert await status(overlay) == _CONNECTED
+    async with run_overlay(feed, machine, rule_store) as overlay:
+        assert await get_overlay_status(overlay) == _CONNECTED
         assert "--dport 8080 -j DNAT" in machine.tables.saved
 
 
@@ -338,40 +338,40 @@ async def test_a_flush_is_repaired_while_the_engine_is_down(autojump_clock, monk
     async def flush_and_check(overlay: OverlayController) -> None:
         monkeypatch.setattr("runtime.network.overlay.engine_network.EngineNetwork.find", fail)
         machine.tables = FakeTables("")
-        assert await status(overlay) == (OverlayStatus.DEGRADED, "the engine is down")
+        assert await get_overlay_status(overlay) == (OverlayStatus.DEGRADED, "the engine is down")
         assert "-j HIVEMIND-ROUTED" in machine.tables.saved
         assert "! -s 192.0.2.0/24 -i eth0 -j DROP" in machine.tables.saved
 
     feed, machine, rule_store = bootstrap(), Machine(), MemoryRuleStore()
     machine.tables = FakeTables(DOCKER_20)
-    async with running(feed, machine, rule_store) as overlay:
-        assert await status(overlay) == _CONNECTED
+    async with run_overlay(feed, machine, rule_store) as overlay:
+        assert await get_overlay_status(overlay) == _CONNECTED
         if was_running:
             await flush_and_check(overlay)
-    async with running(feed, machine, rule_store) as overlay:
+    async with run_overlay(feed, machine, rule_store) as overlay:
         await flush_and_check(overlay)
 
 
 async def test_failed_steps_are_reported_and_retried(autojump_clock: trio.abc.Clock) -> None:
     machine = Machine()
     machine.broken = OverlayError("cannot AddVxlan: Operation not supported")
-    async with running(bootstrap(), machine) as overlay:
-        assert await status(overlay) == (OverlayStatus.DEGRADED, "cannot AddVxlan: Operation not supported")
+    async with run_overlay(bootstrap(), machine) as overlay:
+        assert await get_overlay_status(overlay) == (OverlayStatus.DEGRADED, "cannot AddVxlan: Operation not supported")
         assert await overlay.get_container_network() is not None, "containers of this node can still reach each other"
         machine.broken = EngineUnavailable("the engine is stopping")
-        assert await status(overlay) == (OverlayStatus.DEGRADED, "the engine is stopping")
+        assert await get_overlay_status(overlay) == (OverlayStatus.DEGRADED, "the engine is stopping")
         machine.broken = None
-        assert await status(overlay) == _CONNECTED
+        assert await get_overlay_status(overlay) == _CONNECTED
 
 
 async def test_an_encrypted_overlay_never_falls_back_to_unencrypted_packets(autojump_clock: trio.abc.Clock) -> None:
     feed, machine = bootstrap(Encryption.WIREGUARD), Machine()
-    async with running(feed, machine) as overlay:
-        assert await status(overlay) == (OverlayStatus.DEGRADED, "missing: WireGuard")
+    async with run_overlay(feed, machine) as overlay:
+        assert await get_overlay_status(overlay) == (OverlayStatus.DEGRADED, "missing: WireGuard")
         assert {route.link for route in machine.kernel.routes} == {""}
         assert "HIVEMIND-OVERLAY" in machine.tables.saved, "containers can still reach the Internet"
         machine.can_encrypt = True
-        assert await status(overlay) == _CONNECTED
+        assert await get_overlay_status(overlay) == _CONNECTED
         assert overlay.report is not None
         assert overlay.report.capability("wireguard") == Capability("wireguard", True, "a fake")
         assert {route.link for route in machine.kernel.routes} == {"", WIREGUARD}
@@ -380,20 +380,20 @@ async def test_an_encrypted_overlay_never_falls_back_to_unencrypted_packets(auto
 async def test_a_network_with_containers_is_kept_when_the_mtu_shrinks(autojump_clock: trio.abc.Clock) -> None:
     feed, machine = bootstrap(), Machine()
     machine.can_encrypt = True
-    async with running(feed, machine) as overlay:
-        assert await status(overlay) == _CONNECTED
+    async with run_overlay(feed, machine) as overlay:
+        assert await get_overlay_status(overlay) == _CONNECTED
         machine.found[NETWORK] = NetworkState(machine.found[NETWORK].spec, ("41",))
         feed.accepted(c.EncryptOverlay(Encryption.OFF))
         node = feed.state.nodes["n1"]
         for name in ("n1", "n2"):
             feed.accepted(c.ReportOverlay(name, node.boot_id, overlay.report))
         feed.accepted(c.EncryptOverlay(Encryption.WIREGUARD))
-        assert await status(overlay) == _CONNECTED
+        assert await get_overlay_status(overlay) == _CONNECTED
         assert machine.found[NETWORK].spec.mtu == 1450
         assert machine.kernel.links[BRIDGE].mtu == 1440
 
 
-def advertising(address: str, encryption: Encryption = Encryption.OFF) -> Feed:
+def make_state_advertising(address: str, encryption: Encryption = Encryption.OFF) -> Feed:
     feed = Feed(network=Network(encryption=encryption))
     feed.accepted(c.AddNode("n1", replace(facts(1), address=address, overlay=OverlayMode.VXLAN, overlay_key=OWN_KEY)))
     feed.accepted(c.AddNode("n2", replace(facts(2), address="192.0.2.2", overlay=OverlayMode.VXLAN, overlay_key="k")))
@@ -403,58 +403,60 @@ def advertising(address: str, encryption: Encryption = Encryption.OFF) -> Feed:
 async def test_behind_nat_the_tunnel_uses_the_default_route(autojump_clock: trio.abc.Clock) -> None:
     machine = Machine()
     machine.can_encrypt = True
-    async with running(advertising("203.0.113.1"), machine) as overlay:
-        assert await status(overlay) == _CONNECTED
+    async with run_overlay(make_state_advertising("203.0.113.1"), machine) as overlay:
+        assert await get_overlay_status(overlay) == _CONNECTED
         tunnel = machine.kernel.links[VXLAN].vxlan
         assert (tunnel.local, tunnel.underlay) == ("10.0.0.2", "eth0")
     for address, keepalive_s in (("203.0.113.1", 25), ("10.0.0.2", 0)):
-        async with running(advertising(address, Encryption.WIREGUARD), machine) as overlay:
-            assert await status(overlay) == _CONNECTED
+        async with run_overlay(make_state_advertising(address, Encryption.WIREGUARD), machine) as overlay:
+            assert await get_overlay_status(overlay) == _CONNECTED
             assert [peer.keepalive_s for peer in machine.kernel.wireguard.peers] == [keepalive_s]
 
 
 async def test_a_vpn_that_is_late_or_down_is_not_replaced_by_the_default_route(autojump_clock: trio.abc.Clock) -> None:
     machine = Machine()
-    async with running(advertising("100.64.0.1"), machine) as overlay:
-        assert (await status(overlay))[1].endswith("advertised address 100.64.0.1: is its VPN running?")
+    async with run_overlay(make_state_advertising("100.64.0.1"), machine) as overlay:
+        assert (await get_overlay_status(overlay))[1].endswith("advertised address 100.64.0.1: is its VPN running?")
         assert await overlay.get_container_network() is not None
         assert not machine.kernel.forwarding
         machine.kernel.links["vpn"] = Link(name="vpn", mtu=1280, up=True, addresses=frozenset({"100.64.0.1/32"}))
-        assert await status(overlay) == _CONNECTED
+        assert await get_overlay_status(overlay) == _CONNECTED
         assert (machine.kernel.links[VXLAN].vxlan.underlay, machine.kernel.links[VXLAN].mtu) == ("vpn", 1230)
     machine.kernel.links["vpn"] = Link(name="vpn", mtu=1420, up=True, addresses=frozenset({"10.8.0.1/32"}))
-    async with running(advertising("10.8.0.1"), machine) as overlay:
-        assert await status(overlay) == _CONNECTED
+    async with run_overlay(make_state_advertising("10.8.0.1"), machine) as overlay:
+        assert await get_overlay_status(overlay) == _CONNECTED
         machine.kernel.delete("vpn")
         machine.kernel.delete(VXLAN)
-        assert (await status(overlay))[1] == "no interface of this machine has the advertised address 10.8.0.1"
+        assert (await get_overlay_status(overlay))[
+            1
+        ] == "no interface of this machine has the advertised address 10.8.0.1"
         assert VXLAN not in machine.kernel.links
 
 
 async def test_vxlan_over_a_small_ipv6_link_carries_ipv4_only(autojump_clock: trio.abc.Clock) -> None:
-    feed, machine = advertising("fd00::1"), Machine()
+    feed, machine = make_state_advertising("fd00::1"), Machine()
     machine.has_ipv6 = True
     machine.kernel.links["vpn"] = Link(name="vpn", mtu=1280, up=True, addresses=frozenset({"fd00::1/128"}))
     feed.accepted(c.ExtendOverlay("fd12::/48", ipv6=True))
-    async with running(feed, machine) as overlay:
-        assert "no IPv6: raise the MTU of vpn to 1350," in (await status(overlay))[1]
+    async with run_overlay(feed, machine) as overlay:
+        assert "no IPv6: raise the MTU of vpn to 1350," in (await get_overlay_status(overlay))[1]
         assert (machine.kernel.links[VXLAN].mtu, machine.found[NETWORK].spec.subnet6) == (1210, "")
 
 
 async def test_an_ipv6_range_gives_containers_an_ipv6_address(autojump_clock: trio.abc.Clock) -> None:
     feed, machine = bootstrap(), Machine()
-    async with running(feed, machine) as overlay:
-        assert await status(overlay) == _CONNECTED
+    async with run_overlay(feed, machine) as overlay:
+        assert await get_overlay_status(overlay) == _CONNECTED
         feed.accepted(c.ExtendOverlay("fd12:3456:789a::/48", ipv6=True))
-        assert await status(overlay) == (OverlayStatus.DEGRADED, "its containers have no IPv6: turned off")
+        assert await get_overlay_status(overlay) == (OverlayStatus.DEGRADED, "its containers have no IPv6: turned off")
         assert not machine.found[NETWORK].spec.subnet6
         machine.has_ipv6 = True
         old = machine.found[NETWORK]
         machine.found[NETWORK] = NetworkState(old.spec, ("41",))
-        current, reason = await status(overlay)
+        current, reason = await get_overlay_status(overlay)
         assert (current, "its network was created without IPv6" in reason) == (OverlayStatus.DEGRADED, True)
         machine.found[NETWORK] = old
-        assert await status(overlay) == _CONNECTED
+        assert await get_overlay_status(overlay) == _CONNECTED
         assert machine.found[NETWORK].spec.gateway6 == "fd12:3456:789a::1"
         assert {"10.244.0.1/24", "fd12:3456:789a::1/64"} == machine.kernel.links[BRIDGE].addresses
         assert Route("fd12:3456:789a:1::/64", "fe80::af4:100", VXLAN, False) in machine.kernel.routes
@@ -469,12 +471,12 @@ async def test_a_network_of_another_owner_is_replaced_only_if_it_is_unused(
     machine = Machine()
     spec = NetworkSpec(name=NETWORK, bridge="br-x", subnet="10.9.0.0/24", gateway="10.9.0.1", mtu=0, labels={})
     machine.found[NETWORK] = NetworkState(spec, ("7",))
-    async with running(bootstrap(), machine) as overlay:
-        current, reason = await status(overlay)
+    async with run_overlay(bootstrap(), machine) as overlay:
+        current, reason = await get_overlay_status(overlay)
         assert (current, "with another owner, and containers use it" in reason) == (OverlayStatus.DEGRADED, True)
         assert await overlay.get_container_network() is None
         machine.found[NETWORK] = NetworkState(spec, ())
-        assert await status(overlay) == _CONNECTED
+        assert await get_overlay_status(overlay) == _CONNECTED
         assert machine.found[NETWORK].spec.labels == _OWN
 
 
@@ -482,26 +484,26 @@ async def test_a_node_without_a_subnet_is_degraded(autojump_clock: trio.abc.Cloc
     feed = Feed(network=replace(CLUSTER.network, ranges=("10.244.0.0/24",)))
     feed.accepted(c.AddNode("n0", replace(facts(9), overlay=OverlayMode.VXLAN)))
     feed.accepted(c.AddNode("n1", replace(facts(1), overlay=OverlayMode.VXLAN)))
-    async with running(feed, Machine()) as overlay:
-        current, reason = await status(overlay)
+    async with run_overlay(feed, Machine()) as overlay:
+        current, reason = await get_overlay_status(overlay)
         assert (current, "ranges are exhausted" in reason) == (OverlayStatus.DEGRADED, True)
         assert await overlay.get_container_network() is None
         feed.accepted(c.ExtendOverlay("10.246.0.0/16"))
-        assert await status(overlay) == _CONNECTED
+        assert await get_overlay_status(overlay) == _CONNECTED
 
 
-async def test_remove_undoes_everything(autojump_clock: trio.abc.Clock) -> None:
+async def test_removal_undoes_the_whole_setup(autojump_clock: trio.abc.Clock) -> None:
     machine = Machine()
     before = machine.kernel.read_state()
-    async with running(bootstrap(), machine) as overlay:
-        await status(overlay)
+    async with run_overlay(bootstrap(), machine) as overlay:
+        await get_overlay_status(overlay)
         await overlay.remove()
         assert machine.kernel.read_state() == before
         assert machine.tables.saved == _RULES
         assert not machine.found
 
 
-async def test_no_container_gets_the_default_network_because_the_set_up_is_slow(
+async def test_a_slow_setup_puts_no_container_on_the_default_network(
     autojump_clock: trio.abc.Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     machine = Machine()
@@ -512,7 +514,7 @@ async def test_no_container_gets_the_default_network_because_the_set_up_is_slow(
         await create(spec)
 
     monkeypatch.setattr(machine, "create", create_slowly)
-    async with running(bootstrap(), machine) as overlay:
+    async with run_overlay(bootstrap(), machine) as overlay:
         with pytest.raises(NetworkNotReady):
             await overlay.get_container_network()
         assert await overlay.get_container_network() == NetworkAttachment(NETWORK, ("10.244.0.1",))
@@ -535,8 +537,8 @@ async def test_no_container_gets_another_network_after_a_prune(
 
     monkeypatch.setattr(machine, "create", create_slowly)
     monkeypatch.setattr(machine, "find", refuse if is_daemon_new else find)
-    async with running(bootstrap(), machine) as overlay:
-        await status(overlay)
+    async with run_overlay(bootstrap(), machine) as overlay:
+        await get_overlay_status(overlay)
         machine.found.clear()
         monkeypatch.setattr(machine, "find", find)
         with trio.fail_after(20):
@@ -551,7 +553,7 @@ async def test_no_container_gets_another_network_after_a_prune(
 async def test_forwarding_is_enabled_for_an_engine_that_requires_it(autojump_clock: trio.abc.Clock) -> None:
     machine = Machine()
     machine.awaits_forwarding = True
-    async with running(bootstrap(), machine) as overlay:
+    async with run_overlay(bootstrap(), machine) as overlay:
         assert await overlay.get_container_network() is not None
 
 
@@ -560,8 +562,8 @@ _ACCEPTING = _RULES.replace("DROP", "ACCEPT")
 
 async def _observe_routing(feed: Feed, machine: Machine) -> str:
     """Run a daemon, and return "open" or "closed" if its report and its IPv4 rules agree on that."""
-    async with running(feed, machine) as overlay:
-        assert await status(overlay) == _CONNECTED
+    async with run_overlay(feed, machine) as overlay:
+        assert await get_overlay_status(overlay) == _CONNECTED
         assert overlay.report is not None
         assert overlay.report.has_open_routing == (ROUTED not in machine.tables.saved)
         return "open" if overlay.report.has_open_routing else "closed"

@@ -1,4 +1,4 @@
-"""Docker's iptables rules are restored after another program deleted them."""
+"""Tests that Docker's iptables rules are restored after another program deleted them."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def _normalize_rules(saved: str) -> dict[str, set[str]]:
     }
 
 
-def _rules(tables: FakeTables, chain: str) -> list[str]:
+def _list_chain_rules(tables: FakeTables, chain: str) -> list[str]:
     return [row for rows in tables.tables.values() for row in rows if row.startswith(f"-A {chain} ")]
 
 
@@ -75,8 +75,8 @@ def test_lost_rules_are_restored_once_after_a_grace_period(left: str) -> None:
     assert not known.are_rules_missing
     before = FakeTables(DOCKER_20)
     for chain in ("FORWARD", "PREROUTING", "POSTROUTING", "DOCKER", "DOCKER-USER", "DOCKER-ISOLATION-STAGE-1"):
-        others = _rules(FakeTables(left), chain)
-        assert _rules(tables, chain) == _rules(before, chain) + others, chain
+        others = _list_chain_rules(FakeTables(left), chain)
+        assert _list_chain_rules(tables, chain) == _list_chain_rules(before, chain) + others, chain
     if left == _FLUSHED:
         assert _normalize_rules(tables.saved) == _normalize_rules(DOCKER_20)
 
@@ -107,7 +107,7 @@ def test_the_overlays_own_rules_are_not_restored() -> None:
 
 
 @pytest.mark.parametrize("emptied", ["-A ", "-A FORWARD "], ids=["all chains", "FORWARD"])
-def test_emptied_chains_are_filled_again_and_later_changes_stay(emptied: str) -> None:
+def test_flushed_chains_are_restored_and_later_changes_are_kept(emptied: str) -> None:
     left = [line for line in DOCKER_20.splitlines() if not line.startswith((emptied, "-A DOCKER-USER"))]
     own = "-A DOCKER-USER -s 192.0.2.9/32 -j DROP"
     left.insert(left.index("COMMIT"), own)
@@ -117,8 +117,8 @@ def test_emptied_chains_are_filled_again_and_later_changes_stay(emptied: str) ->
     tables.restore(known.render_restore_input(tables.saved, 1.0 + GRACE_S) or "")
     assert (known.render_restore_input(tables.saved, 9.0), known.are_rules_missing) == (None, False)
     for chain in ("FORWARD", "PREROUTING", "POSTROUTING", "DOCKER", "DOCKER-ISOLATION-STAGE-1"):
-        assert _rules(tables, chain) == _rules(FakeTables(DOCKER_20), chain), chain
-    assert (_rules(tables, "DOCKER-USER"), ":FORWARD DROP" in tables.saved) == ([own], False)
+        assert _list_chain_rules(tables, chain) == _list_chain_rules(FakeTables(DOCKER_20), chain), chain
+    assert (_list_chain_rules(tables, "DOCKER-USER"), ":FORWARD DROP" in tables.saved) == ([own], False)
 
 
 def test_a_restored_user_chain_restricts_as_before_and_admits_nobody() -> None:
@@ -128,7 +128,7 @@ def test_a_restored_user_chain_restricts_as_before_and_admits_nobody() -> None:
     known.render_restore_input(DOCKER_20.replace(drop, "\n".join(rules)), 0.0)
     known.render_restore_input(_FLUSHED, 1.0)
     tables.restore(known.render_restore_input(_FLUSHED, 1.0 + GRACE_S) or "")
-    assert _rules(tables, "DOCKER-USER") == [accept.format(1, "RETURN"), drop, "-A DOCKER-USER -j RETURN"]
+    assert _list_chain_rules(tables, "DOCKER-USER") == [accept.format(1, "RETURN"), drop, "-A DOCKER-USER -j RETURN"]
 
 
 def _restore_with_own_chains(user_rules: list[str], left: str = _FLUSHED) -> FakeTables:
@@ -152,14 +152,18 @@ def _restore_with_own_chains(user_rules: list[str], left: str = _FLUSHED) -> Fak
 @pytest.mark.parametrize(("later", "verdict"), [([], "RETURN"), (["-A DOCKER-USER -i eth0 -j DROP"], "ACCEPT")])
 def test_the_chains_that_the_user_chain_calls_are_restored_with_it(later: list[str], verdict: str) -> None:
     tables = _restore_with_own_chains(["-A DOCKER-USER -i eth0 -j office", *later])
-    assert _rules(tables, "office") == [f"-A office -s 198.51.100.1/32 -j {verdict}", "-A office -g refuse"]
-    assert (len(_rules(tables, "refuse")), ":refuse -" in tables.saved, "unrelated" in tables.saved) == (1, True, False)
+    assert _list_chain_rules(tables, "office") == [f"-A office -s 198.51.100.1/32 -j {verdict}", "-A office -g refuse"]
+    assert (len(_list_chain_rules(tables, "refuse")), ":refuse -" in tables.saved, "unrelated" in tables.saved) == (
+        1,
+        True,
+        False,
+    )
 
 
-def test_a_called_chain_that_the_administrator_has_filled_again_stays() -> None:
+def test_a_called_chain_refilled_by_the_administrator_is_kept() -> None:
     left = "*filter\n:office - [0:0]\n-A office -j DROP\nCOMMIT\n"
     tables = _restore_with_own_chains(["-A DOCKER-USER -i eth0 -j office"], left)
-    assert (_rules(tables, "office"), "refuse" in tables.saved) == (["-A office -j DROP"], False)
+    assert (_list_chain_rules(tables, "office"), "refuse" in tables.saved) == (["-A office -j DROP"], False)
 
 
 def test_restored_rules_do_not_reopen_unpublished_ports() -> None:
@@ -168,11 +172,14 @@ def test_restored_rules_do_not_reopen_unpublished_ports() -> None:
     tables.restore(iptables_rules.render_restore_input(tables.saved, plan_of(2), "eth0") or "")
     known.render_restore_input(tables.saved, 1.0)
     tables.restore(known.render_restore_input(tables.saved, 1.0 + GRACE_S) or "")
-    assert [rule.split()[-1] for rule in _rules(tables, "FORWARD")[:2]] == [iptables_rules.ROUTED, "DOCKER-USER"]
+    assert [rule.split()[-1] for rule in _list_chain_rules(tables, "FORWARD")[:2]] == [
+        iptables_rules.ROUTED,
+        "DOCKER-USER",
+    ]
 
 
 @pytest.mark.parametrize("cause", ["a flush that was seen", "a flush that was missed", "the administrator"])
-def test_a_restriction_returns_beside_a_restarted_engine_unless_it_was_deleted(cause: str) -> None:
+def test_a_restriction_is_restored_after_an_engine_restart_unless_it_was_deleted(cause: str) -> None:
     drop = "-A DOCKER-USER ! -s 192.0.2.0/24 -i eth0 -j DROP"
     known, before = EngineRules(), FakeTables(DOCKER_20)
     before.restore(iptables_rules.render_restore_input(before.saved, plan_of(2), "eth0") or "")

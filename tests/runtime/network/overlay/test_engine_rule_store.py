@@ -1,4 +1,4 @@
-"""The engine's rules are stored until the machine restarts."""
+"""Tests that saved copies of the engine's iptables rules stay valid until the machine reboots."""
 
 from __future__ import annotations
 

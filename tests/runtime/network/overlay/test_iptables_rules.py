@@ -1,4 +1,4 @@
-"""Missing iptables rules are added, existing ones stay, and all can be removed."""
+"""Tests that missing iptables rules are added, existing ones stay, and all can be removed."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def _make_plan(*, ipv6: bool) -> OverlayPlan:
     return iptables_rules.convert_plan_to_ipv6(plan) if ipv6 else plan
 
 
-def _settle(tables: FakeTables, plan: OverlayPlan, *, is_open: bool = False) -> None:
+def _converge_rules(tables: FakeTables, plan: OverlayPlan, *, is_open: bool = False) -> None:
     tables.restore(iptables_rules.render_restore_input(tables.saved, plan, "eth0", is_open=is_open) or "")
     assert iptables_rules.render_restore_input(tables.saved, plan, "eth0", is_open=is_open) is None
 
@@ -48,9 +48,9 @@ def _list_rules(tables: FakeTables, chain: str) -> list[str]:
 )
 def test_routed_connections_are_dropped_before_any_other_rule(saved: str, change: str, ipv6: bool) -> None:
     tables, plan = FakeTables(saved), _make_plan(ipv6=ipv6)
-    _settle(tables, plan)
+    _converge_rules(tables, plan)
     tables.restore(f"*filter\n{change}\nCOMMIT\n")
-    _settle(tables, plan)
+    _converge_rules(tables, plan)
     assert _list_rules(tables, "FORWARD")[0] == f"{_NEW} -j {ROUTED}"
     assert ipv6 or _list_rules(tables, "INPUT")[0].endswith(CLOSED)
     closed = _list_rules(tables, CLOSED)
@@ -65,31 +65,31 @@ def test_routed_connections_are_dropped_before_any_other_rule(saved: str, change
 def test_the_docker_user_chain_ends_with_the_drop_after_the_admins_rules(ending: list[str]) -> None:
     """This jump stays in force when a restarting Docker inserts its rules at the top of FORWARD."""
     tables = FakeTables(_DOCKER if ending else _DOCKER.replace("-A DOCKER-USER -j RETURN\n", ""))
-    _settle(tables, plan_of(2))
+    _converge_rules(tables, plan_of(2))
     admitted = "-s 192.0.2.7/32 -j ACCEPT"
     tables.restore(f"*filter\n{'-I DOCKER-USER 2' if ending else '-A DOCKER-USER'} {admitted}\nCOMMIT\n")
-    _settle(tables, plan_of(2))
+    _converge_rules(tables, plan_of(2))
     assert _list_rules(tables, "DOCKER-USER") == [f"-j {CHAIN}", admitted, f"{_NEW} -j {CLOSED}", *ending]
 
 
 def test_each_ip_version_admits_its_own_networks() -> None:
     for ipv6, expected in ((False, ["-s 192.0.2.7/32 ", ""]), (True, ["-s fd99::/64 "])):
         tables = FakeTables(_BARE)
-        _settle(tables, replace(_make_plan(ipv6=ipv6), routed_from=("192.0.2.7/32", "fd99::/64", "0.0.0.0/0")))
+        _converge_rules(tables, replace(_make_plan(ipv6=ipv6), routed_from=("192.0.2.7/32", "fd99::/64", "0.0.0.0/0")))
         accepting = [rule for rule in _list_rules(tables, ROUTED) if rule.endswith("ACCEPT") and "-d " in rule]
         assert [rule.partition("-d ")[0] for rule in accepting] == expected
 
 
 def test_other_nodes_are_admitted_at_their_own_addresses() -> None:
     tables, plan = FakeTables(_BARE), plan_of(2)
-    _settle(tables, plan)
+    _converge_rules(tables, plan)
     assert f"-s {plan.peers[0].address}/32 -j RETURN" in _list_rules(tables, ROUTED)
 
 
 def test_an_open_node_has_no_drop_rules() -> None:
     tables = FakeTables(_DOCKER)
-    _settle(tables, plan_of(2))
-    _settle(tables, plan_of(2), is_open=True)
+    _converge_rules(tables, plan_of(2))
+    _converge_rules(tables, plan_of(2), is_open=True)
     assert ROUTED not in tables.saved
     assert CLOSED not in tables.saved
 

@@ -1,4 +1,4 @@
-"""Packets of every size cross the tunnel between two nodes and a router, on links of all MTUs, in the real kernel."""
+"""Tests that packets of every size cross the tunnel between two nodes over links of any MTU, in the real kernel."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def make_plans(outer, *, ipv6, encryption, tunnel_keys):
     ]
 
 
-def settle(plan, key, stack):
+def set_up_overlay(plan, key, stack):
     """Set the overlay up. WireGuard runs as a program, whose control sockets are in a folder of its own."""
     facts = None
     for _ in range(6):
@@ -113,7 +113,7 @@ def test_streams_and_long_datagrams_arrive(tmp_path, mtus, outer, ipv6, encrypti
                 f" ip link set eth0 up; ip route add default via {pattern.format(number, 1)}",
                 pass_fds=[router],
             )
-            settle(plan, tunnel_keys[number], stack)
+            set_up_overlay(plan, tunnel_keys[number], stack)
             # A bridge without ports has no carrier.
             port_mtu = read_state().links[BRIDGE].mtu
             sh(f"ip link add port mtu {port_mtu} master {BRIDGE} up type veth peer name far; ip link set far up")

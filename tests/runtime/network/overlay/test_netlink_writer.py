@@ -1,4 +1,4 @@
-"""Changes to the real kernel, in a network namespace, and the state read after them."""
+"""Tests netlink changes to the real kernel in a network namespace, and reading the state back."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Probes over loopback."""
+"""Tests the overlay probe socket over loopback."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.waiting import wait_until_async
 RANGES = ("127.0.0.0/8",)
 
 
-async def test_probes_from_the_ranges_are_answered_until_they_expire() -> None:
+async def test_probes_from_allowed_ranges_are_answered_until_they_expire() -> None:
     answered: list[str] = []
     here, there = free_addresses(2, (ECHO_PORT,))
     ranges = RANGES

@@ -1,4 +1,4 @@
-"""The overlay's plan, and the changes that lead to it."""
+"""Tests the overlay's desired network state and the changes that converge to it."""
 
 from __future__ import annotations
 
@@ -52,12 +52,12 @@ def test_all_damage_is_repaired(seed: int) -> None:
     settle(kernel, wanted)
     complete = kernel.read_state()
     for _ in range(rng.randint(1, 5)):
-        _damage(kernel, rng)
+        _apply_random_damage(kernel, rng)
     settle(kernel, wanted)
     assert kernel.read_state() == complete
 
 
-def _damage(kernel: FakeKernel, rng: random.Random) -> None:
+def _apply_random_damage(kernel: FakeKernel, rng: random.Random) -> None:
     own = sorted(name for name in kernel.links if name.startswith("hivemind"))
     match rng.randrange(7):
         case 0 if own:
@@ -99,7 +99,7 @@ def test_nodes_are_added_removed_and_moved() -> None:
     }
 
 
-def test_adjacent_nodes_have_a_direct_probe_route_and_answering_ones_bypass_the_tunnel() -> None:
+def test_adjacent_nodes_have_a_direct_probe_route_and_responsive_ones_bypass_the_tunnel() -> None:
     kernel, wanted = FakeKernel(), plan_of(5)
     answering, silent, routed, named = wanted.peers
     routed, named = replace(routed, address="192.168.7.7"), replace(named, address="node-5.example")

@@ -1,4 +1,4 @@
-"""Which firewalls let other machines route to containers before version 0.9."""
+"""Tests detection of firewalls that allowed other machines to route to containers before version 0.9."""
 
 from __future__ import annotations
 

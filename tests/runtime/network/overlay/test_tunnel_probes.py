@@ -1,4 +1,4 @@
-"""Which nodes are probed through the overlay, and what is reported when they do not answer."""
+"""Tests which nodes are probed through the overlay, and how unresponsive ones are reported."""
 
 from __future__ import annotations
 
@@ -28,18 +28,18 @@ def _always(node_id: str) -> bool:
     return True
 
 
-def _rounds(probes: TunnelProbes, plan: OverlayPlan, count: int, *answers: ProbeSize) -> None:
+def _run_probe_rounds(probes: TunnelProbes, plan: OverlayPlan, count: int, *answers: ProbeSize) -> None:
     for _ in range(count):
         for peer in probes.start_probe_round(plan, _always):
             for length in answers:
                 probes.record_response((peer.node_id, length))
 
 
-def test_an_unresponsive_node_is_reported_after_several_rounds_until_it_answers() -> None:
+def test_an_unresponsive_node_is_reported_after_several_rounds_until_it_responds() -> None:
     probes, plan = TunnelProbes(), plan_of(2)
-    _rounds(probes, plan, MAX_MISSES)
+    _run_probe_rounds(probes, plan, MAX_MISSES)
     assert probes.problems(plan, 1450) == ()
-    _rounds(probes, plan, 1)
+    _run_probe_rounds(probes, plan, 1)
     assert probes.problems(plan, 1450) == (
         "n2 does not respond through the overlay: is 4789/udp open between 10.0.0.2 and 10.0.0.3?",
     )
@@ -47,29 +47,29 @@ def test_an_unresponsive_node_is_reported_after_several_rounds_until_it_answers(
     assert probes.problems(plan, 1450) == (
         "packets of 1450 bytes do not reach n2 through the overlay: check the MTU between 10.0.0.2 and 10.0.0.3",
     )
-    _rounds(probes, plan, 1, *ProbeSize)
+    _run_probe_rounds(probes, plan, 1, *ProbeSize)
     assert probes.problems(plan, 1450) == ()
 
 
 def test_single_lost_packets_are_not_reported() -> None:
     probes, plan = TunnelProbes(), plan_of(2)
     for _ in range(5):
-        _rounds(probes, plan, MAX_MISSES)
-        _rounds(probes, plan, 1, *ProbeSize)
+        _run_probe_rounds(probes, plan, MAX_MISSES)
+        _run_probe_rounds(probes, plan, 1, *ProbeSize)
         assert probes.problems(plan, 1450) == ()
 
 
 def test_probes_missed_on_another_path_do_not_count() -> None:
     probes, plan = TunnelProbes(), plan_of(2)
-    _rounds(probes, plan, MAX_MISSES)
+    _run_probe_rounds(probes, plan, MAX_MISSES)
     probes.reset("n2")
-    _rounds(probes, plan, MAX_MISSES)
+    _run_probe_rounds(probes, plan, MAX_MISSES)
     assert probes.problems(plan, 1450) == ()
 
 
 def test_a_node_that_is_down_is_neither_probed_nor_reported() -> None:
     probes, plan = TunnelProbes(), plan_of(2)
-    _rounds(probes, plan, MAX_MISSES + 1)
+    _run_probe_rounds(probes, plan, MAX_MISSES + 1)
     assert probes.start_probe_round(plan, lambda node_id: False) == []
     assert probes.problems(plan, 1450) == ()
 
@@ -83,7 +83,7 @@ def test_a_node_that_is_down_is_neither_probed_nor_reported() -> None:
 )
 def test_the_message_names_the_paths_likely_cause(mode: OverlayMode, encryption: Encryption, message: str) -> None:
     probes, plan = TunnelProbes(), plan_of(2, mode, encryption)
-    _rounds(probes, plan, MAX_MISSES + 1)
+    _run_probe_rounds(probes, plan, MAX_MISSES + 1)
     assert message in probes.problems(plan, 1450)[0]
 
 

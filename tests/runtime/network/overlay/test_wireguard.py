@@ -1,4 +1,4 @@
-"""The input and output of `wg`, and this node's key pair."""
+"""Tests WireGuard configuration, parsing of `wg` output, and the node's key pair."""
 
 from __future__ import annotations
 

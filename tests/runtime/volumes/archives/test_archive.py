@@ -1,4 +1,4 @@
-"""Archives restore every byte, mode, owner and link, and incomplete ones are rejected."""
+"""Tests that archives restore every byte, mode, owner and link, and incomplete ones are rejected."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def tree(tmp_path: Path) -> Path:
     return root
 
 
-def packed(root: Path, compression: Any) -> bytes:
+def pack_archive(root: Path, compression: Any) -> bytes:
     pieces: list[bytes] = []
     write_archive(root, pieces.append, compression)
     return b"".join(pieces)
@@ -63,7 +63,7 @@ def describe_files(root: Path) -> dict[str, Any]:
     return found
 
 
-def unpacked(data: bytes, tmp_path: Path) -> Path:
+def unpack_archive(data: bytes, tmp_path: Path) -> Path:
     root = tmp_path / "unpacked"
     root.mkdir()
     read_archive(root, io.BytesIO(data))
@@ -72,7 +72,7 @@ def unpacked(data: bytes, tmp_path: Path) -> Path:
 
 @pytest.mark.parametrize("compression", ["gzip", "zstd"])
 def test_an_archive_restores_everything(tree: Path, tmp_path: Path, compression: str) -> None:
-    found = unpacked(packed(tree, compression), tmp_path)
+    found = unpack_archive(pack_archive(tree, compression), tmp_path)
     assert describe_files(found) == describe_files(tree)
     assert (found / "hard").stat().st_ino == (found / "a/random").stat().st_ino
     assert contents(found).files == contents(tree).files
@@ -95,7 +95,7 @@ def test_extended_attributes_are_restored(tmp_path: Path) -> None:
         os.setxattr(root / "folder", "system.posix_acl_default", acl)
     except OSError as error:
         pytest.skip(f"the file system of {tmp_path} has no extended attributes: {error}")
-    found = unpacked(packed(root, "zstd"), tmp_path)
+    found = unpack_archive(pack_archive(root, "zstd"), tmp_path)
     assert attributes(str(found / "folder/file")) == {"user.text": b"a=\xc3\xbc\n", "user.bytes": b"\xff\0"}
     assert attributes(str(found / "folder")) == {"system.posix_acl_default": acl}
     assert attributes(str(found / "folder/plain")) == {}
@@ -103,7 +103,7 @@ def test_extended_attributes_are_restored(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("compression", ["gzip", "zstd"])
 def test_truncated_damaged_and_extended_archives_are_rejected(tree: Path, tmp_path: Path, compression: str) -> None:
-    data = packed(tree, compression)
+    data = pack_archive(tree, compression)
     flipped = bytearray(data)
     flipped[len(data) // 2] ^= 1
     for number, bad in enumerate([data[: len(data) // 2], data[:-1], data[:2], b"", bytes(flipped), data + b"x"]):
@@ -123,10 +123,10 @@ def test_a_sparse_file_needs_little_memory_and_disk(tmp_path: Path, compression:
         file.seek(128 << 20)
         file.write(b"end")
         file.truncate(130 << 20)
-    data = packed(root, compression)
+    data = pack_archive(root, compression)
     tracemalloc.start()
     try:
-        found = unpacked(data, tmp_path) / "image"
+        found = unpack_archive(data, tmp_path) / "image"
         assert tracemalloc.get_traced_memory()[1] < 80 << 20
     finally:
         tracemalloc.stop()
@@ -156,9 +156,9 @@ def test_files_deleted_or_replaced_by_links_meanwhile_are_omitted(
     lstat = os.lstat
     regular = lstat(tree / "hard")
     monkeypatch.setattr(os, "lstat", lambda path: regular if str(path).endswith("/empty") else lstat(path))
-    data = packed(tree, "zstd")
+    data = pack_archive(tree, "zstd")
     monkeypatch.undo()
-    found = unpacked(data, tmp_path)
+    found = unpack_archive(data, tmp_path)
     assert sorted(path.name for path in found.rglob("*")) == ["a", "b", "hard", "link", "name with ünicode", "zeros"]
 
 
@@ -175,7 +175,7 @@ def test_a_directory_deleted_meanwhile_fails_the_archive(tree: Path, monkeypatch
     monkeypatch.setattr(os, "listdir", then_gone)
     for _ in range(2):
         with pytest.raises(ArchiveError, match="deleted"):
-            packed(tree, "zstd")
+            pack_archive(tree, "zstd")
 
 
 def test_a_new_file_that_reuses_a_deleted_inode_is_not_a_hard_link(
@@ -195,7 +195,7 @@ def test_a_new_file_that_reuses_a_deleted_inode_is_not_a_hard_link(
         return listed(path)
 
     monkeypatch.setattr(os, "listdir", then_replaced)
-    found = unpacked(packed(root, "zstd"), tmp_path)
+    found = unpack_archive(pack_archive(root, "zstd"), tmp_path)
     held = {name: (found / name).read_text() for name in ("a", "b/new", "b/other")}
     assert held == {"a": "old", "b/new": "new", "b/other": "new"}
     assert (found / "b/new").stat().st_nlink == 2
@@ -288,7 +288,7 @@ def test_times_links_and_odd_attributes_are_exact(tmp_path: Path) -> None:
         os.utime(root / name, ns=(time_ns, time_ns), follow_symlinks=False)
     before = outside.stat()
 
-    found = unpacked(packed(root, "zstd"), tmp_path)
+    found = unpack_archive(pack_archive(root, "zstd"), tmp_path)
 
     assert {name: (found / name).lstat().st_mtime_ns for name in times_ns} == times_ns
     assert attributes(str(found / "file")) == odd
@@ -321,17 +321,17 @@ def check_sparse(root: Path, path: Path) -> None:
 def test_holes_are_neither_read_nor_counted(tmp_path: Path) -> None:
     """Reading the terabyte would outlast the test."""
     path = make_sparse(tmp_path / "tree")
-    check_sparse(unpacked(packed(path.parent, "zstd"), tmp_path), path)
+    check_sparse(unpack_archive(pack_archive(path.parent, "zstd"), tmp_path), path)
 
 
 @pytest.mark.needs("tar")
 def test_gnu_tar_reads_holes(tmp_path: Path) -> None:
     path = make_sparse(tmp_path / "tree")
-    subprocess.run(["tar", "-xz", "-C", tmp_path], input=packed(path.parent, "gzip"), check=True)
+    subprocess.run(["tar", "-xz", "-C", tmp_path], input=pack_archive(path.parent, "gzip"), check=True)
     check_sparse(tmp_path, path)
 
 
-def test_a_file_that_shrinks_is_named_and_the_others_are_saved(tmp_path: Path) -> None:
+def test_a_file_that_shrinks_is_reported_and_the_others_are_saved(tmp_path: Path) -> None:
     root, pieces = tmp_path / "tree", list[bytes]()
     root.mkdir()
     (root / "app.log").write_bytes(random.Random(2).randbytes(3_000_001))
@@ -344,17 +344,17 @@ def test_a_file_that_shrinks_is_named_and_the_others_are_saved(tmp_path: Path) -
     warning = write_archive(root, write, "zstd")
     assert warning.startswith("'app.log' shrank")
     assert verify_archive_checksum(io.BytesIO(b"".join(pieces))) == warning
-    found = unpacked(b"".join(pieces), tmp_path)
+    found = unpack_archive(b"".join(pieces), tmp_path)
     assert ((found / "rows").read_text(), (found / "app.log").stat().st_size) == ("whole", 3_000_001)
 
 
-def test_an_error_of_the_disk_names_the_file(tree: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_disk_error_names_the_file(tree: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(*_: object) -> bytes:
         raise OSError(errno.EIO, os.strerror(errno.EIO))
 
     monkeypatch.setattr(os, "pread", fail)
     with pytest.raises(OSError, match=r"Input/output error: 'a/b/name with"):
-        packed(tree, "zstd")
+        pack_archive(tree, "zstd")
 
 
 @pytest.mark.slow
@@ -377,7 +377,7 @@ def test_a_tree_that_changes_all_the_time_is_packed(tmp_path: Path) -> None:
     thread = threading.Thread(target=churn)
     thread.start()
     try:
-        archives = [packed(root, "zstd") for _ in range(300)]
+        archives = [pack_archive(root, "zstd") for _ in range(300)]
     finally:
         done.set()
         thread.join()
@@ -387,7 +387,7 @@ def test_a_tree_that_changes_all_the_time_is_packed(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_the_memory_of_a_restore_does_not_grow_with_the_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_restore_memory_does_not_grow_with_the_file_count(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("runtime.volumes.archives.tar_reader._READ_BYTES", 4096)
 
     def measure(count: int) -> int:
@@ -411,14 +411,14 @@ def test_the_memory_of_a_restore_does_not_grow_with_the_files(tmp_path: Path, mo
 def test_a_link_that_cannot_be_created_fails_the_restore(tmp_path: Path, link: Any) -> None:
     """tarfile would look for the link's target in the rest of the stream, and so skip the later files."""
     with pytest.raises((ArchiveError, OSError), match=r"hard link is missing|name too long"):
-        unpacked(make_malicious_archive(link, ("b", tarfile.REGTYPE, "")), tmp_path)
+        unpack_archive(make_malicious_archive(link, ("b", tarfile.REGTYPE, "")), tmp_path)
 
 
 def test_a_file_that_is_declared_a_directory_is_not_trusted_as_one(tmp_path: Path) -> None:
     """Unlike a directory, it can still be replaced by a link. Newer versions of tarfile raise FileExistsError."""
     members = ("a", tarfile.REGTYPE, ""), ("a", tarfile.DIRTYPE, ""), ("a", tarfile.SYMTYPE, str(tmp_path))
     with pytest.raises((ArchiveError, FileExistsError)):
-        unpacked(make_malicious_archive(*members, ("a/outside", tarfile.REGTYPE, "")), tmp_path)
+        unpack_archive(make_malicious_archive(*members, ("a/outside", tarfile.REGTYPE, "")), tmp_path)
     assert not (tmp_path / "outside").exists()
 
 
@@ -427,4 +427,4 @@ def test_directories_get_their_metadata_from_the_spool_file(tree: Path, tmp_path
     (tree / "a/\udcff\n").mkdir(0o500)
     for folder in (tree, tree / "a"):
         os.utime(folder, (5, 5))
-    assert describe_files(unpacked(packed(tree, "zstd"), tmp_path)) == describe_files(tree)
+    assert describe_files(unpack_archive(pack_archive(tree, "zstd"), tmp_path)) == describe_files(tree)

@@ -1,4 +1,4 @@
-"""The fast headers of ordinary files agree with `tarfile` in both directions."""
+"""Tests that the fast headers of ordinary files agree with `tarfile` in both directions."""
 
 import io
 import random
@@ -7,7 +7,7 @@ import tarfile
 from runtime.volumes.archives.fast_tar_headers import decode_file_headers, encode_file_headers
 
 
-def describe(member):
+def list_header_fields(member):
     return member.name, member.type, member.mode, member.uid, member.gid, member.size, member.mtime
 
 
@@ -23,7 +23,7 @@ def test_tarfile_reads_the_same_values():
             assert decode_file_headers(headers + b"data", member) == len(headers)
             with tarfile.open(fileobj=io.BytesIO(headers), mode="r:") as tar:
                 expected = name, tarfile.REGTYPE, *numbers[:4], float(f"{numbers[4]}.{fraction_ns:09}")
-                assert describe(tar.next()) == describe(member) == expected
+                assert list_header_fields(tar.next()) == list_header_fields(member) == expected
 
 
 def test_unusual_files_are_left_to_tarfile():

@@ -1,4 +1,4 @@
-"""Keys are derived one at a time, only once, and outside the daemon's process."""
+"""Tests that keys are derived one at a time, only once, and outside the daemon's process."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from runtime.volumes.archives import encryption, key_derivation
 CHEAP = argon2id.OPSLIMIT_MIN, argon2id.MEMLIMIT_MIN
 
 
-def test_the_key_is_that_of_argon2id() -> None:
+def test_the_derived_key_matches_argon2id() -> None:
     passphrase, salt = b"\x00\xff\n horse", os.urandom(16)
     assert key_derivation.derive_cached_key(passphrase, salt, *CHEAP) == argon2id.kdf(32, passphrase, salt, *CHEAP)
 

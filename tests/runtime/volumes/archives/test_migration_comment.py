@@ -1,4 +1,4 @@
-"""An archive's migration records are invisible to other readers, and invalid ones never fail a restore."""
+"""Tests migration records in archives: other tar readers ignore them, and invalid ones never fail a restore."""
 
 import io
 import subprocess

@@ -1,4 +1,4 @@
-"""A container changes its volume while the volume is packed."""
+"""Tests archiving a volume while a container modifies it."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Dumps by real shell commands on the process engine: what is stored, what is not, and what a restore gives back."""
+"""Tests database dumps and their restores, with real shell commands on the process engine."""
 
 from __future__ import annotations
 
@@ -158,7 +158,7 @@ async def test_a_failed_dump_is_not_stored(node: Node, command: str, error: str)
     assert node.list_files() == [good]
 
 
-async def test_a_cancelled_dump_is_not_stored_and_blocks_a_restore_while_running(node: Node) -> None:
+async def test_a_cancelled_dump_is_not_stored_and_a_running_dump_blocks_restores(node: Node) -> None:
     node.schedule()
     good = await node.make()
     node.schedule("cat rows; touch begun; sleep 600")
@@ -193,7 +193,7 @@ async def test_a_damaged_dump_starts_no_command(node: Node, more: dict[str, Any]
     assert not (node.folder / "started").exists()
 
 
-async def test_a_command_does_not_see_the_end_of_a_dump_whose_store_fails(node: Node, monkeypatch: Any) -> None:
+async def test_the_restore_command_gets_no_eof_if_the_backup_store_fails(node: Node, monkeypatch: Any) -> None:
     node.schedule()
     name, read, reads = await node.make(), node.backups.read, []
 
@@ -220,7 +220,7 @@ async def test_a_command_does_not_see_the_end_of_a_dump_whose_store_fails(node: 
     assert node.rows.read_bytes() == b"other"
 
 
-async def test_a_restore_outlives_its_client(node: Node) -> None:
+async def test_a_restore_continues_after_its_client_disconnects(node: Node) -> None:
     node.schedule(restore="cat > new; until [ -e go ]; do sleep 0.05; done; mv new restored")
     name = await node.make()
     async with trio.open_nursery() as nursery:
@@ -232,7 +232,7 @@ async def test_a_restore_outlives_its_client(node: Node) -> None:
     assert (node.folder / "restored").read_bytes() == ROWS
 
 
-async def test_dumps_and_archives_are_kept_apart(node: Node) -> None:
+async def test_dumps_and_archives_are_stored_separately(node: Node) -> None:
     node.schedule(dump=None)
     archive = await node.make()
     node.schedule("tar -c rows", "touch started")
@@ -278,7 +278,7 @@ async def test_commands_of_a_member_do_not_run_on_the_process_engine(node: Node)
         await node.make()
 
 
-def test_older_nodes_get_no_dump() -> None:
+def test_dumps_are_not_sent_to_older_nodes() -> None:
     spec = BackupSpec(name="s", volume="v", schedule="@daily", target=DirectoryTarget(path="/b"))
     for write in (c.CreateBackupSchedule, c.UpdateBackupSchedule):
         assert [
@@ -350,7 +350,7 @@ def test_the_dump_of_an_emptied_database_is_not_restored_automatically() -> None
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["dump", "archive", "incremental"])
 @pytest.mark.parametrize("attempts", [1, 2])
-async def test_no_kind_of_backup_of_an_empty_volume_is_chosen_over_the_lost_data(
+async def test_an_empty_volumes_backup_is_never_preferred_to_a_backup_of_the_lost_data(
     node: Node, kind: str, attempts: int
 ) -> None:
     """The last incremental backup of the lost data adds less than the first of the empty volume."""
@@ -385,7 +385,7 @@ async def test_no_kind_of_backup_of_an_empty_volume_is_chosen_over_the_lost_data
         (["sh", "-c", "redis-server --requirepass 'x; reboot"], {}),
     ],
 )
-def test_the_settings_of_redis_are_found_in_its_command(command: list[str], found: dict[str, str]) -> None:
+def test_redis_settings_are_parsed_from_its_command_line(command: list[str], found: dict[str, str]) -> None:
     env = build_preset_environment("redis", AppSpec(name="a", image="redis", command=command))
     assert env == {f"HIVEMIND_REDIS_{name}": value for name, value in found.items()}
 
@@ -453,7 +453,7 @@ async def test_without_space_a_restore_warns_and_is_refused_only_on_request(node
     assert "restore-failed.v" in node.feed.state.alerts
 
 
-async def test_the_next_daemon_ends_a_restore_whose_daemon_was_killed(node: Node) -> None:
+async def test_the_next_daemon_cleans_up_a_restore_interrupted_by_a_kill(node: Node) -> None:
     data, provider = await node.host.mount("v"), node.host.provider
     (data / "today").touch()
     load = DumpLoad(backup="b", app="app-v", undo_id=await node.host.data.keep("v", "the restore of b"))

@@ -1,4 +1,4 @@
-"""Incremental backups: what they store, that each restores its own files, and what ends a chain."""
+"""Tests incremental volume backups: the stored data, restores, and when a new backup chain starts."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ from tests.runtime.volumes.backups.test_volume_backups import (  # noqa: F401
     Node,
     corrupt_and_restore,
     fast_key_derivation,
-    run,
+    make_backup_run,
     s3,
 )
 
@@ -157,7 +157,7 @@ def test_only_changed_files_are_read_and_only_changed_blocks_stored(tmp_path, mo
     assert (chain.add(), sum(read)) == (2 * BLOCK_BYTES, 2 * len(HELD))
 
 
-def test_no_damage_of_an_index_or_of_needed_data_goes_unnoticed(tmp_path):
+def test_all_damage_to_an_index_or_to_needed_data_is_detected(tmp_path):
     (tmp_path / "file").write_bytes(HELD[:70_000])
     chain = Chain(tmp_path)
     chain.add()
@@ -193,7 +193,7 @@ class NightlyBackups:
     async def make(self):
         self.number += 1
         (await self.node.directory() / "empty").touch()
-        return await self.node.backups.make(self.current, run(self.number))
+        return await self.node.backups.make(self.current, make_backup_run(self.number))
 
     async def list_bases(self, count):
         return [parse_backup_name((await self.make()).stored).base for _ in range(count)]
@@ -251,7 +251,7 @@ async def test_no_increment_builds_on_an_unrestorable_backup(nightly):
     first.write_bytes(first.read_bytes().replace(HELD[:50], bytes(50)))
     with pytest.raises(ArchiveRefused, match=f"is damaged: its data {first.name} has a wrong block"):
         await nightly.node.backups.verify("nightly")
-    at_s = run(2).started_at_s + 0.5
+    at_s = make_backup_run(2).started_at_s + 0.5
     failed = BackupResult(number=1, node_id="n1", started_at_s=at_s, ended_at_s=at_s, error="damaged")
     nightly.current = replace(nightly.current, last_verification=failed)
     assert await nightly.list_bases(2) == [3, 3]
@@ -270,7 +270,7 @@ async def test_no_increment_builds_on_an_unrestorable_backup(nightly):
         await nightly.node.backups.verify("nightly")
 
 
-async def test_a_run_that_is_repeated_or_fails_harms_no_backup(nightly, monkeypatch):
+async def test_a_repeated_or_failed_run_damages_no_backup(nightly, monkeypatch):
     nightly.schedule(keep=Retention(count=1))
     await nightly.make()
     (await nightly.node.directory() / "more").write_bytes(b"of the first attempt")
@@ -286,9 +286,9 @@ async def test_a_run_that_is_repeated_or_fails_harms_no_backup(nightly, monkeypa
     with monkeypatch.context() as patch:
         patch.setattr(DirectoryStore, "write", fail_for_indexes)
         with pytest.raises(StoreError):
-            await nightly.node.backups.make(nightly.current, run(2))
+            await nightly.node.backups.make(nightly.current, make_backup_run(2))
     assert (await nightly.node.backups.verify("nightly")).name == second.stored
-    assert (await nightly.node.backups.make(nightly.current, run(2))).stored == second.stored
+    assert (await nightly.node.backups.make(nightly.current, make_backup_run(2))).stored == second.stored
 
     async def lose_the_base(self, name, pieces):
         min(nightly.data.iterdir()).rename(nightly.data.parent / "aside")
@@ -301,7 +301,7 @@ async def test_a_run_that_is_repeated_or_fails_harms_no_backup(nightly, monkeypa
     assert [each.name for each in await nightly.node.backups.stored("nightly")] == [second.stored]
 
 
-def test_only_the_schedules_own_earlier_data_is_unused():
+def test_cleanup_lists_only_the_schedules_own_unreferenced_data_objects():
     def name(number, base, volume="v", owner="aaaaaa"):
         text = make_backup_name(
             volume, began_s=0, number=number, compression="zstd", sealed=False, owner=owner, base=base

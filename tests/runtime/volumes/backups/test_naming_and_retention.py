@@ -1,4 +1,4 @@
-"""Names of backups, and their retention by count and age, compared with a simple model."""
+"""Tests names of backups, and their retention by count and age, compared with a simple model."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node runs its scheduled backups once each, and reports their results."""
+"""Tests that a node runs each scheduled backup once and reports the result."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ class FlakyProposer:
 
 
 @pytest.fixture
-async def world(nursery: trio.Nursery) -> Any:
+async def runner_setup(nursery: trio.Nursery) -> Any:
     feed = feed_with(make_backup_spec(), make_backup_spec("elsewhere", volume="data"))
     played, proposer = FakeBackups(), FlakyProposer(feed.fsm)
 
@@ -80,17 +80,17 @@ async def world(nursery: trio.Nursery) -> Any:
     return feed, played, proposer, keeper
 
 
-async def settled() -> None:
+async def wait_until_idle() -> None:
     with trio.fail_after(2):
         await trio.testing.wait_all_tasks_blocked(0.01)
 
 
-async def test_a_node_runs_its_backups_once_and_reports_until_accepted(world: Any, autojump_clock: Any) -> None:
-    feed, played, proposer, _ = world
+async def test_a_node_runs_its_backups_once_and_reports_until_accepted(runner_setup: Any, autojump_clock: Any) -> None:
+    feed, played, proposer, _ = runner_setup
     await proposer.propose(c.TriggerBackup("nightly"))
-    await settled()
+    await wait_until_idle()
     await proposer.propose(c.CreateBackupSchedule(make_backup_spec("third")))
-    await settled()
+    await wait_until_idle()
     assert played.begun == [("nightly", 1)]
     proposer.failures = 3
     played.go.set()
@@ -106,27 +106,27 @@ async def test_a_node_runs_its_backups_once_and_reports_until_accepted(world: An
         (ExceptionGroup("", [KeyError("ETag")]), "unexpected error: ExceptionGroup('', [KeyError('ETag')])"),
     ],
 )
-async def test_a_failure_is_reported_and_the_daemon_continues(world: Any, error: Exception, text: str) -> None:
-    feed, played, proposer, _ = world
+async def test_a_failure_is_reported_and_the_daemon_continues(runner_setup: Any, error: Exception, text: str) -> None:
+    feed, played, proposer, _ = runner_setup
     played.error = error
     played.go.set()
     await proposer.propose(c.TriggerBackup("nightly"))
-    await settled()
+    await wait_until_idle()
     assert feed.state.backup_schedules["nightly"].last.error == text
 
 
 @pytest.mark.parametrize("given_up", [c.DeleteBackupSchedule("nightly"), c.EndBackup("nightly", 1, error="lost")])
-async def test_a_backup_that_the_cluster_gave_up_is_cancelled(world: Any, given_up: c.AnyCommand) -> None:
-    _, played, proposer, _ = world
+async def test_a_backup_that_the_cluster_gave_up_is_cancelled(runner_setup: Any, given_up: c.AnyCommand) -> None:
+    _, played, proposer, _ = runner_setup
     await proposer.propose(c.TriggerBackup("nightly"))
-    await settled()
+    await wait_until_idle()
     await proposer.propose(given_up)
-    await settled()
+    await wait_until_idle()
     assert played.ended == ["cancelled"]
 
 
-async def test_a_backup_fails_after_its_timeout(world: Any, autojump_clock: Any) -> None:
-    feed, played, proposer, _ = world
+async def test_a_backup_fails_after_its_timeout(runner_setup: Any, autojump_clock: Any) -> None:
+    feed, played, proposer, _ = runner_setup
     await proposer.propose(c.UpdateBackupSchedule(make_backup_spec(timeout="10m")))
     await proposer.propose(c.TriggerBackup("nightly"))
     await trio.sleep(601)
@@ -134,12 +134,12 @@ async def test_a_backup_fails_after_its_timeout(world: Any, autojump_clock: Any)
     assert played.ended == ["cancelled"]
 
 
-async def test_a_restarted_daemon_starts_its_backups_again(world: Any, nursery: trio.Nursery) -> None:
-    _, played, proposer, keeper = world
+async def test_a_restarted_daemon_starts_its_backups_again(runner_setup: Any, nursery: trio.Nursery) -> None:
+    _, played, proposer, keeper = runner_setup
     await proposer.propose(c.TriggerBackup("nightly"))
-    await settled()
+    await wait_until_idle()
     nursery.start_soon(keeper().run)
-    await settled()
+    await wait_until_idle()
     assert played.begun == [("nightly", 1)] * 2
 
 
@@ -149,8 +149,8 @@ async def add_schedules(proposer: FlakyProposer, names: str, **options: Any) -> 
         await proposer.propose(c.CreateBackupSchedule(make_backup_spec(name, volume=name, **options)))
 
 
-async def test_runs_are_serialized_and_a_hanging_one_does_not_block_all(world: Any, autojump_clock: Any) -> None:
-    feed, played, proposer, _ = world
+async def test_runs_are_serialized_and_a_hanging_one_does_not_block_all(runner_setup: Any, autojump_clock: Any) -> None:
+    feed, played, proposer, _ = runner_setup
     await add_schedules(proposer, "abcd")
     for command in (c.TriggerBackup("a"), c.BeginVerification("b"), c.TriggerBackup("c"), c.BeginVerification("d")):
         await proposer.propose(command)
@@ -165,8 +165,8 @@ async def test_runs_are_serialized_and_a_hanging_one_does_not_block_all(world: A
     assert [(row.last or row.last_verification).error for row in rows] == [""] * 4
 
 
-async def test_a_run_that_gets_no_slot_reports_it(world: Any, autojump_clock: Any) -> None:
-    feed, played, proposer, _ = world
+async def test_a_run_that_gets_no_slot_reports_it(runner_setup: Any, autojump_clock: Any) -> None:
+    feed, played, proposer, _ = runner_setup
     await add_schedules(proposer, "a")
     await add_schedules(proposer, "bc", timeout="1m")
     await proposer.propose(c.UpdateBackupSchedule(make_backup_spec("b", volume="b", timeout="2m")))

@@ -1,4 +1,4 @@
-"""Scheduled backups on a node, to a directory and to an S3 store (a moto server)."""
+"""Tests scheduled volume backups to a directory and to an S3 store (a moto server)."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ class Node:
         return schedule
 
 
-def run(number: int, at_s: float = 1_800_000_000.0) -> BackupRun:
+def make_backup_run(number: int, at_s: float = 1_800_000_000.0) -> BackupRun:
     return BackupRun(number=number, node_id="n1", started_at_s=at_s + number)
 
 
@@ -93,12 +93,12 @@ async def corrupt_and_restore(node: Node, name: str) -> None:
 
 
 @pytest.mark.slow
-async def test_the_last_backup_of_earlier_data_stays(tmp_path: Path) -> None:
+async def test_the_last_backup_of_replaced_data_is_retained(tmp_path: Path) -> None:
     node, numbers = Node(tmp_path), iter(range(1, 100))
     schedule = node.scheduled(DirectoryTarget(path=str(tmp_path)), keep=Retention(count=1, age="1s"))
 
     async def last_of_three() -> str:
-        return [await node.backups.make(schedule, run(next(numbers))) for _ in range(3)][-1].stored
+        return [await node.backups.make(schedule, make_backup_run(next(numbers))) for _ in range(3)][-1].stored
 
     (await node.directory() / "file").write_bytes(HELD)
     good = await last_of_three()
@@ -119,9 +119,9 @@ async def test_backup_and_restore_with_a_directory_store(node: Node, tmp_path: P
     root = tmp_path / "backups"
     schedule = node.scheduled(DirectoryTarget(path=str(root)), keep=Retention(count=2))
     with pytest.raises(StoreError, match="there is no directory"):
-        await node.backups.make(schedule, run(1))
+        await node.backups.make(schedule, make_backup_run(1))
     root.mkdir()
-    made = [await node.backups.make(schedule, run(number)) for number in (1, 2, 3)]
+    made = [await node.backups.make(schedule, make_backup_run(number)) for number in (1, 2, 3)]
     assert [(each.deleted, each.warning) for each in made] == [(0, ""), (0, ""), (1, "")]
     assert re.fullmatch(rf"v-20270115T080001Z-1{marks}\.tar\.zst", made[0].stored)
     kept = sorted((root / "nightly").iterdir())
@@ -142,15 +142,15 @@ async def test_a_wrong_clock_deletes_no_new_backup(
     node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, level: int
 ) -> None:
     schedule = node.scheduled(DirectoryTarget(path=str(tmp_path)), keep=Retention(count=1))
-    ahead = await node.backups.make(schedule, run(1, at_s=2_100_000_000.0))
-    made = [(await node.backups.make(schedule, run(number))).stored for number in (2, 3)]
+    ahead = await node.backups.make(schedule, make_backup_run(1, at_s=2_100_000_000.0))
+    made = [(await node.backups.make(schedule, make_backup_run(number))).stored for number in (2, 3)]
     # Only backups with the mark of their schedule can be ordered by number instead of by time.
     kept = [made[1]] if level >= VOLUME_COPIES else [ahead.stored, made[1]]
     assert [each.name for each in await node.backups.stored("nightly")] == kept
 
     by_age = node.scheduled(DirectoryTarget(path=str(tmp_path)), keep=Retention(age="30d"))
     monkeypatch.setattr(time, "time", lambda: 2_200_000_000.0)
-    await node.backups.make(by_age, run(4))
+    await node.backups.make(by_age, make_backup_run(4))
     assert len(await node.backups.stored("nightly")) == len(kept) + 1, "this node's clock is not asked"
 
 
@@ -160,20 +160,20 @@ async def test_an_interrupted_backup_leaves_no_file(
     root = tmp_path / "backups"
     root.mkdir()
     schedule = node.scheduled(DirectoryTarget(path=str(root)), keep=Retention(count=1))
-    first = await node.backups.make(schedule, run(1))
+    first = await node.backups.make(schedule, make_backup_run(1))
     folder = root / "nightly"
     (folder / f".{first.stored}.unfinished").write_bytes(b"of a daemon that was killed")
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(os, "fsync", _raise_disk_full)
         with pytest.raises(StoreError, match="No space left on device"):
-            await node.backups.make(schedule, run(2))
+            await node.backups.make(schedule, make_backup_run(2))
     assert [path.name for path in folder.iterdir()] == [first.stored], "and the old one is not deleted"
     with trio.CancelScope() as scope:
         scope.cancel()
-        await node.backups.make(schedule, run(3))
+        await node.backups.make(schedule, make_backup_run(3))
     assert [path.name for path in folder.iterdir()] == [first.stored]
-    await node.backups.make(schedule, run(4))
+    await node.backups.make(schedule, make_backup_run(4))
     assert len(list(folder.iterdir())) == 1
 
 
@@ -185,7 +185,7 @@ async def test_an_encrypted_backup_needs_its_passphrase(node: Node, tmp_path: Pa
     (tmp_path / "b").mkdir()
     target = DirectoryTarget(path=str(tmp_path / "b"))
     schedule = node.scheduled(target, passphrase_sealed=b"esroh", compression="gzip")
-    made = await node.backups.make(schedule, run(1))
+    made = await node.backups.make(schedule, make_backup_run(1))
     stored = tmp_path / "b/nightly" / made.stored
     assert stored.name.endswith(".tar.gz.sealed")
     assert stored.read_bytes().startswith(MAGIC)
@@ -234,19 +234,19 @@ async def test_backup_and_restore_with_an_s3_store(node: Node, s3: str, monkeypa
     with pytest.raises(
         StoreError, match=r"bucket 'nightly-backups' at http://127\S+: ListMultipartUploads .* NoSuchBucket"
     ):
-        await node.backups.make(schedule, run(1))
+        await node.backups.make(schedule, make_backup_run(1))
     client = S3Store(target, "secret", "nightly")._client()
     await trio.to_thread.run_sync(lambda: client.create_bucket(Bucket="nightly-backups"))
     monkeypatch.setattr(s3_store, "MIN_PART_BYTES", 5 << 20)
     left = S3Store(target, "secret", "nightly")
     await left._call_with_retries(left._create_multipart_upload, "here/nightly/v-20270101T000000Z-1.tar.zst")
 
-    made = [await node.backups.make(schedule, run(number)) for number in (1, 2)]
+    made = [await node.backups.make(schedule, make_backup_run(number)) for number in (1, 2)]
     (await node.directory() / "large").write_bytes(random.Random(1).randbytes(6 << 20))
-    made.append(await node.backups.make(schedule, run(3)))
+    made.append(await node.backups.make(schedule, make_backup_run(3)))
     assert [each.deleted for each in made] == [0, 0, 1]
     assert [each.name for each in await node.backups.stored("nightly")] == [made[2].stored, made[1].stored]
-    assert await _uploads(left) == [], "what was left is gone"
+    assert await _list_multipart_uploads(left) == [], "what was left is gone"
     (await node.directory() / "large").unlink()
     found = await node.backups.restore("nightly", made[2].stored, "v")
     assert found.size_bytes == len(HELD) + (6 << 20)
@@ -257,11 +257,11 @@ async def test_backup_and_restore_with_an_s3_store(node: Node, s3: str, monkeypa
 
     with pytest.raises(StoreError, match="disk fails"):
         await left.write("broken", breaks_off())
-    assert await _uploads(left) == []
+    assert await _list_multipart_uploads(left) == []
     assert "broken" not in [each.name for each in await left.stored()]
 
 
-async def _clusters(folder: Path, target: Any) -> list[tuple[Node, BackupSchedule]]:
+async def _make_twin_clusters(folder: Path, target: Any) -> list[tuple[Node, BackupSchedule]]:
     """Two clusters with the same names and target, as a production and a copy of it for a drill."""
     found = []
     for name, count in (("production", 5), ("drill", 1)):
@@ -276,13 +276,13 @@ async def _clusters(folder: Path, target: Any) -> list[tuple[Node, BackupSchedul
 
 async def test_clusters_that_share_a_directory_keep_each_others_backups(tmp_path: Path) -> None:
     """They also begin in the same second, with the same numbers."""
-    (production, its), (drill, other) = await _clusters(tmp_path, DirectoryTarget(path=str(tmp_path)))
-    made = [(await production.backups.make(its, run(number))).stored for number in (1, 2, 3, 4)]
+    (production, its), (drill, other) = await _make_twin_clusters(tmp_path, DirectoryTarget(path=str(tmp_path)))
+    made = [(await production.backups.make(its, make_backup_run(number))).stored for number in (1, 2, 3, 4)]
     being_written = (tmp_path / "nightly" / made.pop()).rename(tmp_path / "nightly/tmp")
     unfinished = [f".{made[-1].replace('Z-3', 'Z-4')}.unfinished", ".by-hand.unfinished"]
     for name in unfinished:
         (tmp_path / "nightly" / name).write_bytes(being_written.read_bytes())
-    drilled = [(await drill.backups.make(other, run(number))).stored for number in (3, 4, 5)]
+    drilled = [(await drill.backups.make(other, make_backup_run(number))).stored for number in (3, 4, 5)]
     assert set(os.listdir(tmp_path / "nightly")) == {*made, drilled[-1], *unfinished, "tmp"}
     (default, *_) = await production.backups.stored("nightly")
     await production.backups.restore("nightly", default.name, "v")
@@ -290,7 +290,7 @@ async def test_clusters_that_share_a_directory_keep_each_others_backups(tmp_path
 
 
 @pytest.mark.slow
-async def test_only_own_uploads_are_aborted(node: Node, s3: str) -> None:
+async def test_only_the_clusters_own_multipart_uploads_are_aborted(node: Node, s3: str) -> None:
     """Other programs write to the folder, and the prefix of another schedule may be below it."""
     target = S3Target(bucket="shared-backups", endpoint=s3, access_key_id="id", secret_key_sealed=b"terces")
     store = S3Store(target, "secret", "nightly")
@@ -298,11 +298,11 @@ async def test_only_own_uploads_are_aborted(node: Node, s3: str) -> None:
     others = ["nightly/dump.sql", "nightly/shop/v-20270101T000000Z-1.tar.zst"]
     for key in others:
         await store._call_with_retries(store._create_multipart_upload, key)
-    await node.backups.make(node.scheduled(target), run(1))
-    assert sorted(await _uploads(store)) == others
+    await node.backups.make(node.scheduled(target), make_backup_run(1))
+    assert sorted(await _list_multipart_uploads(store)) == others
 
 
-async def _uploads(store: S3Store) -> list[str]:
+async def _list_multipart_uploads(store: S3Store) -> list[str]:
     answer = await store._call_with_retries(lambda: store._client().list_multipart_uploads(Bucket=store._target.bucket))
     return [upload["Key"] for upload in answer.get("Uploads", ())]
 
@@ -314,7 +314,7 @@ async def test_a_store_that_does_not_respond_is_reported(node: Node, monkeypatch
         endpoint = f"http://{server}"
         target = S3Target(bucket="backups", endpoint=endpoint, access_key_id="id", secret_key_sealed=b"terces")
         with pytest.raises(StoreError, match=f"bucket 'backups' at {endpoint}: Could not connect"):
-            await node.backups.make(node.scheduled(target), run(1))
+            await node.backups.make(node.scheduled(target), make_backup_run(1))
 
 
 class _WebServer(BaseHTTPRequestHandler):
@@ -341,7 +341,7 @@ async def test_a_server_that_is_not_s3_yields_no_backup(node: Node) -> None:
             endpoint = f"http://127.0.0.1:{server.server_port}"
             target = S3Target(bucket="backups", endpoint=endpoint, access_key_id="id", secret_key_sealed=b"terces")
             with pytest.raises(StoreError, match="and has 0"):
-                await node.backups.make(node.scheduled(target), run(1))
+                await node.backups.make(node.scheduled(target), make_backup_run(1))
         finally:
             server.shutdown()
             thread.join()
@@ -368,7 +368,7 @@ def strict_s3(monkeypatch: pytest.MonkeyPatch) -> Iterator[StrictStore]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("has_batches", "requests"), [(True, 2), (False, 6)])
-async def test_many_objects_are_deleted_in_batches_where_the_store_can(
+async def test_many_objects_are_deleted_in_batches_if_the_store_supports_it(
     strict_s3: StrictStore, monkeypatch: pytest.MonkeyPatch, has_batches: bool, requests: int
 ) -> None:
     monkeypatch.setattr(s3_store, "_MAX_DELETED_KEYS", 2)
@@ -391,25 +391,27 @@ async def test_stores_with_stricter_rules_than_moto_work(
     schedule = node.scheduled(target)
     store = S3Store(target, "secret", "nightly")
     await store._call_with_retries(lambda: store._client().create_bucket(Bucket="strict"))
-    small = await node.backups.make(schedule, run(1))
+    small = await node.backups.make(schedule, make_backup_run(1))
     assert strict_s3.parts == [], "it is put in one piece"
 
     for began in (2, 3):
         await store._call_with_retries(
             store._create_multipart_upload, f"nightly/{small.stored.replace('1Z-1', f'{began}Z-{began}')}"
         )
-    assert len(await _uploads(store)) == 2
+    assert len(await _list_multipart_uploads(store)) == 2
     # Parts above this size are buffered on disk.
     monkeypatch.setattr(s3_store, "MIN_PART_BYTES", 100 << 10)
     monkeypatch.setattr(s3_store, "_MIB", 256 << 10)
-    killed = BackupResult(number=2, node_id="n1", started_at_s=run(2).started_at_s, ended_at_s=0, error="node lost")
-    large = await node.backups.make(replace(schedule, last=killed), run(3))
-    assert await _uploads(store) == []
+    killed = BackupResult(
+        number=2, node_id="n1", started_at_s=make_backup_run(2).started_at_s, ended_at_s=0, error="node lost"
+    )
+    large = await node.backups.make(replace(schedule, last=killed), make_backup_run(3))
+    assert await _list_multipart_uploads(store) == []
     # Parts are sent concurrently, so only their numbers give the order.
     assert [size for _, size in sorted(strict_s3.parts)] == [256 << 10] * 3 + [large.size_bytes - (768 << 10)]
 
     strict_s3.may_list_uploads = False
-    await node.backups.make(schedule, run(4))
+    await node.backups.make(schedule, make_backup_run(4))
     assert len(await node.backups.stored("nightly")) == 3
     await corrupt_and_restore(node, large.stored)
 
@@ -456,7 +458,7 @@ async def test_a_restore_continues_after_its_connection_broke(
     target = S3Target(bucket="strict", endpoint=strict_s3.url, access_key_id="id", secret_key_sealed=b"terces")
     store = S3Store(target, "secret", "nightly")
     await store._call_with_retries(lambda: store._client().create_bucket(Bucket="strict"))
-    made = await node.backups.make(node.scheduled(target), run(1))
+    made = await node.backups.make(node.scheduled(target), make_backup_run(1))
     read, calls = StreamingBody.read, 0
 
     def breaks_off(body: Any, size: int) -> Any:
@@ -479,7 +481,7 @@ async def test_a_restore_continues_after_its_connection_broke(
         await node.backups.restore("nightly", made.stored, "v")
 
 
-def test_parts_allow_25_percent_more_than_expected() -> None:
+def test_multipart_sizing_allows_25_percent_more_data_than_estimated() -> None:
     gib = 1 << 30
     for expected in (0, 16 * gib, 100 * gib, 1000 * gib, 4000 * gib):
         size = s3_store.choose_part_size_bytes(expected)
@@ -496,7 +498,7 @@ async def test_an_endpoint_that_the_library_refuses_fails_only_its_backup():
 
 
 @pytest.mark.slow
-async def test_all_backups_of_a_passphrase_share_one_derivation_but_no_nonce(
+async def test_backups_with_one_passphrase_share_a_derived_key_but_no_nonce(
     node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     derived, run_child = [], key_derivation._derive_in_child_process
@@ -505,7 +507,7 @@ async def test_all_backups_of_a_passphrase_share_one_derivation_but_no_nonce(
     )
     for number, incremental in enumerate([False, False, True, True], 1):
         schedule = node.scheduled(DirectoryTarget(path=str(tmp_path)), passphrase_sealed=b"pw", incremental=incremental)
-        made = await node.backups.make(schedule, run(number))
+        made = await node.backups.make(schedule, make_backup_run(number))
         await node.backups.verify("nightly")
     await corrupt_and_restore(node, made.stored)
     starts = [path.read_bytes()[len(MAGIC) :] for path in (tmp_path / "nightly").rglob("*.sealed*")]
@@ -532,17 +534,17 @@ async def test_a_lack_of_memory_for_the_key_is_not_reported_as_damage(
         raise key_derivation.DerivationFailed("no memory")
 
     schedule = node.scheduled(DirectoryTarget(path=str(tmp_path)), passphrase_sealed=b"pw", incremental=incremental)
-    made = await node.backups.make(schedule, run(1))
+    made = await node.backups.make(schedule, make_backup_run(1))
     monkeypatch.setattr(key_derivation, "derive_cached_key", fail)
     with pytest.raises(StoreError, match=r"^no memory"):
-        await node.backups.make(schedule, run(2))
+        await node.backups.make(schedule, make_backup_run(2))
     for read in (lambda: node.backups.verify("nightly"), lambda: node.backups.restore("nightly", made.stored, "v")):
         with pytest.raises(BackupStoreFailed, match=r"^no memory"):
             await read()
 
 
 async def test_downloads_are_serialized_and_do_not_block_a_restore(node: Node, tmp_path: Path) -> None:
-    made = await node.backups.make(node.scheduled(DirectoryTarget(path=str(tmp_path))), run(1))
+    made = await node.backups.make(node.scheduled(DirectoryTarget(path=str(tmp_path))), make_backup_run(1))
     opened_ones = []
 
     async def stall(read: Any) -> None:
@@ -560,7 +562,7 @@ async def test_downloads_are_serialized_and_do_not_block_a_restore(node: Node, t
     assert sorted(opened_ones) == ["download", "read"]
 
 
-async def test_a_failed_part_ends_an_upload_whose_parts_overlap(s3: str, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_failed_part_aborts_a_concurrent_multipart_upload(s3: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(s3_store, "MIN_PART_BYTES", 1 << 20)
     store = S3Store(S3Target(bucket="overlap", endpoint=s3, access_key_id="id"), "secret", "nightly")
     await trio.to_thread.run_sync(lambda: store._client().create_bucket(Bucket="overlap"))
@@ -573,4 +575,4 @@ async def test_a_failed_part_ends_an_upload_whose_parts_overlap(s3: str, monkeyp
     monkeypatch.setattr(store, "_upload_part", fail)
     with pytest.raises(StoreError, match="full"):
         await write_bytes(store, "large", bytes(2 << 20))
-    assert await store.stored() == await _uploads(store) == []
+    assert await store.stored() == await _list_multipart_uploads(store) == []

@@ -1,4 +1,4 @@
-"""A volume's directory is replaced atomically."""
+"""Tests that a volume's directory is replaced atomically."""
 
 from __future__ import annotations
 
@@ -27,38 +27,38 @@ def volume(tmp_path: Path) -> Path:
     return data
 
 
-def fill(new: Path) -> str:
+def write_new_contents(new: Path) -> str:
     (new / "new").write_text("new")
     (new / "sub").mkdir(mode=0o700)
     return "filled"
 
 
-def names(folder: Path) -> list[str]:
+def list_names(folder: Path) -> list[str]:
     return sorted(path.name for path in folder.iterdir())
 
 
 def test_new_contents_replace_all_old_ones(volume: Path) -> None:
-    assert replace_contents(volume, fill) == "filled"
-    assert names(volume) == ["new", "sub"]
-    assert names(volume.parent) == ["_data"], "nothing is left beside it"
+    assert replace_contents(volume, write_new_contents) == "filled"
+    assert list_names(volume) == ["new", "sub"]
+    assert list_names(volume.parent) == ["_data"], "nothing is left beside it"
 
 
 def test_a_failure_leaves_the_old_contents(volume: Path) -> None:
     def fail(new: Path) -> None:
-        fill(new)
+        write_new_contents(new)
         raise OSError(errno.ENOSPC, "no room")
 
     with pytest.raises(OSError, match="no room"):
         replace_contents(volume, fail)
-    assert (names(volume), names(volume.parent)) == (["old"], ["_data"])
+    assert (list_names(volume), list_names(volume.parent)) == (["old"], ["_data"])
 
 
 def test_leftovers_of_a_crash_are_removed(volume: Path) -> None:
     left = volume.parent / ".hivemind-new-dead"
     left.mkdir()
     (left / "half").touch()
-    replace_contents(volume, fill)
-    assert names(volume.parent) == ["_data"]
+    replace_contents(volume, write_new_contents)
+    assert list_names(volume.parent) == ["_data"]
 
 
 @pytest.fixture
@@ -72,9 +72,9 @@ def own_quota(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("own_quota")
-def test_a_directory_with_its_own_quota_gets_copies(volume: Path) -> None:
-    replace_contents(volume, fill)
-    assert (names(volume), names(volume.parent)) == (["new", "sub"], ["_data"])
+def test_a_directory_with_its_own_quota_is_replaced_by_copying(volume: Path) -> None:
+    replace_contents(volume, write_new_contents)
+    assert (list_names(volume), list_names(volume.parent)) == (["new", "sub"], ["_data"])
     assert (volume / "sub").stat().st_mode & 0o777 == 0o700
 
 
@@ -90,11 +90,11 @@ def test_a_full_quota_leaves_the_old_contents(volume: Path, monkeypatch: pytest.
 
     monkeypatch.setattr(directory_replacement, "copy_contents", copy_some)
     with pytest.raises(OSError, match="quota exceeded"):
-        replace_contents(volume, fill)
-    assert (names(volume), names(volume.parent)) == (["old"], ["_data"])
+        replace_contents(volume, write_new_contents)
+    assert (list_names(volume), list_names(volume.parent)) == (["old"], ["_data"])
 
 
-def tree(folder: Path) -> dict[str, str]:
+def read_tree(folder: Path) -> dict[str, str]:
     return {str(path.relative_to(folder)): path.read_text() if path.is_file() else "" for path in folder.rglob("*")}
 
 
@@ -105,7 +105,7 @@ def after_kills(volume: Path, work: Callable[[Path], object], folder: Path) -> l
     def look(frame: FrameType, event: str, argument: object) -> Any:
         if frame.f_code.co_filename not in (directory_replacement.__file__, shutil.__file__):
             return None
-        if (state := tree(volume.parent)) not in states:
+        if (state := read_tree(volume.parent)) not in states:
             shutil.copytree(volume.parent, folder / str(len(states)))
             states.append(state)
         return look
@@ -133,9 +133,9 @@ def test_a_kill_at_any_step_leaves_the_old_or_the_new_contents(
     monkeypatch.setattr(os, "sync", lambda: None)
     monkeypatch.setattr(directory_replacement, "remove_tree", remove_stepwise)
     (volume / "older").write_text("older")
-    old, new = tree(volume), {"new": "new", "sub": ""}
-    killed = after_kills(volume, lambda directory: replace_contents(directory, fill), tmp_path / "first")
-    mixed = [each for each in killed if tree(each) not in (old, new)]
+    old, new = read_tree(volume), {"new": "new", "sub": ""}
+    killed = after_kills(volume, lambda directory: replace_contents(directory, write_new_contents), tmp_path / "first")
+    mixed = [each for each in killed if read_tree(each) not in (old, new)]
     assert bool(mixed) is has_quota
     if mixed:
         killed += after_kills(mixed[-1], directory_replacement.undo_interrupted_overwrite, tmp_path / "second")
@@ -143,8 +143,8 @@ def test_a_kill_at_any_step_leaves_the_old_or_the_new_contents(
     for each in killed:
         directory_replacement.remove_left_over(each)
         directory_replacement.undo_interrupted_overwrite(each)
-        assert names(each.parent) == ["_data"]
-        results.append(tree(each))
+        assert list_names(each.parent) == ["_data"]
+        results.append(read_tree(each))
     assert [each for each in results if each not in (old, new)] == []
     assert old in results
     assert new in results
@@ -191,4 +191,4 @@ def test_copies_keep_hard_links_holes_pipes_and_attributes(tmp_path: Path) -> No
     assert image.st_blocks * 512 < 1 << 20
     assert stat.filemode((target / "pipe").stat().st_mode) == "prw--w----"
     assert int((target / "sub").stat().st_mtime) == 1_600_000_000
-    assert names(target) == ["image", "pipe", "sub"]
+    assert list_names(target) == ["image", "pipe", "sub"]

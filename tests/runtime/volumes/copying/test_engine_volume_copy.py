@@ -1,4 +1,4 @@
-"""Copies between volumes of a real Docker engine, and the volumes that it makes for an image's `VOLUME`."""
+"""Tests copying between volumes of a real Docker engine, including those created for an image's `VOLUME`."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ LIST = "cd /data; find . | sort | xargs stat -c '%n %F %a %u:%g %h'; cat 3"
 
 
 @pytest.mark.parametrize("copy", [copy_volume, copy_via_helper_containers])
-async def test_the_data_of_an_images_volume_is_copied_whole(copy: Any, place: Place) -> None:
+async def test_the_data_of_an_image_declared_volume_is_copied_completely(copy: Any, place: Place) -> None:
     layer, engine, own = busybox_layer(), place.engine, labels.make_node_ownership_labels(place.cluster_id, NODE)
     config = image_config(layer, {"Cmd": ["/bin/sleep", "1000"], "Env": ["PATH=/bin"], "Volumes": {"data/": {}}})
     EngineApi(os.environ["HIVEMIND_TEST_DOCKER_HOST"]).load_image(image_archive(IMAGE, layer, config))

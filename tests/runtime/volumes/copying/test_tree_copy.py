@@ -1,4 +1,4 @@
-"""A copy equals its source after a pass in which nothing changes, whatever has happened in and between earlier ones."""
+"""Tests multi-pass directory copies: the copy equals its source after a pass without concurrent changes."""
 
 from __future__ import annotations
 
@@ -195,7 +195,7 @@ def test_the_last_pass_misses_no_change_in_many_trees(passes, last):
 
 
 @pytest.fixture
-def trees(tmp_path):
+def source_and_target(tmp_path):
     for name in ("source", "target"):
         (tmp_path / name).mkdir()
     (tmp_path / "source/file").write_bytes(b"old!")
@@ -209,8 +209,8 @@ def test_a_write_to_a_dirty_mapped_page_is_copied(parent):
         check_passes(Path(folder), [([], 0, [], False)], [("poke", 0, 0, 0)])
 
 
-def test_only_unchanged_files_are_not_read_again(trees, monkeypatch):
-    source, target = trees
+def test_only_unchanged_files_are_skipped_in_later_passes(source_and_target, monkeypatch):
+    source, target = source_and_target
     descriptor = os.open(source, os.O_RDONLY)
     magic = tree_copy._read_filesystem_magic(descriptor)
     os.close(descriptor)
@@ -224,8 +224,8 @@ def test_only_unchanged_files_are_not_read_again(trees, monkeypatch):
         assert (target / "file").read_bytes() == expected
 
 
-def test_a_pass_reports_a_file_that_changed_during_the_copy(trees):
-    source, target = trees
+def test_a_pass_reports_a_file_that_changed_during_the_copy(source_and_target):
+    source, target = source_and_target
 
     def append():
         with (source / "file").open("ab") as file:
@@ -234,9 +234,9 @@ def test_a_pass_reports_a_file_that_changed_during_the_copy(trees):
     assert not TreeCopy(source, target, checkpoint=append).run_copy_pass()
 
 
-def test_a_directory_that_becomes_a_link_is_not_entered(trees, tmp_path):
+def test_a_directory_that_becomes_a_link_is_not_entered(source_and_target, tmp_path):
     """The link takes the place of a directory that the pass has listed, and whose inner one it has yet to read."""
-    source, target = trees
+    source, target = source_and_target
     for top in (source / "outer", tmp_path / "outside"):
         (top / "inner").mkdir(parents=True)
     (tmp_path / "outside/inner/secret").touch()
@@ -251,7 +251,7 @@ def test_a_directory_that_becomes_a_link_is_not_entered(trees, tmp_path):
     assert list(target.rglob("secret")) == []
 
 
-def test_only_the_named_parts_are_copied(tmp_path):
+def test_only_the_selected_paths_are_copied(tmp_path):
     source, target = tmp_path / "source", tmp_path / "target"
     for name in ("a/b/c/file", "a/bb", "a.db", "a.db2", "other/a.db"):
         (source / name).parent.mkdir(parents=True, exist_ok=True)

@@ -1,4 +1,4 @@
-"""Fences in the real kernel, around a process with a network of its own, which stands for a container."""
+"""Tests write fences in the real kernel. A process in its own network namespace stands in for a container."""
 
 import os
 import socket
@@ -82,14 +82,14 @@ class Replica:
 
     def try_paths(self):
         """Whether a datagram passes inwards and outwards, by IPv4 and IPv6."""
-        return [passes(*pair) for pair in self.pairs]
+        return [is_packet_delivered(*pair) for pair in self.pairs]
 
     def nft(self, *words):
         argv = ["nsenter", "--net", "--target", str(self.process.pid), "nft", *words]
         return subprocess.run(argv, check=True, capture_output=True, text=True).stdout
 
 
-def passes(sender, receiver):
+def is_packet_delivered(sender, receiver):
     with suppress(PermissionError):
         sender.sendto(b"?", receiver.getsockname())
     receiver.settimeout(0.02)
@@ -105,7 +105,7 @@ def replica():
         yield Replica(stack)
 
 
-def test_only_the_timer_that_was_granted_lets_packets_pass(replica):
+def test_packets_pass_only_under_a_granted_lease(replica):
     fence = replica.fence
     timer = fence.start_timer(LONG_S)
     assert (replica.try_paths(), fence.read()) == (ALL, EnforcedFence())
@@ -113,7 +113,7 @@ def test_only_the_timer_that_was_granted_lets_packets_pass(replica):
     fence.start_timer(LONG_S)
     assert (replica.try_paths(), fence.read()) == (NONE, EnforcedFence(DATA))
     for address in ("127.0.0.1", "192.0.2.2"):
-        assert passes(*(replica.open(socket.AF_INET, address, inside=True) for _ in range(2)))
+        assert is_packet_delivered(*(replica.open(socket.AF_INET, address, inside=True) for _ in range(2)))
     fence.enforce(DATA, timer)
     assert replica.try_paths() == ALL
     assert "@timers accept" in replica.nft("list", "ruleset")
@@ -123,7 +123,7 @@ def test_only_the_timer_that_was_granted_lets_packets_pass(replica):
     assert (replica.try_paths(), fence.read(), replica.nft("list", "ruleset")) == (ALL, EnforcedFence(), "")
 
 
-def test_a_lease_ends_without_its_daemon_although_the_wall_clock_was_set_back(replica):
+def test_a_lease_expires_without_its_daemon_even_if_the_wall_clock_was_set_back(replica):
     fence = replica.fence
     fence.enforce(DATA, fence.start_timer(LONG_S))
     short = replace(fence.start_timer(0.1), ends_at_s=time.time() + LONG_S)
@@ -136,12 +136,12 @@ def test_a_lease_ends_without_its_daemon_although_the_wall_clock_was_set_back(re
     assert replica.try_paths() == NONE
 
 
-def test_a_lease_ends_by_the_wall_clock_if_the_machine_was_suspended(replica):
+def test_a_lease_expires_by_the_wall_clock_if_the_machine_was_suspended(replica):
     replica.fence.enforce(DATA, replace(replica.fence.start_timer(LONG_S), ends_at_s=time.time() - 0.001))
     assert replica.try_paths() == NONE
 
 
-def test_the_next_daemon_finds_the_volumes_and_the_rest_of_the_lease(replica):
+def test_the_next_daemon_finds_the_volumes_and_the_remaining_lease_time(replica):
     replica.fence.enforce(DATA | {"gone"}, None)
     replica.fence.enforce(DATA | {"x" * 128}, replica.fence.start_timer(LONG_S))
     replica.fence.release()
@@ -157,7 +157,7 @@ def test_a_renewal_repairs_a_fence_that_someone_has_removed(replica):
     wait_until(lambda: replica.try_paths() == NONE, 60, "the end of the lease")
 
 
-def test_an_open_connection_is_silent_while_fenced_and_then_continues(replica):
+def test_an_open_connection_stalls_while_fenced_and_resumes_afterwards(replica):
     server = replica.open(socket.AF_INET, "192.0.2.2", inside=True, kind=socket.SOCK_STREAM)
     server.listen()
     with socket.create_connection(server.getsockname(), 60) as client, server.accept()[0] as served:
@@ -174,7 +174,7 @@ def test_an_open_connection_is_silent_while_fenced_and_then_continues(replica):
             assert end.recv(3) == b"row"
 
 
-def test_no_other_network_than_the_containers_own_is_touched(replica):
+def test_only_the_containers_own_network_namespace_is_modified(replica):
     kernel = LinuxKernel()
     kernel.check_support()
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as on_host, pytest.raises(FenceError, match="host's network"):

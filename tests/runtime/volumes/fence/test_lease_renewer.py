@@ -1,4 +1,4 @@
-"""Fences through the lives of daemons, containers and groups, under virtual time."""
+"""Tests fence leases across daemon restarts, container starts and volume group changes, under virtual time."""
 
 import random
 
@@ -49,7 +49,7 @@ async def check_passes(fence, duration_s):
         await trio.sleep(0.1)
 
 
-async def test_every_container_of_a_replica_is_fenced_from_its_first_instant(autojump_clock):
+async def test_every_container_of_a_replica_is_fenced_from_its_start(autojump_clock):
     side = SideContainer(name="side", image="busybox")
     machine = make_machine(sidecars=[side])
     async with machine.daemon():
@@ -75,7 +75,7 @@ async def test_the_fence_of_a_replica_leaves_other_apps_alone(autojump_clock):
         assert machine.kernel.find(web).passes()
 
 
-def test_a_holder_releases_replaced_data_only_when_no_container_mounts_it():
+def test_a_network_holder_releases_replaced_data_only_when_no_container_mounts_it():
     plan = FencePlan(make_replicated().state, NODE, is_current=True)
     old, new, nothing = frozenset({"hivemind_pool-old"}), plan.fenced, frozenset()
     assert len(new) == 1
@@ -84,7 +84,9 @@ def test_a_holder_releases_replaced_data_only_when_no_container_mounts_it():
     assert plan.choose(enforced=old, mounted=nothing, planned=nothing) == old
 
 
-async def test_a_running_container_is_fenced_without_a_pause_and_gets_a_holder_at_its_next_start(autojump_clock):
+async def test_a_running_container_is_fenced_without_a_pause_and_gets_a_network_holder_at_its_next_start(
+    autojump_clock,
+):
     machine = make_machine("manual")
     async with machine.daemon():
         await trio.sleep(5)
@@ -109,7 +111,7 @@ async def test_a_running_container_is_fenced_without_a_pause_and_gets_a_holder_a
 
 
 @pytest.mark.parametrize("delay_s", [tenths / 10 for tenths in range(0, 60, 7)])
-async def test_a_group_is_not_armed_while_a_container_without_a_fence_is_being_started(delay_s, autojump_clock):
+async def test_a_volume_group_is_not_armed_while_an_unfenced_container_starts(delay_s, autojump_clock):
     machine = make_machine("manual")
     machine.engine.start_s = 4.0
     async with machine.daemon():
@@ -184,9 +186,7 @@ async def test_a_container_does_not_start_without_a_lease_and_starts_soon_after_
 
 @pytest.mark.slow
 @pytest.mark.parametrize("failover", ["auto", "manual"])
-async def test_no_container_with_a_replicated_volume_starts_before_its_daemon_has_heard_a_leader(
-    failover, autojump_clock
-):
+async def test_a_container_with_a_replicated_volume_waits_for_contact_with_a_leader(failover, autojump_clock):
     machine = make_machine(failover)
     machine.is_cut = True
     async with machine.daemon():
@@ -198,7 +198,7 @@ async def test_no_container_with_a_replicated_volume_starts_before_its_daemon_ha
 
 
 @pytest.mark.parametrize("replica", ["before the fence", "before the failover", "current", "without a group"])
-async def test_the_old_writer_stays_fenced_whatever_its_next_daemon_knows(replica, autojump_clock):
+async def test_the_old_writer_stays_fenced_after_a_daemon_restart(replica, autojump_clock):
     machine = make_machine("manual", stop_grace_period="100s")
     cluster, replicas = machine.cluster, {}
     machine.engine.ignores_signal = True
@@ -252,7 +252,7 @@ async def test_the_clients_of_a_replaced_writer_are_reset_while_its_containers_s
 
 
 @pytest.mark.parametrize("policy", [{"copies": 1}, {"failover": "manual"}])
-async def test_a_fence_that_was_turned_off_while_its_daemon_was_down_is_lifted(policy, autojump_clock):
+async def test_a_fence_that_was_disabled_while_its_daemon_was_down_is_removed(policy, autojump_clock):
     machine = make_machine()
     async with machine.daemon():
         await trio.sleep(5)
@@ -311,7 +311,7 @@ async def test_containers_with_a_network_stack_of_their_own_are_not_considered_f
         assert "runtime 'runsc'" in machine.cluster.group.unfenced
 
 
-async def test_a_container_that_cannot_be_fenced_disarms_its_group_and_a_brief_failure_does_not(autojump_clock):
+async def test_only_a_persistent_fencing_failure_disarms_the_volume_group(autojump_clock):
     machine = make_machine()
     async with machine.daemon():
         await trio.sleep(5)

@@ -1,4 +1,4 @@
-"""A stopped container's directory is copied into a volume of a real engine, by a daemon with or without root."""
+"""Tests copying a stopped container's directory into a volume of a real engine, with and without root."""
 
 from __future__ import annotations
 

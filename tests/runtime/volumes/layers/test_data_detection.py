@@ -1,4 +1,4 @@
-"""Which of a container's own files are data."""
+"""Tests detection of user data in a container's writable layer."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ IMAGE = {"/app", "/app/db", "/app/data", "/app/static", "/app/public", "/app/sto
 IMAGE |= {"/tmp", "/var/lib", "/srv", "/app/committed.sqlite3", "/app/public/logo.png"}
 
 
-def find(*files, scan=find_layer_data):
+def list_findings(*files, scan=find_layer_data):
     changes = {}
     for path in files:
         while path != "/":
@@ -20,10 +20,10 @@ def find(*files, scan=find_layer_data):
     return [(each.kind, each.path, each.folder) for each in scan(changes)]
 
 
-def test_everything_a_php_site_wrote_counts_as_data_once_it_wrote_a_script():
+def test_all_files_of_a_php_site_count_as_data_once_it_has_written_a_script():
     files = ["/app/public/uploads/a.png", "/app/public/pages/about/index.txt", "/app/data/meta/a", "/app/cache/a.php"]
-    assert find(*files, scan=find_application_data) == find(*files)
-    found = find(*files, "/app/db/local.php", scan=find_application_data)
+    assert list_findings(*files, scan=find_application_data) == list_findings(*files)
+    found = list_findings(*files, "/app/db/local.php", scan=find_application_data)
     assert [(path, folder) for _, path, folder in found] == [
         ("/app/public/uploads", "/app/public/uploads"),
         ("/app/data", "/app/data"),
@@ -46,7 +46,7 @@ def test_installed_plugins_share_a_volume_and_the_files_of_the_project_are_marke
 
 def test_every_file_of_a_php_site_belongs_to_a_finding():
     files = ["/app/uploads/a.png", "/app/uploads2/a.php", *(f"/app/page{number}.php" for number in range(50))]
-    found = [path for _, path, _ in find(*files, scan=find_application_data)]
+    found = [path for _, path, _ in list_findings(*files, scan=find_application_data)]
     assert (found[:2], found[-1], len(found)) == (["/app/uploads", "/app/uploads2"], "/app", 22)
 
 
@@ -68,7 +68,7 @@ def test_every_file_of_a_php_site_belongs_to_a_finding():
     ],
 )
 def test_a_database_gets_a_volume_only_on_a_folder_without_code(files, path, folder):
-    assert find(*files) == [("database", path, folder)]
+    assert list_findings(*files) == [("database", path, folder)]
 
 
 @pytest.mark.parametrize(
@@ -84,7 +84,7 @@ def test_a_database_gets_a_volume_only_on_a_folder_without_code(files, path, fol
     ],
 )
 def test_an_upload_folder_is_found(file, folder):
-    assert find(file) == [("uploads", folder, folder)]
+    assert list_findings(file) == [("uploads", folder, folder)]
 
 
 @pytest.mark.parametrize(
@@ -107,10 +107,11 @@ def test_an_upload_folder_is_found(file, folder):
     ],
 )
 def test_generated_and_temporary_files_are_not_data(files):
-    assert find(*files) == []
+    assert list_findings(*files) == []
 
 
 def test_the_findings_are_limited():
     assert (
-        len(find(*(f"/app/{n}.db" for n in range(300)), *(f"/app/{n}/uploads/a" for n in range(300)))) == MAX_FINDINGS
+        len(list_findings(*(f"/app/{n}.db" for n in range(300)), *(f"/app/{n}/uploads/a" for n in range(300))))
+        == MAX_FINDINGS
     )

@@ -1,4 +1,4 @@
-"""A scan of a container's layer is bounded, runs only on request, and delays no caller."""
+"""Tests that scans of a container's writable layer are bounded, run on demand and do not block callers."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class SlowEngine:
         return {}
 
 
-async def test_a_slow_scan_serves_later_callers_and_is_not_repeated_at_once(nursery, autojump_clock):
+async def test_a_slow_scan_result_is_cached_for_later_callers(nursery, autojump_clock):
     engine, request = SlowEngine(), WritableLayerScanRequest(task_id="web.1.a", wait_s=1.0)
     scanner = LayerScanner(engine, lambda task_id: SimpleNamespace(engine_id="c1"))
     nursery.start_soon(scanner.run)

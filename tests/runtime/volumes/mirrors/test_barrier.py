@@ -1,4 +1,4 @@
-"""Durable responses between real pools. tests/sim/copies has the faults."""
+"""Tests the replication barrier for durable responses between real pools. tests/sim/copies covers faults."""
 
 import pytest
 import trio

@@ -1,11 +1,11 @@
-"""The errors of `btrfs` as alerts show them."""
+"""Tests the formatting of `btrfs` errors in alerts."""
 
 from __future__ import annotations
 
 from runtime.volumes.mirrors.btrfs_processes import build_btrfs_error
 
 
-def test_a_large_attribute_is_named_with_its_file_and_without_its_value():
+def test_an_oversized_attribute_error_names_the_file_and_omits_the_value():
     """The output is that of btrfs-progs 6.2, which receives from a pool with larger metadata blocks."""
     value = "secret failed: secret\nERROR: x" * 200
     output = f"Chroot to /pool\nERROR: lsetxattr a dir/my file user.big={value} failed: No space left on device\n"

@@ -1,4 +1,4 @@
-"""Snapshots of several volumes at one instant, while a program writes to them."""
+"""Tests crash-consistent snapshots of several volumes while a program writes to them."""
 
 from __future__ import annotations
 
@@ -98,7 +98,7 @@ async def test_snapshots_of_busy_volumes_are_consistent(btrfs_pool, running, cou
     record_property("measured", f"{len(KEYS)} busy volumes at one instant: {figures}")
 
 
-async def test_containers_are_frozen_on_a_kernel_whose_snapshots_share_no_commit(btrfs_pool, running, monkeypatch):
+async def test_containers_are_frozen_if_the_kernel_cannot_snapshot_in_one_transaction(btrfs_pool, running, monkeypatch):
     def snapshot_in_turn(pairs):
         for subvolume, path in pairs:
             btrfs.snapshot(subvolume, path, read_only=True)
@@ -114,7 +114,7 @@ async def test_containers_are_frozen_on_a_kernel_whose_snapshots_share_no_commit
     assert len(list((pool.root / "mirrors" / "first").iterdir())) == 2
 
 
-async def test_a_freeze_ends_with_its_block(tmp_path, monkeypatch):
+async def test_containers_are_thawed_when_the_freeze_block_exits(tmp_path, monkeypatch):
     monkeypatch.setattr(freezer, "MAX_FREEZE_S", 600)
     switches = [tmp_path / "cgroup.freeze", tmp_path / "freezer.state"]
     async with freezer.freeze(switches):
@@ -123,7 +123,7 @@ async def test_a_freeze_ends_with_its_block(tmp_path, monkeypatch):
 
 
 @pytest.mark.slow
-async def test_a_freeze_ends_although_the_daemon_hangs(tmp_path, monkeypatch):
+async def test_containers_are_thawed_even_if_the_daemon_hangs(tmp_path, monkeypatch):
     monkeypatch.setattr(freezer, "MAX_FREEZE_S", 0.05)
     switch = tmp_path / "cgroup.freeze"
     os.mkfifo(switch)

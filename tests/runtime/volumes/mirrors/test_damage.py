@@ -1,4 +1,4 @@
-"""Real pools whose disks damage blocks."""
+"""Tests detection and repair of corrupt blocks in replicated volumes on real pools."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ from tests.support.pools import damage_block
 SIZE = 64 << 10
 
 
-def write(path: Path) -> bytes:
+def write_unique_file(path: Path) -> bytes:
     """Write a file, and return bytes that no other one has."""
     path.write_bytes(content := os.urandom(SIZE))
     return content[8192:8256]
 
 
-async def report(machine) -> dict[str, str]:
+async def check_pool_and_list_alerts(machine) -> dict[str, str]:
     """Let the machine check its pool and report it. Returns the messages of the cluster's alerts by id."""
     await machine.mirrors.health.check_for_damage()
     pool = StoragePoolReport(node_id=machine.node_id, kind="file", damage=machine.mirrors.health.get_damage_report())
@@ -40,28 +40,31 @@ async def report(machine) -> dict[str, str]:
     }
 
 
-async def move(site, to) -> None:
+async def move_volume(site, to) -> None:
     site.world.feed.accepted(c.BeginHandover("data", to.node_id))
     await until(lambda: site.end_tasks() or site.group.handover is None)
 
 
-async def test_a_scrub_finds_a_damaged_replica_which_stays_until_its_successor_is_verified(tmp_path, btrfs_pool):
+async def test_a_damaged_replica_is_kept_until_its_replacement_is_verified(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
         data, _ = await site.create(a, ["data", "uploads"])
-        mark = write(data / "photo")
+        mark = write_unique_file(data / "photo")
         site.arrange(a, b)
         link = await a.get_link(b)
         await link.deliver()
         await b.mirrors.health.scrub()
-        assert not await report(b)
+        assert not await check_pool_and_list_alerts(b)
 
         damage_block(b.host.pool, mark)
         await b.mirrors.health.scrub()
-        assert "unreadable files: photo. It is being rebuilt" in (await report(b))["volume-damaged.data@b"]
+        assert (
+            "unreadable files: photo. It is being rebuilt"
+            in (await check_pool_and_list_alerts(b))["volume-damaged.data@b"]
+        )
         await b.stop()
         await b.start()
-        assert list(await report(b)) == ["volume-damaged.data@b"]
+        assert list(await check_pool_and_list_alerts(b)) == ["volume-damaged.data@b"]
         old, sync = b.find_reported_snapshot(), b.mirrors.store.sync
 
         async def sync_and_damage(not_before_s):
@@ -74,38 +77,38 @@ async def test_a_scrub_finds_a_damaged_replica_which_stays_until_its_successor_i
         link.hurry()
         await until(lambda: "the new replica is damaged, too" in link.problem)
         assert b.list_snapshots() == [old]
-        assert "Its rebuild failed" in (await report(b))["volume-damaged.data@b"]
+        assert "Its rebuild failed" in (await check_pool_and_list_alerts(b))["volume-damaged.data@b"]
 
-        write(data / "later")
+        write_unique_file(data / "later")
         assert not (await link.deliver()).is_full, "increments continue until the next attempt"
         expected = read_tree(data)
         assert await b.mirrors.health.verify_replicas(["data", "uploads"]) == ["data"]
         await link.deliver()
         await link.deliver()
-        assert not await report(b)
+        assert not await check_pool_and_list_alerts(b)
         assert [read_tree(each) for each in b.list_snapshots()] == [expected]
 
 
-async def test_a_move_never_lands_on_unnoticed_damage(tmp_path, btrfs_pool):
+async def test_a_volume_is_never_moved_to_a_replica_with_undetected_damage(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
         (data,) = await site.create(a)
-        mark, expected = write(data / "photo"), read_tree(data)
+        mark, expected = write_unique_file(data / "photo"), read_tree(data)
         site.arrange(a, b)
         await a.deliver(b)
         damage_block(b.host.pool, mark)
-        await move(site, b)
+        await move_volume(site, b)
         assert site.group.writer == "b"
         assert read_tree(await b.host.mount("data")) == expected
-        assert not await report(b)
+        assert not await check_pool_and_list_alerts(b)
 
 
-async def test_a_damaged_writer_stays_until_a_user_follows_the_alert(tmp_path, btrfs_pool):
+async def test_a_damaged_writer_is_kept_until_a_user_acts_on_the_alert(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
         (data,) = await site.create(a)
         photo = data / os.fsdecode(b"f\xf6to\n")
-        mark, expected = write(photo), read_tree(data)
+        mark, expected = write_unique_file(photo), read_tree(data)
         site.arrange(a, b)
         await a.deliver(b)
         await until(lambda: site.group.mirrors[0].current)
@@ -114,15 +117,15 @@ async def test_a_damaged_writer_stays_until_a_user_follows_the_alert(tmp_path, b
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
             with pytest.raises(OSError, match=os.strerror(errno.EIO)):
                 file.read()
-        message = (await report(a))["volume-damaged.data@a"]
+        message = (await check_pool_and_list_alerts(a))["volume-damaged.data@a"]
         assert "files: f\\xf6to\\u000a. Switch to the replica with `hivemind volume move data b -n default`" in message
         await a.deliver(b)
         assert (site.group.writer, read_tree(b.find_reported_snapshot())) == ("a", expected)
 
-        await move(site, b)
+        await move_volume(site, b)
         assert read_tree(await b.host.mount("data")) == expected
         await b.deliver(a)
-        assert not await report(a)
+        assert not await check_pool_and_list_alerts(a)
         assert [read_tree(each) for each in a.list_snapshots()] == [expected]
 
 
@@ -130,23 +133,23 @@ async def test_with_damage_on_both_nodes_nothing_is_replaced_until_the_writer_is
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
         (data,) = await site.create(a)
-        marks = write(data / "one"), write(data / "two")
+        marks = write_unique_file(data / "one"), write_unique_file(data / "two")
         site.arrange(a, b)
         await a.deliver(b)
         for machine, mark in zip((a, b), marks, strict=True):
             damage_block(machine.host.pool, mark)
             await machine.mirrors.health.scrub()
-            alerts = await report(machine)
+            alerts = await check_pool_and_list_alerts(machine)
         assert "files: one. Replace or delete these files" in alerts["volume-damaged.data@a"]
         assert "files: two. It is not rebuilt yet" in alerts["volume-damaged.data@b"]
-        await move(site, b)
+        await move_volume(site, b)
         assert (site.group.writer, "on node b is damaged" in site.group.setback.problem) == ("a", True)
 
         (data / "one").write_bytes((b.find_reported_snapshot() / "one").read_bytes())
-        assert list(await report(a)) == ["volume-damaged.data@b"]
+        assert list(await check_pool_and_list_alerts(a)) == ["volume-damaged.data@b"]
         await a.deliver(b)
         await a.deliver(b)
-        assert not await report(b)
+        assert not await check_pool_and_list_alerts(b)
         assert read_tree(b.find_reported_snapshot()) == read_tree(data)
 
 
@@ -156,10 +159,10 @@ async def test_a_regular_scrub_reports_errors_outside_of_volumes_until_they_are_
     async with open_site(tmp_path, btrfs_pool) as site:
         (a,) = await site.add("a")
         await site.create(a)
-        damage_block(a.host.pool, write(a.root / "other"))
+        damage_block(a.host.pool, write_unique_file(a.root / "other"))
         site.nursery.start_soon(a.mirrors.health.run)
         await until(lambda: a.mirrors.health.get_damage_report() not in (None, PoolDamage()))
-        assert f"`btrfs device stats -z {a.root}`" in (await report(a))["pool-damaged.a"]
+        assert f"`btrfs device stats -z {a.root}`" in (await check_pool_and_list_alerts(a))["pool-damaged.a"]
         assert scrub.count_device_errors(a.root)
         await trio.run_process(["btrfs", "-q", "device", "stats", "-z", a.root], capture_stdout=True)
         await until(lambda: a.mirrors.health.get_damage_report() == PoolDamage())
@@ -168,7 +171,10 @@ async def test_a_regular_scrub_reports_errors_outside_of_volumes_until_they_are_
 async def test_an_inspection_reads_any_tree_and_follows_no_link(btrfs_pool):
     pool = await btrfs_pool()
     btrfs.create_subvolume(top := pool.root / "tmp" / "data")
-    marks = [write(pool.root / "tmp" / "outside"), *(write(top / f"file-{number:02}") for number in range(11))]
+    marks = [
+        write_unique_file(pool.root / "tmp" / "outside"),
+        *(write_unique_file(top / f"file-{number:02}") for number in range(11)),
+    ]
     os.symlink("../outside", top / "link")
     os.symlink("..", top / "up")
     os.mkfifo(top / "pipe")
@@ -188,34 +194,36 @@ async def test_an_inspection_reads_any_tree_and_follows_no_link(btrfs_pool):
     assert damage.have_damaged_files_changed(top, found)
 
 
-async def test_a_scrub_that_ends_after_the_repair_leaves_no_alert(tmp_path, btrfs_pool, monkeypatch):
+async def test_a_scrub_that_finishes_after_the_repair_leaves_no_alert(tmp_path, btrfs_pool, monkeypatch):
     async with open_site(tmp_path, btrfs_pool) as site:
         (a,) = await site.add("a")
         (data,) = await site.create(a)
-        damage_block(a.host.pool, write(data / "photo"))
+        damage_block(a.host.pool, write_unique_file(data / "photo"))
         run_scrub = scrub.scrub
 
         async def scrub_slowly(root):
             is_intact = await run_scrub(root)
-            assert list(await report(a)) == ["volume-damaged.data@a"]
+            assert list(await check_pool_and_list_alerts(a)) == ["volume-damaged.data@a"]
             (data / "photo").unlink()
-            assert not await report(a)
+            assert not await check_pool_and_list_alerts(a)
             return is_intact
 
         monkeypatch.setattr(scrub, "scrub", scrub_slowly)
         await a.mirrors.health.scrub()
-        assert not await report(a)
+        assert not await check_pool_and_list_alerts(a)
 
 
 @pytest.mark.parametrize("role", ["writer", "replica"])
-async def test_a_transient_read_error_does_not_leave_intact_data_marked(tmp_path, btrfs_pool, monkeypatch, role):
+async def test_a_transient_read_error_does_not_leave_intact_data_marked_as_damaged(
+    tmp_path, btrfs_pool, monkeypatch, role
+):
     """A mark blocks the failover to a replica, and advises restoring a backup of a writer."""
     monkeypatch.setattr(pool_health, "_FIRST_RETRY_S", 0.0)
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
         (data,) = await site.create(a)
         (data / "album").mkdir()
-        mark = write(data / "album" / "photo")
+        mark = write_unique_file(data / "album" / "photo")
         site.arrange(a, b)
         await a.deliver(b)
         machine, other = (a, b) if role == "writer" else (b, a)
@@ -223,25 +231,25 @@ async def test_a_transient_read_error_does_not_leave_intact_data_marked(tmp_path
         damage_block(machine.host.pool, mark)
         await machine.mirrors.health.scrub()
         for _ in range(2):
-            assert list(await report(machine)) == [f"volume-damaged.data@{machine.node_id}"]
+            assert list(await check_pool_and_list_alerts(machine)) == [f"volume-damaged.data@{machine.node_id}"]
 
         # Inverting the byte again restores it.
         damage_block(machine.host.pool, bytes([mark[0] ^ 0xFF]) + mark[1:])
         for _ in range(2):
-            assert not await report(machine)
+            assert not await check_pool_and_list_alerts(machine)
 
 
 async def test_errors_outside_of_a_replica_cause_no_rebuild(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
         (data,) = await site.create(a)
-        write(data / "photo")
+        write_unique_file(data / "photo")
         site.arrange(a, b)
         link = await a.get_link(b)
         await link.deliver()
-        damage_block(b.host.pool, write(b.root / "other"))
+        damage_block(b.host.pool, write_unique_file(b.root / "other"))
         await b.mirrors.health.scrub()
-        assert list(await report(b)) == ["pool-damaged.b"]
+        assert list(await check_pool_and_list_alerts(b)) == ["pool-damaged.b"]
         assert not any([(await link.deliver()).is_full for _ in range(2)])
 
 
@@ -258,7 +266,7 @@ async def test_files_that_change_during_an_inspection_are_not_damaged(btrfs_pool
     for (number, change), steps in itertools.product(enumerate(changes), range(1, 7)):
         top = pool.root / "tmp" / f"{number}-{steps}"
         (top / "folder").mkdir(parents=True)
-        write(file := top / "folder" / "file")
+        write_unique_file(file := top / "folder" / "file")
         with closing(damage.DamageScan(top)) as inspection:
             for _ in range(steps):
                 inspection.scan_next_step()

@@ -1,4 +1,4 @@
-"""A pool that was put back to an earlier state, as from a snapshot of its virtual machine, overwrites no newer data."""
+"""Tests that a pool rolled back to an earlier state, as by a VM snapshot, overwrites no newer data."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ async def test_a_replica_whose_disk_was_rolled_back_catches_up_and_retains_nothi
         assert not site.world.state.kept_copies
 
 
-async def test_a_move_that_a_nested_subvolume_blocks_is_abandoned_at_once(tmp_path, btrfs_pool):
+async def test_a_move_blocked_by_a_nested_subvolume_is_aborted_immediately(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool, patience_s=60) as site:
         a, _ = await site.add("ab")
         (data,) = await site.create(a)

@@ -1,4 +1,4 @@
-"""Rounds between real pools while lines break, programs die, disks fill and power fails."""
+"""Tests volume replication between real pools under network failures, crashes, full disks and power cuts."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ async def read_reported(machine):
 
 
 @pytest.fixture
-def started(monkeypatch):
+def btrfs_processes_by_verb(monkeypatch):
     """The last process of each verb of `btrfs`."""
     processes, open_process = {}, trio.lowlevel.open_process
 
@@ -59,7 +59,7 @@ def started(monkeypatch):
     return processes
 
 
-async def test_an_interrupted_sync_is_not_reported(tmp_path, btrfs_pool, started, monkeypatch):
+async def test_an_interrupted_sync_is_not_reported(tmp_path, btrfs_pool, btrfs_processes_by_verb, monkeypatch):
     """Each fault strikes in the second volume, when the first has arrived whole."""
     monkeypatch.setattr(wire, "SLICE_BYTES", MIB)
     async with open_site(tmp_path, btrfs_pool) as site:
@@ -74,8 +74,8 @@ async def test_an_interrupted_sync_is_not_reported(tmp_path, btrfs_pool, started
 
         faults = {
             "the line is cut": cut,
-            "on node a: `btrfs send` was killed by signal 9": lambda: started["send"].kill(),
-            "on node b: `btrfs receive` was killed by signal 9": lambda: started["receive"].kill(),
+            "on node a: `btrfs send` was killed by signal 9": lambda: btrfs_processes_by_verb["send"].kill(),
+            "on node b: `btrfs receive` was killed by signal 9": lambda: btrfs_processes_by_verb["receive"].kill(),
         }
         for cause, fault in faults.items():
             before, left, repaired = await read_reported(b), [8 * MIB], trio.Event()
@@ -137,7 +137,7 @@ async def test_a_power_cut_after_any_step_leaves_one_complete_sync(tmp_path, btr
         assert await read_reported(b) == new
 
 
-async def test_the_age_covers_stalls_skewed_clocks_and_restarts(tmp_path, btrfs_pool, monkeypatch):
+async def test_replication_lag_accounts_for_stalls_clock_skew_and_restarts(tmp_path, btrfs_pool, monkeypatch):
     monkeypatch.setattr(snapshot_rounds, "clock", SimpleNamespace(now_s=lambda: time.time() + 86400))
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
@@ -243,7 +243,7 @@ async def test_snapshots_of_a_dead_replica_are_dropped_in_a_full_pool(tmp_path, 
 
 
 @pytest.mark.parametrize("damage", ["missing", "foreign"])
-async def test_a_full_copy_follows_if_the_parent_is_useless(tmp_path, btrfs_pool, damage):
+async def test_a_full_sync_is_used_if_the_parent_snapshot_is_unusable(tmp_path, btrfs_pool, damage):
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
         folders = await site.create(a)
@@ -355,7 +355,7 @@ async def test_an_incomplete_handover_is_aborted(tmp_path, btrfs_pool, monkeypat
         assert not list(b.host.pool.root.glob("volumes/*"))
 
 
-async def test_a_slice_ends_while_its_source_is_silent(monkeypatch):
+async def test_a_transfer_slice_ends_even_if_the_source_sends_nothing(monkeypatch):
     monkeypatch.setattr(wire, "_SLICE_S", 0.01)
     sending, receiving = (ReplicationStream(FakeStream(end)) for end in memory_stream_pair())
     (source, program), (target, reader) = trio.socket.socketpair(), trio.socket.socketpair()

@@ -1,4 +1,4 @@
-"""An hour of increments between two real pools. HIVEMIND_INCREMENTS_SECONDS sets another length."""
+"""Tests an hour of incremental replication between two real pools. HIVEMIND_INCREMENTS_SECONDS sets the duration."""
 
 from __future__ import annotations
 

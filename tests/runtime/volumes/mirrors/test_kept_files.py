@@ -1,4 +1,4 @@
-"""A former writer finds what its replica did not get, on real pools."""
+"""Tests recovery of unreplicated files from a former writer, on real pools."""
 
 import io
 import os
@@ -92,7 +92,7 @@ async def test_retained_data_without_its_snapshot_is_reported_and_never_expires(
 
 
 @pytest.mark.parametrize("was_refused", [False, True], ids=["at once", "after an older version gave up"])
-async def test_late_files_are_recovered_without_the_snapshot(tmp_path, btrfs_pool, monkeypatch, was_refused):
+async def test_unreplicated_files_are_recovered_without_the_snapshot(tmp_path, btrfs_pool, monkeypatch, was_refused):
     monkeypatch.setattr(unreplicated_files, "_CLOCK_SLACK_S", 0.0)
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")

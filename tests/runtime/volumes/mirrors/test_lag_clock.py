@@ -1,4 +1,4 @@
-"""The age of a round is never less than the truth, whatever the mirror's clocks do."""
+"""Tests that replication lag is never underestimated, however the replica's clocks change."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def test_one_correct_clock_is_enough_to_measure_the_lag(until_round_s, age_s, wr
         assert measure_stamp_age_s(since, now) >= age_s
 
 
-def test_the_wall_clock_spans_a_reboot_unless_it_was_set_back():
+def test_lag_across_a_reboot_uses_the_wall_clock_unless_it_was_set_back():
     assert measure_stamp_age_s(THEN, Stamp("next", 30.0, THEN.wall_s + 100)) == 100
     assert measure_stamp_age_s(THEN, Stamp("next", 30.0, THEN.wall_s + 20)) == UNKNOWN_AGE_S
     assert measure_stamp_age_s(THEN, Stamp("next", 30.0, 30.0)) == UNKNOWN_AGE_S

@@ -1,4 +1,4 @@
-"""Rounds between real pools."""
+"""Tests snapshot-based volume replication between real pools."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.runtime.volumes.sync.test_folder_sync import write
 MIB = 1 << 20
 
 
-def fill(top):
+def write_sample_files(top):
     (top / "dir").mkdir()
     (top / "dir" / "big").write_bytes(os.urandom(2 * MIB))
     (top / "small").write_text("one")
@@ -34,16 +34,16 @@ def fill(top):
     os.mkfifo(top / "pipe")
 
 
-def clone(top, name):
+def reflink_file(top, name):
     """A stream names the snapshot that has the extents of such a file, and the receiver must find it, too."""
     subprocess.run(["cp", "--reflink=always", top / "dir" / "big", top / name], check=True)
 
 
-async def test_a_replica_syncs_incrementally_and_idles_with_the_volume(tmp_path, btrfs_pool):
+async def test_a_replica_syncs_incrementally_and_only_when_the_volume_changes(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
         (data,) = await site.create(a)
-        fill(data)
+        write_sample_files(data)
         site.arrange(a, b)
         await until(lambda: site.group.mirrors == (Mirror("b", current=True),))
         assert read_tree(b.find_reported_snapshot()) == read_tree(data)
@@ -87,7 +87,7 @@ async def test_after_a_failover_all_replicas_continue_incrementally(tmp_path, bt
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b, third = await site.add("abc")
         (data,) = await site.create(a)
-        fill(data)
+        write_sample_files(data)
         site.arrange(a, b, third)
         await a.deliver(b)
         await a.deliver(third)
@@ -105,7 +105,7 @@ async def test_after_a_failover_all_replicas_continue_incrementally(tmp_path, bt
         await site.fail_over(a, b)
         promoted = await b.host.mount("data")
         assert (promoted / "small").read_text() == "copied"
-        clone(promoted, "clone")
+        reflink_file(promoted, "clone")
         await third.start()
         await until(lambda: Mirror("c", current=True) in site.group.mirrors)
         assert not (await b.get_link(third)).delivered.is_full
@@ -128,7 +128,7 @@ async def test_after_a_failover_all_replicas_continue_incrementally(tmp_path, bt
 async def test_a_handover_keeps_all_writes_in_both_directions(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
-        fill((await site.create(a, ["data", "uploads"]))[0])
+        write_sample_files((await site.create(a, ["data", "uploads"]))[0])
         site.arrange(a, b)
         for old, new in ((a, b), (b, a)):
             folders = [await old.host.mount(name) for name in site.volumes]
@@ -137,7 +137,7 @@ async def test_a_handover_keeps_all_writes_in_both_directions(tmp_path, btrfs_po
             # A database writes while it shuts down.
             for folder in folders:
                 (folder / f"last of {old.node_id}").write_text("words")
-            clone(folders[0], f"clone of {old.node_id}")
+            reflink_file(folders[0], f"clone of {old.node_id}")
             expected = list(map(read_tree, folders))
             if old is b:
                 await old.stop()
@@ -154,7 +154,7 @@ async def test_a_handover_keeps_all_writes_in_both_directions(tmp_path, btrfs_po
             site.world.start_waiting(new.node_id)
 
 
-async def test_the_former_writer_has_a_replica_although_it_was_off_since_the_handover(tmp_path, btrfs_pool):
+async def test_the_former_writer_becomes_a_replica_after_being_offline_since_the_handover(tmp_path, btrfs_pool):
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
         (data,) = await site.create(a)
@@ -192,7 +192,7 @@ async def test_a_nested_subvolume_stops_syncing_and_is_reported(tmp_path, btrfs_
         assert list(read_tree(b.find_reported_snapshot())) == ["plain"]
 
 
-async def test_a_copy_without_a_record_is_kept(tmp_path, btrfs_pool):
+async def test_replica_data_is_kept_if_the_volume_is_deleted_while_its_writer_is_unreachable(tmp_path, btrfs_pool):
     """The volume is deleted while its writer is away, so the mirror may have all that is left."""
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
@@ -212,7 +212,7 @@ async def test_a_rollback_and_its_undo_reach_the_replica_as_small_increments(tmp
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
         (data,) = await site.create(a)
-        fill(data)
+        write_sample_files(data)
         done = await a.host.data.copy("data", "before")
         snapshot = Volume(name="before", created_at_s=2.0, node_id="a", cloned_from="data", snapshot=True)
         site.world.feed.accepted(c.CreateVolume(snapshot, done.engine_name))

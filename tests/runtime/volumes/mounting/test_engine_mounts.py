@@ -1,4 +1,4 @@
-"""Mounts and volume options of the engine, for each type of volume."""
+"""Tests mounts and volume options of the engine, for each type of volume."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from runtime.volumes.mounting.engine_mounts import build_local_driver_options, n
 MOUNT = VolumeMount(name="v", mount_path="/data")
 
 
-def volume(**fields: Any) -> Volume:
+def make_volume(**fields: Any) -> Volume:
     return Volume(name="v", created_at_s=0, **fields)
 
 
@@ -21,17 +21,17 @@ def volume(**fields: Any) -> Volume:
     ("made", "mount", "options"),
     [
         (None, ("volume", "engine-v"), {}),
-        (volume(), ("volume", "engine-v"), {}),
-        (volume(size="1G"), ("volume", "engine-v"), {"size": str(1 << 30)}),
-        (volume(type="hostpath", path="/srv/x"), ("bind", "/srv/x"), None),
-        (volume(type="ephemeral", size="64M"), ("tmpfs", ""), None),
+        (make_volume(), ("volume", "engine-v"), {}),
+        (make_volume(size="1G"), ("volume", "engine-v"), {"size": str(1 << 30)}),
+        (make_volume(type="hostpath", path="/srv/x"), ("bind", "/srv/x"), None),
+        (make_volume(type="ephemeral", size="64M"), ("tmpfs", ""), None),
         (
-            volume(type="nfs", server="10.0.0.9", path="/export", mount_options="nfsvers=4,soft"),
+            make_volume(type="nfs", server="10.0.0.9", path="/export", mount_options="nfsvers=4,soft"),
             ("volume", "engine-v"),
             {"type": "nfs", "o": "addr=10.0.0.9,nfsvers=4,soft", "device": ":/export"},
         ),
         (
-            volume(type="network", server="nas", path="/share", filesystem="cifs"),
+            make_volume(type="network", server="nas", path="/share", filesystem="cifs"),
             ("volume", "engine-v"),
             {"type": "cifs", "o": "addr=nas", "device": "//nas/share"},
         ),
@@ -50,7 +50,7 @@ def test_each_volume_type_becomes_the_right_mount(
 
 
 def test_snapshots_are_mounted_read_only() -> None:
-    assert to_engine_mount(MOUNT, volume(snapshot=True, cloned_from="w"), "engine-v").read_only
+    assert to_engine_mount(MOUNT, make_volume(snapshot=True, cloned_from="w"), "engine-v").read_only
 
 
 @pytest.mark.parametrize(
@@ -71,4 +71,4 @@ def test_snapshots_are_mounted_read_only() -> None:
     ],
 )
 def test_conflicting_fields_are_reported(fields: dict[str, Any], problems: set[str]) -> None:
-    assert {name for name, _ in volume(**fields).problems()} == problems
+    assert {name for name, _ in make_volume(**fields).problems()} == problems

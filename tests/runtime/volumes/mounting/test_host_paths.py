@@ -1,4 +1,4 @@
-"""Which of the paths that apps mount exist on a node."""
+"""Tests how a node checks which host paths of apps exist."""
 
 from __future__ import annotations
 
@@ -7,5 +7,5 @@ from pathlib import Path
 from runtime.volumes.mounting.host_paths import _map_path_existence
 
 
-def test_a_stored_path_with_nul_is_missing_and_hides_no_other(tmp_path: Path) -> None:
+def test_a_path_with_a_nul_byte_counts_as_missing_and_does_not_affect_others(tmp_path: Path) -> None:
     assert _map_path_existence([f"{tmp_path}\0", str(tmp_path)]) == {f"{tmp_path}\0": False, str(tmp_path): True}

@@ -1,4 +1,4 @@
-"""A node tells a directory with files from an empty one, and from paths that are not its own data."""
+"""Tests classification of host paths as empty, containing files, or not local to the node."""
 
 import os
 from pathlib import Path
@@ -8,7 +8,7 @@ import pytest
 from runtime.volumes.mounting.path_kinds import classify_path, map_path_kinds
 
 
-def test_only_regular_files_fill_a_directory(tmp_path: Path) -> None:
+def test_only_regular_files_make_a_directory_non_empty(tmp_path: Path) -> None:
     (tmp_path / "cdrom0").mkdir()
     (tmp_path / "cdrom").symlink_to("cdrom0")
     os.mkfifo(tmp_path / "pipe")

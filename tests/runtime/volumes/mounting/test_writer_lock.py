@@ -1,4 +1,4 @@
-"""A container starts only after others that write to the same volume have ended, even if the cluster forgot them.
+"""Tests that a container waits for earlier writers of its volume to stop, even those the cluster has forgotten.
 
 A regression: PostgreSQL was deleted and deployed again, and for the 10 s of its grace period, two servers ran on one
 data directory.
@@ -31,7 +31,7 @@ from consensus.model.volume import Volume
 from consensus.queries.volumes.single_writer_rule import waits_only_for_task_to_stop
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import FACTS, NODE, LocalCluster
-from tests.runtime.test_agent import running
+from tests.runtime.test_agent import run_agent
 from tests.support.jumping_clock import clock_without_threads
 
 GRACE_S = 9.0
@@ -70,7 +70,7 @@ def engine() -> WatchedEngine:
     return WatchedEngine()
 
 
-def database(name: str = "pg", replicas: int = 1, **mount: Any) -> AppSpec:
+def make_database_spec(name: str = "pg", replicas: int = 1, **mount: Any) -> AppSpec:
     mounts = [VolumeMount("data", "/data", **mount)]
     return AppSpec(name=name, image="i", replicas=replicas, volumes=mounts, stop_grace_period=GRACE_S)
 
@@ -79,11 +79,11 @@ def database(name: str = "pg", replicas: int = 1, **mount: Any) -> AppSpec:
 async def test_a_redeployed_app_waits_for_the_deleted_writer(
     cluster: LocalCluster, engine: WatchedEngine, successor: str, autojump_clock: MockClock
 ) -> None:
-    async with running(cluster.agent(engine)):
-        (before,) = await cluster.deploy(database())
+    async with run_agent(cluster.agent(engine)):
+        (before,) = await cluster.deploy(make_database_spec())
         await trio.sleep(5)
         await cluster.do(DeleteApp("pg"))
-        (after,) = await cluster.deploy(database(successor))
+        (after,) = await cluster.deploy(make_database_spec(successor))
         await trio.sleep(GRACE_S / 2)
         status = cluster.task(after).status
         assert (status.state, status.restart_count) == (TaskState.STARTING, 0)
@@ -100,15 +100,15 @@ async def test_a_successor_waits_for_the_old_writer_on_a_returning_node(
     cluster: LocalCluster, engine: WatchedEngine, new_daemon: bool, autojump_clock: MockClock
 ) -> None:
     """The cluster has forgotten the old container, and places its successor on the same node, where the data is."""
-    async with running(cluster.agent(engine)):
-        (task_id,) = await cluster.deploy(database())
+    async with run_agent(cluster.agent(engine)):
+        (task_id,) = await cluster.deploy(make_database_spec())
         await trio.sleep(5)
         if not new_daemon:
-            await _lose(cluster, task_id)
+            await _lose_node(cluster, task_id)
             await trio.sleep(2 * GRACE_S)
     if new_daemon:
-        await _lose(cluster, task_id)
-        async with running(cluster.agent(engine)):
+        await _lose_node(cluster, task_id)
+        async with run_agent(cluster.agent(engine)):
             await trio.sleep(2 * GRACE_S)
     (container,) = engine.containers.values()
     assert container.status == "running"
@@ -116,7 +116,7 @@ async def test_a_successor_waits_for_the_old_writer_on_a_returning_node(
     assert not engine.met
 
 
-async def _lose(cluster: LocalCluster, task_id: str) -> None:
+async def _lose_node(cluster: LocalCluster, task_id: str) -> None:
     await cluster.do(SetNodeStatus(node_id=NODE, expected=NodeStatus.READY, status=NodeStatus.LOST))
     await cluster.do(RescheduleTasks(task_ids=[task_id]))
     await cluster.do(StartNode(node_id=NODE, boot_id="b2", facts=FACTS))
@@ -140,8 +140,8 @@ async def test_tasks_without_a_writer_conflict_do_not_wait(
     not wait for the old task."""
     if case == "memory":
         await cluster.do(CreateVolume(Volume(name="data", type="ephemeral", created_at_s=1.0)))
-    spec = database(replicas=2 if case == "several replicas" else 1, **mount)
-    async with running(cluster.agent(engine)):
+    spec = make_database_spec(replicas=2 if case == "several replicas" else 1, **mount)
+    async with run_agent(cluster.agent(engine)):
         task_ids = await cluster.deploy(spec)
         await trio.sleep(5)
         if case in ("several replicas", "start first"):
@@ -159,8 +159,8 @@ async def test_a_successor_prepares_and_reports_which_task_it_waits_for(
     cluster: LocalCluster, engine: WatchedEngine, autojump_clock: MockClock
 ) -> None:
     """The successor's image is pulled before the old task is stopped. If the pull fails, the old task runs on."""
-    async with running(cluster.agent(engine)):
-        (before,) = await cluster.deploy(database())
+    async with run_agent(cluster.agent(engine)):
+        (before,) = await cluster.deploy(make_database_spec())
         await trio.sleep(5)
         await cluster.do(RestartApp("pg"))
         await cluster.replace(before, retire=False)

@@ -1,4 +1,4 @@
-"""The ioctls of btrfs, compared with what the `btrfs` program shows."""
+"""Tests the btrfs ioctls against the output of the `btrfs` program."""
 
 import errno
 import re
@@ -10,7 +10,7 @@ import trio
 from runtime.volumes.pool import btrfs
 
 
-def show(path):
+def show_subvolume(path):
     text = subprocess.run(["btrfs", "subvolume", "show", path], check=True, capture_output=True, text=True).stdout
     return dict(re.findall(r"^\t([\w ]+): \s*(\S+)$", text, re.MULTILINE))
 
@@ -28,7 +28,7 @@ async def test_snapshots_are_immutable_and_described_like_the_btrfs_tool_does(bt
 
     assert (other / "frozen/file").read_text() == "before"
     for path in (data, frozen, other / "frozen"):
-        info, shown = btrfs.read_info(path), show(path)
+        info, shown = btrfs.read_info(path), show_subvolume(path)
         assert (info.uuid, info.parent_uuid or "-", info.received_uuid or "-") == (
             shown["UUID"], shown["Parent UUID"], shown["Received UUID"],
         )  # fmt: skip
@@ -38,7 +38,7 @@ async def test_snapshots_are_immutable_and_described_like_the_btrfs_tool_does(bt
     assert btrfs.read_info(data).ctransid > btrfs.read_info(frozen).ctransid
 
 
-async def test_a_subvolume_is_deleted_with_the_subvolumes_in_it_and_nothing_else(btrfs_pool, tmp_path):
+async def test_deleting_a_subvolume_deletes_only_it_and_its_nested_subvolumes(btrfs_pool, tmp_path):
     root = (await btrfs_pool()).root
     for name in ("data", "other"):
         btrfs.create_subvolume(root / name)

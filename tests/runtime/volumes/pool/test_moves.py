@@ -1,4 +1,4 @@
-"""Volumes with data are moved into a real pool. Whatever fails, they have all their rows afterwards."""
+"""Tests that moving volumes into a real storage pool loses no data, whichever step fails."""
 
 import os
 from contextlib import asynccontextmanager
@@ -51,7 +51,7 @@ async def run_moves(host):
         nursery.cancel_scope.cancel()
 
 
-async def reach(world, is_reached):
+async def wait_for_move_state(world, is_reached):
     with trio.fail_after(600):
         while not is_reached(find_volume_group(world.state, "data")):
             await world.feed.fsm.watch.wait_past_index(world.feed.fsm.watch.index)
@@ -60,14 +60,14 @@ async def reach(world, is_reached):
 async def stop_app(host, folders):
     """The app writes a last row while it stops."""
     world = host.world
-    await reach(world, lambda group: group.is_stopping)
+    await wait_for_move_state(world, lambda group: group.is_stopping)
     for folder in folders:
         (folder / "last").touch()
     world.feed.accepted(c.ReportTasks("a", [], removed=[task.id for task in world.state.list_node_tasks("a")]))
 
 
 async def await_end(host):
-    await reach(host.world, lambda group: group.handover is None)
+    await wait_for_move_state(host.world, lambda group: group.handover is None)
     return find_volume_group(host.world.state, "data").setback
 
 
@@ -76,7 +76,7 @@ async def test_volumes_move_together_with_the_last_writes_and_the_old_copies_are
     last_sync_record.write_sync_record(folders[0], b"base")
     line = host.data.line("data")
     async with run_moves(host):
-        await reach(world, lambda group: group.is_stopping)
+        await wait_for_move_state(world, lambda group: group.is_stopping)
         await wait_until_async(partial(is_held, host), 60, "the move to hold the volumes")
         archive = await host.backup("data")
         for change in (host.data.restore, partial(host.data.sync, dry_run=False)):
@@ -142,14 +142,14 @@ async def test_a_writer_outside_of_containers_fails_the_move_and_the_app_is_not_
         world.place_waiting("a")
         tasks = world.state.tasks
         world.feed.accepted(c.BeginHandover("data", "a", "pool"))
-        await reach(world, lambda group: group.is_stopping or group.handover is None)
+        await wait_for_move_state(world, lambda group: group.is_stopping or group.handover is None)
     assert "files have changed" in find_volume_group(world.state, "data").setback.problem
     assert (world.state.tasks, await host.mount("data")) == (tasks, folders[0])
 
 
 @pytest.mark.parametrize("is_committed", [False, True])
 @pytest.mark.parametrize("command", [c.StopForHandover, c.FinishHandover])
-async def test_a_crash_at_a_proposal_loses_no_row(host, monkeypatch, command, is_committed):
+async def test_a_crash_during_a_proposal_loses_no_data(host, monkeypatch, command, is_committed):
     world, folders = host.world, [await host.mount(name) for name in NAMES]
     propose, crashed = world.propose, trio.Event()
 
@@ -216,5 +216,5 @@ async def test_the_new_copies_are_kept_while_the_switch_may_have_been_committed(
         ([2e6 / 2**n for n in range(9)], 8),
     ],
 )
-def test_passes_end_when_one_is_short_or_they_no_longer_shrink(durations_s, passes):
+def test_copy_passes_stop_when_one_is_short_or_they_no_longer_get_shorter(durations_s, passes):
     assert next(n for n in range(len(durations_s) + 1) if not is_worth_another_pass(durations_s[:n])) == passes

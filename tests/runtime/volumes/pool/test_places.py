@@ -1,4 +1,4 @@
-"""Where a node has its pool, how large the pool gets, and why a node has none."""
+"""Tests the location and size of a node's storage pool, and the reasons why it may be unavailable."""
 
 import os
 import shutil
@@ -33,7 +33,7 @@ def test_growth_frees_space_but_never_shrinks_the_file_or_fills_the_disk(size, f
     assert free + chosen - size >= extra + growth.headroom_bytes or chosen == growth.find_max_size(size, disk)
 
 
-def test_the_setting_never_abandons_a_pool(tmp_path):
+def test_changing_the_pool_setting_never_abandons_an_existing_pool(tmp_path):
     data, first, second = (tmp_path / name for name in ("data", "first", "second"))
     directory = location.get_pool_directory(data)
     for folder in (directory / "root", first, second):
@@ -67,7 +67,7 @@ async def test_on_btrfs_the_pool_is_a_directory(btrfs_pool):
     assert (pool.exists, pool.file.exists()) == (True, False)
 
 
-async def test_a_running_pool_grows_with_its_data_fills_holes_and_returns_after_an_unmount(btrfs_pool, monkeypatch):
+async def test_a_mounted_pool_grows_fills_holes_and_is_remounted_after_an_unmount(btrfs_pool, monkeypatch):
     monkeypatch.setattr(pool_module, "CHECK_S", 0.02)
     earlier = await btrfs_pool()
     unmount_pool(earlier.directory)
@@ -112,7 +112,7 @@ async def test_no_pool_is_created_on_a_small_disk_over_files_or_for_a_missing_di
         assert not pool.file.exists()
 
 
-async def test_a_node_without_a_pool_can_have_one_again_when_the_cause_is_gone(btrfs_pool, monkeypatch):
+async def test_the_pool_becomes_available_once_the_blocker_is_removed(btrfs_pool, monkeypatch):
     pool = btrfs_pool.closed()
     with monkeypatch.context() as patch:
         patch.setenv("PATH", "/nowhere")
@@ -154,7 +154,7 @@ sys.stdin.read()
         ("", 1000, "rootless"),
     ],
 )
-def test_an_engine_must_see_the_mounts(start, uid, problem, tmp_path, monkeypatch):
+def test_the_pool_requires_an_engine_that_sees_its_mounts(start, uid, problem, tmp_path, monkeypatch):
     disk = tmp_path / "a disk"
     monkeypatch.chdir(tmp_path)
     with small_disk(disk, MIB):
@@ -167,7 +167,7 @@ def test_an_engine_must_see_the_mounts(start, uid, problem, tmp_path, monkeypatc
     assert found.kind == ("" if problem else "file")
 
 
-def test_doctor_notes_a_remote_engine_and_fails_once_there_is_data(tmp_path):
+def test_doctor_warns_of_a_remote_engine_and_fails_once_the_pool_has_data(tmp_path):
     found = support.detect_support(tmp_path, "tcp://127.0.0.1:2375")
     note, problem = (
         doctor_findings.evaluate_storage_pool("/data/pool", found, has_data=has_data) for has_data in (False, True)
@@ -189,7 +189,7 @@ async def test_a_separately_mounted_btrfs_folder_gets_a_pool_file(btrfs_pool, tm
 
 
 @pytest.mark.soak
-async def test_a_pool_that_was_full_has_room_for_small_files(btrfs_pool, monkeypatch):
+async def test_a_pool_that_was_full_can_store_small_files(btrfs_pool, monkeypatch):
     monkeypatch.setattr(pool_module, "CHECK_S", 0.1)
     monkeypatch.setattr(pool_module, "_MAINTENANCE_INTERVAL_S", 0.1)
     pool = await btrfs_pool(GrowthPolicy(headroom_bytes=768 * MIB, reserve_bytes=64 * MIB, max_bytes=768 * MIB))

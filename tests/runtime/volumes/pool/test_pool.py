@@ -1,4 +1,4 @@
-"""The pool on a real loop device."""
+"""Tests mounting and growing the storage pool on a real loop device."""
 
 import errno
 import os
@@ -60,7 +60,7 @@ async def test_a_pool_grows_up_to_its_limit_and_trimming_leaves_no_holes(btrfs_p
     assert pool.file.stat().st_size <= SMALL.max_bytes
 
 
-async def test_a_pool_on_a_full_disk_names_the_disk(btrfs_pool, monkeypatch):
+async def test_the_error_for_a_full_disk_names_the_disk(btrfs_pool, monkeypatch):
     pool, measure = await btrfs_pool(), disks.measure_disk
     monkeypatch.setattr(
         disks, "measure_disk", lambda path: DiskSpace(1 << 40, 0) if path == pool.directory else measure(path)
@@ -70,7 +70,7 @@ async def test_a_pool_on_a_full_disk_names_the_disk(btrfs_pool, monkeypatch):
 
 
 @pytest.mark.parametrize(("listed", "is_small"), [("4096 65536\n", True), ("65536\n", False), (None, False)])
-def test_with_large_pages_blocks_have_4_kib_if_the_kernel_supports_that(tmp_path, monkeypatch, listed, is_small):
+def test_block_size_is_4_kib_on_large_page_kernels_that_support_it(tmp_path, monkeypatch, listed, is_small):
     monkeypatch.setattr(image_file, "mmap", SimpleNamespace(PAGESIZE=65536))
     monkeypatch.setattr(image_file, "_SECTOR_SIZES", tmp_path / "sizes")
     monkeypatch.setattr(image_file, "_run_command", lambda *command: listed and (tmp_path / "sizes").write_text(listed))

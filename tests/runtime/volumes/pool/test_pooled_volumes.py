@@ -1,4 +1,4 @@
-"""Volumes in a real pool, through the provider and the cleaner."""
+"""Tests the lifecycle and size limits of volumes in a real storage pool."""
 
 import errno
 import os
@@ -26,25 +26,25 @@ from tests.support.waiting import wait_until
 
 
 @pytest.fixture
-def world(tmp_path):
+def cluster_model(tmp_path):
     return World(tmp_path)
 
 
 @pytest.fixture
-def host(world, btrfs_pool):
-    return world.join("a", pool=btrfs_pool.closed())
+def pool_host(cluster_model, btrfs_pool):
+    return cluster_model.join("a", pool=btrfs_pool.closed())
 
 
-def create(world, name="data", **more):
+def create_volume(world, name="data", **more):
     policy = VolumePolicy(volume=name, pooled=True)
     world.feed.accepted(c.CreateVolume(Volume(name=name, created_at_s=1.0, **more), policy=policy))
 
 
-def status(world, name="data"):
+def read_copy_status(world, name="data"):
     return find_live_copy(world.state, name, "a").status
 
 
-def fill(file, most_bytes):
+def write_until_full(file, most_bytes):
     """Write until the disk refuses, and return the error's number."""
     try:
         with file.open("wb", buffering=0) as opened:
@@ -70,151 +70,153 @@ async def list_alerts(world, host):
     return [str(command) for command in plan_volume_full_alerts(world.state, "a", {}, space.disks, refresh=True)]
 
 
-async def test_plain_volumes_make_no_pool(world, host):
-    await host.write("plain", "row")
-    await host.clean()
-    assert not host.pool.directory.exists()
+async def test_plain_volumes_do_not_create_a_pool(cluster_model, pool_host):
+    await pool_host.write("plain", "row")
+    await pool_host.clean()
+    assert not pool_host.pool.directory.exists()
 
 
-async def test_data_survives_a_reboot_and_the_loss_of_the_engine_and_is_deleted_only_on_request(world, host):
-    create(world)
-    await host.write("data", "row")
-    subvolume = await host.mount("data")
+async def test_pooled_data_survives_a_reboot_and_engine_loss_until_it_is_deleted(cluster_model, pool_host):
+    create_volume(cluster_model)
+    await pool_host.write("data", "row")
+    subvolume = await pool_host.mount("data")
     assert btrfs.is_subvolume(subvolume)
 
-    unmount_pool(host.pool.directory)
-    shutil.rmtree(host.disk)
-    host = world.bring_back(host)
-    await host.clean()
-    assert status(world) == "present"
-    assert await host.rows("data") == {"row"}
-    assert [volume.path for volume in await host.engine.list_volumes({})] == [str(subvolume)]
+    unmount_pool(pool_host.pool.directory)
+    shutil.rmtree(pool_host.disk)
+    pool_host = cluster_model.bring_back(pool_host)
+    await pool_host.clean()
+    assert read_copy_status(cluster_model) == "present"
+    assert await pool_host.rows("data") == {"row"}
+    assert [volume.path for volume in await pool_host.engine.list_volumes({})] == [str(subvolume)]
 
-    world.feed.accepted(c.DeleteVolume("data"))
-    await host.clean()
-    assert [*(host.pool.root / "volumes").iterdir(), *(host.pool.root / "tmp").iterdir()] == []
-    assert not await host.engine.list_volumes({})
-    assert not world.state.discarded_copies
+    cluster_model.feed.accepted(c.DeleteVolume("data"))
+    await pool_host.clean()
+    assert [*(pool_host.pool.root / "volumes").iterdir(), *(pool_host.pool.root / "tmp").iterdir()] == []
+    assert not await pool_host.engine.list_volumes({})
+    assert not cluster_model.state.discarded_copies
 
 
 @pytest.mark.parametrize("lost", ["subvolume", "folder", "pool"])
-async def test_missing_data_is_never_replaced_by_an_empty_volume(world, host, lost):
-    create(world)
-    await host.write("data", "row")
-    subvolume = await host.mount("data")
+async def test_missing_data_is_never_replaced_by_an_empty_volume(cluster_model, pool_host, lost):
+    create_volume(cluster_model)
+    await pool_host.write("data", "row")
+    subvolume = await pool_host.mount("data")
     if lost == "pool":
-        unmount_pool(host.pool.directory)
-        host.pool.file.unlink()
+        unmount_pool(pool_host.pool.directory)
+        pool_host.pool.file.unlink()
     else:
         shutil.rmtree(subvolume if lost == "subvolume" else subvolume.parent)
 
     with pytest.raises(VolumeNotHere):
-        await host.mount("data")
-    assert status(world) == "missing"
+        await pool_host.mount("data")
+    assert read_copy_status(cluster_model) == "missing"
     mount = Mount(kind="volume", source=subvolume.parent.name, target="/data")
-    task = await host.engine.create(ContainerSpec(name="t", image="i", command=("true",), mounts=(mount,)))
+    task = await pool_host.engine.create(ContainerSpec(name="t", image="i", command=("true",), mounts=(mount,)))
     with pytest.raises(PathNotFound):
-        await host.engine.start(task)
+        await pool_host.engine.start(task)
     assert not subvolume.exists()
 
 
-async def test_a_pool_that_cannot_be_mounted_stops_only_its_volumes_and_changes_no_record(world, host):
+async def test_a_pool_that_cannot_be_mounted_stops_only_its_volumes_and_changes_no_record(cluster_model, pool_host):
     for name in ("data", "old"):
-        create(world, name)
-        await host.write(name, "row")
-    await host.write("plain", "row")
-    world.feed.accepted(c.DeleteVolume("old"))
-    unmount_pool(host.pool.directory)
-    aside = host.pool.file.rename(host.pool.file.with_name("aside"))
-    host.pool.file.write_bytes(bytes(MIB))
+        create_volume(cluster_model, name)
+        await pool_host.write(name, "row")
+    await pool_host.write("plain", "row")
+    cluster_model.feed.accepted(c.DeleteVolume("old"))
+    unmount_pool(pool_host.pool.directory)
+    aside = pool_host.pool.file.rename(pool_host.pool.file.with_name("aside"))
+    pool_host.pool.file.write_bytes(bytes(MIB))
 
-    host = world.bring_back(host)
-    await host.clean()
+    pool_host = cluster_model.bring_back(pool_host)
+    await pool_host.clean()
     with pytest.raises(VolumeBusy, match="storage pool is not available: mount failed"):
-        await host.mount("data")
-    assert "mount failed" in host.pool.examine().problem
-    assert (status(world), len(world.state.discarded_copies)) == ("present", 1)
-    assert await host.rows("plain") == {"row"}
+        await pool_host.mount("data")
+    assert "mount failed" in pool_host.pool.examine().problem
+    assert (read_copy_status(cluster_model), len(cluster_model.state.discarded_copies)) == ("present", 1)
+    assert await pool_host.rows("plain") == {"row"}
 
-    aside.replace(host.pool.file)
-    host = world.bring_back(host)
-    await host.clean()
-    assert await host.rows("data") == {"row"}
-    assert len(os.listdir(host.pool.root / "volumes")) == 1
+    aside.replace(pool_host.pool.file)
+    pool_host = cluster_model.bring_back(pool_host)
+    await pool_host.clean()
+    assert await pool_host.rows("data") == {"row"}
+    assert len(os.listdir(pool_host.pool.root / "volumes")) == 1
 
 
-async def test_a_volume_follows_its_data_directory_and_is_not_hidden_by_one_of_the_engine(world, host, btrfs_pool):
-    create(world)
-    await host.write("data", "row")
-    name = (await host.mount("data")).parent.name
-    unmount_pool(host.pool.directory)
-    moved = host.pool.directory.rename(btrfs_pool.closed().directory)
-    host = Host(world, "a", host.disk, StoragePool(moved, growth=SMALL))
-    subvolume = await host.mount("data")
-    assert [volume.path for volume in await host.engine.list_volumes({})] == [str(subvolume)]
+async def test_a_pooled_volume_survives_a_pool_move_and_a_conflicting_engine_volume_is_refused(
+    cluster_model, pool_host, btrfs_pool
+):
+    create_volume(cluster_model)
+    await pool_host.write("data", "row")
+    name = (await pool_host.mount("data")).parent.name
+    unmount_pool(pool_host.pool.directory)
+    moved = pool_host.pool.directory.rename(btrfs_pool.closed().directory)
+    pool_host = Host(cluster_model, "a", pool_host.disk, StoragePool(moved, growth=SMALL))
+    subvolume = await pool_host.mount("data")
+    assert [volume.path for volume in await pool_host.engine.list_volumes({})] == [str(subvolume)]
 
-    await host.engine.remove_volume(name)
-    await host.engine.create_volume(name, labels={})
+    await pool_host.engine.remove_volume(name)
+    await pool_host.engine.create_volume(name, labels={})
     with pytest.raises(EngineError, match="hides the data"):
-        await host.mount("data")
+        await pool_host.mount("data")
     assert os.listdir(subvolume) == ["row"]
 
 
-async def test_a_copy_from_a_snapshot_is_created_once_with_the_limit_and_kept_without_a_record(world, host):
-    create(world, size="32Mi")
-    await host.write("data", "row")
-    source, name = await host.mount("data"), host.provider.new_name("data", pooled=True)
-    copy = Path((await host.provider.create_from("data", name, source, like="data")).path)
+async def test_a_snapshot_clone_is_created_once_with_its_size_limit_and_kept_if_unrecorded(cluster_model, pool_host):
+    create_volume(cluster_model, size="32Mi")
+    await pool_host.write("data", "row")
+    source, name = await pool_host.mount("data"), pool_host.provider.new_name("data", pooled=True)
+    copy = Path((await pool_host.provider.create_from("data", name, source, like="data")).path)
     (copy / "later").touch()
-    await host.provider.create_from("data", name, source, like="data")
+    await pool_host.provider.create_from("data", name, source, like="data")
 
     assert (sorted(os.listdir(copy)), os.listdir(source)) == (["later", "row"], ["row"])
     assert quotas.read_usage(copy).limit_bytes == 32 * MIB
-    await host.clean()
-    assert [(kept.engine_name, kept.size.files) for kept in world.state.kept_copies.values()] == [(name, 2)]
+    await pool_host.clean()
+    assert [(kept.engine_name, kept.size.files) for kept in cluster_model.state.kept_copies.values()] == [(name, 2)]
 
 
-async def test_a_size_is_a_limit_that_survives_a_restore_and_follows_the_volume(world, host):
-    create(world, size="32Mi")
-    await host.write("data", "row")
-    small = await host.backup("data")
-    assert await list_alerts(world, host) == []
-    await host.restore("data", small)
-    data = await host.mount("data")
+async def test_a_size_limit_is_enforced_after_a_restore_and_can_be_changed(cluster_model, pool_host):
+    create_volume(cluster_model, size="32Mi")
+    await pool_host.write("data", "row")
+    small = await pool_host.backup("data")
+    assert await list_alerts(cluster_model, pool_host) == []
+    await pool_host.restore("data", small)
+    data = await pool_host.mount("data")
     assert btrfs.is_subvolume(data)
-    assert fill(data / "large", 64 * MIB) == errno.EDQUOT
-    (alert,) = await list_alerts(world, host)
+    assert write_until_full(data / "large", 64 * MIB) == errno.EDQUOT
+    (alert,) = await list_alerts(cluster_model, pool_host)
     assert "within its size limit" in alert
     (data / "large").unlink()
 
     def resize(size):
-        volumes = world.state.volumes.set("data", replace(world.state.volumes["data"], size=size))
-        state = replace(world.state, volumes=volumes)
-        host.provider.state = lambda: state
+        volumes = cluster_model.state.volumes.set("data", replace(cluster_model.state.volumes["data"], size=size))
+        state = replace(cluster_model.state, volumes=volumes)
+        pool_host.provider.state = lambda: state
 
     resize(None)
-    await host.cleaner.reconcile_copies()
+    await pool_host.cleaner.reconcile_copies()
     (data / "large").write_bytes(b"x" * 48 * MIB)
-    large = await host.backup("data")
+    large = await pool_host.backup("data")
     (data / "large").unlink()
     resize("16Mi")
-    await host.cleaner.reconcile_copies()
+    await pool_host.cleaner.reconcile_copies()
     with pytest.raises(VolumeStorageFull):
-        await host.restore("data", large)
+        await pool_host.restore("data", large)
     assert os.listdir(data) == ["row"]
 
 
-async def test_a_full_pool_refuses_writes_raises_an_alert_and_recovers(world, btrfs_pool):
-    host = world.join("a", pool=btrfs_pool.closed(replace(SMALL, max_bytes=256 * MIB)))
-    create(world)
+async def test_a_full_pool_refuses_writes_raises_an_alert_and_recovers(cluster_model, btrfs_pool):
+    host = cluster_model.join("a", pool=btrfs_pool.closed(replace(SMALL, max_bytes=256 * MIB)))
+    create_volume(cluster_model)
     await host.write("data", "row")
     data = await host.mount("data")
-    assert fill(data / "large", 300 * MIB) == errno.ENOSPC
-    (alert,) = await list_alerts(world, host)
+    assert write_until_full(data / "large", 300 * MIB) == errno.ENOSPC
+    (alert,) = await list_alerts(cluster_model, host)
     assert "in the storage pool" in alert
 
-    world.feed.accepted(c.DeleteVolume("data"))
-    await world.bring_back(host).clean()
+    cluster_model.feed.accepted(c.DeleteVolume("data"))
+    await cluster_model.bring_back(host).clean()
     await wait_for_deletions(host.pool.root)
 
     def has_room():
@@ -225,9 +227,9 @@ async def test_a_full_pool_refuses_writes_raises_an_alert_and_recovers(world, bt
     wait_until(has_room, 120, "the space of the deleted volume")
 
 
-async def test_a_volume_is_deleted_from_a_pool_that_has_no_room_for_a_rename(world, btrfs_pool, monkeypatch):
-    host = world.join("a", pool=btrfs_pool.closed())
-    create(world)
+async def test_a_volume_can_be_deleted_from_a_pool_too_full_for_a_rename(cluster_model, btrfs_pool, monkeypatch):
+    host = cluster_model.join("a", pool=btrfs_pool.closed())
+    create_volume(cluster_model)
     await host.write("data", "row")
     rename = Path.rename
 
@@ -237,12 +239,12 @@ async def test_a_volume_is_deleted_from_a_pool_that_has_no_room_for_a_rename(wor
         return rename(path, target)
 
     monkeypatch.setattr(Path, "rename", refuse)
-    world.feed.accepted(c.DeleteVolume("data"))
+    cluster_model.feed.accepted(c.DeleteVolume("data"))
     await host.clean()
     assert os.listdir(host.pool.root / "volumes") == []
 
 
-async def test_quotas_forget_deleted_snapshots_and_end_with_the_last_limit(btrfs_pool):
+async def test_quotas_are_cleaned_up_after_deleted_snapshots_and_disabled_with_the_last_limit(btrfs_pool):
     root = (await btrfs_pool()).root
 
     async def show():
@@ -273,14 +275,14 @@ async def test_quotas_forget_deleted_snapshots_and_end_with_the_last_limit(btrfs
     assert await show() is None
 
 
-async def test_a_limit_enables_no_quotas_until_the_pool_can_reach_it(world, host):
-    create(world, size="500Mi")
-    await host.write("data", "row")
-    data = await host.mount("data")
+async def test_quotas_stay_disabled_until_the_pool_is_large_enough_to_reach_a_limit(cluster_model, pool_host):
+    create_volume(cluster_model, size="500Mi")
+    await pool_host.write("data", "row")
+    data = await pool_host.mount("data")
     assert quotas.read_usage(data) is None
 
-    await host.pool.ensure_free_space(700 * MIB)
+    await pool_host.pool.ensure_free_space(700 * MIB)
     with (data / "large").open("wb") as file, pytest.raises(OSError, match="quota exceeded"):
         os.posix_fallocate(file.fileno(), 0, 600 * MIB)
-    await host.clean()
+    await pool_host.clean()
     assert quotas.read_usage(data).limit_bytes == 500 * MIB

@@ -1,4 +1,4 @@
-"""Snapshots, clones, backups and rollbacks of volumes in a real pool, and the snapshots before updates."""
+"""Tests snapshots, clones, backups and rollbacks of pooled volumes, including pre-update snapshots."""
 
 import errno
 import io
@@ -106,7 +106,7 @@ async def test_subvolumes_that_a_program_has_created_are_in_backups_and_snapshot
     assert [(each / "inner/row").read_text() for each in copies] == ["row"] * 3
 
 
-async def test_a_move_by_an_archive_ends_in_the_pool_if_the_node_has_one(host, btrfs_pool):
+async def test_an_archive_based_move_uses_the_pool_of_the_target_node(host, btrfs_pool):
     world, source = host.world, host
     for target in (world.join("b", pool=btrfs_pool.closed()), world.join("c")):
         await target.restore("data", await source.backup("data", moving=True), moved=True)
@@ -159,7 +159,7 @@ def list_snapshots(host):
     return [name for name, row in host.world.state.volumes.items() if row.is_automatic_snapshot]
 
 
-async def test_no_container_starts_before_its_snapshot_is_recorded_and_a_crash_leaves_no_second_one(host):
+async def test_containers_wait_for_the_snapshot_and_a_crash_does_not_duplicate_it(host):
     world, task_id = host.world, begin_update(host)
     (old,) = world.state.tasks.keys() - {task_id}
     taker = PreUpdateSnapshotTaker(host.provider, host.cleaner, list)
@@ -226,7 +226,7 @@ async def test_a_hook_on_another_node_waits_for_the_snapshot_and_fails_with_it(h
         assert [await host.rows(name) for name in list_snapshots(host)] == [{"monday"}]
 
 
-async def test_a_new_limit_reaches_a_volume_that_was_created_from_retained_data(host):
+async def test_a_new_size_limit_applies_to_a_volume_created_from_retained_data(host):
     host.bind("data", await host.data.restore("data", as_chunks(await host.backup("data"))))
     (kept,) = host.world.state.kept_copies
     host.world.feed.accepted(c.RestoreKeptCopy(kept, "old"))
@@ -237,7 +237,7 @@ async def test_a_new_limit_reaches_a_volume_that_was_created_from_retained_data(
 
 
 @pytest.mark.parametrize("fault", [None, "full", "late"])
-async def test_a_deploy_waits_for_the_snapshot_of_another_node_but_never_fails_with_it(host, monkeypatch, fault):
+async def test_a_deploy_waits_for_the_snapshot_of_another_node_and_ignores_its_failure(host, monkeypatch, fault):
     world, other, create = host.world, host.world.join("b"), host.provider.create_from
     world.feed.accepted(
         c.DeployApp(spec("sql", labels=LABELS, volumes=MOUNTS)), c.DeployApp(spec("web", labels=LABELS))

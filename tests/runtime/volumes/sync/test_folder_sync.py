@@ -1,4 +1,4 @@
-"""Edits of a client's folder in its volume: they arrive, and never cost what a container wrote."""
+"""Tests that syncing a client's folder into a volume applies its edits and preserves files written by containers."""
 
 from __future__ import annotations
 
@@ -118,7 +118,7 @@ def test_a_sync_without_overwrite_never_loses_container_writes(rounds, read_only
             assert read(pair.volume) == read(pair.local)
 
 
-def test_edits_arrive_alongside_the_changes_of_containers(tmp_path):
+def test_local_edits_are_merged_with_changes_by_containers(tmp_path):
     pair = Pair(tmp_path, {"index.html": "one", "state": "seed", "install.php": "x", "run.sh": "x"})
     write(pair.volume, {"state": "orders", "install.php": None, "uploads/a": "photo"})
     (pair.volume / "index.html").chmod(0o640)
@@ -168,7 +168,7 @@ def test_a_volume_filled_by_an_earlier_version_is_synced(tmp_path, read_only, mo
     assert read(pair.volume)["page"] == ("one" if conflicts else "two")
 
 
-def test_a_file_that_is_mounted_alone_keeps_its_inode(tmp_path):
+def test_a_single_file_mount_keeps_its_inode(tmp_path):
     pair = Pair(tmp_path, {"x.conf": "the first", "unmounted": "x"}, parts=frozenset({"x.conf"}))
     with (pair.volume / "x.conf").open() as mounted:
         write(pair.local, {"x.conf": "second"})
@@ -177,7 +177,7 @@ def test_a_file_that_is_mounted_alone_keeps_its_inode(tmp_path):
     assert list(read(pair.volume)) == ["x.conf"]
 
 
-def test_a_write_between_the_comparison_and_the_copy_stays(tmp_path, monkeypatch):
+def test_a_write_between_comparison_and_copy_is_preserved(tmp_path, monkeypatch):
     pair, create = Pair(tmp_path, {"state": "seed"}), folder_sync._create_entry
 
     def write_first(*arguments):
