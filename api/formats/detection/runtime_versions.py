@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from datetime import UTC, date, datetime
 
 from msgspec import Struct
@@ -89,10 +89,6 @@ def list_candidates(runtime: str, deployed: Mapping[str, str]) -> Iterator[str]:
     yield from (each.version for each in RUNTIMES[runtime])
     *major, last = parse_version(find_newest_version(runtime))
     yield from (".".join(map(str, (*major, last + step))) for step in range(1, _NEWER_SERIES + 1))
-
-
-def choose_version(runtime: str, deployed: Mapping[str, str], is_accepted: Callable[[str], bool]) -> str | None:
-    return next(filter(is_accepted, list_candidates(runtime, deployed)), None)
 
 
 def to_series(runtime: str, version: str) -> str:
