@@ -29,11 +29,13 @@ class WritableLayerScanRequest(Struct, frozen=True, kw_only=True):
     Attributes:
         wait_s: how long to wait for a scan before returning an earlier result.
         is_fresh: whether to scan again even if the last result is recent.
+        is_php_site: whether the container runs a generated PHP image, where any written file may be data.
     """
 
     task_id: str
     wait_s: float
     is_fresh: bool = False
+    is_php_site: bool = False
 
 
 OTHER_SITE_FILES = "/app"

@@ -49,12 +49,12 @@ class ContainerGateway:
         """Return the container's health probe results from its node, newest first."""
         return await self._nodes.call(_require_node_id(task), HEALTH, _get_container_id(task, container))
 
-    async def find_layer_data(self, task: Task, *, wait_s: float, is_fresh: bool) -> list[LayerData]:
+    async def find_layer_data(self, task: Task, *, wait_s: float, is_fresh: bool, is_php_site: bool) -> list[LayerData]:
         """Find databases and upload folders stored in the main container's writable layer.
 
         See `WritableLayerScanRequest`.
         """
-        request = WritableLayerScanRequest(task_id=task.id, wait_s=wait_s, is_fresh=is_fresh)
+        request = WritableLayerScanRequest(task_id=task.id, wait_s=wait_s, is_fresh=is_fresh, is_php_site=is_php_site)
         return await self._nodes.call(_require_node_id(task), LAYER_DATA, request)
 
     @asynccontextmanager

@@ -139,6 +139,8 @@ echo implode(' ', array_filter($all, fn ($name) => trim(@file_get_contents($name
     (tmp_path / "wiki/config-php").unlink()
     run(site, "stack", "deploy")
     assert (request(site, "wiki").text, request(site, "wiki", "/new.html").text) == (kept, "new")
+    run(site, "stack", "rollback", "wiki", "--to", "2")
+    assert request(site, "wiki").text == kept.replace("version.php ", "")
 
 
 @pytest.mark.soak

@@ -235,9 +235,13 @@ async def _query_layer_data(
 
     async def ask(task: Task) -> None:
         result, mounted = results[task.app], list_mounted_paths(state.specs[task.app, task.revision])
+        source = find_stored_source(state, state.apps[task.app].spec.namespace)
+        is_php_site = source is not None and source.is_php_site
         try:
             with trio.fail_after(wait_s + _NETWORK_WAIT_S):
-                found = await call.deps.containers.find_layer_data(task, wait_s=wait_s, is_fresh=is_fresh)
+                found = await call.deps.containers.find_layer_data(
+                    task, wait_s=wait_s, is_fresh=is_fresh, is_php_site=is_php_site
+                )
         except ContainerGone:
             return
         except (GatewayError, trio.TooSlowError) as error:

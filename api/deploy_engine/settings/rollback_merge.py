@@ -50,6 +50,8 @@ def merge_rollback_settings(
         own = today.services[name]
         restored = _keep_volumes_and_routes(earlier.services[name], today, name)
         services[name] = replace(restored, spec=own.spec, database=own.database)
+    if source.is_php_site:
+        services = {name: _keep_settings_files(each, today.get_service(name)) for name, each in services.items()}
     merged = replace(earlier, services=services, retained_images=today.retained_images)
     return (keep_secret_settings(merged, today) if keep_secrets else merged).without_empty_entries(), kept
 
@@ -104,6 +106,13 @@ def _keep_volumes_and_routes(earlier: ServiceSettings, settings: StackSettings, 
         routes = (*routes, *(each for each in earlier.routes if each.key not in taken))
     removed_routes = (each for each in today.patch if each.path[0] == "routes")
     return replace(earlier, routes=routes, patch=combine_patches(patch, [*volumes, *removed_routes]))
+
+
+def _keep_settings_files(earlier: ServiceSettings, today: ServiceSettings) -> ServiceSettings:
+    """Keep the secrets that are mounted among a PHP site's code. Without them, it offers its installer to anyone."""
+    mounts = [each for each in today.patch if each.path[0] == "secrets" and each.value is not None]
+    files = [each for each in mounts if each.path[-1].startswith("/app/")]
+    return replace(earlier, patch=combine_patches(files, earlier.patch))
 
 
 def _restore_redirects(earlier: StackSettings, today: StackSettings, source: StoredSource) -> StackSettings:

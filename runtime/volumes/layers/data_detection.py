@@ -62,15 +62,16 @@ def find_layer_data(changes: Mapping[str, bool]) -> list[LayerData]:
     return [*databases.values(), *uploads][:MAX_FINDINGS]
 
 
-def find_application_data(changes: Mapping[str, bool]) -> list[LayerData]:
+def find_application_data(changes: Mapping[str, bool], *, is_php_site: bool = False) -> list[LayerData]:
     """Like `find_layer_data`, for an image that was built from a project. Adds what a PHP site has written.
 
     Installers and flat-file systems keep their settings, users and pages in scripts, under any name. So once a script
-    was written below /app, every file that was written there counts.
+    was written below /app, every file that was written there counts. In a generated PHP image, any file that is not
+    hidden has that effect.
     """
     found = find_layer_data(changes)
     written = [path for path in _list_written_paths(changes)[1] if path.startswith("/app/")]
-    if not any(path.endswith(".php") for path in written):
+    if not any(path.endswith(".php") or (is_php_site and "/." not in path) for path in written):
         return found
     others = (path for path in written if not any(_is_part_of(path, each) for each in found))
     folders = {path: _find_site_folder(path, changes) for path in others}

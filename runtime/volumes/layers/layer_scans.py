@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from functools import partial
 
 import structlog
 import trio
@@ -30,6 +31,7 @@ class _Scan(Struct):
     """The latest scan of a container. `found` is the result of the last successful scan."""
 
     engine_id: str
+    is_php_site: bool
     found: list[LayerData] | None = None
     problem: str = "the scan has not finished yet"
     due_at_s: float = math.inf
@@ -59,7 +61,8 @@ class LayerScanner:
             scan = None
         if scan is None or (scan.done.is_set() and (request.is_fresh or trio.current_time() >= scan.due_at_s)):
             self._scans = {key: each for key, each in self._scans.items() if self._find_container(key) is not None}
-            scan = self._scans[request.task_id] = _Scan(container.engine_id, None if scan is None else scan.found)
+            earlier = None if scan is None else scan.found
+            scan = self._scans[request.task_id] = _Scan(container.engine_id, request.is_php_site, earlier)
             self._requests.send_nowait(scan)
         with trio.move_on_after(request.wait_s):
             await scan.done.wait()
@@ -94,4 +97,5 @@ class LayerScanner:
                 log.info("layer_not_scanned", container=scan.engine_id, reason=str(error))
                 scan.problem = str(error)
                 return
-            scan.found = await trio.to_thread.run_sync(find_application_data, changes) if changes else []
+            find = partial(find_application_data, changes, is_php_site=scan.is_php_site)
+            scan.found = await trio.to_thread.run_sync(find) if changes else []

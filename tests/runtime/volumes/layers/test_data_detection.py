@@ -44,6 +44,12 @@ def test_installed_plugins_share_a_volume_and_the_files_of_the_project_are_marke
     }
 
 
+@pytest.mark.parametrize(("name", "is_data"), [("subscribers.csv", True), (".bash_history", False), ("a.log", False)])
+def test_a_generated_php_site_needs_no_written_script_to_have_data(name, is_data):
+    changes = {"/app": False, f"/app/{name}": True}
+    assert (bool(find_application_data(changes, is_php_site=True)), find_application_data(changes)) == (is_data, [])
+
+
 def test_every_file_of_a_php_site_belongs_to_a_finding():
     files = ["/app/uploads/a.png", "/app/uploads2/a.php", *(f"/app/page{number}.php" for number in range(50))]
     found = [path for _, path, _ in list_findings(*files, scan=find_application_data)]
