@@ -84,4 +84,4 @@ def test_commands_start_trio_in_one_place():
         str(file.relative_to(root)) for file in root.rglob("*.py") if re.search(r"\btrio\.run\(", file.read_text())
     }
     # The daemon takes its signals as events.
-    assert starting == {"interruptible.py", "node/process.py"}
+    assert starting == {"system/interruptible.py", "node/process.py"}

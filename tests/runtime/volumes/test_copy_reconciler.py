@@ -249,7 +249,7 @@ async def test_a_restored_cluster_offers_the_data_of_the_old_one(cluster_model: 
 
 class TestUpgrade:
     @pytest.fixture
-    def world(self, tmp_path: Path) -> World:
+    def cluster_model(self, tmp_path: Path) -> World:
         return World(tmp_path, level=3)
 
     async def test_volumes_of_released_versions_get_an_identity(self, cluster_model: World) -> None:
