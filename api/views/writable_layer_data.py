@@ -120,8 +120,8 @@ def advise_persisting_data(state: State, app: App, found: Sequence[LayerData], d
     if code:
         steps.append("deploy the project")
     if among_code:
-        paths, code = ", ".join(map(suggest_database_path, among_code)), posixpath.dirname(among_code[0].path)
-        steps.append(f"change the app to open {paths} (a volume on {code} would hide new versions of the code)")
+        paths, top = ", ".join(map(suggest_database_path, among_code)), posixpath.dirname(among_code[0].path)
+        steps.append(f"change the app to open {paths} (a volume on {top} would hide new versions of the code)")
     if secrets:
         steps.append(f"delete your local {', '.join(name for name, _ in secrets)}")
     return f"To keep it, {'; then '.join(steps)}"
