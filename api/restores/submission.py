@@ -15,6 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.admission.data_placement import require_allowed_node
+from api.deploy_engine.check.writable_layer_data import require_site_files_kept
 from api.dispatch.backup_repository import use_repository
 from api.dispatch.batch import run_atomically
 from api.dispatch.call import Call
@@ -287,6 +288,7 @@ async def admit_and_commit_restore(
     plan = await dry_run_swap(call, row, [*records, BeginRestore(row)])
     warnings = [*_warn_about_reverted_deploys(call.state, row), *plan.warnings]
     if not row.is_recovery:
+        await require_site_files_kept(call, row.stack, is_urgent=True)
         warnings += (
             *warn_about_lost_nodes(call.state, row),
             *warn_about_newer_data(call.state, row, is_preview=dry_run),

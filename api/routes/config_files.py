@@ -7,6 +7,7 @@ from typing import Annotated
 from msgspec import Meta, Struct, field
 
 from api.admission.secret_references import reject_references_in_content
+from api.deploy_engine.check.writable_layer_data import require_site_files_kept
 from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import NotFound
@@ -32,6 +33,7 @@ from consensus.commands import CreateConfigFile, DeleteConfigFile, UpdateConfigF
 from consensus.model.config_file import ConfigFile
 from consensus.model.namespace import DEFAULT, Name, Reference, strip_namespace
 from consensus.model.secret_and_config_versions import Encoding, encode_as_text, make_version_row_key
+from consensus.queries.apps.secret_and_config_usage import list_users
 from consensus.store.state import State
 
 
@@ -154,6 +156,8 @@ async def update(call: Call) -> Response:
             "content", body.content, body.encoding, allow_empty=body.allow_empty
         )
         reject_references_in_content(call.state, "config_files", key, "content", content)
+        if not call.is_in_atomic_batch_or_dry_run and list_users(call.state, "config_files", key):
+            await require_site_files_kept(call, _require_config_file(call).namespace)
     # Predict the version in a batch, since the state after an atomic batch also includes its later operations.
     version = _predict_version_after_update(call, key, content) if call.is_in_atomic_batch_or_dry_run else None
     await call.propose(

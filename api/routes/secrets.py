@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from api.admission.data_directory_guard import reject_data_directory_move
 from api.admission.database_passwords import check_database_password
 from api.admission.secret_references import reject_references_in_content
+from api.deploy_engine.check.writable_layer_data import require_site_files_kept
 from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest
@@ -42,6 +43,7 @@ from consensus.commands import CreateSecret, DeleteSecret, UpdateSecret
 from consensus.model.namespace import DEFAULT, Name, Reference, strip_namespace
 from consensus.model.secret import SealedValue, Secret
 from consensus.model.secret_and_config_versions import Encoding
+from consensus.queries.apps.secret_and_config_usage import list_users
 from runtime.pipelines.deploy_keys import generate_key_pair
 
 Host = Annotated[
@@ -212,6 +214,8 @@ async def update(call: Call) -> Response:
             # A deploy changes its variables in an atomic batch, whose later operations render the path again.
             if not call.is_in_atomic_batch_or_dry_run:
                 reject_data_directory_move(call.state, row.name, value, call.deps.secret_values.open)
+                if list_users(call.state, "secrets", row.name):
+                    await require_site_files_kept(call, row.namespace)
             call.warnings += check_database_password(call.state, row, value)
             version = row.version + 1
             sealed = await _encrypt_value(call, value, row.namespace, strip_namespace(row.name), version)

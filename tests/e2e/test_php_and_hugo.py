@@ -142,6 +142,10 @@ echo implode(' ', array_filter($all, fn ($name) => trim(@file_get_contents($name
     run(site, "stack", "rollback", "wiki", "--to", "2")
     assert request(site, "wiki").text == kept.replace("version.php ", "")
 
+    assert site.cluster.cli(1, "exec", "-n", "wiki", "web", "--", "touch", "/app/orders.csv").returncode == 0
+    written = request(site, "wiki").text
+    assert list_advice("secret", "update", "config-php", "index.php", "-n", "wiki")[-1][-1] == "/app/orders.csv"
+
 
 @pytest.mark.soak
 def test_a_plain_php_site_has_its_rewrites_and_serves_no_file_of_its_project(site, tmp_path, monkeypatch):

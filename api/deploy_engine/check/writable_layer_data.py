@@ -7,7 +7,7 @@ which expects its files to stay, and warns about any other.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 
 import trio
 from msgspec import Struct, field
@@ -30,13 +30,14 @@ from api.views.writable_layer_data import (
 from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.apply.rollout import can_update_in_place
 from consensus.model.app import App
-from consensus.model.app_spec import AppSpec
+from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.database_data_paths import is_within
 from consensus.model.mounts import normalize_path
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.stack_settings import StackSettings
 from consensus.model.task import Task
+from consensus.queries.apps.dependencies import is_migration
 from consensus.queries.apps.secret_and_config_usage import transform_secret_and_config_mounts
 from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
@@ -50,6 +51,7 @@ from consensus.queries.volumes.data_transfers import (
     list_replicas_with_containers,
 )
 from consensus.store.state import State
+from consensus.store.tables import list_rows_by_label
 from runtime.container_access import ContainerGone, GatewayError, LayerData
 
 _STATUS_WAIT_S, _DEPLOY_WAIT_S, _FULL_SCAN_WAIT_S = 1.0, 2.0, 15.0
@@ -122,6 +124,27 @@ async def warn_of_layer_data(call: Call, plan: DeployPlan) -> list[str]:
     ]
 
 
+async def require_site_files_kept(call: Call, stack: str, *, is_urgent: bool = False) -> None:
+    """Raise Conflict if a change that restarts the stack outside a deploy would delete a PHP site's files.
+
+    A change that `is_urgent` does not depend on a node that fails to respond.
+    """
+    state = call.state
+    if (discarded := _list_discarded_paths(call, stack)) is None:
+        return
+    apps = list(list_rows_by_label(state, "apps", stack, STACK_LABEL, stack))
+    results = await _query_layer_data(call, state, apps, _FULL_SCAN_WAIT_S, is_fresh=True)
+    for app in apps:
+        result = results[app.name]
+        _refuse_loss(
+            state,
+            app,
+            replace(result, problem="") if is_urgent else result,
+            result.list_undiscarded(discarded),
+            discarded,
+        )
+
+
 def _list_discarded_paths(call: Call, stack: str, planned: StackSettings | None = None) -> Sequence[str] | None:
     """Return the paths whose files a deploy may delete, or None if any may: in a preview, or in no PHP site."""
     source = find_stored_source(call.state, stack)
@@ -131,9 +154,21 @@ def _list_discarded_paths(call: Call, stack: str, planned: StackSettings | None 
     return sorted({normalize_path(path) for each in settings for path in each.build.discard_paths})
 
 
-def _refuse_loss(app: App, problem: str, paths: Iterable[str]) -> Conflict:
+def _refuse_loss(
+    state: State, app: App, result: _LayerCheckResult, lost: Sequence[LayerData], discarded: Sequence[str]
+) -> None:
+    """Raise Conflict if a PHP site's service would lose `lost`, or may lose data because it was not checked."""
+    name = strip_namespace(app.name)
+    if is_migration(state, app) or not (lost or result.problem) or "/" in discarded:
+        return
+    if lost:
+        advice = advise_persisting_data(state, app, result.list_undiscarded(discarded), discarded)
+        loss = f"{name} has {describe_data_paths(lost)} outside a volume, and this change would delete that data"
+        problem, paths = f"{loss} with the container. {advice}", [*discarded, *(each.path for each in lost)]
+    else:
+        problem, paths = f"{_describe_unchecked(name, result)}. Try again, to keep any such data", ["/"]
     command = f"hivemind set web -n {app.spec.namespace} {format_discard_flags(paths)}"
-    return Conflict(f"{problem}. To let deploys delete it instead, run `{command}`")
+    raise Conflict(f"{problem}. To let deploys delete it instead, run `{command}`")
 
 
 def _is_dockerfile_stack(source: StoredSource | None) -> bool:
@@ -203,15 +238,13 @@ def _warn_of_app_data_loss(
             yield f"{name}: this deploy keeps {new_path}, and deletes {each.path}; change the app to open the former"
         else:
             lost.append(each)
-    advice = f". {advise_persisting_data(state, app, found, discarded)}" if lost and spec is not None else ""
-    outside = f"{name} has {describe_data_paths(lost)} outside a volume"
-    if lost and discarded is not None:
-        problem = f"{outside}, and this change would delete that data with the container{advice}"
-        raise _refuse_loss(app, problem, [*discarded, *(each.path for each in lost)])
-    if result.problem and discarded is not None and "/" not in discarded:
-        raise _refuse_loss(app, f"{_describe_unchecked(name, result)}. Try again, to keep any such data", ["/"])
+    if discarded is not None:
+        _refuse_loss(state, app, result, lost, discarded)
     if lost:
-        yield f"{outside}; this deploy deletes this data with the container{advice}"
+        loss = (
+            f"{name} has {describe_data_paths(lost)} outside a volume; this deploy deletes this data with the container"
+        )
+        yield loss if spec is None else f"{loss}. {advise_persisting_data(state, app, found, discarded)}"
     elif result.problem:
         yield _describe_unchecked(name, result)
 
