@@ -145,6 +145,12 @@ echo implode(' ', array_filter($all, fn ($name) => trim(@file_get_contents($name
     assert site.cluster.cli(1, "exec", "-n", "wiki", "web", "--", "touch", "/app/orders.csv").returncode == 0
     written = request(site, "wiki").text
     assert list_advice("secret", "update", "config-php", "index.php", "-n", "wiki")[-1][-1] == "/app/orders.csv"
+    (tmp_path / "backups").mkdir()
+    (tmp_path / "passphrase").write_text("correct horse")
+    run(site, "backup", "init", str(tmp_path / "backups"), "--passphrase-file", str(tmp_path / "passphrase"))
+    run(site, "backup", "set", "wiki", "--no-images")
+    run(site, "backup", "run", "wiki")
+    assert list_advice("backup", "restore", "wiki", "--yes")[-1][-1] == "/app/orders.csv"
 
 
 @pytest.mark.soak

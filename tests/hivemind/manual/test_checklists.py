@@ -21,7 +21,7 @@ EXHAUSTIVE_TESTS = (
     "tests/api/test_earlier_owners.py::test_every_table_is_classified",
     "tests/api/test_host_fields.py::test_every_field_has_a_decision",
     "tests/api/test_host_fields.py::test_every_field_of_a_request_has_a_decision",
-    "tests/api/test_marked_secrets.py::test_every_text_field_of_a_request_has_a_case_or_is_public",
+    "tests/api/test_marked_secrets.py::test_every_text_field_of_a_request_is_tested_or_listed_as_public",
     "tests/api/test_numbers.py::test_every_number_has_a_rule_or_is_harmless",
     "tests/consensus/test_entry_fields.py",
     "tests/dashboard/test_references.py::test_all_permissions_can_be_chosen",
