@@ -125,7 +125,8 @@ OWN_CLOCK = {
     "hivemind/recovery/restore_from_state_backup.py": "runs without a daemon",
     **dict.fromkeys(("hivemind/cli/", "hivemind/progress/", "hivemind/terminal/"), "a client"),
     **dict.fromkeys(
-        ("runtime/engine/", "runtime/container_gateway/", "runtime/agent.py"), "compares with the engine's times"
+        ("runtime/engine/", "runtime/container_gateway/", "hivemind/node/components/containers.py"),
+        "compares with the engine's times",
     ),
     **dict.fromkeys(("runtime/node/resource_sampler.py", "runtime/usage_history/sampler.py"), "stamps measurements"),
     **dict.fromkeys(
