@@ -17,7 +17,7 @@ message queue that reconnects automatically. A stream carries bytes in both dire
 **The protocol**
 
 - `connection`: sends and receives messages over TLS. `tls_stream`, `tls_handshake`: TLS over a trio socket, and
-  readable TLS error messages.
+  readable TLS error messages. `handshake_turns`: keeps many simultaneous handshakes from stalling the event loop.
 - `messages`: the messages and their encoding. `frames`: how messages are delimited.
 - `hello_handshake`: validates the handshake that opens each connection. `connection_limits`: per-address connection
   limits.

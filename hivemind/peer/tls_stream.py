@@ -13,6 +13,7 @@ import ssl
 
 import trio
 
+from hivemind.peer.handshake_turns import wait_for_handshake_turn
 from runtime.bulk_transfer import Bytes, SocketWait, Steps, run_transfer_in_event_loop
 from runtime.read_coalescing import wait_for_bytes
 
@@ -59,6 +60,7 @@ class TlsStream(trio.abc.AsyncResource):
             BrokenResourceError: caused by an OSError, or by an SSLError that has been sent to the peer as an alert.
         """
         while True:
+            await wait_for_handshake_turn()
             try:
                 self._tls.do_handshake()
             except ssl.SSLWantReadError:
