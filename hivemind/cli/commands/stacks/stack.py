@@ -232,7 +232,7 @@ def deploy(
 ) -> None:
     """Deploy or update the project in this directory. NAME defaults to the project's name.
 
-    Without a compose file, this builds its Dockerfile, or a generated one for a static site, Node or Python.
+    Without a compose file, this builds its Dockerfile, or a generated one for a static site, Hugo, Node, Python or PHP.
     `--type dockerfile` does so despite a compose file.
 
     The cluster finishes the deploy or rolls it back, even if this command is interrupted.
