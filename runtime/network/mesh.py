@@ -53,7 +53,7 @@ from runtime.network.port_group_sockets import open_bound_socket
 from runtime.network.port_groups import PortGroups
 from runtime.network.route_table import RouteTable, select_route_input_tables
 from runtime.network.routes import Route, offset_backend_port
-from runtime.network.tcp_proxy import BackendMapper, PolicyPredicate, TcpPortProxy, listen_tcp
+from runtime.network.tcp_proxy import BackendMapper, ClientPredicate, PolicyPredicate, TcpPortProxy, listen_tcp
 from runtime.network.udp_proxy import UdpPortProxy
 from runtime.peers.channel import PeerStreams
 from runtime.supervision.restarts import run_with_restarts
@@ -97,6 +97,7 @@ class Mesh:
         local_overlay: returns this node's overlay network configuration, or None if the node is not in the overlay. In
             the overlay, the kernel balances services' virtual addresses.
         closed: reports published ports that cannot be opened.
+        admits: decides whether a client of a published port is served; None to serve all.
 
     Attributes:
         has_ipv6: whether ports published on all addresses are also opened for IPv6.
@@ -121,7 +122,9 @@ class Mesh:
         config: MeshConfig | None = None,
         local_overlay: Callable[[State, str], LocalOverlayConfig | None] = lambda state, node_id: None,
         closed: PortOpenFailureReporter | None = None,
+        admits: ClientPredicate | None = None,
     ) -> None:
+        self._admits = admits
         self._closed = closed
         self._fsm = fsm
         self._config = config or MeshConfig()
@@ -451,6 +454,7 @@ class Mesh:
             port,
             balancer,
             self._dialer,
+            admits=self._admits if isinstance(port, PublishedPort) else None,
             allows=allows,
             max_connections=config.max_connections,
             idle_s=config.idle_s,
@@ -462,6 +466,7 @@ class Mesh:
             port,
             balancer,
             self._dialer,
+            admits=self._admits if isinstance(port, PublishedPort) else None,
             allows=self._make_policy_predicate(port),
             idle_s=self._config.udp_idle_s,
             aim=aim,

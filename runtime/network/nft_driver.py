@@ -43,6 +43,7 @@ from runtime.network.overlay import netlink_reader
 from runtime.network.overlay.address_ranges import HostNetwork
 from runtime.network.overlay.attachment import NetworkNotReady
 from runtime.network.overlay.errors import OverlayError
+from runtime.network.port_restrictions import PortRestrictions
 from runtime.network.route_table import select_route_input_tables
 from runtime.node.conditions import NodeConditions
 
@@ -105,6 +106,7 @@ class NftablesController:
         conditions: NodeConditions | None = None,
         unreported: Callable[[], Mapping[str, TaskReport]] = dict,
         drained: Callable[[str], Awaitable[None]] | None = None,
+        restrictions: PortRestrictions | None = None,
         nft: Nft | None = None,
         config: NftablesControllerConfig | None = None,
     ) -> None:
@@ -118,6 +120,7 @@ class NftablesController:
         self._caught_up = caught_up
         self._unreported = unreported
         self._drained = drained
+        self._restrictions = restrictions
         self._forgotten = AbandonedReplicas(fsm, node_id)
         self._nft = nft or Nft()
         self._config = config or NftablesControllerConfig()
@@ -210,10 +213,13 @@ class NftablesController:
             with self._scope:
                 await self._wait_before_replacing_old_rules()
                 async with trio.open_nursery() as nursery:
+                    if self._restrictions is not None:
+                        await self._restrictions.wait_until_known()
+                        nursery.start_soon(self._wake_on_change, self._restrictions.wait_for_change)
                     nursery.start_soon(traffic_log.follow, LOG_GROUP)
                     nursery.start_soon(self._wake_on_state_change, select_route_input_tables(self._fsm.state))
-                    nursery.start_soon(self._wake_on_mesh_change, self._mesh.proxied_changed)
-                    nursery.start_soon(self._wake_on_mesh_change, self._mesh.taken_changed)
+                    nursery.start_soon(self._wake_on_change, self._mesh.proxied_changed)
+                    nursery.start_soon(self._wake_on_change, self._mesh.taken_changed)
                     await self._reconcile_forever(backoff, nursery)
         finally:
             self._fsm.remove_app_change_listener(self._on_apps_changed)
@@ -334,7 +340,7 @@ class NftablesController:
             inputs = select_route_input_tables(self._fsm.state)
             self._changed.set()
 
-    async def _wake_on_mesh_change(self, changed: Callable[[], Awaitable[None]]) -> None:
+    async def _wake_on_change(self, changed: Callable[[], Awaitable[None]]) -> None:
         while True:
             await changed()
             self._changed.set()
@@ -402,6 +408,8 @@ class NftablesController:
         proxied, taken = dict(self._mesh.proxied), self._mesh.taken
         unreported = dict(self._unreported())
         touched |= self._forgotten.apps
+        if self._restrictions is not None:
+            self._compiler.restricted_versions = self._restrictions.versions
         try:
             kept = self._forgotten.add_to_state(state, unreported)
             steps = self._compiler.update_in_steps(kept, touched, proxied, taken, self._own_networks, unreported)
@@ -428,6 +436,8 @@ class NftablesController:
         if commands:
             await self._nft.apply(commands)
             self._in_kernel, self._in_kernel6 = wanted, wanted6
+        if self._restrictions is not None:
+            self._restrictions.enforced = self._compiler.restricted_versions
         self._set_enforced_state(state)
 
     async def _drain_abandoned_replica(self, task: Task) -> None:

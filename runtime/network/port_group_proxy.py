@@ -121,8 +121,9 @@ class PortGroupProxy:
         if key not in self._clients:
             if not self._try_reserve_flow():
                 return
+            server = udp_reply_source.find_local_endpoint(ready.getsockname(), source)
             self._clients[key] = (
-                UdpClient(address, partial(_send_reply_datagram, ready, address, source)),
+                UdpClient(address, server, partial(_send_reply_datagram, ready, address, source)),
                 trio.CancelScope(),
             )
             self._nursery.start_soon(self._run_udp_flow, key)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ipaddress
 import socket
 import struct
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 import structlog
 import trio
@@ -22,6 +22,8 @@ log = structlog.get_logger()
 
 PolicyPredicate = Callable[[str, Backend], bool]
 """A predicate for whether network policies let a client (given by IP address) reach a backend."""
+ClientPredicate = Callable[[str, tuple[str, int], tuple[str, int]], Awaitable[bool]]
+"""A predicate for whether to serve a new flow at all, given its protocol, its client and the local socket's address."""
 BackendMapper = Callable[[Backend], Backend | None]
 """Maps the backend for a port group's first port to the backend for another of its ports, or None if it is gone."""
 
@@ -73,6 +75,7 @@ class TcpPortProxy:
         balancer: Balancer,
         dialer: Dialer,
         *,
+        admits: ClientPredicate | None,
         allows: PolicyPredicate,
         max_connections: int,
         idle_s: float,
@@ -81,6 +84,7 @@ class TcpPortProxy:
         self._aim = aim
         self._frontend = frontend
         self._node_id = dialer.node_id
+        self._admits = admits
         self._allows = allows
         self._balancer = balancer
         self._dialer = dialer
@@ -134,6 +138,8 @@ class TcpPortProxy:
             client, server = stream.socket.getpeername(), self._get_original_destination(stream)
         except OSError:
             # The client has disconnected already.
+            return
+        if self._admits is not None and not await self._admits("tcp", client[:2], stream.socket.getsockname()[:2]):
             return
         balancer = self._balancer
         for backend in balancer.rank_backends(client[0], trio.current_time(), local=self._node_id):

@@ -16,7 +16,7 @@ from runtime.network import udp_reply_source
 from runtime.network.balancer import Balancer
 from runtime.network.dial import CONNECTION_ERRORS, Dialer, DialFailed
 from runtime.network.routes import Frontend
-from runtime.network.tcp_proxy import BackendMapper, PolicyPredicate
+from runtime.network.tcp_proxy import BackendMapper, ClientPredicate, PolicyPredicate
 from runtime.network.udp_relay import DATAGRAM_BYTES, exchange
 from runtime.supervision.error_boundary import catch_and_report
 
@@ -34,12 +34,16 @@ class UdpClient:
     """One client of a shared UDP socket, presented as a `datagrams.DatagramFlow` flow.
 
     Attributes:
+        server: the local address and port at which its datagrams arrive.
         is_served: returns whether the client's backend is still in the route. If not, the flow to it ends.
         held: the datagram that arrived as a flow ended. It becomes the first datagram of the next flow.
     """
 
-    def __init__(self, address: tuple[str, int], send: Callable[[bytes], Awaitable[object]]) -> None:
+    def __init__(
+        self, address: tuple[str, int], server: tuple[str, int], send: Callable[[bytes], Awaitable[object]]
+    ) -> None:
         self.address = address
+        self.server = server
         self.is_served: Callable[[], bool] = lambda: True
         self.held: bytes | None = None
         self._send = send
@@ -73,12 +77,14 @@ class UdpPortProxy:
         balancer: Balancer,
         dialer: Dialer,
         *,
+        admits: ClientPredicate | None,
         allows: PolicyPredicate,
         idle_s: float,
         aim: BackendMapper = lambda backend: backend,
     ) -> None:
         self._aim = aim
         self._frontend = frontend
+        self._admits = admits
         self._allows = allows
         self._balancer = balancer
         self._dialer = dialer
@@ -103,7 +109,9 @@ class UdpPortProxy:
                     if client is None:
                         if len(self._clients) >= MAX_CLIENTS:
                             continue
-                        client = self._clients[flow] = UdpClient(address, partial(_send_reply_to_client, socket, flow))
+                        server = udp_reply_source.find_local_endpoint(socket.getsockname(), flow[1])
+                        client = UdpClient(address, server, partial(_send_reply_to_client, socket, flow))
+                        self._clients[flow] = client
                         nursery.start_soon(self._handle_flow, flow)
                     client.enqueue(data)
 
@@ -116,6 +124,8 @@ class UdpPortProxy:
     async def forward(self, client: UdpClient) -> None:
         """Forward one client's datagrams until it goes idle, switching backends if its backend leaves the route."""
         with catch_and_report(f"port {self._frontend}"):
+            if self._admits is not None and not await self._admits("udp", client.address[:2], client.server):
+                return
             while await self._relay_to_backend(client):
                 await trio.lowlevel.checkpoint()
 

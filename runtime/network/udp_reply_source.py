@@ -25,6 +25,15 @@ def get_pktinfo_option(family: int) -> tuple[int, int, int]:
     return socket.IPPROTO_IP, _IP_PKTINFO, 1
 
 
+def find_local_endpoint(bound: tuple[str, int], reply: Ancillary) -> tuple[str, int]:
+    """Return the address and port that a client sent to, given the socket's own and the ancillary data for replies."""
+    if not reply:
+        return bound[:2]
+    level, _, data = reply[0]
+    family, packed = (socket.AF_INET, data[4:8]) if level == socket.IPPROTO_IP else (socket.AF_INET6, data[:16])
+    return socket.inet_ntop(family, packed), bound[1]
+
+
 def make_reply_ancillary(received: Iterable[tuple[int, int, bytes]]) -> Ancillary:
     """Return the ancillary data for replies to a datagram, given the ancillary data that it was received with."""
     for level, kind, data in received:

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import socket
+import threading
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from itertools import compress
 
+from runtime.system_calls import load_libc
 from tests.lab.commands import in_netns
 from tests.lab.host import Host
 from tests.lab.lab import Lab
@@ -46,6 +50,38 @@ class Neighbour:
         with ThreadPoolExecutor(len(targets)) as pool:
             return list(compress(targets, pool.map(lambda target: self.reaches(*target, via=via), targets)))
 
+    @contextmanager
+    def poll(self, address: str, ports: Sequence[int]) -> Iterator[dict[int, list[bool]]]:
+        """Request a page from each port, about 20 times a second. Yields by port whether each request was served."""
+        results: dict[int, list[bool]] = {port: [] for port in ports}
+        done = threading.Event()
+
+        def repeat(port: int) -> None:
+            # Only this thread moves, and it ends with the pool.
+            with open(f"/run/netns/{self._netns}") as netns:
+                assert load_libc().setns(netns.fileno(), 0) == 0
+            while not done.wait(0.01):
+                results[port].append(_is_served(address, port))
+
+        with ThreadPoolExecutor(len(ports)) as pool:
+            polls = [pool.submit(repeat, port) for port in ports]
+            try:
+                yield results
+            finally:
+                done.set()
+        for each in polls:
+            each.result()
+
     def _fetch(self, address: str, port: int) -> bool:
         command = ["busybox", "nc", "-w", "2", address, str(port)]
         return "200 OK" in in_netns(self._netns, command, stdin="GET /hostname HTTP/1.0\r\n\r\n", check=False)
+
+
+def _is_served(address: str, port: int) -> bool:
+    try:
+        with socket.create_connection((address, port), timeout=0.05) as connection:
+            connection.settimeout(2)
+            connection.sendall(b"GET /hostname HTTP/1.0\r\n\r\n")
+            return b"200 OK" in connection.recv(100)
+    except OSError:
+        return False

@@ -166,6 +166,64 @@ def _check_own_chain_returns_after_flush(site: Site) -> None:
     site.wait_closed()
 
 
+def test_a_refused_neighbour_is_never_served(cluster: LabCluster) -> None:
+    """Whether the kernel or the daemon forwards the port, and however the firewall is flushed."""
+    host, node, neighbour = cluster.lab.host(1), cluster.node(1), Neighbour(cluster.lab)
+    if host.release.firewall_backend == "nftables":
+        pytest.skip("this back end has no DOCKER-USER")
+    # The daemon forwards the last two, and only the outer two are restricted.
+    ports = {"kernel": 8090, "open": 8091, "open-daemon": 8092, "daemon": 8093}
+    published = [{"container_port": 80, "host_port": port, "service": f"{name}.local"} for name, port in ports.items()]
+    cluster.deploy(1, "web", 3, command=list(reached.SERVE_HOSTNAME), ports=published)
+    cluster.wait_running(1, "web", 3)
+    with cluster.client(1) as client:
+        for name in ("open-daemon", "daemon"):
+            body = {"load_balancing_strategy": "least-connections"}
+            client.put(f"/api/services/{name}.local", json=body).raise_for_status()
+    restricted, others = (ports["kernel"], ports["daemon"]), (ports["open"], ports["open-daemon"])
+    rules = [f"DOCKER-USER -i eth0 -p tcp -m conntrack --ctorigdstport {port} -j DROP" for port in restricted]
+
+    def is_forwarding() -> bool:
+        table = host.exec("nft", "list", "ruleset")
+        return "unmarked_forward" in table and len(re.findall(r"dnat (?:ip )?to [\d.]+:809[23]", table)) == 2
+
+    def wait_served(wanted: tuple[int, ...]) -> None:
+        wait_until(lambda: all(neighbour.reaches(host.address, port) for port in wanted), _TIMEOUT_S, f"{wanted}")
+
+    def flush_while_stopped() -> None:
+        assert node.sigterm() == 0
+        host.reload_firewall()
+        node.start()
+
+    wait_served((*restricted, *others))
+    load = "\n".join(["*filter", ":FORWARD DROP", ":DOCKER-USER -", *(f"-A {rule}" for rule in rules), "COMMIT"])
+    flushes = {
+        "iptables -F": lambda: host.exec("iptables", "-F"),
+        "nft flush ruleset": host.reload_firewall,
+        "iptables-restore": lambda: host.exec("sh", "-ec", 'echo "$0" | iptables-restore', load),
+        "a flush while the daemon is stopped": flush_while_stopped,
+    }
+    for rule in rules:
+        host.exec("iptables", "-I", *rule.split())
+    try:
+        wait_until(is_forwarding, _TIMEOUT_S, "the forwarding")
+        wait_until(lambda: host.exec("iptables", "-S", "HIVEMIND-USER-0").count("-i eth0") == 2, _TIMEOUT_S, "copies")
+        for name, flush in flushes.items():
+            with neighbour.poll(host.address, restricted) as results:
+                flush()
+                wait_until(lambda: host.exec("iptables-save").count("NEW -j HIVEMIND-") == 3, _TIMEOUT_S, "the rules")
+                wait_until(is_forwarding, _TIMEOUT_S, "the forwarding")
+                wait_served(others)
+            assert all(len(each) > 10 and not any(each) for each in results.values()), (name, results)
+            host.exec("iptables", "-P", "FORWARD", "ACCEPT")
+        assert "200 OK" in host.exec("sh", "-c", f"busybox wget -S -O- {host.address}:{restricted[1]}/hostname 2>&1")
+    finally:
+        for rule in rules:
+            host.exec("iptables", "-D", *rule.split())
+    wait_served(restricted)
+    wait_until(lambda: "unmarked" not in host.exec("nft", "list", "ruleset"), _TIMEOUT_S, "the end of the guard")
+
+
 def test_an_upgraded_node_keeps_routing_until_the_advice_is_followed(tmp_path: Path) -> None:
     program = released_program(tmp_path / "released", VERSIONS[8])
     with Lab(1) as lab, LabCluster(lab, data_dir=tmp_path / "cluster", program=program) as cluster:

@@ -39,6 +39,7 @@ from runtime.network.overlay.prober import Prober
 from runtime.network.overlay.reporter import make_overlay_reporter
 from runtime.network.pings import ping
 from runtime.network.port_failures import PortOpenFailureReporter
+from runtime.network.port_restrictions import PortRestrictions
 from runtime.node.conditions import NodeConditions
 from runtime.proxy.ports import expand_bind_address
 from runtime.supervision.supervisor import Component
@@ -77,6 +78,7 @@ class NetworkComponents:
             caught_up=caught_up,
             alone_after_s=config.offline_start_after_s,
         )
+        restrictions = PortRestrictions()
         self.mesh = Mesh(
             node_id=node_id,
             fsm=traffic,
@@ -89,6 +91,7 @@ class NetworkComponents:
                 lambda port: fsm.state.find_app_publishing_port(port),
                 partial(describe_container_using_port, core.engine),
             ),
+            admits=restrictions.admits,
         )
         self.port_reporter = OccupiedPortReporter(
             node_id, core.boot_id, fsm, core.proposer, self.mesh, scan=partial(ports_in_use, config.bind)
@@ -102,6 +105,7 @@ class NetworkComponents:
             caught_up=caught_up,
             unreported=unreported,
             drained=drained,
+            restrictions=restrictions,
             config=NftablesControllerConfig(longest_adoption_s=config.offline_start_after_s),
         )
         dead = DeadNodes(membership)
@@ -111,7 +115,9 @@ class NetworkComponents:
         prober = Prober(
             targets.is_node_expected_to_respond, containers_of=targets.list_container_addresses, ping=ping_daemon
         )
-        self.overlay = overlay = _make_overlay(core, names, prober)
+        self.overlay = overlay = _make_overlay(core, names, prober, restrictions)
+        if overlay is None:
+            restrictions.set_versions(frozenset())
         self.container_network = (
             None
             if overlay is None
@@ -158,7 +164,9 @@ def _make_dns_standby_controller(core: NodeCore, fsm: StateMachine, dead: DeadNo
     )
 
 
-def _make_overlay(core: NodeCore, names: DnsService, prober: Prober) -> OverlayController | None:
+def _make_overlay(
+    core: NodeCore, names: DnsService, prober: Prober, restrictions: PortRestrictions
+) -> OverlayController | None:
     """Build the overlay network, or return None if this node does not use it."""
     if core.facts.overlay is OverlayMode.OFF or not isinstance(core.engine, DockerEngine):
         return None
@@ -174,4 +182,5 @@ def _make_overlay(core: NodeCore, names: DnsService, prober: Prober) -> OverlayC
         probes=prober,
         rule_store=engine_rule_store.FileRuleStore(core.config.data_dir),
         open_routing=OpenRouting(FileDecisionStore(core.config.data_dir)),
+        restrictions=restrictions,
     )

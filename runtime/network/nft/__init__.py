@@ -7,6 +7,8 @@ input_sanitizing    pure: converts user-supplied text into valid nftables names 
 expressions         pure: the nft expressions that rules are made of
 load_balancing      pure: rules that send connections from frontends to backends
 ipv6_host_ports     pure: rules that send IPv6 clients of `host`-mode ports to this node's replicas
+unmarked_connections
+                    pure: rules that drop clients of published ports which have not passed DOCKER-USER
 isolation           pure: rules that confine containers to their networks
 policy_rules        pure: rules that enforce network policies
 udp_backends        pure: finds UDP frontends that lost a backend

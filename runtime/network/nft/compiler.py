@@ -26,6 +26,7 @@ from runtime.network.nft.load_balancing import ADDRESSES, ALL_PORTS, HAIRPINS, P
 from runtime.network.nft.policy_rules import ContainerAddresses, LocalSubnet, compile_policy_rules
 from runtime.network.nft.ruleset import IPV4, IPV6, Chain, Expression, Family, Key, NamedSet, Ruleset
 from runtime.network.nft.udp_backends import Endpoint, UdpBackendChangeTracker
+from runtime.network.nft.unmarked_connections import make_dropping_chains
 from runtime.network.overlay.address_ranges import HostNetwork, list_networks_within
 from runtime.network.overlay.plan import derive_node_own_addresses, gateway, gateway6
 from runtime.network.route_table import RouteTable
@@ -95,6 +96,7 @@ class RulesetCompiler:
         ruleset6: the IPv6 rules; empty if the node has no IPv6 in the overlay.
         is_bridge_filtered: whether nftables rules apply between this node's containers. The caller sets it for the next
             `update`.
+        restricted_versions: the IP versions in which DOCKER-USER restricts published ports. The caller sets it, too.
 
     Args:
         publishes_ipv6: whether this node publishes ports at all its IPv6 addresses.
@@ -103,6 +105,7 @@ class RulesetCompiler:
     def __init__(self, node_id: str, *, publishes_ipv6: bool = False) -> None:
         self._publishes_ipv6 = publishes_ipv6
         self.is_bridge_filtered = True
+        self.restricted_versions: frozenset[int] = frozenset()
         self._node_id = node_id
         self._reset()
 
@@ -209,7 +212,7 @@ class RulesetCompiler:
         has_new_rows = any(getattr(state, name) is not getattr(previous_state, name) for name in _POLICY_INPUTS)
         if overlay_changed or has_new_rows or previously_observed != self._observed:
             self._update_policies(state, overlay)
-        self.ruleset, self.ruleset6 = self._assemble_ipv4_ruleset(), self._assemble_ipv6_ruleset()
+        self.ruleset, self.ruleset6 = self._assemble_ipv4_ruleset(overlay), self._assemble_ipv6_ruleset(overlay)
         return self.ruleset
 
     @property
@@ -357,20 +360,23 @@ class RulesetCompiler:
         self._checked_networks = checked
         self._network_rules = {network.family: self._members.build_ruleset(network) for network in checked}
 
-    def _assemble_ipv4_ruleset(self) -> Ruleset:
+    def _assemble_ipv4_ruleset(self, overlay: LocalOverlayConfig) -> Ruleset:
         """Assemble the IPv4 ruleset. Unchanged sets and chains keep their identity, which makes comparisons cheap."""
         for name, type_ in _MAP_TYPES.items():
             existing = self._maps.get(name)
             if existing is None or existing.elements != self._chain_by_key[name]:
                 self._maps[name] = NamedSet(type=type_, elements=dict(self._chain_by_key[name]), verdicts=True)
         networks = self._network_rules[IPV4]
+        base = self._base_chains | (make_dropping_chains(overlay, IPV4) if 4 in self.restricted_versions else {})
         return Ruleset(
             sets={**self._maps, HAIRPINS: self._hairpins, **networks.sets, **self._policy_rules.sets},
-            chains={**self._base_chains, **self._frontend_chains, **networks.chains, **self._policy_rules.chains},
+            chains={**base, **self._frontend_chains, **networks.chains, **self._policy_rules.chains},
             counters=self._policy_rules.counters,
         )
 
-    def _assemble_ipv6_ruleset(self) -> Ruleset:
+    def _assemble_ipv6_ruleset(self, overlay: LocalOverlayConfig) -> Ruleset:
         networks, policies = self._network_rules.get(IPV6, _NO_IPV6), self._policy_rules6
         sets, chains = {**networks.sets, **policies.sets}, {**networks.chains, **policies.chains}
+        if self._local_ports6.chains and 6 in self.restricted_versions:
+            chains |= make_dropping_chains(overlay, IPV6)
         return Ruleset(sets, {**chains, **self._local_ports6.chains}, policies.counters, IPV6)

@@ -4,8 +4,8 @@ NAT rules apply only to the first packet of a connection. A UDP client that keep
 sending to the backend of its first datagram, even after that backend is gone. Once its entry is deleted, the client's
 next datagram gets a new backend.
 
-The entries are also read to find the original port of a datagram that was redirected to the userspace proxy, and to
-list the TCP connections that pass through this machine.
+The entries are also read to find the original port of a datagram that was redirected to the userspace proxy, to
+read a connection's mark, and to list the TCP connections that pass through this machine.
 
 Message layouts: linux/netfilter/nfnetlink_conntrack.h; for the filter's flags, net/netfilter/nf_internals.h.
 """
@@ -43,7 +43,7 @@ from runtime.network.nft.udp_backends import Endpoint
 _NETLINK_NETFILTER = 12
 _GET, _DELETE = 1 << 8 | 1, 1 << 8 | 2
 _FAMILY_HEADER, _FAMILY_HEADER6 = (struct.pack("!BBH", each, 0, 0) for each in (socket.AF_INET, socket.AF_INET6))
-_ORIGINAL, _REPLY, _FILTER = 1, 2, 25
+_ORIGINAL, _REPLY, _MARK, _FILTER = 1, 2, 8, 25
 _ORIGINAL_FLAGS, _REPLY_FLAGS = 1, 2
 _ADDRESSES, _PROTOCOL = 1, 2
 _SOURCE, _TARGET, _SOURCE6, _TARGET6 = 1, 2, 3, 4
@@ -171,43 +171,47 @@ def delete_tcp_flows(flows: Collection[TcpFlow]) -> None:
     """
     for header, family in ((_FAMILY_HEADER, socket.AF_INET), (_FAMILY_HEADER6, socket.AF_INET6)):
         of_family = (flow for flow in flows if (":" in flow.client[0]) is (family == socket.AF_INET6))
-        _delete_all(header, (_encode_reply_tuple(flow, family) for flow in of_family), _REPLY)
+        _delete_all(header, (_encode_tuple("tcp", flow.backend, flow.client_at_backend) for flow in of_family), _REPLY)
 
 
-def _encode_reply_tuple(flow: TcpFlow, family: int) -> bytes:
-    source, target = (_SOURCE, _TARGET) if family == socket.AF_INET else (_SOURCE6, _TARGET6)
+def _encode_tuple(protocol: str, source: Endpoint, target: Endpoint) -> bytes:
+    source_kind, target_kind = (_SOURCE6, _TARGET6) if ":" in source[0] else (_SOURCE, _TARGET)
     return encode_nested_attribute(
         _ADDRESSES,
-        encode_attribute(source, socket.inet_pton(family, flow.backend[0])),
-        encode_attribute(target, socket.inet_pton(family, flow.client_at_backend[0])),
+        encode_attribute(source_kind, ipaddress.ip_address(source[0]).packed),
+        encode_attribute(target_kind, ipaddress.ip_address(target[0]).packed),
     ) + encode_nested_attribute(
         _PROTOCOL,
-        encode_attribute(_NUMBER, bytes([socket.IPPROTO_TCP])),
-        encode_attribute(_SOURCE_PORT, flow.backend[1].to_bytes(2)),
-        encode_attribute(_TARGET_PORT, flow.client_at_backend[1].to_bytes(2)),
+        encode_attribute(_NUMBER, bytes([socket.IPPROTO_TCP if protocol == "tcp" else socket.IPPROTO_UDP])),
+        encode_attribute(_SOURCE_PORT, source[1].to_bytes(2)),
+        encode_attribute(_TARGET_PORT, target[1].to_bytes(2)),
     )
 
 
 def look_up_original_udp_port(client: Endpoint, proxy: Endpoint) -> int:
     """Return the port that a UDP client sent to before the kernel redirected it to `proxy`. Raises OSError.
 
-    UDP sockets have no SO_ORIGINAL_DST. The kernel responds before `send` returns, so this does not block.
+    UDP sockets have no SO_ORIGINAL_DST.
     """
-    addresses = (
-        encode_attribute(_SOURCE, socket.inet_aton(proxy[0])),
-        encode_attribute(_TARGET, socket.inet_aton(client[0])),
-    )
-    ports = encode_attribute(_SOURCE_PORT, proxy[1].to_bytes(2)), encode_attribute(_TARGET_PORT, client[1].to_bytes(2))
-    reply = encode_nested_attribute(
-        _REPLY, encode_nested_attribute(_ADDRESSES, *addresses), encode_nested_attribute(_PROTOCOL, _UDP, *ports)
-    )
+    _, target = _source_and_target(_look_up_entry("udp", client, proxy)[_ORIGINAL])
+    return target[1]
+
+
+def look_up_mark(protocol: str, client: Endpoint, server: Endpoint) -> int:
+    """Return the mark of the connection from `client` to the local socket at `server`. Raises OSError."""
+    return int.from_bytes(_look_up_entry(protocol, client, server).get(_MARK, b""))
+
+
+def _look_up_entry(protocol: str, client: Endpoint, server: Endpoint) -> dict[int, bytes]:
+    """Return the attributes of one entry. The kernel responds before `send` returns, so this does not block."""
+    header = _FAMILY_HEADER6 if ":" in client[0] else _FAMILY_HEADER
+    reply = encode_nested_attribute(_REPLY, _encode_tuple(protocol, server, client))
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, _NETLINK_NETFILTER) as kernel:
-        kernel.send(encode_message(_GET, _FAMILY_HEADER + reply))
+        kernel.send(encode_message(_GET, header + reply))
         kind, body = next(parse_messages(kernel.recv(_READ_BYTES)))
     if kind == ERROR:
         raise OSError(parse_errno(body), os.strerror(parse_errno(body)))
-    _, target = _source_and_target(_parse_attributes_by_type(body[len(_FAMILY_HEADER) :])[_ORIGINAL])
-    return target[1]
+    return _parse_attributes_by_type(body[len(header) :])
 
 
 def _find_stale_entries(frontends: Mapping[Frontend, Set[Endpoint]], overlay: LocalOverlayConfig) -> Iterator[bytes]:

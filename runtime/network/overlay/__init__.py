@@ -12,6 +12,7 @@ kernel_changes           pure: the types of changes that can be made to the kern
 reconciler               pure: computes the changes that turn the kernel's state into the plan
 tunnels                  pure: computes the changes for the VXLAN or WireGuard interface
 iptables_rules           pure: iptables rules that let the overlay's packets pass, and close unpublished ports
+marking_rules            pure: iptables rules that mark the connections which DOCKER-USER lets pass
 routing_detection        pure: detects whether other machines could route to containers before an upgrade
 open_routing             the stored decision to keep such routing until an admin chooses
 engine_iptables_restore  pure: detects that the container engine's iptables rules were deleted, and restores them

@@ -1,8 +1,8 @@
 """Recognize the kernel's netlink notifications that may mean that part of the overlay network was deleted.
 
 Starting a container causes a dozen notifications that do not concern the overlay, and rereading the kernel's state
-takes a few milliseconds of CPU. So only deletions trigger a repair. Additions by other programs are found by the next
-periodic check. This module does no I/O.
+takes a few milliseconds of CPU. So only deletions trigger a repair, and new rules that may restrict published ports or
+precede their marking. Other additions are found by the next periodic check. This module does no I/O.
 
 Message layouts: rtnetlink(7), linux/netfilter/nfnetlink.h, linux/netfilter/nf_tables.h.
 """
@@ -35,7 +35,7 @@ _NFTABLES_HEADER_BYTES = 4
 _NEW_LINK, _DELETE_LINK, _DELETE_ADDRESS, _DELETE_ROUTE, _DELETE_NEIGHBOUR = 16, 17, 21, 25, 29
 
 _NFTABLES = 10 << 8
-_DELETE_TABLE, _NEW_CHAIN, _DELETE_CHAIN, _DELETE_RULE = (_NFTABLES | kind for kind in (2, 3, 5, 8))
+_DELETE_TABLE, _NEW_CHAIN, _DELETE_CHAIN, _NEW_RULE, _DELETE_RULE = (_NFTABLES | kind for kind in (2, 3, 5, 6, 8))
 _CHAIN_NAME, _CHAIN_OF_RULE = 3, 2
 
 
@@ -48,7 +48,7 @@ def reports_link_or_route_deletion(datagram: bytes, name_of: Callable[[int], str
 
 
 def reports_rule_deletion(datagram: bytes) -> bool:
-    """Return whether an nftables datagram reports a change that may have removed the overlay's iptables rules."""
+    """Return whether an nftables datagram reports a change that may have removed or outdated the overlay's rules."""
     return any(_is_loss_of_rule(kind, body) for kind, body in parse_messages(datagram))
 
 
@@ -73,6 +73,8 @@ def _is_loss_of_rule(kind: int, body: bytes) -> bool:
     if kind in (_NEW_CHAIN, _DELETE_CHAIN):
         # A new chain may have the policy DROP, as Docker sets it for FORWARD.
         return _find_text_attribute(fields, _CHAIN_NAME) in CHAINS
+    if kind == _NEW_RULE:
+        return _find_text_attribute(fields, _CHAIN_OF_RULE) in ("DOCKER-USER", "FORWARD", "INPUT")
     return kind == _DELETE_TABLE or (kind == _DELETE_RULE and _find_text_attribute(fields, _CHAIN_OF_RULE) in CHAINS)
 
 

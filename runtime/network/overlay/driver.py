@@ -45,6 +45,7 @@ from runtime.network.overlay.plan import (
 
 if TYPE_CHECKING:
     from runtime.network.overlay.open_routing import OpenRouting
+    from runtime.network.port_restrictions import PortRestrictions
 
 log = structlog.get_logger()
 
@@ -119,13 +120,14 @@ class OverlayController:
         probes: ProbeResultSource,
         rule_store: RuleStore,
         open_routing: OpenRouting,
+        restrictions: PortRestrictions,
         config: OverlayConfig | None = None,
     ) -> None:
         self._node_id = node_id
         self._fsm = fsm
         self._network = EngineNetwork(networks, labels)
         self._kernel = kernel
-        self._iptables = IptablesMaintainer(kernel, rule_store)
+        self._iptables = IptablesMaintainer(kernel, rule_store, restrictions)
         self._open_routing = open_routing
         self._names = names
         self._probes = probes
@@ -240,7 +242,8 @@ class OverlayController:
             node = self._fsm.state.nodes.get(self._node_id)
             if node is None or node.facts.overlay is OverlayMode.OFF:
                 return None
-            return self._make_report("this node has no subnet: the overlay's ranges are exhausted")
+            lost = await self._iptables.ensure_rules(None)
+            return self._make_report("this node has no subnet: the overlay's ranges are exhausted", *lost)
         problems: list[str] = []
         try:
             await self._update_capabilities(wanted)

@@ -16,7 +16,14 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from runtime.network.overlay.iptables_rules import ROUTED, USER_CHAIN, is_overlay_rule, list_rules, split_by_table
+from runtime.network.overlay.iptables_rules import (
+    ROUTED,
+    USER_CHAIN,
+    USER_CHAIN_END,
+    is_overlay_rule,
+    list_rules,
+    split_by_table,
+)
 
 GRACE_S = 2.0
 """How long to wait before restoring the rules: Docker does it itself when firewalld announces a reload."""
@@ -27,8 +34,6 @@ RULES_LOST_MESSAGE = (
 _OWN = "DOCKER"
 _LINK = re.compile(r" -[io] (\S+)")
 _TARGET = re.compile(r" -[jg] (\S+)$")
-_USER_CHAIN_END = f"-A {USER_CHAIN} -j RETURN"
-"""The rule with which older engines end the chain."""
 _KERNEL_CHAINS = tuple(f"-A {name} " for name in ("PREROUTING", "INPUT", "FORWARD", "OUTPUT", "POSTROUTING"))
 _HAIRPIN = re.compile(r"-A POSTROUTING -s (\S+) -d \1 .*-j MASQUERADE")
 """The rule for a container that reaches itself through a published port."""
@@ -82,17 +87,23 @@ def engine_rules(saved: str) -> dict[str, EngineTableRules]:
 class EngineRules:
     """Tracks the engine's iptables rules for one IP version.
 
-    `known` holds the last known rules by table, from before any loss.
+    `known` holds the last known rules by table, from before any loss. `is_filter_lost` says whether the rules that
+    were missing at the last call of `render_restore_input` include some of the filter table.
     """
 
     def __init__(self, known: Mapping[str, EngineTableRules] | None = None) -> None:
         self.known = known or {}
+        self.is_filter_lost = False
         self._lost_at_s: float | None = None
 
     @property
     def are_rules_missing(self) -> bool:
         """Whether rules were missing at the last call of `render_restore_input`."""
         return self._lost_at_s is not None
+
+    def has_restrictions(self, saved: str) -> bool:
+        """Return whether DOCKER-USER has restrictions in `saved`, the output of iptables-save, or in `known`."""
+        return any("filter" in each and each["filter"].restrictions for each in (self.known, engine_rules(saved)))
 
     def render_restore_input(self, saved: str, now_s: float) -> str | None:
         """Return the input for `iptables-restore --noflush` that restores lost rules.
@@ -110,9 +121,10 @@ class EngineRules:
         before, now = self.known.get("filter"), present.get("filter")
         if before and now and "filter" not in lost:
             is_flushed = self._lost_at_s is not None or (before.has_overlay_rules and not now.has_overlay_rules)
-            if is_flushed and before.restrictions and set(list_rules(now.own, USER_CHAIN)) <= {_USER_CHAIN_END}:
+            if is_flushed and before.restrictions and set(list_rules(now.own, USER_CHAIN)) <= {USER_CHAIN_END}:
                 chains = (f":{USER_CHAIN} - [0:0]",)
                 lost["filter"] = replace(before, chains=chains, own=tuple(before.restrictions), entries=())
+        self.is_filter_lost = "filter" in lost
         if not lost:
             self.known, self._lost_at_s = present, None
             return None

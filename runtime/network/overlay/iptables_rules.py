@@ -50,9 +50,12 @@ from runtime.network.overlay.plan import BRIDGE, DNS_PORT, ECHO_PORT, OverlayPla
 
 CHAIN, PUBLISHED, INPUT = "HIVEMIND-OVERLAY", "HIVEMIND-PUBLISHED", "HIVEMIND-INPUT"
 ROUTED, CLOSED = "HIVEMIND-ROUTED", "HIVEMIND-CLOSED"
-OWN_CHAINS = (CHAIN, PUBLISHED, INPUT, ROUTED, CLOSED)
-"""The names of the overlay's own iptables chains. The module docstring describes each."""
+PASSED, RESTRICTED = "HIVEMIND-PASSED", "HIVEMIND-RESTRICTED"
+OWN_CHAINS = (CHAIN, PUBLISHED, INPUT, ROUTED, CLOSED, PASSED, RESTRICTED)
+"""The names of the overlay's own iptables chains. The module docstring describes each, or `marking_rules` does."""
 USER_CHAIN = "DOCKER-USER"
+USER_CHAIN_END = f"-A {USER_CHAIN} -j RETURN"
+"""The rule with which older versions of Docker end the chain. They add it again if it is missing."""
 _TRANSLATED = "-m conntrack --ctstate DNAT"
 _UNTRANSLATED = "-m conntrack ! --ctstate DNAT"
 _ESTABLISHED = "-m conntrack --ctstate RELATED,ESTABLISHED"
@@ -249,9 +252,8 @@ def _render_closing_changes(have: Sequence[str], plan: OverlayPlan, *, is_displa
     first = {"FORWARD": f"-A FORWARD {_NEW} -j {ROUTED}"}
     if plan.service_range:
         first["INPUT"] = f"-A INPUT -d {plan.gateway}/32 {_NEW} -j {CLOSED}"
-    # Older versions of Docker end the chain with this rule, and add it again if it is missing.
-    user_rules, end = list_rules(have, USER_CHAIN), f"-A {USER_CHAIN} -j RETURN"
-    ending = [end] if user_rules[-1:] == [end] and user_rules.count(end) == 1 else []
+    user_rules = list_rules(have, USER_CHAIN)
+    ending = [USER_CHAIN_END] if user_rules[-1:] == [USER_CHAIN_END] and user_rules.count(USER_CHAIN_END) == 1 else []
     last = [f"-A {USER_CHAIN} {_NEW} -j {CLOSED}", *ending] if has_user_chain else []
     jumps = [line for line in have if _jumps_to(line, ROUTED) or _jumps_to(line, CLOSED)]
     if (

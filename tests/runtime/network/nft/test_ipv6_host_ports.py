@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import select
 import socket
 import subprocess
 from contextlib import ExitStack
@@ -19,7 +20,7 @@ from runtime.network.namespaces import run_in_new_netns
 from runtime.network.nft import conntrack
 from runtime.network.nft.compiler import RulesetCompiler
 from runtime.network.nft.ruleset import make_replace_table_commands
-from runtime.network.overlay import iptables_rules
+from runtime.network.overlay import iptables_rules, marking_rules
 from runtime.network.overlay.plan import BRIDGE
 from tests.consensus.making import Feed, running, spec
 from tests.runtime.network.nft.overlay_state import add_ipv6, overlay_cluster
@@ -101,7 +102,10 @@ def test_an_existing_udp_flow_is_redirected_when_replicas_change(own_network, co
         assert not compiler.ruleset6.chains
 
 
-def test_a_client_reaches_the_replica_through_a_firewall_with_its_source_address_preserved(own_network) -> None:
+@pytest.mark.parametrize("is_restricted", [False, True])
+def test_a_client_reaches_the_replica_through_a_firewall_with_its_source_address_preserved(
+    own_network, is_restricted
+) -> None:
     feed, compiler = overlay_cluster(), RulesetCompiler("n1", publishes_ipv6=True)
     add_ipv6(feed)
     feed.accepted(c.DeployApp(spec("dns", ports=[Port(PORT, PUBLISHED, mode="host")], networks=["back"])))
@@ -118,11 +122,17 @@ def test_a_client_reaches_the_replica_through_a_firewall_with_its_source_address
             saved, replace(plan_of(2), subnet="fd12::/64", ranges=("fd12::/48",), service_range=""), "uplink"
         )
         subprocess.run(["ip6tables-restore", "--noflush"], input=rules, text=True, check=True)
+        compiler.restricted_versions = frozenset({6} if is_restricted else ())
         _apply_rules(feed, compiler)
         server.bind(("::", PORT))
         server.listen()
-        client.settimeout(20)
-        client.connect((NODE, PUBLISHED))
+        client.setblocking(False)
+        client.connect_ex((NODE, PUBLISHED))
+        if is_restricted:
+            assert select.select([server], [], [], 0.5)[0] == []
+            marking = marking_rules.render_restore_input("")
+            subprocess.run(["ip6tables-restore", "--noflush"], input=marking, text=True, check=True)
+        server.settimeout(20)
         connection, seen = server.accept()
         connection.close()
         assert seen[0] == CLIENT

@@ -53,6 +53,8 @@ def test_overlay_deletions_are_detected_and_container_starts_and_stops_are_ignor
         "loss iptables -N HIVEMIND-OVERLAY -t mangle",
         "quiet iptables -t mangle -A HIVEMIND-OVERLAY -j ACCEPT",
         "loss iptables -t mangle -D HIVEMIND-OVERLAY -j ACCEPT",
+        "loss iptables -N DOCKER-USER",
+        "loss iptables -A DOCKER-USER -j DROP",
         "loss nft flush ruleset",
         "loss ip addr del 10.9.0.1/24 dev hivemind0",
         "loss ip link set hivemind0 down",
@@ -64,7 +66,7 @@ def test_overlay_deletions_are_detected_and_container_starts_and_stops_are_ignor
     assert done.stdout.splitlines() == steps
 
 
-@given(st.binary(max_size=200), st.sampled_from([16, 17, 21, 25, 29, 0x0A02, 0x0A03, 0x0A05, 0x0A08]))
+@given(st.binary(max_size=200), st.sampled_from([16, 17, 21, 25, 29, 0x0A02, 0x0A03, 0x0A05, 0x0A06, 0x0A08]))
 def test_random_datagrams_are_accepted(body: bytes, kind: int) -> None:
     header = (16 + len(body)).to_bytes(4, sys.byteorder) + kind.to_bytes(2, sys.byteorder) + bytes(10)
     for datagram in (header + body, body, header):

@@ -25,6 +25,7 @@ from runtime.network.overlay.kernel_state import KernelState, Link, Route
 from runtime.network.overlay.open_routing import OpenRouting, RoutingDecision
 from runtime.network.overlay.plan import BRIDGE, NETWORK, VXLAN, WIREGUARD, OverlayPlan
 from runtime.network.overlay.prober import Prober
+from runtime.network.port_restrictions import PortRestrictions
 from tests.consensus.making import CLUSTER, Feed, facts
 from tests.runtime.network.overlay.fakes import OWN_KEY, FakeKernel, FakeTables
 from tests.runtime.network.overlay.test_engine_iptables_restore import DOCKER_20
@@ -55,6 +56,7 @@ class Machine:
         self.awaits_forwarding = False
         self.notify: Callable[[], None] = lambda: None
         self.decision: RoutingDecision | None = None
+        self.restrictions = PortRestrictions()
 
     # -- the data directory
 
@@ -191,6 +193,7 @@ async def run_overlay(
         probes=prober or Prober(lambda node_id: True),
         rule_store=rule_store or MemoryRuleStore(),
         open_routing=OpenRouting(machine),
+        restrictions=machine.restrictions,
     )
     async with trio.open_nursery() as nursery:
         await nursery.start(overlay.run)
