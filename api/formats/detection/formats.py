@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from itertools import islice
 from pathlib import Path
 from typing import Literal
 
@@ -11,10 +12,14 @@ from api.compose_syntax.errors import ComposeError
 from api.formats.compose.loader.loading import find_compose_files, read_project_variables
 from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
 from api.formats.detection.recipe_choice import has_common_application, is_buildable_application
-from api.formats.text_files import MANIFEST_ENDINGS
+from api.formats.text_files import MANIFEST_ENDINGS, decode_file
 
 Format = Literal["compose", "helm", "kubernetes", "dockerfile"]
-_SERVICES = re.compile(rb"""^["']?(services|include)["']?\s*:""", re.MULTILINE)
+_SERVICES = re.compile(r"""^["']?(services|include)["']?\s*:""", re.MULTILINE)
+_JSON_TOKEN = re.compile(
+    r"""(?P<key>"(?:services|include)"\s*:)|"(?:[^"\\]++|\\.)*+"?|(?P<open>[{\[])|(?P<close>[}\]])"""
+)
+_MAX_JSON_TOKENS = 200_000
 _KIND = re.compile(r"""(?:^|[{,]\s*)["']?kind["']?\s*:""", re.MULTILINE)
 _PACKAGE_FILES = frozenset({"package.json", "package-lock.json", "pnpm-lock.yaml", "composer.json"})
 _OTHER_FORMAT_FILE_NAME = re.compile(r"((docker-)?compose(\..+)?|Chart|values)\.ya?ml")
@@ -56,7 +61,7 @@ def find_format_marker_file(folder: BoundedProjectFolder, kind: Format, files: S
         case "helm":
             return "Chart.yaml" if (folder.path / "Chart.yaml").exists() else ""
         case _ if files:
-            is_compose = files[0].is_file() and _SERVICES.search(folder.read(files[0])) is not None
+            is_compose = files[0].is_file() and _has_compose_key(folder.read(files[0]))
             return files[0].name if is_compose == (kind == "compose") else ""
         case "compose":
             found = find_compose_files(folder.path)
@@ -65,6 +70,25 @@ def find_format_marker_file(folder: BoundedProjectFolder, kind: Format, files: S
             )
         case _:
             return next((path.name for path in list_manifests(folder) if _has_kubernetes_objects(folder, path)), "")
+
+
+def _has_compose_key(data: bytes) -> bool:
+    """Return whether YAML or JSON has `services` or `include` at its top level, even if it has syntax errors."""
+    try:
+        text = decode_file(data)
+    except ValueError:
+        # The deploy reports the encoding.
+        text = data.decode(errors="replace")
+    if _SERVICES.search(text) is not None:
+        return True
+    if not text.lstrip().startswith("{"):
+        return False
+    depth = 0
+    for token in islice(_JSON_TOKEN.finditer(text), _MAX_JSON_TOKENS):
+        if token.lastgroup == "key" and depth == 1:
+            return True
+        depth += (token.lastgroup == "open") - (token.lastgroup == "close")
+    return False
 
 
 def list_manifests(folder: BoundedProjectFolder) -> list[Path]:
