@@ -7,6 +7,7 @@ import json
 import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, nullcontext
+from functools import partial
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -16,6 +17,7 @@ import trio
 from msgspec.structs import replace
 
 from api.http.hypercorn_fixes.connection import Connection
+from api.http.responses import JSON
 from api.serve import ServeConfig, serve
 from consensus import commands
 from consensus.model.volume import Volume
@@ -514,3 +516,34 @@ async def test_a_small_response_is_sent_in_one_write(world: Any) -> None:
             first = await stream.receive_some()
             assert first.startswith(b"HTTP/1.1 200")
             assert first.endswith(b"}")
+
+
+@pytest.mark.parametrize("kind", ["request", "upload", "websocket"])
+async def test_a_request_that_the_exit_of_the_daemon_cancels_gets_a_json_503(world: Any, kind: str) -> None:
+    """A removed node, or one whose Raft log has failed, exits without a grace period."""
+    arrived = trio.Event()
+
+    async def hang(*arguments: Any) -> None:
+        arrived.set()
+        await trio.sleep_forever()
+
+    upgrade = {"upgrade": "websocket", "connection": "Upgrade"}
+    upgrade |= {"sec-websocket-version": "13", "sec-websocket-key": "AAAAAAAAAAAAAAAAAAAAAA=="}
+    requests = {
+        "request": encode_request("GET", "/api/apps"),
+        "upload": encode_request("POST", "/api/deploy", {"content-length": "10"}),
+        "websocket": encode_request("GET", "/api/ws", upgrade),
+    }
+    with mock.patch.object(type(world.app), "__call__", hang), trio.fail_after(5):
+        async with trio.open_nursery() as daemon:
+            (address,) = await daemon.start(partial(serve, world.app, bind=[("127.0.0.1", 0)], shutdown=trio.Event()))
+            stream = await trio.open_tcp_stream(*address)
+            await stream.send_all(requests[kind])
+            await arrived.wait()
+            daemon.cancel_scope.cancel()
+        async with stream:
+            reader = Reader(stream)
+            status, headers = await reader.head()
+            assert (status, headers["content-type"], headers["retry-after"]) == (503, JSON, "1")
+            error = json.loads(await reader.to_end())["error"]
+    assert (error["code"], "shutting down" in error["message"]) == ("unavailable", True)
