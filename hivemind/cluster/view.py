@@ -18,6 +18,7 @@ from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.cluster.leader_calls import LeaderCalls, LeaderReplaced
 from hivemind.cluster.quorum_watch import QuorumWatch
+from hivemind.peer.messages import REJOIN_ADVICE
 from membership import Membership, MemberState
 from runtime.node.resource_sampler import unpack
 from runtime.peers.errors import PeerError, PeerRefusal
@@ -220,7 +221,7 @@ class ClusterView:
         """
         if node_id not in self._fsm.state.removed_nodes or self._raft.is_state_from_before_join:
             return None
-        return f"node {node_id} was removed from the cluster; move its data-dir aside and join it again with a token"
+        return f"node {node_id} was removed from the cluster{REJOIN_ADVICE}"
 
     async def caught_up(self) -> None:
         """Wait until the local state has caught up with a leader, retrying for as long as necessary."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import msgspec
 
 from hivemind.peer.certificate_names import CertificateName
-from hivemind.peer.messages import DUPLICATE, NAME_IN_USE, Hello, Refused, Welcome
+from hivemind.peer.messages import DUPLICATE, NAME_IN_USE, REJOIN_ADVICE, Hello, Refused, Welcome
 from runtime.peers.errors import (
     NameInUse,
     NodeDuplicated,
@@ -75,7 +75,7 @@ def make_refusal_error(node_id: str, refused: Refused) -> PeerUnreachable | Peer
     """Convert a peer's rejection of the hello into the matching exception."""
     if refused.code in (DUPLICATE, NAME_IN_USE):
         return (NodeDuplicated if refused.code == DUPLICATE else NameInUse)(node_id, refused.message)
-    reason = f"it refused us: {refused.message}"
+    reason = f"it refused us: {refused.message.removesuffix(REJOIN_ADVICE)}"
     match refused.code:
         case "version":
             return PeerIncompatible(node_id, reason)

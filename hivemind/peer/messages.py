@@ -53,6 +53,11 @@ class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 REMOVED = "removed"
 """The `Refused` code for a node that was removed from the cluster."""
+REJOIN_ADVICE = "; move its data-dir aside and join it again with a token"
+"""The end of a `REMOVED` message, which a removed daemon prints when it exits.
+
+The errors of calls omit it, because they also reach the API clients of a node that is leaving voluntarily.
+"""
 
 
 DUPLICATE = "duplicate"

@@ -9,7 +9,7 @@ import trio
 from hivemind.peer.client import Dialler
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import Connection, ConnectionLost
-from hivemind.peer.messages import Cancel, Failure, Message, Ping, Pong, Refused, Request, Response
+from hivemind.peer.messages import REJOIN_ADVICE, Cancel, Failure, Message, Ping, Pong, Refused, Request, Response
 from hivemind.peer.outbox import Outbox
 from runtime.peers.errors import ConnectionReset, PeerError, PeerRefusal, PeerUnreachable
 
@@ -178,7 +178,7 @@ class CallConnection:
                 case Response(call_id, body):
                     self._complete_call(call_id, body, None)
                 case Failure(call_id, code, text):
-                    self._complete_call(call_id, None, PeerRefusal(code, text))
+                    self._complete_call(call_id, None, PeerRefusal(code, text.removesuffix(REJOIN_ADVICE)))
                 case Pong():
                     pass
                 case Refused(_, text):

@@ -470,3 +470,22 @@ async def test_a_removed_node_is_refused_also_on_a_connection_from_before(cluste
         await removed.call("n1", "echo", None, timeout_s=5)
     assert removed.metrics().dialled == 1
     assert (await removed.call("n2", "echo", None, timeout_s=5))["peer"] == "n2", "it may still call itself"
+
+
+@pytest.mark.parametrize("is_connected", [False, True])
+async def test_the_errors_of_a_removed_node_omit_the_advice_for_its_exit(cluster: Any, is_connected: bool) -> None:
+    """They reach the API clients of a node that is leaving. The message is that of version 0.8.0."""
+    fact = "node n2 was removed from the cluster"
+    message = f"{fact}; move its data-dir aside and join it again with a token"
+    member, removed = cluster.channel("n1"), cluster.channel("n2")
+    reasons: dict[str, str] = {}
+    member.serve("echo", echo)
+    member.register_removed_node_check(reasons.get)
+    await cluster.start(member, removed)
+    if is_connected:
+        await removed.call("n1", "echo", None, timeout_s=5)
+    reasons["n2"] = message
+    with pytest.raises(PeerRefusal if is_connected else PeerUnreachable, match=fact) as refusal:
+        await removed.call("n1", "echo", None, timeout_s=5)
+    assert "data-dir" not in str(refusal.value)
+    assert is_connected or removed.removal_notices.reason == message
