@@ -23,5 +23,6 @@ rollout_progress.py      waits for the steps of a deployment, and shows them
 job_run_progress.py      waits for the run of a job
 root_cause.py            prints the root cause of a failed deploy, and groups the alerts that it caused
 service_status_lines.py  shows a status line for each service of a deploy, on a terminal or in a pipe
+silent_node.py           notes that the node has stopped responding, while a list of steps is shown
 stack_progress.py        waits for a stack deploy, and prints its progress and its result
 """

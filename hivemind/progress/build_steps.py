@@ -23,6 +23,7 @@ from hivemind.deploying.events import BuildsFinished, BuildStarted, Event, Outpu
 from hivemind.progress.deploy_steps import LIVE_LOG_LINES, StepClock, join_names
 from hivemind.progress.events import print_event
 from hivemind.progress.polling import poll_until
+from hivemind.progress.silent_node import run_noting_silence
 from hivemind.terminal.notes_and_exit_codes import print_note
 from hivemind.terminal.status_lines import Mark, can_stderr_redraw_lines
 from hivemind.terminal.step_list import DrawSteps, StepLine, show_step_list
@@ -104,7 +105,7 @@ async def watch_run_build(client: Client, entry_path: str, draw: DrawSteps) -> R
         return is_over
 
     try:
-        await poll_until(look)
+        await run_noting_silence(client, lambda: poll_until(look))
     except BaseException as error:
         draw([])
         # A run that was replaced before it started is not in the history.

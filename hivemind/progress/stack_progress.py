@@ -29,6 +29,7 @@ from hivemind.progress.events import print_event
 from hivemind.progress.next_steps import print_next_steps
 from hivemind.progress.root_cause import print_failure_details, print_next_step
 from hivemind.progress.service_status_lines import lowercase_first_letter, open_service_status_display
+from hivemind.progress.silent_node import run_noting_silence
 from hivemind.system.exception_groups import first_error
 from hivemind.terminal.notes_and_exit_codes import ExitCode, exit_with_note_on_ctrl_c, print_note, warn
 from hivemind.terminal.status_lines import can_stderr_redraw_lines
@@ -156,7 +157,7 @@ def _watch_steps(
     with show_step_list() as draw:
         steps = DeployStepDisplay(draw, notes)
         try:
-            deploy = connection.run(watch)
+            deploy = connection.run(lambda client: run_noting_silence(client, partial(watch, client)))
         finally:
             steps.finish()
     apps = connection.ask(partial(_fetch_deployed_apps, deploy)) if deploy.current else []

@@ -81,6 +81,14 @@ class AsyncRequests(AsyncFailover):
         """
         return response_of(await self._answered(method, path, body, params, headers, timeout_s))
 
+    async def is_reachable(self) -> bool:
+        """Return whether the current server responds to one health request, without retries or failover."""
+        try:
+            await self._send(self.server, "GET", f"{self.server}/api/health", None, {}, self._timeout_s)
+        except ServerUnreachable:
+            return False
+        return True
+
     async def text(self, path: str, **params: Scalar) -> str:
         """GET a plain-text response. Raises the same errors as `request`."""
         return await self.raw("GET", path, params=params)

@@ -82,6 +82,14 @@ class SyncRequests(SyncFailover):
         """
         return response_of(self._answered(method, path, body, params, headers, timeout_s))
 
+    def is_reachable(self) -> bool:
+        """Return whether the current server responds to one health request, without retries or failover."""
+        try:
+            self._send(self.server, "GET", f"{self.server}/api/health", None, {}, self._timeout_s)
+        except ServerUnreachable:
+            return False
+        return True
+
     def text(self, path: str, **params: Scalar) -> str:
         """GET a plain-text response. Raises the same errors as `request`."""
         return self.raw("GET", path, params=params)

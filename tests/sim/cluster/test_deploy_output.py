@@ -13,6 +13,7 @@ from tests.sim.cluster import test_repeated_deploys, test_stack_history
 from tests.sim.cluster.test_measured_states import inspect_sockets, listen
 from tests.sim.cluster.test_repeated_deploys import AFTER_MIGRATION, service
 from tests.support.screen import list_steps, run_at_terminal
+from tests.support.simulated.cluster import current_node
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -92,6 +93,48 @@ def test_the_steps_of_many_services_have_their_durations_and_a_few_lines(stack):
     ]
     assert steps[0]["duration_seconds"] >= 20 > steps[1]["duration_seconds"]
     assert stack.get(f"/stacks/{stack.name}/history/1")["steps"] == steps
+
+
+def freeze_soon(cluster, duration_s):
+    """Let the node be silent for a while, without a reset of its connections, from 3 s after now."""
+
+    async def freeze():
+        await trio.sleep(3)
+        thaw = await cluster.loop.hold_when_idle(lambda task: task.context.get(current_node) is cluster.node(1))
+        await trio.sleep(duration_s)
+        thaw()
+
+    cluster.loop.call(cluster.loop.start_detached, freeze)
+
+
+@pytest.fixture
+def slow_stack(simulate, tmp_path):
+    """A stack with a long migration. Without a seed, the node would take a long freeze for a jump of its clock."""
+    made = test_repeated_deploys.Stack(simulate(nodes=1, seed=1), tmp_path, "shop")
+    made.write({"migrate": service("sleep 10"), "web": service("sleep 9999", depends_on=AFTER_MIGRATION)})
+    return made
+
+
+@pytest.mark.parametrize(("silence_s", "notes"), [(2, 0), (5, 1), (15, 1)])
+def test_a_terminal_gets_one_note_about_a_silent_node_and_keeps_watching(slow_stack, silence_s, notes):
+    freeze_soon(slow_stack.cluster, silence_s)
+    lines = capture_terminal_lines(slow_stack, "stack", "deploy", "-f", slow_stack.file)
+    assert " ".join(lines).count(f"note: {slow_stack.cluster.node(1).url} is not responding") == notes, lines
+    assert list_steps(lines) == ["✔ Migrate", "✔ Start", "✔ Check"], lines
+
+
+def test_a_pipe_gets_no_note_about_a_silent_node(slow_stack):
+    freeze_soon(slow_stack.cluster, 5)
+    assert "not responding" not in slow_stack.deploy()
+
+
+def test_a_terminal_gets_a_note_about_a_silent_node_during_a_git_build(blog):
+    blog.push("one")
+    freeze_soon(blog.cluster, 5)
+    lines = capture_terminal_lines(
+        blog, "stack", "deploy", "blog", "--repository", blog.git.url, "--variable", "GREETING=good"
+    )
+    assert " ".join(lines).count("is not responding") == 1, lines
 
 
 def test_a_pipe_gets_no_line_twice_and_the_alerts_are_grouped(stack):

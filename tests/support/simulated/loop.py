@@ -119,15 +119,14 @@ class SimulatedLoop:
 
     def hold_tasks(self, is_held: Rule) -> Callable[[], None]:
         """As `hold`, from the test."""
+        return partial(self.call, self.run(self.hold_when_idle, is_held))
 
-        async def begin() -> Callable[[], None]:
-            # The work of a held task would never end, and so stop the clock.
-            await wait_all_tasks_blocked()
-            while self._working:
-                await wait_all_tasks_blocked(cushion=0.001)
-            return self.hold(is_held)
-
-        return partial(self.call, self.run(begin))
+    async def hold_when_idle(self, is_held: Rule) -> Callable[[], None]:
+        """As `hold`, once no thread works. The work of a held task would never end, and so stop the clock."""
+        await wait_all_tasks_blocked()
+        while self._working:
+            await wait_all_tasks_blocked(cushion=0.001)
+        return self.hold(is_held)
 
     def may_block(self) -> bool:
         """Return whether the calling code may use `run`, so that its blocking calls can be simulated."""
