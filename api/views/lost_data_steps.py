@@ -20,14 +20,13 @@ from consensus.queries.backups.lost_data import (
     is_volume_lost,
     list_lost_data,
 )
+from consensus.queries.backups.outdated_folders import find_outdated_folders
 from consensus.queries.backups.recovery_constraints import UnmetConstraint, find_unmet_constraint
 from consensus.queries.backups.restores import (
     find_newest_restore,
     find_restore_in_progress,
-    find_volume,
     list_data_users,
 )
-from consensus.queries.deploys.stack_deploys import list_deploys
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed, list_tasks_using_volume
 from consensus.store.state import State
 from consensus.store.tables import list_keys
@@ -84,21 +83,10 @@ def make_constraint_step(state: State, stack: str, unmet: UnmetConstraint) -> Ne
 
 def make_folder_update_step(state: State, row: Restore) -> NextStep | None:
     """Return the step for project folders that are recovered from before the last deploy of files, if there are any."""
-    stack = row.stack
-    last = next((each for each in reversed(list_deploys(state, stack)) if not each.source.settings), None)
-    # Only a deploy of files fills folders, and one after the recovery has done so.
-    if last is None or last.source.kind == "rollback" or (row.is_swapped and last.creation.is_after(row.swap)):
+    if (found := find_outdated_folders(state, row)) is None:
         return None
-    folders = [
-        each.name
-        for each in {each.name: each for each in (*row.promotions, *row.volumes)}.values()
-        if each.backup is not None and each.backup.at_s < last.created_at_s
-        if (volume := find_volume(state, stack, each.name)) is not None and volume.sources
-    ]
-    if not folders:
-        return None
-    text = f"The data of {', '.join(folders)} is from before deploy {last.number}. To add its files, deploy again"
-    return make_deploy_step(state, stack, text)
+    text = f"The data of {', '.join(found.names)} is from before deploy {found.deploy}. To add its files, deploy again"
+    return make_deploy_step(state, row.stack, text)
 
 
 def _list_recovery_steps(state: State, stack: str, lost: list[LostData]) -> list[NextStep]:

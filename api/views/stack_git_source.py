@@ -19,6 +19,8 @@ from consensus.model.pipeline_run import PipelineRun, PipelineRunStatus
 from consensus.model.pipeline_stack import DeployedCommit, IgnoredFile, PipelineStack, StackFormat
 from consensus.model.sizes_and_durations import Duration
 from consensus.model.stack_state import CurrentDeploy
+from consensus.queries.backups.outdated_folders import find_outdated_folders
+from consensus.queries.backups.restores import find_newest_restore
 from consensus.queries.deploys.git_stacks import find_stack_pipeline
 from consensus.queries.deploys.stack_rendering import find_rendering
 from consensus.queries.deploys.stack_state import find_creation, find_current_deploy
@@ -135,6 +137,11 @@ class StackSource(Struct, frozen=True, kw_only=True):
     ignored_file: IgnoredFile | None = None
     local_deploy: int | None = None
 
+    @property
+    def has_manual_changes(self) -> bool:
+        """Whether the stack has drifted in more than its restored folders."""
+        return bool(self.drifted) and (bool(self.local_deploy) or any(each.kind != "volume" for each in self.drift))
+
 
 def _describe_pipeline_run(state: State, run: PipelineRun, *, shows_logs: bool) -> StackRun:
     commit_hash = None if run.commit is None else run.commit.hash or None
@@ -156,6 +163,14 @@ def _may_hide_drift(state: State, stack: str) -> bool:
     return is_imported and current is not None and bool(current.source.settings)
 
 
+def _list_folder_drift(state: State, stack: str) -> list[Drift]:
+    last = find_newest_restore(state, stack)
+    found = find_outdated_folders(state, last) if last is not None and last.is_swapped else None
+    return [
+        Drift(kind="volume", name=name, change="changed", fields=["files"]) for name in (found.names if found else ())
+    ]
+
+
 def _find_local_deploy(state: State, stack: str, deployed: DeployedCommit) -> CurrentDeploy | None:
     """Return the current deploy if it has replaced the commit `deployed` with files that did not come from git."""
     current = find_current_deploy(state, stack)
@@ -172,7 +187,7 @@ def describe_git_source(state: State, stack: str, *, shows_logs: bool) -> StackS
     runs, deployed = runs_of(state, pipeline.name), pipeline.running_commit
     drift, is_deploying = None, any(run.status is PipelineRunStatus.RUNNING for run in runs)
     if deployed is not None and not is_deploying:
-        drift = list_drift(state, stack, deployed.objects)
+        drift = [*list_drift(state, stack, deployed.objects), *_list_folder_drift(state, stack)]
         if not drift and _may_hide_drift(state, stack):
             drift = None
     # A rollback reads a specific commit, so it does not count as checking the branch.

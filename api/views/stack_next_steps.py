@@ -208,7 +208,7 @@ def _list_reasons_to_deploy(state: State, stack: SummaryInputs, entries: Sequenc
         yield from filter(None, [make_folder_update_step(state, last)])
     if kinds & {"variable", "update", "setting"} or stack.failed_updates:
         yield make_deploy_step(state, name, "To apply the pending changes, deploy")
-    if source is not None and source.drifted:
+    if source is not None and source.has_manual_changes:
         text = "Add the manual changes that you want to keep to the repository"
         yield make_correction_step(state, name, text, "correct_code", "deploy")
 

@@ -154,6 +154,8 @@ def _format_headline(
         return "requests to the site are failing or slow" if stack.message else "nothing is deployed yet"
     current = find_current_deploy(state, stack.name)
     version = f"deploy {current.number}" if current is not None and current.number else "the stack"
+    if summary.status == "drifted" and stack.source is not None and not stack.source.has_manual_changes:
+        return f"{version} is running with files from an older backup"
     return f"{version} is running{_HEADLINE_SUFFIXES.get(summary.status, '')}"
 
 
@@ -247,9 +249,13 @@ def _summarise_git_problems(state: State, stack: SummaryInputs, version: str) ->
         return _make_summary("rolled_back", "warning", f"{version} is running after a rollback or restore; {remedy}")
     if source.local_deploy:
         return _make_summary("drifted", "warning", f"{version} is running, from local files instead of git; {remedy}")
-    if source.drifted:
-        changed = format_name_list([each.name for each in source.drift])
+    if edited := [each.name for each in source.drift if each.kind != "volume"]:
+        changed = format_name_list(edited)
         return _make_summary("drifted", "warning", f"{version} is running, with manual changes to {changed}; {remedy}")
+    if source.drift:
+        folders = format_name_list([each.name for each in source.drift])
+        message = f"{version} is running, with the files of {folders} from an older backup; {remedy}"
+        return _make_summary("drifted", "warning", message)
     if source.ignored_file is not None:
         reason = source.ignored_file.describe(stack.name)
         return replace(_make_summary("running", "warning", f"{version} is running, but {reason}"), reason=reason)

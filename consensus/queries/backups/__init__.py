@@ -10,6 +10,7 @@ database_dumps.py          database dumps: which container runs a backup schedul
 deploy_recovery_points.py  deploy recovery points: the local volume snapshots taken before a deploy starts new code
 host_path_backups.py       finds the node that holds each host path of a stack, and whether backups may read that path
 lost_data.py               finds lost volumes and host paths, and words the advice that leads to their recovery
+outdated_folders.py        finds project folders that were restored from before the stack's last deploy of files
 recovery_constraints.py    finds the constraints that keep apps off the node for their recovered data
 recovery_options.py        chooses the best way to recover a volume's data from its backups, and describes what would be
                            lost

@@ -38,7 +38,7 @@ class Drift(Struct, frozen=True, kw_only=True):
     """An object that differs from what the commit's deploy left.
 
     Attributes:
-        kind: app, job, network-policy or config-file.
+        kind: app, job, network-policy, config-file, or volume for a project folder from an older backup.
         fields: the names of the changed fields.
     """
 

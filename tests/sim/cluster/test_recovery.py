@@ -498,6 +498,32 @@ def test_a_push_is_not_deployed_without_the_files_of_a_lost_folder(tmp_path, end
         assert (stack["source"]["commit_hash"] != first, stack["next_steps"]) == (True, [])
 
 
+def test_a_git_stack_is_not_in_sync_while_its_recovered_folder_lacks_a_commit(tmp_path):
+    with start_git_site(tmp_path / "cluster", nodes=3) as (cluster, repository):
+        wait_all_voting(cluster)
+        shop, web = Owner(cluster, tmp_path), SERVICE | {"volumes": ["./content:/data"]}
+        files = {"compose.yaml": yaml.safe_dump({"services": {"web": web}}), "content/first": "first"}
+        repository.push(files)
+        shop.run("stack", "deploy", "shop", "--repository", "https://git.test/shop")
+        shop.init("--schedule", "off")
+        shop.run("backup", "run", "shop")
+        repository.push(files | {"content/second": "second"})
+        shop.run("pipeline", "trigger", "shop", "-n", "shop", "--follow")
+        home = shop.read("volume", "info", "content", "-n", "shop")["node_id"]
+        lost, shop.at, _ = sorted((1, 2, 3), key=lambda number: cluster.node(number).name != home)
+        Faults(cluster).power_off(lost)
+        time.sleep(40)
+
+        def compare():
+            (process,) = cluster.list_running()
+            return (process.volumes["/data"] / "second").exists(), "in sync" in shop.run("stack", "ls")
+
+        shop.run("stack", "recover", "shop", "--yes")
+        assert compare() == (False, False)
+        shop.run("pipeline", "trigger", "shop", "-n", "shop", "--follow")
+        assert compare() == (True, True)
+
+
 @pytest.mark.parametrize("cause", ["missing", "busy"])
 def test_a_deploy_does_not_skip_the_edits_for_an_unavailable_volume(simulate, tmp_path, monkeypatch, cause):
     shop = Owner(simulate(nodes=1), tmp_path)

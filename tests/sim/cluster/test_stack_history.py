@@ -136,3 +136,33 @@ def test_a_restore_reports_its_commit_and_a_disaster_recovery_catches_up(blog):
     assert [version for version, _ in blog.starts] == ["one hello", "two hello"]
     assert (blog.stack["source"]["commit_hash"], blog.stack["summary"]["status"]) == (second, "running")
     assert blog.list_history()[:2] == [("3", "deploy", "succeeded"), ("2.1", "recovery", "succeeded")]
+
+
+def test_a_folder_that_is_restored_from_before_the_running_commit_is_drift(blog):
+    def deploy(text):
+        blog.git.push(text, {"html/index.html": text})
+        assert blog.deploy_head("--variable", "GREETING=hello")["status"] == "running"
+
+    def read_page():
+        (process,) = blog.cluster.list_running()
+        return (process.volumes["/html"] / "index.html").read_text()
+
+    def restore_folder():
+        blog.run("backup", "restore", "blog", "--volume", "html")
+        return read_page()
+
+    blog.push("one", command=["sleep", "99999"], volumes=["./html:/html"])
+    deploy("one")
+    blog.run("backup", "run", "blog")
+    assert (restore_folder(), blog.stack["source"]["drifted"]) == ("one", False)
+    deploy("two")
+    assert restore_folder() == "one"
+    assert "in sync" not in blog.run("stack", "ls")
+    stack = blog.stack
+    assert stack["source"]["drift"] == [{"kind": "volume", "name": "html", "change": "changed", "fields": ["files"]}]
+    assert "manual" not in json.dumps([stack["summary"], stack["next_steps"]])
+    assert "is from before deploy 2" in stack["next_steps"][0]["text"]
+    blog.run("backup", "undo", "blog")
+    assert blog.stack["source"]["drifted"] is False
+    restore_folder()
+    assert (blog.deploy_head()["status"], read_page(), blog.stack["source"]["drifted"]) == ("running", "two", False)

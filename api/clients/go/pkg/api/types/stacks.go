@@ -155,7 +155,7 @@ type StackSource struct {
 
 // Drift is an object that differs from what the commit's deploy left.
 type Drift struct {
-	// Kind: app, job, network-policy or config-file.
+	// Kind: app, job, network-policy, config-file, or volume for a project folder from an older backup.
 	Kind   string `json:"kind"`
 	Name   string `json:"name"`
 	Change string `json:"change"`
