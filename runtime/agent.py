@@ -56,6 +56,7 @@ from runtime.tasks.task_driver import TaskDriver
 from runtime.volumes.copy_reconciler import VolumeCopyReconciler, watched_tables
 from runtime.volumes.freezer import thaw_abandoned
 from runtime.volumes.layers.layer_scans import LayerScanner
+from runtime.volumes.layers.site_files import SiteFileSaver
 from runtime.volumes.layers.transfers import ContainerToVolumeCopier
 from runtime.volumes.mounting.anonymous import AnonymousVolumes
 from runtime.volumes.mounting.scratch_manager import ScratchController
@@ -137,6 +138,7 @@ class Agent:
         )
         self.volume_cleaner = VolumeCopyReconciler(engine, volumes, proposer)
         self.layers = LayerScanner(engine, self.container)
+        self.site_files = SiteFileSaver(engine, volumes, self.volume_cleaner, proposer, deps.data.values)
         self._snapshots = PreUpdateSnapshotTaker(volumes, self.volume_cleaner, self._list_known_containers)
         self._operations = EngineOperationRunner(
             deps,
@@ -145,6 +147,7 @@ class Agent:
             scratch=self.scratch,
             anonymous=self._anonymous,
             transfers=ContainerToVolumeCopier(engine, volumes, self.volume_cleaner, fsm, self._own),
+            site_files=self.site_files,
             snapshots=self._snapshots,
             container=self.container,
             request_ping=self._engine_watch.request_ping,

@@ -27,6 +27,8 @@ SECRET_VARIABLES = "hivemind.secret-variables"
 """The path of the file with the values for secret references in the container's health checks. Set only if there are
 any.
 """
+SITE = "hivemind.site"
+"""Marks a container whose files outside volumes are saved before it is removed. The value is JSON."""
 IMAGE_CHECK = "hivemind.image-check"
 """The image's health check as JSON. Set if the container is probed with it."""
 IMAGE_PORTS = "hivemind.image-ports"

@@ -18,6 +18,7 @@ from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps import secret_and_config_usage
 from consensus.queries.deploys.git_stacks import find_stack_pipeline
 from consensus.queries.stacks.owned_objects import list_clone_created_keys, list_owned_objects
+from consensus.queries.volumes.data_transfers import keeps_site_files
 from consensus.store.tables import list_keys
 
 _DATA = {
@@ -46,7 +47,8 @@ class StackRemovalPlan:
         self._specs += (self._state.jobs[key].spec for key in self._jobs)
         self._volumes = list_owned_objects(self._state, "volumes", stack) if volumes else []
         refuse_volumes_in_use(self._state, self._volumes, {*self._apps, *self._jobs})
-        self._delete("/apps", self._apps)
+        discards_files = volumes and keeps_site_files(self._state, stack)
+        self._delete("/apps", self._apps, "&discard_files=true" if discards_files else "")
         self._delete("/jobs", self._jobs)
         # By force, because the containers of the apps are still stopping.
         self._delete("/volumes", self._volumes, "&force=true")

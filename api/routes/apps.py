@@ -309,13 +309,16 @@ async def _deploy_if_image_tag_moved(call: Call, name: str) -> bool:
 async def delete_app(call: Call) -> Response:
     """Delete an app and its containers."""
     name = call.path["app_name"]
-    await call.propose(DeleteApp(name=name))
+    await call.propose(DeleteApp(name=name, discards_files=bool(call.query.boolean("discard_files"))))
     return Response(Message(name=strip_namespace(name), message="Application deleted successfully"))
 
 
 _APP = RouteTargetRow("apps", "app_name")
 _DRY_RUN = Parameter("dry_run", Kind.BOOLEAN, "return the planned placement of each replica without deploying")
 _UPDATE = Parameter("update", Kind.BOOLEAN, "update the app if it exists, as `PUT /apps/{app_name}` does")
+_DISCARD_FILES = Parameter(
+    "discard_files", Kind.BOOLEAN, "do not save the files that a generated PHP site has written outside its volumes"
+)
 _HAVE_DUMP = Parameter(
     "have_dump", Kind.BOOLEAN, "also stop a database that writes outside its volume, which deletes that data"
 )
@@ -343,6 +346,7 @@ ROUTES = (
         access=Access.OPERATE,
         permission="apps:delete",
         handler=delete_app,
+        parameters=(_DISCARD_FILES,),
         answer=Message,
         subject=_APP,
     ),

@@ -25,6 +25,7 @@ from consensus.model.setting import read_settings_section
 from consensus.model.stack_build_settings import DeployedBuild, StackBuild
 from consensus.queries.deploys.git_stacks import find_stack_pipeline
 from consensus.queries.deploys.stack_deploys import find_newest_settings_version, find_row_by_name
+from consensus.queries.volumes.data_transfers import list_mounted_paths
 from consensus.store.tables import list_rows_by_label
 
 
@@ -127,8 +128,7 @@ async def _describe_deployed_build(call: Call, stack: str, files: ComposeFiles |
         files = await load_files(call, preview.stack)
     summary = files.file.partition("\n")[0] if files and files.file.startswith(GENERATED_MARKER) else ""
     web = find_row_by_name(call.state, "apps", stack, "web")
-    paths = [each.mount_path for each in web.spec.volumes] if web else []
-    paths += (each.path("secret") for each in (web.spec.secrets if web else ()) if each.env is None)
+    paths = list_mounted_paths(web.spec) if web else []
     return DeployedBuild(runtimes=read_versions(summary), volume_paths=paths)
 
 

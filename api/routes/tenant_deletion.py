@@ -8,6 +8,7 @@ from api.dispatch.batch import Operation
 from consensus.model.namespace import strip_namespace
 from consensus.model.tenant import Tenant
 from consensus.queries.namespace_contents import list_contents
+from consensus.queries.volumes.data_transfers import keeps_site_files
 from consensus.store.state import State
 from consensus.store.tables import find_namespace, select_tables
 
@@ -35,5 +36,7 @@ def plan_tenant_deletions(state: State, tenant: Tenant, *, volumes: bool) -> Ite
         if table == "services" and state.apps_by_service.get(key):
             continue
         path, namespace = _PATHS.get(table, table.replace("_", "-")), find_namespace(state, table, key)
-        force = "&force=true" if table == "volumes" else ""
-        yield Operation("DELETE", f"/{path}/{strip_namespace(key)}?namespace={namespace}{force}")
+        query = "&force=true" if table == "volumes" else ""
+        if table == "apps" and volumes and keeps_site_files(state, state.apps[key].spec.namespace):
+            query = "&discard_files=true"
+        yield Operation("DELETE", f"/{path}/{strip_namespace(key)}?namespace={namespace}{query}")

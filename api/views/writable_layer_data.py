@@ -9,7 +9,7 @@ import itertools
 import posixpath
 import re
 import shlex
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Literal
 
 from msgspec import Struct
@@ -45,7 +45,10 @@ def describe_data_outside_volumes(
     state: State, app: App, found: Sequence[LayerData], discarded: Sequence[str] | None
 ) -> StackLayerData:
     name = strip_namespace(app.name)
-    loss = f"{name} has {describe_data_paths(found)} outside a volume; the next deploy or restart deletes this data"
+    effect = "the next deploy or restart deletes this data"
+    if discarded is not None:
+        effect = "deploys are refused, and a restart moves this data from the site into a kept copy"
+    loss = f"{name} has {describe_data_paths(found)} outside a volume; {effect}"
     paths = [each.path for each in found]
     advice = advise_persisting_data(state, app, found, discarded)
     return StackLayerData(service=name, paths=paths, message=f"{loss}. {advice}")
@@ -76,55 +79,84 @@ def format_discard_flags(paths: Iterable[str]) -> str:
 def advise_persisting_data(state: State, app: App, found: Sequence[LayerData], discarded: Sequence[str] | None) -> str:
     """Return the steps that move the data onto volumes.
 
-    All volumes are added in a single `set` command, because that command replaces the container. `discarded` has
-    the saved `discard_paths`, or is None if the stack's deploys need none.
+    `discarded` has the saved `discard_paths`, or is None if the stack's deploys need none.
     """
-    target, mounted = f"{strip_namespace(app.name)} -n {app.spec.namespace}", list_mounted_paths(app.spec)
-    among_code = [each for each in found if not (each.folder or each.is_site_file)]
-    moves = {each.path: posixpath.dirname(suggest_database_path(each)) for each in among_code}
-    # Copying into a folder that already has a volume could overwrite the database that was saved there.
-    moves = {path: folder for path, folder in moves.items() if not any(is_within(folder, each) for each in mounted)}
-    folders = sorted({*filter(None, (each.folder for each in found)), *moves.values()})
-    folders = [each for each in folders if not any(is_within(each, other) for other in folders if other != each)]
-    steps, has_several = [], has_several_replicas(app)
-    stack, loose = app.spec.namespace, [each for each in found if each.is_site_file and not each.folder]
+    databases = [each for each in found if not (each.folder or each.is_site_file)]
+    settings, code = _split_settings_from_code(found)
+    # Unlike a copy in the project, a secret is in the very next container, so the site is never without its settings.
+    secrets = dict(_suggest_names(state, "secrets", app.spec.namespace, settings))
+    moves = _plan_database_moves(app, databases)
+    steps = [
+        *_advise_copying_code(app, code, discarded),
+        *(_advise_creating_secret(app, name, path) for name, path in secrets.items()),
+        *_advise_moving_files(app, moves),
+        *_advise_mounting(state, app, {*filter(None, (each.folder for each in found)), *moves.values()}, secrets),
+    ]
+    if code:
+        steps.append("deploy the project")
+    if databases:
+        paths, top = ", ".join(map(suggest_database_path, databases)), posixpath.dirname(databases[0].path)
+        steps.append(f"change the app to open {paths} (a volume on {top} would hide new versions of the code)")
+    if secrets:
+        steps.append(f"delete your local {', '.join(secrets)}")
+    return f"To keep it, {'; then '.join(steps)}"
+
+
+def _split_settings_from_code(found: Sequence[LayerData]) -> tuple[list[str], list[str]]:
+    """Return the files that a PHP site has written among its code: its settings, and those for the project."""
+    loose = [each for each in found if each.is_site_file and not each.folder]
     settings = [each.path for each in loose if not each.is_project_file]
     settings = settings if len(settings) <= _MAX_SETTINGS_FILES else []
-    if code := [each.path for each in loose if each.path not in settings]:
-        copies = (shlex.join([f"{strip_namespace(app.name)}:{path}", posixpath.relpath(path, "/app")]) for path in code)
-        commands = (f"`hivemind cp {each} -n {stack}`" for each in copies)
-        is_too_many = OTHER_SITE_FILES in code
-        steps.append(
-            "update the project to the site's code"
-            if is_too_many
-            else f"in the project's folder, run {', '.join(commands)}"
-        )
-        if discarded is not None and not is_too_many:
-            steps.append(f"run `hivemind set web -n {stack} {format_discard_flags([*discarded, *code])}`")
-    # Unlike a copy in the project, a secret is in the very next container, so the site is never without its settings.
-    secrets = list(_suggest_names(state, "secrets", stack, settings))
-    for name, path in secrets:
-        fetch = f"hivemind cp {shlex.quote(f'{strip_namespace(app.name)}:{path}')} {name} -n {stack}"
-        steps.append(f"run `{fetch}` and `hivemind secret create {name} {name} --keep-newline -n {stack}`")
-    if has_several:
-        steps.append("save each replica's files with `hivemind cp`, because only those of a single replica are copied")
+    return settings, [each.path for each in loose if each.path not in settings]
+
+
+def _plan_database_moves(app: App, databases: Sequence[LayerData]) -> dict[str, str]:
+    """Return a new folder for each database among the code, by its path."""
+    mounted = list_mounted_paths(app.spec)
+    moves = {each.path: posixpath.dirname(suggest_database_path(each)) for each in databases}
+    # Copying into a folder that already has a volume could overwrite the database that was saved there.
+    return {path: folder for path, folder in moves.items() if not any(is_within(folder, each) for each in mounted)}
+
+
+def _advise_copying_code(app: App, code: Sequence[str], discarded: Sequence[str] | None) -> Iterator[str]:
+    name, stack = strip_namespace(app.name), app.spec.namespace
+    if OTHER_SITE_FILES in code:
+        yield "update the project to the site's code"
+    elif code:
+        copies = (shlex.join([f"{name}:{path}", posixpath.relpath(path, "/app")]) for path in code)
+        yield f"in the project's folder, run {', '.join(f'`hivemind cp {each} -n {stack}`' for each in copies)}"
+        if discarded is not None:
+            yield f"run `hivemind set web -n {stack} {format_discard_flags([*discarded, *code])}`"
+
+
+def _advise_creating_secret(app: App, name: str, path: str) -> str:
+    stack = app.spec.namespace
+    fetch = f"hivemind cp {shlex.quote(f'{strip_namespace(app.name)}:{path}')} {name} -n {stack}"
+    return f"run `{fetch}` and `hivemind secret create {name} {name} --keep-newline -n {stack}`"
+
+
+def _advise_moving_files(app: App, moves: Mapping[str, str]) -> Iterator[str]:
+    if has_several_replicas(app):
+        yield "save each replica's files with `hivemind cp`, because only those of a single replica are copied"
     elif moves:
         commands = (
             f"mkdir -p {shlex.quote(to)} && cp -Rp {shlex.quote(path)}* {shlex.quote(to)}" for path, to in moves.items()
         )
-        steps.append(f"while nobody writes, run `hivemind exec {target} -- sh -c {shlex.quote(' && '.join(commands))}`")
-    flags = [f"-v {shlex.quote(':'.join(each))}" for each in _suggest_names(state, "volumes", stack, folders)]
-    if flags := flags + [f"--secret {shlex.quote(':'.join(each))}" for each in secrets]:
-        effect = ", which copies the files" if folders and not has_several else ""
-        steps.append(f"run `hivemind set {target} {' '.join(flags)}`{effect}")
-    if code:
-        steps.append("deploy the project")
-    if among_code:
-        paths, top = ", ".join(map(suggest_database_path, among_code)), posixpath.dirname(among_code[0].path)
-        steps.append(f"change the app to open {paths} (a volume on {top} would hide new versions of the code)")
-    if secrets:
-        steps.append(f"delete your local {', '.join(name for name, _ in secrets)}")
-    return f"To keep it, {'; then '.join(steps)}"
+        script = shlex.quote(" && ".join(commands))
+        yield f"while nobody writes, run `hivemind exec {_format_target(app)} -- sh -c {script}`"
+
+
+def _advise_mounting(state: State, app: App, folders: Collection[str], secrets: Mapping[str, str]) -> Iterator[str]:
+    """Yield a single `set` command for all mounts, because that command replaces the container."""
+    tops = [each for each in sorted(folders) if not any(is_within(each, other) for other in folders if other != each)]
+    flags = [f"-v {shlex.quote(':'.join(each))}" for each in _suggest_names(state, "volumes", app.spec.namespace, tops)]
+    if flags := flags + [f"--secret {shlex.quote(':'.join(each))}" for each in secrets.items()]:
+        effect = ", which copies the files" if tops and not has_several_replicas(app) else ""
+        yield f"run `hivemind set {_format_target(app)} {' '.join(flags)}`{effect}"
+
+
+def _format_target(app: App) -> str:
+    return f"{strip_namespace(app.name)} -n {app.spec.namespace}"
 
 
 def _suggest_names(

@@ -363,6 +363,8 @@ def delete(draft: Draft, command: DeleteApp) -> AnyOutcome:
         draft.delete(AppVolumes, app.name)
     _emit_app_event(draft, EventType.APP_DELETED, app)
     for task_id in nsmallest(MAX_TASKS_PER_COMMAND, draft.state.task_ids_by_app.get(app.name, ())):
+        if command.discards_files:
+            draft.put_task(replace(draft.state.tasks[task_id], discards_files=True))
         mark_for_removal(draft, draft.state.tasks[task_id])
     delete_unused_services(draft, app.service_names, app.name)
     drop_checkpoint_if_no_apps(draft, app.spec.namespace)

@@ -50,4 +50,7 @@ class RestartApp(Command, frozen=True):
 
 
 class DeleteApp(Command, frozen=True):
+    """Delete an app. With `discards_files`, nodes do not save what a PHP site has written outside its volumes."""
+
     name: str
+    discards_files: bool = False

@@ -50,7 +50,7 @@ from consensus.commands.adoption import (
 )
 from consensus.commands.alert_receiver import RecordSentAlerts
 from consensus.commands.anonymous_volume import AdoptAnonymousVolumes, ClaimAnonymousVolumes, EndVolumeAdoption
-from consensus.commands.app import ScaleApp, StartApp, StopApp
+from consensus.commands.app import DeleteApp, ScaleApp, StartApp, StopApp
 from consensus.commands.backup import (
     BeginBackup,
     BeginVerification,
@@ -859,6 +859,7 @@ _REPLICA = (
 FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Placement, "migrates"): MIGRATION_RECORDS,
     (StoredSource, "is_php_site"): PHP_AND_HUGO_BUILDS,
+    (DeleteApp, "discards_files"): PHP_AND_HUGO_BUILDS,
     (AdvanceStackDeploy, "cancels"): STORED_DECISIONS,
     (StackDeploy, "is_cancelled"): STORED_DECISIONS,
     (StackDeploy, "steps"): DEPLOY_STEPS,
@@ -1176,7 +1177,7 @@ VALUES_SINCE: Mapping[tuple[type[Struct], str], Mapping[str, int]] = {
     (Volume, "type"): {"folder": 5},
     (PipelineStack, "format"): {"dockerfile": 7},
     (TaskFinding, "kind"): {"inferred_port": INFERRED_PORTS},
-    (FoundCopy, "reason"): {"newer": COMPARED_AGES},
+    (FoundCopy, "reason"): {"newer": COMPARED_AGES, "site_files": PHP_AND_HUGO_BUILDS},
     (Alert, "kind"): ALERT_KINDS_SINCE,
     (Silence, "kind"): ALERT_KINDS_SINCE,
     (NodeCondition, "kind"): {"domains_closed": 3, "no_isolation": 4, "no_memory_limits": 4, "unreachable": 7},

@@ -225,6 +225,8 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
         migration: what the task adds to the migration records when it starts; None unless it is a placed migration.
         failover_from: the lost node whose host paths the replica may leave behind; "" if it must wait for them.
         created_index: see `Moment`; only a replica has it.
+        discards_files: whether a user has deleted its app together with the files in its container; from feature
+            level 9 on.
     """
 
     id: str
@@ -246,6 +248,7 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
     migration: MigrationRun | None = None
     failover_from: str = ""
     created_index: int = 0
+    discards_files: bool = False
 
     def with_health_for_service(self, service: str) -> Task:
         """Return a copy of the task whose service health is only the check result for `service`.

@@ -28,7 +28,9 @@ _MAX_STEM_LENGTH = 110
 _POOLED_PREFIX = "hivemind_pool-"
 """The name prefix of copies in a storage pool. All other names begin with ``hivemind-``."""
 
-KeptReason = Literal["replaced", "deleted", "moved", "failed_over", "unknown", "former_node", "former_cluster", "newer"]
+KeptReason = Literal[
+    "replaced", "deleted", "moved", "failed_over", "unknown", "former_node", "former_cluster", "newer", "site_files"
+]
 REASONS: dict[KeptReason, str] = {
     "replaced": "the volume got other data",
     "deleted": "the volume was deleted while the node was away",
@@ -38,7 +40,10 @@ REASONS: dict[KeptReason, str] = {
     "former_node": "the machine had it as another node",
     "former_cluster": "the machine had it before the cluster was restored from a backup",
     "newer": "the disk of the volume's node went back to an earlier state, and this copy has the newer data",
+    "site_files": "a PHP site wrote these files outside its volumes, and its container was removed",
 }
+SITE_FILES_SUFFIX = "-site-files"
+"""Follows a service's name in the volume name of a copy with the reason `site_files`. No such volume need exist."""
 
 
 def make_legacy_engine_name(cluster_id: str, node_id: str, volume: str) -> str:

@@ -7,5 +7,6 @@ plan           pure: the files, variables and mounts of one container
 memory_folder  the in-memory file system
 files          writes the files of a container
 written_files  keeps the copies of writable config files on disk
+placeholders   stands in for the missing files of a stopped container, so that the engine can read its other files
 delivery       decrypts the values and writes them before a start, updates them to new versions, and removes them
 """

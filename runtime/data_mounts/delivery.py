@@ -99,7 +99,7 @@ class SecretAndConfigDelivery:
         self._fsm = fsm
         self._engine = engine
         self._folder = folder
-        self._values = values
+        self.values = values
         self._remote = remote
         self._lock = trio.Lock()
         # The spec from which each task's files were last written; None if an earlier run of the daemon wrote them.
@@ -253,7 +253,7 @@ class SecretAndConfigDelivery:
             raise GatewayError(f"the copies of {query.path} cannot be read: {error}") from error
 
     def _read_value(self, version: SecretOrConfigVersion) -> bytes:
-        return self._values.value(version.kind, version.name, version.version)
+        return self.values.value(version.kind, version.name, version.version)
 
     async def clear(self) -> None:
         """Remove all files, after this node has left the cluster and its containers are gone."""

@@ -15,7 +15,7 @@ import trio
 from consensus.model.node import NodeStatus
 from consensus.replica.state_machine import StateMachine
 from runtime import labels
-from runtime.engine.base import Engine
+from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import ContainerNotFound, EngineError
 from runtime.supervision.problems import record_problem
 
@@ -27,7 +27,8 @@ RETRY_S = 10.0
 class FormerNodeCleaner:
     """Removes this machine's containers that belong to nodes that have left the cluster.
 
-    `caught_up` waits until the local state is up to date.
+    `caught_up` waits until the local state is up to date. `save_files` is called before each removal, and raises
+    EngineError if the container must stay.
     """
 
     def __init__(
@@ -37,20 +38,22 @@ class FormerNodeCleaner:
         fsm: StateMachine,
         engine: Engine,
         caught_up: Callable[[], Awaitable[None]],
+        save_files: Callable[[ContainerState], Awaitable[None]],
     ) -> None:
         self._node_id = node_id
         self._cluster_id = cluster_id
         self._fsm = fsm
         self._engine = engine
         self._caught_up = caught_up
+        self._save_files = save_files
 
     async def run(self) -> None:
         """Run until no containers of other nodes remain. A node keeps its containers while it is still a member."""
         await self._caught_up()
         while others := await self._list_foreign_containers():
-            for node_id, engine_ids in others.items():
+            for node_id, containers in others.items():
                 if not self._is_member(node_id):
-                    await self._remove(node_id, engine_ids)
+                    await self._remove(node_id, containers)
             members = list(filter(self._is_member, others))
             while members and all(map(self._is_member, members)):
                 await self._fsm.wait_for_change(nodes=self._fsm.state.nodes)
@@ -59,8 +62,8 @@ class FormerNodeCleaner:
         node = self._fsm.state.nodes.get(node_id)
         return node is not None and node.status is not NodeStatus.LEFT
 
-    async def _list_foreign_containers(self) -> dict[str, list[str]]:
-        """Return the ids of the cluster's containers on this machine that belong to other nodes, by node id."""
+    async def _list_foreign_containers(self) -> dict[str, list[ContainerState]]:
+        """Return the cluster's containers on this machine that belong to other nodes, by node id."""
         while True:
             try:
                 found = await self._engine.list({labels.CLUSTER: self._cluster_id})
@@ -71,13 +74,15 @@ class FormerNodeCleaner:
             for container in found:
                 node_id = container.labels.get(labels.NODE, self._node_id)
                 if node_id != self._node_id:
-                    others[node_id].append(container.engine_id)
+                    others[node_id].append(container)
             return others
 
-    async def _remove(self, node_id: str, engine_ids: list[str]) -> None:
-        log.warning("former_node_cleared", node=node_id, containers=len(engine_ids))
-        for engine_id in engine_ids:
+    async def _remove(self, node_id: str, containers: list[ContainerState]) -> None:
+        log.warning("former_node_cleared", node=node_id, containers=len(containers))
+        for container in containers:
+            engine_id = container.engine_id
             try:
+                await self._save_files(container)
                 await self._engine.remove(engine_id, force=True)
             except ContainerNotFound:
                 continue

@@ -54,6 +54,10 @@ DESCRIPTIONS: Mapping[str, tuple[str, str]] = {
     "pool_quotas_not_maintained": ("cannot maintain the size limits of its storage pool", _DISK),
     "proxy_silent": ("gets no response from its HAProxy", "check the machine's load, or kill that process"),
     "relay_accept_failed": ("cannot accept connections from its HAProxy", _FILES),
+    "site_files_not_saved": (
+        "cannot save a PHP site's files, and keeps their stopped container",
+        "check the engine and its disk, or give the files up with `docker rm`",
+    ),
     "state_not_replaced": ("has a damaged cluster state that it cannot replace", "check its links to the other nodes"),
     "system_python_removed": (
         "runs on a copy of Python that gets no security updates",

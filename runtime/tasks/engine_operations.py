@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
-from typing import Any
+from typing import Any, NoReturn
 
 import trio
 from msgspec import Struct
@@ -49,6 +49,7 @@ from runtime.tasks.major_version_check import check_major_version
 from runtime.tasks.service_links import make_service_env_vars
 from runtime.tasks.sidecar_specs import SideContainerSpec
 from runtime.volumes.fence.fences import Fences
+from runtime.volumes.layers.site_files import SiteFileSaver, SiteFilesNotSaved, make_site_labels
 from runtime.volumes.layers.transfers import ContainerToVolumeCopier
 from runtime.volumes.mounting.anonymous import AnonymousVolumes
 from runtime.volumes.mounting.mount_directories import MountDirectoryPreparer, require_safe_mounts
@@ -107,6 +108,7 @@ class EngineOperationRunner:
         scratch: ScratchController,
         anonymous: AnonymousVolumes,
         transfers: ContainerToVolumeCopier,
+        site_files: SiteFileSaver,
         snapshots: PreUpdateSnapshotTaker,
         container: Callable[[str], ContainerState | None],
         request_ping: Callable[[], None],
@@ -123,6 +125,7 @@ class EngineOperationRunner:
         self._snapshots = snapshots
         self._anonymous = anonymous
         self._transfers = transfers
+        self._site_files = site_files
         self._files = MountDirectoryPreparer(deps.engine, deps.volumes, scratch)
         self._starts = trio.CapacityLimiter(config.parallel_starts)
         self._stops = trio.CapacityLimiter(config.parallel_stops)
@@ -139,9 +142,9 @@ class EngineOperationRunner:
             elif isinstance(operation, StartContainer):
                 await self._deps.admit(labels.get_parent_task_id(operation.task_id))
                 operation = replace(operation, spec=self._drop_unmounted_volumes(operation))
-            elif isinstance(operation, Remove) and operation.former is not None:
+            elif isinstance(operation, Remove):
                 # Outside the concurrency limit, because the copy may take a long time.
-                await self._transfers.copy_before_removal(operation.former.task.id, operation.engine_id)
+                await self._save_written_files(operation)
             async with self._hold_fence_for_start(operation):
                 with self._volumes.uses.guard_container_start(_list_mounted_volumes(operation)):
                     async with self._get_concurrency_limiter(operation):
@@ -153,6 +156,8 @@ class EngineOperationRunner:
             return OperationSucceeded(number, container=container)
         except (VolumeBusy, NetworkNotReady) as error:
             return OperationFailed(number, str(error), not_now=True)
+        except SiteFilesNotSaved as error:
+            return OperationFailed(number, str(error), not_now=True, keeps_container=True)
         except (VolumeNotHere, ImageNotFound) as error:
             # A prune can remove an image between the pull and the creation of its container.
             return OperationFailed(number, str(error), unready=True)
@@ -242,17 +247,36 @@ class EngineOperationRunner:
         own = [mount for mount in spec.volumes if not self._anonymous.awaits_adopted_data(mount.name)]
         return spec if own == spec.volumes else _apply_to_spec(spec, lambda container: replace(container, volumes=own))
 
+    def _find_known_container(self, operation: Remove) -> ContainerState | None:
+        known = None if operation.former is None else self._container(operation.former.task.id)
+        return known if known is not None and known.engine_id == operation.engine_id else None
+
+    async def _save_written_files(self, operation: Remove) -> None:
+        """Save the files of the container's writable layer that must outlive it. Call this before every removal."""
+        former, engine_id = operation.former, operation.engine_id
+        if former is not None:
+            await self._transfers.copy_before_removal(former.task.id, engine_id)
+        if former is None or not former.task.discards_files:
+            container = self._find_known_container(operation) or await self._engine.inspect(engine_id)
+            await self._site_files.save_before_removal(container, self._transfers.list_copied_paths(engine_id))
+
     async def _remove(self, operation: Remove) -> None:
         """Remove a container, but keep the anonymous volumes that its replacements need."""
-        former, engine_id = operation.former, operation.engine_id
-        known = None if former is None else self._container(former.task.id)
+        former, engine_id, known = operation.former, operation.engine_id, self._find_known_container(operation)
         # The state that is recorded when a container is created lacks the volumes that the engine added, so inspect it.
-        if known is None or known.engine_id != engine_id or known.started_at_s is None:
+        if known is None or known.started_at_s is None:
             known = await self._engine.inspect(engine_id)
         with_volumes = await self._anonymous.copy_before_removal(known)
         if operation.failed or former is not None:
             await self._deps.kept_logs.retain_log(self._engine, engine_id, former, failed=operation.failed)
         await self._engine.remove(engine_id, force=True, volumes=with_volumes)
+        self._transfers.forget_copied_paths(engine_id)
+
+    async def _remove_container_of_other_data(self, operation: StartContainer) -> NoReturn:
+        """Remove a container that was created for other data of its volumes, and raise ContainerNotFound."""
+        await self._save_written_files(Remove(operation.number, operation.engine_id))
+        await self._engine.remove(operation.engine_id)
+        raise ContainerNotFound("the container was created for other data of its volumes")
 
     async def _execute(self, operation: Operation) -> ContainerState | None:
         match operation:
@@ -262,11 +286,13 @@ class EngineOperationRunner:
                 settings = spec.container if isinstance(spec, SideContainerSpec) else spec
                 data = await self._write_secrets_and_configs(labels.get_parent_task_id(task_id), settings)
                 image = self._images.name_on_engine(spec.pinned_image, spec.namespace)
-                await self._volumes.verify_mounts_before_start(engine_id, settings.volumes)
+                if not await self._volumes.mounts_current_data(engine_id, settings.volumes):
+                    await self._remove_container_of_other_data(operation)
                 await self._snapshots.take_due_snapshots(labels.get_parent_task_id(task_id), settings.volumes)
                 with self._images.lent_names.use(image) as image:
                     await chown_added_volumes(self._engine, self._volumes, task_id, engine_id, image)
                     await self._files.before_start(settings, image=image, fs_group=spec.fs_group, delivered=data.mounts)
+                self._transfers.forget_copied_paths(engine_id)
                 await self._engine.start(engine_id)
             case InspectContainer(_, engine_id):
                 return await self._engine.inspect(engine_id)
@@ -307,7 +333,10 @@ class EngineOperationRunner:
             await check_major_version(spec, image, self._volumes)
         data = await self._write_secrets_and_configs(task_id, container)
         wanted = data.add_to_spec(container_spec(replica, container, image=image, joins=operation.network_of))
-        own = {labels.TASK: task.id}
+        own = {
+            labels.TASK: task.id,
+            **(make_site_labels(self._fsm.state, task, spec, data.mounts) if side is None else {}),
+        }
         if "address" in container.env_fields.values():
             own[labels.ADDRESS] = operation.address
         side_name = "" if side is None else side.container.name

@@ -339,6 +339,9 @@ class TaskLifecycle:
                 return
         if isinstance(operation, InspectContainer):
             self._stale = True
+        if item.keeps_container and self._task is not None and not self.wanted:
+            # The removal is still retried after the cluster has dropped the task.
+            self._report_removed()
         self._image_ready = self._image_ready and not isinstance(operation, CreateContainer)
         if item.not_now or not self.wanted or not isinstance(operation, EnsureImage | CreateContainer | StartContainer):
             self._set_message(item.message, item.findings)
@@ -570,9 +573,8 @@ class TaskLifecycle:
             self._stop_probes()
             if self._task is None:
                 self._effects.append(Forget())
-            elif not self._removed_reported:
-                self._removed_reported = True
-                self._effects.append(ReportRemoved())
+            else:
+                self._report_removed()
         elif self._pauses.has_delay_elapsed(now_s) and (
             container.status not in _ALIVE or self._has_drain_timeout_passed(now_s)
         ):
@@ -586,6 +588,11 @@ class TaskLifecycle:
                 self._begin_operation(
                     Remove(self._next_operation_number(), container.engine_id, failed, self._log_retention_metadata)
                 )
+
+    def _report_removed(self) -> None:
+        if not self._removed_reported:
+            self._removed_reported = True
+            self._effects.append(ReportRemoved())
 
     @property
     def _log_retention_metadata(self) -> FormerContainer | None:

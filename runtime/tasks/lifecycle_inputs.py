@@ -122,6 +122,7 @@ class OperationFailed(Struct, frozen=True):
         container_gone: the container does not exist.
         image_architecture: the image's architecture, set only if this machine cannot run it.
         final: a retry cannot succeed, regardless of the restart policy.
+        keeps_container: the stopped container cannot be removed yet, which must not delay its replacement.
     """
 
     number: int
@@ -131,6 +132,7 @@ class OperationFailed(Struct, frozen=True):
     container_gone: bool = False
     image_architecture: str = ""
     final: bool = False
+    keeps_container: bool = False
     findings: Findings = ()
 
 

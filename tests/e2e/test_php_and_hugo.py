@@ -8,6 +8,7 @@ import re
 import shlex
 import shutil
 import subprocess
+import tarfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -22,6 +23,7 @@ from tests.support.apt_images import make_debian_image
 from tests.support.cli import command_line
 from tests.support.program_images import libraries
 from tests.support.stack_site import Site, write_files
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.needs("root", "nginx", "debootstrap"), pytest.mark.timeout(900)]
 
@@ -151,6 +153,31 @@ echo implode(' ', array_filter($all, fn ($name) => trim(@file_get_contents($name
     run(site, "backup", "set", "wiki", "--no-images")
     run(site, "backup", "run", "wiki")
     assert list_advice("backup", "restore", "wiki", "--yes")[-1][-1] == "/app/orders.csv"
+
+    # No command has made a kept copy so far. A restart is not refused, and the alert's commands return the files.
+    assert site.ask("GET", "/kept-copies")["kept_copies"] == []
+    run(site, "set", "web", "-n", "wiki", "--discard-path", "/app/scratch")
+    shell = ("exec", "-n", "wiki", "web", "--", "sh", "-c")
+    assert site.cluster.cli(1, *shell, "cd /app; mkdir -p scratch; echo 1 | tee orders.csv scratch/b").returncode == 0
+    read = (*shell, "stat -c '%n %U %a' / /app /app/orders.csv; cat /app/orders.csv")
+    before = site.cluster.cli(1, *read).stdout
+    # As after a reboot, the files of its secrets are gone.
+    site.cluster.node(1).host.exec("sh", "-c", "rm -r /run/hivemind/*/*web.1.*")
+    run(site, "restart", "web", "-n", "wiki")
+
+    def list_commands():
+        return re.findall("`hivemind ((?:volume kept|cp) .*?)`", run(site, "alert", "ls", "-o", "json"))
+
+    wait_until(list_commands, 30.0)
+    assert site.cluster.cli(1, *read).stdout != before
+    download, upload, delete = map(shlex.split, list_commands())
+    run(site, *download)
+    with tarfile.open(upload[-1]) as archive:
+        assert [each.name.removeprefix("./") for each in archive if each.isfile()] == ["app/orders.csv"]
+    assert command_line(site.cluster, 1)(*upload[:-2], stdin=Path(upload[-1]).read_bytes()).exit_code == 0
+    assert site.cluster.cli(1, *read).stdout == before
+    run(site, *delete)
+    assert list_commands() == []
 
 
 @pytest.mark.soak

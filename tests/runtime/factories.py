@@ -38,6 +38,8 @@ class NoFences:
 
 
 class NoSecretsOrConfigs:
+    values = None
+
     async def write_container_files(self, task_id, settings):
         raise DataUnavailable("this node cannot deliver secrets and configs")
 

@@ -18,7 +18,7 @@ def command_line(cluster: Cluster, number: int) -> Callable[..., Result]:
         "HIVEMIND_PASSWORD": cluster.admin_password,
     }
 
-    def run(*arguments: str, stdin: str | None = None) -> Result:
+    def run(*arguments: str, stdin: str | bytes | None = None) -> Result:
         return CliRunner().invoke(cli, arguments, env=environment, input=stdin)
 
     return run

@@ -2,7 +2,8 @@
 
 The nodes are queried for the stack's status and before its deploys. Only stacks without a compose file are checked,
 because their files cannot declare volumes. A check has a timeout. It stops the deploy of a generated PHP site,
-which expects its files to stay, and warns about any other.
+which expects its files to stay, and warns about any other. Whatever else removes such a site's container, its node
+saves the files: see runtime/volumes/layers/site_files.py.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from api.deploy_engine.plan.changes import PlannedChange
 from api.deploy_engine.plan.stages import DeployPlan
 from api.deploy_engine.settings.store import load_settings_for_next_deploy
 from api.dispatch.call import Call
-from api.http.errors import Conflict
+from api.http.errors import ApiError, Conflict
 from api.specs.parallel_image_lookup import run_concurrently_for_each
 from api.views.writable_layer_data import (
     StackLayerData,
@@ -45,6 +46,8 @@ from consensus.queries.volumes.data_transfers import (
     explain_unfillable_volume,
     explain_unsavable_files,
     find_stored_source,
+    keeps_site_files,
+    list_file_mount_paths,
     list_mounted_paths,
     list_mounts_hiding_files,
     list_mounts_not_in_stack_files,
@@ -57,6 +60,7 @@ from runtime.container_access import ContainerGone, GatewayError, LayerData
 _STATUS_WAIT_S, _DEPLOY_WAIT_S, _FULL_SCAN_WAIT_S = 1.0, 2.0, 15.0
 _NETWORK_WAIT_S = 0.5
 _MAX_REPLICAS, _MAX_CONTAINERS = 3, 30
+_SAVED = "What it has written outside volumes is saved: see `hivemind volume kept ls` in about two minutes"
 
 
 class _LayerCheckResult(Struct):
@@ -81,10 +85,10 @@ async def list_stack_layer_data(call: Call, stack: str, apps: Sequence[App]) -> 
     if not _is_dockerfile_stack(find_stored_source(state, stack)):
         return None
     results = await _query_layer_data(call, state, apps, _FULL_SCAN_WAIT_S if scans else _STATUS_WAIT_S, is_fresh=scans)
-    listed = []
+    has_findings = any(each.found for each in results.values())
+    listed, discarded = [], _list_discarded_paths_for_status(call, stack) if has_findings else None
     for app in apps:
         name, result = strip_namespace(app.name), results[app.name]
-        discarded = _list_discarded_paths(call, stack) if result.found else None
         if found := result.list_undiscarded(discarded):
             listed.append(describe_data_outside_volumes(state, app, found, discarded))
         elif scans and result.problem:
@@ -147,11 +151,19 @@ async def require_site_files_kept(call: Call, stack: str, *, is_urgent: bool = F
 
 def _list_discarded_paths(call: Call, stack: str, planned: StackSettings | None = None) -> Sequence[str] | None:
     """Return the paths whose files a deploy may delete, or None if any may: in a preview, or in no PHP site."""
-    source = find_stored_source(call.state, stack)
-    if source is None or not source.is_php_site or stack in call.state.previews:
+    if not keeps_site_files(call.state, stack):
         return None
     settings = filter(None, (load_settings_for_next_deploy(call, stack), planned))
     return sorted({normalize_path(path) for each in settings for path in each.build.discard_paths})
+
+
+def _list_discarded_paths_for_status(call: Call, stack: str) -> Sequence[str] | None:
+    """Like `_list_discarded_paths`, but if the settings cannot be read, let the status report all data."""
+    try:
+        return _list_discarded_paths(call, stack)
+    except ApiError as error:
+        call.warnings.append(f"the paths to discard are not known: {error.message}")
+        return []
 
 
 def _refuse_loss(
@@ -221,13 +233,14 @@ def _warn_of_app_data_loss(
         start = f"{name}: the files that it has in {mount.mount_path} are not copied into volume {volume}, because"
         if reason := explain_unsavable_files(state, task, mount):
             if _has_writable_layer(state, task):
-                yield f"{start} {reason}. Unless they are in an anonymous volume, they are deleted with its containers"
+                deleted = "Unless they are in an anonymous volume, they are deleted with its containers"
+                is_saved = discarded is not None and not is_migration(state, app)
+                yield f"{start} {reason}. {_SAVED if is_saved else deleted}"
         elif reason := explain_unfillable_volume(state, app, spec, mount):
-            saved = "What it has written outside volumes is saved: see `hivemind volume kept ls` in about two minutes"
-            yield f"{start} {reason}. {saved}"
+            yield f"{start} {reason}. {_SAVED}"
         else:
             copied.append(mount.mount_path)
-    covered += (each.path("secret") for each in (spec.secrets if spec else ()) if each.env is None)
+    covered += list_file_mount_paths(spec) if spec else ()
     found = result.list_undiscarded(discarded)
     lost = []
     for each in found:

@@ -11,7 +11,7 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume import Volume
-from consensus.model.volume_copies import REASONS, KeptCopy, LiveCopy, live_copy_id
+from consensus.model.volume_copies import REASONS, SITE_FILES_SUFFIX, KeptCopy, LiveCopy, live_copy_id
 from consensus.queries.volumes.failover_losses import describe_kept_copy_differences
 from consensus.store import secondary_indexes
 from consensus.store.state import State
@@ -128,6 +128,14 @@ def describe_why_kept(copy: KeptCopy) -> str:
 def describe_kept_copy(state: State, copy: KeptCopy) -> str:
     """Return a message that reports a kept copy and lists the commands to read, restore or delete it."""
     name, rest = strip_namespace(copy.volume), f"-n {copy.namespace}"
+    if copy.reason == "site_files":
+        service, file = name.removesuffix(SITE_FILES_SUFFIX), f"{name}.tar.gz"
+        return (
+            f"node {copy.node_id} has saved the files that a removed container of {service} had outside its volumes:"
+            f" download them with `hivemind volume kept backup {copy.id} {file} --compression gzip {rest}`,"
+            f" put them back with `hivemind cp - {service}:/ {rest} < {file}`,"
+            f" and then delete the copy with `hivemind volume kept rm {copy.id} {rest}`"
+        )
     volume = state.volumes.get(copy.volume)
     is_folder = state.feature_level >= SOURCE_HOMES and volume is not None and volume.type == "hostpath"
     option = f"--volume {name}-old {rest}" if is_folder else rest

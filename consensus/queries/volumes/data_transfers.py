@@ -27,6 +27,12 @@ def find_stored_source(state: State, stack: str) -> StoredSource | None:
     return None if row is None or row.rendering is None else row.rendering.source
 
 
+def keeps_site_files(state: State, stack: str) -> bool:
+    """Return whether the stack is a generated PHP site, whose files outside volumes only a user may give up."""
+    source = find_stored_source(state, stack)
+    return source is not None and source.is_php_site and stack not in state.previews
+
+
 def list_mounts_not_in_stack_files(source: StoredSource | None, spec: AppSpec) -> list[VolumeMount]:
     """Return the service's writable whole-volume mounts that are not declared in the stack's `source`."""
     if source is None or STACK_LABEL not in spec.labels:
@@ -69,9 +75,14 @@ def _select_mounts_hiding_files(before: AppSpec, mounts: list[VolumeMount]) -> l
 def list_mounted_paths(spec: AppSpec) -> list[str]:
     """Return the paths of all mounts of the main container, except for anonymous volumes."""
     paths = [path for field, path in mount_paths(spec) if not field.startswith("anonymous_volumes")]
-    paths += (each.path("secret") for each in spec.secrets if each.env is None)
+    return sorted({*map(normalize_path, paths), *list_file_mount_paths(spec)})
+
+
+def list_file_mount_paths(spec: AppSpec) -> list[str]:
+    """Return the paths of the main container's secrets and config files."""
+    paths = [each.path("secret") for each in spec.secrets if each.env is None]
     paths += (each.path("config") for each in spec.configs if each.env is None)
-    return sorted(set(map(normalize_path, paths)))
+    return list(map(normalize_path, paths))
 
 
 def list_replicas_with_containers(state: State, app: App) -> list[Task]:

@@ -50,7 +50,7 @@ _OPTIONS = {
         "discard_paths",
         multiple=True,
         metavar="PATH",
-        help="Let deploys delete what a PHP site has written at this path (repeatable; replaces the saved list).",
+        help="Give up what a PHP site has written at this path (repeatable; replaces the saved list).",
     ),
 }
 BUILD_FIELDS = tuple(_OPTIONS)

@@ -21,8 +21,8 @@ class StackBuild(Struct, frozen=True, kw_only=True):
         system_packages: Debian packages to install in the image that runs these commands.
         publish_server_code: whether a static site includes files that look like server code.
         ignore_env_file: whether deploys ignore the project's ``.env``, even if the project has a compose file.
-        discard_paths: the paths in a PHP site's containers whose written files a deploy may delete. They do not affect
-            the build.
+        discard_paths: the paths in a PHP site's containers whose written files may be deleted. They do not affect the
+            build.
         secrets: the variables to pass to the install and build steps as build secrets.
     """
 
@@ -166,7 +166,7 @@ class DeployedBuild(Struct, frozen=True, kw_only=True):
 
     Attributes:
         runtimes: the version of each runtime, such as Node. It stays until the project asks for another.
-        volume_paths: the paths at which the service `web` has volumes or secret files.
+        volume_paths: the paths at which the service `web` has mounts, including secrets and config files.
     """
 
     runtimes: dict[str, str] = field(default_factory=dict)

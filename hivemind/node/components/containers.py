@@ -108,7 +108,9 @@ class ContainerComponents:
             on_status=note_status,
             drain=drain,
         )
-        self.former_nodes = FormerNodeCleaner(node_id, core.identity.cluster_id, fsm, core.engine, caught_up)
+        self.former_nodes = FormerNodeCleaner(
+            node_id, core.identity.cluster_id, fsm, core.engine, caught_up, self.agent.site_files.save_before_removal
+        )
         self.vitals = ResourceSampler(
             config.data_dir,
             containers=lambda: self.agent.container_count,

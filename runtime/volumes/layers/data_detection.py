@@ -6,8 +6,10 @@ Detection uses file names only. Caches, logs, temporary files and build output a
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from posixpath import basename, dirname
+
+from msgspec import Struct
 
 from consensus.model.database_data_paths import is_within
 from runtime.container_access import OTHER_SITE_FILES, LayerData
@@ -17,6 +19,9 @@ MAX_FINDINGS = 10
 _MAX_SITE_FINDINGS = 20
 _MAX_PATHS = 20_000
 _MAX_PATH_LENGTH = 300
+_SITE_FOLDER = "/app"
+_UNTRUNCATED_PATH_BYTES = 1 << 20
+"""The engine's list of changes is complete if its paths are shorter than this in all, and fewer than `_MAX_PATHS`."""
 _SYSTEM = re.compile(
     r"/(dev|etc|proc|run|sys|tmp|usr/(local/)?(lib|lib64|share/(?!nginx)\w+)|var/(lock|log|run|spool|tmp)"
     r"|var/lib/(apk|apt|dpkg|nginx|php|rpm)|app/wp-content/upgrade(-temp-backup)?)(/|$)"
@@ -45,9 +50,62 @@ _SETTINGS_FOLDER = re.compile(r"conf|cfg|settings")
 """Excludes `config`, where frameworks keep code that changes with each version."""
 
 
+class FileSelection(Struct, frozen=True):
+    """Files of a container, all of which are below `roots` and none below `skipped`.
+
+    `paths` has the files and their directories. It is None if every file is selected.
+    """
+
+    roots: tuple[str, ...] = ()
+    skipped: tuple[str, ...] = ()
+    paths: frozenset[str] | None = None
+
+    def includes(self, path: str) -> bool:
+        return not _is_within_any(path, self.skipped) if self.paths is None else path in self.paths
+
+
+def select_site_files(changes: Mapping[str, bool], skipped: Sequence[str]) -> FileSelection:
+    """Select the written files that `find_application_data` reports for a PHP site, except those below `skipped`."""
+    findings = find_application_data(changes, is_php_site=True)
+    found = [each for each in findings if each.path != OTHER_SITE_FILES]
+    if len(changes) >= _MAX_PATHS or sum(len(path.encode()) for path in changes) >= _UNTRUNCATED_PATH_BYTES:
+        # Any file may be among the changes that were not examined.
+        roots = {_SITE_FOLDER, *(each.folder or each.path for each in found)}
+        return FileSelection(
+            _list_outermost([each for each in roots if not _is_within_any(each, skipped)]), (*skipped,)
+        )
+    parents, has_others = set(map(dirname, changes)), len(found) < len(findings)
+    roots_by_file = {}
+    for path in (path for path in changes if path not in parents and not _is_within_any(path, skipped)):
+        if (data := next((each for each in found if _is_part_of(path, each)), None)) is not None:
+            roots_by_file[path] = data.folder or path
+        elif has_others and is_within(path, _SITE_FOLDER) and not _is_disposable_file(path):
+            roots_by_file[path] = _SITE_FOLDER
+    paths = frozenset(each for path in roots_by_file for each in (path, *list_parent_folders(path)))
+    return FileSelection(_list_outermost([*roots_by_file.values()]), (*skipped,), paths)
+
+
+def list_parent_folders(path: str) -> Iterator[str]:
+    """Yield the directories that contain an absolute path, except for the root."""
+    while (path := dirname(path)) != "/":
+        yield path
+
+
+def _list_outermost(paths: Sequence[str]) -> tuple[str, ...]:
+    known = set(paths)
+    return tuple(sorted(path for path in known if known.isdisjoint(list_parent_folders(path))))
+
+
+def _is_within_any(path: str, folders: Sequence[str]) -> bool:
+    return any(is_within(path, each) for each in folders)
+
+
 def find_layer_data(changes: Mapping[str, bool]) -> list[LayerData]:
     """Return the databases, followed by the upload directories. `changes` comes from `Engine.list_changes`."""
-    paths, files = _list_written_paths(changes)
+    return _find_databases_and_uploads(changes, *_list_written_paths(changes))
+
+
+def _find_databases_and_uploads(changes: Mapping[str, bool], paths: list[str], files: list[str]) -> list[LayerData]:
     names: dict[str, set[str]] = {}
     for path in paths:
         names.setdefault(dirname(path), set()).add(basename(path))
@@ -69,8 +127,9 @@ def find_application_data(changes: Mapping[str, bool], *, is_php_site: bool = Fa
     was written below /app, every file that was written there counts. In a generated PHP image, any file that is not
     hidden has that effect.
     """
-    found = find_layer_data(changes)
-    written = [path for path in _list_written_paths(changes)[1] if path.startswith("/app/")]
+    paths, files = _list_written_paths(changes)
+    found = _find_databases_and_uploads(changes, paths, files)
+    written = [path for path in files if path.startswith(f"{_SITE_FOLDER}/")]
     if not any(path.endswith(".php") or (is_php_site and "/." not in path) for path in written):
         return found
     others = (path for path in written if not any(_is_part_of(path, each) for each in found))

@@ -21,14 +21,17 @@ from runtime.supervision.error_boundary import catch_and_report
 
 log = structlog.get_logger()
 
-_SCAN_TIMEOUT_S = 60.0
+SCAN_TIMEOUT_S = 60.0
 _CACHE_TIME_FACTOR = 20
 """A result is cached for this multiple of its scan's duration, so an open dashboard keeps the engine only 5 % busy."""
 _MAX_PARALLEL_SCANS = 2
 
 
 class _Scan(Struct):
-    """The latest scan of a container. `found` is the result of the last successful scan."""
+    """The latest scan of a container. `found` is the result of the last successful scan.
+
+    `problem` is why that result is not this scan's, or "".
+    """
 
     engine_id: str
     is_php_site: bool
@@ -52,7 +55,10 @@ class LayerScanner:
         self._requests, self._requested = trio.open_memory_channel[_Scan](math.inf)
 
     async def get_scan_result(self, request: WritableLayerScanRequest) -> list[LayerData]:
-        """Wait up to `request.wait_s` for a scan, and return the latest result. Raises GatewayError if none exists."""
+        """Wait up to `request.wait_s` for a scan, and return the latest result.
+
+        Raises GatewayError if none exists, or if a fresh one was requested and the scan has not succeeded.
+        """
         container = self._find_container(request.task_id)
         if container is None:
             raise ContainerGone(f"container {request.task_id} has not been created, or is gone")
@@ -66,8 +72,8 @@ class LayerScanner:
             self._requests.send_nowait(scan)
         with trio.move_on_after(request.wait_s):
             await scan.done.wait()
-        # An earlier scan that found nothing says nothing about what the container has written since.
-        if scan.found is None or (request.is_fresh and not scan.found and not scan.done.is_set()):
+        # An earlier scan says nothing about what the container has written since.
+        if scan.found is None or (request.is_fresh and scan.problem):
             raise EngineTrouble(scan.problem)
         return scan.found
 
@@ -80,7 +86,7 @@ class LayerScanner:
     async def _run_timed_scan(self, scan: _Scan) -> None:
         started_at_s = trio.current_time()
         try:
-            with catch_and_report("scan of a container's files"), trio.move_on_after(_SCAN_TIMEOUT_S):
+            with catch_and_report("scan of a container's files"), trio.move_on_after(SCAN_TIMEOUT_S):
                 await self._detect_layer_data(scan)
         finally:
             now_s = trio.current_time()
@@ -99,3 +105,4 @@ class LayerScanner:
                 return
             find = partial(find_application_data, changes, is_php_site=scan.is_php_site)
             scan.found = await trio.to_thread.run_sync(find) if changes else []
+            scan.problem = ""

@@ -49,6 +49,15 @@ class ContainerToVolumeCopier:
         self._cleaner = cleaner
         self._fsm = fsm
         self._own = own
+        self._copied: dict[str, list[str]] = {}
+
+    def list_copied_paths(self, engine_id: str) -> list[str]:
+        """Return the container's paths that were copied since it last ran, as far as this daemon knows."""
+        return self._copied.get(engine_id, [])
+
+    def forget_copied_paths(self, engine_id: str) -> None:
+        """Record that the container is started again, or is gone."""
+        self._copied.pop(engine_id, None)
 
     async def wait_for_pending_transfers(
         self, task_id: str, volumes: Collection[str], waiting: Callable[[str, AwaitsWriter], None]
@@ -105,6 +114,7 @@ class ContainerToVolumeCopier:
                 is_empty = row.fills_volume(each.volume)
                 discard = f"hivemind volume rm --force {each.volume}" if is_empty else f"docker rm {engine_id[:12]}"
                 raise VolumeBusy(f"{problem}; the container is kept, unless you give up with `{discard}`") from error
+        self._copied[engine_id] = [each.path for each in row.paths]
         await self._record_transfer_end(row)
 
     async def _copy_path_to_volume(self, row: DataTransfer, item: TransferredPath, engine_id: str) -> None:

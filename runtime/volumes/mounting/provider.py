@@ -40,7 +40,7 @@ from consensus.store import secondary_indexes
 from consensus.store.state import State
 from runtime import labels
 from runtime.engine.base import Engine, VolumeState
-from runtime.engine.errors import ContainerNotFound, EngineError, InvalidSpec
+from runtime.engine.errors import EngineError, InvalidSpec
 from runtime.ssrf_protection import UserUrlGuard
 from runtime.supervision.problems import end_problem, record_problem
 from runtime.volumes.copying.directory_replacement import is_interrupted, undo_interrupted_overwrite
@@ -149,12 +149,11 @@ class VolumeProvider:
         except PoolFailed as error:
             raise VolumeBusy(f"waits for volume {name!r}: {error}") from error
 
-    async def verify_mounts_before_start(self, engine_id: str, mounts: Iterable[VolumeMount]) -> None:
-        """Verify before a start that the container mounts the current data of its local volumes.
+    async def mounts_current_data(self, engine_id: str, mounts: Iterable[VolumeMount]) -> bool:
+        """Return whether the container was created for the current data of its local volumes.
 
-        Otherwise the engine would create any missing volume as an empty one. Raises the same errors as
-        `ensure_engine_volume`. If the container was created for different data, removes it and raises
-        ContainerNotFound.
+        Call this before a start, or the engine would create any missing volume as an empty one. Raises the same errors
+        as `ensure_engine_volume`.
         """
         written = set()
         for mount in mounts:
@@ -163,9 +162,7 @@ class VolumeProvider:
                 found = await self.ensure_engine_volume(mount.name)
                 if not mount.read_only and not (volume is not None and volume.snapshot):
                     written.add(found.name)
-        if written and not written <= (await self._engine.inspect(engine_id)).writes:
-            await self._engine.remove(engine_id)
-            raise ContainerNotFound("the container was created for other data of its volumes")
+        return not written or written <= (await self._engine.inspect(engine_id)).writes
 
     async def existing(self, name: str) -> VolumeState | None:
         """Return the engine volume that holds the volume's data on this node, or None. Never creates one."""

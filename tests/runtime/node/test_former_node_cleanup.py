@@ -9,8 +9,9 @@ from msgspec.structs import replace
 
 from consensus.commands import AddNode, RemoveNode
 from runtime import labels
-from runtime.engine.base import ContainerSpec
+from runtime.engine.base import ContainerSpec, ContainerState
 from runtime.node.former_node_cleanup import RETRY_S, FormerNodeCleaner
+from runtime.volumes.layers.site_files import SiteFilesNotSaved
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import CLUSTER, FACTS, NODE, LocalCluster
 
@@ -34,6 +35,10 @@ async def _engine(*owners: tuple[str, str]) -> FakeEngine:
     return engine
 
 
+async def _save_nothing(container: ContainerState) -> None:
+    pass
+
+
 def _list_container_names(engine: FakeEngine) -> set[str]:
     return {container.name for container in engine.containers.values()}
 
@@ -42,7 +47,7 @@ async def test_containers_of_a_former_member_are_removed(
     cluster: LocalCluster, autojump_clock: trio.testing.MockClock
 ) -> None:
     engine = await _engine((CLUSTER, "gone"), (CLUSTER, NODE), (CLUSTER, "member"), ("another", "gone"))
-    former = FormerNodeCleaner(NODE, CLUSTER, cluster.fsm, engine, cluster.caught_up)
+    former = FormerNodeCleaner(NODE, CLUSTER, cluster.fsm, engine, cluster.caught_up, _save_nothing)
     cluster.caught_up_now = trio.Event()
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:
@@ -59,3 +64,18 @@ async def test_containers_of_a_former_member_are_removed(
             # It may come back until it is removed from the cluster.
             await cluster.do(RemoveNode("member", force=True))
     assert _list_container_names(engine) == {f"{CLUSTER}-{NODE}", "another-gone"}
+
+
+async def test_a_container_stays_until_its_files_are_saved(
+    cluster: LocalCluster, autojump_clock: trio.testing.MockClock
+) -> None:
+    engine, problems = await _engine((CLUSTER, "gone")), ["no space left"]
+
+    async def save_files(container: ContainerState) -> None:
+        assert container.engine_id in engine.containers
+        if problems:
+            raise SiteFilesNotSaved(problems.pop())
+
+    with trio.fail_after(60):
+        await FormerNodeCleaner(NODE, CLUSTER, cluster.fsm, engine, cluster.caught_up, save_files).run()
+    assert (problems, engine.containers, trio.current_time() >= RETRY_S) == ([], {}, True)

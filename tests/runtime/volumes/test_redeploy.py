@@ -64,7 +64,7 @@ async def test_the_new_volume_keeps_its_labels_regardless_of_when_the_removal_fi
         mounts = (to_engine_mount(mount, host.provider.find("v"), names["v"]),)
         engine_id = await host.engine.create(ContainerSpec(name="app", image="i", command=("true",), mounts=mounts))
         await reach("check")
-        await host.provider.verify_mounts_before_start(engine_id, [mount])
+        assert await host.provider.mounts_current_data(engine_id, [mount])
         await reach("start")
         await host.engine.start(engine_id)
     await host.engine.remove(engine_id, force=True)

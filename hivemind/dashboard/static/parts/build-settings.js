@@ -71,7 +71,7 @@ export function useBuild(defaults = {}) {
         ${text("output_folder", "For a static site: the folder with its index.html.")}
         ${input("ignore_env_file", { hint: "A committed .env often has settings for development." })}
         ${input("publish_server_code", { hint: "A static site then serves files such as .php as text, with any passwords in them." })}
-        ${given.discard_paths || given.build_method === "php" || guesses.build_method === "php" ? input("discard_paths", { type: "area", hint: "Deploys may delete what the site has written there. One path per line." }) : null}
+        ${given.discard_paths || given.build_method === "php" || guesses.build_method === "php" ? input("discard_paths", { type: "area", hint: "Deploys and restarts may delete what the site has written there. One path per line." }) : null}
       </div>`;
   };
   return { fields, open, change: toChange(entries), edited: toChange(entries.filter(([name, value]) => value !== JSON.parse(saved)[name])) };

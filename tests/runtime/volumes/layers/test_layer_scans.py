@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
 
@@ -16,15 +17,15 @@ from runtime.volumes.layers.layer_scans import LayerScanner
 
 
 class SlowEngine:
-    def __init__(self):
-        self.scans, self.is_down = 0, False
+    def __init__(self, changes=()):
+        self.scans, self.is_down, self.changes = 0, False, dict(changes)
 
     async def list_changes(self, engine_id):
         self.scans += 1
         await trio.sleep(5)
         if self.is_down:
             raise EngineUnavailable("connection refused")
-        return {}
+        return self.changes
 
 
 async def test_a_slow_scan_result_is_cached_for_later_callers(nursery, autojump_clock):
@@ -40,8 +41,18 @@ async def test_a_slow_scan_result_is_cached_for_later_callers(nursery, autojump_
     assert (await scanner.get_scan_result(request), engine.scans) == ([], 1)
 
     engine.is_down = True
-    assert await scanner.get_scan_result(WritableLayerScanRequest(task_id="web.1.a", wait_s=10.0, is_fresh=True)) == []
-    assert engine.scans == 2
+    with pytest.raises(EngineTrouble, match="connection refused"):
+        await scanner.get_scan_result(WritableLayerScanRequest(task_id="web.1.a", wait_s=10.0, is_fresh=True))
+    assert (await scanner.get_scan_result(request), engine.scans) == ([], 2)
+
+
+async def test_a_fresh_scan_that_times_out_does_not_return_earlier_findings(nursery, autojump_clock):
+    engine = SlowEngine({"/app/uploads": True, "/app/uploads/a.jpg": True})
+    scanner = LayerScanner(engine, lambda task_id: SimpleNamespace(engine_id="c1"))
+    nursery.start_soon(scanner.run)
+    assert await scanner.get_scan_result(WritableLayerScanRequest(task_id="web.1.a", wait_s=math.inf, is_fresh=True))
+    with pytest.raises(EngineTrouble, match="not finished"):
+        await scanner.get_scan_result(WritableLayerScanRequest(task_id="web.1.a", wait_s=1.0, is_fresh=True))
 
 
 async def test_a_long_list_of_changes_is_truncated_between_two_entries(monkeypatch):

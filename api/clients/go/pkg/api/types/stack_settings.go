@@ -103,8 +103,8 @@ type StackBuild struct {
 	PublishServerCode bool `json:"publish_server_code"`
 	// IgnoreEnvFile: whether deploys ignore the project's .env, even if the project has a compose file.
 	IgnoreEnvFile bool `json:"ignore_env_file"`
-	// DiscardPaths: the paths in a PHP site's containers whose written files a deploy may delete. They do not affect
-	// the build.
+	// DiscardPaths: the paths in a PHP site's containers whose written files may be deleted. They do not affect the
+	// build.
 	DiscardPaths []string `json:"discard_paths"`
 	// Secrets: the variables to pass to the install and build steps as build secrets.
 	Secrets []string `json:"secrets"`
@@ -255,6 +255,6 @@ type BaseImages struct {
 type DeployedBuild struct {
 	// Runtimes: the version of each runtime, such as Node. It stays until the project asks for another.
 	Runtimes map[string]string `json:"runtimes"`
-	// VolumePaths: the paths at which the service web has volumes or secret files.
+	// VolumePaths: the paths at which the service web has mounts, including secrets and config files.
 	VolumePaths []string `json:"volume_paths"`
 }

@@ -1,0 +1,111 @@
+"""Tests which of a PHP site's files are saved, and that their copy is exact."""
+
+from __future__ import annotations
+
+import io
+import os
+import tarfile
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from runtime.engine.errors import EngineError
+from runtime.volumes.layers import container_copy, site_archive
+from runtime.volumes.layers.data_detection import list_parent_folders, select_site_files
+from tests.support.stack_site import write_files
+
+WRITTEN = {"app/config.php": "x", "app/wp/plugins/new/" + "n" * 120: "y" * 700_000, "app/wp/plugins/old/a.php": ""}
+OTHERS = {"app/cache/a.php": "", "app/thumbnails/a.php": "", "app/mounted.php": "", "tmp/session": ""}
+SKIPPED = ["/app/thumbnails", "/app/mounted.php"]
+
+
+def list_changes(names):
+    return {folder: False for name in names for folder in list_parent_folders(f"/{name}")} | {
+        f"/{name}": True for name in names
+    }
+
+
+class FolderEngine:
+    """Has one container, whose files are below `root`. Reading the path `broken` fails halfway."""
+
+    def __init__(self, root):
+        self.root, self.broken = root, ""
+
+    @asynccontextmanager
+    async def read_files(self, engine_id, path):
+        with tarfile.open(fileobj=(packed := io.BytesIO()), mode="w") as tar:
+            tar.add(self.root / path[1:], os.path.basename(path))
+        yield Chunks(packed.getvalue(), is_broken=path == self.broken)
+
+
+class Chunks:
+    def __init__(self, data, *, is_broken):
+        self._rest, self._is_broken = io.BytesIO(data), is_broken
+
+    async def __anext__(self):
+        await trio.lowlevel.checkpoint()
+        if self._is_broken and self._rest.tell():
+            raise EngineError("connection reset")
+        if chunk := self._rest.read(4096):
+            return chunk
+        raise StopAsyncIteration
+
+
+@pytest.fixture
+def engine(tmp_path, monkeypatch):
+    write_files(tmp_path / "container", {**WRITTEN, **OTHERS, "app/index.php": "", "app/wp/plugins/own.php": ""})
+    (tmp_path / "volume").mkdir()
+    monkeypatch.setattr(container_copy, "is_reachable", lambda _: True)
+    monkeypatch.setattr(container_copy, "os", SimpleNamespace(geteuid=lambda: 0))
+    monkeypatch.setattr(os, "sync", lambda: None)
+    return FolderEngine(tmp_path / "container")
+
+
+async def copy(engine, selection):
+    folder = engine.root.with_name("volume")
+    await site_archive.copy_into_volume(engine, "c1", selection, SimpleNamespace(name="v", path=str(folder)), {})
+    return {str(path.relative_to(folder)): path.read_text() for path in folder.rglob("*") if path.is_file()}
+
+
+async def test_the_copy_has_only_the_written_files_and_the_modes_of_their_folders(engine, tmp_path):
+    (engine.root / "app/wp").chmod(0o770)
+    os.link(engine.root / "app/wp/plugins/old/a.php", engine.root / "app/wp/plugins/old/b.php")
+    written = WRITTEN | {"app/wp/plugins/old/b.php": ""}
+    assert await copy(engine, select_site_files(list_changes(written | OTHERS), SKIPPED)) == written
+    assert (tmp_path / "volume/app/wp").stat().st_mode & 0o777 == 0o770
+
+
+async def test_a_failed_read_fails_the_copy(engine):
+    engine.broken = "/app/wp/plugins"
+    with pytest.raises(EngineError, match="connection reset"):
+        await copy(engine, select_site_files(list_changes(WRITTEN), []))
+
+
+async def test_the_digest_depends_on_contents_and_not_on_times(engine):
+    selection = select_site_files(list_changes(WRITTEN), [])
+    digests = []
+    for text in "xxz":
+        (engine.root / "app/config.php").write_text(text)
+        os.utime(engine.root / "app/config.php", (len(digests), len(digests)))
+        digests.append(await site_archive.compute_digest(engine, "c1", selection))
+    assert "" != digests[0] == digests[1] != digests[2]
+    (engine.root / "app/uploads").mkdir()
+    empty = select_site_files({"/app": False, "/app/uploads": True}, [])
+    assert (empty.roots, await site_archive.compute_digest(engine, "c1", empty)) == (("/app/uploads",), "")
+
+
+def test_files_beyond_the_listed_findings_are_selected():
+    names = [f"app/page-{number}.php" for number in range(100)]
+    selection = select_site_files(list_changes([*names, *OTHERS]), SKIPPED)
+    assert [name for name in (*names, *OTHERS, "app/index.php") if selection.includes(f"/{name}")] == names
+
+
+def test_all_files_are_selected_if_the_list_of_changes_may_be_incomplete():
+    selection = select_site_files(list_changes([f"app/cache/{number}" for number in range(20_000)]), SKIPPED)
+    assert (selection.roots, selection.includes("/app/any"), selection.includes("/app/thumbnails/a")) == (
+        ("/app",),
+        True,
+        False,
+    )
