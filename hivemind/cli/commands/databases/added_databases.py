@@ -152,6 +152,7 @@ def password(session: Session, name: str, file: Path | None, stack: str | None, 
     if not detach:
         print_note(f"Restarting {name} with the new password, and then its clients.")
         wait_for_password_rollout(session, name, timeout)
+    print_note("Settings files, such as wp-config.php, keep the old password until you edit them, or their secret.")
     message = (
         f"Password {'saved' if detach else 'changed'}; `hivemind database info {name} -n {stack} --show-url` shows it"
     )
