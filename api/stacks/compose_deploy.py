@@ -181,6 +181,7 @@ async def run_deploy(
     """Run one attempt of `deploy_project`: translate the project, check it, and deploy it with its files."""
     from api.stacks.adoption.project_search import warn_about_competing_project
     from api.stacks.mounts.checking import check_deployed_mounts
+    from api.stacks.mounts.hidden_site_files import check_hidden_site_files
 
     if adopting := explain_block_by_adoption(call.state, name):
         raise Conflict(adopting)
@@ -199,6 +200,8 @@ async def run_deploy(
     objects, adoption, plan = await _plan_requested_adoption(call, name, body, objects, prune=prune)
     is_exempt = plan is not None or is_rehearsal
     mounts = await check_deployed_mounts(call, name, body.compose, objects, body.mount_facts, is_exempt=is_exempt)
+
+    hidden = await check_hidden_site_files(call, name, body.source)
 
     decrypted, source = await extract_decrypted_values(call, name, body.compose, body.source, body.decrypted)
     storage = await plan_file_storage(call, name, source, external=_list_external_objects(objects))
@@ -219,7 +222,7 @@ async def run_deploy(
             submission=replace(submission, adoption=adoption, records=mounts.records),
             more={**storage.operations, **backups, **more},
         )
-    warnings = [*rivals, *done.warnings, *mounts.warnings, *storage.warnings, *advice]
+    warnings = [*rivals, *done.warnings, *mounts.warnings, *hidden, *storage.warnings, *advice]
     return await _describe_deploy(call, name, body, objects, replace(done, warnings=warnings), plan)
 
 

@@ -261,8 +261,8 @@ def _describe_backup_status(state: State, row: StackBackup, *, is_due: bool) -> 
         return "failed", stack_backups.describe_lost_backup(row)
     if row.is_requested or is_due:
         return "queued", explain_backup_delay(state, row.stack)
-    if row.last is not None and row.last.report.error:
-        return "failed", row.last.report.error
+    if row.last is not None and row.last.report.failure:
+        return "failed", row.last.report.failure
     if stack_backups.is_removed(state, row.stack):
         return "off", "only the stack's volumes are left; its recovery points are kept"
     if stack_backups.get_schedule(state, row.stack) == OFF:
@@ -274,14 +274,14 @@ def _make_backup_result_view(result: PointResult) -> StackBackupResult:
     report = result.report
     return StackBackupResult(
         number=result.number,
-        status="failed" if report.error else "succeeded",
+        status="failed" if report.failure else "succeeded",
         point=result.point if report.is_stored else None,
         started_at=format_utc(result.started_at_s),
         finished_at=format_utc(result.ended_at_s),
         consistency=_find_weakest_consistency(report.volumes.values()),
         bytes=report.size_bytes,
         added_bytes=report.added_bytes,
-        message=report.error or report.warning,
+        message=report.failure or report.warning,
         uncovered=_list_unprotected_data(report.uncovered),
     )
 

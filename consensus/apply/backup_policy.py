@@ -155,8 +155,9 @@ def end_stack_backup(draft: Draft, command: commands.EndStackBackup) -> AnyOutco
             postdated_s = tuple(each.created_at_s for each in saved if each.created_at_s > draft.time_s)
             result = replace(result, postdated_s=postdated_s)
         draft.put(replace(row, running=None, last=result, last_good=result, failures=0, lost=None))
-        _emit_stack_backup_event(draft, EventType.STACK_BACKUP_COMPLETED, stack, result.point, report.warning)
-        alert.resolve_alert_of_kind(draft, _FAILED, stack)
+        event = EventType.STACK_BACKUP_FAILED if report.omission else EventType.STACK_BACKUP_COMPLETED
+        _emit_stack_backup_event(draft, event, stack, result.point, report.omission or report.warning)
+        _update_alert_of_good_backup(draft, stack, result)
         _store_check_report(draft, stack, command.check)
         return Done()
     draft.put(replace(row, running=None, last=result, failures=row.failures + 1))
@@ -166,6 +167,14 @@ def end_stack_backup(draft: Draft, command: commands.EndStackBackup) -> AnyOutco
         message = f"the backup of stack {stack} failed: {report.error}. `hivemind backup run {stack}` tries again"
         alert.raise_alert_of_kind(draft, _FAILED, stack, Severity.WARNING, f"stack-backup/{stack}", message)
     return Done()
+
+
+def _update_alert_of_good_backup(draft: Draft, stack: str, good: PointResult | None) -> None:
+    if good is not None and good.report.omission:
+        message = f"the backup of stack {stack} lacks files: {good.report.omission}"
+        alert.raise_alert_of_kind(draft, _FAILED, stack, Severity.WARNING, f"stack-backup/{stack}", message)
+    else:
+        alert.resolve_alert_of_kind(draft, _FAILED, stack)
 
 
 def forget_recovery_point(draft: Draft, command: commands.ForgetRecoveryPoint) -> AnyOutcome:
@@ -198,7 +207,7 @@ def _store_recovery_point_presence(draft: Draft, stack: str, point: str, problem
             draft, _FAILED, stack, Severity.WARNING, f"stack-backup/{stack}", describe_lost_backup(row)
         )
     elif not row.failures:
-        alert.resolve_alert_of_kind(draft, _FAILED, stack)
+        _update_alert_of_good_backup(draft, stack, row.last_good)
 
 
 def record_repository_check(draft: Draft, command: commands.RecordBackupCheck) -> AnyOutcome:

@@ -860,6 +860,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Placement, "migrates"): MIGRATION_RECORDS,
     (StoredSource, "is_php_site"): PHP_AND_HUGO_BUILDS,
     (DeleteApp, "discards_files"): PHP_AND_HUGO_BUILDS,
+    (PointReport, "omission"): PHP_AND_HUGO_BUILDS,
     (AdvanceStackDeploy, "cancels"): STORED_DECISIONS,
     (StackDeploy, "is_cancelled"): STORED_DECISIONS,
     (StackDeploy, "steps"): DEPLOY_STEPS,

@@ -180,6 +180,8 @@ class PointReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     Attributes:
         error: why there is no complete recovery point; "" if there is one.
+        omission: which files of a PHP site the point lacks, and how to add them. The backup is reported as failed, but
+            is the last good one of the volumes, and is not retried.
         is_interrupted: whether the error is probably transient, such as a leader change.
         is_stored: whether a recovery point was written. If `error` is set too, the point is incomplete.
         volumes: how each volume was captured, by its unqualified name.
@@ -200,6 +202,12 @@ class PointReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     images: tuple[str, ...] = ()
     size_bytes: int = 0
     added_bytes: int = 0
+    omission: str = ""
+
+    @property
+    def failure(self) -> str:
+        """Why the backup is reported as failed, or ""."""
+        return "; ".join(filter(None, (self.error, self.omission)))
 
 
 class PointResult(PointRun, frozen=True, kw_only=True, omit_defaults=True):

@@ -9,6 +9,7 @@ backup_run.py               runs one backup: waits for deploys, captures the vol
 inventory_recording.py      writes the inventory of what the cluster retains in the repository
 consistent_capture.py       captures a stack's volumes with the most consistent method that works
 images.py                   directs nodes to store a stack's images in the repository
+site_files.py               finds the files that a PHP site has outside its volumes, which a backup lacks
 dump_presets.py             detects which volumes can be backed up as a database dump
 restore_test_driver.py      starts due restore tests (trial restores into a clone), and deletes the clones
 restore_test_run.py         runs one restore test; restore_test_plan.py: decides how much of a stack a test can run

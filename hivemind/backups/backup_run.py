@@ -38,6 +38,7 @@ from hivemind.backups.dump_presets import find_dump_preset
 from hivemind.backups.images import StackImageBackup
 from hivemind.backups.inventory_recording import record_inventory
 from hivemind.backups.retention_safeguards import list_points_exempt_from_pruning, warn_of_shrinkage
+from hivemind.backups.site_files import OmittedFiles
 from runtime.backups.capture.rpcs import CHECK_PATH
 from runtime.backups.repository.integrity_findings import IntegrityFindings
 from runtime.backups.repository.repository import Repository
@@ -68,6 +69,7 @@ class BackupRunDeps(Struct, frozen=True, kw_only=True):
     collect: Callable[[State, str], StackContents]
     store_images: Callable[[Repository, Iterable[ImageVersion]], Awaitable[None]]
     add_project: Callable[[Repository, RecoveryPoint, bytes], Awaitable[tuple[RecoveryPoint, str]]]
+    find_omitted_files: Callable[[str], Awaitable[OmittedFiles]]
 
 
 class StackBackupRun:
@@ -192,6 +194,8 @@ class StackBackupRun:
         del state
         volumes = _tag_entries_with_database_app(contents, await capture.finish_and_list_entries())
         volumes = tuple(replace(each, architecture=find_architecture(fsm.state, each.node)) for each in volumes)
+        omitted = await self._deps.find_omitted_files(stack)
+        point = replace(point, uncovered=point.uncovered | omitted.gaps)
         versions, flaws = [version for image in contents.images for version in image.versions], list(capture.flaws)
         try:
             await self._deps.store_images(repository, versions)
@@ -213,6 +217,7 @@ class StackBackupRun:
         return PointReport(
             # A missing host path does not make the point incomplete, so that a restore of the volumes still chooses it.
             error="; ".join([*flaws, *(f"host path {path} was not backed up: {why}" for path, why in unread.items())]),
+            omission=omitted.message,
             host_paths=paths,
             is_stored=True,
             warning="; ".join(dict.fromkeys(filter(None, warnings))),

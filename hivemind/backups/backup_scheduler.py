@@ -142,7 +142,7 @@ class _BackupScheduler:
             if (run := get_stack_backup_state(self._fsm.state, stack).running) is not None:
                 work = StackBackupRun(self._deps, stack, run)
                 report = await self._run_backup(stack, run, work)
-                log.info("stack_backup_ended", stack=stack, point=run.point, problem=report.error)
+                log.info("stack_backup_ended", stack=stack, point=run.point, problem=report.failure)
                 self._active[stack] = set()
                 await retry_until_committed(
                     self._proposer, EndStackBackup(stack, run.point, report, self._make_check_report(work))

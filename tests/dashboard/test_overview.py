@@ -209,3 +209,19 @@ def test_the_overview_is_readable_at_each_size(open_page, cluster, size):
             assert not [*list_accessibility_violations(page), *page.evaluate(MEASURE), *page.evaluate(TOO_WIDE)]
             assert width < 861 or not page.evaluate(CROSSED_BOXES)
             page.close()
+
+
+def test_a_backup_that_lacks_a_sites_files_is_not_called_good(open_page):
+    load_modules(page := open_page())
+    backup = {
+        "last_success_at": "2027-01-05T03:00:00Z",
+        "last_good_point": "a",
+        "last": {"status": "failed", "point": "a"},
+        "unprotected": [],
+        "uncovered": [{"name": "/app/data", "reason": "outside a volume"}],
+    }
+    describe = """async (backup) => {
+        const [tone, text] = (await import('/pages/stacks/overview/safety.js')).describeBackup(backup, []);
+        return [tone, text.at(-1)];
+    }"""
+    assert page.evaluate(describe, backup) == ["busy", [", without /app/data"]]

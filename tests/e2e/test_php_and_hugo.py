@@ -144,15 +144,45 @@ echo implode(' ', array_filter($all, fn ($name) => trim(@file_get_contents($name
     run(site, "stack", "rollback", "wiki", "--to", "2")
     assert request(site, "wiki").text == kept.replace("version.php ", "")
 
-    assert site.cluster.cli(1, "exec", "-n", "wiki", "web", "--", "touch", "/app/orders.csv").returncode == 0
+    write = ("sh", "-c", "echo 1 > /app/orders.csv")
+    assert site.cluster.cli(1, "exec", "-n", "wiki", "web", "--", *write).returncode == 0
     written = request(site, "wiki").text
     assert list_advice("secret", "update", "config-php", "index.php", "-n", "wiki")[-1][-1] == "/app/orders.csv"
     (tmp_path / "backups").mkdir()
     (tmp_path / "passphrase").write_text("correct horse")
     run(site, "backup", "init", str(tmp_path / "backups"), "--passphrase-file", str(tmp_path / "passphrase"))
     run(site, "backup", "set", "wiki", "--no-images")
-    run(site, "backup", "run", "wiki")
+    lacking = command_line(site.cluster, 1)("backup", "run", "wiki")
+    assert (lacking.exit_code, "no backup of /app/orders.csv" in lacking.output) == (1, True), lacking.output
     assert list_advice("backup", "restore", "wiki", "--yes")[-1][-1] == "/app/orders.csv"
+    for command in re.findall("`hivemind (.*?)`", " ".join(lacking.output.split()))[:-1]:
+        run(site, *shlex.split(command))
+    assert "/app/orders.csv" not in run(site, "backup", "run", "wiki")
+
+
+def test_an_access_rule_that_a_mount_hides_is_refused_until_it_is_in_effect(site, tmp_path, monkeypatch):
+    use_php_image(site, *USUAL)
+    write_files(tmp_path / "club", {"index.php": "", ".htaccess": "# none", "files/a.txt": "", "b.txt": ""})
+    monkeypatch.chdir(tmp_path / "club")
+    run(site, "stack", "deploy")
+    run(site, "secret", "create", "rules", ".htaccess", "--keep-newline", "-n", "club")
+    run(site, "set", "web", "-n", "club", "-v", "files:/app/files", "--secret", "rules:/app/.htaccess")
+    deny = "Require all denied\n"
+    rules = {".htaccess": f"<Files b.txt>\n{deny}</Files>\n", "files/.htaccess": deny, "files/new/.htaccess": deny}
+    write_files(tmp_path / "club", rules)
+
+    def list_statuses():
+        return [request(site, "club", path).status_code for path in ("/", "/b.txt", "/files/a.txt")]
+
+    refused = command_line(site.cluster, 1)("stack", "deploy")
+    assert (refused.exit_code, list_statuses()) == (ExitCode.CONFLICT, [200, 200, 200]), refused.output
+    for command in re.findall("`hivemind (.*?)`", " ".join(refused.output.partition("a volume or secret")[2].split())):
+        if command.startswith("exec "):
+            assert site.cluster.cli(1, *shlex.split(command)).returncode == 0
+        else:
+            run(site, *shlex.split(command))
+    run(site, "stack", "deploy")
+    assert list_statuses() == [200, 403, 403]
 
     # No command has made a kept copy so far. A restart is not refused, and the alert's commands return the files.
     assert site.ask("GET", "/kept-copies")["kept_copies"] == []

@@ -26,6 +26,7 @@ python_install.py              a Python project's runtime version, package manag
 php_recipe.py                  how a PHP project is built
 php_project.py                 a PHP project's document root, framework, version and extensions
 php_frameworks.py              what Laravel and Symfony need
+php_hidden_files.py            a PHP project's files that volumes and secrets hide
 php_server.py                  the configuration of Apache and PHP
 hugo_recipe.py                 how a Hugo site is built
 """

@@ -10,6 +10,7 @@ import yaml
 from msgspec import Struct
 
 from api.formats.compose.loader.built_images import GENERATED_MARKER, PUBLIC_PREFIXES, format_build_settings_line
+from api.formats.compose.loader.file_digests import format_file_digests_line
 from api.formats.detection.php_frameworks import override_development_mode
 from api.formats.detection.procfile import RELEASE, WEB, read_procfile
 from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
@@ -115,6 +116,7 @@ def generate_project(
     arguments = [name for name in recipe.arguments if name not in {*secret, *secrets, SECRETS_ARGUMENT}]
     document = _make_compose_document(recipe, inputs, arguments, passed_on)
     text = yaml.dump(document, Dumper=_BlockStyleDumper, sort_keys=False, allow_unicode=True, width=10_000)
+    text += format_file_digests_line(recipe.file_digests)
     known = {*stack_variables, *urls}
     known |= {name for name, value in omit_database_variables(variables).items() if REFERENCE.search(value)}
     has_steps = recipe.method == "dockerfile" or recipe.install_command is not None

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from api.formats.detection import php_server, runtime_versions
+from api.formats.detection import php_hidden_files, php_server, runtime_versions
 from api.formats.detection.dockerfile_instructions import (
     declare_arguments,
     make_apt_install_step,
@@ -44,6 +44,7 @@ from api.formats.detection.recipe import (
     make_non_root_user_steps,
     make_shell_argv,
 )
+from consensus.model.database_data_paths import is_within
 from consensus.model.stack_build_settings import StackBuild
 
 _PORT = 8080
@@ -55,7 +56,6 @@ _ACCESS_RULE = re.compile(
     re.MULTILINE | re.IGNORECASE,
 )
 _ACCESS_RULE_DEPTH = 8
-_CODE_ENDINGS = (".php", ".css", ".js", ".htaccess")
 _WRITTEN_FOLDERS = ("data", "uploads", "wp-content/uploads", "storage", "writable")
 _COPY_APPLICATION = f"COPY --from=application --chown={OWNER} /app /app"
 
@@ -69,6 +69,8 @@ def make_php_recipe(folder: BoundedProjectFolder, inputs: DetectionInputs) -> Bu
     if root != "." and _PASSWORD_RULE.search(folder.read_for_search(".htaccess")):
         raise DetectionError(f".htaccess: its password would not protect the site; move that rule to {root}/.htaccess")
     _refuse_ignored_access_rules(folder)
+    hidden = php_hidden_files.map_hidden_files(folder, inputs.deployed.volume_paths)
+    php_hidden_files.refuse_hidden_prepended_scripts(folder, hidden)
     version = choose_php_version(project, inputs.deployed.runtimes)
     install, application = _make_application_stage(folder, project, inputs)
     assets = _make_asset_stage(folder, inputs)
@@ -98,6 +100,7 @@ def make_php_recipe(folder: BoundedProjectFolder, inputs: DetectionInputs) -> Bu
         warnings=(
             *(assets.warnings if assets else ()),
             *_list_warnings(folder, project, root, inputs),
+            *php_hidden_files.warn_of_hidden_code(hidden),
             *list_missing_setup(folder, project, inputs),
         ),
         install_command=install,
@@ -105,6 +108,7 @@ def make_php_recipe(folder: BoundedProjectFolder, inputs: DetectionInputs) -> Bu
         start_command=start,
         output_folder=root,
         framework=project.framework,
+        file_digests=php_hidden_files.compute_file_digests(folder, hidden),
     )
 
 
@@ -232,21 +236,6 @@ def _make_asset_stage(folder: BoundedProjectFolder, inputs: DetectionInputs) -> 
     )
 
 
-def _warn_of_hidden_code(folder: BoundedProjectFolder, inputs: DetectionInputs) -> Iterator[str]:
-    tops = [path.removeprefix("/app/").rstrip("/") for path in inputs.deployed.volume_paths if path.startswith("/app/")]
-    code = [name for name in folder.walk(4) if name.endswith(_CODE_ENDINGS)] if tops else []
-    for top in tops:
-        if top in code:
-            yield f"a secret is mounted at /app/{top}, so changes of the project's {top} are not deployed"
-        # An index.php only keeps visitors from listing its folder.
-        hidden = (name for name in code if name.startswith(f"{top}/") and posixpath.basename(name) != "index.php")
-        if name := next(hidden, None):
-            yield (
-                f"the volume at /app/{top} hides the project's files there, so changes of {name} and others are not"
-                " deployed; copy them with `hivemind cp`, or mount volumes only on folders without code"
-            )
-
-
 def _list_warnings(
     folder: BoundedProjectFolder, project: PhpProject, root: str, inputs: DetectionInputs
 ) -> Iterator[str]:
@@ -257,6 +246,9 @@ def _list_warnings(
             command = inputs.format_suggested_command(shlex.join(["-v", f"data:/app/{written}"]))
             advice += f". To keep a folder such as {written}, run {command} after this deploy"
         yield f"files that the site writes, including an installer's settings, need a volume to last; {advice}"
-    yield from _warn_of_hidden_code(folder, inputs)
+    ignored = folder.read_dockerignore_rules()
+    for name in (name for name in _WRITTEN_FOLDERS if folder.has(name) and ignored.ignores(name)):
+        if not (project.framework or any(is_within(path, f"/app/{name}") for path in inputs.deployed.volume_paths)):
+            yield f".dockerignore excludes {name}, so the site starts without that folder, which its installer may need"
     if any("/" in name for name in project.root.requirements) and not folder.has("composer.lock"):
         yield "there is no composer.lock, so builds may get other library versions"

@@ -12,6 +12,7 @@ from typing import Any
 from msgspec import Struct
 
 from api.formats.compose.loader.built_images import GENERATED_MARKER
+from api.formats.compose.loader.file_digests import FileDigests
 from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
 from consensus.model.build_settings import BaseImages
 from consensus.model.stack_build_settings import DeployedBuild, Method, StackBuild
@@ -94,6 +95,7 @@ class BuildRecipe(Struct, frozen=True, kw_only=True):
     start_command: str | None = None
     output_folder: str | None = None
     framework: str = ""
+    file_digests: FileDigests = FileDigests()
 
     def to_build_settings(self) -> StackBuild:
         """Return the recipe's values that build settings can override. Long commands are truncated."""

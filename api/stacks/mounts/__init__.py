@@ -12,6 +12,7 @@ other_stacks.py     the refusals for folders whose data lives in another stack
 namesakes.py        the refusal for another project that has the stack's name
 folders_in_place.py the refusal for a copy of a folder that services use in place
 written_files.py    checks the deploys that replace a writable config file
+hidden_site_files.py checks a PHP site's changes of files that a volume or secret hides
 moved_backups.py    makes the backup settings follow a moved folder that is used in place
 container_paths.py  what each path of a stack's containers has now, and what a deploy would give it
 upload_nodes.py     chooses the node of a folder's new volume

@@ -11,6 +11,7 @@ from consensus.queries.apps.unresolved_secret_references import OpenSecret
 from hivemind.backups.backup_run import BackupRunDeps
 from hivemind.backups.backup_scheduler import BackupDriver
 from hivemind.backups.restore_test_driver import RestoreTestDriver
+from hivemind.backups.site_files import find_omitted_site_files
 from hivemind.cluster.orchestrator_deps import CpuCounterReader, LogTailReader, RaftViewAdapter
 from hivemind.node.components.cluster import ClusterComponents
 from hivemind.node.components.images import ImageComponents
@@ -67,6 +68,7 @@ def make_controllers(
         collect=partial(collect_namespace_contents, services.deps),
         store_images=lambda repository, versions: upload_image_blobs(repository, images.content, versions),
         add_project=add_compose_project_snapshot,
+        find_omitted_files=partial(find_omitted_site_files, services),
     )
     misplaced_data = MisplacedDataWatcher(fsm, core.proposer, raft, open_secret, wall_s=clock.now_s)
     rebooter = MachineRebooter(

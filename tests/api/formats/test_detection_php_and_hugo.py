@@ -172,7 +172,20 @@ def test_a_volume_on_a_folder_with_code_gets_a_warning(make):
         return "hides the project's files" in str(generate_project(folder, BaseImages(), deployed=deployed).warnings)
 
     folder = BoundedProjectFolder(make(dict.fromkeys(["index.php", "site/theme/a.css", "site/uploads/index.php"], "")))
-    assert (hides("/app/site"), hides("/app/site/uploads")) == (True, False)
+    assert (hides("/app/site"), hides("/app/site/uploads"), hides("/app")) == (True, False, True)
+
+
+def test_a_prepended_script_that_a_mount_would_lose_is_refused(make):
+    folder = BoundedProjectFolder(make({"index.php": "", "files/.user.ini": "auto_prepend_file = login.php"}))
+    generate_project(folder, BaseImages(), deployed=DeployedBuild(volume_paths=["/app/other"]))
+    with pytest.raises(DetectionError, match=r"move it to files/\.htaccess"):
+        generate_project(folder, BaseImages(), deployed=DeployedBuild(volume_paths=["/app/files"]))
+
+
+@pytest.mark.parametrize(("ignored", "is_named"), [("/data/", True), ("data/*.log", False)])
+def test_an_ignored_data_folder_gets_a_warning(make, ignored, is_named):
+    folder = BoundedProjectFolder(make({"index.php": "", "data/a.txt": "", ".dockerignore": ignored}))
+    assert (".dockerignore excludes data" in str(generate_project(folder, BaseImages()).warnings)) == is_named
 
 
 @pytest.mark.parametrize(

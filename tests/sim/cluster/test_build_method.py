@@ -18,6 +18,8 @@ from tests.support.simulated.pipelines import OPTIONS
 
 pytestmark = pytest.mark.slow
 METHODS = ("dockerfile", "compose", "kubernetes", "helm")
+PROGRAMS = {"serve": serve, "shop-web": lambda process: process.serve()}
+"""`shop-web` is the command of a generated image."""
 
 
 def write_files(method, name="", *, crashes=False):
@@ -50,9 +52,7 @@ def start_git_site(folder, nodes=1):
         simulate_runs(patch, repository, build)
         patch.setattr(builds, "find_outdated_builds", lambda *_, **__: ())
         patch.setattr("consensus.model.process_engine_support._runs_program_from_image", lambda _: False)
-        with SimulatedCluster(
-            data_dir=folder, nodes=nodes, seed=1, programs={"serve": serve}, options=OPTIONS
-        ) as cluster:
+        with SimulatedCluster(data_dir=folder, nodes=nodes, seed=1, programs=PROGRAMS, options=OPTIONS) as cluster:
             yield cluster, repository
 
 

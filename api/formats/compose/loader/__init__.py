@@ -11,6 +11,7 @@ file_samples.py       samples the files of a mounted path, by which a renamed on
 source_files.py       the unparsed source files, kept for later changes
 build_secrets.py      the secrets that builds mount
 built_images.py       the names of the images that services build
+file_digests.py       the digests of a PHP site's files that its generated compose file records
 volumes_from.py       expands `volumes_from`
 
 `api/compose_syntax` has the interpolation and the parser of env files.

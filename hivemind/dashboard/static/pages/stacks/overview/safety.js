@@ -12,13 +12,14 @@ import { listGaps } from "../../backups/stack.js";
 const NAMED = 2;
 
 /** @param {string[]} names */
-const nameVolumes = (names) => (names.length > NAMED ? plural(names.length, "volume") : names.join(" and "));
+const nameVolumes = (names) => (names.length > NAMED ? plural(names.length, names.every((name) => name.startsWith("/")) ? "path" : "volume") : names.join(" and "));
 
 /** @param {any} backup the stack's backup status @param {any[]} fates of its volumes, which may have their own schedules @returns {[string, any]} the tone and the text */
-function describeBackup(backup, fates) {
+export function describeBackup(backup, fates) {
   if (backup?.last_success_at) {
     const gaps = listGaps(backup).map((one) => one.name);
-    const flaws = [gaps.length > 0 && `without ${nameVolumes(gaps)}`, backup.last?.status === "failed" && "a newer one failed", backup.check?.status === "damaged" && "the check found damage"].filter(Boolean);
+    const hasNewerFailed = backup.last?.status === "failed" && backup.last.point !== backup.last_good_point;
+    const flaws = [gaps.length > 0 && `without ${nameVolumes(gaps)}`, hasNewerFailed && "a newer one failed", backup.check?.status === "damaged" && "the check found damage"].filter(Boolean);
     return [flaws.length ? "busy" : "good", html`Last backup <${Ago} at=${backup.last_success_at} />${flaws.map((text) => `, ${text}`)}`];
   }
   const times = fates.map((fate) => fate.backed_up_at).filter(Boolean).sort();
@@ -39,16 +40,17 @@ export function describeSurvival(fates, protection) {
 }
 
 /** @param {{stack: any}} props */
-export function DataSafety({ stack: { name, protection } }) {
+export function DataSafety({ stack: { name, protection, data_outside_volumes: outside } }) {
   const hasData = protection !== "stateless";
   const [seesBackups, seesVolumes] = ["GET /backups/stacks", "GET /volumes"].map((operation) => hasData && may(operation, name));
   const backups = useRows(seesBackups ? withQuery("/backups/stacks", { name }) : null, { every: 30 });
   const survival = useLive(seesVolumes ? `/stacks/${part(name)}/survival` : null, { every: 30 });
   if (hasData && !seesBackups && !seesVolumes) return null;
   const fates = survival.data?.fates.filter((/** @type {any} */ fate) => fate.kind === "volume") ?? [];
+  const loose = outside?.flatMap((/** @type {any} */ one) => one.paths) ?? [];
   const facts = hasData
     ? [backups.rows && (survival.data || !seesVolumes) && describeBackup(backups.rows[0], fates), survival.data && describeSurvival(fates, protection)]
-    : [["quiet", "No volumes to protect. Files written inside containers are not kept."]];
+    : [loose.length ? ["busy", `No backup of ${nameVolumes(loose)}: outside a volume`] : ["quiet", "No volumes to protect. Files written inside containers are not kept."]];
   return html`<section class="panel safety" aria-label="Data protection">
     <h2>Data</h2>
     ${facts.filter(Boolean).map(([tone, text]) => html`<span class=${`status ${tone}`}><span>${text}</span></span>`)}
