@@ -155,6 +155,34 @@ echo implode(' ', array_filter($all, fn ($name) => trim(@file_get_contents($name
     lacking = command_line(site.cluster, 1)("backup", "run", "wiki")
     assert (lacking.exit_code, "no backup of /app/orders.csv" in lacking.output) == (1, True), lacking.output
     assert list_advice("backup", "restore", "wiki", "--yes")[-1][-1] == "/app/orders.csv"
+
+    # No command has made a kept copy so far. A restart is not refused, and the alert's commands return the files.
+    assert site.ask("GET", "/kept-copies")["kept_copies"] == []
+    run(site, "set", "web", "-n", "wiki", "--discard-path", "/app/scratch")
+    shell = ("exec", "-n", "wiki", "web", "--", "sh", "-c")
+    assert site.cluster.cli(1, *shell, "cd /app; mkdir -p scratch; echo 1 | tee orders.csv scratch/b").returncode == 0
+    read = (*shell, "stat -c '%n %U %a' / /app /app/orders.csv; cat /app/orders.csv")
+    before = site.cluster.cli(1, *read).stdout
+    # As after a reboot, the files of its secrets are gone.
+    site.cluster.node(1).host.exec("sh", "-c", "rm -r /run/hivemind/*/*web.1.*")
+    run(site, "restart", "web", "-n", "wiki")
+
+    def list_commands():
+        alerts = json.loads(site.cluster.cli(1, "alert", "ls", "-o", "json").stdout)
+        messages = " ".join(each["message"] for each in alerts if each["kind"] == "copy-kept")
+        return re.findall("`hivemind ((?:volume kept|cp) .*?)`", messages)
+
+    wait_until(list_commands, 30.0)
+    assert site.cluster.cli(1, *read).stdout != before
+    download, upload, delete = map(shlex.split, list_commands())
+    run(site, *download)
+    with tarfile.open(upload[-1]) as archive:
+        assert [each.name.removeprefix("./") for each in archive if each.isfile()] == ["app/orders.csv"]
+    assert command_line(site.cluster, 1)(*upload[:-2], stdin=Path(upload[-1]).read_bytes()).exit_code == 0
+    assert site.cluster.cli(1, *read).stdout == before
+    run(site, *delete)
+    assert list_commands() == []
+
     for command in re.findall("`hivemind (.*?)`", " ".join(lacking.output.split()))[:-1]:
         run(site, *shlex.split(command))
     assert "/app/orders.csv" not in run(site, "backup", "run", "wiki")
@@ -183,31 +211,6 @@ def test_an_access_rule_that_a_mount_hides_is_refused_until_it_is_in_effect(site
             run(site, *shlex.split(command))
     run(site, "stack", "deploy")
     assert list_statuses() == [200, 403, 403]
-
-    # No command has made a kept copy so far. A restart is not refused, and the alert's commands return the files.
-    assert site.ask("GET", "/kept-copies")["kept_copies"] == []
-    run(site, "set", "web", "-n", "wiki", "--discard-path", "/app/scratch")
-    shell = ("exec", "-n", "wiki", "web", "--", "sh", "-c")
-    assert site.cluster.cli(1, *shell, "cd /app; mkdir -p scratch; echo 1 | tee orders.csv scratch/b").returncode == 0
-    read = (*shell, "stat -c '%n %U %a' / /app /app/orders.csv; cat /app/orders.csv")
-    before = site.cluster.cli(1, *read).stdout
-    # As after a reboot, the files of its secrets are gone.
-    site.cluster.node(1).host.exec("sh", "-c", "rm -r /run/hivemind/*/*web.1.*")
-    run(site, "restart", "web", "-n", "wiki")
-
-    def list_commands():
-        return re.findall("`hivemind ((?:volume kept|cp) .*?)`", run(site, "alert", "ls", "-o", "json"))
-
-    wait_until(list_commands, 30.0)
-    assert site.cluster.cli(1, *read).stdout != before
-    download, upload, delete = map(shlex.split, list_commands())
-    run(site, *download)
-    with tarfile.open(upload[-1]) as archive:
-        assert [each.name.removeprefix("./") for each in archive if each.isfile()] == ["app/orders.csv"]
-    assert command_line(site.cluster, 1)(*upload[:-2], stdin=Path(upload[-1]).read_bytes()).exit_code == 0
-    assert site.cluster.cli(1, *read).stdout == before
-    run(site, *delete)
-    assert list_commands() == []
 
 
 @pytest.mark.soak
