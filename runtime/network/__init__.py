@@ -26,7 +26,8 @@ send_queue              how much unsent bulk data the kernel holds
 dial                    connects to a replica on this node or, through a peer stream, on another node
 pings                   pings other machines to see whether they are up; `packets` (pure) encodes for raw sockets
 namespaces              opens sockets in the network namespaces of containers
-port_restrictions       refuses clients of published ports that have not passed the restrictions in DOCKER-USER
+port_restrictions       whether DOCKER-USER restricts the clients of published ports
+client_admission        decides whether a listener may serve a client, given these restrictions
 port_failures           reports published ports that cannot be opened
 occupied_port_reporter  reports host ports that other programs hold; `host_ports` reads them, `proc_net` (pure) parses
 netlink_messages, rtnetlink

@@ -1,20 +1,15 @@
-"""Enforce that a client of a published port has passed the administrator's restrictions in DOCKER-USER.
+"""Track whether the administrator restricts the clients of published ports in DOCKER-USER.
 
 On a node that has such restrictions, iptables marks each new connection that they let pass (`overlay.marking_rules`).
-The nftables rules (`nft.unmarked_connections`) and the daemon's listeners refuse connections without the mark. A flush
-deletes the marking rules together with the restrictions, so the ports are closed until both are back.
+The nftables rules (`nft.unmarked_connections`) and the daemon's listeners (`client_admission`) refuse connections
+without the mark. A flush deletes the marking rules together with the restrictions, so the ports are closed until both
+are back.
 """
 
 from __future__ import annotations
 
-import ipaddress
-
 import structlog
 import trio
-
-from runtime.network.nft import conntrack
-from runtime.network.nft.udp_backends import Endpoint
-from runtime.network.overlay.marking_rules import PASSED_BIT
 
 log = structlog.get_logger()
 
@@ -47,17 +42,3 @@ class PortRestrictions:
 
     async def wait_for_change(self) -> None:
         await self._changed.wait()
-
-    async def admits(self, protocol: str, client: Endpoint, server: Endpoint) -> bool:
-        """Return whether the listener at `server` may serve a new connection or UDP flow from `client`."""
-        await self.wait_until_known()
-        if (6 if ":" in client[0] else 4) not in self.versions:
-            return True
-        if client[0] == server[0] or ipaddress.ip_address(client[0]).is_loopback:
-            return True
-        try:
-            return bool(conntrack.look_up_mark(protocol, client, server) & PASSED_BIT)
-        except OSError as error:
-            # Without any rules, the kernel tracks no connections.
-            log.debug("connection_mark_unknown", client=client[0], reason=str(error))
-            return False

@@ -20,6 +20,7 @@ from membership import Membership, MemberState
 from runtime import labels
 from runtime.adoption.inventory import describe_container_using_port
 from runtime.engine.docker.engine import DockerEngine
+from runtime.network.client_admission import is_client_admitted
 from runtime.network.dns import resolv_conf
 from runtime.network.dns.address_lookup import is_resolver_address
 from runtime.network.dns.server import Resolver
@@ -91,7 +92,7 @@ class NetworkComponents:
                 lambda port: fsm.state.find_app_publishing_port(port),
                 partial(describe_container_using_port, core.engine),
             ),
-            admits=restrictions.admits,
+            admits=partial(is_client_admitted, restrictions),
         )
         self.port_reporter = OccupiedPortReporter(
             node_id, core.boot_id, fsm, core.proposer, self.mesh, scan=partial(ports_in_use, config.bind)

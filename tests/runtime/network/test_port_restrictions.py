@@ -11,6 +11,7 @@ import pytest
 import trio
 
 from runtime.network import udp_reply_source
+from runtime.network.client_admission import is_client_admitted
 from runtime.network.overlay import marking_rules
 from runtime.network.port_restrictions import PortRestrictions
 from tests.runtime.network.nft.kernel import GATEWAY, GATEWAY6, Wiring, to_ipv6
@@ -78,7 +79,7 @@ class Node:
             return None
         reply = udp_reply_source.make_reply_ancillary(ancillary)
         server = udp_reply_source.find_local_endpoint(self._sockets[port].getsockname(), reply)
-        return trio.run(self._restrictions.admits, "udp", sender[:2], server)
+        return trio.run(is_client_admitted, self._restrictions, "udp", sender[:2], server)
 
 
 @pytest.fixture(params=[4, 6])

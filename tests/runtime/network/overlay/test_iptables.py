@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
+from runtime.network.client_admission import is_client_admitted
 from runtime.network.overlay.engine_iptables_restore import GRACE_S
 from runtime.network.overlay.errors import OverlayError
 from runtime.network.overlay.iptables import IptablesMaintainer
@@ -35,7 +36,7 @@ async def test_a_node_without_restrictions_marks_nothing_and_serves_everybody() 
     machine = _make_machine(DOCKER_20.replace(_DROP, "-A DOCKER-USER -s 192.0.2.7/32 -j ACCEPT"))
     await (await _start(machine)).ensure_rules(plan_of(2), "eth0")
     assert PASSED not in machine.tables.saved
-    assert await machine.restrictions.admits("tcp", ("198.51.100.1", 1), ("10.0.0.2", 80))
+    assert await is_client_admitted(machine.restrictions, "tcp", ("198.51.100.1", 1), ("10.0.0.2", 80))
 
 
 @pytest.mark.parametrize("is_restarted", [False, True])
@@ -71,7 +72,7 @@ async def test_ipv6_is_restricted_from_the_start_although_the_overlay_has_none()
     machine.tables6 = FakeTables(DOCKER_20.replace("192.0.2.0/24", "2001:db8::/64"))
     maintainer = await _start(machine)
     assert (machine.restrictions.versions, PASSED in machine.tables6.saved) == ({6}, True)
-    assert await machine.restrictions.admits("tcp", ("::1", 1), ("2001:db8::1", 80))
+    assert await is_client_admitted(machine.restrictions, "tcp", ("::1", 1), ("2001:db8::1", 80))
     await maintainer.remove(ipv6=True)
     assert "HIVEMIND" not in machine.tables6.saved
 
