@@ -7,6 +7,7 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from api.deploy_engine.plan.changes import PlannedChange
+from api.deploy_engine.settings.rollback_merge import keep_discard_paths
 from api.deploy_engine.settings.store import (
     DESCRIPTION,
     SettingsStore,
@@ -66,6 +67,8 @@ def plan_settings_restore(call: Call, stack: str, contents: StackContents) -> tu
     if saved is None and store.row is None and find_stack_pipeline_config(call.state, stack) is None:
         return contents, []
     settings = store.read_from_backup(None if saved is None else saved.get_version_value())
+    if store.row is not None:
+        settings = keep_discard_paths(settings, store.read_newest())
     view = plan_pipeline_variable_sync(call.state, stack, settings, contents.secrets)
     if saved is not None or store.row is not None or view:
         contents = _set_settings_secret(contents, store.encode(settings), call.author.permission_level)

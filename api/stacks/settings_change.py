@@ -22,6 +22,7 @@ from api.deploy_engine.settings.patch import (
     describe_changed_settings,
     patch_settings,
 )
+from api.deploy_engine.settings.rollback_merge import keep_discard_paths
 from api.deploy_engine.settings.store import (
     limit_permissions_to_settings_author,
     load_settings_for_next_deploy,
@@ -35,6 +36,7 @@ from api.stacks.settings.rendering import has_non_database_services, render_sett
 from api.stacks.source.rendered_specs import collect_deployed_objects, load_source_and_rendered_specs
 from api.stacks.source.secret_variables import mark_secret_overrides
 from api.views.stack import LABEL
+from consensus.commands import KeepStackRendering
 from consensus.log.feature_levels import (
     BUILD_SETTINGS,
     DATABASE_VARIABLES,
@@ -93,7 +95,7 @@ async def run_settings_change(call: Call, stack: str, body: StackSettingsChange)
     warnings += list_rebuild_hints(call, stack, body, (present, settings), previous.source)
     warnings += _warn_about_missing_services(stack, body, settings, running)
     if not (_has_services(body, running) and body.needs_deploy):
-        await (dry_run_plan if body.dry_run else execute_plan)(call, [], plan_settings_update(call, stack, settings))
+        await _store_without_deploy(call, stack, present, settings, dry_run=body.dry_run)
         return DeployResult([], warnings)
 
     wanted, notes = await render_settings_change(call, stack, body, (present, settings), previous, running)
@@ -104,6 +106,18 @@ async def run_settings_change(call: Call, stack: str, body: StackSettingsChange)
     )
     done = await commit_plan(call, plan, of_images, more, owner=owner, submission=submission, dry_run=body.dry_run)
     return replace(done, warnings=[*warnings, *notes, *done.warnings])
+
+
+async def _store_without_deploy(
+    call: Call, stack: str, present: StackSettings, settings: StackSettings, *, dry_run: bool
+) -> None:
+    """Store `settings`. They await the next deploy, unless only `discard_paths` changes, which nodes read directly."""
+    operations = plan_settings_update(call, stack, settings)
+    if dry_run:
+        await dry_run_plan(call, [], operations)
+        return
+    is_applied = settings != present and keep_discard_paths(settings, present) == present
+    await execute_plan(call, [], operations, [KeepStackRendering(stack)] if is_applied else [])
 
 
 def _check_change_allowed(call: Call, stack: str, body: StackSettingsChange) -> SubmitOptions:

@@ -436,6 +436,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.ReportHostPath: stack_restore.record_host_path_progress,
     commands.SetStackCheckpoint: stack_checkpoint.set_checkpoint,
     commands.RecordStackStop: pauses.record_stack_stop,
+    commands.KeepStackRendering: stack_rendering.keep_rendered_specs,
     commands.SetStackRendering: stack_rendering.store_rendered_specs,
     commands.BeginStackDeploy: stack_deploy.begin,
     commands.AdvanceStackDeploy: stack_deploy.advance_deploy_step,

@@ -13,7 +13,7 @@ from consensus.apply.draft import Draft
 from consensus.apply.manual_changes import list_changed_fields, unpin_secret_and_config_versions
 from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.apply.pauses import store_pauses
-from consensus.commands import SetStackRendering
+from consensus.commands import KeepStackRendering, SetStackRendering
 from consensus.log.feature_levels import CORRECTED_CHECKPOINTS
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Deployment, DeploymentStatus
@@ -48,6 +48,14 @@ def store_rendered_specs(draft: Draft, command: SetStackRendering) -> AnyOutcome
             )
     rendering, version = replace(command.rendering, apps=apps), find_newest_settings_version(state, stack)
     stack_state.update(draft, stack, rendering=rendering, updates=updates, rendered_settings=version)
+    return Done()
+
+
+def keep_rendered_specs(draft: Draft, command: KeepStackRendering) -> AnyOutcome:
+    """Count the newest settings as rendered, unless those before the batch were not."""
+    stack, row = command.stack, draft.state.stack_states.get(command.stack)
+    if row and row.rendering and row.rendered_settings == find_newest_settings_version(draft.before, stack):
+        stack_state.update(draft, stack, rendered_settings=find_newest_settings_version(draft.state, stack))
     return Done()
 
 

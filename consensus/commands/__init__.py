@@ -270,6 +270,7 @@ from consensus.commands.stack import (
     AdvanceStackDeploy,
     BeginStackDeploy,
     CloseDeployPoint,
+    KeepStackRendering,
     RecordStackStop,
     RequestDeployPoint,
     SetStackCheckpoint,
@@ -601,6 +602,7 @@ AnyCommand = (
     | WatchStackFiles
     | SetStackCheckpoint
     | SetStackRendering
+    | KeepStackRendering
     | RecordStackStop
     | RecordSources
     | BindSource

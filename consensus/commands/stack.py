@@ -25,6 +25,12 @@ class SetStackRendering(Command, frozen=True):
     rendering: Rendering | None
 
 
+class KeepStackRendering(Command, frozen=True):
+    """Record that the settings which the preceding commands in the batch have stored leave nothing more to deploy."""
+
+    stack: str
+
+
 class RecordStackStop(Command, frozen=True):
     """Record that the preceding commands in the batch have stopped `services` with their stack, and not as a pause."""
 

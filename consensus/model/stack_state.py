@@ -57,7 +57,7 @@ class StackState(Struct, frozen=True, kw_only=True, omit_defaults=True):
             has received. The source is the newest that no rollback or restore has replaced. None until the stack is
             deployed at feature level 8.
         updates: the rendered specs of the rollouts in progress.
-        rendered_settings: the settings version at the time `rendering` was stored.
+        rendered_settings: the newest settings version that `rendering` is known to reflect.
         adopted: the compose project that the stack took over.
         paused: the apps and jobs that a user has stopped individually. See `consensus.queries.stacks.pauses`.
         migrations: the versions of the migrations that have started on data outside the stack's volumes, such as an

@@ -67,7 +67,12 @@ def list_touched(state: State, command: commands.AnyCommand) -> Iterator[str | N
             yield from _list_key_namespaces(state, "volumes", command.volume.cloned_from or "")
         case commands.SetVolumePolicy():
             yield from _list_key_namespaces(state, "volumes", command.policy.volume)
-        case commands.SetStackBackupSettings() | commands.ForgetRecoveryPoint() | commands.RecordStackStop():
+        case (
+            commands.SetStackBackupSettings()
+            | commands.ForgetRecoveryPoint()
+            | commands.RecordStackStop()
+            | commands.KeepStackRendering()
+        ):
             yield command.stack
         case commands.RecordSources():
             yield command.stack

@@ -499,6 +499,7 @@ _SELDOM: list[_Maker] = [
     lambda rng, _: c.ReportPoll(rng.choice(_PIPELINES), rng.choice(["", "the credentials were rejected"])),
     lambda rng, _: c.SetStackCheckpoint("default", None),
     lambda rng, _: c.SetStackRendering("default", None),
+    lambda rng, _: c.KeepStackRendering("default"),
     lambda rng, _: c.RecordStackStop("default", ("web",)),
     *[_step_restore] * 3,
     _begin_deploy,

@@ -52,8 +52,13 @@ def merge_rollback_settings(
         services[name] = replace(restored, spec=own.spec, database=own.database)
     if source.is_php_site:
         services = {name: _keep_settings_files(each, today.get_service(name)) for name, each in services.items()}
-    merged = replace(earlier, services=services, retained_images=today.retained_images)
+    merged = keep_discard_paths(replace(earlier, services=services, retained_images=today.retained_images), today)
     return (keep_secret_settings(merged, today) if keep_secrets else merged).without_empty_entries(), kept
+
+
+def keep_discard_paths(restored: StackSettings, today: StackSettings) -> StackSettings:
+    """Return `restored` with the `discard_paths` of `today`. An earlier list may name files that the user now keeps."""
+    return replace(restored, build=replace(restored.build, discard_paths=today.build.discard_paths))
 
 
 def keep_secret_settings(restored: StackSettings, today: StackSettings) -> StackSettings:

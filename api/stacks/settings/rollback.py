@@ -16,6 +16,7 @@ from api.deploy_engine.render.settings import list_volume_mounts, map_generated_
 from api.deploy_engine.rendering import apply_isolation_and_databases, choose_settings_to_store, make_rendering_record
 from api.deploy_engine.settings.added_databases import with_images_matching_data
 from api.deploy_engine.settings.rollback_merge import (
+    keep_discard_paths,
     list_changed_settings,
     list_changed_variables,
     list_unset_secret_variables,
@@ -205,7 +206,7 @@ def _with_secret_values_of_deploy(
 
 
 async def plan_exact_settings_restore(call: Call, stack: str, objects: ReplacedObjects) -> RestoredSettings:
-    """Plan to restore the settings that `objects` were deployed with, keeping none of the current settings.
+    """Plan to restore the settings that `objects` were deployed with, keeping only the current `discard_paths`.
 
     The specs in `objects` already reflect those settings, so they are not recomputed. Raises ApiError.
     """
@@ -303,6 +304,7 @@ def _uses_stored_settings(state: State, stack: str) -> bool:
 def _plan_settings_version_write(call: Call, stack: str, settings: StackSettings, version: int) -> dict[str, Operation]:
     """Return the operations that store an earlier `version` of the settings again, with its author's permissions."""
     row = find_secret(call.state, stack, SETTINGS_SECRET)
+    settings = keep_discard_paths(settings, load_own_settings(call, stack))
     return plan_settings_update(
         call, stack, settings, find_author_permission_level(call.state, row, version) if row and version else None
     )
