@@ -34,7 +34,7 @@ from hivemind.observability import systemd_notify
 from hivemind.orchestrator.volumes.group_planning import CoMountedVolumesCache
 from hivemind.orchestrator.volumes.handovers import list_nodes_for_additional_copy
 from membership import Membership
-from runtime.engine.base import Engine
+from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import EngineError
 from runtime.peers.errors import PeerRefusal
 from runtime.supervision.problems import end_problem, record_problem
@@ -250,11 +250,13 @@ def _has_node_for_new_mirror(state: State, volume: str) -> bool:
     )
 
 
-async def wait_until_no_containers(engine: Engine, own_labels: Mapping[str, str]) -> None:
-    """Wait until the agent has removed the last container that has `own_labels`."""
+async def wait_until_no_containers(
+    engine: Engine, own_labels: Mapping[str, str], is_kept: Callable[[ContainerState], bool]
+) -> None:
+    """Wait until the agent has removed every container that has `own_labels`, except those that it keeps."""
     while True:
         try:
-            if not await engine.list(own_labels):
+            if all(map(is_kept, await engine.list(own_labels))):
                 return
         except EngineError as error:
             log.warning("containers_not_listed", reason=str(error))

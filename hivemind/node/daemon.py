@@ -249,7 +249,7 @@ class Daemon:
         await parts.addresses.holder.remove()
         with trio.move_on_after(CLEAN_UP_TIMEOUT_S):
             own = labels.make_node_ownership_labels(self.core.identity.cluster_id, self.core.node_id)
-            await leaving.wait_until_no_containers(self.core.engine, own)
+            await leaving.wait_until_no_containers(self.core.engine, own, parts.containers.agent.site_files.is_kept)
             await parts.proxy.remove()
             await parts.containers.data_delivery.clear()
             await parts.containers.agent.scratch.remove_all()

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_findings import Findings
+from consensus.model.namespace import format_for_command
 from consensus.model.restart_policy import RestartPolicy
 from consensus.model.service import ServiceCheck
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
@@ -339,7 +340,10 @@ class TaskLifecycle:
                 return
         if isinstance(operation, InspectContainer):
             self._stale = True
-        if item.keeps_container and self._task is not None and not self.wanted:
+        if item.keeps_container and self.wanted:
+            self._fail_until_container_is_removed(item.message, now_s)
+            return
+        if item.keeps_container and self._task is not None:
             # The removal is still retried after the cluster has dropped the task.
             self._report_removed()
         self._image_ready = self._image_ready and not isinstance(operation, CreateContainer)
@@ -356,6 +360,15 @@ class TaskLifecycle:
             self._update_status(final=True)
         else:
             self._schedule_restart(now_s, failed=True)
+
+    def _fail_until_container_is_removed(self, reason: str, now_s: float) -> None:
+        """Report that the container cannot be recreated, because the old one keeps its name, and retry."""
+        assert self._task is not None
+        assert self._spec is not None
+        restart = f"hivemind restart {format_for_command(self._task.app, self._spec.namespace)}"
+        message = f"`{restart}` starts a new replica. This one needs a new container, but the old one is {reason}"
+        self._mark_container_run_ended(TaskState.FAILED, message)
+        self._effects.append(RetryAt(self._pauses.delay_retry(now_s)))
 
     def _schedule_restart(self, now_s: float, *, failed: bool, ran_s: float = 0.0) -> None:
         """After the container has ended, schedule its restart, or mark the status as final."""

@@ -106,14 +106,19 @@ class SiteFileSaver:
         self._own = labels.make_node_ownership_labels(volumes.cluster_id, volumes.node_id)
         # Replicas that stop together often have identical files.
         self._copying = trio.Lock()
+        self._unsaved: set[str] = set()
+
+    def is_kept(self, container: ContainerState) -> bool:
+        """Return whether the container stays because the last attempt to save its files has failed."""
+        return container.engine_id in self._unsaved
 
     async def save_before_removal(self, container: ContainerState, copied: Sequence[str] = ()) -> None:
         """Stop a site's container and save its files, except below the paths that were `copied` into volumes.
 
         Does nothing for other containers. Raises SiteFilesNotSaved, EngineUnavailable and ContainerNotFound.
         """
-        # The engine has already deleted part of a dead container, and reads none of its files.
-        if (site := _read_site_label(container)) is None or container.status == "dead":
+        # A dead container is no exception: one that merely cannot start again has all its files.
+        if (site := _read_site_label(container)) is None:
             return
         subject = f"container {container.engine_id[:12]} of stack {site.namespace}"
         try:
@@ -124,9 +129,11 @@ class SiteFileSaver:
         except (EngineUnavailable, ContainerNotFound):
             raise
         except (EngineError, VolumeError, OSError) as error:
+            self._unsaved.add(container.engine_id)
             log.warning("site_files_not_saved", container=container.name, reason=str(error))
             record_problem("site_files_not_saved", str(error), subject=subject, again_s=_RETRY_S)
             raise SiteFilesNotSaved(f"kept, because its files outside volumes cannot be saved: {error}") from error
+        self._unsaved.discard(container.engine_id)
         end_problem("site_files_not_saved", subject=subject)
 
     async def _save(self, container: ContainerState, site: _Site, copied: Sequence[str]) -> None:

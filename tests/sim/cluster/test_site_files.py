@@ -9,10 +9,12 @@ from functools import partial
 import pytest
 
 from api.stacks import compose_deploy
+from hivemind.node.daemon import CLEAN_UP_TIMEOUT_S
 from runtime import labels
 from runtime.engine.errors import EngineError
 from runtime.supervision.problems import PERSISTENT_AFTER_S
 from runtime.volumes.layers import container_copy, site_archive
+from runtime.volumes.mounting.provider import VolumeProvider
 from tests.sim.cluster.test_data_transfers import Shop
 from tests.support.waiting import wait_until
 
@@ -28,6 +30,16 @@ class Site(Shop):
         patch.setattr(site_archive, "compute_digest", self._compute_digest)
         patch.setattr(site_archive, "copy_into_volume", self._copy_into_volume)
         super().__init__(simulate, folder, patch, **more)
+
+    async def _serve(self, process):
+        if "ONCE" not in process.env:
+            return await super()._serve(process)
+        self.layers[process.spec.name] = {process.env["ONCE"]: b"x"}
+        return 0
+
+    async def serve_database(self, process):
+        self.layers[process.spec.name] = {}
+        return await process.serve()
 
     async def _list_changes(self, engine, engine_id):
         if self.scan_problem:
@@ -61,6 +73,9 @@ class Site(Shop):
             return names.isdisjoint(each.name for each in self.list_containers())
 
         wait_until(is_removed, 600.0, lambda: self.run("stack", "info", "shop"), poll_s=2.0)
+
+    def read_discard_paths(self):
+        return self.ask("GET", "/stacks/shop/variables")["build"].get("discard_paths", [])
 
     def list_alerts(self):
         return self.run("alert", "ls", "-o", "json")
@@ -161,9 +176,150 @@ def test_deleting_a_stack_with_its_volumes_saves_nothing(start):
     assert site.read_volumes() == {}
 
 
+@pytest.mark.parametrize(("flags", "saved"), [(["--volumes"], {}), ([], {"a": b"one"})])
+def test_deleting_a_tenant_saves_the_files_unless_its_volumes_go_too(start, flags, saved):
+    site = start()
+    site.run("tenant", "create", "team", "shop")
+    site.run("tenant", "delete", "team", "--cascade", *flags)
+    site.wait_for_removal({site.first.spec.name})
+    assert site.read_volumes() == saved
+
+
+def test_the_files_of_migrations_and_jobs_are_not_saved(start, tmp_path):
+    site = start()
+    site.layer.clear()
+    project = json.loads((file := tmp_path / "compose.yaml").read_text())
+    web = project["services"]["web"]
+    project["services"]["migrate"] = {**web, "environment": {"ONCE": "migration"}}
+    web["depends_on"] = {"migrate": {"condition": "service_completed_successfully"}}
+    file.write_text(json.dumps(project))
+    site.run("stack", "deploy", "-f", str(file))
+    site.run("set", "cleanup", "-n", "shop", "--extends", "web", "--schedule", "@daily", "-e", "ONCE=job")
+    site.run("job", "run", "cleanup", "-n", "shop")
+    wait_until(lambda: {"migration", "job"} <= {name for each in site.layers.values() for name in each}, 60.0)
+    site.write(b=b"two")
+    site.run("stack", "rm", "shop", "--yes")
+    site.wait_for_removal(set(site.layers))
+    assert site.read_volumes() == {"b": b"two"}
+
+
 def test_another_stack_is_not_saved_even_with_a_label_of_its_own(start):
     label = json.dumps({"task_id": "", "namespace": "other", "ownership": "", "mounted": [], "delivered": {}})
     site = start(is_php=False, labels={labels.SITE: label})
     site.run("restart", "web", "-n", "shop")
     site.wait_for_removal({site.first.spec.name})
     assert site.read_volumes() == {}
+
+
+def test_a_rebalance_saves_the_files_of_the_moved_replica(start):
+    site = start(nodes=2)
+    other = site.cluster.node(site.entry).name
+    site.run("node", "drain", other)
+    site.run("scale", "web", "4", "-n", "shop")
+    site.settle("running", containers=4)
+    for name in (names := site.write()):
+        site.layers[name] = {name: b"x"}
+    site.run("node", "activate", other)
+    wait_until(site.list_kept, 900.0, poll_s=5.0)
+    time.sleep(900)  # simulated
+    moved = names - {each.name for each in site.list_containers()}
+    assert (set(site.read_volumes()), len(site.list_kept())) == (moved, len(moved))
+
+
+def test_a_new_database_password_is_refused_until_the_files_are_given_up(start, monkeypatch):
+    monkeypatch.setattr("consensus.model.process_engine_support._runs_program_from_image", lambda _: False)
+    site = start()
+    site.layer.clear()
+    site.node.engine._programs["postgres"] = site.serve_database
+    site.run("database", "add", "postgres", "-n", "shop")
+    names = site.write(b=b"two")
+    change = ("database", "password", "postgres", "-n", "shop")
+    refusal = site.cluster.cli(1, *change)
+    assert (bool(refusal.returncode), "/app/uploads" in refusal.stderr, site.write()) == (True, True, names)
+    site.run("set", "web", "-n", "shop", "--discard-path", "/app/uploads")
+    site.run(*change)
+    site.wait_for_removal(names)
+    assert (site.list_kept(), "b" in site.read_volumes()) == ([], False)
+
+
+def kill_container(site):
+    """End the container in a state from which the engine cannot start it again."""
+
+    async def kill():
+        site.node.engine.die(engine_id := site.list_containers()[0].engine_id, 137)
+        site.node.engine._set(engine_id, status="dead")
+
+    site.cluster.loop.run(kill)
+
+
+def test_the_files_of_a_dead_container_are_saved(start):
+    site = start(restart="always")
+    kill_container(site)
+    wait_until(site.list_kept, 120.0, poll_s=2.0)
+    site.settle("running")
+    assert site.read_volumes() == {"a": b"one"}
+
+
+@pytest.mark.parametrize("cause", ["dead", "other data"])
+def test_a_replica_that_cannot_recreate_its_container_says_how_to_go_on(start, monkeypatch, cause):
+    site = start(restart="always")
+    site.scan_problem, old = "input/output error", site.list_containers()[0].engine_id
+
+    async def mounts_current_data(provider, engine_id, mounts):
+        return engine_id != old
+
+    if cause == "dead":
+        kill_container(site)
+    else:
+        monkeypatch.setattr(VolumeProvider, "mounts_current_data", mounts_current_data)
+        site.cluster.loop.run(partial(site.node.engine.stop, old, grace_s=0))
+    time.sleep(PERSISTENT_AFTER_S + 120)  # simulated
+    status = " ".join(site.run("stack", "info", "shop").split())
+    assert "`hivemind restart web -n shop` starts a new replica" in status
+    assert "cannot be saved: input/output error" in status
+    assert "cannot save a PHP site's files" in site.list_alerts()
+    site.run("restart", "web", "-n", "shop")
+    site.settle("running", containers=2)
+    site.scan_problem = ""
+    site.wait_for_removal({site.first.spec.name})
+    assert site.read_volumes() == {"a": b"one"}
+
+
+def test_a_kept_container_does_not_stop_the_cleanup_of_a_leaving_node(start):
+    site = start(nodes=2)
+    site.scan_problem = "input/output error"
+    site.ask("POST", f"/nodes/{site.first.spec.labels[labels.NODE]}/leave")
+    wait_until(lambda: len(site.ask("GET", "/nodes")["nodes"]) == 1, 120.0)
+    site.node.wait(CLEAN_UP_TIMEOUT_S / 2)
+    assert [each.name for each in site.node.engine.containers.values()] == [site.first.spec.name]
+
+
+def test_discard_paths_need_no_deploy_and_hide_no_other_pending_setting(start):
+    site = start()
+    site.run("set", "web", "-n", "shop", "--discard-path", "/app/a")
+    site.settle("running")
+    site.run("set", "web", "-n", "shop", "--system-package", "curl")
+    site.run("set", "web", "-n", "shop", "--discard-path", "/app/b")
+    site.settle("unapplied")
+
+
+@pytest.mark.parametrize("way", ["rollback", "failed deploy", "restore"])
+def test_going_back_gives_up_no_files_that_the_user_has_decided_to_keep(start, tmp_path, way):
+    site = start(volumes=["other:/data"])
+    site.run("set", "web", "-n", "shop", "--discard-path", "/app/uploads")
+    site.run("set", "web", "-n", "shop", "--memory", "64M")
+    keep = ("set", "web", "-n", "shop", "--discard-path", "/app/scratch")
+    if way == "rollback":
+        site.run(*keep, "--memory", "32M")
+        site.run("stack", "rollback", "shop", "--to", "2")
+    elif way == "restore":
+        (tmp_path / "target").mkdir()
+        (tmp_path / "passphrase").write_text("a long passphrase 17")
+        site.run("backup", "init", str(tmp_path / "target"), "--passphrase-file", str(tmp_path / "passphrase"))
+        site.run("backup", "run", "shop")
+        site.run(*keep)
+        site.run("backup", "restore", "shop", "--yes")
+    else:
+        assert site.cluster.cli(1, *keep, "-e", "CRASH=1").returncode
+    assert site.read_discard_paths() == ["/app/scratch"]
+    assert site.ask("GET", "/stacks/shop")["unapplied"] == []

@@ -9,7 +9,7 @@ from pathlib import PurePosixPath
 
 import pytest
 
-from runtime import file_identity
+from runtime import file_identity, labels
 from tests.api.test_previews import SETTINGS, make_github_event
 from tests.sim.cluster.edits.generation import parse_steps
 from tests.sim.cluster.edits.machines import read_rows, write_row
@@ -92,6 +92,21 @@ def test_a_preview_gets_separate_data_even_after_its_branch_renames_the_folder(s
             assert read_mounted_rows(site, "a-pr-7/db") == set()
             write_row(site.machines.locate_mount(list_containers(site, "a-pr-7/db")[0], "/d"), "row-of-the-preview")
     assert read_mounted_rows(site, "a/db") == {"row-1", "row-2"}
+
+
+def test_only_a_php_site_and_not_its_preview_is_marked_to_have_its_files_saved(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("api.stacks.compose_deploy.is_php_site", lambda _: True)
+    perform_steps(site, f"{DATA}; deploy a git; touch a")
+    require_success(site, "stack", "previews", "enable", "a", "--domain", SETTINGS["domain"], "--no-isolated")
+    event = make_github_event(commit=site.push(site.machines.check_out(site.workspace.projects["a"], "git")[0]))
+    with site.cluster.client(1) as client:
+        hook = client.post("/api/cicd/pipelines/a/webhook?namespace=a").raise_for_status().json()["data"]
+        client.post(hook["path"], json=event, headers={"X-Gitlab-Token": hook["secret"]}).raise_for_status()
+    wait_until(lambda: list_containers(site, "a-pr-7/db"), 60)
+    containers = [*list_containers(site, "a/db"), *list_containers(site, "a-pr-7/db")]
+    assert [labels.SITE in each.spec.labels for each in containers] == [True, False]
 
 
 def test_every_checkout_resolves_to_the_same_volume(site: Site) -> None:
