@@ -181,7 +181,7 @@ async def run_deploy(
     """Run one attempt of `deploy_project`: translate the project, check it, and deploy it with its files."""
     from api.stacks.adoption.project_search import warn_about_competing_project
     from api.stacks.mounts.checking import check_deployed_mounts
-    from api.stacks.mounts.hidden_site_files import check_hidden_site_files
+    from api.stacks.mounts.hidden_site_files import check_first_mounts, check_hidden_site_files
 
     if adopting := explain_block_by_adoption(call.state, name):
         raise Conflict(adopting)
@@ -201,6 +201,8 @@ async def run_deploy(
     is_exempt = plan is not None or is_rehearsal
     mounts = await check_deployed_mounts(call, name, body.compose, objects, body.mount_facts, is_exempt=is_exempt)
 
+    if not is_exempt:
+        check_first_mounts(call, name, body.source, objects.apps.get("web"), settings)
     hidden = await check_hidden_site_files(call, name, body.source)
 
     decrypted, source = await extract_decrypted_values(call, name, body.compose, body.source, body.decrypted)

@@ -72,6 +72,7 @@ async def run_settings_change(call: Call, stack: str, body: StackSettingsChange)
     """Run one attempt of `change_settings`: load the stack, patch its settings, and render, plan and commit."""
     from api.deploy_engine.settings.patch_resolution import resolve_field_edits
     from api.stacks.build_settings import list_rebuild_hints
+    from api.stacks.mounts.hidden_site_files import check_added_mounts
 
     state, owner = call.state, Owner(LABEL, stack)
     submission = _check_change_allowed(call, stack, body)
@@ -99,6 +100,7 @@ async def run_settings_change(call: Call, stack: str, body: StackSettingsChange)
         return DeployResult([], warnings)
 
     wanted, notes = await render_settings_change(call, stack, body, (present, settings), previous, running)
+    await check_added_mounts(call, stack, wanted.apps.get("web"))
     submission = replace(submission, source=_make_deploy_source(previous.source, body))
     more = plan_settings_update(call, stack, wanted.settings or settings)
     plan, of_images = await prepare_plan(

@@ -23,9 +23,18 @@ from consensus.store.state import State
 from runtime.container_access import OTHER_SITE_FILES, LayerData
 
 _DATABASE_FOLDER = "db-data"
+_DATA_FILE_FOLDER = "site-data"
 _MAX_NAME_LENGTH = 40
-_MAX_SETTINGS_FILES = 3
-"""If more files were written among a PHP site's code, the site has probably updated itself."""
+_MAX_SCRIPTS = 3
+"""If more scripts were written among a PHP site's code, the site has probably updated itself."""
+_SETTINGS_FILE = re.compile(
+    r"(.*(conf(ig(uration)?)?|cfg|settings|parameters|credentials)|db|database|env|local)([._-].*)?\.(php|inc|ini|ya?ml)",
+    re.IGNORECASE,
+)
+_DATA_FILE = re.compile(
+    r"(?!\.|(composer|package|package-lock|manifest|robots|readme|license|version)\.).*\.([ct]sv|jsonl?|txt|dat)",
+    re.IGNORECASE,
+)
 
 
 class StackLayerData(Struct, frozen=True, kw_only=True):
@@ -68,8 +77,12 @@ def _name_data(data: LayerData) -> str:
 
 def suggest_database_path(database: LayerData) -> str:
     """Return a new path, in its own subfolder, for a database file that shares a folder with the app's code."""
-    folder, name = posixpath.split(database.path)
-    return posixpath.join(folder, _DATABASE_FOLDER, name)
+    return _suggest_path(database.path, _DATABASE_FOLDER)
+
+
+def _suggest_path(path: str, subfolder: str) -> str:
+    folder, name = posixpath.split(path)
+    return posixpath.join(folder, subfolder, name)
 
 
 def format_discard_flags(paths: Iterable[str]) -> str:
@@ -82,17 +95,23 @@ def advise_persisting_data(state: State, app: App, found: Sequence[LayerData], d
     `discarded` has the saved `discard_paths`, or is None if the stack's deploys need none.
     """
     databases = [each for each in found if not (each.folder or each.is_site_file)]
-    settings, code = _split_settings_from_code(found)
+    settings, data, code = _classify_loose_files(found)
     # Unlike a copy in the project, a secret is in the very next container, so the site is never without its settings.
-    secrets = dict(_suggest_names(state, "secrets", app.spec.namespace, settings))
+    secrets = dict(suggest_names(state, "secrets", app.spec.namespace, settings))
     moves = _plan_database_moves(app, databases)
+    new_paths = {path: _suggest_path(path, _DATA_FILE_FOLDER) for path in data}
+    mounted = list_mounted_paths(app.spec)
+    folders = {*filter(None, (each.folder for each in found)), *moves.values()}
+    folders |= {each for each in map(posixpath.dirname, new_paths.values()) if each not in mounted}
     steps = [
         *_advise_copying_code(app, code, discarded),
         *(_advise_creating_secret(app, name, path) for name, path in secrets.items()),
-        *_advise_moving_files(app, moves),
-        *_advise_mounting(state, app, {*filter(None, (each.folder for each in found)), *moves.values()}, secrets),
+        *_advise_moving_files(app, moves, new_paths),
+        *_advise_mounting(state, app, folders, secrets),
     ]
-    if code:
+    if data:
+        steps.append(f"change the site, and any access rules for these files, to use {', '.join(new_paths.values())}")
+    if code or data:
         steps.append("deploy the project")
     if databases:
         paths, top = ", ".join(map(suggest_database_path, databases)), posixpath.dirname(databases[0].path)
@@ -102,12 +121,26 @@ def advise_persisting_data(state: State, app: App, found: Sequence[LayerData], d
     return f"To keep it, {'; then '.join(steps)}"
 
 
-def _split_settings_from_code(found: Sequence[LayerData]) -> tuple[list[str], list[str]]:
-    """Return the files that a PHP site has written among its code: its settings, and those for the project."""
+def _classify_loose_files(found: Sequence[LayerData]) -> tuple[list[str], list[str], list[str]]:
+    """Return the files that a PHP site has written among its code: its installer's settings, its data, and its code.
+
+    A new file counts as data unless its name says otherwise, because only a volume keeps later writes.
+    """
     loose = [each for each in found if each.is_site_file and not each.folder]
-    settings = [each.path for each in loose if not each.is_project_file]
-    settings = settings if len(settings) <= _MAX_SETTINGS_FILES else []
-    return settings, [each.path for each in loose if each.path not in settings]
+    scripts = sum(each.path.endswith(".php") for each in loose)
+    has_updated_itself = scripts > _MAX_SCRIPTS or any(each.path == OTHER_SITE_FILES for each in loose)
+    settings, data, code = list[str](), list[str](), list[str]()
+    for each in loose:
+        name = posixpath.basename(each.path)
+        if _DATA_FILE.fullmatch(name) and not (each.is_project_file and has_updated_itself):
+            data.append(each.path)
+        elif each.is_project_file:
+            code.append(each.path)
+        elif _SETTINGS_FILE.fullmatch(name):
+            settings.append(each.path)
+        else:
+            (code if has_updated_itself else data).append(each.path)
+    return settings, data, code
 
 
 def _plan_database_moves(app: App, databases: Sequence[LayerData]) -> dict[str, str]:
@@ -135,21 +168,25 @@ def _advise_creating_secret(app: App, name: str, path: str) -> str:
     return f"run `{fetch}` and `hivemind secret create {name} {name} --keep-newline -n {stack}`"
 
 
-def _advise_moving_files(app: App, moves: Mapping[str, str]) -> Iterator[str]:
+def _advise_moving_files(app: App, databases: Mapping[str, str], data: Mapping[str, str]) -> Iterator[str]:
+    """Yield the step that puts each of the `databases` into its new folder, and each `data` file at its new path."""
     if has_several_replicas(app):
         yield "save each replica's files with `hivemind cp`, because only those of a single replica are copied"
-    elif moves:
-        commands = (
-            f"mkdir -p {shlex.quote(to)} && cp -Rp {shlex.quote(path)}* {shlex.quote(to)}" for path, to in moves.items()
-        )
-        script = shlex.quote(" && ".join(commands))
-        yield f"while nobody writes, run `hivemind exec {_format_target(app)} -- sh -c {script}`"
+    elif databases or data:
+        quote = shlex.quote
+        commands = [f"mkdir -p {quote(to)} && cp -Rp {quote(path)}* {quote(to)}" for path, to in databases.items()]
+        # A file left at its old path would have to be discarded, and later writes to it would go unnoticed.
+        for path, to in data.items():
+            commands.append(f"mkdir -p {quote(posixpath.dirname(to))} && mv -n {quote(path)} {quote(to)}")
+        yield f"while nobody writes, run `hivemind exec {_format_target(app)} -- sh -c {quote(' && '.join(commands))}`"
+        if set(map(posixpath.dirname, data.values())).intersection(list_mounted_paths(app.spec)):
+            yield "if a file stays because its new path is taken, merge it into that file and delete it"
 
 
 def _advise_mounting(state: State, app: App, folders: Collection[str], secrets: Mapping[str, str]) -> Iterator[str]:
     """Yield a single `set` command for all mounts, because that command replaces the container."""
     tops = [each for each in sorted(folders) if not any(is_within(each, other) for other in folders if other != each)]
-    flags = [f"-v {shlex.quote(':'.join(each))}" for each in _suggest_names(state, "volumes", app.spec.namespace, tops)]
+    flags = [f"-v {shlex.quote(':'.join(each))}" for each in suggest_names(state, "volumes", app.spec.namespace, tops)]
     if flags := flags + [f"--secret {shlex.quote(':'.join(each))}" for each in secrets.items()]:
         effect = ", which copies the files" if tops and not has_several_replicas(app) else ""
         yield f"run `hivemind set {_format_target(app)} {' '.join(flags)}`{effect}"
@@ -159,7 +196,7 @@ def _format_target(app: App) -> str:
     return f"{strip_namespace(app.name)} -n {app.spec.namespace}"
 
 
-def _suggest_names(
+def suggest_names(
     state: State, table: Literal["volumes", "secrets"], stack: str, paths: Sequence[str]
 ) -> Iterator[tuple[str, str]]:
     """Yield a name that is unused in `table` for each path, with that path.

@@ -184,7 +184,12 @@ echo implode(' ', array_filter($all, fn ($name) => trim(@file_get_contents($name
     assert list_commands() == []
 
     for command in re.findall("`hivemind (.*?)`", " ".join(lacking.output.split()))[:-1]:
-        run(site, *shlex.split(command))
+        if command.startswith("exec "):
+            assert site.cluster.cli(1, *shlex.split(command)).returncode == 0
+        else:
+            run(site, *shlex.split(command))
+    append = "echo 2 >> /app/site-data/orders.csv && cat /app/site-data/orders.csv"
+    assert site.cluster.cli(1, "exec", "-n", "wiki", "web", "--", "sh", "-c", append).stdout.split() == ["1", "2"]
     assert "/app/orders.csv" not in run(site, "backup", "run", "wiki")
 
 

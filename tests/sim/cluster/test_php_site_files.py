@@ -6,6 +6,7 @@ import io
 import json
 import re
 import shlex
+import subprocess
 import tarfile
 import time
 from contextlib import asynccontextmanager
@@ -110,3 +111,100 @@ def test_a_push_is_refused_while_a_volume_hides_its_changed_access_rule(stack, m
     in_volume |= {f"/app/{path}": text for path, text in rules.items()}
     assert "hides the changes" not in stack.push(files | rules)
     assert "hides the changes of data/new/.htaccess;" in stack.push(files | {"data/.htaccess": rules["data/.htaccess"]})
+
+
+def test_data_files_beside_the_code_move_to_a_volume_and_settings_to_a_secret(stack, tmp_path, monkeypatch):
+    app, image = tmp_path / "app", {"/app", "/app/subscribers.json"}
+
+    async def list_changes(engine, engine_id):
+        await trio.lowlevel.checkpoint()
+        return {path: path not in image for path in (f"/{each.relative_to(tmp_path)}" for each in app.rglob("*"))}
+
+    def follow_advice():
+        refusal = stack.run("env", "set", "A=1", "-n", "shop", fails=True)
+        for command in list_commands(refusal)[:-1]:
+            if command[0] == "exec":
+                subprocess.run(["sh", "-c", command[-1].replace("/app/", "app/")], check=False)
+            elif command[0] == "cp":
+                (tmp_path / command[2]).write_text((tmp_path / command[1].removeprefix("web:/")).read_text())
+            else:
+                stack.run(*command)
+        return refusal
+
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(SimulatedEngine, "list_changes", list_changes)
+    stack.deploy(SITE)
+    monkeypatch.setattr(writable_layer_data, "_has_writable_layer", lambda state, task: True)
+    data = {"orders.csv": "1", "subscribers.json": "[1]", "no visits": "", "users.php": "<?php"}
+    app.mkdir()
+    for name, text in (data | {"wp-config.php": "<?php"}).items():
+        (app / name).write_text(text)
+    refusal = follow_advice()
+    assert "-v site-data:/app/site-data --secret wp-config-php:/app/wp-config.php`" in refusal
+    assert "/app/site-data/orders.csv" in refusal.partition("change the site")[2]
+    assert {each.name: each.read_text() for each in (app / "site-data").iterdir()} == data
+    stack.push(SITE | {"index.php": "changed"})
+
+    # A later file joins the others, but none replaces what the volume has.
+    (app / "later.csv").write_text("2")
+    (app / "orders.csv").write_text("3")
+    assert "merge it into that file" in follow_advice()
+    assert {each.name: each.read_text() for each in (app / "site-data").iterdir()} == data | {"later.csv": "2"}
+    (app / "orders.csv").unlink()
+    stack.run("env", "set", "A=1", "-n", "shop")
+
+
+def write_project(folder, files):
+    for path, text in files.items():
+        (folder / path).parent.mkdir(exist_ok=True)
+        (folder / path).write_text(text)
+    return SITE | files
+
+
+def read_secret_mounts(stack):
+    with stack.cluster.client(1) as client:
+        return client.get("/api/apps/web?namespace=shop").json()["data"]["secrets"]
+
+
+@pytest.mark.parametrize("is_first_deploy", [True, False])
+def test_a_volume_with_files_is_refused_until_the_rules_are_mounted_over_it(
+    stack, tmp_path, monkeypatch, is_first_deploy
+):
+    monkeypatch.chdir(tmp_path)
+    files = write_project(tmp_path, {"data/.htaccess": "Require all denied\n", "new/.htaccess": "# in a new volume"})
+    mount = ("set", "web", "-n", "shop", "-v", "data:/app/data")
+    stack.run(*mount)
+    stack.deploy(files)
+    if is_first_deploy:
+        stack.run("stack", "rm", "shop", "--yes")
+        time.sleep(60)  # simulated
+        stack.run(*mount, "-v", "new:/app/new")
+        refusal = stack.deploy(files, fails=True)
+    else:
+        stack.run("unset", "web", "-n", "shop", "volumes")
+        refusal = stack.run(*mount, "-v", "new:/app/new", fails=True)
+    assert "would hide data/.htaccess, so" in refusal
+    for command in {tuple(each): None for each in list_commands(refusal) if each[0] in ("secret", "set")}:
+        stack.run(*command)
+    if is_first_deploy:
+        assert "secret update htaccess" in stack.push(files | {"data/.htaccess": "# other"}, fails=True)
+        stack.push(files)
+    else:
+        stack.run(*mount, *shlex.split(re.findall("repeat this change with `(.*?)`", refusal)[0]))
+    assert [each["target"] for each in read_secret_mounts(stack)] == ["/app/data/.htaccess"]
+
+
+@pytest.mark.parametrize("options", [{}, {"mode": "0555"}])
+def test_the_advice_for_a_changed_rule_in_a_pinned_secret_ends_the_refusal(stack, tmp_path, monkeypatch, options):
+    monkeypatch.chdir(tmp_path)
+    stack.deploy(write_project(tmp_path, {".htaccess": "# none"}))
+    stack.run("secret", "create", "rules", ".htaccess", "-n", "shop")
+    mount = {"name": "rules", "target": "/app/.htaccess", "version": 1, **options}
+    stack.run("set", "web", "-n", "shop", "--field", f"secrets={json.dumps([mount])}")
+    files = write_project(tmp_path, {".htaccess": "Require all denied\n"})
+    commands = list_commands(stack.push(files, fails=True))
+    for command in {tuple(each): None for each in commands if each[0] in ("secret", "set")}:
+        stack.run(*command)
+    stack.push(files)
+    (mounted,) = read_secret_mounts(stack)
+    assert (mounted.get("version"), mounted.get("mode", "0444")) == (None, options.get("mode", "0444"))
