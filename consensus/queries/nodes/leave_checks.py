@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from consensus.model.namespace import format_for_command
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
+from consensus.queries.volumes.data_transfers import list_sites_on_node
 from consensus.queries.volumes.host_path_homes import list_paths_used_on, suggest_path_move
 from consensus.queries.volumes.volume_groups import find_volume_group
 from consensus.store.state import State
@@ -34,7 +35,7 @@ def explain_last_node(state: State, node_id: str) -> str:
 
 
 def describe_left_behind(state: State, node_id: str) -> list[str]:
-    """Return warnings for the unreplicated volumes and the host paths whose data would stay on the machine."""
+    """Return warnings for the unreplicated volumes, host paths and PHP sites' files that would stay on the machine."""
     volumes = [
         volume
         for _, volume in sorted(state.volumes.items())
@@ -52,5 +53,13 @@ def describe_left_behind(state: State, node_id: str) -> list[str]:
         warnings.append(
             f"the files of host path {', '.join(paths)} stay on this machine, and their apps then start without them:"
             f" {suggest_path_move(*paths[:_MAX_NAMED])}"
+        )
+    saved = (each for each in state.kept_copies.values() if each.node_id == node_id and each.reason == "site_files")
+    if sites := sorted({*list_sites_on_node(state, node_id), *(each.namespace for each in saved)}):
+        more = f" and {len(sites) - _MAX_NAMED} more" if sites[_MAX_NAMED:] else ""
+        warnings.append(
+            f"any files that PHP site {', '.join(sites[:_MAX_NAMED])}{more} has written outside its volumes here stay"
+            " in this machine's engine, so do not erase the machine. To get them, join it again, and see"
+            f" `hivemind volume kept ls -n {sites[0]}`"
         )
     return warnings

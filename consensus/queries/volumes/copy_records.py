@@ -16,6 +16,8 @@ from consensus.queries.volumes.failover_losses import describe_kept_copy_differe
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 
+_MAX_NAMED_REPLICAS = 5
+
 
 def tracks_volume_copies(state: State) -> bool:
     """Return whether the cluster tracks volume copies, which it does once all nodes are upgraded."""
@@ -129,13 +131,7 @@ def describe_kept_copy(state: State, copy: KeptCopy) -> str:
     """Return a message that reports a kept copy and lists the commands to read, restore or delete it."""
     name, rest = strip_namespace(copy.volume), f"-n {copy.namespace}"
     if copy.reason == "site_files":
-        service, file = name.removesuffix(SITE_FILES_SUFFIX), f"{name}.tar.gz"
-        return (
-            f"node {copy.node_id} has saved the files that a removed container of {service} had outside its volumes:"
-            f" download them with `hivemind volume kept backup {copy.id} {file} --compression gzip {rest}`,"
-            f" put them back with `hivemind cp - {service}:/ {rest} < {file}`,"
-            f" and then delete the copy with `hivemind volume kept rm {copy.id} {rest}`"
-        )
+        return _describe_saved_site_files(state, copy)
     volume = state.volumes.get(copy.volume)
     is_folder = state.feature_level >= SOURCE_HOMES and volume is not None and volume.type == "hostpath"
     option = f"--volume {name}-old {rest}" if is_folder else rest
@@ -144,6 +140,26 @@ def describe_kept_copy(state: State, copy: KeptCopy) -> str:
         f" read it with `hivemind volume kept backup {copy.id} {name}.backup {rest}`,"
         f" use it with `hivemind volume kept restore {copy.id} {option}`,"
         f" or delete it with `hivemind volume kept rm {copy.id} {rest}`"
+    )
+
+
+def _describe_saved_site_files(state: State, copy: KeptCopy) -> str:
+    app, rest = copy.volume.removesuffix(SITE_FILES_SUFFIX), f"-n {copy.namespace}"
+    service, file = strip_namespace(app), f"{strip_namespace(copy.volume)}.tar.gz"
+    slots = sorted({task.slot for task in state.list_app_tasks(app) if task.wanted and not task.run})
+    if 1 < len(slots) <= _MAX_NAMED_REPLICAS:
+        uploads = ", ".join(f"`hivemind cp - {service}.{slot}:/ {rest} < {file}`" for slot in slots)
+    else:
+        uploads = (
+            f"`hivemind cp - {service}:/ {rest} < {file}` (with several replicas, repeat that with each one's ID"
+            f" instead of {service})"
+        )
+    return (
+        f"node {copy.node_id} has saved the files that a removed container of {service} had outside its volumes."
+        " Outside the project's folder, because they may hold passwords, download them with"
+        f" `hivemind volume kept backup {copy.id} {file} --compression gzip {rest}`; put them back with {uploads};"
+        f" delete {file} at once; and when every replica has them, delete the copy with"
+        f" `hivemind volume kept rm {copy.id} {rest}`"
     )
 
 

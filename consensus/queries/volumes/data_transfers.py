@@ -16,6 +16,7 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.task import Task
 from consensus.model.volume import Volume
+from consensus.queries.apps.dependencies import is_migration
 from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.volumes.copy_records import find_live_copy, is_node_lost_or_removed
 from consensus.queries.volumes.volume_groups import can_have_pool
@@ -31,6 +32,19 @@ def keeps_site_files(state: State, stack: str) -> bool:
     """Return whether the stack is a generated PHP site, whose files outside volumes only a user may give up."""
     source = find_stored_source(state, stack)
     return source is not None and source.is_php_site and stack not in state.previews
+
+
+def is_site_service(state: State, app: App) -> bool:
+    """Return whether a new replica of the app would lack files that the old one has written, and that count as data."""
+    spec = app.spec
+    is_of_site = STACK_LABEL in spec.labels and keeps_site_files(state, spec.namespace)
+    return is_of_site and spec.database is None and not is_migration(state, app)
+
+
+def list_sites_on_node(state: State, node_id: str) -> list[str]:
+    """Return the stacks that have a replica of a site's service on the node."""
+    apps = (state.apps.get(task.app) for task in state.list_node_tasks(node_id) if not task.run)
+    return sorted({app.spec.namespace for app in apps if app is not None and is_site_service(state, app)})
 
 
 def list_mounts_not_in_stack_files(source: StoredSource | None, spec: AppSpec) -> list[VolumeMount]:

@@ -17,6 +17,7 @@ from consensus.model.node import Node, NodeStatus
 from consensus.model.volume_group import Mirror, VolumeGroup
 from consensus.queries.nodes.drain import count_serving_replicas, is_held
 from consensus.queries.nodes.volume_drain_blockers import list_last_copy_blockers, moves_on_drain
+from consensus.queries.volumes.data_transfers import list_sites_on_node
 from consensus.queries.volumes.host_path_homes import list_paths_used_on
 from consensus.queries.volumes.update_snapshots import is_volume_in_use
 from consensus.queries.volumes.volume_groups import merge_policies
@@ -85,6 +86,8 @@ def explain_why_node_is_kept(state: State, node: Node, leaving: Collection[str])
         return "its node is in maintenance"
     if paths := list_paths_used_on(state, node.id):
         return f"it has the files of host path {', '.join(paths[:3])}"
+    if sites := list_sites_on_node(state, node.id):
+        return f"it runs PHP site {', '.join(sites[:3])}, which may have files outside its volumes"
     groups = _list_node_volume_groups(state, node.id)
     moving = [
         name for group in groups if group.writer == node.id and moves_on_drain(state, group) for name in group.keys

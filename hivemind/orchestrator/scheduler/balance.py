@@ -25,6 +25,7 @@ from consensus.model.task import Health, Task
 from consensus.model.workload import has_untolerated_taint
 from consensus.queries.network.endpoints import is_reached_at_own_nodes
 from consensus.queries.network.isolation_needs import needs_isolation
+from consensus.queries.volumes.data_transfers import is_site_service
 from consensus.queries.volumes.host_path_homes import depends_on_local_files
 from consensus.queries.volumes.single_writer_rule import list_single_writer_volumes
 from consensus.store.anonymous_volumes import list_anonymous_mounts
@@ -287,7 +288,7 @@ class Balancer:
         fixed = spec.is_global or spec.keep_lost or bool(spec.bound_ports or spec.device_requests)
         if not spec.rebalance or fixed or app.name in state.changing_apps or is_reached_at_own_nodes(state, app):
             return False
-        if self._list_local_volumes(app) or list_single_writer_volumes(state, app, spec):
+        if self._list_local_volumes(app) or list_single_writer_volumes(state, app, spec) or is_site_service(state, app):
             return False
         tasks = self._list_desired_tasks(app)
         if app.name in state.app_volumes and any(list_anonymous_mounts(state, task) for task in tasks):

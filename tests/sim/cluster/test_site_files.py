@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 import json
+import re
 import time
 from functools import partial
+from itertools import takewhile
 
 import pytest
 
 from api.stacks import compose_deploy
+from hivemind.cloud.pools.scale_down import explain_why_node_is_kept
 from hivemind.node.daemon import CLEAN_UP_TIMEOUT_S
+from hivemind.orchestrator.placing import rebalancing
 from runtime import labels
 from runtime.engine.errors import EngineError
 from runtime.supervision.problems import PERSISTENT_AFTER_S
 from runtime.volumes.layers import container_copy, site_archive
 from runtime.volumes.mounting.provider import VolumeProvider
 from tests.sim.cluster.test_data_transfers import Shop
+from tests.support.cluster import PEER_PORT
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -211,19 +216,57 @@ def test_another_stack_is_not_saved_even_with_a_label_of_its_own(start):
     assert site.read_volumes() == {}
 
 
-def test_a_rebalance_saves_the_files_of_the_moved_replica(start):
-    site = start(nodes=2)
+@pytest.mark.parametrize("is_php", [True, False])
+def test_neither_a_rebalance_nor_a_node_pool_moves_the_replicas_of_a_site(start, monkeypatch, is_php):
+    reasons, plan_next_move = set(), rebalancing.Balancer.next_relocation
+
+    def ask_pool_too(balancer, apps):
+        state = balancer._state
+        reasons.update(explain_why_node_is_kept(state, node, ()) for node in state.nodes.values())
+        return plan_next_move(balancer, apps)
+
+    site = start(nodes=2, is_php=is_php)
+    monkeypatch.setattr(rebalancing.Balancer, "next_relocation", ask_pool_too)
     other = site.cluster.node(site.entry).name
     site.run("node", "drain", other)
     site.run("scale", "web", "4", "-n", "shop")
     site.settle("running", containers=4)
-    for name in (names := site.write()):
-        site.layers[name] = {name: b"x"}
+    names = site.write(b=b"two")
     site.run("node", "activate", other)
-    wait_until(site.list_kept, 900.0, poll_s=5.0)
     time.sleep(900)  # simulated
-    moved = names - {each.name for each in site.list_containers()}
-    assert (set(site.read_volumes()), len(site.list_kept())) == (moved, len(moved))
+    assert (len(names - site.write()), site.list_kept()) == (0 if is_php else 2, [])
+    assert any("it runs PHP site shop" in each for each in reasons) is is_php
+
+
+@pytest.mark.parametrize("is_drained", [False, True])
+def test_a_leaving_node_says_how_to_get_the_files_that_stay_on_it(start, is_drained):
+    site = start(nodes=2)
+    if is_drained:
+        site.run("node", "drain", site.node.name)
+        site.wait_for_removal({site.first.spec.name})
+    (warning,) = site.ask("POST", f"/nodes/{site.node.name}/leave")["warnings"]
+    assert "PHP site shop" in warning
+    assert "join it again, and see `hivemind volume kept ls -n shop`" in warning
+    site.node.wait(600)
+    member = site.cluster.node(site.entry)
+    token = site.cluster.cli(site.entry, "cluster", "token").stdout.strip()
+    options = takewhile(lambda word: word != "--admin-password-file", site.node.argv)
+    site.node.argv = [*options, "--join", f"{member.address}:{PEER_PORT}", "--token", token]
+    site.node.start()
+    wait_until(lambda: any(each["status"] == "present" for each in site.list_kept()), 600.0, site.list_kept, poll_s=5.0)
+    assert (len(site.list_kept()), site.read_volumes()) == (1, {"a": b"one"})
+
+
+def test_the_commands_of_the_alert_fill_every_replica(start):
+    site = start()
+    site.run("scale", "web", "2", "-n", "shop")
+    site.settle("running", containers=2)
+    site.run("restart", "web", "-n", "shop")
+    site.wait_for_removal({site.first.spec.name})
+    site.settle("running", containers=2)
+    targets = re.findall(r"`hivemind cp - (\S+):/ -n shop <", site.list_alerts())
+    named = {site.ask("GET", f"/containers/{each}?namespace=shop")["id"] for each in targets}
+    assert named == {each.spec.labels[labels.TASK] for each in site.cluster.list_running()}
 
 
 def test_a_new_database_password_is_refused_until_the_files_are_given_up(start, monkeypatch):
