@@ -116,8 +116,8 @@ def advise_persisting_data(state: State, app: App, found: Sequence[LayerData], d
     if databases:
         paths, top = ", ".join(map(suggest_database_path, databases)), posixpath.dirname(databases[0].path)
         steps.append(f"change the app to open {paths} (a volume on {top} would hide new versions of the code)")
-    if secrets:
-        steps.append(f"delete your local {', '.join(secrets)}")
+    if code and discarded is not None:
+        steps.append(_advise_restoring_discard_paths(app.spec.namespace, discarded))
     return f"To keep it, {'; then '.join(steps)}"
 
 
@@ -162,10 +162,18 @@ def _advise_copying_code(app: App, code: Sequence[str], discarded: Sequence[str]
             yield f"run `hivemind set web -n {stack} {format_discard_flags([*discarded, *code])}`"
 
 
+def _advise_restoring_discard_paths(stack: str, discarded: Sequence[str]) -> str:
+    """Return the last step after discarding paths for one deploy. Without it, the site's later edits would be lost."""
+    command = f"set web -n {stack} {format_discard_flags(discarded)}"
+    command = command if discarded else f"unset web -n {stack} discard_paths"
+    return f"once that deploy has succeeded, run `hivemind {command}`, so that the site's later edits are not discarded"
+
+
 def _advise_creating_secret(app: App, name: str, path: str) -> str:
     stack = app.spec.namespace
     fetch = f"hivemind cp {shlex.quote(f'{strip_namespace(app.name)}:{path}')} {name} -n {stack}"
-    return f"run `{fetch}` and `hivemind secret create {name} {name} --keep-newline -n {stack}`"
+    create = f"hivemind secret create {name} {name} --keep-newline -n {stack}"
+    return f"run `{fetch}` and `{create}`, and delete your local {name} at once, before any commit or deploy"
 
 
 def _advise_moving_files(app: App, databases: Mapping[str, str], data: Mapping[str, str]) -> Iterator[str]:

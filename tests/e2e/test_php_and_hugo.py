@@ -134,13 +134,16 @@ echo implode(' ', array_filter($all, fn ($name) => trim(@file_get_contents($name
     assert list_advice("stack", "rollback", "wiki")[-1] == discard
     run(site, "set", "web", "-n", "wiki", "--discard-path", "/app/scratch/")
     write_files(tmp_path / "wiki", {"new.html": "new"})
-    for command in list_advice("stack", "deploy")[:-1]:
+    *commands, protect, _ = list_advice("stack", "deploy")
+    for command in commands:
         run(site, *command)
     kept = written.removesuffix(" scratch/a.txt")
     assert request(site, "wiki").text == kept.replace("version.php ", "")
     (tmp_path / "wiki/config-php").unlink()
     run(site, "stack", "deploy")
     assert (request(site, "wiki").text, request(site, "wiki", "/new.html").text) == (kept, "new")
+    run(site, *protect)
+    assert site.ask("GET", "/stacks/wiki/variables")["build"]["discard_paths"] == ["/app/scratch"]
     run(site, "stack", "rollback", "wiki", "--to", "2")
     assert request(site, "wiki").text == kept.replace("version.php ", "")
 

@@ -154,6 +154,38 @@ def test_data_files_beside_the_code_move_to_a_volume_and_settings_to_a_secret(st
     stack.run("env", "set", "A=1", "-n", "shop")
 
 
+@pytest.mark.parametrize("earlier", [[], ["/app/thumbnails"]])
+def test_a_file_that_was_copied_into_the_project_is_protected_again(stack, tmp_path, monkeypatch, earlier):
+    changes = {}
+
+    async def list_changes(engine, engine_id):
+        await trio.lowlevel.checkpoint()
+        return changes
+
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(SimulatedEngine, "list_changes", list_changes)
+    stack.deploy(SITE | {"home.md": "old"})
+    for path in earlier:
+        stack.run("set", "web", "-n", "shop", "--discard-path", path)
+    monkeypatch.setattr(writable_layer_data, "_has_writable_layer", lambda state, task: True)
+    changes |= {"/app": False, "/app/home.md": False, "/app/config.php": True}
+    refusal = stack.run("env", "set", "A=1", "-n", "shop", fails=True)
+    assert refusal.index("delete your local config-php at once") < refusal.index("deploy the project")
+    *commands, protect, _ = list_commands(refusal)
+    (tmp_path / "config-php").write_text("<?php")
+    for command in (each for each in commands if each[0] != "cp"):
+        stack.run(*command)
+    stack.push(SITE | {"home.md": "edited"})
+    changes.clear()
+    running = stack.cluster.list_running()
+    stack.run(*protect)
+    assert (stack.cluster.list_running(), stack.get()["unapplied"]) == (running, [])
+
+    changes |= {"/app": False, "/app/home.md": False, "/app/thumbnails": True, "/app/thumbnails/a.txt": True}
+    refusal = stack.run("env", "set", "A=2", "-n", "shop", fails=True)
+    assert ("the file /app/home.md" in refusal, "files in /app/thumbnails" in refusal) == (True, not earlier)
+
+
 def write_project(folder, files):
     for path, text in files.items():
         (folder / path).parent.mkdir(exist_ok=True)
