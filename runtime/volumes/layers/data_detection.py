@@ -33,6 +33,10 @@ _DISPOSABLE_FOLDER = re.compile(
     re.IGNORECASE,
 )
 _DISPOSABLE_FILE = re.compile(r"(.*[._-])?cache([._-].*)?|celerybeat.*|thumbs\.db|\.coverage.*|.*\.log", re.IGNORECASE)
+_ORDINARY_WORD = re.compile(r"(.*[._-])?(logs?|te?mp)|.*[._-]caches?|sessions|framework|static", re.IGNORECASE)
+"""The disposable folder names that an author may also give to pages, such as `travel-log`."""
+_CONTENT_FOLDERS = frozenset({"content", "pages", "posts"})
+_WORDPRESS_DROP_IN = re.compile(r".*/wp-content/[^/]*cache[^/]*\.php")
 _STRAPI_DATABASE = "/.tmp/data.db"
 _JSON_DATABASE = re.compile(r"(db|database)\.json")
 _UPLOADS = re.compile(
@@ -79,7 +83,7 @@ def select_site_files(changes: Mapping[str, bool], skipped: Sequence[str]) -> Fi
     for path in (path for path in changes if path not in parents and not _is_within_any(path, skipped)):
         if (data := next((each for each in found if _is_part_of(path, each)), None)) is not None:
             roots_by_file[path] = data.folder or path
-        elif has_others and is_within(path, _SITE_FOLDER) and not _is_disposable_file(path):
+        elif has_others and is_within(path, _SITE_FOLDER) and _may_be_data(path, is_php_site=True):
             roots_by_file[path] = _SITE_FOLDER
     paths = frozenset(each for path in roots_by_file for each in (path, *list_parent_folders(path)))
     return FileSelection(_list_outermost([*roots_by_file.values()]), (*skipped,), paths)
@@ -127,7 +131,7 @@ def find_application_data(changes: Mapping[str, bool], *, is_php_site: bool = Fa
     was written below /app, every file that was written there counts. In a generated PHP image, any file that is not
     hidden has that effect.
     """
-    paths, files = _list_written_paths(changes)
+    paths, files = _list_written_paths(changes, is_php_site=is_php_site)
     found = _find_databases_and_uploads(changes, paths, files)
     written = [path for path in files if path.startswith(f"{_SITE_FOLDER}/")]
     if not any(path.endswith(".php") or (is_php_site and "/." not in path) for path in written):
@@ -141,7 +145,7 @@ def find_application_data(changes: Mapping[str, bool], *, is_php_site: bool = Fa
             path=path,
             folder=folder,
             is_site_file=True,
-            is_project_file=not folder and (not changes[path] or basename(path).startswith(".")),
+            is_project_file=not folder and (not changes[path] or _belongs_in_project(path)),
         )
         for _, path, folder in places
     ]
@@ -152,10 +156,16 @@ def find_application_data(changes: Mapping[str, bool], *, is_php_site: bool = Fa
     return [*found, *added]
 
 
-def _list_written_paths(changes: Mapping[str, bool]) -> tuple[list[str], list[str]]:
+def _belongs_in_project(added: str) -> bool:
+    """Return whether an added file works only at its own path, like an ``.htaccess``."""
+    return basename(added).startswith(".") or bool(_WORDPRESS_DROP_IN.fullmatch(added))
+
+
+def _list_written_paths(changes: Mapping[str, bool], *, is_php_site: bool = False) -> tuple[list[str], list[str]]:
     """Return the changed paths that may be data, the shallowest first, and those of them that contain no other."""
     shown = (path for path in changes if len(path) <= _MAX_PATH_LENGTH and path.isprintable())
-    paths = sorted((path for path in shown if not _is_disposable_file(path)), key=lambda path: (path.count("/"), path))
+    candidates = (path for path in shown if _may_be_data(path, is_php_site=is_php_site))
+    paths = sorted(candidates, key=lambda path: (path.count("/"), path))
     parents = set(map(dirname, changes))
     return paths[:_MAX_PATHS], [path for path in paths[:_MAX_PATHS] if path not in parents]
 
@@ -174,6 +184,26 @@ def _find_site_folder(path: str, changes: Mapping[str, bool]) -> str:
     if depth := next((count for count, name in enumerate(parts[:-1], 1) if _PLUGIN_FOLDER.fullmatch(name)), 0):
         return "/".join(parts[:depth])
     return root if changes.get(root) else ""
+
+
+def _may_be_data(path: str, *, is_php_site: bool) -> bool:
+    return not _is_disposable_file(path) or (is_php_site and _is_site_content(path))
+
+
+def _is_site_content(path: str) -> bool:
+    """Return whether a PHP site's file is a page or a plug-in's script, even if a name in its path looks disposable."""
+    if not is_within(path, _SITE_FOLDER) or _SYSTEM.match(path) or path.endswith(".log"):
+        return False
+    *folders, name = path.split("/")
+    is_in_content = False
+    for folder in folders:
+        if _DISPOSABLE_FOLDER.fullmatch(folder) and not (is_in_content and _ORDINARY_WORD.fullmatch(folder)):
+            return False
+        is_in_content = is_in_content or folder in _CONTENT_FOLDERS
+    if is_in_content:
+        # The last name may be that of an empty folder.
+        return not _DISPOSABLE_FOLDER.fullmatch(name)
+    return name.endswith(".md") or bool(_WORDPRESS_DROP_IN.fullmatch(path))
 
 
 def _is_disposable_file(path: str) -> bool:

@@ -13,7 +13,7 @@ import trio
 
 from runtime.engine.errors import EngineError
 from runtime.volumes.layers import container_copy, site_archive
-from runtime.volumes.layers.data_detection import list_parent_folders, select_site_files
+from runtime.volumes.layers.data_detection import find_application_data, list_parent_folders, select_site_files
 from tests.support.stack_site import write_files
 
 WRITTEN = {"app/config.php": "x", "app/wp/plugins/new/" + "n" * 120: "y" * 700_000, "app/wp/plugins/old/a.php": ""}
@@ -100,6 +100,24 @@ def test_files_beyond_the_listed_findings_are_selected():
     names = [f"app/page-{number}.php" for number in range(100)]
     selection = select_site_files(list_changes([*names, *OTHERS]), SKIPPED)
     assert [name for name in (*names, *OTHERS, "app/index.php") if selection.includes(f"/{name}")] == names
+
+
+@pytest.mark.parametrize("others", [0, 100])
+def test_pages_and_drop_ins_are_selected_although_their_names_look_disposable(others):
+    pages = ["sessions/keynote.md", "log/day1.md", "temp/2027.csv", "cache.md", "travel-log/a.jpg"]
+    kept = [*(f"app/content/{name}" for name in pages), "app/wp-content/object-cache.php", "app/notes/cache.md"]
+    ignored = ["content/cache/a.md", "content/debug.log", "content/a/vendor/b.php", "var/cache/pages/a", "tmp/a.md"]
+    ignored += ["site/sessions/a", "wp-content/cache/a-cache.php", "config-cache.php", "wp-content/upgrade/pages/a"]
+    names = [*kept, *(f"app/{name}" for name in ignored)]
+    changes = list_changes([*names, *(f"app/a-{number}.php" for number in range(others))])
+    selection = select_site_files(changes, [])
+    assert [name for name in names if selection.includes(f"/{name}")] == kept
+
+
+def test_a_drop_in_belongs_in_the_project_of_a_php_site_and_is_ignored_elsewhere():
+    changes = list_changes(["app/wp-content/object-cache.php"])
+    assert [each.is_project_file for each in find_application_data(changes, is_php_site=True)] == [True]
+    assert find_application_data(changes) == []
 
 
 def test_all_files_are_selected_if_the_list_of_changes_may_be_incomplete():
