@@ -111,12 +111,16 @@ def advise_persisting_data(state: State, app: App, found: Sequence[LayerData], d
     ]
     if data:
         steps.append(f"change the site, and any access rules for these files, to use {', '.join(new_paths.values())}")
-    if code or data:
-        steps.append("deploy the project")
     if databases:
         paths, top = ", ".join(map(suggest_database_path, databases)), posixpath.dirname(databases[0].path)
         steps.append(f"change the app to open {paths} (a volume on {top} would hide new versions of the code)")
-    if code and discarded is not None:
+    # The unchanged app creates a moved database again, which stops the very deploy that changes the app.
+    recreated = [] if discarded is None else [each.path for each in databases if each.path not in moves]
+    if recreated and discarded is not None:
+        steps += _advise_discarding_databases(app, recreated, [*discarded, *(() if OTHER_SITE_FILES in code else code)])
+    if code or data or recreated:
+        steps.append("deploy the project")
+    if (code or recreated) and discarded is not None:
         steps.append(_advise_restoring_discard_paths(app.spec.namespace, discarded))
     return f"To keep it, {'; then '.join(steps)}"
 
@@ -160,6 +164,15 @@ def _advise_copying_code(app: App, code: Sequence[str], discarded: Sequence[str]
         yield f"in the project's folder, run {', '.join(f'`hivemind cp {each} -n {stack}`' for each in copies)}"
         if discarded is not None:
             yield f"run `hivemind set web -n {stack} {format_discard_flags([*discarded, *code])}`"
+
+
+def _advise_discarding_databases(app: App, paths: Sequence[str], discarded: Sequence[str]) -> Iterator[str]:
+    yield (
+        f"since the volume lacks what is in {', '.join(paths)} now, fetch that and any -wal file with the `cp` command,"
+        " outside the project's folder, and merge the rows that you need"
+    )
+    flags = format_discard_flags([*discarded, *paths])
+    yield f"give the rest up with `hivemind set web -n {app.spec.namespace} {flags}`"
 
 
 def _advise_restoring_discard_paths(stack: str, discarded: Sequence[str]) -> str:

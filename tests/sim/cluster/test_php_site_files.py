@@ -186,6 +186,22 @@ def test_a_file_that_was_copied_into_the_project_is_protected_again(stack, tmp_p
     assert ("the file /app/home.md" in refusal, "files in /app/thumbnails" in refusal) == (True, not earlier)
 
 
+def test_the_advice_for_a_recreated_database_lets_the_changed_site_deploy(stack, monkeypatch):
+    async def list_changes(engine, engine_id):
+        await trio.lowlevel.checkpoint()
+        return {"/app": False, "/app/site.sqlite": True}
+
+    monkeypatch.setattr(SimulatedEngine, "list_changes", list_changes)
+    stack.deploy(SITE)
+    stack.run("set", "web", "-n", "shop", "-v", "db-data:/app/db-data")
+    monkeypatch.setattr(writable_layer_data, "_has_writable_layer", lambda state, task: True)
+    discard, protect, _ = list_commands(stack.run("env", "set", "A=1", "-n", "shop", fails=True))
+    stack.run(*discard)
+    stack.push({"index.php": "changed"})
+    stack.run(*protect)
+    assert "/app/site.sqlite" in stack.run("env", "set", "A=2", "-n", "shop", fails=True)
+
+
 def write_project(folder, files):
     for path, text in files.items():
         (folder / path).parent.mkdir(exist_ok=True)
