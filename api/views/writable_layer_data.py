@@ -31,6 +31,8 @@ _SETTINGS_FILE = re.compile(
     r"(.*(conf(ig(uration)?)?|cfg|settings|parameters|credentials)|db|database|env|local)([._-].*)?\.(php|inc|ini|ya?ml)",
     re.IGNORECASE,
 )
+_ENV_FILE = re.compile(r"\.env(\..+)?")
+"""A copy in the project would replace the developer's own file, and would reach neither the image nor git."""
 _DATA_FILE = re.compile(
     r"(?!\.|(composer|package|package-lock|manifest|robots|readme|license|version)\.).*\.([ct]sv|jsonl?|txt|dat)",
     re.IGNORECASE,
@@ -96,16 +98,19 @@ def advise_persisting_data(state: State, app: App, found: Sequence[LayerData], d
     """
     databases = [each for each in found if not (each.folder or each.is_site_file)]
     settings, data, code = _classify_loose_files(found)
-    # Unlike a copy in the project, a secret is in the very next container, so the site is never without its settings.
-    secrets = dict(suggest_names(state, "secrets", app.spec.namespace, settings))
     moves = _plan_database_moves(app, databases)
     new_paths = {path: _suggest_path(path, _DATA_FILE_FOLDER) for path in data}
-    mounted = list_mounted_paths(app.spec)
+    stack, mounted = app.spec.namespace, list_mounted_paths(app.spec)
     folders = {*filter(None, (each.folder for each in found)), *moves.values()}
     folders |= {each for each in map(posixpath.dirname, new_paths.values()) if each not in mounted}
+    # A new mount replaces the container before the project is deployed. Unlike a copy in the project, a secret is in
+    # that very container, so the site is never without its settings and access rules.
+    bridged = code if (folders or settings) and OTHER_SITE_FILES not in code else []
+    secrets = dict(suggest_names(state, "secrets", stack, [*settings, *bridged]))
+    given_up = [] if bridged or OTHER_SITE_FILES in code else code
     steps = [
-        *_advise_copying_code(app, code, discarded),
-        *(_advise_creating_secret(app, name, path) for name, path in secrets.items()),
+        *_advise_copying_code(app, code),
+        *(_advise_creating_secret(app, name, path, is_in_project=path in code) for name, path in secrets.items()),
         *_advise_moving_files(app, moves, new_paths),
         *_advise_mounting(state, app, folders, secrets),
     ]
@@ -115,13 +120,20 @@ def advise_persisting_data(state: State, app: App, found: Sequence[LayerData], d
         paths, top = ", ".join(map(suggest_database_path, databases)), posixpath.dirname(databases[0].path)
         steps.append(f"change the app to open {paths} (a volume on {top} would hide new versions of the code)")
     # The unchanged app creates a moved database again, which stops the very deploy that changes the app.
-    recreated = [] if discarded is None else [each.path for each in databases if each.path not in moves]
-    if recreated and discarded is not None:
-        steps += _advise_discarding_databases(app, recreated, [*discarded, *(() if OTHER_SITE_FILES in code else code)])
+    if recreated := [each.path for each in databases if each.path not in moves and discarded is not None]:
+        steps.append(
+            f"since the volume lacks what is in {', '.join(recreated)} now, fetch that and any -wal file with the `cp`"
+            " command, outside the project's folder, and merge the rows that you need"
+        )
+    if discarded is not None and (given_up or recreated):
+        steps.append(f"run `hivemind set web -n {stack} {format_discard_flags([*discarded, *given_up, *recreated])}`")
     if code or data or recreated:
         steps.append("deploy the project")
-    if (code or recreated) and discarded is not None:
-        steps.append(_advise_restoring_discard_paths(app.spec.namespace, discarded))
+    if bridged:
+        command = f"hivemind unset {_format_target(app)} {shlex.join(f'secrets.{path}' for path in bridged)}"
+        steps.append(f"once that deploy has succeeded, run `{command}`, so that the project's files take over")
+    if discarded is not None and (recreated or (code and not bridged)):
+        steps.append(_advise_restoring_discard_paths(stack, discarded))
     return f"To keep it, {'; then '.join(steps)}"
 
 
@@ -136,7 +148,9 @@ def _classify_loose_files(found: Sequence[LayerData]) -> tuple[list[str], list[s
     settings, data, code = list[str](), list[str](), list[str]()
     for each in loose:
         name = posixpath.basename(each.path)
-        if _DATA_FILE.fullmatch(name) and not (each.is_project_file and has_updated_itself):
+        if _ENV_FILE.fullmatch(name):
+            settings.append(each.path)
+        elif _DATA_FILE.fullmatch(name) and not (each.is_project_file and has_updated_itself):
             data.append(each.path)
         elif each.is_project_file:
             code.append(each.path)
@@ -155,24 +169,13 @@ def _plan_database_moves(app: App, databases: Sequence[LayerData]) -> dict[str, 
     return {path: folder for path, folder in moves.items() if not any(is_within(folder, each) for each in mounted)}
 
 
-def _advise_copying_code(app: App, code: Sequence[str], discarded: Sequence[str] | None) -> Iterator[str]:
+def _advise_copying_code(app: App, code: Sequence[str]) -> Iterator[str]:
     name, stack = strip_namespace(app.name), app.spec.namespace
     if OTHER_SITE_FILES in code:
         yield "update the project to the site's code"
     elif code:
         copies = (shlex.join([f"{name}:{path}", posixpath.relpath(path, "/app")]) for path in code)
         yield f"in the project's folder, run {', '.join(f'`hivemind cp {each} -n {stack}`' for each in copies)}"
-        if discarded is not None:
-            yield f"run `hivemind set web -n {stack} {format_discard_flags([*discarded, *code])}`"
-
-
-def _advise_discarding_databases(app: App, paths: Sequence[str], discarded: Sequence[str]) -> Iterator[str]:
-    yield (
-        f"since the volume lacks what is in {', '.join(paths)} now, fetch that and any -wal file with the `cp` command,"
-        " outside the project's folder, and merge the rows that you need"
-    )
-    flags = format_discard_flags([*discarded, *paths])
-    yield f"give the rest up with `hivemind set web -n {app.spec.namespace} {flags}`"
 
 
 def _advise_restoring_discard_paths(stack: str, discarded: Sequence[str]) -> str:
@@ -182,8 +185,11 @@ def _advise_restoring_discard_paths(stack: str, discarded: Sequence[str]) -> str
     return f"once that deploy has succeeded, run `hivemind {command}`, so that the site's later edits are not discarded"
 
 
-def _advise_creating_secret(app: App, name: str, path: str) -> str:
+def _advise_creating_secret(app: App, name: str, path: str, *, is_in_project: bool) -> str:
     stack = app.spec.namespace
+    if is_in_project:
+        local = shlex.quote(f"./{posixpath.relpath(path, '/app')}")
+        return f"run `hivemind secret create {name} {local} --keep-newline -n {stack}`"
     fetch = f"hivemind cp {shlex.quote(f'{strip_namespace(app.name)}:{path}')} {name} -n {stack}"
     create = f"hivemind secret create {name} {name} --keep-newline -n {stack}"
     return f"run `{fetch}` and `{create}`, and delete your local {name} at once, before any commit or deploy"

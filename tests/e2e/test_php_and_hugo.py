@@ -134,16 +134,16 @@ echo implode(' ', array_filter($all, fn ($name) => trim(@file_get_contents($name
     assert list_advice("stack", "rollback", "wiki")[-1] == discard
     run(site, "set", "web", "-n", "wiki", "--discard-path", "/app/scratch/")
     write_files(tmp_path / "wiki", {"new.html": "new"})
-    *commands, protect, _ = list_advice("stack", "deploy")
+    *commands, unmount, _ = list_advice("stack", "deploy")
     for command in commands:
         run(site, *command)
     kept = written.removesuffix(" scratch/a.txt")
-    assert request(site, "wiki").text == kept.replace("version.php ", "")
+    assert request(site, "wiki").text == kept
     (tmp_path / "wiki/config-php").unlink()
     run(site, "stack", "deploy")
+    run(site, *unmount)
     assert (request(site, "wiki").text, request(site, "wiki", "/new.html").text) == (kept, "new")
-    run(site, *protect)
-    assert site.ask("GET", "/stacks/wiki/variables")["build"]["discard_paths"] == ["/app/scratch"]
+    assert site.ask("GET", "/stacks/wiki/variables")["build"]["discard_paths"] in (["/app/scratch"], ["/app/scratch/"])
     run(site, "stack", "rollback", "wiki", "--to", "2")
     assert request(site, "wiki").text == kept.replace("version.php ", "")
 

@@ -37,6 +37,7 @@ _ORDINARY_WORD = re.compile(r"(.*[._-])?(logs?|te?mp)|.*[._-]caches?|sessions|fr
 """The disposable folder names that an author may also give to pages, such as `travel-log`."""
 _CONTENT_FOLDERS = frozenset({"content", "pages", "posts"})
 _WORDPRESS_DROP_IN = re.compile(r".*/wp-content/[^/]*cache[^/]*\.php")
+_HIDDEN_SETTINGS = re.compile(r"\.(env(\..+)?|htaccess|htpasswd)")
 _STRAPI_DATABASE = "/.tmp/data.db"
 _JSON_DATABASE = re.compile(r"(db|database)\.json")
 _UPLOADS = re.compile(
@@ -129,12 +130,12 @@ def find_application_data(changes: Mapping[str, bool], *, is_php_site: bool = Fa
 
     Installers and flat-file systems keep their settings, users and pages in scripts, under any name. So once a script
     was written below /app, every file that was written there counts. In a generated PHP image, any file that is not
-    hidden has that effect.
+    hidden has that effect, and so do ``.env`` and access rules.
     """
     paths, files = _list_written_paths(changes, is_php_site=is_php_site)
     found = _find_databases_and_uploads(changes, paths, files)
     written = [path for path in files if path.startswith(f"{_SITE_FOLDER}/")]
-    if not any(path.endswith(".php") or (is_php_site and "/." not in path) for path in written):
+    if not any(path.endswith(".php") or (is_php_site and _is_visible_or_settings(path)) for path in written):
         return found
     others = (path for path in written if not any(_is_part_of(path, each) for each in found))
     folders = {path: _find_site_folder(path, changes) for path in others}
@@ -154,6 +155,10 @@ def find_application_data(changes: Mapping[str, bool], *, is_php_site: bool = Fa
             LayerData(kind="database", path=OTHER_SITE_FILES, folder="", is_site_file=True, is_project_file=True)
         ]
     return [*found, *added]
+
+
+def _is_visible_or_settings(path: str) -> bool:
+    return "/." not in dirname(path) and ("/." not in path or bool(_HIDDEN_SETTINGS.fullmatch(basename(path))))
 
 
 def _belongs_in_project(added: str) -> bool:

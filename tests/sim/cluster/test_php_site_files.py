@@ -155,26 +155,22 @@ def test_data_files_beside_the_code_move_to_a_volume_and_settings_to_a_secret(st
 
 
 @pytest.mark.parametrize("earlier", [[], ["/app/thumbnails"]])
-def test_a_file_that_was_copied_into_the_project_is_protected_again(stack, tmp_path, monkeypatch, earlier):
+def test_a_file_that_was_copied_into_the_project_is_protected_again(stack, monkeypatch, earlier):
     changes = {}
 
     async def list_changes(engine, engine_id):
         await trio.lowlevel.checkpoint()
         return changes
 
-    monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(SimulatedEngine, "list_changes", list_changes)
     stack.deploy(SITE | {"home.md": "old"})
     for path in earlier:
         stack.run("set", "web", "-n", "shop", "--discard-path", path)
     monkeypatch.setattr(writable_layer_data, "_has_writable_layer", lambda state, task: True)
-    changes |= {"/app": False, "/app/home.md": False, "/app/config.php": True}
+    changes |= {"/app": False, "/app/home.md": False}
     refusal = stack.run("env", "set", "A=1", "-n", "shop", fails=True)
-    assert refusal.index("delete your local config-php at once") < refusal.index("deploy the project")
-    *commands, protect, _ = list_commands(refusal)
-    (tmp_path / "config-php").write_text("<?php")
-    for command in (each for each in commands if each[0] != "cp"):
-        stack.run(*command)
+    _, discard, protect, _ = list_commands(refusal)
+    stack.run(*discard)
     stack.push(SITE | {"home.md": "edited"})
     changes.clear()
     running = stack.cluster.list_running()
@@ -184,6 +180,35 @@ def test_a_file_that_was_copied_into_the_project_is_protected_again(stack, tmp_p
     changes |= {"/app": False, "/app/home.md": False, "/app/thumbnails": True, "/app/thumbnails/a.txt": True}
     refusal = stack.run("env", "set", "A=2", "-n", "shop", fails=True)
     assert ("the file /app/home.md" in refusal, "files in /app/thumbnails" in refusal) == (True, not earlier)
+
+
+def test_no_step_of_the_advice_leaves_the_site_without_its_rules_or_settings(stack, tmp_path, monkeypatch):
+    written = {"admin/.htaccess": "Require all denied\n", ".env": "KEY=of the site"}
+
+    async def list_changes(engine, engine_id):
+        await trio.lowlevel.checkpoint()
+        return {"/app": False, "/app/admin": False} | {f"/app/{path}": True for path in written}
+
+    def list_targets():
+        return sorted(each["target"] for each in read_secret_mounts(stack))
+
+    monkeypatch.chdir(tmp_path)
+    stack.deploy(write_project(tmp_path, {"admin/index.php": ""}))
+    monkeypatch.setattr(SimulatedEngine, "list_changes", list_changes)
+    monkeypatch.setattr(writable_layer_data, "_has_writable_layer", lambda state, task: True)
+    refusal = stack.run("env", "set", "A=1", "-n", "shop", fails=True)
+    assert refusal.index("delete your local env at once") < refusal.index("deploy the project")
+    *commands, unmount, _ = list_commands(refusal)
+    for command in commands:
+        if command[0] == "cp":
+            (tmp_path / command[2]).write_text(written[command[1].removeprefix("web:/app/")])
+        else:
+            assert "--discard-path" not in command
+            stack.run(*command)
+    assert (list_targets(), (tmp_path / ".env").exists()) == (["/app/.env", "/app/admin/.htaccess"], False)
+    stack.push(SITE | {"admin/.htaccess": written["admin/.htaccess"]})
+    stack.run(*unmount)
+    assert list_targets() == ["/app/.env"]
 
 
 def test_the_advice_for_a_recreated_database_lets_the_changed_site_deploy(stack, monkeypatch):

@@ -44,7 +44,9 @@ def test_installed_plugins_share_a_volume_and_the_files_of_the_project_are_marke
     }
 
 
-@pytest.mark.parametrize(("name", "is_data"), [("subscribers.csv", True), (".bash_history", False), ("a.log", False)])
+@pytest.mark.parametrize(
+    ("name", "is_data"), [("subscribers.csv", True), (".env", True), (".bash_history", False), ("a.log", False)]
+)
 def test_a_generated_php_site_needs_no_written_script_to_have_data(name, is_data):
     changes = {"/app": False, f"/app/{name}": True}
     assert (bool(find_application_data(changes, is_php_site=True)), find_application_data(changes)) == (is_data, [])
