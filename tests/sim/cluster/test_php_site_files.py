@@ -227,6 +227,16 @@ def test_the_advice_for_a_recreated_database_lets_the_changed_site_deploy(stack,
     assert "/app/site.sqlite" in stack.run("env", "set", "A=2", "-n", "shop", fails=True)
 
 
+@pytest.mark.parametrize("page", ["index.php", "index.html"])
+def test_saving_the_dockerfile_of_a_php_site_warns_that_its_files_lose_their_protection(
+    stack, tmp_path, monkeypatch, page
+):
+    (folder := tmp_path / "shop").mkdir()
+    (folder / page).write_text("")
+    monkeypatch.chdir(folder)
+    assert ("they are not saved" in stack.run("stack", "dockerfile", "--save")) is (page == "index.php")
+
+
 def write_project(folder, files):
     for path, text in files.items():
         (folder / path).parent.mkdir(exist_ok=True)

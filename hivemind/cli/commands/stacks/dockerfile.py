@@ -22,6 +22,7 @@ def dockerfile(session: Session, name: str | None, save: bool) -> None:
 
     It has the cluster's base images, and follows the build settings and variables of the stack NAME.
     """
+    from api.formats.compose.loader.built_images import is_php_site
     from api.formats.compose.loader.loading import find_compose_files
     from api.formats.detection.recipe import choose_dockerignore
     from api.formats.text_files import decode_file
@@ -49,5 +50,10 @@ def dockerfile(session: Session, name: str | None, save: bool) -> None:
         raise click.ClickException(f"{ignore}: {error}") from None
     except OSError as error:
         raise click.ClickException(f"{error.filename}: {error.strerror}") from None
+    if is_php_site(generated.compose):
+        warn(
+            "with its own Dockerfile, a PHP site loses the files that it writes outside its volumes with each deploy or"
+            f" restart, and they are not saved. Before you deploy, keep those that `hivemind stack info {stack}` names"
+        )
     use = f" Deploys use them after `hivemind set web -n {stack} --build-method dockerfile`."
     print_note(f"Saved Dockerfile and .dockerignore.{use if found or method else ' Deploys now use them.'}")
