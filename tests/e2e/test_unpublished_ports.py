@@ -8,7 +8,7 @@ import re
 import shutil
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -221,7 +221,65 @@ def test_a_refused_neighbour_is_never_served(cluster: LabCluster) -> None:
         for rule in rules:
             host.exec("iptables", "-D", *rule.split())
     wait_served(restricted)
-    wait_until(lambda: "unmarked" not in host.exec("nft", "list", "ruleset"), _TIMEOUT_S, "the end of the guard")
+    _wait_for_guards([host], is_wanted=False)
+
+
+def test_restrictions_do_not_apply_to_the_overlay_between_nodes(cluster: LabCluster) -> None:
+    """On a direct route, the overlay's packets arrive on the same link as those of outside clients."""
+    hosts, neighbour, port = [cluster.lab.host(each) for each in cluster.numbers], Neighbour(cluster.lab), 8094
+    if hosts[0].release.firewall_backend == "nftables":
+        pytest.skip("this back end has no DOCKER-USER")
+    # The manual's rule matches the overlay's packets only if the two port numbers are equal.
+    command = ["httpd", "-f", "-p", str(port), "-h", "/etc"]
+    ports = [{"container_port": port, "host_port": port}]
+    cluster.deploy(1, "db", 1, service="db.local", command=command, ports=ports)
+    cluster.deploy(1, "web", len(hosts), command=list(reached.SERVE_HOSTNAME))
+    (db,) = cluster.wait_running(1, "db", 1)
+    home = cluster.node(cluster.number_of(db["node_id"]))
+    address = home.inspect(db["engine_id"])["NetworkSettings"]["Networks"]["hivemind"]["IPAddress"]
+    clients = [
+        (cluster.lab.host(cluster.number_of(each["node_id"])), each["engine_id"])
+        for each in cluster.wait_running(1, "web", len(hosts))
+        if each["node_id"] != db["node_id"]
+    ]
+    assert clients
+
+    def is_direct() -> bool:
+        return all(" dev eth0 " in host.exec("ip", "route", "get", address) for host, _ in clients)
+
+    def list_served() -> list[bool]:
+        """Return for each node whether the neighbour reaches the port there."""
+        return [neighbour.reaches(host.address, port) for host in hosts]
+
+    def is_overlay_working() -> bool:
+        fetch = ("busybox", "timeout", "3", "busybox", "wget", "-qO-", f"http://{address}:{port}/hostname")
+        return all(db["engine_id"][:12] in host.docker("exec", each, *fetch, check=False) for host, each in clients)
+
+    wait_until(lambda: is_direct() and is_overlay_working() and all(list_served()), _TIMEOUT_S, "direct routes")
+    to_port = f"-p tcp -m conntrack --ctorigdstport {port} --ctdir ORIGINAL"
+    lan = f"{hosts[0].address}/24"
+    # The manual's rule, and that of Docker's documentation.
+    for allowed, conditions in ((lan, to_port), ("192.0.2.0/24", to_port), (lan, "")):
+        rule = f"DOCKER-USER -i eth0 ! -s {allowed} {conditions} -j DROP".split()
+        with ExitStack() as stack:
+            for host in hosts:
+                host.exec("iptables", "-I", *rule)
+                stack.callback(host.exec, "iptables", "-D", *rule)
+            _wait_for_guards(hosts, is_wanted=True)
+            assert is_overlay_working(), rule
+            assert list_served() == [allowed == lan] * len(hosts), rule
+            assert not neighbour.reaches(address, port, via=home.host), rule
+            assert is_direct()
+        _wait_for_guards(hosts, is_wanted=False)
+
+
+def _wait_for_guards(hosts: list[Host], *, is_wanted: bool) -> None:
+    """Wait until the hosts drop, or no longer drop, the connections that have not passed DOCKER-USER."""
+
+    def is_done() -> bool:
+        return all(("unmarked" in host.exec("nft", "list", "ruleset")) == is_wanted for host in hosts)
+
+    wait_until(is_done, _TIMEOUT_S, "the guards" if is_wanted else "the end of the guards")
 
 
 def test_an_upgraded_node_keeps_routing_until_the_advice_is_followed(tmp_path: Path) -> None:

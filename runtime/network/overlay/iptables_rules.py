@@ -8,6 +8,10 @@ instead, but only if the policy of FORWARD is DROP or the overlay is encrypted. 
 between the containers of one node, but that rule can be missing if other rules changed while Docker created the
 network.
 
+**Between nodes** (`NODES`). On a direct route, these packets share a link with outside clients, so an administrator's
+restrictions in DOCKER-USER would drop them. They are accepted in FORWARD, before that chain is called. `CHAIN` accepts
+them too, but its jump is never moved back to the top, because a script may insert rules into DOCKER-USER by number.
+
 **From containers out of the cluster** (`CHAIN` in the nat table). Masquerading is done here instead of by Docker.
 Docker knows only this node's subnet, and would also hide the addresses of containers that talk to other nodes.
 
@@ -49,17 +53,19 @@ from consensus.model.overlay_network import Encryption
 from runtime.network.overlay.plan import BRIDGE, DNS_PORT, ECHO_PORT, OverlayPlan
 
 CHAIN, PUBLISHED, INPUT = "HIVEMIND-OVERLAY", "HIVEMIND-PUBLISHED", "HIVEMIND-INPUT"
-ROUTED, CLOSED = "HIVEMIND-ROUTED", "HIVEMIND-CLOSED"
+NODES, ROUTED, CLOSED = "HIVEMIND-NODES", "HIVEMIND-ROUTED", "HIVEMIND-CLOSED"
 PASSED, RESTRICTED = "HIVEMIND-PASSED", "HIVEMIND-RESTRICTED"
-OWN_CHAINS = (CHAIN, PUBLISHED, INPUT, ROUTED, CLOSED, PASSED, RESTRICTED)
+OWN_CHAINS = (CHAIN, PUBLISHED, INPUT, NODES, ROUTED, CLOSED, PASSED, RESTRICTED)
 """The names of the overlay's own iptables chains. The module docstring describes each, or `marking_rules` does."""
 USER_CHAIN = "DOCKER-USER"
 USER_CHAIN_END = f"-A {USER_CHAIN} -j RETURN"
 """The rule with which older versions of Docker end the chain. They add it again if it is missing."""
+_USER_CHAIN_JUMP = f"-A FORWARD -j {USER_CHAIN}"
 _TRANSLATED = "-m conntrack --ctstate DNAT"
 _UNTRANSLATED = "-m conntrack ! --ctstate DNAT"
 _ESTABLISHED = "-m conntrack --ctstate RELATED,ESTABLISHED"
 _NEW = "-m conntrack ! --ctstate RELATED,ESTABLISHED"
+_REPLY = "-m conntrack --ctdir REPLY"
 _PROXY_PORTS = "1024:65535"
 """The ports among which the kernel chooses for the proxy's sockets on the gateway address."""
 _TO_BRIDGE = f"! -i {BRIDGE} -o {BRIDGE}"
@@ -72,12 +78,14 @@ class _DesiredChain(Struct, frozen=True, kw_only=True):
     Attributes:
         jump: the rule that jumps to the chain; None if there should be none.
         after: the rule after which `jump` is inserted. Without such a rule `jump` comes first.
+        before: the rule that `jump` must precede.
     """
 
     name: str
     rules: Sequence[str]
     jump: str | None
     after: str = ""
+    before: str = ""
 
 
 def convert_plan_to_ipv6(plan: OverlayPlan) -> OverlayPlan:
@@ -97,14 +105,32 @@ def make_filter_table_rules(plan: OverlayPlan, underlay: str, *, is_open: bool =
     rules = [f"-A {CHAIN} -i {BRIDGE} -o {BRIDGE} -j ACCEPT"]
     if not is_open:
         rules += [f"-A {CHAIN} -s {network} -j RETURN" for network in plan.excluded]
+    rules += [f"-A {CHAIN} {condition} -j ACCEPT" for condition in _match_inter_node_packets(plan, underlay)]
+    if plan.encryption is not Encryption.OFF:
+        # Unencrypted packets with a container's source address are forged.
+        rules += [f"-A {CHAIN} -s {range_} -i {underlay} -o {BRIDGE} -j DROP" for range_ in sorted(plan.ranges)]
+    return rules
+
+
+def _match_inter_node_packets(plan: OverlayPlan, underlay: str) -> Iterator[str]:
+    """Yield the conditions for the overlay's packets to and from other nodes."""
     for range_ in sorted(plan.ranges):
         for link in _list_inter_node_links(plan, underlay):
-            rules.append(f"-A {CHAIN} -s {range_} -i {link} -o {BRIDGE} -j ACCEPT")
-            rules.append(f"-A {CHAIN} -d {range_} -i {BRIDGE} -o {link} -j ACCEPT")
-        if plan.encryption is not Encryption.OFF:
-            # Unencrypted packets with a container's source address are forged.
-            rules.append(f"-A {CHAIN} -s {range_} -i {underlay} -o {BRIDGE} -j DROP")
-    return rules
+            # Other nodes translate their connections themselves. One that this node translates is from a client of a
+            # published port, whatever its source address.
+            yield f"-s {range_} -i {link} -o {BRIDGE} {_UNTRANSLATED}"
+            # This includes the replies that this node passes on to a client of a published port.
+            yield f"-s {range_} -i {link} {_REPLY}"
+            yield f"-d {range_} -i {BRIDGE} -o {link}"
+
+
+def _make_nodes_chain(plan: OverlayPlan, underlay: str, entry: str | None) -> _DesiredChain:
+    rules = [
+        *(f"-A {NODES} {side} {network} -j RETURN" for network in plan.excluded for side in ("-s", "-d")),
+        *(f"-A {NODES} {condition} -j ACCEPT" for condition in _match_inter_node_packets(plan, underlay)),
+    ]
+    jump = f"-A FORWARD -j {NODES}" if entry == USER_CHAIN else None
+    return _DesiredChain(name=NODES, rules=rules, jump=jump, before=_USER_CHAIN_JUMP)
 
 
 def make_published_port_rules(plan: OverlayPlan) -> list[str]:
@@ -215,7 +241,7 @@ def render_restore_input(saved: str, plan: OverlayPlan, underlay: str, *, is_ope
     present = split_by_table(saved)
     filter_, nat, raw = (present.get(name, []) for name in ("filter", "nat", "raw"))
     entry = _choose_entry_chain(filter_, plan)
-    between_nodes = _DesiredChain(
+    between_containers = _DesiredChain(
         name=CHAIN,
         rules=make_filter_table_rules(plan, underlay, is_open=is_open),
         jump=None if entry is None else f"-A {entry} -j {CHAIN}",
@@ -225,7 +251,13 @@ def render_restore_input(saved: str, plan: OverlayPlan, underlay: str, *, is_ope
     )
     # The resolver and the probes use IPv4 only.
     ipv4_only = () if ":" in plan.subnet else (_make_input_chain(filter_, plan, underlay),)
-    opening = _render_changes(filter_, (between_nodes, _make_published_chain(filter_, plan, entry), *ipv4_only))
+    # The jump to `PUBLISHED` is inserted by number, so it has to be in place before that to `NODES` moves.
+    forwarding = (
+        between_containers,
+        _make_published_chain(filter_, plan, entry),
+        _make_nodes_chain(plan, underlay, entry),
+    )
+    opening = _render_changes(filter_, (*forwarding, *ipv4_only))
     closing = (
         _render_chain_removal(filter_, (ROUTED, CLOSED))
         if is_open
@@ -303,7 +335,7 @@ def _make_published_chain(have: Sequence[str], plan: OverlayPlan, entry: str | N
     if has_open_network_under_drop_policy(have):
         rules.append(f"-A {PUBLISHED} {_TO_BRIDGE} -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT -j DROP")
     jump = None if entry is None or not rules else f"-A FORWARD -j {PUBLISHED}"
-    return _DesiredChain(name=PUBLISHED, rules=rules, jump=jump, after=f"-A FORWARD -j {USER_CHAIN}")
+    return _DesiredChain(name=PUBLISHED, rules=rules, jump=jump, after=_USER_CHAIN_JUMP)
 
 
 def _make_input_chain(have: Sequence[str], plan: OverlayPlan, underlay: str) -> _DesiredChain:
@@ -379,8 +411,11 @@ def _render_chain_changes(have: Sequence[str], chain: _DesiredChain) -> Iterator
 
 
 def _is_jump_misplaced(have: Sequence[str], chain: _DesiredChain) -> bool:
-    """Return whether the jump comes before the rule that it should follow."""
-    return chain.jump in have and chain.after in have and have.index(chain.jump) < have.index(chain.after)
+    """Return whether the jump precedes the rule that it should follow, or follows the one that it should precede."""
+    return any(
+        first in have and second in have and have.index(second) < have.index(first)
+        for first, second in ((chain.after, chain.jump), (chain.jump, chain.before))
+    )
 
 
 def _render_jump_insertion(have: Sequence[str], jump: str, chain: _DesiredChain) -> str:

@@ -7,7 +7,7 @@ import os
 import socket
 import struct
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from itertools import count
 from pathlib import Path
@@ -52,10 +52,13 @@ class Wiring:
 
     The kernel forwards a datagram on the sender's CPU, in order. So with the thread on one CPU, a datagram has arrived
     or was dropped when a later one has reached the node. With `ipv6`, each host also has its address `to_ipv6`.
+    `links` names the node's links by the hosts' addresses.
     """
 
-    def __init__(self, addresses: Sequence[str], stack: ExitStack, *, ipv6: bool = False) -> None:
-        self._ipv6 = ipv6
+    def __init__(
+        self, addresses: Sequence[str], stack: ExitStack, *, ipv6: bool = False, links: Mapping[str, str] | None = None
+    ) -> None:
+        self._ipv6, self._links = ipv6, links or {}
         if ipv6:
             Path("/proc/sys/net/ipv6/conf/default/disable_ipv6").write_text("0")
             Path("/proc/sys/net/ipv6/conf/all/forwarding").write_text("1")
@@ -78,11 +81,11 @@ class Wiring:
 
     def _attach(self, number: int, address: str, stack: ExitStack) -> None:
         home = stack.enter_context(open("/proc/thread-self/ns/net")).fileno()  # noqa: SIM115
-        mac = f"02:00:00:00:00:{number:02x}"
+        mac, name = f"02:00:00:00:00:{number:02x}", self._links.get(address, f"h{number}")
 
         def set_up() -> None:
             _run_ip(
-                f"link add own address {mac} type veth peer name h{number} address 02:00:00:00:01:00"
+                f"link add own address {mac} type veth peer name {name} address 02:00:00:00:01:00"
                 f" netns /proc/self/fd/{home}",
                 *("link set own up", f"address add {address}/32 dev own"),
                 f"route add default via {GATEWAY} dev own onlink",
@@ -100,7 +103,7 @@ class Wiring:
                 self._open_sockets(socket.AF_INET6, to_ipv6(address), stack)
 
         run_in_new_netns(set_up)
-        link = f"dev h{number}"
+        link = f"dev {name}"
         _run_ip(f"link set {link} up", f"route add {address} {link}", f"neighbour add {address} lladdr {mac} {link}")
         if self._ipv6:
             _run_ip(f"route add {to_ipv6(address)} {link}", f"neighbour add {to_ipv6(address)} lladdr {mac} {link}")
@@ -163,11 +166,26 @@ class Wiring:
                         arrival = address, port
         return arrival
 
+    def _wait_for_delivery(self, source: str) -> None:
+        self._send(self._first_addresses.get(source, source), (GATEWAY, 53))
+        self._node.recv(1)
+
+    def gets_reply(self, source: str, target: tuple[str, int]) -> bool:
+        """Whether a datagram arrives at a host, and the reply to it returns."""
+        client = self._servers[source, PORTS[0]]
+        client.sendto(b"?", target)
+        self._wait_for_delivery(source)
+        for (address, _), server in self._servers.items():
+            with suppress(BlockingIOError):
+                server.sendto(*server.recvfrom(1))
+                self._wait_for_delivery(address)
+                return client.recv(1) == b"?"
+        return False
+
     def follow(self, source: str, target: tuple[str, int], protocol: str = "udp") -> tuple[str, int] | None:
         """Where the first packet of a connection arrives; None if it is stopped."""
         self._send(source, target, protocol)
-        self._send(self._first_addresses.get(source, source), (GATEWAY, 53))
-        self._node.recv(1)
+        self._wait_for_delivery(source)
         if protocol == "tcp":
             return self._find_syn()
         for address, server in self._servers.items():

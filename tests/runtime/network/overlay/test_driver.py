@@ -252,7 +252,7 @@ async def test_an_adjacent_node_that_responds_has_a_direct_route(autojump_clock:
         overlay.reconcile_soon()
         await trio.sleep(1)
         assert direct in machine.kernel.routes
-        assert "-i eth0 -o hivemind0 -j ACCEPT" in machine.tables.saved
+        assert "-i hivemind0 -o eth0 -j ACCEPT" in machine.tables.saved
     # A restarted daemon keeps direct routes.
     async with run_overlay(feed, machine) as overlay:
         assert await get_overlay_status(overlay) == _CONNECTED

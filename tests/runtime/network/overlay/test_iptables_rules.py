@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from consensus.model.overlay_network import OverlayMode
 from runtime.network.overlay import iptables_rules
-from runtime.network.overlay.iptables_rules import CHAIN, CLOSED, INPUT, PUBLISHED, ROUTED
+from runtime.network.overlay.iptables_rules import CHAIN, CLOSED, INPUT, NODES, PUBLISHED, ROUTED
 from runtime.network.overlay.plan import OverlayPlan
 from tests.runtime.network.overlay.fakes import FakeTables, plan_of
 
@@ -105,7 +105,7 @@ def test_the_docker_user_chain_can_reject_clients_of_published_ports() -> None:
             tables.restore(f"*filter\n{published.replace('-A', '-I', 1)}\nCOMMIT\n")
         tables.restore(iptables_rules.render_restore_input(tables.saved, plan_of(2), "eth0") or "")
         entered = [row for row in tables.tables["filter"] if row.startswith("-A FORWARD ")]
-        assert entered == [_FIRST, "-A FORWARD -j DOCKER-USER", published]
+        assert entered == [_FIRST, f"-A FORWARD -j {NODES}", "-A FORWARD -j DOCKER-USER", published]
         assert iptables_rules.render_restore_input(tables.saved, plan_of(2), "eth0") is None
 
 
@@ -172,7 +172,7 @@ def test_direct_routes_add_rules_for_the_underlay() -> None:
     through = iptables_rules.make_filter_table_rules(plan, "eth0")
     both = iptables_rules.make_filter_table_rules(replace(plan, direct_nodes=frozenset()), "eth0")
     assert [rule for rule in both if "eth0" not in rule] == through
-    assert len(both) == len(through) + 2
+    assert len(both) == len(through) + 3
 
 
 @pytest.mark.parametrize("saved", [_BARE, _DOCKER, _DROPPING])
