@@ -5,6 +5,7 @@ import re
 from pysyncobj import SyncObj
 from pysyncobj.transport import Transport
 
+import consensus.raft.pysyncobj_types  # noqa: F401 - undoes the library's patch of `socket`, for other tests
 from tests.tidy.sources import PACKAGES, read_texts
 
 ADAPTER = "consensus/raft/pysyncobj_adapter.py"
