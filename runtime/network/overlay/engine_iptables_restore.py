@@ -95,6 +95,7 @@ class EngineRules:
         self.known = known or {}
         self.is_filter_lost = False
         self._lost_at_s: float | None = None
+        self._last_chains: set[tuple[str, str]] = set()
 
     @property
     def are_rules_missing(self) -> bool:
@@ -128,8 +129,10 @@ class EngineRules:
         if not lost:
             self.known, self._lost_at_s = present, None
             return None
-        if self._lost_at_s is None:
-            self._lost_at_s = now_s
+        # Chains that come or go show that the engine is starting. It exits if one appears just before it creates it.
+        seen = _list_engine_chains(present)
+        if self._lost_at_s is None or (seen != self._last_chains and _list_engine_chains(lost)):
+            self._lost_at_s, self._last_chains = now_s, seen
         if now_s < self._lost_at_s + GRACE_S:
             return None
         by_table = split_by_table(saved)
@@ -137,6 +140,12 @@ class EngineRules:
             line for name, rules in lost.items() for line in _render_table_restore(name, rules, by_table.get(name, []))
         ]
         return "\n".join([*lines, ""])
+
+
+def _list_engine_chains(tables: Mapping[str, EngineTableRules]) -> set[tuple[str, str]]:
+    """Return the (table, chain) pairs, without the chains that a firewall's script also sets up."""
+    names = ((table, chain.split()[0][1:]) for table, rules in tables.items() for chain in rules.chains)
+    return {(table, name) for table, name in names if name not in ("FORWARD", USER_CHAIN)}
 
 
 def _select_missing(known: EngineTableRules, present: EngineTableRules | None) -> EngineTableRules:

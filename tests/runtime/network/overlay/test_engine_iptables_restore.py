@@ -89,6 +89,14 @@ def test_rules_that_the_engine_restored_itself_are_left_alone() -> None:
     assert not known.are_rules_missing
 
 
+def test_the_grace_period_begins_again_while_the_engine_creates_its_chains() -> None:
+    known, starting = EngineRules(), "*nat\n:DOCKER - [0:0]\nCOMMIT\n"
+    known.render_restore_input(DOCKER_20, 0.0)
+    known.render_restore_input(_FLUSHED, 10.0)
+    assert known.render_restore_input(starting, 10.0 + GRACE_S) is None
+    assert known.render_restore_input(starting, 10.0 + 2 * GRACE_S) is not None
+
+
 def test_without_earlier_rules_nothing_counts_as_lost() -> None:
     known = EngineRules()
     for at_s, saved in enumerate((_OTHER_FIREWALL, _FLUSHED, _FLUSHED, _FLUSHED)):
