@@ -122,7 +122,7 @@ class EngineRules:
         before, now = self.known.get("filter"), present.get("filter")
         if before and now and "filter" not in lost:
             is_flushed = self._lost_at_s is not None or (before.has_overlay_rules and not now.has_overlay_rules)
-            if is_flushed and before.restrictions and set(list_rules(now.own, USER_CHAIN)) <= {USER_CHAIN_END}:
+            if is_flushed and before.restrictions and not now.restrictions:
                 chains = (f":{USER_CHAIN} - [0:0]",)
                 lost["filter"] = replace(before, chains=chains, own=tuple(before.restrictions), entries=())
         self.is_filter_lost = "filter" in lost
@@ -153,6 +153,9 @@ def _select_missing(known: EngineTableRules, present: EngineTableRules | None) -
     if present is None:
         return known
     kept = {"FORWARD", *(rule.split()[1] for rule in present.own)}
+    if known.restrictions and not present.restrictions:
+        # Rules that only admit machines do not replace the restrictions.
+        kept.discard(USER_CHAIN)
     chains = tuple(chain for chain in known.chains if chain.split()[0][1:] not in kept)
     return replace(known, chains=chains, own=tuple(rule for rule in known.own if rule.split()[1] not in kept))
 
@@ -206,7 +209,16 @@ def _render_table_restore(table: str, rules: EngineTableRules, have: Sequence[st
     if targets and called.keys().isdisjoint(targets[:-1]) and targets[-1] in called:
         copies = [re.sub(" -j ACCEPT$", " -j RETURN", rule) for rule in copies]
     declared = (f":{name} - [0:0]" for name in called)
+    if any(chain.startswith(f":{USER_CHAIN} ") for chain in rules.chains):
+        own = _prepend_new_admissions(own, have)
     return [f"*{table}", *rules.chains, *declared, *copies, *own, *insertions, "COMMIT"]
+
+
+def _prepend_new_admissions(restored: Sequence[str], have: Sequence[str]) -> list[str]:
+    """Keep the rules that were added to DOCKER-USER since the flush. They replace their own restored versions."""
+    added = [rule for rule in list_rules(have, USER_CHAIN) if rule != USER_CHAIN_END and not is_overlay_rule(rule)]
+    replaced = {re.sub(" -j ACCEPT$", " -j RETURN", rule) for rule in added}
+    return [*added, *(rule for rule in restored if rule not in replaced)]
 
 
 def _render_insertion(entry: str, have: Sequence[str]) -> str:

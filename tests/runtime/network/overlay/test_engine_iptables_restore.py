@@ -139,6 +139,19 @@ def test_a_restored_user_chain_restricts_as_before_and_admits_nobody() -> None:
     assert _list_chain_rules(tables, "DOCKER-USER") == [accept.format(1, "RETURN"), drop, "-A DOCKER-USER -j RETURN"]
 
 
+@pytest.mark.parametrize("emptied", ["-A ", "-A DOCKER-USER"], ids=["flushed", "engine restarted"])
+def test_admitting_a_machine_after_a_flush_does_not_discard_the_restrictions(emptied: str) -> None:
+    drop, accept = "-A DOCKER-USER ! -s 192.0.2.0/24 -i eth0 -j DROP", "-A DOCKER-USER -s 198.51.100.1/32 -j ACCEPT"
+    left = [line for line in DOCKER_20.splitlines() if not line.startswith(emptied)]
+    left.insert(left.index("COMMIT"), accept)
+    known, tables = EngineRules(), FakeTables("\n".join(left))
+    known.render_restore_input(DOCKER_20.replace(drop, f"{accept}\n{drop}"), 0.0)
+    known.render_restore_input(_FLUSHED, 1.0)
+    known.render_restore_input(tables.saved, 2.0)
+    tables.restore(known.render_restore_input(tables.saved, 2.0 + GRACE_S) or "")
+    assert _list_chain_rules(tables, "DOCKER-USER") == [accept, drop, "-A DOCKER-USER -j RETURN"]
+
+
 def _restore_with_own_chains(user_rules: list[str], left: str = _FLUSHED) -> FakeTables:
     added = [
         *(f":{name} - [0:0]" for name in ("office", "refuse", "unrelated")),
