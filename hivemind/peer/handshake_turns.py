@@ -40,7 +40,7 @@ class _Turns:
                 self._free += 1
 
 
-_TURNS = trio.lowlevel.RunVar[_Turns]("handshake_turns")
+_TURNS = trio.lowlevel.RunVar[_Turns | None]("handshake_turns")
 
 
 async def wait_for_handshake_turn() -> None:

@@ -13,6 +13,8 @@ from tests.tidy.sources import PACKAGES, ROOT, lines
 PAGES = (*ROOT.glob("*.md"), *ROOT.glob(".github/*.md"), *ROOT.glob("hivemind/docs/**/*.md"))
 OTHER_PROJECTS = frozenset({"PROTOCOL.md", "config.md", "task_model.md", "instructions.md"})
 """Public pages of graphql-ws, the OCI image specification and SwarmKit, and those of Dokploy's templates."""
+SAMPLE_PAGES = frozenset({"a.md", "cache.md", "day1.md", "home.md", "keynote.md"})
+"""Files of the sample sites in tests."""
 NOT_OURS = {
     "files and images": """
         api/services/control/control.proto apps/api/main.js consensus.py hivemind/whoami manage.py Next.js x.js
@@ -36,7 +38,7 @@ _PAGE = re.compile(r"[\w./-]+\.md\b")
 
 @pytest.mark.slow
 def test_python_files_cite_only_pages_of_the_repository() -> None:
-    pages = OTHER_PROJECTS | {path.name for path in PAGES}
+    pages = OTHER_PROJECTS | SAMPLE_PAGES | {path.name for path in PAGES}
     found = [
         place
         for place, line in lines(*PACKAGES, "scripts", "tests")

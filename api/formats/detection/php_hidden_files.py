@@ -83,6 +83,9 @@ def _compute_code_digests(folder: BoundedProjectFolder, top: str, paths: Sequenc
 
 def _compute_digest(folder: BoundedProjectFolder, path: str) -> str:
     """Return the digest of a file that is known to be regular, and inside the folder."""
-    if folder.is_file_too_large(path):
-        return str((folder.path / path).stat().st_size)
-    return compute_file_digest((folder.path / path).read_bytes())
+    try:
+        if folder.is_file_too_large(path):
+            return str((folder.path / path).stat().st_size)
+        return compute_file_digest((folder.path / path).read_bytes())
+    except OSError as error:
+        raise DetectionError(f"{path}: cannot be read: {error.strerror}") from error
