@@ -604,6 +604,9 @@ class Engine(Protocol):
         ContainerNotFound.
         """
 
+    async def list_all_changes(self, engine_id: str) -> Mapping[str, bool]:
+        """Like `list_changes`, but never truncated. The limit is far higher, and exceeding it raises EngineError."""
+
     async def write_files(self, engine_id: str, path: str, pieces: AsyncIterator[bytes]) -> None:
         """Unpack a tar archive into an existing directory of the container.
 

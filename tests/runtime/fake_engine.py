@@ -425,6 +425,9 @@ class FakeEngine:
         await self._call("list_changes", engine_id)
         return self.changes.get(engine_id, {})
 
+    async def list_all_changes(self, engine_id: str) -> Mapping[str, bool]:
+        return await self.list_changes(engine_id)
+
     async def write_files(self, engine_id: str, path: str, pieces: AsyncIterator[bytes]) -> None:
         await self._call("write_files", engine_id)
         raise NoSuchFile(path)

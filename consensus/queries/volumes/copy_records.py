@@ -157,8 +157,7 @@ def _describe_saved_site_files(state: State, copy: KeptCopy) -> str:
     return (
         f"node {copy.node_id} has saved the files that a removed container of {service} had outside its volumes."
         " Outside the project's folder, because they may hold passwords, download them with"
-        f" `hivemind volume kept backup {copy.id} {file} --compression gzip {rest}`; list the archive, and remove any"
-        " old code from it, since a site with very many changed files is saved whole;"
+        f" `hivemind volume kept backup {copy.id} {file} --compression gzip {rest}`;"
         f" put them back with {uploads};"
         f" delete {file} at once; and when every replica has them, delete the copy with"
         f" `hivemind volume kept rm {copy.id} {rest}`"

@@ -36,7 +36,7 @@ from runtime.engine.base import (
 )
 from runtime.engine.docker.builds import DockerBuilds
 from runtime.engine.docker.cgroup_placement import ParentCgroupPlacer
-from runtime.engine.docker.changed_files import read_changed_files
+from runtime.engine.docker.changed_files import read_all_changed_files, read_changed_files
 from runtime.engine.docker.errors import (
     CONTAINER_ERRORS,
     CREATE_ERRORS,
@@ -495,6 +495,10 @@ class DockerEngine:
     async def list_changes(self, engine_id: str) -> Mapping[str, bool]:
         with translate_docker_errors(CONTAINER_ERRORS):
             return await read_changed_files(self._docker.containers.container(engine_id))
+
+    async def list_all_changes(self, engine_id: str) -> Mapping[str, bool]:
+        with translate_docker_errors(CONTAINER_ERRORS):
+            return await read_all_changed_files(self._docker.containers.container(engine_id))
 
     async def write_files(self, engine_id: str, path: str, pieces: AsyncIterator[bytes]) -> None:
         with translate_docker_errors(FILE_ERRORS):

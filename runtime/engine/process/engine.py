@@ -432,6 +432,9 @@ class ProcessEngine:
         self._get_task(engine_id)
         return {}
 
+    async def list_all_changes(self, engine_id: str) -> Mapping[str, bool]:
+        return await self.list_changes(engine_id)
+
     async def write_files(self, engine_id: str, path: str, pieces: AsyncIterator[bytes]) -> None:
         await file_transfer.unpack(self._get_run_config(engine_id), self._get_task(engine_id).root, path, pieces)
 

@@ -20,8 +20,6 @@ _MAX_SITE_FINDINGS = 20
 _MAX_PATHS = 20_000
 _MAX_PATH_LENGTH = 300
 _SITE_FOLDER = "/app"
-_UNTRUNCATED_PATH_BYTES = 1 << 20
-"""The engine's list of changes is complete if its paths are shorter than this in all, and fewer than `_MAX_PATHS`."""
 _SYSTEM = re.compile(
     r"/(dev|etc|proc|run|sys|tmp|usr/(local/)?(lib|lib64|share/(?!nginx)\w+)|var/(lock|log|run|spool|tmp)"
     r"|var/lib/(apk|apt|dpkg|nginx|php|rpm)|app/wp-content/upgrade(-temp-backup)?)(/|$)"
@@ -56,30 +54,27 @@ _SETTINGS_FOLDER = re.compile(r"conf|cfg|settings")
 
 
 class FileSelection(Struct, frozen=True):
-    """Files of a container, all of which are below `roots` and none below `skipped`.
+    """Files of a container, all of which are below `roots`. `paths` has the files and their directories."""
 
-    `paths` has the files and their directories. It is None if every file is selected.
-    """
-
-    roots: tuple[str, ...] = ()
-    skipped: tuple[str, ...] = ()
-    paths: frozenset[str] | None = None
+    roots: tuple[str, ...]
+    paths: frozenset[str]
 
     def includes(self, path: str) -> bool:
-        return not _is_within_any(path, self.skipped) if self.paths is None else path in self.paths
+        return path in self.paths
 
 
 def select_site_files(changes: Mapping[str, bool], skipped: Sequence[str]) -> FileSelection:
-    """Select the written files that `find_application_data` reports for a PHP site, except those below `skipped`."""
+    """Select the written files that `find_application_data` reports for a PHP site, except those below `skipped`.
+
+    `changes` comes from `Engine.list_all_changes`.
+    """
     findings = find_application_data(changes, is_php_site=True)
     found = [each for each in findings if each.path != OTHER_SITE_FILES]
-    if len(changes) >= _MAX_PATHS or sum(len(path.encode()) for path in changes) >= _UNTRUNCATED_PATH_BYTES:
-        # Any file may be among the changes that were not examined.
-        roots = {_SITE_FOLDER, *(each.folder or each.path for each in found)}
-        return FileSelection(
-            _list_outermost([each for each in roots if not _is_within_any(each, skipped)]), (*skipped,)
-        )
-    parents, has_others = set(map(dirname, changes)), len(found) < len(findings)
+    # The findings cover only the first `_MAX_PATHS` paths that may be data.
+    has_others = (
+        len(found) < len(findings) or sum(_may_be_data(path, is_php_site=True) for path in changes) > _MAX_PATHS
+    )
+    parents = set(map(dirname, changes))
     roots_by_file = {}
     for path in (path for path in changes if path not in parents and not _is_within_any(path, skipped)):
         if (data := next((each for each in found if _is_part_of(path, each)), None)) is not None:
@@ -87,7 +82,7 @@ def select_site_files(changes: Mapping[str, bool], skipped: Sequence[str]) -> Fi
         elif has_others and is_within(path, _SITE_FOLDER) and _may_be_data(path, is_php_site=True):
             roots_by_file[path] = _SITE_FOLDER
     paths = frozenset(each for path in roots_by_file for each in (path, *list_parent_folders(path)))
-    return FileSelection(_list_outermost([*roots_by_file.values()]), (*skipped,), paths)
+    return FileSelection(_list_outermost([*roots_by_file.values()]), paths)
 
 
 def list_parent_folders(path: str) -> Iterator[str]:

@@ -188,7 +188,7 @@ class SiteFileSaver:
 
     async def _list_changes(self, engine_id: str) -> Mapping[str, bool]:
         with trio.move_on_after(SCAN_TIMEOUT_S):
-            return await self._engine.list_changes(engine_id)
+            return await self._engine.list_all_changes(engine_id)
         raise EngineError(f"the engine has not listed the container's files within {SCAN_TIMEOUT_S:.0f} s")
 
     async def _has_complete_copy(self, own: Mapping[str, str]) -> bool:

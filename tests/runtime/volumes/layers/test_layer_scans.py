@@ -12,7 +12,7 @@ import trio
 
 from runtime.container_access import EngineTrouble, WritableLayerScanRequest
 from runtime.engine.docker import changed_files
-from runtime.engine.errors import EngineUnavailable
+from runtime.engine.errors import EngineError, EngineUnavailable
 from runtime.volumes.layers.layer_scans import LayerScanner
 
 
@@ -55,7 +55,7 @@ async def test_a_fresh_scan_that_times_out_does_not_return_earlier_findings(nurs
         await scanner.get_scan_result(WritableLayerScanRequest(task_id="web.1.a", wait_s=1.0, is_fresh=True))
 
 
-async def test_a_long_list_of_changes_is_truncated_between_two_entries(monkeypatch):
+def make_changed_container():
     entries = [{"Path": f'/app/,{{"{number}', "Kind": number % 3} for number in range(20)]
     body = json.dumps(entries, separators=(",", ":")).encode()
 
@@ -69,8 +69,20 @@ async def test_a_long_list_of_changes_is_truncated_between_two_entries(monkeypat
         yield chunks
         await chunks.aclose()
 
+    return SimpleNamespace(changes=open_changes)
+
+
+async def test_a_complete_list_of_changes_is_never_truncated(monkeypatch):
+    monkeypatch.setattr(changed_files, "MAX_BYTES", 100)
+    assert len(await changed_files.read_all_changed_files(make_changed_container())) == 14
+    monkeypatch.setattr(changed_files, "MAX_COMPLETE_BYTES", 200)
+    with pytest.raises(EngineError, match="changed files is longer than"):
+        await changed_files.read_all_changed_files(make_changed_container())
+
+
+async def test_a_long_list_of_changes_is_truncated_between_two_entries(monkeypatch):
     for limit in range(100, 140):
         monkeypatch.setattr(changed_files, "MAX_BYTES", limit)
-        found = await changed_files.read_changed_files(SimpleNamespace(changes=open_changes))
+        found = await changed_files.read_changed_files(make_changed_container())
         assert list(found.items())[:2] == [('/app/,{"0', False), ('/app/,{"1', True)]
         assert len(found) < 5

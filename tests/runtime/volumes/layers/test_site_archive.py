@@ -120,10 +120,15 @@ def test_a_drop_in_belongs_in_the_project_of_a_php_site_and_is_ignored_elsewhere
     assert find_application_data(changes) == []
 
 
-def test_all_files_are_selected_if_the_list_of_changes_may_be_incomplete():
-    selection = select_site_files(list_changes([f"app/cache/{number}" for number in range(20_000)]), SKIPPED)
-    assert (selection.roots, selection.includes("/app/any"), selection.includes("/app/thumbnails/a")) == (
-        ("/app",),
-        True,
-        False,
-    )
+@pytest.mark.parametrize("written", [{}, WRITTEN])
+async def test_a_large_cache_adds_nothing_to_the_copy(engine, written):
+    cache = [f"app/wp/cache/{number}" for number in range(21_000)]
+    selection = select_site_files(list_changes([*cache, *written]), SKIPPED)
+    assert bool(await site_archive.compute_digest(engine, "c1", selection)) == bool(written)
+    assert await copy(engine, selection) == written
+
+
+def test_files_beyond_the_examined_paths_are_selected():
+    names = [*(f"app/uploads/{number}.jpg" for number in range(21_000)), "app/a/b/c/page.txt"]
+    selection = select_site_files(list_changes([*names, *OTHERS]), SKIPPED)
+    assert [name for name in (*names, *OTHERS, "app/index.php") if selection.includes(f"/{name}")] == names
