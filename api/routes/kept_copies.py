@@ -30,7 +30,7 @@ from consensus.commands import DeleteKeptCopy, RestoreKeptCopy
 from consensus.model.namespace import Name, strip_namespace
 from consensus.model.volume_copies import KeptCopy
 from consensus.queries.backups.restores import find_volume_key
-from consensus.queries.volumes.copy_records import describe_why_kept, is_node_lost_or_removed
+from consensus.queries.volumes.copy_records import describe_kept_copy, describe_why_kept, is_node_lost_or_removed
 from consensus.store import secondary_indexes
 from runtime.volumes.file_access import split_path
 from runtime.volumes.gateway import LIST_KEPT, RECOVER_KEPT, UnreplicatedFileSelection
@@ -191,6 +191,12 @@ async def restore(call: Call) -> Response:
     copy = _require_kept_copy(call)
     body = await call.decode_body(RestoreCopyBody) if await call.has_body() else RestoreCopyBody()
     name, before = body.volume or strip_namespace(copy.volume), call.state.kept_copies
+    # No service mounts the volume that such a copy is named after. The dashboard sends that name as its default.
+    if copy.reason == "site_files" and name == strip_namespace(copy.volume):
+        raise Conflict(
+            f"kept copy {copy.id} is not of a volume, so a restore would not give the site its files:"
+            f" {describe_kept_copy(call.state, copy)}"
+        )
     volume = find_volume_key(call.state, copy.namespace, name)
     async with lock_volume(call, volume, copy.node_id, f"the restore of kept copy {copy.id} to volume {name}"):
         await call.propose(RestoreKeptCopy(copy.id, name))

@@ -117,6 +117,20 @@ def test_every_command_that_removes_a_container_saves_its_files(start):
     assert site.list_alerts().count("hivemind cp - web:/ -n shop < web-site-files.tar.gz") == len(commands)
 
 
+def test_saved_files_are_restored_only_into_a_volume_that_the_user_names(start):
+    site = start()
+    site.run("restart", "web", "-n", "shop")
+    site.wait_for_removal({site.first.spec.name})
+    (copy,) = site.list_kept()
+    restore = ("volume", "kept", "restore", copy["id"], "-n", "shop")
+    for flags in ((), ("--volume", copy["volume"])):
+        done = site.cluster.cli(1, *restore, *flags)
+        assert done.returncode, done.stdout
+        assert "hivemind cp - web:/ -n shop" in done.stderr
+    assert copy["id"] in site.list_alerts()
+    assert "Volume old has the data" in site.run(*restore, "--volume", "old")
+
+
 def test_the_files_of_a_lost_node_are_saved_when_it_returns(start):
     site = start(nodes=3)
     site.node.kill9()
