@@ -30,7 +30,7 @@ from api.dispatch.call import Call
 from api.formats.compose.extensions.backup_settings import build_backup_settings_request
 from api.formats.compose.extensions.routes import EXTENSION
 from api.formats.compose.files import ComposeFiles
-from api.formats.compose.loader.built_images import GENERATED_MARKER, is_php_site
+from api.formats.compose.loader.built_images import GENERATED_MARKER, is_php_site, is_saved_php_site
 from api.formats.compose.mounts.facts import ProjectFacts
 from api.formats.compose.networks import warn_if_isolation_unenforced
 from api.formats.compose.secret_fields import select_exposed_secrets, substitute_secret_values
@@ -345,7 +345,8 @@ async def _translate_deploy_request(
     translate = partial(translate_stack, call.state, body.compose, stack, secret_values=values)
     present, files = settings.interpolation_variables, body.source
     is_generated = files is not None and files.file.startswith(GENERATED_MARKER)
-    is_php = files is not None and is_php_site(files.file) and call.state.feature_level >= PHP_AND_HUGO_BUILDS
+    is_php = files is not None and (is_php_site(files.file) or is_saved_php_site(files.file))
+    is_php = is_php and call.state.feature_level >= PHP_AND_HUGO_BUILDS
     source = StoredSource(method="dockerfile" if is_generated else "compose", variables=present, is_php_site=is_php)
     objects = await trio.to_thread.run_sync(translate)
     source = replace(source, revealed=select_exposed_secrets(objects, values))

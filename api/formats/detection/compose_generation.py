@@ -9,7 +9,12 @@ from typing import Any
 import yaml
 from msgspec import Struct
 
-from api.formats.compose.loader.built_images import GENERATED_MARKER, PUBLIC_PREFIXES, format_build_settings_line
+from api.formats.compose.loader.built_images import (
+    GENERATED_MARKER,
+    PUBLIC_PREFIXES,
+    SAVED_PHP_SUMMARY,
+    format_build_settings_line,
+)
 from api.formats.compose.loader.file_digests import format_file_digests_line
 from api.formats.detection.php_frameworks import override_development_mode
 from api.formats.detection.procfile import RELEASE, WEB, read_procfile
@@ -120,9 +125,10 @@ def generate_project(
     known = {*stack_variables, *urls}
     known |= {name for name, value in omit_database_variables(variables).items() if REFERENCE.search(value)}
     has_steps = recipe.method == "dockerfile" or recipe.install_command is not None
+    summary = SAVED_PHP_SUMMARY if recipe.is_saved_php else recipe.summary
     return GeneratedProject(
         recipe=recipe,
-        compose=f"{GENERATED_MARKER}: {recipe.summary}\n{format_build_settings_line(settings)}{text}",
+        compose=f"{GENERATED_MARKER}: {summary}\n{format_build_settings_line(settings)}{text}",
         services=list(document["services"]),
         port=port if WEB in document["services"] else None,
         warnings=[*recipe.warnings, *warnings],

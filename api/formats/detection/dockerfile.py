@@ -6,7 +6,7 @@ import posixpath
 import re
 from itertools import islice
 
-from api.formats.compose.loader.built_images import GENERATED_MARKER
+from api.formats.compose.loader.built_images import GENERATED_MARKER, is_php_site
 from api.formats.compose.web_ports import HTTP_PORTS
 from api.formats.detection.procfile import WEB, has_only_workers
 from api.formats.detection.project_folder import BoundedProjectFolder
@@ -64,6 +64,7 @@ def make_dockerfile_recipe(folder: BoundedProjectFolder, name: str, inputs: Dete
         method="dockerfile",
         summary=name,
         framework="" if generated is None else generated[1],
+        is_saved_php=is_php_site(text),
         port=port or _DEFAULT_PORT,
         arguments=tuple(dict.fromkeys(argument for argument, _, _ in declared if argument.isidentifier())),
         starts_web=starts_web,

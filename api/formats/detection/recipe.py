@@ -80,6 +80,7 @@ class BuildRecipe(Struct, frozen=True, kw_only=True):
         install_command, build_command, start_command, output_folder: the detected or configured values; None if the
             method has none.
         framework: the PHP framework, if any.
+        is_saved_php: whether the folder's own Dockerfile starts with the first line of one generated for PHP.
     """
 
     method: Method
@@ -95,6 +96,7 @@ class BuildRecipe(Struct, frozen=True, kw_only=True):
     start_command: str | None = None
     output_folder: str | None = None
     framework: str = ""
+    is_saved_php: bool = False
     file_digests: FileDigests = FileDigests()
 
     def to_build_settings(self) -> StackBuild:

@@ -228,13 +228,31 @@ def test_the_advice_for_a_recreated_database_lets_the_changed_site_deploy(stack,
 
 
 @pytest.mark.parametrize("page", ["index.php", "index.html"])
-def test_saving_the_dockerfile_of_a_php_site_warns_that_its_files_lose_their_protection(
+def test_a_saved_dockerfile_protects_the_files_of_a_php_site_until_its_first_line_is_deleted(
     stack, tmp_path, monkeypatch, page
 ):
-    (folder := tmp_path / "shop").mkdir()
+    async def list_changes(engine, engine_id):
+        await trio.lowlevel.checkpoint()
+        return {"/app": False, "/app/uploads": True, "/app/uploads/a.png": True}
+
+    (folder := tmp_path / "checkout").mkdir()
     (folder / page).write_text("")
     monkeypatch.chdir(folder)
-    assert ("they are not saved" in stack.run("stack", "dockerfile", "--save")) is (page == "index.php")
+    is_php = page == "index.php"
+    assert "This is for the stack checkout" in stack.run("stack", "dockerfile")
+    output = stack.run("stack", "dockerfile", "shop", "--save")
+    assert ("keep the Dockerfile's first line" in output, "checkout" in output) == (is_php, False)
+    saved = (folder / "Dockerfile").read_text()
+    files = {page: "", "Dockerfile": saved}
+    stack.deploy(files)
+    monkeypatch.setattr(SimulatedEngine, "list_changes", list_changes)
+    monkeypatch.setattr(writable_layer_data, "_has_writable_layer", lambda state, task: True)
+    assert "/app/uploads" in stack.run("env", "set", "A=1", "-n", "shop", fails=is_php)
+
+    monkeypatch.setattr(writable_layer_data, "_has_writable_layer", lambda state, task: False)
+    stack.push(files | {"Dockerfile": saved.partition("\n")[2]})
+    monkeypatch.setattr(writable_layer_data, "_has_writable_layer", lambda state, task: True)
+    stack.run("env", "set", "A=2", "-n", "shop")
 
 
 def write_project(folder, files):

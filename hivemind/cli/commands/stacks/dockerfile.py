@@ -32,6 +32,8 @@ def dockerfile(session: Session, name: str | None, save: bool) -> None:
     generated = generate_compose_project(stack, Path.cwd(), Path.read_bytes, inputs, {})
     if not generated.recipe.dockerfile:
         raise click.ClickException(f"this directory has its own {generated.recipe.summary}, so none is generated")
+    if not (name or session.flagged_namespace):
+        print_note(f"This is for the stack {stack}. For another, run `hivemind stack dockerfile NAME`.")
     for warning in generated.warnings:
         warn(warning)
     method = inputs.build.build_method
@@ -52,8 +54,8 @@ def dockerfile(session: Session, name: str | None, save: bool) -> None:
         raise click.ClickException(f"{error.filename}: {error.strerror}") from None
     if is_php_site(generated.compose):
         warn(
-            "with its own Dockerfile, a PHP site loses the files that it writes outside its volumes with each deploy or"
-            f" restart, and they are not saved. Before you deploy, keep those that `hivemind stack info {stack}` names"
+            "keep the Dockerfile's first line: without it, each deploy or restart deletes the files that the site"
+            " writes outside its volumes. Deploys no longer check whether a mount hides changed code or access rules"
         )
     use = f" Deploys use them after `hivemind set web -n {stack} --build-method dockerfile`."
     print_note(f"Saved Dockerfile and .dockerignore.{use if found or method else ' Deploys now use them.'}")
