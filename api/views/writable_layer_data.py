@@ -16,6 +16,7 @@ from msgspec import Struct
 
 from consensus.model.app import App
 from consensus.model.database_data_paths import is_within
+from consensus.model.mounts import normalize_path
 from consensus.model.namespace import strip_namespace
 from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.volumes.data_transfers import has_several_replicas, list_mounted_paths
@@ -103,6 +104,7 @@ def advise_persisting_data(state: State, app: App, found: Sequence[LayerData], d
     stack, mounted = app.spec.namespace, list_mounted_paths(app.spec)
     folders = {*filter(None, (each.folder for each in found)), *moves.values()}
     folders |= {each for each in map(posixpath.dirname, new_paths.values()) if each not in mounted}
+    shared = _map_folders_in_web_volumes(state, app, folders)
     # A new mount replaces the container before the project is deployed. Unlike a copy in the project, a secret is in
     # that very container, so the site is never without its settings and access rules.
     bridged = code if (folders or settings) and OTHER_SITE_FILES not in code else []
@@ -112,7 +114,8 @@ def advise_persisting_data(state: State, app: App, found: Sequence[LayerData], d
         *_advise_copying_code(app, code),
         *(_advise_creating_secret(app, name, path, is_in_project=path in code) for name, path in secrets.items()),
         *_advise_moving_files(app, moves, new_paths),
-        *_advise_mounting(state, app, folders, secrets),
+        *(step for folder in shared for step in _advise_merging_into_web(app, folder, found, moves.values())),
+        *_advise_mounting(state, app, folders - shared.keys(), secrets, shared.values()),
     ]
     if data:
         steps.append(f"change the site, and any access rules for these files, to use {', '.join(new_paths.values())}")
@@ -210,12 +213,61 @@ def _advise_moving_files(app: App, databases: Mapping[str, str], data: Mapping[s
             yield "if a file stays because its new path is taken, merge it into that file and delete it"
 
 
-def _advise_mounting(state: State, app: App, folders: Collection[str], secrets: Mapping[str, str]) -> Iterator[str]:
-    """Yield a single `set` command for all mounts, because that command replaces the container."""
+def _map_folders_in_web_volumes(state: State, app: App, folders: Collection[str]) -> dict[str, tuple[str, str]]:
+    """Return the name and path of the volume that web has at or in each of another service's `folders`, by folder."""
+    web = find_row_by_name(state, "apps", app.spec.namespace, "web")
+    if web is None or web.name == app.name:
+        return {}
+    # The innermost mount comes last, and so wins.
+    mounts = sorted(web.spec.volumes, key=lambda each: normalize_path(each.mount_path))
+    own = list_mounted_paths(app.spec)
+    inner = {normalize_path(each.mount_path) for each in mounts}.difference(own)
+    paths = sorted({*folders, *(path for path in inner if any(is_within(path, each) for each in folders))})
+    found = {path: each for path in paths for each in mounts if is_within(path, normalize_path(each.mount_path))}
+    return {
+        path: (strip_namespace(each.name), normalize_path(each.mount_path))
+        for path, each in found.items()
+        if not (each.read_only or each.per_replica) and each.sub_path is None
+    }
+
+
+def _advise_merging_into_web(
+    app: App, folder: str, found: Sequence[LayerData], database_folders: Collection[str]
+) -> Iterator[str]:
+    """Yield the steps that add the files in `folder` to web's volume, which takes none when it is mounted again."""
+    name, stack, quote = strip_namespace(app.name), app.spec.namespace, shlex.quote
+    each_replica = ", for each replica" if has_several_replicas(app) else ""
+    databases = [each.path for each in found if each.kind == "database" and not each.is_site_file]
+    # A journal of this service's database would corrupt web's database of the same name.
+    if folder in database_folders or any(is_within(path, folder) for path in databases):
+        yield (
+            f"since web's volume may have its own database in {folder}, fetch that folder with the `cp` command"
+            f"{each_replica}, outside the project's folder, and merge the rows and files that you need"
+        )
+        return
+    staged, target = f"/tmp/from-{name}", quote(f"{folder}/{{}}")
+    move = f"find . -type d -exec mkdir -p {target} \\; -o -exec mv -n {{}} {target} \\;"
+    yield (
+        f"while {name} does not write, run `hivemind cp -a {quote(f'{name}:{folder}/.')} web:{staged} -n {stack}` and"
+        f" `hivemind exec web -n {stack} -- sh -c {quote(f'cd {staged} && {move} && rm -r {staged}')}`{each_replica},"
+        " which add its files to web's volume and replace none"
+    )
+
+
+def _advise_mounting(
+    state: State, app: App, folders: Collection[str], secrets: Mapping[str, str], shared: Collection[tuple[str, str]]
+) -> Iterator[str]:
+    """Yield a single `set` command for all mounts, because that command replaces the container.
+
+    `folders` get new volumes, and `shared` has the names and paths of web's.
+    """
     tops = [each for each in sorted(folders) if not any(is_within(each, other) for other in folders if other != each)]
-    flags = [f"-v {shlex.quote(':'.join(each))}" for each in suggest_names(state, "volumes", app.spec.namespace, tops)]
+    volumes = [*suggest_names(state, "volumes", app.spec.namespace, tops), *sorted(set(shared))]
+    flags = [f"-v {shlex.quote(':'.join(each))}" for each in volumes]
     if flags := flags + [f"--secret {shlex.quote(':'.join(each))}" for each in secrets.items()]:
         effect = ", which copies the files" if tops and not has_several_replicas(app) else ""
+        if shared:
+            effect = f"{effect and f'{effect} into the new volumes'}; what web's volume hides becomes a kept copy"
         yield f"run `hivemind set {_format_target(app)} {' '.join(flags)}`{effect}"
 
 

@@ -227,6 +227,33 @@ def test_the_advice_for_a_recreated_database_lets_the_changed_site_deploy(stack,
     assert "/app/site.sqlite" in stack.run("env", "set", "A=2", "-n", "shop", fails=True)
 
 
+@pytest.mark.parametrize(
+    ("mount", "own"), [("/app/files", []), ("/app/files/uploads", ["-v", "files:/app/files"])], ids=["same", "inner"]
+)
+def test_the_files_of_a_worker_join_those_in_the_volume_of_web(stack, tmp_path, monkeypatch, mount, own):
+    async def list_changes(engine, engine_id):
+        container = await engine.inspect(engine_id)
+        return {"/app/files/uploads": True, "/app/files/uploads/a.png": True} if "worker" in container.name else {}
+
+    stack.deploy(SITE)
+    stack.run("set", "web", "-n", "shop", "-v", f"data:{mount}")
+    stack.run("set", "worker", "-n", "shop", "--extends", "web", "--", "serve", "worker")
+    monkeypatch.setattr(SimulatedEngine, "list_changes", list_changes)
+    monkeypatch.setattr(writable_layer_data, "_has_writable_layer", lambda state, task: True)
+    copy, merge, share, _ = list_commands(stack.run("env", "set", "A=1", "-n", "shop", fails=True))
+    assert copy[:4] == ["cp", "-a", f"worker:{mount}/.", "web:/tmp/from-worker"]
+    assert share == ["set", "worker", "-n", "shop", *own, "-v", f"data:{mount}"]
+
+    staged, volume = tmp_path / "staged", tmp_path / "uploads"
+    write_project(staged, {"a.png": "worker's", "new folder/b.png": "worker's"})
+    write_project(volume, {"a.png": "web's"})
+    script = merge[-1].replace("/tmp/from-worker", str(staged)).replace(mount, str(volume))
+    subprocess.run(["sh", "-c", script], check=True)
+    assert [(volume / path).read_text() for path in ("a.png", "new folder/b.png")] == ["web's", "worker's"]
+    stack.run(*share)
+    stack.run("env", "set", "A=1", "-n", "shop")
+
+
 @pytest.mark.parametrize("page", ["index.php", "index.html"])
 def test_a_saved_dockerfile_protects_the_files_of_a_php_site_until_its_first_line_is_deleted(
     stack, tmp_path, monkeypatch, page
