@@ -34,6 +34,8 @@ RULES_LOST_MESSAGE = (
 _OWN = "DOCKER"
 _LINK = re.compile(r" -[io] (\S+)")
 _TARGET = re.compile(r" -[jg] (\S+)$")
+_REFUSAL = re.compile(r" -j (DROP|REJECT)\b")
+_SINGLE_SOURCES = re.compile(r"(?<!!) (-s \S+/(32|128)|--match-set \S+ src) ")
 _KERNEL_CHAINS = tuple(f"-A {name} " for name in ("PREROUTING", "INPUT", "FORWARD", "OUTPUT", "POSTROUTING"))
 _HAIRPIN = re.compile(r"-A POSTROUTING -s (\S+) -d \1 .*-j MASQUERADE")
 """The rule for a container that reaches itself through a published port."""
@@ -61,6 +63,23 @@ class EngineTableRules(Struct, frozen=True):
         """The administrator's rules in DOCKER-USER that are restored; none unless one of them restricts."""
         rules = _omit_admissions(list_rules(self.own, USER_CHAIN))
         return [] if all(rule.endswith(" -j RETURN") for rule in rules) else rules
+
+    @property
+    def restricts_unlisted_clients(self) -> bool:
+        """Whether the restrictions go beyond bans of listed machines, such as fail2ban adds."""
+        rules = self.restrictions
+        rules += (rule for each in _follow_jumps(rules, self.called.get).values() for rule in each)
+        return any(_REFUSAL.search(rule) and not _SINGLE_SOURCES.search(rule) for rule in rules)
+
+    def is_replaced_by(self, newer: EngineTableRules) -> bool:
+        """Return whether DOCKER-USER in `newer` is the administrator's new version of these restrictions.
+
+        Rules that only log, or admit or ban listed machines, are additions: programs make them without
+        knowing the others.
+        """
+        if self.restricts_unlisted_clients:
+            return newer.restricts_unlisted_clients
+        return bool(newer.restrictions) or not self.restrictions
 
     @property
     def is_reached(self) -> bool:
@@ -122,7 +141,7 @@ class EngineRules:
         before, now = self.known.get("filter"), present.get("filter")
         if before and now and "filter" not in lost:
             is_flushed = self._lost_at_s is not None or (before.has_overlay_rules and not now.has_overlay_rules)
-            if is_flushed and before.restrictions and not now.restrictions:
+            if is_flushed and not before.is_replaced_by(now):
                 chains = (f":{USER_CHAIN} - [0:0]",)
                 lost["filter"] = replace(before, chains=chains, own=tuple(before.restrictions), entries=())
         self.is_filter_lost = "filter" in lost
@@ -153,8 +172,7 @@ def _select_missing(known: EngineTableRules, present: EngineTableRules | None) -
     if present is None:
         return known
     kept = {"FORWARD", *(rule.split()[1] for rule in present.own)}
-    if known.restrictions and not present.restrictions:
-        # Rules that only admit machines do not replace the restrictions.
+    if not known.is_replaced_by(present):
         kept.discard(USER_CHAIN)
     chains = tuple(chain for chain in known.chains if chain.split()[0][1:] not in kept)
     return replace(known, chains=chains, own=tuple(rule for rule in known.own if rule.split()[1] not in kept))
@@ -210,11 +228,11 @@ def _render_table_restore(table: str, rules: EngineTableRules, have: Sequence[st
         copies = [re.sub(" -j ACCEPT$", " -j RETURN", rule) for rule in copies]
     declared = (f":{name} - [0:0]" for name in called)
     if any(chain.startswith(f":{USER_CHAIN} ") for chain in rules.chains):
-        own = _prepend_new_admissions(own, have)
+        own = _prepend_added_rules(own, have)
     return [f"*{table}", *rules.chains, *declared, *copies, *own, *insertions, "COMMIT"]
 
 
-def _prepend_new_admissions(restored: Sequence[str], have: Sequence[str]) -> list[str]:
+def _prepend_added_rules(restored: Sequence[str], have: Sequence[str]) -> list[str]:
     """Keep the rules that were added to DOCKER-USER since the flush. They replace their own restored versions."""
     added = [rule for rule in list_rules(have, USER_CHAIN) if rule != USER_CHAIN_END and not is_overlay_rule(rule)]
     replaced = {re.sub(" -j ACCEPT$", " -j RETURN", rule) for rule in added}

@@ -117,7 +117,7 @@ def test_the_overlays_own_rules_are_not_restored() -> None:
 @pytest.mark.parametrize("emptied", ["-A ", "-A FORWARD "], ids=["all chains", "FORWARD"])
 def test_flushed_chains_are_restored_and_later_changes_are_kept(emptied: str) -> None:
     left = [line for line in DOCKER_20.splitlines() if not line.startswith((emptied, "-A DOCKER-USER"))]
-    own = "-A DOCKER-USER -s 192.0.2.9/32 -j DROP"
+    own = "-A DOCKER-USER ! -s 192.0.2.9/32 -j DROP"
     left.insert(left.index("COMMIT"), own)
     known, tables = EngineRules(), FakeTables("\n".join(left).replace(":FORWARD DROP", ":FORWARD ACCEPT"))
     known.render_restore_input(DOCKER_20, 0.0)
@@ -150,6 +150,37 @@ def test_admitting_a_machine_after_a_flush_does_not_discard_the_restrictions(emp
     known.render_restore_input(tables.saved, 2.0)
     tables.restore(known.render_restore_input(tables.saved, 2.0 + GRACE_S) or "")
     assert _list_chain_rules(tables, "DOCKER-USER") == [accept, drop, "-A DOCKER-USER -j RETURN"]
+
+
+@pytest.mark.parametrize("emptied", ["-A ", "-A DOCKER-USER"], ids=["flushed", "engine restarted"])
+@pytest.mark.parametrize(
+    ("added", "called", "is_new_version"),
+    [
+        ("-p tcp -j guard", [], False),
+        ("-p tcp -j LOG", [], False),
+        ("-p tcp -j guard", ["-s 198.51.100.1/32 -j REJECT --reject-with icmp-port-unreachable"], False),
+        ("-m set --match-set banned src -j DROP", [], False),
+        ("-s 198.51.100.1/32 -j DROP", [], False),
+        ("! -s 198.51.100.1/32 -j DROP", [], True),
+        ("-m set ! --match-set office src -j DROP", [], True),
+        ("-p tcp -j guard", ["-s 198.51.100.1/32 -j RETURN", "-j DROP"], True),
+    ],
+)
+def test_bans_after_a_flush_add_to_the_restrictions_and_other_rules_replace_them(
+    emptied, added, called, is_new_version
+):
+    drop, added = "-A DOCKER-USER ! -s 192.0.2.0/24 -i eth0 -j DROP", f"-A DOCKER-USER {added}"
+    guard = [f"-A guard {rule}" for rule in (*called, "-j RETURN")]
+    left = [line for line in DOCKER_20.splitlines() if not line.startswith(emptied)]
+    left[left.index("COMMIT") : left.index("COMMIT")] = [":guard - [0:0]", added, *guard]
+    known, tables = EngineRules(), FakeTables("\n".join(left))
+    known.render_restore_input(DOCKER_20, 0.0)
+    known.render_restore_input(_FLUSHED, 1.0)
+    known.render_restore_input(tables.saved, 2.0)
+    tables.restore(known.render_restore_input(tables.saved, 2.0 + GRACE_S) or "")
+    expected = [added] if is_new_version else [added, drop, "-A DOCKER-USER -j RETURN"]
+    assert (_list_chain_rules(tables, "DOCKER-USER"), _list_chain_rules(tables, "guard")) == (expected, guard)
+    assert known.render_restore_input(tables.saved, 10.0) is None
 
 
 def _restore_with_own_chains(user_rules: list[str], left: str = _FLUSHED) -> FakeTables:
