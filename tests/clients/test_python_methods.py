@@ -48,6 +48,7 @@ HANDWRITTEN = {
     "request": ("GET /apps", ["GET", PATH], "web"),
     "raw": ("GET /apps", ["GET", PATH], "web"),
     "text": ("GET /apps", [PATH], "web"),
+    "is_reachable": ("GET /health", [], "True"),
     "get": ("GET /apps", [PATH], "web"),
     "list_of": ("GET /apps", [PATH, "apps", models.App, {}], "web"),
     "post": ("POST /scale", [PATH, BODY], "scaled"),
