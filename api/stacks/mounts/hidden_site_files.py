@@ -249,22 +249,23 @@ def _describe_outdated_rules(stack: str, spec: AppSpec, outdated: Mapping[str, b
         target, local = f"/app/{path}", shlex.quote(f"./{path}")
         if target in files:
             kind, mount = files[target]
-            update = f"update {strip_namespace(mount.name)} {local}"
-            commands.append(
-                f"secret {update} --keep-newline -n {stack}" if kind == "secret" else f"config-file {update} -n {stack}"
-            )
+            name = strip_namespace(mount.name)
+            if kind == "secret":
+                commands.append(f"`hivemind secret update {name} {local} --keep-newline -n {stack}`")
+            else:
+                commands.append(f"`hivemind config-file update {name} {local} -n {stack}`")
             if mount.has_fixed_version:
                 unpinning.append(_format_unpinning_flag(kind, mount))
         else:
             if not exists:
-                commands.append(f"exec web -n {stack} -- mkdir -p {shlex.quote(posixpath.dirname(target))}")
-            commands.append(f"cp {local} {shlex.quote(f'web:{target}')} -n {stack}")
+                commands.append(f"`hivemind exec web -n {stack} -- mkdir -p {shlex.quote(posixpath.dirname(target))}`")
+            commands.append(f"`hivemind cp {local} {shlex.quote(f'web:{target}')} -n {stack}`")
     if unpinning:
-        commands.append(f"set web -n {stack} {' '.join(unpinning)}")
+        commands.append(f"`hivemind set web -n {stack} {' '.join(unpinning)}`")
     effect = ", which ends the use of a fixed version" if unpinning else ""
     replaces = ". That replaces the site's own files, so first add any rules that only they have to the project's"
     return (
         f"a volume or secret hides {_join_paths(list(outdated))}, so the changed access rules would have no effect. In"
-        f" the project's folder, run {', '.join(f'`hivemind {each}`' for each in commands)}{effect}; then deploy again"
+        f" the project's folder, run {', '.join(commands)}{effect}; then deploy again"
         f"{replaces * any(outdated.values())}"
     )
