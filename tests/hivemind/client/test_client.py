@@ -360,11 +360,13 @@ TO_COME = ("/graphql", "/openapi.json", "/docs")
 
 GENERAL = ("get", "post", "put", "delete", "request", "text", "lines", "output")
 """For any path."""
+PROBES = ("is_reachable",)
+"""They count an error response as a success, and their operations have other methods."""
 
 
 def _list_client_methods() -> Iterator[tuple[str, inspect.Signature]]:
     for name, function in inspect.getmembers(SyncClient, inspect.isfunction):
-        if not name.startswith("_") and name not in GENERAL:
+        if not name.startswith("_") and name not in (*GENERAL, *PROBES):
             yield name, inspect.signature(function)
 
 
