@@ -45,7 +45,7 @@ def run(site: Site, *arguments: str) -> str:
 def request(site: Site, stack: str, path: str = "/", **options) -> httpx2.Response:
     """Send a request from the host to the container of `web`, once it listens."""
     address = site.cluster.cli(1, "exec", "-n", stack, "web", "--", "hostname", "-i").stdout.split()[0]
-    method, url = "POST" if "files" in options else "GET", f"http://{address}:8080{path}"
+    method, url = "POST" if options.keys() & {"data", "files"} else "GET", f"http://{address}:8080{path}"
 
     def send() -> list[httpx2.Response]:
         enter_netns(f"/proc/{site.cluster.node(1).host.init_pid()}/ns/net")

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from api.formats.detection.apache_https_module import PACKAGES as MODULE_PACKAGES
 from api.formats.detection.php_project import Package, PhpProject, list_extension_packages
 from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.applications.images import assemble
@@ -58,6 +59,8 @@ THEME = {
     "layouts/index.html": "Home {{ range .Site.RegularPages }}{{ .Permalink }}{{ end }}",
     "layouts/_default/single.html": "{{ .Title }}",
     "layouts/404.html": "No such page",
+    # As in PaperMod, this is invalid JSON if the site has no domain.
+    "layouts/_default/taxonomy.html": '<script type="application/ld+json">{"a": 1 "b": 2}</script>',
 }
 
 
@@ -70,7 +73,7 @@ def site(tmp_path_factory) -> Iterator[Site]:
 def use_php_image(site: Site, *installed: str) -> None:
     """Choose a base image that has the packages `installed`, which saves each build a minute."""
     name = f"debian:php-{len(installed)}"
-    load_image(site, make_debian_image(name, installed=installed, offered=[*USUAL, "php-gmp"]))
+    load_image(site, make_debian_image(name, installed=installed, offered=[*USUAL, *MODULE_PACKAGES, "php-gmp"]))
     site.ask("PUT", "/config/builds.php_image", {"value": name})
 
 
@@ -163,7 +166,8 @@ echo implode(' ', array_filter($all, fn ($name) => trim(@file_get_contents($name
     assert site.ask("GET", "/kept-copies")["kept_copies"] == []
     run(site, "set", "web", "-n", "wiki", "--discard-path", "/app/scratch")
     shell = ("exec", "-n", "wiki", "web", "--", "sh", "-c")
-    assert site.cluster.cli(1, *shell, "cd /app; mkdir -p scratch; echo 1 | tee orders.csv scratch/b").returncode == 0
+    write_all = "cd /app; mkdir -p scratch cache; echo 1 | tee orders.csv a.log ~/.store scratch/b cache/c /tmp/d"
+    assert site.cluster.cli(1, *shell, write_all).returncode == 0
     read = (*shell, "stat -c '%n %U %a' / /app /app/orders.csv; cat /app/orders.csv")
     before = site.cluster.cli(1, *read).stdout
     # As after a reboot, the files of its secrets are gone.
@@ -180,7 +184,8 @@ echo implode(' ', array_filter($all, fn ($name) => trim(@file_get_contents($name
     download, upload, delete = map(shlex.split, list_commands())
     run(site, *download)
     with tarfile.open(upload[-1]) as archive:
-        assert [each.name.removeprefix("./") for each in archive if each.isfile()] == ["app/orders.csv"]
+        saved = {each.name.removeprefix("./") for each in archive if each.isfile()}
+    assert saved == {"app/orders.csv", "app/a.log", "home/app/.store"}
     assert command_line(site.cluster, 1)(*upload[:-2], stdin=Path(upload[-1]).read_bytes()).exit_code == 0
     assert site.cluster.cli(1, *read).stdout == before
     run(site, *delete)
@@ -219,6 +224,25 @@ def test_an_access_rule_that_a_mount_hides_is_refused_until_it_is_in_effect(site
             run(site, *shlex.split(command))
     run(site, "stack", "deploy")
     assert list_statuses() == [200, 403, 403]
+
+
+def test_rules_that_a_running_site_writes_see_the_protocol_of_its_visitor(site, tmp_path, monkeypatch):
+    use_php_image(site, *USUAL)
+    page = """<?php if ($_POST) file_put_contents('.htaccess', $_POST['rules']);
+echo $_SERVER['HTTPS'] ?? 'off', " $_SERVER[REQUEST_SCHEME] $_SERVER[SERVER_PORT]";"""
+    write_files(tmp_path / "forced", {"index.php": page, "admin/index.html": ""})
+    monkeypatch.chdir(tmp_path / "forced")
+    run(site, "stack", "deploy")
+    plain, secure = {"Host": "forced.test"}, {"Host": "forced.test", "X-Forwarded-Proto": "https"}
+    assert request(site, "forced", headers=plain).text == "off http 80"
+    assert request(site, "forced", "/admin", headers=secure).headers["Location"] == "https://forced.test/admin/"
+    target = "https://forced.test/"
+    conditions = ("%{HTTPS} off", "%{SERVER_PORT} !^443$", "%{REQUEST_SCHEME} =http", "%{ENV:HTTPS} !=on")
+    rewrites = [f"RewriteEngine On\nRewriteCond {each}\nRewriteRule ^ {target} [R=301,L]" for each in conditions]
+    for rules in (*rewrites, f"<If \"%{{HTTPS}} != 'on'\">\nRedirect 301 / {target}\n</If>"):
+        assert request(site, "forced", data={"rules": rules}, headers=secure).status_code == 200
+        assert request(site, "forced", headers=secure).text == "on https 443", rules
+        assert request(site, "forced", headers=plain).status_code == 301, rules
 
 
 @pytest.mark.soak

@@ -28,5 +28,6 @@ php_project.py                 a PHP project's document root, framework, version
 php_frameworks.py              what Laravel and Symfony need
 php_hidden_files.py            a PHP project's files that volumes and secrets hide
 php_server.py                  the configuration of Apache and PHP
+apache_https_module.py         the module with which Apache sees the proxy's TLS
 hugo_recipe.py                 how a Hugo site is built
 """

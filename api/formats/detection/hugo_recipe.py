@@ -29,9 +29,11 @@ _BASE_URL = re.compile(r"""^\W*baseurl\W*[=:]\s*["']?([^"'\s,]*)""", re.IGNORECA
 _VERSION = re.compile(r"""\bhugo[_-]version["']?\s*[=:]\s*["']?v?(0\.[0-9]{1,3}(?:\.[0-9]{1,2})?)\b""", re.IGNORECASE)
 _OLDEST_IMAGE = "0.136.5"
 _BUILD = "hugo --gc --minify"
-# The build's context has no .git, and the site's domain is not known yet.
+# The build's context has no .git, and the site's domain is not known yet. Without a domain, themes such as PaperMod
+# write invalid JSON-LD, which the minifier would reject.
 _ENVIRONMENT = (
     "HUGO_CACHEDIR=/home/app/.cache GOPATH=/home/app/go HUGO_ENABLEGITINFO=false HUGO_BASEURL=${HUGO_BASEURL:-/}"
+    " HUGO_MINIFY_DISABLEJSON=true"
 )
 _USE_TRANSLATED_404_PAGE = (
     'RUN for page in public/en/404.html public/*/404.html; do [ -f public/404.html ] || [ ! -f "$page" ] ||'

@@ -1,7 +1,7 @@
 """Generates the Dockerfile for a PHP project, which Apache serves as a non-root user.
 
-PHP, its extensions and Composer are the packages of a distribution that has the project's PHP version, so nothing is
-compiled, and a rebuild gets security fixes.
+PHP, its extensions and Composer are the packages of a distribution that has the project's PHP version, so they need
+no compiling, and a rebuild gets security fixes.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from api.formats.detection import php_hidden_files, php_server, runtime_versions
+from api.formats.detection.apache_https_module import make_module_stage
 from api.formats.detection.dockerfile_instructions import (
     declare_arguments,
     make_apt_install_step,
@@ -68,7 +69,7 @@ def make_php_recipe(folder: BoundedProjectFolder, inputs: DetectionInputs) -> Bu
     root = _choose_document_root(folder, inputs, heroku and heroku[1], is_needed=not start)
     if root != "." and _PASSWORD_RULE.search(folder.read_for_search(".htaccess")):
         raise DetectionError(f".htaccess: its password would not protect the site; move that rule to {root}/.htaccess")
-    _refuse_ignored_access_rules(folder)
+    _refuse_ignored_access_rules(folder, root)
     hidden = php_hidden_files.map_hidden_files(folder, inputs.deployed.volume_paths)
     php_hidden_files.refuse_hidden_prepended_scripts(folder, hidden)
     version = choose_php_version(project, inputs.deployed.runtimes)
@@ -112,12 +113,17 @@ def make_php_recipe(folder: BoundedProjectFolder, inputs: DetectionInputs) -> Bu
     )
 
 
-def _refuse_ignored_access_rules(folder: BoundedProjectFolder) -> None:
-    """Raise DetectionError if ``.dockerignore`` would publish a folder without the file that protects it."""
+def _refuse_ignored_access_rules(folder: BoundedProjectFolder, root: str) -> None:
+    """Raise DetectionError if ``.dockerignore`` would publish a folder without the file that protects it.
+
+    Below the document root `root`, excluding the whole folder does not help: the site or a volume may create it again.
+    """
     ignored = folder.read_dockerignore_rules()
     for path in folder.walk(_ACCESS_RULE_DEPTH) if folder.has(".dockerignore") else ():
         parent, name = posixpath.split(path)
-        if name not in (".htaccess", ".user.ini") or not ignored.ignores(path) or (parent and ignored.ignores(parent)):
+        if name not in (".htaccess", ".user.ini") or not ignored.ignores(path):
+            continue
+        if parent and ignored.ignores(parent) and not (root == "." or is_within(parent, f"/{root}")):
             continue
         if _ACCESS_RULE.search(folder.read_for_search(path)):
             raise DetectionError(
@@ -157,8 +163,11 @@ def _make_server_stage(
     has_routes = root != "." or folder.find_first_existing("composer.json", "wp-includes")
     has_front_controller = bool(has_routes) and folder.has(f"{root}/index.php") and not _has_rewrites(folder, root)
     environment = plan_framework_steps(project).environment
+    image = inputs.images.php_image.replace("{distribution}", distribution)
     return [
-        f"FROM {inputs.images.php_image.replace('{distribution}', distribution)} AS server",
+        *make_module_stage(image),
+        "",
+        f"FROM {image} AS server",
         *make_apt_install_step([*packages, *inputs.build.system_packages]),
         *php_server.make_server_steps(
             root, has_front_controller=has_front_controller, is_laravel=project.framework == "Laravel"

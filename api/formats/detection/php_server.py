@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from api.formats.detection.apache_https_module import COPY_MODULE
 from api.formats.detection.dockerfile_instructions import make_file_step
 
 START_COMMAND = "apache2 -f /etc/site.conf -DFOREGROUND"
 _MODULES = (
     "mpm_prefork authz_core authz_host authz_user authn_core authn_file auth_basic access_compat alias autoindex dir"
-    " env expires filter deflate headers mime remoteip rewrite setenvif"
+    " env expires filter deflate headers mime proxied_https remoteip rewrite setenvif"
 )
 _PRIVATE_FILES = (
     r"(\.(sql|dump)(\.\w+)?|\.(sqlite3?|db)(-\w+)?|\.(bak|old|orig|save|swp|log|env|ini|inc|lock|dist|neon|twig"
@@ -21,11 +22,9 @@ _WEB_FILES = (
     r"|img|images|fonts|media|files|uploads?|downloads?)/"
 )
 """What is served from a folder that mixes pages with settings and data, whose names no list could foresee."""
-# Apache sends a script's source if it does not know the handler, or skips it with another host's <IfModule>. Rules that
-# redirect to HTTPS must see the visitor's connection, or they would loop.
+# Apache sends a script's source if it does not know the handler, or skips it with another host's <IfModule>.
 _HTACCESS_EDITS = (
     r"/-source/!s,^(\s*(SetHandler|AddHandler|AddType|ForceType)\s+)\S*(php|fcgi)\S*,\1application/x-httpd-php,I",
-    r"/^\s*Rewrite/Is,%\{(HTTPS|SERVER_PORT|REQUEST_SCHEME)\},%{ENV:VISITOR_\1},g",
     r"/^\s*Add(Handler|Type)\s+application\/x-httpd-php\s/IH",
     "$G",
 )
@@ -61,8 +60,7 @@ TypesConfig /etc/mime.types
 AddOutputFilterByType DEFLATE text/html text/css text/javascript application/javascript application/json
 RemoteIPHeader X-Forwarded-For
 RemoteIPInternalProxy 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 172.16.0.0/12 192.168.0.0/16 fc00::/7
-SetEnvIf Request_URI ^ VISITOR_HTTPS=off VISITOR_SERVER_PORT=80 VISITOR_REQUEST_SCHEME=http
-SetEnvIf X-Forwarded-Proto ^https$ HTTPS=on VISITOR_HTTPS=on VISITOR_SERVER_PORT=443 VISITOR_REQUEST_SCHEME=https
+SetEnvIf X-Forwarded-Proto ^https$ HTTPS=on
 SetEnvIf Authorization (.+) HTTP_AUTHORIZATION=$1
 php_value memory_limit 256M
 php_value upload_max_filesize 100M
@@ -87,10 +85,7 @@ output_buffering = 4096
 auto_prepend_file = /etc/site.php"""
 # Apache does not put its environment into $_SERVER, where Symfony looks first.
 _PRELUDE = """<?php
-$_SERVER += getenv();
-if (($_SERVER["HTTP_X_FORWARDED_PROTO"] ?? "") === "https") {
-  $_SERVER = ["HTTPS" => "on", "REQUEST_SCHEME" => "https", "SERVER_PORT" => "443"] + $_SERVER;
-}"""
+$_SERVER += getenv();"""
 # Without this, Laravel would ignore an added database and use SQLite in the container.
 _LARAVEL_PRELUDE = """(function ($url) {
   $driver = ["postgresql" => "pgsql", "postgres" => "pgsql", "mysql" => "mysql"][strtok($url, ":")] ?? "";
@@ -125,6 +120,7 @@ def make_server_steps(root: str, *, has_front_controller: bool, is_laravel: bool
     ]
     modules = 'echo "LoadModule ${name}_module /usr/lib/apache2/modules/mod_$name.so"'
     return [
+        COPY_MODULE,
         make_file_step("\n".join(["Include /etc/site.load", _APACHE_CONFIG, *site]), "/etc/site.conf"),
         make_file_step(f"{_PRELUDE}\n{_LARAVEL_PRELUDE}" if is_laravel else _PRELUDE, "/etc/site.php"),
         make_file_step(_PHP_SETTINGS, "/etc/site.ini"),

@@ -348,13 +348,21 @@ def test_a_password_above_the_document_root_is_refused(make):
     ("name", "rule"),
     [(".htaccess", "Require all denied"), (".htaccess", "RewriteRule ^ - [L,F]"), (".user.ini", "auto_prepend_file=a")],
 )
-def test_a_dockerignore_cannot_publish_a_folder_without_its_access_rules(make, name, rule):
+@pytest.mark.parametrize("patterns", ["**/.*", "/private/", "private/*"])
+def test_a_dockerignore_cannot_publish_a_folder_without_its_access_rules(make, name, rule, patterns):
     files = {"index.php": "", f"private/{name}": rule}
     with pytest.raises(DetectionError, match=f"excludes private/{name}") as refusal:
-        generate(make({**files, ".dockerignore": "**/.*"}))
+        generate(make({**files, ".dockerignore": patterns}))
     advised = str(refusal.value).split("`")[1]
-    for patterns in (f"**/.*\n{advised}", "private"):
-        assert generate(make({**files, ".dockerignore": patterns})).recipe.method == "php"
+    recipe = generate(folder := make({**files, ".dockerignore": f"{patterns}\n{advised}"})).recipe
+    assert not read_build_context(folder, inline=recipe.dockerfile).ignored.ignores(f"private/{name}")
+
+
+def test_a_folder_that_is_not_served_may_be_excluded_with_its_access_rules(make):
+    files = {"public/index.php": "", "private/.htaccess": "Require all denied", ".dockerignore": "**/private"}
+    assert generate(make(files)).recipe.method == "php"
+    with pytest.raises(DetectionError, match="excludes public/private/"):
+        generate(make({**files, "public/private/.htaccess": "Require all denied"}))
 
 
 def test_composer_gets_its_files_despite_a_dockerignore(make):
