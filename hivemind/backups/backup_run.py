@@ -175,7 +175,7 @@ class StackBackupRun:
         paths, unread = await self._locate_readable_host_paths()
         copies, excludes = _map_live_volume_copies(fsm.state, stack), _map_exclude_patterns(fsm.state, stack, paths)
         capture, too_busy = self._plan_capture(fsm.state, paths)
-        await repository.check()
+        await repository.claim_own_folder()
         row = stack_backups.get_stack_backup_state(fsm.state, stack)
         await repository.record_failures(stack, row.failed_recovery_point_ids)
         if (previous := row.last_good if row.lost is None else row.lost.result) is not None:

@@ -35,7 +35,7 @@ from consensus.model.recovery_point import (
     VolumeEntry,
     sort_points_newest_first,
 )
-from runtime.backups.repository import key_file
+from runtime.backups.repository import key_file, key_markers
 from runtime.backups.repository.encrypted_store import MAX_OBJECT_BYTES, EncryptedStore
 from runtime.backups.repository.errors import (
     KeyFileMissing,
@@ -122,7 +122,8 @@ class Repository:
         self._manifests: dict[str, Manifests] = {}
         self._inventories: dict[str, InventoryStore] = {}
         self._checks: dict[str, LastCheck] = defaultdict(LastCheck)
-        self._restic = ResticStores(location, key, self.check, cache)
+        self._is_claimed = False
+        self._restic = ResticStores(location, key, self._check_before_writing, cache)
         self._scratch = None if cache is None else cache.parent
 
     @classmethod
@@ -155,7 +156,24 @@ class Repository:
     async def check(self) -> None:
         """Raise NoRepository unless this same repository is at the location, as seen from this machine."""
         if (found := (await key_file.read_key_file(self.location)).id) != self.id:
-            raise NoRepository(f"{self.location} has a different backup repository ({found} instead of {self.id})")
+            raise NoRepository(
+                f"{self.location} has a different backup repository ({found} instead of {self.id}). Run"
+                " `hivemind backup init` with an empty location, or with this one if it holds only that repository"
+            )
+
+    async def claim_own_folder(self) -> None:
+        """Run `check`, and make sure that this incarnation's folder has no objects of another key; see `key_markers`.
+
+        A handle does this before its first write. Each backup repeats it.
+        """
+        self._is_claimed = False
+        await self.check()
+        await key_markers.claim_folder(self.location, self._require_incarnation(), self.id)
+        self._is_claimed = True
+
+    async def _check_before_writing(self, incarnation: str) -> None:
+        is_own = bool(incarnation) and incarnation == self.incarnation
+        await (self.claim_own_folder() if is_own and not self._is_claimed else self.check())
 
     async def probe(self) -> None:
         """Check that the repository is at the location, and that this machine can write, read and list its objects.
@@ -166,6 +184,8 @@ class Repository:
         """
         with limit_retries_to_seconds():
             await self.check()
+            if self.incarnation:
+                await key_markers.refuse_other_keys(self.location, self.incarnation, self.id)
             if not await _probe_store_access(self.location) and not self.is_append_only:
                 raise DeletionRefused(f"the credentials for {self.location} may not delete objects")
 
@@ -209,7 +229,8 @@ class Repository:
     def open_inventories(self, incarnation: str) -> InventoryStore:
         """Return the inventories of any incarnation. Those of another one are changed only at a user's request."""
         if incarnation not in self._inventories:
-            store = EncryptedStore(self.location, self.key, [INVENTORIES, incarnation], self.check)
+            check = partial(self._check_before_writing, incarnation)
+            store = EncryptedStore(self.location, self.key, [INVENTORIES, incarnation], check)
             self._inventories[incarnation] = InventoryStore(store)
         return self._inventories[incarnation]
 
@@ -231,7 +252,7 @@ class Repository:
     def open_folder(self, *folders: str, incarnation: str | None = None, expected_bytes: int = 0) -> EncryptedStore:
         """Return a folder of this incarnation, or a read-only folder of another one."""
         owner = incarnation or self._require_incarnation()
-        check = self.check if owner == self.incarnation else None
+        check = partial(self._check_before_writing, owner) if owner == self.incarnation else None
         return EncryptedStore(self.location, self.key, [CLUSTERS, owner, *folders], check, expected_bytes)
 
     def _open_point_data_folder(self, point: RecoveryPoint) -> EncryptedStore:
@@ -605,7 +626,8 @@ class Repository:
 
         Another incarnation's folder is changed only at a user's request.
         """
-        return EncryptedStore(self.location, self.key, [CLUSTERS, incarnation, *folders], self.check)
+        check = partial(self._check_before_writing, incarnation)
+        return EncryptedStore(self.location, self.key, [CLUSTERS, incarnation, *folders], check)
 
     def _open_stack_folders(self, name: str, incarnation: str, *, is_cached: bool = True) -> StackFolders:
         is_own, open_writable = incarnation == self.incarnation, partial(self._open_writable_folder, incarnation)

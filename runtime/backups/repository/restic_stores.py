@@ -7,6 +7,7 @@ the backup passphrase.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -43,25 +44,26 @@ async def hash_passphrase(passphrase: str) -> PassphraseHash:
 class ResticStores:
     """Opens the restic repositories of all stacks. All methods raise StoreError.
 
-    `check` raises StoreError unless the location holds the right repository. `cache` is a local directory for cached
-    indexes and trees.
+    `check` raises StoreError unless an incarnation's folder may be written to, or for "" the shared objects. `cache` is
+    a local directory for cached indexes and trees.
     """
 
     def __init__(
-        self, location: Location, key: bytes, check: Callable[[], Awaitable[None]], cache: Path | None
+        self, location: Location, key: bytes, check: Callable[[str], Awaitable[None]], cache: Path | None
     ) -> None:
         self._location, self._key, self._check, self._cache = location, key, check, cache
 
     def open(self, incarnation: str, stack: str, *, is_writable: bool, is_cached: bool = False) -> ResticStore:
         path = "/".join(map(validate_object_name, (CLUSTERS, incarnation, _RESTIC, stack)))
         cache = self._cache / stack if self._cache is not None and is_cached else None
-        return ResticStore(self._location, self._key, path, self._check if is_writable else None, cache)
+        check = partial(self._check, incarnation) if is_writable else None
+        return ResticStore(self._location, self._key, path, check, cache)
 
     async def list_stacks(self, incarnation: str) -> list[str]:
         return await EncryptedStore(self._location, self._key, [CLUSTERS, incarnation, _RESTIC]).list_folders()
 
     def _open_passphrase_hash_folder(self) -> EncryptedStore:
-        return EncryptedStore(self._location, self._key, [_RESTIC], self._check)
+        return EncryptedStore(self._location, self._key, [_RESTIC], partial(self._check, ""))
 
     async def read_passphrase_hash(self) -> PassphraseHash | None:
         """Return the stored passphrase hash, or None.

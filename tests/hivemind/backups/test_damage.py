@@ -247,6 +247,8 @@ async def test_repository_damage_is_isolated_and_reported(backed_up_stack, damag
     pinned = await backed_up_stack.back_up(1)
     await backed_up_stack.repository.set_pinned(pinned, is_pinned=True)
     paths = sorted(path for path in backed_up_stack.target.rglob(sample or "*") if path.is_file())
+    # An empty marker has no byte to corrupt.
+    paths = [path for path in paths if damage != "corrupt" or path.stat().st_size]
     assert (pinned.project is not None) == backed_up_stack.writes_restic
     await backed_up_stack.back_up(2)
     shutil.copytree(backed_up_stack.target, backed_up_stack.home / "intact")

@@ -43,7 +43,7 @@ from tests.support.simulated.cluster import SimulatedCluster
 pytestmark = pytest.mark.slow
 ONE = PointRetention(last=1, daily=0, weekly=0, monthly=0)
 FACTS = msgspec.json.encode(BaseFacts(major=18, image="db", directory="", preloaded="", segment_bytes=1 << 20))
-UNLISTED = re.compile(r"clusters/[^/]+/state/(lineage|order)|restic(/passkey)?")
+UNLISTED = re.compile(r"clusters/[^/]+/(state/(lineage|order)|key-[0-9a-f]+)|restic(/passkey)?")
 """The objects that no restore needs."""
 
 

@@ -190,10 +190,12 @@ class BlobIndex:
             self._database.close()
             self._spool.close()
 
-    def attach_cached_index(self, cache: Path | None) -> None:
-        """Open the saved index in the directory `cache`, if there is one. Call this first."""
+    def attach_cached_index(self, cache: Path | None, identity: bytes) -> None:
+        """Open the index that was saved with `identity` in the directory `cache`, if there is one. Call this first."""
         database = self._database
-        if cache is None or not index_cache.load(cache, lambda uri: database.execute("ATTACH ? AS saved", (uri,))):
+        if cache is None or not index_cache.load(
+            cache, identity, lambda uri: database.execute("ATTACH ? AS saved", (uri,))
+        ):
             database.executescript("ATTACH ':memory:' AS saved;" + _SAVED_SCHEMA.format("saved"))
         database.executescript("PRAGMA saved.cache_size = -4000; BEGIN")
         query = "SELECT ifnull(max(number), 0) + 1, ifnull(sum(blob_count + ?), 0) FROM saved.packs"
@@ -213,7 +215,7 @@ class BlobIndex:
             self.saved_files.update(files)
         return files
 
-    def save(self, cache: Path, files: Mapping[str, Sequence[Pack]], sizes: Mapping[str, int]) -> None:
+    def save(self, cache: Path, identity: bytes, files: Mapping[str, Sequence[Pack]], sizes: Mapping[str, int]) -> None:
         """Save the contents of these index files for later operations, unless the saved index is nearly up to date."""
         costs = {False: 0, True: 0}
         for name in sizes:
@@ -228,7 +230,7 @@ class BlobIndex:
         )
         with self._lock:
             self._database.commit()
-            if index_cache.save(cache, lambda uri: self._write_cache_database(uri, rows)):
+            if index_cache.save(cache, identity, lambda uri: self._write_cache_database(uri, rows)):
                 self.saved_files, self._saved_cost = {name for name in sizes if files.get(name)}, sum(costs.values())
             self._database.execute("BEGIN")
 

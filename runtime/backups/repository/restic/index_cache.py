@@ -3,6 +3,9 @@
 A saved index is an immutable SQLite database. Its name is its checksum, so a damaged or partly written file is never
 used, and no lock or fsync is needed. It records only the contents of index files, which never change either. Whether an
 index file or pack exists, or is marked, always comes from a fresh listing.
+
+The index is the only decrypted data in the cache, and a listing does not show which key wrote an index file. So the
+checksum includes the `identity` of the repository, and an index that was saved under another key counts as damaged.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ from __future__ import annotations
 import hashlib
 import secrets
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import structlog
@@ -23,13 +27,13 @@ FOLDER = "index-1"
 _UNFINISHED = ".unfinished"
 
 
-def load(cache: Path, attach: Callable[[str], object]) -> bool:
+def load(cache: Path, identity: bytes, attach: Callable[[str], object]) -> bool:
     """Pass the URI of an intact saved index to `attach`, and return whether that succeeded."""
     import sqlite3
 
     try:
         finished = (each for each in list_folder(cache / FOLDER) if each.suffix != _UNFINISHED)
-        for path, checksum in read_entries(finished, _compute_checksum):
+        for path, checksum in read_entries(finished, partial(_compute_checksum, identity)):
             if checksum == path.name:
                 attach(f"{path.absolute().as_uri()}?mode=ro&immutable=1")
                 return True
@@ -38,7 +42,7 @@ def load(cache: Path, attach: Callable[[str], object]) -> bool:
     return False
 
 
-def save(cache: Path, write: Callable[[str], object]) -> bool:
+def save(cache: Path, identity: bytes, write: Callable[[str], object]) -> bool:
     """Replace the saved index with the database that `write` creates at a URI. Return whether that succeeded."""
     import sqlite3
 
@@ -49,7 +53,7 @@ def save(cache: Path, write: Callable[[str], object]) -> bool:
         replaced = list_folder(path.parent)
         try:
             write(path.absolute().as_uri())
-            saved = path.replace(path.with_name(_compute_checksum(path)))
+            saved = path.replace(path.with_name(_compute_checksum(identity, path)))
         finally:
             path.unlink(missing_ok=True)
         # Operations that are using an older file still have it open, so it can be deleted.
@@ -62,6 +66,6 @@ def save(cache: Path, write: Callable[[str], object]) -> bool:
     return True
 
 
-def _compute_checksum(path: Path) -> str:
+def _compute_checksum(identity: bytes, path: Path) -> str:
     with path.open("rb") as file:
-        return hashlib.file_digest(file, "sha256").hexdigest()
+        return hashlib.file_digest(file, lambda: hashlib.sha256(identity)).hexdigest()

@@ -43,14 +43,16 @@ class Catalog(ABC):
 
     async def load(self) -> None:
         """Build the index, using the node's cache for the listed index files that it contains."""
-        await run_index_call_in_thread(self.index.attach_cached_index, self.store.cache)
+        await run_index_call_in_thread(self.index.attach_cached_index, self.store.cache, self.store.identity)
         await self.refresh()
         await self.save_index_cache()
 
     async def save_index_cache(self) -> None:
         """Update the node's cache. Nothing else may use the catalog concurrently."""
         if self.store.cache is not None:
-            await run_index_call_in_thread(self.index.save, self.store.cache, self.index_files, self._index_sizes)
+            await run_index_call_in_thread(
+                self.index.save, self.store.cache, self.store.identity, self.index_files, self._index_sizes
+            )
             unsaved = (name for name in self.index_files if name not in self.index.saved_files)
             trees = (each.id for each in self.index.list_packs() if each.is_tree and each.stored_bytes is not None)
             await self.store.trim_cache({index_cache.FOLDER, *unsaved, *trees})

@@ -102,6 +102,8 @@ class ResticStore:
         cache: Path | None = None,
     ) -> None:
         self.key = Key(hashlib.blake2b(path.encode(), key=secret, person=b"hivemind-restic").digest())
+        self.identity = hashlib.blake2b(path.encode(), key=secret, person=b"hivemind-cache").digest()
+        """Distinguishes this repository from one with another key or path, without revealing the key."""
         self.is_writable = check is not None
         self._location, self._path, self._check, self.cache = location, path, check, cache
         self._is_prepared = False

@@ -16,7 +16,7 @@ from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.restic import index, index_cache, packs
 from runtime.volumes.backups import increment_format
 from tests.runtime.backups.repository.test_restic_format import DAY_S, ONE, corrupt_file, list_packs, restore
-from tests.support.repositories import back_up
+from tests.support.repositories import back_up, make_repository
 from tests.support.restic import describe_tree
 
 pytestmark = pytest.mark.slow
@@ -126,3 +126,17 @@ async def test_a_restore_test_finds_a_damaged_index_file_behind_the_cache(site):
     with pytest.raises(RepositoryDamaged, match=path.name):
         await site.node.check_restic_only_objects(await site.node.find_point("shop"))
     await site.check_next_backup()
+
+
+async def test_the_cache_of_a_repository_with_another_key_is_not_used(site):
+    (site.home / "repository").rename(site.home / "aside")
+    (site.root / "new").write_bytes(random.Random(7).randbytes(10_000))
+    other = await make_repository(site.home / "repository")
+    await site.back_up(other := Repository(other.location, other.key, "first", site.home / "cache"))
+    await site.prune(other)
+    # Versions before 0.9.0 write no key markers.
+    for marker in site.home.glob("repository/clusters/first/key-*"):
+        marker.unlink()
+    shutil.copytree(site.home / "aside", site.home / "repository", dirs_exist_ok=True)
+    point = await site.back_up(site.node)
+    assert await restore(site.other, point, site.home / "copy") == describe_tree(site.root)

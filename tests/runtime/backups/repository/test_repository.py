@@ -56,7 +56,8 @@ def read_tree(root):
 
 
 def list_objects(repository, pattern="*"):
-    return sorted(path for path in Path(str(repository.location), "clusters").rglob(pattern) if path.is_file())
+    paths = Path(str(repository.location), "clusters").rglob(pattern)
+    return sorted(path for path in paths if path.is_file() and path.name != f"key-{repository.id}")
 
 
 async def restore(repository, point):
