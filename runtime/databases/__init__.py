@@ -24,6 +24,7 @@ archiving                  runs an archiver for each backup schedule, and raises
 wal_archiver               uploads the WAL to the target of one backup schedule
 wal_archive                reads and writes the WAL archive in a target; `wal_catalog` (pure) computes the restorable
                            times
+wal_segments               maps archived WAL to the segment files of a restore or an export (pure)
 archive_verification       reads an archive back, and marks the damaged objects
 archive_inventory          lists all archives of a database; `history_selection` (pure) chooses the WAL history to
                            restore from

@@ -46,7 +46,8 @@ from runtime.databases.peer_calls import Ranges, Restored, RestoreRequest, TimeR
 from runtime.databases.wal_archive import ObjectDamaged, OpenArchive
 from runtime.databases.wal_archiver import WalArchiver
 from runtime.databases.wal_catalog import BaseFacts, Chunk, RestoreChain
-from runtime.databases.wal_positions import format_position, format_segment_name, format_timeline_history, name_history
+from runtime.databases.wal_positions import format_position, format_timeline_history, name_history
+from runtime.databases.wal_segments import SegmentLayout
 from runtime.databases.workbench import ROOT, Workbench, get_path_in_helper_container
 from runtime.node import disks
 from runtime.stores.store import StoreError
@@ -466,6 +467,7 @@ async def fetch_wal(source: ScheduleArchive, chunks: Sequence[Chunk], segment_by
     """
     needed_bytes = sum(chunk.end - chunk.start for chunk in chunks)
     timeline, waiting, failures = chunks[-1].timeline, iter(chunks), list[Exception]()
+    layout = SegmentLayout(chunks, segment_bytes)
 
     def prepare() -> None:
         if (free_bytes := disks.measure_disk(folder.parent).free) < needed_bytes + _SPARE_BYTES:
@@ -482,7 +484,7 @@ async def fetch_wal(source: ScheduleArchive, chunks: Sequence[Chunk], segment_by
         for chunk in waiting:
             try:
                 data = await source.archive.read(chunk)
-                await trio.to_thread.run_sync(_write_chunk, folder, chunk, data, segment_bytes)
+                await trio.to_thread.run_sync(_write_chunk, folder, layout, chunk, data)
             except StoreError as error:
                 failures.append(AttemptFailed(str(error), is_damage=isinstance(error, ObjectDamaged), chunk=chunk))
             except OSError as error:
@@ -501,13 +503,9 @@ async def fetch_wal(source: ScheduleArchive, chunks: Sequence[Chunk], segment_by
     return timeline
 
 
-def _write_chunk(folder: Path, chunk: Chunk, data: bytes, segment_bytes: int) -> None:
-    position = chunk.start
-    while position < chunk.end:
-        offset = position % segment_bytes
-        piece = data[position - chunk.start :][: segment_bytes - offset]
-        _write_at(folder / format_segment_name(chunk.timeline, position, segment_bytes), offset, piece, segment_bytes)
-        position += len(piece)
+def _write_chunk(folder: Path, layout: SegmentLayout, chunk: Chunk, data: bytes) -> None:
+    for name, offset, part in layout.split(chunk):
+        _write_at(folder / name, offset, data[part], layout.segment_bytes)
 
 
 def _write_at(path: Path, offset: int, data: bytes, size: int | None) -> None:

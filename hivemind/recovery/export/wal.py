@@ -8,7 +8,7 @@ from __future__ import annotations
 import io
 import os
 import tempfile
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -20,13 +20,8 @@ from hivemind.recovery.export.output_files import create_new_directory_atomicall
 from hivemind.recovery.export.unlocking import PassphraseCandidates, translate_read_errors
 from hivemind.recovery.export.volumes import FileArchivePoint
 from runtime.databases.wal_catalog import BaseFacts, Chunk, Entry, RestoreChain
-from runtime.databases.wal_positions import (
-    Timeline,
-    floor_to_segment,
-    format_segment_name,
-    format_timeline_history,
-    name_history,
-)
+from runtime.databases.wal_positions import Timeline, format_timeline_history, name_history
+from runtime.databases.wal_segments import SegmentLayout
 from runtime.stores.store import BackupStore
 from runtime.volumes.archives.archive import CHUNK_BYTES, ArchiveError
 from runtime.volumes.backups.dump_format import unpack_dump
@@ -69,9 +64,9 @@ class BaseBackupWithWalPoint(ExportablePoint):
         await self._base.verify()
 
     async def list_files(self, show: Callable[[str], object]) -> None:
-        segment_bytes = (await self._read_base_metadata()).segment_bytes
+        layout = self._lay_out_segments(await self._read_base_metadata())
         await self._base.list_files(lambda path: show(f"{VOLUME}/{path}"))
-        segments = {name for chunk in self._chunks for name, _, _ in _split_into_segments(chunk, segment_bytes)}
+        segments = {name for chunk in self._chunks for name, _, _ in layout.split(chunk)}
         for name in sorted({*segments, *self._history}):
             show(f"{WAL}/{name}")
 
@@ -82,14 +77,12 @@ class BaseBackupWithWalPoint(ExportablePoint):
         if folder == WAL and name in self._history:
             write(self._history[name])
             return None
-        segment_bytes = (await self._read_base_metadata()).segment_bytes
-        chunks = [
-            each for each in self._chunks if any(name == part[0] for part in _split_into_segments(each, segment_bytes))
-        ]
+        layout = self._lay_out_segments(await self._read_base_metadata())
+        chunks = [each for each in self._chunks if any(name == part[0] for part in layout.split(each))]
         if folder != WAL or not chunks:
             raise ExportError(f"--file: {self.summary.point} has no file {path!r}; --list shows its files")
         with tempfile.TemporaryDirectory() as scratch:
-            await self._read_wal_chunks(chunks, partial(_write_chunk_to_segments, Path(scratch), segment_bytes))
+            await self._read_wal_chunks(chunks, partial(_write_chunk_to_segments, Path(scratch), layout))
             async with await trio.open_file(Path(scratch, name), "rb") as file:
                 while piece := await file.read(CHUNK_BYTES):
                     write(piece)
@@ -100,14 +93,13 @@ class BaseBackupWithWalPoint(ExportablePoint):
 
     async def extract(self, destination: Path) -> list[str]:
         facts = await self._read_base_metadata()
+        layout = self._lay_out_segments(facts)
         with create_new_directory_atomically(destination) as directory:
             for folder in (VOLUME, WAL):
                 (directory / folder).mkdir()
             for name, data in self._history.items():
                 (directory / WAL / name).write_bytes(data)
-            await self._read_wal_chunks(
-                self._chunks, partial(_write_chunk_to_segments, directory / WAL, facts.segment_bytes)
-            )
+            await self._read_wal_chunks(self._chunks, partial(_write_chunk_to_segments, directory / WAL, layout))
             remarks = await self._base.unpack(directory / VOLUME)
         data_directory = f"{VOLUME}/{facts.directory[:200]}".removesuffix("/")
         return [
@@ -115,6 +107,9 @@ class BaseBackupWithWalPoint(ExportablePoint):
             f"The data directory of PostgreSQL {facts.major} is {data_directory!r}, and the last timeline is"
             f" {self._timeline}. `hivemind help backup-export` says how to replay the WAL.",
         ]
+
+    def _lay_out_segments(self, facts: BaseFacts) -> SegmentLayout:
+        return SegmentLayout(self._chunks, facts.segment_bytes, keeps_end=True)
 
     async def _read_base_metadata(self) -> BaseFacts:
         """Read and validate the base backup's metadata. Call this first, because it also selects the passphrase."""
@@ -166,18 +161,10 @@ def _append_within_limit(data: bytearray, pieces: Iterable[bytes]) -> bytearray:
     return data
 
 
-def _split_into_segments(chunk: Chunk, segment_bytes: int) -> Iterator[tuple[str, int, slice]]:
-    """Yield (segment name, offset in the segment, slice of the chunk) for each WAL segment that a chunk spans."""
-    for begin in range(floor_to_segment(chunk.start, segment_bytes), chunk.end, segment_bytes):
-        start = max(begin, chunk.start)
-        part = slice(start - chunk.start, begin + segment_bytes - chunk.start)
-        yield format_segment_name(chunk.timeline, begin, segment_bytes), start - begin, part
-
-
-def _write_chunk_to_segments(folder: Path, segment_bytes: int, chunk: Chunk, data: bytes) -> None:
-    for name, offset, part in _split_into_segments(chunk, segment_bytes):
+def _write_chunk_to_segments(folder: Path, layout: SegmentLayout, chunk: Chunk, data: bytes) -> None:
+    for name, offset, part in layout.split(chunk):
         path = folder / name
         with path.open("r+b" if os.path.exists(path) else "xb") as file:
-            file.truncate(segment_bytes)
+            file.truncate(layout.segment_bytes)
             file.seek(offset)
             file.write(data[part])

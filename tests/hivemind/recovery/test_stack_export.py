@@ -191,7 +191,7 @@ def test_images_and_folders_are_exported_and_any_damage_is_found(repository):
     assert image["RepoTags"] == [yaml.safe_load(Path("out/compose.yaml").read_text())["services"]["web"]["image"]]
     assert Path("out/images", image["Layers"][0]).read_bytes() == layer.getvalue()
     assert Path("out/volumes/cache/index.html").read_text() == "hello"
-    for path in filter(Path.is_file, [*Path("backups/clusters").rglob("*"), *Path("backups").iterdir()]):
+    for path in filter(Path.is_file, [*Path("backups/clusters").glob("*/*/**/*"), *Path("backups").iterdir()]):
         path.write_bytes((data := path.read_bytes())[:30])
         assert path.name in run_export("shop", "--verify", status=1).stderr
         if "restic" in path.parts and "data" not in path.parts:
@@ -242,8 +242,8 @@ def test_a_database_is_exported_with_its_wal(repository):
     history, folder = History(make_wal_owner_prefix("first"), "", "1"), repository.open_folder("wal", "shop", "data")
     facts = BaseFacts(major=18, image="db", directory="", preloaded="", segment_bytes=1 << 20)
     objects = {
-        BaseBackupEntry(history, 1, 0, 1, 1000, 7): msgspec.json.encode(facts),
-        Chunk(history, 1, 0, 6, 9000): b"commit",
+        BaseBackupEntry(history, 1, 1 << 20, 1 << 20, 1000, 7): msgspec.json.encode(facts),
+        Chunk(history, 1, (1 << 20) - 4, (1 << 20) + 60, 9000): b"tail" + b"commit" * 10,
     }
     for entry, data in objects.items():
         trio.run(folder.put, entry.name, DumpPacker("zstd").pack(data, is_last=True))
@@ -254,7 +254,9 @@ def test_a_database_is_exported_with_its_wal(repository):
     )
     run_export("shop", "--point", "wal", "--to", "out")
     assert Path("out/volume/day").read_text() == "1"
-    assert Path("out/wal/000000010000000000000000").read_bytes().rstrip(b"\0") == b"commit"
+    (segment,) = Path("out/wal").iterdir()
+    assert (segment.name, segment.read_bytes().rstrip(b"\0")) == ("000000010000000000000001", b"commit" * 10)
+    assert re.findall(r"wal/\w+", run_export("shop", "--point", "wal", "--list").stdout) == [f"wal/{segment.name}"]
     for entry, data in objects.items():
         other = msgspec.structs.replace(entry, history=msgspec.structs.replace(history, system="2"))
         trio.run(folder.put, other.name, DumpPacker("zstd").pack(data, is_last=True))

@@ -9,17 +9,23 @@ import subprocess
 import tempfile
 from contextlib import ExitStack
 from pathlib import Path
+from types import SimpleNamespace
 
 import msgspec
 import pytest
+import trio
 
 from runtime.databases import restore_losses
 from runtime.databases.major_version_conversion import parse_loss_warnings, read_upgrade_losses_sql
+from runtime.databases.restore import fetch_wal
+from runtime.databases.wal_catalog import Catalog, Chunk, History
+from runtime.databases.wal_positions import floor_to_segment, format_segment_name, parse_position
 from runtime.databases.workbench import build_function_call_script
 from tests.support.postgres_images import find_bin, why_missing
 from tests.support.waiting import wait_until
 
 OLD, NEW = 15, 18
+SEGMENT = 1 << 20
 pytestmark = [
     pytest.mark.needs("root", "setpriv"),
     pytest.mark.skipif(why_missing(OLD, NEW) is not None, reason=why_missing(OLD, NEW) or ""),
@@ -311,9 +317,20 @@ class Archive:
     def read_time(self):
         return self.server.ask("SELECT to_char(clock_timestamp() AT TIME ZONE 'UTC', 'YYYY-MM-DD HH24:MI:SS.US+00')")
 
-    def restore(self, target, timeline=1):
+    async def read(self, chunk):
+        first = floor_to_segment(chunk.start, SEGMENT)
+        names = (format_segment_name(chunk.timeline, each, SEGMENT) for each in range(first, chunk.end, SEGMENT))
+        data = b"".join((self.server.data / "pg_wal" / name).read_bytes() for name in names)
+        return data[chunk.start - first : chunk.end - first]
+
+    def restore(self, target, timeline=1, chunks=()):
+        """Restore from the server's own WAL files or, as a node does, from `chunks` of them."""
         shutil.rmtree(self.site.work)
-        shutil.copytree(self.server.data / "pg_wal", self.site.make_folder("work") / "wal")
+        wal = self.site.make_folder("work") / "wal"
+        if chunks:
+            trio.run(fetch_wal, SimpleNamespace(archive=self, catalog=Catalog((), ())), chunks, SEGMENT, wal)
+        else:
+            shutil.copytree(self.server.data / "pg_wal", wal)
         run(OLD, "chown", "-R", _OWNER, self.site.work, as_root=True)
         shutil.rmtree(self.site.root / "restored", ignore_errors=True)
         data = self.site.snapshot(Server(self.server.major, self.base), "restored")
@@ -362,3 +379,23 @@ def test_a_restore_excludes_the_effects_of_later_statements(site, major):
     with pytest.raises(Failed, match="the archived WAL ends before"):
         archive.restore(archive.read_time(), timeline=2)
     assert archive.restore("", timeline=2).ask("SELECT count(*) FROM pg_tablespace WHERE spcname = 'other'") == "0"
+
+
+def test_chunks_that_cross_segment_boundaries_leave_no_segment_without_a_header(site):
+    """pg_waldump takes the segment size from whichever file the directory lists first, so it is given each one."""
+    server = site.create(OLD, "live", "--wal-segsize=1", settings=_KEEPS_WAL).start()
+    insert = "INSERT INTO marks SELECT generate_series(1, 20000)"
+    server.ask("CREATE TABLE marks (n int)", insert)
+    archive = Archive(site, server)
+    server.ask(insert)
+    target = archive.read_time()
+    server.ask(insert, insert)
+    start = floor_to_segment(parse_position(archive.start), SEGMENT)
+    end = floor_to_segment(parse_position(server.ask("SELECT pg_current_wal_flush_lsn()")), SEGMENT)
+    history = History("owner", "line", "1")
+    chunks = [Chunk(history, 1, start - 4096, start + 4096), Chunk(history, 1, start + 4096, end + 16)]
+    try:
+        assert archive.restore(target, chunks=chunks).ask("SELECT count(*) FROM marks") == "40000"
+    finally:
+        for segment in (site.work / "wal").iterdir():
+            run(OLD, "pg_waldump", "--limit=1", segment)
