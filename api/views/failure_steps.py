@@ -20,7 +20,7 @@ from consensus.model.database_connection_errors import (
     infer_missing_url_variables,
     make_add_database_command,
 )
-from consensus.model.failure_advice import CANNOT_RUN_IMAGE
+from consensus.model.failure_advice import CANNOT_RUN_IMAGE, PUSH_ADVICE
 from consensus.model.host_advice import ADD_HEADER, SEND_DOMAIN, make_host_command
 from consensus.model.http_route import AUTO, OFF, HttpRoute
 from consensus.model.moment import Moment
@@ -324,6 +324,8 @@ class _Failure:
             return text, "correct_code", "view_logs"
         if CANNOT_RUN_IMAGE in cause.reason:
             return "Start a node with Docker or Podman", "provide_node", "view_nodes"
+        if PUSH_ADVICE in cause.reason:
+            return f"Correct the image of {service}, or push it to the cluster", "correct_code", "edit_service"
         if "out of memory" in cause.reason:
             return f"Raise the memory limit of {service}", "correct_code", "edit_service"
         if "nothing listens on" in cause.reason:

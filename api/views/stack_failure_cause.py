@@ -18,7 +18,13 @@ from consensus.model.database_connection_errors import (
     infer_missing_url_variables,
 )
 from consensus.model.database_connections import make_password_reference_name
-from consensus.model.failure_advice import CANNOT_RUN_IMAGE, HOST_ADVICE, suggest_fix_after_rollback, suggest_remedy
+from consensus.model.failure_advice import (
+    CANNOT_RUN_IMAGE,
+    HOST_ADVICE,
+    PUSH_ADVICE,
+    suggest_fix_after_rollback,
+    suggest_remedy,
+)
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_deploy import DeployFailure, StackDeploy, StackDeployStatus
 from consensus.queries.deploys.git_stacks import find_last_finished_run
@@ -355,6 +361,8 @@ def _recommend_next_step(
     elif "since the update" in cause.reason:
         kind, summary = "deploy", "Find out why requests to the new version fail, and deploy again."
         text = "find out why requests to the new version fail, then deploy again"
+    if PUSH_ADVICE in cause.reason:
+        kind, summary = "edit_service", "Correct the image's name, or push the image to the cluster."
     if CANNOT_RUN_IMAGE in cause.reason:
         kind, summary = "edit_service", "Start a node with Docker or Podman."
     return StackNextStep(kind=kind, text=text, summary=summary)

@@ -12,6 +12,9 @@ _IN_STACK = " (in a stack, use `hivemind set {app}` instead, or edit the compose
 """A note for advice that suggests `app update`, whose changes the next deploy of a stack reverts."""
 CANNOT_RUN_IMAGE = "the process engine cannot run the image"
 _USE_DOCKER = "start a node with Docker or Podman (--runtime docker), or try hivemind/whoami as a web service"
+PUSH_COMMAND = "`hivemind image push "
+PUSH_ADVICE = f"; run {PUSH_COMMAND}"
+"""The start of the clause with which a node explains how to get an image that it must not pull."""
 _REMEDIES = (
     (CANNOT_RUN_IMAGE, _USE_DOCKER),
     (
@@ -19,7 +22,11 @@ _REMEDIES = (
         "a volume or a disk is full: `hivemind volume ls{scope}` shows the size limits, and `hivemind node ls` full"
         " disks; `hivemind help disk-space` says how to free space",
     ),
-    ("pull", "check the image's name; `hivemind registry login HOST` gives access to a private registry"),
+    (
+        "pull",
+        "check the image's name; `hivemind registry login HOST` gives access to a private registry, and"
+        " `hivemind image push IMAGE{scope}` gives all nodes an image that only one machine has",
+    ),
     (
         "no node fits",
         "`hivemind node ls` shows what is free; `hivemind app update {app}` changes the app's requirements" + _IN_STACK,
@@ -45,6 +52,12 @@ _CORRECTIONS = (
 """Pairs of substrings of a rollback's reason and the correction to suggest. The first match applies."""
 
 
+def advise_image_push(image: str, namespace: str, *, is_local: bool) -> str:
+    """Return the advice to store an image in the cluster. `is_local` says that it cannot come from a registry."""
+    step = f"run `hivemind image push {image} -n {namespace}` on the machine that has it"
+    return step if is_local else f"if the image was built locally, {step}"
+
+
 def suggest_next_step(app: str, reason: str) -> str:
     """Return advice for an app's failure `reason`, by default `app info`; "" if the reason already has advice."""
     if ADVICE in reason or HOST_ADVICE in reason:
@@ -59,6 +72,9 @@ def suggest_fix_after_rollback(reason: str) -> str:
     """
     if HOST_ADVICE in reason:
         return f"{HOST_ADVICE}{reason.partition(HOST_ADVICE)[2].partition('; ')[0]}, then repeat the change"
+    if PUSH_ADVICE in reason:
+        push = PUSH_COMMAND + reason.partition(PUSH_ADVICE)[2].partition("; ")[0]
+        return f"correct the image's name, or run {push}, then deploy again"
     known = (correction for parts, correction in _CORRECTIONS if any(part in reason for part in parts))
     return f"{next(known, 'correct the cause that is shown above')}, then deploy again"
 

@@ -111,7 +111,7 @@ class ImageSaver:
         try:
             try:
                 with trio.fail_after(_PULL_S):
-                    found = await deps.pulls.ensure(wanted, lambda _: None, restores=wanted.policy != "never")
+                    found = await deps.pulls.ensure(wanted, lambda _: None, only_local=wanted.policy == "never")
             except ImageNotFound:
                 if wanted.policy == "never":
                     return ImageBackupResult()

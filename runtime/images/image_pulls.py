@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.cluster_image import tagged
+from consensus.model.failure_advice import PUSH_COMMAND, advise_image_push
 from consensus.model.image import get_digest_from_reference, make_local_tag_for_digest, pinned, repository
 from runtime.engine.base import Engine, ImageRef, PullPolicy, PullProgress
 from runtime.engine.errors import (
@@ -65,10 +66,20 @@ class ImageRequest(Struct, frozen=True):
 
 def list_image_requests(spec: AppSpec) -> list[ImageRequest]:
     """Return requests for all images that a replica needs in order to start."""
-    images = (spec.pinned_image, *(pinned(side.image, side.image_digest) for side in spec.side_containers))
     return [
-        ImageRequest(each, spec.namespace, "never" if spec.pull_policy == "never" else "missing") for each in images
+        ImageRequest(
+            pinned(each.image, each.image_digest), spec.namespace, "never" if each.pull_policy == "never" else "missing"
+        )
+        for _, each in spec.containers
     ]
+
+
+def add_push_advice(request: ImageRequest, failure: EngineError) -> str:
+    """Return the message of a failed pull, with the advice to push the image if it may have been built locally."""
+    would_help = _may_use_fallback_source(request, failure) and not get_digest_from_reference(request.image)
+    if not would_help or PUSH_COMMAND in str(failure):
+        return str(failure)
+    return f"{failure}; {advise_image_push(request.image, request.namespace, is_local=request.policy == 'never')}"
 
 
 class ImageRetention(Protocol):
@@ -193,14 +204,19 @@ class ImagePuller:
         """The progress of the pulls in progress, by image."""
         return {key.image: pull.progress for key, pull in self._pulls.items() if pull.progress is not None}
 
-    async def ensure(self, request: ImageRequest, on_progress: Listener, *, restores: bool = True) -> ImageRef:
-        """Make the image available on the engine. If `restores` is false, never load it from a backup.
+    async def ensure(self, request: ImageRequest, on_progress: Listener, *, only_local: bool = False) -> ImageRef:
+        """Make the image available on the engine.
+
+        The policy `never` rules out only external registries. If `only_local` is set too, the image comes neither from
+        the cluster's registry nor from a backup.
 
         Raises `LoginUnavailable` and the errors of `Engine.ensure_image`. A `RegistryRefused` names the credentials
         that were used.
         """
         source = None if self._source is None else self._source.find(request.image, request.namespace)
         if source is not None:
+            if request.policy == "never" and not only_local:
+                request = replace(request, policy="missing")
             try:
                 found = await self._join_or_start_pull(replace(request, image=source.name), source.login, on_progress)
             except ImagePullFailed as error:
@@ -211,13 +227,24 @@ class ImagePuller:
                 raise ImagePullFailed(f"cannot pull {request.image}, which the cluster holds: {reason}") from error
         else:
             try:
-                found = await self._pull_from_registry(request, on_progress)
-            except EngineError as error:
-                if self.backups is None or not restores or not _may_use_fallback_source(request, error):
-                    raise
-                found = await self._load_from_backup(self.backups, request, on_progress, error)
+                found = await self._get_external_image(request, on_progress, None if only_local else self.backups)
+            except (ImageNotFound, RegistryRefused) as error:
+                # Docker Hub denies access to the name of a locally built image.
+                if request.policy == "never" or (request.policy == "missing" and isinstance(error, RegistryRefused)):
+                    raise type(error)(add_push_advice(request, error)) from error
+                raise
         self._resolved[self.name_on_engine(request.image, request.namespace)] = found
         return found
+
+    async def _get_external_image(
+        self, request: ImageRequest, on_progress: Listener, backups: ImageBackups | None
+    ) -> ImageRef:
+        try:
+            return await self._pull_from_registry(request, on_progress)
+        except EngineError as error:
+            if backups is None or not _may_use_fallback_source(request, error):
+                raise
+            return await self._load_from_backup(backups, request, on_progress, error)
 
     async def _load_from_backup(
         self, backups: ImageBackups, request: ImageRequest, notify: Listener, failure: EngineError

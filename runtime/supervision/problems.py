@@ -40,7 +40,8 @@ DESCRIPTIONS: Mapping[str, tuple[str, str]] = {
     "floating_port_not_open": ("cannot listen on a floating address", "stop the program that uses the port"),
     "image_not_pulled_ahead": (
         "cannot pull an image that a failover would need",
-        "check the registry and its credentials",
+        "push a locally built image with `hivemind image push IMAGE -n STACK`, or check the registry and its"
+        " credentials",
     ),
     "images_not_copied": ("cannot replicate built images to other nodes", "free disk space on those nodes"),
     "leaving_waits": ("cannot leave the cluster", "wait, end that operation, or run `hivemind node activate`"),

@@ -54,6 +54,13 @@ def test_images_are_distributed_without_an_external_registry(
         assert hivemind("image", "held", "-q").stdout.split() == [base]
         assert hivemind("app", "scale", "web", "3", "-n", "shop").exit_code == 0, "the revision keeps its image"
 
+        # No engine has an image of this name, so it can come only from the cluster.
+        assert hivemind("image", "push", BUSYBOX_IMAGE, "--as", "mine:1", "-n", "local").exit_code == 0
+        compose = tmp_path / "compose.yaml"
+        compose.write_text("services: {web: {image: 'mine:1', pull_policy: never, init: true, command: sleep 600}}")
+        never = hivemind("stack", "deploy", "-f", str(compose), "local")
+        assert never.exit_code == 0, never.output
+
         dockerfile.write_text(f"FROM {base}\nRUN echo first; echo second; exit 3")
         failed = hivemind(*build, "shop")
         assert failed.exit_code == 1

@@ -21,7 +21,7 @@ from consensus.commands import (
     SetNodeStatus,
     StartNode,
 )
-from consensus.log.feature_levels import LEVEL, MEASURED_STATES, VOLUME_COPIES
+from consensus.log.feature_levels import LEVEL, MEASURED_STATES, STOPPED_VOLUME_USERS, VOLUME_COPIES
 from consensus.model.app_spec import AppSpec
 from consensus.model.health_check import HealthCheck
 from consensus.model.mounts import VolumeMount
@@ -480,8 +480,8 @@ async def test_volumes_are_created_on_first_use_and_removed_with_their_name(
         assert (name == make_legacy_engine_name(CLUSTER, NODE, "data")) == (level < VOLUME_COPIES)
         assert engine.volumes[name].labels[labels.VOLUME] == "data"
         await cluster.do(DeleteVolume(name="data", force=True))
-        await trio.sleep(1)
-        assert name in engine.volumes
+        await trio.sleep(40)
+        assert (name in engine.volumes) == bool(engine.containers) == (level < STOPPED_VOLUME_USERS)
         await cluster.do(DeleteApp(name="db"))
         await trio.sleep(40)
         assert list(engine.volumes) == ["of-somebody-else"]

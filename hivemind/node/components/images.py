@@ -91,7 +91,7 @@ class ImageComponents:
             core.facts,
             engine,
             load=None if docker is None else docker.load_image,
-            find=lambda request: self.pulls.ensure(request, lambda _: None, restores=False),
+            find=lambda request: self.pulls.ensure(request, lambda _: None, only_local=True),
         ).fetch
         most = StepLimits(cpu_cores=core.facts.cpu_cores, memory_bytes=core.facts.memory_bytes // 2)
         self.step_limits = lambda namespace: compute_step_limits(fsm.state, namespace, most)

@@ -76,4 +76,4 @@ def translate_docker_errors(errors: Errors) -> Iterator[None]:
             raise InvalidSpec(error.message) from error
         if kind is None:
             kind = InvalidSpec if error.status == 400 else EngineBusy if error.status >= 500 else EngineError
-        raise kind(error.message) from error
+        raise kind(strip_socket_addresses(error.message)) from error

@@ -11,7 +11,7 @@ from consensus.model.volume_group import VolumeGroup
 from consensus.queries.volumes.volume_groups import list_group_tasks
 from consensus.store.state import State
 from runtime.engine.errors import EngineError
-from runtime.images.image_pulls import ImagePuller, ImageRequest, list_image_requests
+from runtime.images.image_pulls import ImagePuller, ImageRequest, add_push_advice, list_image_requests
 from runtime.peers.rpc import NOTHING, Service
 from runtime.supervision.problems import end_problem, record_problem
 from runtime.volumes.gateway import VOLUME_ERRORS
@@ -51,11 +51,15 @@ class MirrorImagePrefetcher:
 
     async def run(self) -> None:
         """Keep pulling the images of all groups that this node mirrors, until cancelled."""
-        due_s: dict[ImageRequest, float] = {}
+        due_s: dict[tuple[ImageRequest, str], float] = {}
         while True:
             wanted = await trio.to_thread.run_sync(self._list_desired_images, self._state())
-            due_s = {request: due_s.get(request, trio.current_time()) for request in wanted}
-            for request in [request for request in wanted if due_s[request] <= trio.current_time()]:
+            for image in {request.image for request, _ in due_s} - {request.image for request in wanted}:
+                end_problem("image_not_pulled_ahead", subject=image)
+            # A push changes the image's name on the engine, which makes it due immediately.
+            keys = [(request, self._pulls.name_on_engine(request.image, request.namespace)) for request in wanted]
+            due_s = {key: due_s.get(key, trio.current_time()) for key in keys}
+            for request, name in [key for key in keys if due_s[key] <= trio.current_time()]:
                 try:
                     await self._pull(request)
                 except VolumeError as error:
@@ -65,7 +69,7 @@ class MirrorImagePrefetcher:
                     )
                 else:
                     end_problem("image_not_pulled_ahead", subject=request.image)
-                due_s[request] = trio.current_time() + _REPULL_INTERVAL_S
+                due_s[request, name] = trio.current_time() + _REPULL_INTERVAL_S
             await trio.sleep(_POLL_S)
 
     def _list_desired_images(self, state: State) -> set[ImageRequest]:
@@ -76,4 +80,6 @@ class MirrorImagePrefetcher:
         try:
             await self._pulls.ensure(request, lambda _: None)
         except EngineError as error:
-            raise VolumeError(f"node {self._node_id} cannot get image {request.image}: {error}") from error
+            is_stored = self._state().find_registry_image(request.image, request.namespace) is not None
+            reason = str(error) if is_stored else add_push_advice(request, error)
+            raise VolumeError(f"node {self._node_id} cannot get image {request.image}: {reason}") from error

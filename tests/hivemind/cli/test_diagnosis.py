@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from consensus.model.failure_advice import suggest_next_step
+from consensus.model.failure_advice import suggest_fix_after_rollback, suggest_next_step
 from consensus.model.task import TaskState, TaskStatus
 from hivemind.progress.diagnosis import list_failing_app_notes
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
@@ -18,6 +18,7 @@ __all__ = ["bridge", "hivemind", "world"]
     ("reason", "command"),
     [
         ("cannot pull nginx:1: not found", "hivemind registry login"),
+        ("cannot pull mine:1: not found", "hivemind image push IMAGE"),
         ("no node fits: 3 nodes lack memory (need 900 GiB)", "hivemind node ls"),
         ("exited with code 3", "hivemind logs web"),
         ("the health check fails: GET /healthz: status 404", "--health-http"),
@@ -26,6 +27,12 @@ __all__ = ["bridge", "hivemind", "world"]
 )
 def test_each_failure_reason_suggests_a_next_step(reason: str, command: str) -> None:
     assert command in suggest_next_step("web", reason)
+
+
+def test_a_rollback_repeats_the_advice_to_push_an_image() -> None:
+    step = "run `hivemind image push mine:1 -n shop` on the machine that has it"
+    reason = f"image mine:1 is not on this node, and its pull_policy is never; {step}"
+    assert suggest_fix_after_rollback(reason) == f"correct the image's name, or {step}, then deploy again"
 
 
 def test_a_list_shows_each_apps_problem_once() -> None:

@@ -78,7 +78,7 @@ async def test_a_check_reads_the_objects_of_earlier_versions_once_and_finds_trun
         return "".join(await ImageBlobReader(repository).list_damaged_objects(compute_digest(LAYER)))
 
     async def store_without_sizes():
-        for folder in tmp_path.glob("repository/clusters/first/*"):
+        for folder in tmp_path.glob("repository/clusters/first/*/"):
             shutil.rmtree(folder)
         await (await BlobFolder.open(repository)).write_with_digest(
             stream_chunks(LAYER), compute_digest(LAYER), len(LAYER)

@@ -6,9 +6,11 @@ import pytest
 import trio
 import trio.testing
 
-from runtime.engine.errors import ImagePullFailed, RegistryRefused
+from consensus.model.app_spec import AppSpec
+from consensus.model.side_container import SideContainer
+from runtime.engine.errors import ImageNotFound, ImagePullFailed, RegistryRefused
 from runtime.engine.registry_login import RegistryLogin
-from runtime.images.image_pulls import REFUSAL_BACKOFF_S, ImagePuller, ImageRequest, PullSource
+from runtime.images.image_pulls import REFUSAL_BACKOFF_S, ImagePuller, ImageRequest, PullSource, list_image_requests
 from tests.runtime.fake_engine import FakeEngine
 
 
@@ -78,3 +80,27 @@ async def test_cluster_images_have_a_different_tag_on_the_engine() -> None:
     engine.pull_error = ImagePullFailed("dial tcp 127.0.0.1:4484: connect: connection refused")
     with pytest.raises(ImagePullFailed, match=r"web:1, which the cluster holds: this node's engine does not reach"):
         await pulls.ensure(ImageRequest("web:1", "shop", "always"), lambda _: None)
+
+
+class EmptyEngine(FakeEngine):
+    async def ensure_image(self, image, *, policy="missing", **options):
+        if policy == "never":
+            raise ImageNotFound(f"image {image} is not on this node, and its pull_policy is never")
+        return await super().ensure_image(image, policy=policy, **options)
+
+
+async def test_pull_policy_never_does_not_apply_to_cluster_images() -> None:
+    pulls = ImagePuller(EmptyEngine(), source=FakePullSource(), parallel_pulls=1)
+    request = ImageRequest("web:1", "shop", "never")
+    assert (await pulls.ensure(request, lambda _: None)).image_id == "sha256:127.0.0.1:4484/shop/web:1"
+    with pytest.raises(ImageNotFound):
+        await pulls.ensure(ImageRequest("web:1", "blog", "never"), lambda _: None)
+    with pytest.raises(ImageNotFound):
+        await pulls.ensure(request, lambda _: None, only_local=True)
+
+
+@pytest.mark.parametrize(("main", "side"), [("never", "missing"), ("missing", "never")])
+def test_each_container_has_its_own_pull_policy(main, side) -> None:
+    sidecar = SideContainer(name="log", image="log:1", pull_policy=side)
+    spec = AppSpec(name="web", image="web:1", pull_policy=main, sidecars=[sidecar])
+    assert {each.image: each.policy for each in list_image_requests(spec)} == {"web:1": main, "log:1": side}

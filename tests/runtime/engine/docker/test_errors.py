@@ -42,3 +42,8 @@ def test_all_attempts_to_pull_an_image_fail_for_the_same_reason() -> None:
     assert strip_socket_addresses(f"{where}: read udp 10.0.0.2:4->10.0.0.1:53: read: connection refused") == (
         f"{where}: connection refused"
     )
+
+
+def test_all_attempts_to_look_up_an_image_fail_for_the_same_reason() -> None:
+    with pytest.raises(EngineBusy, match=r"^lookup docker\.io: i/o timeout$"), translate_docker_errors({}):
+        raise DockerError(500, "lookup docker.io: read udp 10.0.0.2:4258->10.0.0.1:53: i/o timeout")
