@@ -116,7 +116,7 @@ def rewrite_contents_for_clone(contents: StackContents, target: str) -> tuple[St
         anonymous_volumes=contents.anonymous_volumes,
         databases=contents.databases,
         stopped=contents.stopped,
-        pauses=tuple(name for name in contents.pauses if name in workloads.apps),
+        pauses=contents.pauses and tuple(name for name in contents.pauses if name in workloads.apps),
         finished=contents.finished,
         confined=contents.confined,
         deploy=contents.deploy,

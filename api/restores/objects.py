@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from consensus.apply.name_resolution import to_user_facing_spec
+from consensus.log.feature_levels import PAUSES
 from consensus.model.anonymous_volume import SlotVolumes
 from consensus.model.app_spec import HOOK_LABEL
 from consensus.model.cluster_image import ClusterImage
@@ -76,7 +77,7 @@ def collect_namespace_objects(state: State, namespace: str, objects: ReplacedObj
         stopped={name: row.replicas for name, row in _select_rows_by_name(state.stopped_apps, keys).items()},
         finished=tuple(name for name in keys if is_completed_standalone_app(state, apps[name].spec)),
         paused=tuple(name for name, job in jobs.items() if job.is_paused),
-        pauses=tuple(list_paused_services(state, namespace)),
+        pauses=tuple(list_paused_services(state, namespace)) if state.feature_level >= PAUSES else None,
         confined=tuple(name for name, row in (apps | jobs).items() if row.confined),
         guarded=tuple(name for name, row in volumes.items() if row.is_guarded),
         pages={name: apps[name].pages for name in keys if apps[name].pages},

@@ -127,7 +127,7 @@ def _choose_source(found: FoundSources, node_id: str) -> Source | None:
 def _explain_passed_source(source: Source, node_id: str) -> str:
     if node_id and source.node_id not in ("", node_id):
         return f"{source.title} is not used, because the volumes that are mounted with it are on node {node_id}"
-    return f"{source.title} is not used, because a source that cannot be read now may be newer"
+    return f"{source.title} is not used, because a source that cannot be used now may be newer"
 
 
 def _list_promotions(state: State, key: str, source: Source) -> Iterator[VolumeRestore]:

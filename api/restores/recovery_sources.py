@@ -6,7 +6,7 @@ A source that cannot be read is reported as a problem of its data. It is never s
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Literal, TypeVar
 
 import trio
@@ -35,10 +35,11 @@ from consensus.queries.backups.restores import find_discarding_restore
 from consensus.queries.backups.stack_backups import find_last_backup_of_volume, get_stack_backup_state
 from consensus.queries.backups.wal_archives import list_readable_wal_archives
 from consensus.queries.namespace_ownership import belongs_to_current_owner
-from consensus.queries.volumes.copy_records import is_node_lost_or_removed
+from consensus.queries.volumes.copy_records import is_node_lost_or_removed, list_live_copies
 from consensus.queries.volumes.databases import list_databases_synced_to_mirror, list_volume_databases
 from consensus.queries.volumes.durable_responses import explain_missing_writes
 from consensus.queries.volumes.volume_groups import find_volume_group, has_damaged_data_on_node, has_lost_writer
+from consensus.store.state import State
 from runtime.backups.clusters.cluster_choice import read_cluster_choice
 from runtime.databases.peer_calls import RANGES
 from runtime.volumes.backups.naming_and_retention import (
@@ -110,7 +111,7 @@ async def find_sources(call: Call, stack: str, lost: Sequence[LostData]) -> list
     async with trio.open_nursery() as nursery:
         for each in found:
             if (volume := each.lost.volume) is not None:
-                each.sources += _list_local_sources(call, volume)
+                _find_local_sources(call, volume, each)
                 nursery.start_soon(_find_replicas, call, volume, each)
                 nursery.start_soon(_find_wal_archive, call, volume, each)
                 for schedule in call.state.list_backup_schedules(volume.name):
@@ -139,13 +140,17 @@ def _make_source(kind: SourceKind, title: str, restore: VolumeRestore, backup: B
     )
 
 
-def _list_local_sources(call: Call, volume: Volume) -> Iterator[Source]:
+def _find_local_sources(call: Call, volume: Volume, found: FoundSources) -> None:
     name = strip_namespace(volume.name)
     if is_unused(call.state, volume):
         empty = VolumeRestore(name=name, source="empty")
         title = "an empty volume, because it was never used"
-        yield replace(_make_source("empty", title, empty, BackupReference(at_s=call.now_s)), is_lossless=True)
-    for copy in list_usable_kept_copies(call.state, volume):
+        source = _make_source("empty", title, empty, BackupReference(at_s=call.now_s))
+        found.sources.append(replace(source, is_lossless=True))
+    copies = list_usable_kept_copies(call.state, volume)
+    if rivals := _list_rival_copies(call.state, volume, copies):
+        found.add_unreadable(_explain_rival_copies(volume, rivals), max(map(_estimate_data_time_s, rivals)))
+    for copy in (each for each in copies if each not in rivals):
         restore = VolumeRestore(
             name=name,
             source="kept",
@@ -157,7 +162,30 @@ def _list_local_sources(call: Call, volume: Volume) -> Iterator[Source]:
         )
         title = f"kept copy {copy.id} on node {copy.node_id}"
         source = _make_source("kept", title, restore, BackupReference(at_s=_estimate_data_time_s(copy)))
-        yield replace(source, is_last_resort=copy.undo is not None)
+        found.sources.append(replace(source, is_last_resort=copy.undo is not None))
+
+
+def _list_rival_copies(state: State, volume: Volume, copies: Sequence[KeptCopy]) -> list[KeptCopy]:
+    """Return the copies from before a cluster restore, if several of them may have been the volume's data.
+
+    No record says which one was. The change time does not either, because the data that a restore has replaced is
+    usually newer than the restored data.
+    """
+    former = [each for each in copies if each.reason == "former_cluster"]
+    if len(list_live_copies(state, volume.name)) > 1:
+        # Each node of a global app has its own data.
+        former = [each for each in former if each.node_id == volume.node_id]
+    return former if len(former) > 1 else []
+
+
+def _explain_rival_copies(volume: Volume, copies: Sequence[KeptCopy]) -> str:
+    names, where = ", ".join(f"{each.id} on node {each.node_id}" for each in copies), f"-n {volume.namespace}"
+    return (
+        f"the kept copies {names} are from before the cluster was restored, and no record says which was in use."
+        " The one that changed last may be data that a restore had replaced. Compare them with"
+        f" `hivemind volume kept ls {where}` and `hivemind volume kept backup ID FILE {where}`, and choose one with"
+        f" `hivemind volume kept restore ID {where}`"
+    )
 
 
 def _estimate_data_time_s(copy: KeptCopy) -> float:

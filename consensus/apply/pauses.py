@@ -19,6 +19,7 @@ from consensus.model.job import Job
 from consensus.model.namespace import strip_namespace
 from consensus.outcomes import AnyOutcome, Done, Refusal
 from consensus.queries.stacks.pauses import get_pause_records, is_service_stopped
+from consensus.store.state import State
 
 
 def scale_app(draft: Draft, command: ScaleApp) -> AnyOutcome:
@@ -52,17 +53,20 @@ def record_stack_stop(draft: Draft, command: RecordStackStop) -> AnyOutcome:
 
 
 def derive_pauses(draft: Draft) -> None:
-    """Record the pauses that predate the feature level `PAUSES`.
+    """Record the pauses that predate the feature level `PAUSES`."""
+    for stack in sorted(draft.state.stack_states):
+        store_pauses(draft, stack, infer_pauses(draft.state, stack))
+
+
+def infer_pauses(state: State, stack: str) -> list[str]:
+    """Return the paused services of a stack whose state or backup predates the feature level `PAUSES`.
 
     `stack stop` stops every service, so it cannot have stopped those of a stack in which another service still runs.
     """
-    state = draft.state
-    for stack in sorted(state.stack_states):
-        jobs = (each for each in list_stack_members(state, "jobs", stack) if not each.unpaused_spec.suspended)
-        services = [*list_stack_members(state, "apps", stack), *(each for each in jobs if each.spec.schedule)]
-        stopped = [strip_namespace(each.name) for each in services if is_service_stopped(state, each)]
-        if len(stopped) < len(services):
-            store_pauses(draft, stack, stopped)
+    jobs = (each for each in list_stack_members(state, "jobs", stack) if not each.unpaused_spec.suspended)
+    services = [*list_stack_members(state, "apps", stack), *(each for each in jobs if each.spec.schedule)]
+    stopped = [strip_namespace(each.name) for each in services if is_service_stopped(state, each)]
+    return stopped if len(stopped) < len(services) else []
 
 
 def store_pauses(draft: Draft, stack: str, names: Iterable[str]) -> None:

@@ -26,7 +26,7 @@ from consensus.apply import (
 )
 from consensus.apply.draft import Draft
 from consensus.apply.mount_sources import restore_sources
-from consensus.apply.pauses import store_pauses
+from consensus.apply.pauses import infer_pauses, store_pauses
 from consensus.apply.stack_objects import list_stack_members
 from consensus.apply.task import delete_task_record
 from consensus.commands import BeginSwap, FinishSwap, PushImage
@@ -283,7 +283,8 @@ def _restore_state_not_in_specs(draft: Draft, wanted: StackContents) -> None:
     for name in wanted.paused:
         if (job := find_row_by_name(draft.state, "jobs", wanted.namespace, name)) is not None and job.spec.suspended:
             draft.put_job(replace(job, is_paused=True))
-    store_pauses(draft, wanted.namespace, wanted.pauses)
+    pauses = infer_pauses(draft.state, wanted.namespace) if wanted.pauses is None else wanted.pauses
+    store_pauses(draft, wanted.namespace, pauses)
 
 
 def _restore_permission_limits(draft: Draft, wanted: StackContents) -> None:

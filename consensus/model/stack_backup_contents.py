@@ -76,7 +76,7 @@ class StackContents(Struct, frozen=True, kw_only=True, omit_defaults=True):
         stopped: for each stopped app, the number of replicas that starting it restores.
         finished: the apps outside of stacks that had run to completion.
         paused: the jobs that resume when the stack is started.
-        pauses: the stopped apps and paused jobs that automatic deploys do not start.
+        pauses: the stopped apps and paused jobs that automatic deploys do not start; None below feature level 9.
         confined, guarded: the apps and jobs (`confined`) and volumes (`guarded`) that carry permission restrictions.
             These restrictions are kept even if an admin does the restore.
         pages: the error and maintenance pages, by app and domain.
@@ -118,7 +118,7 @@ class StackContents(Struct, frozen=True, kw_only=True, omit_defaults=True):
     completed: tuple[Name, ...] = ()
     interrupted: tuple[Name, ...] = ()
     rendering: Rendering | None = None
-    pauses: tuple[Name, ...] = ()
+    pauses: tuple[Name, ...] | None = None
     migrations: MigrationRecords = ()
     git: SavedGitSource | None = None
     certificate_releases: dict[str, str] = {}

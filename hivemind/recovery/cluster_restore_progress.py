@@ -11,10 +11,11 @@ import msgspec
 from msgspec import Struct
 
 from consensus.model.app import App
-from consensus.model.namespace import strip_namespace
+from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.node import NodeStatus
 from consensus.model.restore import Restore
-from consensus.queries.backups.recovery_options import is_known_only_from_backup
+from consensus.model.volume import Volume
+from consensus.queries.backups.recovery_options import find_best_recovery_option, is_known_only_from_backup
 from consensus.queries.backups.restores import explain_stop_by_restore, find_newest_restore
 from consensus.store.state import State
 from consensus.store.tables import list_keys
@@ -73,17 +74,22 @@ def _measure_stack_progress(state: State, name: str, apps: list[App], is_loading
     if problems := [
         f"{strip_namespace(app.name)}: {problem}" for app in apps if (problem := _explain_app_not_running(state, app))
     ]:
-        if _waits_for_lost_volume(state, name):
+        if lost := _list_awaited_lost_volumes(state, name):
+            problems += [
+                f"to start with an empty volume, run `hivemind volume reset {format_for_command(each.name, name)}`"
+                for each in lost
+                if find_best_recovery_option(state, each, without_node=True, is_outdated=True) is None
+            ]
             return StackRestoreProgress(name, f"not restored: {'; '.join(problems)}", has_failed=True)
         return StackRestoreProgress(name, f"waiting for {'; '.join(problems)}", is_busy=is_loading_images)
     return StackRestoreProgress(name, f"restored{'' if row is None else _describe_restored_data(row)}", is_running=True)
 
 
-def _waits_for_lost_volume(state: State, stack: str) -> bool:
-    """Return whether a replica cannot be placed, and mounts a volume that the restore has left without data."""
+def _list_awaited_lost_volumes(state: State, stack: str) -> list[Volume]:
+    """Return the volumes that the restore has left without data, and that a replica mounts which cannot be placed."""
     volumes = (state.volumes[key] for key in list_keys(state, "volumes", stack))
-    lost = (each.name for each in volumes if is_known_only_from_backup(state, each))
-    return any(task.is_unschedulable for name in lost for task in state.list_tasks_mounting_volume(name))
+    lost = (each for each in volumes if is_known_only_from_backup(state, each))
+    return [each for each in lost if any(task.is_unschedulable for task in state.list_tasks_mounting_volume(each.name))]
 
 
 def _explain_app_not_running(state: State, app: App) -> str:

@@ -14,9 +14,9 @@ from consensus.apply import (
     job_run,
     pipeline_run,
     stack_restore,
-    volume,
     volume_copy_tracking,
     volume_data_replacement,
+    volume_deletion,
 )
 from consensus.apply.draft import Draft
 from consensus.commands import BeginRestore, DeleteVolume, ResetVolume
@@ -163,7 +163,7 @@ def _reset_data_without_backup(draft: Draft, plan: ClusterRestorePlan) -> None:
     for name, row in sorted(draft.state.volumes.items()):
         # If the change is rejected, the volume stays missing and is reported to the user.
         if row.snapshot:
-            volume.delete(draft, DeleteVolume(name))
+            volume_deletion.delete(draft, DeleteVolume(name))
         elif row.type == "local" and name not in needed:
             volume_data_replacement.reset(draft, ResetVolume(name))
 

@@ -31,6 +31,10 @@ from hivemind.recovery.missing_resources import (
 )
 from hivemind.system.interruptible import run_interruptible
 
+MAKE_ROOM = (
+    "expected an empty directory. Move its files elsewhere, except for `pool`, and delete none: they include volumes"
+)
+
 
 class RestoreSummary(Struct, frozen=True, kw_only=True):
     """A summary of a restored cluster.
@@ -93,7 +97,7 @@ def restore(
     if image.state.cluster is None:
         raise ValueError(f"{file}: its cluster was not bootstrapped yet, so there is nothing to restore")
     if (data_dir / "identity").exists():
-        raise ValueError(f"{data_dir} already has a node: expected an empty directory")
+        raise ValueError(f"{data_dir} already has a node: {MAKE_ROOM}")
     member_keys = () if key_from is None else Identity.load_from_data_dir_or_copy(key_from).member_keys
     new = bootstrap_from_backup(
         replace(image, index=backup.header.index), node_id, member_keys, reset_admin=reset_admin

@@ -14,6 +14,7 @@ from consensus.store.state import State
 from hivemind.cluster import known_peers
 from hivemind.lifecycle import post_join
 from hivemind.recovery import offline
+from hivemind.recovery.restore_from_state_backup import MAKE_ROOM
 
 _USER_TABLES = (
     *("apps", "jobs", "volumes", "kept_copies", "secrets", "config_files", "pipelines", "cluster_images"),
@@ -30,7 +31,7 @@ def require_no_cluster_in_use(data_dir: Path) -> None:
     """
     if not (data_dir / "raft").is_dir():
         if (data_dir / "identity").exists():
-            raise ValueError(f"{data_dir} has a node without its log, which may have data: expected an empty directory")
+            raise ValueError(f"{data_dir} has a node without its log, which may have data: {MAKE_ROOM}")
         return
     if isinstance(post_join.load(data_dir), post_join.StartFromBackup):
         return  # The node of an earlier restore has never become ready.

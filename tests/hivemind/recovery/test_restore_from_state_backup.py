@@ -56,7 +56,7 @@ KEPT = {
     *("once", "deployments", "priority_classes", "network_policies", "settings", "jobs", "backup_schedules"),
     *("secrets", "secret_versions", "secret_accesses", "data_keys", "config_files", "config_versions", "specs"),
     *("image_policies", "image_scans", "tenants", "pipelines", "pipeline_runs", "pipeline_notices", "silences"),
-    *("login_providers", "provider_users", "responses", "name_changes"),
+    *("login_providers", "provider_users", "responses", "name_changes", "name_claims"),
     *("namespace_owners", "retained_rows"),
     *("alert_receivers", "sent_alerts", "cloud_providers", "cloud_machines", "node_pools", "pool_reports"),
     *("image_rollbacks", "clones", "stack_deploys", "stack_states", "observed_ports"),

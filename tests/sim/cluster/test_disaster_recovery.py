@@ -4,6 +4,7 @@ import json
 import os
 import random
 import re
+import shutil
 import time
 from datetime import UTC, datetime
 from functools import partial
@@ -130,6 +131,8 @@ def test_three_nodes_are_restored_onto_one_and_nothing_starts_on_empty_data(simu
     assert "ann" in [each["username"] for each in site.get("users")]
     assert all("unsaved" in each["resource"] for each in site.get("alerts")), site.get("alerts")
     assert "hivemind volume reset data -n unsaved" in output
+    (waiting,) = set(re.findall("(?m)^unsaved: not restored.*", output))
+    assert "`hivemind volume reset data -n unsaved`" in waiting
     site.run("volume", "reset", "data", "-n", "unsaved")
     wait_until(lambda: ("unsaved 1", []) in site.starts, 60, "the start on an empty volume")
     site.run("backup", "undo", "unsaved-anonymous")
@@ -343,6 +346,35 @@ def test_the_advice_for_a_skipped_stack_restores_it(site, lost, flags, files):
     site.run("admin", "wait-restored", "--data-dir", str(site.node.data_dir))
 
 
+def test_backups_refuse_a_location_with_two_repositories_and_the_advice_resumes_them(site):
+    location, aside = site.folder / "repository", site.folder / "aside"
+    location.rename(aside)
+    location.mkdir()
+    site.write("second")
+    site.run("backup", "init", *site.kept)
+    site.run("backup", "run")
+    shutil.copytree(aside, location, dirs_exist_ok=True)
+    site.run("backup", "run", status=1)
+    (alert,) = (each for each in site.get("alerts") if each["kind"] == "stack-backup-failed")
+    assert re.search("different backup repository.*`hivemind backup init`", alert["message"])
+    refusal = " ".join(site.run("backup", "init", *site.kept, status=2).split())
+    assert re.search("objects of two backup repositories.*`hivemind backup init` with an empty location", refusal)
+    (empty := site.folder / "empty").mkdir()
+    site.kept = (str(empty), *site.kept[1:])
+    site.run("backup", "init", *site.kept)
+    site.run("backup", "run")
+    site.run(
+        "backup", "restore", "shop", "--from", str(location), *site.kept[1:], "--point", _find_point(aside), "--yes"
+    )
+    assert site.starts[-1] == ("shop 1", ["first"])
+    site.run("backup", "restore", "shop", "--yes")
+    assert site.starts[-1] == ("shop 1", ["first", "second"])
+
+
+def _find_point(repository):
+    return max(repository.glob("clusters/*/points/shop.*")).name.removeprefix("shop.")
+
+
 def test_a_copy_that_lacks_any_folder_of_the_newest_cluster_fails_verification(site):
     site.lose()
     site.restore()
@@ -352,7 +384,7 @@ def test_a_copy_that_lacks_any_folder_of_the_newest_cluster_fails_verification(s
     clusters, verify = site.folder / "repository/clusters", ("export", *site.kept, "--verify")
     newest = max(clusters.glob("*/points/*"), key=lambda each: each.name).parents[1]
     run_offline(*verify)
-    for folder in sorted(newest.iterdir()):
+    for folder in sorted(newest.glob("*/")):
         folder.rename(site.folder / "away")
         run_offline(*verify, fails=True)
         if folder.name == "state":

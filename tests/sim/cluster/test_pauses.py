@@ -69,6 +69,11 @@ class Site(Stack):
         for name in names:
             self.command(*PAUSES[name])
 
+    def enable_backups(self, folder):
+        (folder / "passphrase").write_text(PASSWORD)
+        (folder / "target").mkdir()
+        self.run("backup", "init", folder / "target", "--passphrase-file", folder / "passphrase")
+
     def poll(self, files, status="success"):
         """Push without a trigger, and return the log of the run that the next poll starts."""
         commit = self.repository.push(files)
@@ -216,9 +221,7 @@ def test_a_push_succeeds_with_a_paused_dependency(site):
 def test_a_restore_and_a_clone_have_the_pauses_of_their_backup(site, tmp_path):
     site.create()
     site.pause()
-    (tmp_path / "passphrase").write_text(PASSWORD)
-    (tmp_path / "target").mkdir()
-    site.run("backup", "init", tmp_path / "target", "--passphrase-file", tmp_path / "passphrase")
+    site.enable_backups(tmp_path)
     site.run("backup", "run", site.name)
     site.run("stack", "start", site.name)
     site.run("stack", "stop", site.name)
@@ -229,6 +232,16 @@ def test_a_restore_and_a_clone_have_the_pauses_of_their_backup(site, tmp_path):
     site.run("stack", "clone", site.name, "copy")
     clone = json.loads(site.run("stack", "info", "copy", "-o", "json"))
     assert clone["paused"] == sorted(PAUSES.keys() - {"tick", "cron"})
+
+
+def test_a_restore_pauses_nothing_that_was_only_stopped_with_its_stack(site, tmp_path):
+    site.deploy(site.write(only=["web", "sized"]), "--poll-interval", "1m")
+    site.run("stack", "stop", site.name)
+    site.command("app", "start", "web")
+    site.enable_backups(tmp_path)
+    site.run("backup", "run", site.name)
+    site.run("backup", "restore", site.name, "--yes")
+    assert (site.list_stopped(), site.get()["paused"]) == (["sized"], [])
 
 
 def test_a_queued_push_keeps_a_pause_but_runs_a_stopped_migration(site):
@@ -265,7 +278,8 @@ def test_a_new_spec_of_an_added_service_keeps_its_pause(site):
     site.check(["cache"])
 
 
-def test_the_upgrade_distinguishes_paused_services_from_stopped_stacks(tmp_path, monkeypatch):
+@pytest.mark.parametrize("restores", [False, True], ids=["upgrade", "older backup"])
+def test_the_upgrade_distinguishes_paused_services_from_stopped_stacks(tmp_path, monkeypatch, restores):
     level = feature_levels.LEVEL
     monkeypatch.setattr(feature_levels, "LEVEL", feature_levels.PAUSES - 1)
     with start_polling(tmp_path) as daemons:
@@ -276,12 +290,19 @@ def test_the_upgrade_distinguishes_paused_services_from_stopped_stacks(tmp_path,
         paused.pause(["sized", "tick"])
         stopped.run("stack", "stop", stopped.name)
         assert paused.get()["paused"] == []
+        if restores:
+            paused.enable_backups(tmp_path)
+            for site in paused, stopped:
+                site.run("backup", "run", site.name)
 
         monkeypatch.setattr(feature_levels, "LEVEL", level)
         paused.cluster.node(1).stop()
         paused.cluster.node(1).start()
         paused.cluster.wait_ready([1])
         wait_until(lambda: paused.get()["paused"], 120, "the new feature level")
+        for site in (paused, stopped) if restores else ():
+            site.run("stack", "start", site.name)
+            site.run("backup", "restore", site.name, "--yes")
         paused.poll(files := paused.write())
         stopped.poll(files)
         paused.check(["sized", "tick"])
