@@ -36,7 +36,7 @@ from consensus.queries.volumes.databases import (
     may_commit_unreplicated,
     may_confirm_wal_stream,
 )
-from consensus.queries.volumes.volume_groups import count_pool_capable_nodes, make_database_policy
+from consensus.queries.volumes.volume_groups import count_pool_capable_nodes, find_missing_database_policy
 
 
 def set_default_volume_policies(draft: Draft, spec: AppSpec) -> None:
@@ -47,11 +47,10 @@ def set_default_volume_policies(draft: Draft, spec: AppSpec) -> None:
     """
     state = draft.state
     hosts = count_pool_capable_nodes(state, spec.namespace)
-    for mount in spec.volumes if hosts else ():
-        volume = state.volumes.get(mount.name)
-        is_data = volume is not None and volume.type == "local" and not (mount.read_only or volume.snapshot)
-        if is_data and mount.name not in state.volume_policies:
-            draft.put(make_database_policy(state, mount.name, hosts))
+    for mount in spec.volumes:
+        volume = None if mount.read_only else state.volumes.get(mount.name)
+        if volume is not None and (policy := find_missing_database_policy(state, mount.name, volume, hosts)):
+            draft.put(policy)
 
 
 def report(draft: Draft, command: ReportDatabase) -> AnyOutcome:

@@ -9,9 +9,12 @@ import pytest
 
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.project import translate_project
+from api.stacks.catalog.data_mount_checks import ServiceStorage
+from api.stacks.catalog.data_protection import predict_volume_protection
 from consensus import commands
 from consensus.model.database import DataFacts
 from consensus.model.volume_group import StoragePoolReport, VolumePolicy
+from consensus.queries.volumes.volume_groups import find_replication_policy
 from tests.api.conftest import Client
 from tests.api.copied_volumes import CopyWorld
 from tests.api.test_routes_stacks import put_stack
@@ -112,6 +115,81 @@ async def test_replication_is_announced_once(has_data: bool) -> None:
     assert [(each.copies, each.pooled) for each in world.fsm.state.volume_policies.values()] == [(2, True)]
     assert "volume data" not in await deploy_for_warnings(admin, describe(**LINE))
     assert "keeps its 2 copies" in await deploy_for_warnings(admin, describe(), dry_run=True)
+
+
+async def allow_pools(world: CopyWorld, *, problem: str = "") -> None:
+    for node_id in world.fsm.state.nodes:
+        await world.do(commands.ReportPool(StoragePoolReport(node_id=node_id, kind="file", problem=problem)))
+
+
+@pytest.mark.parametrize("own", [None, {}, {"copies": 1}], ids=["default", "empty", "single"])
+@pytest.mark.parametrize("volume", ["existing", "new"])
+@pytest.mark.parametrize("pools", ["never", "later", "earlier", "always"])
+@pytest.mark.parametrize("app", ["new", "unchanged", "stopped", "changed"])
+async def test_a_deploy_announces_exactly_the_default_policy_that_it_applies(
+    app: str, pools: str, volume: str, own: dict[str, int] | None
+) -> None:
+    world, admin = await start_world()
+    await allow_pools(world, problem="" if pools in ("earlier", "always") else "no loop devices")
+    await world.fill("shop/data")
+    if app != "new":
+        await deploy_for_warnings(admin, describe(**LINE))
+    if app == "stopped":
+        await world.do(commands.StopApp("shop/db"))
+    if volume == "new":
+        await world.do(commands.DeleteVolume("shop/data", force=True))
+    await allow_pools(world, problem="" if pools in ("later", "always") else "no loop devices")
+    document = describe(None if own is None else {"x-hivemind": own}, **LINE)
+    if app == "changed":
+        document["services"]["db"]["environment"] = {"TZ": "UTC"}
+
+    was_pooled = find_replication_policy(world.fsm.state, "shop/data").pooled
+    planned = await deploy_for_warnings(admin, document, dry_run=True)
+    said = await deploy_for_warnings(admin, document)
+    policy = find_replication_policy(world.fsm.state, "shop/data")
+    gains_pool = policy.pooled and not was_pooled
+    assert gains_pool == (app in ("new", "changed") and pools in ("later", "always") and not (own or was_pooled))
+    for text in planned, said:
+        assert ("volume data: gets the storage pool and 2 copies" in text) == gains_pool, text
+        assert ("is a database; its data moves" in text) == (gains_pool and volume == "existing"), text
+        assert policy.pooled or "volume data: " in text
+    assert policy.copies == (2 if policy.pooled and not own else 1)
+
+
+@pytest.mark.parametrize(
+    ("nodes", "option", "body"), [(3, "--copies 2", {"copies": 2}), (1, "--pooled", {"pooled": True})]
+)
+async def test_the_advice_for_an_unchanged_database_protects_it(nodes: int, option: str, body: dict[str, Any]) -> None:
+    world, admin = await start_world(nodes)
+    await allow_pools(world, problem="no loop devices")
+    await world.fill("shop/data")
+    await deploy_for_warnings(admin, describe(**LINE))
+    await allow_pools(world)
+    said = await deploy_for_warnings(admin, describe(**LINE))
+    assert f"`hivemind volume update data -n shop {option}`" in said
+    assert not world.fsm.state.volume_policies
+    assert not world.fsm.state.deployments
+
+    assert (await admin.send("PATCH", "/volumes/data?namespace=shop", body))[0] == 200
+    assert "volume data" not in await deploy_for_warnings(admin, describe(**LINE))
+    policy = world.fsm.state.volume_policies["shop/data"]
+    assert (policy.needs_storage_pool, policy.copies) == (True, body.get("copies", 1))
+
+
+async def test_a_template_plan_promises_the_default_policy_only_for_a_new_database() -> None:
+    world, admin = await start_world()
+
+    def is_replica_promised() -> bool:
+        storage = {"db": ServiceStorage(volume="data")}
+        return predict_volume_protection(world.fsm.state, "shop", translate(describe(**LINE)), storage)[
+            "data"
+        ].is_copied
+
+    assert is_replica_promised()
+    await allow_pools(world, problem="no loop devices")
+    await deploy_for_warnings(admin, describe(**LINE))
+    await allow_pools(world)
+    assert not is_replica_promised()
 
 
 async def test_a_volume_without_a_replica_or_a_pool_is_reported() -> None:

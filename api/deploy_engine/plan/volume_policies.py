@@ -6,7 +6,7 @@ replica count.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator
 from typing import Any
 
 from api.deploy_engine.model.desired_state import DeployNote, DesiredObjects, convert_or_note
@@ -16,13 +16,14 @@ from consensus.model.volume_group import MIN_NODES_TO_FENCE, SYNC_INTERVAL_S, Po
 from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.volumes.per_replica_volumes import OWNER
 from consensus.queries.volumes.volume_groups import (
+    belongs_in_pool,
     count_pool_capable_nodes,
     find_comounted_volumes,
+    find_missing_database_policy,
     find_replication_policy,
     get_desired_copy_count,
     is_in_pool,
     list_volumes_with_data_on,
-    make_database_policy,
     make_default_policy,
 )
 from consensus.store import secondary_indexes
@@ -39,10 +40,16 @@ def parse_volume_policy(value: Any, place: str, notes: list[DeployNote]) -> Poli
 
 
 def list_policy_changes(state: State, namespace: str, wanted: DesiredObjects) -> Iterator[tuple[Volume, PolicyRequest]]:
-    """Yield the existing volumes whose policy differs from what the file asks for."""
+    """Yield the existing volumes whose policy differs from what the file asks for.
+
+    A request for a database's volume is stored even if it equals the cluster's default, because the default for
+    databases would otherwise override it.
+    """
+    unset = {key for key in _map_database_volumes(state, namespace, wanted) if key not in state.volume_policies}
     for volume, request in _list_existing_volumes(state, namespace, wanted):
         present = find_replication_policy(state, volume.name)
-        if _supports_replication_policy(volume) and request.apply_to(present) != present:
+        is_changed = request.apply_to(present) != present or (volume.name in unset and request != PolicyRequest())
+        if _supports_replication_policy(volume) and is_changed:
             yield volume, request
 
 
@@ -62,7 +69,6 @@ def describe_policy_effects(
 ) -> Iterator[DeployNote]:
     """Yield notes on the volume replicas that a deploy deletes, or keeps although the file omits them."""
     of_databases = _map_database_volumes(state, namespace, wanted)
-    yield from _describe_database_replication(state, namespace, wanted, of_databases)
     for volume, request in _list_existing_volumes(state, namespace, wanted):
         place, before = f"volume {strip_namespace(volume.name)}", find_replication_policy(state, volume.name)
         after = request.apply_to(before)
@@ -106,51 +112,86 @@ def _map_database_volumes(state: State, namespace: str, wanted: DesiredObjects) 
     }
 
 
-def _describe_database_replication(
-    state: State, namespace: str, wanted: DesiredObjects, of_databases: Mapping[str, str]
+def describe_database_replication(
+    state: State, namespace: str, wanted: DesiredObjects, deployed: Collection[str]
 ) -> Iterator[DeployNote]:
     """Yield notes on the automatic replication of database volumes, or on why there is none.
 
-    The cluster sets it up in `consensus.apply.database_reports.set_default_volume_policies`.
+    The cluster sets it up in `consensus.apply.database_reports.set_default_volume_policies`, and only for `deployed`:
+    the apps that the plan creates or gives a new spec.
     """
+    of_databases = _map_database_volumes(state, namespace, wanted)
     hosts = count_pool_capable_nodes(state, namespace) if of_databases else 0
     for key, app in of_databases.items():
-        place, existing = f"volume {strip_namespace(key)}", state.volumes.get(key)
-        volume, request = (
-            existing or wanted.volumes.get(strip_namespace(key)),
-            wanted.volume_policies.get(strip_namespace(key)),
-        )
-        if volume is not None and not _supports_replication_policy(volume):
+        name, existing = strip_namespace(key), state.volumes.get(key)
+        # A deploy also creates the volumes that are only mounted.
+        volume = existing or wanted.volumes.get(name) or Volume(name=key, namespace=namespace, created_at_s=0.0)
+        if not _supports_replication_policy(volume):
             continue
+        request = wanted.volume_policies.get(name, PolicyRequest())
+        default = find_missing_database_policy(state, key, volume, hosts)
         if not hosts:
-            yield DeployNote(
-                place,
+            message = (
                 f"no node can have a storage pool, which database {app} needs for replication and point-in-time"
-                " recovery",
+                " recovery"
             )
-        elif request is not None or key in state.volume_policies:
-            asked = request or PolicyRequest()
-            policy = asked.apply_to(find_replication_policy(state, key))
-            is_single = get_desired_copy_count(state, key) == 1 and not policy.auto_copies
-            if not policy.needs_storage_pool:
-                advice = "give it `x-hivemind: {copies: 2}`, or `{pooled: true}`"
-                yield DeployNote(place, f"has settings of its own, without the storage pool that {app} needs: {advice}")
-            elif asked.copies is None and hosts >= MIN_NODES_TO_FENCE and is_single:
-                # Only advise, because earlier versions did not record who chose the number of copies.
-                advice = "give it `x-hivemind: {copies: 2}`, or `{copies: 1}` to leave it so"
-                yield DeployNote(
-                    place, f"has no replica on another node, so {app} does not survive the loss of its node: {advice}"
-                )
-        elif existing is not None or wanted.settings is None or app not in wanted.settings.databases:
+        elif default is None or request != PolicyRequest():
+            message = _describe_own_policy(state, key, app, request, hosts)
+        elif app not in deployed:
+            message = _describe_unapplied_default(state, namespace, app, default)
+        elif existing is None and wanted.settings is not None and app in wanted.settings.databases:
             # For a new added database, the pool is no surprise.
-            before = find_replication_policy(state, key)
-            copies = make_database_policy(state, key, hosts).copies
-            message = f"gets the storage pool{f' and {copies} copies' if copies > 1 else ''}, as {app} is a database"
-            if copies == 1:
-                message += f"; a replica is added automatically once there are {MIN_NODES_TO_FENCE} nodes with a pool"
-            if existing is not None and not before.needs_storage_pool and _has_data_outside_pool(state, existing):
-                message += f"; its data moves into the pool{_describe_effect_on_volume_apps(state, existing)}"
-            yield DeployNote(place, message)
+            message = ""
+        else:
+            message = _describe_applied_default(state, app, default)
+        if message:
+            yield DeployNote(f"volume {name}", message)
+
+
+def _describe_own_policy(state: State, key: str, app: str, request: PolicyRequest, hosts: int) -> str:
+    policy = request.apply_to(find_replication_policy(state, key))
+    if not policy.needs_storage_pool:
+        advice = "give it `x-hivemind: {copies: 2}`, or `{pooled: true}`"
+        return f"has settings of its own, without the storage pool that {app} needs: {advice}"
+    is_single = get_desired_copy_count(state, key) == 1 and not policy.auto_copies
+    if request.copies is None and hosts >= MIN_NODES_TO_FENCE and is_single:
+        # Only advise, because earlier versions did not record who chose the number of copies.
+        advice = "give it `x-hivemind: {copies: 2}`, or `{copies: 1}` to leave it so"
+        return f"has no replica on another node, so {app} does not survive the loss of its node: {advice}"
+    return ""
+
+
+def _describe_applied_default(state: State, app: str, default: VolumePolicy) -> str:
+    message = f"gets {_describe_protection(default)}, as {app} is a database"
+    if default.copies == 1:
+        message += f"; a replica is added automatically once there are {MIN_NODES_TO_FENCE} nodes with a pool"
+    return message + _describe_move_into_pool(state, default.volume)
+
+
+def _describe_unapplied_default(state: State, namespace: str, app: str, default: VolumePolicy) -> str:
+    key = default.volume
+    copies = max(get_desired_copy_count(state, key), find_replication_policy(state, key).copies)
+    if belongs_in_pool(state, key) and copies >= default.copies:
+        return ""
+    option = f"--copies {default.copies}" if default.copies > 1 else "--pooled"
+    return (
+        f"is not protected as a database's volume, and stays so because this deploy does not update {app}."
+        f" With `hivemind volume update {format_for_command(key, namespace)} {option}`, or the next update of {app},"
+        f" it gets {_describe_protection(default)}{_describe_move_into_pool(state, key)}"
+    )
+
+
+def _describe_protection(policy: VolumePolicy) -> str:
+    return f"the storage pool{f' and {policy.copies} copies' if policy.copies > 1 else ''}"
+
+
+def _describe_move_into_pool(state: State, key: str) -> str:
+    volume = state.volumes.get(key)
+    if volume is None or find_replication_policy(state, key).needs_storage_pool:
+        return ""
+    if not _has_data_outside_pool(state, volume):
+        return ""
+    return f"; its data moves into the pool{_describe_effect_on_volume_apps(state, volume)}"
 
 
 def _describe_effect_on_volume_apps(state: State, volume: Volume) -> str:

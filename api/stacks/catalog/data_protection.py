@@ -17,6 +17,7 @@ from api.stacks.catalog.data_mount_checks import ServiceStorage
 from api.stacks.catalog.project_draft import ProjectDraft
 from consensus.model.app_spec import AppSpec
 from consensus.model.volume_group import MIN_NODES_TO_FENCE, VolumePolicy
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.volumes.copy_records import is_member
 from consensus.queries.volumes.update_snapshots import get_snapshot_limit
@@ -84,6 +85,12 @@ def enable_managed_databases(layout: ProjectDraft, wanted: DesiredObjects, eligi
             layout.get_hivemind_extension(name).setdefault("database", "postgres")
 
 
+def _is_existing_database(state: State, stack: str, name: str) -> bool:
+    """Return whether the app is a database already. If a deploy leaves it unchanged, it gets no default policy."""
+    app = find_row_by_name(state, "apps", stack, name)
+    return app is not None and app.spec.database is not None
+
+
 def predict_volume_protection(
     state: State, stack: str, wanted: DesiredObjects, storage: Mapping[str, ServiceStorage]
 ) -> dict[str, PlannedVolume]:
@@ -100,7 +107,7 @@ def predict_volume_protection(
         database = next((each for each, app in users.items() if app.database and storage[each].volume == name), "")
         if name in wanted.volume_policies:
             policy = wanted.volume_policies[name].apply_to(policy)
-        elif database and key not in state.volume_policies:
+        elif database and key not in state.volume_policies and not _is_existing_database(state, stack, database):
             policy = make_database_policy(state, key, hosts)
         can_be_pooled = hosts > 0 if volume.node_id is None else can_have_pool(state, volume.node_id)
         is_pooled = is_in_pool(state, key) or (policy.needs_storage_pool and can_be_pooled)

@@ -20,6 +20,7 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.node import ConditionKind, Node
 from consensus.model.setting import read_settings_section
 from consensus.model.task import Task
+from consensus.model.volume import Volume
 from consensus.model.volume_copies import is_pooled
 from consensus.model.volume_group import MIN_NODES_TO_FENCE, VolumeGroup, VolumePolicy
 from consensus.model.volume_settings import VolumeSettings
@@ -205,6 +206,16 @@ def make_database_policy(state: State, volume: str, hosts: int) -> VolumePolicy:
     policy = make_default_policy(state, volume)
     copies = max(policy.copies, 1 + (hosts >= MIN_NODES_TO_FENCE))
     return replace(policy, pooled=True, copies=copies, auto_copies=state.feature_level >= GROWING_PROTECTION)
+
+
+def find_missing_database_policy(state: State, key: str, volume: Volume, hosts: int) -> VolumePolicy | None:
+    """Return the policy that a database's data volume gets when the database is created or updated, if any.
+
+    `volume` need not be stored under `key` yet. See `make_database_policy` for `hosts`.
+    """
+    if not hosts or volume.type != "local" or volume.snapshot or key in state.volume_policies:
+        return None
+    return make_database_policy(state, key, hosts)
 
 
 def belongs_in_pool(state: State, volume: str) -> bool:
