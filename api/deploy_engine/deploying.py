@@ -13,11 +13,12 @@ from api.deploy_engine.adapt.mount_downgrade import downgrade_mounts
 from api.deploy_engine.adapt.networking_downgrade import downgrade_host_port_mode, downgrade_networking
 from api.deploy_engine.check.loss_warnings import warn_of_losses
 from api.deploy_engine.check.missing_secrets import refuse_unresolved_secrets
-from api.deploy_engine.check.old_copies import check_planned_host_paths
+from api.deploy_engine.check.old_copies import check_planned_host_paths, is_never_refused
 from api.deploy_engine.check.outdated_jobs import warn_of_outdated_jobs
 from api.deploy_engine.check.ownership_warnings import warn_of_ownership_changes
 from api.deploy_engine.check.revert_warnings import warn_of_lost_routes, warn_of_manual_changes
 from api.deploy_engine.check.second_writers import check_writers
+from api.deploy_engine.check.shared_names import check_shared_names
 from api.deploy_engine.check.writable_layer_data import warn_of_layer_data
 from api.deploy_engine.commit.execution import (
     DeployedObject,
@@ -49,7 +50,7 @@ from api.deploy_engine.plan.image_digests import plan_with_digests
 from api.deploy_engine.plan.pauses import describe_pauses, select_pauses_for_run
 from api.deploy_engine.plan.spec_equivalence import keep_equivalent_specs
 from api.deploy_engine.plan.stages import DeployPlan
-from api.deploy_engine.plan.volume_policies import describe_policy_effects
+from api.deploy_engine.plan.volume_policies import describe_database_replication, describe_policy_effects
 from api.deploy_engine.rendering import Provenance, record_digests, render_files_with_settings
 from api.deploy_engine.settings.secret_rows import find_secret
 from api.deploy_engine.settings.store import plan_settings_update
@@ -156,6 +157,7 @@ async def commit_plan(
         )
     await check_planned_host_paths(call, whole, submission.records)
     of_writers = await trio.to_thread.run_sync(check_writers, state, whole.stack, planned, whole.wanted.project)
+    of_names = await _check_shared_names(call, whole, submission)
     of_layers = await warn_of_layer_data(call, whole) if _is_stack_deploy(call, owner) else []
     if dry_run:
         done = await _describe_dry_run(call, whole, owner, submission)
@@ -163,8 +165,15 @@ async def commit_plan(
         done = await submit_deploy(call, whole, submission, more)
     else:
         done = await execute_plan(call, planned, more)
-    warnings = await _list_plan_warnings(call, whole, owner, [*of_writers, *done.warnings, *image_warnings])
+    warnings = await _list_plan_warnings(call, whole, owner, [*of_writers, *of_names, *done.warnings, *image_warnings])
     return replace(done, warnings=[*of_layers, *warnings])
+
+
+async def _check_shared_names(call: Call, whole: DeployPlan, submission: SubmitOptions) -> list[str]:
+    may_read = call.identity.get_allowed_namespaces(get_read_permission("apps")).holds
+    # An adopted project already runs with its names.
+    may_refuse = submission.adoption is None and not is_never_refused(call, whole.stack)
+    return await trio.to_thread.run_sync(partial(check_shared_names, whole, may_read, may_refuse=may_refuse))
 
 
 async def _describe_dry_run(
@@ -298,6 +307,8 @@ async def prepare_plan(
         return [each.with_spec_as_body(lambda spec: spec) for each in planned]
 
     planned = await trio.to_thread.run_sync(complete, planned)
+    deployed = {each.name for each in planned if each.kind == "app" and each.spec is not None}
+    wanted = replace(wanted, notes=(*wanted.notes, *describe_database_replication(state, namespace, wanted, deployed)))
     return DeployPlan(state, namespace, wanted, planned, lambda wanted: complete(plan(wanted))), pinned.warnings
 
 

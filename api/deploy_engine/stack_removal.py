@@ -18,6 +18,7 @@ from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps import secret_and_config_usage
 from consensus.queries.deploys.git_stacks import find_stack_pipeline
 from consensus.queries.stacks.owned_objects import list_clone_created_keys, list_owned_objects
+from consensus.queries.volumes.copy_records import describe_unreachable_data
 from consensus.queries.volumes.data_transfers import keeps_site_files
 from consensus.store.tables import list_keys
 
@@ -52,6 +53,8 @@ class StackRemovalPlan:
         self._delete("/jobs", self._jobs)
         # By force, because the containers of the apps are still stopping.
         self._delete("/volumes", self._volumes, "&force=true")
+        notes = (describe_unreachable_data(self._state, self._state.volumes[key]) for key in self._volumes)
+        self.warnings += filter(None, notes)
         if volumes:
             self._warn_of_kept_objects("volume", self._list_external_volumes(), "external")
         if secrets or stack in self._state.clones:

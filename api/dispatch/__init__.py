@@ -9,6 +9,7 @@ dispatcher.py           the steps from request to response
 audit_objects.py        names the objects of a command for the audit log
 conflict_retry.py       runs a handler, and retries it after a conflict with a concurrent write
 idempotency.py          replays the first successful response for a retry with the same Idempotency-Key
+ignored_body.py         rejects a body that contradicts its request, on write routes that take no body
 leaderless.py           the requests that work without a leader
 resource_routes.py      the generic list and get routes of a resource type
 leader_term_guard.py    lets the leader confirm its leadership by committing the write itself

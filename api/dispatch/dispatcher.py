@@ -21,6 +21,7 @@ from api.auth.revocable_streams import RevocableBody, RevocableChunks
 from api.dispatch.call import Call, SharedApiServices
 from api.dispatch.conflict_retry import run_with_conflict_retry
 from api.dispatch.idempotency import REPLAYED, IdempotentWrite, is_idempotent_write
+from api.dispatch.ignored_body import reject_contradicting_body
 from api.dispatch.leader_term_guard import LeaderTermGuard
 from api.dispatch.leaderless import LEADERLESS_ROUTES, works_without_leader
 from api.dispatch.revocation_report import warn_of_unconfirmed_nodes
@@ -511,6 +512,7 @@ async def run_handler(call: Call) -> Response | RawResponse | StreamedResponse:
     of a write or a list names that namespace. An object that is read has only the fields of its type.
     """
     route = call.route
+    await reject_contradicting_body(call)
     fields = listing.parse_selected_fields(call.query, route.answer) if route.supports_field_selection else None
     response = await run_with_conflict_retry(call)
     if not isinstance(response, Response):

@@ -30,6 +30,8 @@ class ResponseStore:
     def __init__(self, deps: Deps) -> None:
         self._deps = deps
         self._waiting: dict[str, StoredResponse] = {}
+        self._accounts: dict[str, float | None] = {}
+        """For each waiting row, when its user was created. That distinguishes the user from a later namesake."""
         self._running: dict[str, trio.Event] = {}
         self._news = trio.Event()
 
@@ -46,6 +48,7 @@ class ResponseStore:
 
     def find(self, key: str) -> StoredResponse | None:
         """Return the stored response for `key`, or else the claim of a request in progress, or None."""
+        self._drop_if_user_replaced(key)
         now_s = self._deps.now_s()
         stored = find_unexpired_record(self._deps.replica.state.responses, key, now_s)
         own = find_unexpired_record(self._waiting, key, now_s)
@@ -57,10 +60,22 @@ class ResponseStore:
     def enqueue(self, row: StoredResponse) -> None:
         """Queue a response to be stored. If `row` is a claim on an idempotency key, queue its release."""
         if len(self._waiting) >= MAX_WAITING:
-            del self._waiting[next(iter(self._waiting))]
+            self._drop(next(iter(self._waiting)))
             log.warning("stored_response_dropped")
         self._waiting[row.key] = row
+        self._accounts[row.key] = self._find_account_creation_s(row.key)
         self._news.set()
+
+    def _find_account_creation_s(self, key: str) -> float | None:
+        user = self._deps.replica.state.users.get(key.partition("/")[0])
+        return None if user is None else user.created_at_s
+
+    def _drop_if_user_replaced(self, key: str) -> None:
+        if key in self._waiting and self._find_account_creation_s(key) not in (None, self._accounts[key]):
+            self._drop(key)
+
+    def _drop(self, key: str) -> None:
+        del self._waiting[key], self._accounts[key]
 
     async def _commit_responses_and_releases(self, rows: list[StoredResponse]) -> None:
         command = StoreResponses(
@@ -70,7 +85,7 @@ class ResponseStore:
         outcome = (await self._deps.proposer.propose(command)).outcome
         for row in rows:
             if self._waiting.get(row.key) is row:
-                del self._waiting[row.key]
+                self._drop(row.key)
         if isinstance(outcome, Refusal):
             self._deps.contain("the stored responses", ValueError(outcome.message))
 
@@ -84,6 +99,8 @@ class ResponseStore:
 
     async def flush(self) -> None:
         """Propose the queued rows. If the cluster cannot commit them, they stay queued for the next call."""
+        for key in list(self._waiting):
+            self._drop_if_user_replaced(key)
         rows = list(self._waiting.values())
         while rows:
             batch, size = [], 0

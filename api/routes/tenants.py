@@ -124,7 +124,7 @@ def _require_visible_tenant(call: Call) -> Tenant:
     """Return the tenant named in the request path. Raises NotFound if it is missing or hidden from the user."""
     tenant_id = call.path["tenant_id"]
     tenant = call.state.tenants.get(tenant_id)
-    if tenant is None or not _is_tenant_visible(call.read_context, tenant_id):
+    if tenant is None or not _is_tenant_visible(ReadContext(call.deps, call.identity, call.state), tenant_id):
         raise NotFound(f"there is no tenant {tenant_id!r}")
     return tenant
 

@@ -28,6 +28,7 @@ from consensus.model.sizes_and_durations import Duration, Memory
 from consensus.model.volume import ServerAccess, Volume
 from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.volumes.copy_records import describe_unreachable_data
+from consensus.queries.volumes.forced_deletion import list_tasks_stopped_by_deletion
 from consensus.queries.volumes.volume_groups import make_default_policy
 from consensus.store.name_resolution import find_or_make_row_key
 
@@ -161,7 +162,11 @@ async def _delete(call: Call, name: str, *, force: bool) -> Response:
     volume, message = call.state.volumes.get(name), "Volume deleted successfully"
     note = "" if volume is None else describe_unreachable_data(call.state, volume)
     users = [] if force else list_idle_users(call.state, name)
+    stopped = [task.id for task in list_tasks_stopped_by_deletion(call.state, name)] if force else []
     await call.propose(DeleteVolume(name=name, force=force), about=("volumes", name))
+    if stopped:
+        names = ", ".join(stopped[:5]) + (f" and {len(stopped) - 5} more" if stopped[5:] else "")
+        call.warnings.append(f"stopping {names}, which used the volume; replacements start without its data")
     if users:
         call.warnings.append(f"{', '.join(users[:5])} still mounted the volume, and will start without its data")
     return Response(Message(name=strip_namespace(name), message=f"{message}. {note}" if note else message))

@@ -80,6 +80,7 @@ pre_update_snapshot.py      snapshots of volumes before updates
 second_factor.py            two-factor authentication
 user.py                     users, API keys and revoked tokens
 volume.py                   volumes; anonymous_volume.py: anonymous volumes
+volume_deletion.py          deletes a volume, and stops the tasks that mount it
 mount_sources.py            the mounted sources whose home a volume is
 host_path_home.py           the nodes that have the files of written host paths; host_path_move.py: their moves
 folder_share.py             replaces a volume's data with the folder that it was made from
@@ -165,6 +166,7 @@ from consensus.apply import (
     volume_backup,
     volume_copy_tracking,
     volume_data_replacement,
+    volume_deletion,
     volume_group,
     volume_writer_change,
 )
@@ -293,7 +295,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.ForgetStackBackup: backup_policy.delete_stack_backup_record,
     commands.RecordStateUpload: backup_policy.record_cluster_state_upload,
     commands.ReportCopies: volume_copy_tracking.apply_copy_report,
-    commands.DeleteVolume: volume.delete,
+    commands.DeleteVolume: volume_deletion.delete,
     commands.SetVolumePolicy: volume_group.set_policy,
     commands.BeginHandover: volume_writer_change.begin_handover,
     commands.CancelHandover: volume_writer_change.cancel_handover,

@@ -17,7 +17,13 @@ from msgspec import Struct
 from consensus.cooperative_steps import Steps
 from consensus.encoding.timestamp import format_utc
 from consensus.log.entry import CommandId
-from consensus.log.feature_levels import EARLIER_DEPLOYMENTS, ENDING_APPS, STORED_DECISIONS
+from consensus.log.feature_levels import (
+    EARLIER_DEPLOYMENTS,
+    ENDING_APPS,
+    FRESH_IDEMPOTENCY_KEYS,
+    NAME_CLAIMS,
+    STORED_DECISIONS,
+)
 from consensus.model.app import App, ObservedPorts, StoppedApp
 from consensus.model.app_spec import AppSpec
 from consensus.model.audit import MAX_AUDIT_RECORDS, AuditNote, AuditRecord
@@ -28,14 +34,22 @@ from consensus.model.event import Event, EventPosition, EventType
 from consensus.model.image_update import ImageCheck, RolledBackImages
 from consensus.model.job import Job
 from consensus.model.job_run import Run
+from consensus.model.name_claim import NameClaim, make_claim_id
+from consensus.model.namespace import strip_namespace
 from consensus.model.node import Node, RemovedNode
-from consensus.model.request_origin import OnceRecord, Origin
+from consensus.model.request_origin import OnceRecord, Origin, scope_idempotency_key
 from consensus.model.service import Service
 from consensus.model.task import Task
 from consensus.model.tenant import NO_USAGE, Tenant
-from consensus.model.user import RevokedToken
+from consensus.model.user import RevokedToken, User
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.deploys.stack_state import rolls_back_to_stopped
+from consensus.queries.network.shared_names import (
+    has_name,
+    is_network_shared,
+    is_service_name_in_use,
+    list_network_names,
+)
 from consensus.queries.volumes.databases import invalidates_wal_stream, may_commit_unreplicated
 from consensus.store import secondary_indexes
 from consensus.store.index_rebuild import list_apps_to_complete_first
@@ -306,6 +320,9 @@ class Draft:
         self._put_row_and_index(
             "apps", app.name, app, apps_by_service=by_service, changing_apps=changing, **published, **routed
         )
+        if old is None or before != after or old.spec.networks != app.spec.networks:
+            changed = list_network_names(None if old is None else old.spec) ^ list_network_names(app.spec)
+            self._update_name_claims(app.spec.namespace, changed)
         if old is not None and old.spec.replicas != app.spec.replicas and not app.spec.is_global:
             self._record_replica_count_before_stop(app, old.spec.replicas)
         if app.spec.image_updates is None:
@@ -317,6 +334,27 @@ class Draft:
             self.put(Database(app=app.name, namespace=app.spec.namespace))
         elif app.spec.database is None and database is not None and database.data is None:
             self.delete(Database, app.name)
+
+    def _update_name_claims(self, namespace: str, changed: Iterable[tuple[str, str]]) -> None:
+        """Update the claims for the (network, name) pairs that one of a namespace's apps has gained or lost."""
+        for network, name in sorted(changed):
+            key = make_claim_id(namespace, network, name)
+            if not has_name(self.state, namespace, network, name):
+                self._drop_name_claim(key)
+            elif (had := has_name(self.before, namespace, network, name)) or is_network_shared(
+                self.state, network, namespace
+            ):
+                self._claim_name(key, had=had)
+
+    def _claim_name(self, key: str, *, had: bool) -> None:
+        """Store a claim. A name that the namespace `had` before this entry keeps its age, as through a restore."""
+        claim = self.before.name_claims.get(key) if had else NameClaim(id=key, index=self.moment_index)
+        if claim is not None and key not in self.state.name_claims and self.state.feature_level >= NAME_CLAIMS:
+            self.put(claim)
+
+    def _drop_name_claim(self, key: str) -> None:
+        if key in self.state.name_claims:
+            self.delete(NameClaim, key)
 
     def _delete_image_update_check(self, app: App) -> None:
         if app.name in self.state.image_checks:
@@ -419,6 +457,7 @@ class Draft:
         routed = self._index_domains(app.name, app.spec.domains)
         self._index_completion_waits((app.name, 0), app.spec, None)
         self._delete("apps", app.name, apps_by_service=by_service, changing_apps=changing, **published, **routed)
+        self._update_name_claims(app.spec.namespace, list_network_names(app.spec))
         if app.name in self.state.stopped_apps:
             self.delete(StoppedApp, app.name)
         if app.name in self.state.observed_ports:
@@ -484,6 +523,8 @@ class Draft:
                 self._delete("deployments", key)
 
     def put_service(self, service: Service) -> None:
+        if service.name not in self.state.services:
+            self._claim_name_without_network(service)
         by_port, by_address = self._unindex_service(service.name)
         for key in service.host_ports:
             by_port = by_port.set(key, service.name)
@@ -496,6 +537,13 @@ class Draft:
         by_port, by_address = self._unindex_service(service.name)
         indexes = {"service_by_host_port": by_port, "service_by_address": by_address}
         self._delete("services", service.name, **indexes)
+        self._drop_name_claim(make_claim_id(service.namespace, "", strip_namespace(service.name)))
+
+    def _claim_name_without_network(self, service: Service) -> None:
+        """Store the claim of a new service that is on no network, since its namespace's neighbours resolve it too."""
+        name, apps = strip_namespace(service.name), self.state.apps_by_service.get(service.name, ())
+        if is_service_name_in_use(self.state, name) and not any(self.state.apps[each].spec.networks for each in apps):
+            self._claim_name(make_claim_id(service.namespace, "", name), had=service.name in self.before.services)
 
     def _unindex_service(self, name: str) -> tuple[Map[tuple[int, str], str], Map[str, str]]:
         by_port, by_address = self.state.service_by_host_port, self.state.service_by_address
@@ -561,6 +609,15 @@ class Draft:
         self._put_row_and_index("audit", number, record, next_audit_number=number + 1)
         if number - MAX_AUDIT_RECORDS in self.state.audit:
             self._delete("audit", number - MAX_AUDIT_RECORDS)
+
+    def put_new_user(self, user: User) -> None:
+        """Store a new user, and forget the idempotency keys of a deleted user with the same ID."""
+        self.put(user)
+        if self.state.feature_level >= FRESH_IDEMPOTENCY_KEYS:
+            prefix = scope_idempotency_key(user.id, "")
+            for table in ("once", "responses"):
+                for key in sorted(key for key in getattr(self.state, table) if key.startswith(prefix)):
+                    self._delete(table, key)
 
     def put_idempotency_record(self, record: OnceRecord) -> None:
         """Remember an idempotency key, and forget the older half if there are too many."""

@@ -121,7 +121,7 @@ def _create_user(draft: Draft, provider: LoginProvider, command: RecordProviderL
     taken = {name for user in draft.state.users.values() for name in (user.id, user.username)}
     name = next(name for name in names if name not in taken)
     version = command.credentials_version
-    draft.put(
+    draft.put_new_user(
         User(id=name, username=name, password_hash="", role="", credentials_version=version, created_at_s=draft.time_s)
     )
     return name

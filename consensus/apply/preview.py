@@ -25,9 +25,9 @@ from consensus.apply import (
     secret,
     service,
     tenant,
-    volume,
     volume_backup,
     volume_copy_tracking,
+    volume_deletion,
 )
 from consensus.apply.draft import Draft
 from consensus.model.event import EventType
@@ -53,7 +53,7 @@ _DELETIONS: Mapping[str, Callable[[Draft, str], AnyOutcome]] = {
     "services": lambda draft, key: service.delete(draft, commands.DeleteService(key)),
     "backup_schedules": lambda draft, key: volume_backup.delete(draft, commands.DeleteBackupSchedule(key)),
     # Force the deletion, because the apps' containers are still stopping.
-    "volumes": lambda draft, key: volume.delete(draft, commands.DeleteVolume(key, force=True)),
+    "volumes": lambda draft, key: volume_deletion.delete(draft, commands.DeleteVolume(key, force=True)),
     "kept_copies": lambda draft, key: volume_copy_tracking.delete_kept(draft, commands.DeleteKeptCopy(key)),
     "secrets": lambda draft, key: secret.delete(draft, commands.DeleteSecret(key)),
     "config_files": lambda draft, key: config_file.delete(draft, commands.DeleteConfigFile(key)),

@@ -26,7 +26,7 @@ def create(draft: Draft, command: CreateUser) -> AnyOutcome:
     refusal = None if user.tenant and not user.role else check_roles_exist(draft.state, [user.role])
     if refusal is not None:
         return refusal
-    draft.put(user)
+    draft.put_new_user(user)
     return Done()
 
 

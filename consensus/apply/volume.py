@@ -1,28 +1,22 @@
-"""Applies commands that create and delete named volumes, and binds local volumes to nodes on first use."""
+"""Applies commands that create named volumes, and binds local volumes to nodes on first use."""
 
 from __future__ import annotations
 
 from msgspec.structs import replace
 
 from consensus.apply import (
-    cluster_image,
     database_reports,
-    pre_update_snapshot,
-    volume_backup,
     volume_copy_tracking,
     volume_group,
 )
 from consensus.apply.draft import Draft
-from consensus.commands import CreateVolume, DeleteVolume, RemoveImageName, SealMountOptions, SetVolumePolicy
+from consensus.commands import CreateVolume, SealMountOptions, SetVolumePolicy
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import strip_namespace
-from consensus.model.operation import OperationStep
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
-from consensus.outcomes import AnyOutcome, Done, Refusal, blocked, conflict, invalid, not_found
-from consensus.queries.operations.operation_claims import ClaimedObjects
-from consensus.queries.operations.operation_conflicts import explain_step_refusal
+from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.per_replica_volumes import OWNER, explain_volume_not_owned_by_app
 from consensus.queries.volumes.volume_groups import make_default_policy
@@ -124,25 +118,3 @@ def used_by(name: str, users: list[Task]) -> Refusal | None:
     if not users:
         return None
     return conflict(f"volume {name!r} is used by {', '.join(task.id for task in users[:5])}")
-
-
-def delete(draft: Draft, command: DeleteVolume) -> AnyOutcome:
-    volume = draft.state.volumes.get(command.name)
-    if volume is None:
-        return not_found("volume", command.name)
-    refusal = None if command.force else used_by(volume.name, draft.state.list_tasks_mounting_volume(volume.name))
-    scope = ClaimedObjects(volumes=frozenset([volume.name]))
-    if not command.force and (
-        reason := explain_step_refusal(draft.state, OperationStep.VOLUME_DELETE, volume.namespace, scope)
-    ):
-        return refusal or blocked(f"volume {strip_namespace(volume.name)!r} is in use, because {reason}")
-    if refusal is None:
-        volume_backup.delete_volume_schedules(draft, volume.name)
-        database_reports.reset_for_deleted_volume(draft, volume.name)
-        pre_update_snapshot.update_snapshots_on_volume_delete(draft, volume)
-        volume_group.remove_volume_from_group(draft, volume.name, deleted=True)
-        volume_copy_tracking.discard_volume_data(draft, volume)
-        if volume.type == "folder":
-            cluster_image.untag_image(draft, RemoveImageName(namespace=volume.namespace, image=volume.image))
-        draft.delete(Volume, volume.name)
-    return refusal or Done()

@@ -313,6 +313,10 @@ EARLIER_DEPLOYMENTS = 9
 """From this level on, a new app does not inherit the deployments of a deleted app with the same name."""
 NAME_CHANGES = 9
 """From this level on, the deletion of a name that also exists in another namespace is recorded."""
+FRESH_IDEMPOTENCY_KEYS = 9
+"""From this level on, a new user does not inherit the idempotency keys of a deleted user with the same name."""
+NAME_CLAIMS = 9
+"""From this level on, a name on a shared network stays with the namespace that had it first."""
 RECORDED_RECOVERIES = 9
 """From this level on, a forced recovery records the nodes that have yet to rejoin, and advances the API's index."""
 PARTIAL_RESTORES = 9
@@ -632,6 +636,8 @@ ROUTED_ACCESS = 9
 """A setting admits machines that route to containers, and upgraded nodes report that they still admit all."""
 KEPT_SECRETS = 9
 """From this level on, a rollback can keep the current secrets. An older leader would drop that from a queued one."""
+STOPPED_VOLUME_USERS = 9
+"""From this level on, the forced deletion of a volume stops the tasks that mount it."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,

@@ -43,6 +43,7 @@ sizes_and_durations.py         sizes and durations as users write them; address_
 service.py                     services; published_port.py: ports that nodes open for clients
 host_advice.py                 the fix for an HTTP check whose `Host` header the app rejects
 name_change.py                 recently deleted names that also exist in another namespace
+name_claim.py                  when a namespace got a name on a shared network
 host_path_home.py              the node that has the files of a written host path
 http_route.py                  domains and paths under which HTTP clients reach apps; route_login.py: route logins
 route_headers.py               route headers and CORS; route_patterns.py: route rewrites; rate_limit.py: route rate

@@ -24,6 +24,8 @@ from consensus.model.update_strategy import AB_TEST_IN_SPEC_MESSAGE, ABTesting, 
 from consensus.model.workload import PortNumber, WorkloadSpec
 
 MAX_REPLICAS = 100_000
+MAX_NETWORK_NAMES = 2000
+"""The limit on an app's additional names times its additional networks, since each pair may need a `NameClaim`."""
 DRAIN_TIMEOUT_S = 1.0
 """The default drain timeout for apps with ports. It is longer than a commit takes to reach every node."""
 RELEASE_LABEL = "hivemind.release"
@@ -371,6 +373,11 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         )
         yield from self._port_problems()
         yield from self._virtual_service_problems()
+        if (pairs := (len(self.aliases) + len(self.ports_by_service)) * (len(self.networks) - 1)) > MAX_NETWORK_NAMES:
+            yield (
+                "networks",
+                f"expected at most {MAX_NETWORK_NAMES} aliases on all further networks together, got {pairs}",
+            )
         if self.routes:
             tcp_ports = {port.container_port for port in self.ports if port.protocol == "tcp"}
             yield from route_problems(self.routes, tcp_ports, self.tcp_port_names)

@@ -45,6 +45,7 @@ from consensus.model.job_run import Run
 from consensus.model.join_token import JoinToken
 from consensus.model.login_provider import LoginProvider, ProviderUser
 from consensus.model.name_change import NameChange
+from consensus.model.name_claim import NameClaim
 from consensus.model.namespace import qualify_name, strip_namespace
 from consensus.model.namespace_ownership import NamespaceOwnerships, RetainedRow
 from consensus.model.network_isolation import Isolation
@@ -289,6 +290,7 @@ class State(Struct, frozen=True, kw_only=True):
     data_transfers: Annotated[Map[str, DataTransfer], TableDeclaration(key="task_id", level=8)] = Map()
     host_path_homes: Annotated[Map[str, HostPathHome], TableDeclaration(key="path", level=9)] = Map()
     name_changes: Annotated[Map[str, NameChange], TableDeclaration(key="id", level=9)] = Map()
+    name_claims: Annotated[Map[str, NameClaim], TableDeclaration(key="id", level=9)] = Map()
     namespace_owners: Annotated[Map[str, NamespaceOwnerships], TableDeclaration(key="namespace", level=9)] = Map()
     retained_rows: Annotated[Map[str, RetainedRow], TableDeclaration(key="resource", level=9)] = Map()
 

@@ -576,7 +576,8 @@ class ProxyDriver:
             except OSError as error:
                 reason = os.strerror(error.errno or 0).lower()
                 holder = self._fsm.state.find_app_publishing_port(PublishedPort(port, "tcp"))
-                by = f", app {holder} publishes it" if holder and error.errno == errno.EADDRINUSE else ""
+                advice = f", app {holder} publishes it, even while stopped: delete that app or its port"
+                by = advice if holder and error.errno == errno.EADDRINUSE else ""
                 problems.append(f"port {port} cannot be opened for domains: {reason}{by}")
             else:
                 opened.add(port)

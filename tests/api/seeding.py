@@ -207,7 +207,9 @@ class Seeded:
             "/volumes/{volume_name}/clone": {"name": f"{self.namespace}-clone"},
             "/volumes/{volume_name}/snapshots": {"name": f"{self.namespace}-snapshot"},
         }
-        return bodies[route.path] if "{" not in route.path else bodies.get(route.path, {})
+        if "{" not in route.path:
+            return bodies[route.path]
+        return {} if route.body is None else bodies.get(route.path, {})
 
     def _backup(self) -> dict[str, Any]:
         target = {"type": "s3", "bucket": "store", "access_key_id": "key", "secret_access_key": "sealed-value"}

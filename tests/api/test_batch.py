@@ -65,6 +65,18 @@ async def test_an_operation_of_an_atomic_batch_sees_what_earlier_ones_change(adm
     assert (nightly.spec.namespace, nightly.spec.schedule) == ("shop", "@weekly")
 
 
+async def test_an_atomic_batch_can_fill_the_tenant_that_it_creates(admin: Any, world: Any) -> None:
+    bodies = {
+        "/tenants": {"name": "team"},
+        "/tenants/team/namespaces": {"namespace": "shop"},
+        "/tenants/team/members": {"username": "olga", "role": "operator"},
+    }
+    operations = [{"method": "POST", "path": path, "body": body} for path, body in bodies.items()]
+    status, data = await admin.send("POST", "/batch", {"atomic": True, "operations": operations})
+    assert status == 200, data
+    assert (world.fsm.state.tenant_by_namespace["shop"], *world.fsm.state.tenants["team"].members) == ("team", "olga")
+
+
 async def test_an_atomic_batch_does_all_or_nothing(admin: Any, world: Any) -> None:
     events = world.fsm.events.newest
     cases = [

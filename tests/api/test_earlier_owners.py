@@ -43,7 +43,7 @@ PART_OF_OBJECTS = """
 moves secret_versions secret_accesses config_versions pipeline_notices stopped_apps app_volumes task_volumes
 volume_adoptions live_copies update_snapshots volume_policies volume_groups image_checks last_deploys ownerships
 domain_health image_rollbacks restores stack_deploys operations observed_ports stack_states data_transfers
-host_path_homes
+host_path_homes name_claims
 """
 """The tables whose rows go with the objects or the stack that they describe."""
 FOR_NODES = "discarded_copies mirror_discards"

@@ -201,3 +201,18 @@ async def test_stored_responses_of_several_writes_share_one_log_entry(world: Wor
     await world.app.responses.flush()
     assert (world.fsm.index, len(world.fsm.state.responses)) == (index + 4, 3)
     assert world.fsm.unanswered.find_transition("admin/a") is None
+
+
+@pytest.mark.parametrize("is_stored", [True, False])
+async def test_a_new_user_does_not_get_the_responses_of_a_deleted_namesake(world, admin, is_stored):
+    account = {"username": "ci", "password": "a long password 17"}
+    for _ in range(2):
+        assert (await admin.request("POST", "/users", account | {"role": "admin"}))[0] == 201
+        token = (await Client(world, {}).request("POST", "/auth/login", account))[1]["data"]["token"]
+        await Client(world, {"Authorization": f"Bearer {token}"}).request(*STACK, **KEY)
+        assert world.fsm.state.apps
+        if is_stored:
+            await world.app.responses.flush()
+        await admin.request("DELETE", "/stacks/shop")
+        assert (await admin.request("DELETE", "/users/ci"))[0] == 200
+        world.clock.now_s += 1

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from consensus import commands
-from consensus.log.feature_levels import LEVEL, VOLUME_COPIES
+from consensus.log.feature_levels import LEVEL, STOPPED_VOLUME_USERS, VOLUME_COPIES
 from consensus.model.alert import Alert, Severity
 
 GIB = 1 << 30
@@ -104,7 +104,7 @@ async def test_node_health_reports_usage_and_connectivity(admin: Any, world: Any
 
 
 @pytest.mark.parametrize(("level", "data_status"), [(VOLUME_COPIES - 1, "unknown"), (LEVEL, "empty")])
-async def test_volumes_are_created_listed_and_deleted(admin: Any, world: Any, data_status: str) -> None:
+async def test_volumes_are_created_listed_and_deleted(admin: Any, world: Any, level: int, data_status: str) -> None:
     body = {"name": "data", "size": "10G", "type": "local", "labels": {"app": "db"}}
     status, created = await admin.send("POST", "/volumes/create", body)
     assert [each.partition(":")[0] for each in created.pop("warnings")] == ["size"]
@@ -158,7 +158,9 @@ async def test_volumes_are_created_listed_and_deleted(admin: Any, world: Any, da
     assert await admin.get("/volumes/data") == data
     status, error = await admin.send("POST", "/volumes/delete", {"name": "data"})
     assert (status, task_id in error["message"]) == (409, True)
-    assert (await admin.send("POST", "/volumes/delete", {"name": "data", "force": True}))[0] == 200
+    status, response = await admin.send("POST", "/volumes/delete", {"name": "data", "force": True})
+    warning = f"stopping {task_id}, which used the volume; replacements start without its data"
+    assert (status, response.get("warnings")) == (200, [warning] if level >= STOPPED_VOLUME_USERS else None)
     assert (await admin.send("DELETE", "/volumes/made-on-use?force=true"))[0] == 200
     assert (await admin.send("POST", "/volumes/delete", {"name": "data"}))[0] == 404
     assert (await admin.send("GET", "/volumes/data"))[0] == 404

@@ -8,6 +8,8 @@ import pytest
 
 from consensus import commands as c
 from consensus.model.namespace import strip_namespace
+from consensus.model.node import NodeStatus
+from consensus.model.volume_copies import CopyName
 from tests.api.test_routes_stacks import PROJECT, put_stack
 
 ALL = "/stacks/shop?volumes=true&secrets=true"
@@ -78,6 +80,16 @@ async def test_objects_that_another_app_uses_are_kept(admin: Any, world: Any) ->
     )
     assert await delete_for_warnings(admin) == "kept secret password: used by x"
     assert list_remaining_objects(world) == {"password"}
+
+
+async def test_data_on_an_unreachable_node_is_reported(admin: Any, world: Any) -> None:
+    await put_stack(admin, PROJECT)
+    await world.run(list(world.fsm.state.tasks))
+    home = "node-1"
+    copy = world.fsm.state.live_copies[f"shop/data@{home}"]
+    await world.propose(c.ReportCopies(home, present=(CopyName("shop/data", copy.engine_name),)))
+    await world.propose(c.SetNodeStatus(node_id=home, expected=NodeStatus.READY, status=NodeStatus.LOST))
+    assert f"Node {home} is unreachable, and may have newer data of volume data." in await delete_for_warnings(admin)
 
 
 async def test_secrets_stay_with_the_volumes(admin: Any, world: Any) -> None:

@@ -22,6 +22,7 @@ NOT_OURS = {
     "names in other software": """
         bootstrap_expect close_notify Config.Env DefaultLANConfig DefaultMilliCPURequest DefaultWANConfig exec_start
         FileMode importlib.abc.MetaPathFinder loop_info64 map_query MatchesUsingParentResults max_line_size
+        SizeOfXLogLongPHD
         Microsoft.Compute parse_mode preexec_fn TimeoutStopSec Version.Index
     """,
     "labels, placeholders and generated names": """

@@ -128,6 +128,7 @@ class DesiredObjects(Struct, frozen=True, kw_only=True):
         rendering: the record of the deploy's source and rendered specs. None if only part of a stack is deployed.
         kept: the apps whose running replicas are equivalent to the desired ones, and so are not replaced.
         certificate_releases: the saved owners of certificates that a restore brings back; see `Certificate.release`.
+        container_names: the `container_name` values of a Compose project, which must be unique on shared networks.
     """
 
     apps: Mapping[str, AppSpec]
@@ -157,6 +158,7 @@ class DesiredObjects(Struct, frozen=True, kw_only=True):
     rendering: Rendering | None = None
     kept: frozenset[str] = frozenset()
     certificate_releases: Mapping[str, str | None] = {}
+    container_names: frozenset[str] = frozenset()
 
     def set_owner(self, owner: Owner) -> DesiredObjects:
         """Return a copy with the label of `owner` on all apps, jobs and network policies."""

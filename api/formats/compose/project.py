@@ -95,6 +95,7 @@ def translate_project(
         apps=apps,
         jobs=jobs,
         pins_jobs=True,
+        container_names=frozenset(each.container_name.lower() for each in services.values() if each.container_name),
         volumes=volumes,
         secrets={**routes.secrets, **_collect_secrets_or_configs(project.secrets, "secrets", notes)},
         configs=_collect_secrets_or_configs(project.configs, "configs", notes),

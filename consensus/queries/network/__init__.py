@@ -9,5 +9,6 @@ floating_addresses.py  queries about floating IP addresses: which addresses are 
 hostnames.py           stable hostnames for stateful replicas, which are kept when the container is replaced
 isolation_needs.py     determines which workloads need their node's firewall rules, and which can run without them
 node_addresses.py      detects addresses that point at a node itself: loopback, link-local, metadata and similar
+shared_names.py        decides which namespace a name means on a shared network
 unserved_domains.py    finds domains saved in a stack's settings that none of its services serves, and suggests fixes
 """

@@ -9,6 +9,7 @@ data_transfers.py         decides which newly mounted volumes are filled with th
 databases.py              queries about managed PostgreSQL databases: WAL streaming and major versions
 durable_responses.py      routes with `durable_responses`, which delay a response until its writes are on a mirror
 failover_losses.py        describes the writes that a failover left on the former writer, for one alert per stack
+forced_deletion.py        finds the tasks that the forced deletion of a volume stops
 host_path_homes.py        decides on which node an app or job must run because of its host paths
 host_path_moves.py        plans which users of a host path follow it to another node
 mirror_quota.py           computes how much mirrors and mounted automatic snapshots add to a tenant's storage usage

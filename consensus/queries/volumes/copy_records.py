@@ -160,7 +160,8 @@ def _describe_saved_site_files(state: State, copy: KeptCopy) -> str:
         f" `hivemind volume kept backup {copy.id} {file} --compression gzip {rest}`;"
         f" put them back with {uploads};"
         f" delete {file} at once; and when every replica has them, delete the copy with"
-        f" `hivemind volume kept rm {copy.id} {rest}`"
+        f" `hivemind volume kept rm {copy.id} {rest}`. To stop saving files such as logs, name all of them with"
+        f" `hivemind set web {rest} --discard-path PATH`"
     )
 
 

@@ -26,6 +26,7 @@ class Client(Struct, frozen=True):
         isolation: the client's network isolation; None outside containers, and for containers on the host network.
         neighbours: other namespaces that have apps in the client's networks. They are searched after the client's own
             namespace.
+        networks: the client's networks.
         skips_other_tenants: whether a name such as `web.shop` must not match another tenant's resources. This is set
             for the first pass of a lookup, so that other tenants are searched last.
         task_id: the client's own task, if it is a container.
@@ -36,6 +37,7 @@ class Client(Struct, frozen=True):
     neighbours: tuple[str, ...] = ()
     skips_other_tenants: bool = False
     task_id: str = ""
+    networks: tuple[str, ...] = ()
 
     @property
     def key(self) -> str:
@@ -107,4 +109,5 @@ class ClientIdentifier:
             state.apps[name].spec.namespace for name in state.find(secondary_indexes.BY_NETWORK["apps"], *spec.networks)
         }
         neighbours = tuple(sorted(near - {spec.namespace}))
-        return Client(spec.namespace, state.find_network_isolation(spec), neighbours, task_id=task.id)
+        isolation = state.find_network_isolation(spec)
+        return Client(spec.namespace, isolation, neighbours, task_id=task.id, networks=tuple(spec.networks))

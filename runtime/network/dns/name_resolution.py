@@ -22,6 +22,7 @@ from consensus.model.service import Service
 from consensus.model.task import Task, TaskState
 from consensus.queries.network.endpoints import list_traffic_targets, resolves_before_ready, resolves_to_virtual_ip
 from consensus.queries.network.hostnames import find_stable_hostname, get_slot_hostname
+from consensus.queries.network.shared_names import rank_name_holder
 from consensus.store.name_resolution import find_row_key
 from consensus.store.state import State
 from consensus.store.tables import find_namespace
@@ -95,7 +96,8 @@ def resolve_name(
     `web` means the service in the client's own namespace. Failing that, it means the service in another namespace that
     shares a network with the client, or else the service that had this name back when names were unique in the whole
     cluster. `web.shop` means the service in namespace `shop`. Kubernetes names, such as `web.shop.svc.cluster.local`,
-    mean the same. Services that the client may not connect to are invisible to it.
+    mean the same. Services that the client may not connect to are invisible to it. Among namespaces on shared networks,
+    the one that had the name first wins.
 
     Namespaces of other tenants are searched last. Otherwise another tenant could hijack `vip.web`, the virtual address
     of the service `web`, by creating an app `vip` in a namespace `web`.
@@ -154,7 +156,11 @@ def _find_resource_key(state: State, table: str, name: str, client: Client) -> s
 
     rows = getattr(state, table)
     found: list[str | None] = [qualify_name(client.namespace, name)]
-    found += (in_namespace(neighbour, name) for neighbour in client.neighbours)
+    near = {each: key for each in client.neighbours if (key := in_namespace(each, name)) is not None}
+    if len(near) > 1:
+        ranks = {each: rank_name_holder(state, each, name, client.namespace, client.networks) for each in near}
+        near = {each: near[each] for each in sorted(near, key=ranks.__getitem__)}
+    found += near.values()
     found.append(name)
     bare, _, other = name.rpartition(".")
     if bare and not (client.skips_other_tenants and _is_of_other_tenant(state, other, client)):

@@ -18,6 +18,7 @@ from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.clone import Clone
 from consensus.model.cluster import Cluster
+from consensus.model.name_claim import NameClaim
 from consensus.model.node import Node
 from consensus.model.service import Service
 from consensus.model.task import Task
@@ -36,6 +37,7 @@ ROW_TYPES: dict[str, type[Struct]] = {
     "services": Service,
     "tenants": Tenant,
     "clones": Clone,
+    "name_claims": NameClaim,
 }
 """The tables that the resolver reads."""
 _ROWS_PER_UPDATE = 50

@@ -6,10 +6,8 @@ Detection uses file names only. Caches, logs, temporary files and build output a
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from posixpath import basename, dirname
-
-from msgspec import Struct
 
 from consensus.model.database_data_paths import is_within
 from runtime.container_access import OTHER_SITE_FILES, LayerData
@@ -44,6 +42,8 @@ _UPLOADS = re.compile(
 _MAY_BE_UPLOADS = re.compile(r"media([_-]?(files|root))?|storage|files|avatars|photos|documents", re.IGNORECASE)
 """Ambiguous directory names: build steps create such directories too."""
 _DOCUMENT = re.compile(r".+\.(jpe?g|png|gif|webp|heic|pdf|docx?|xlsx?|odt|mp[34]|mov|webm)", re.IGNORECASE)
+_BUCKET = re.compile(r".*/(images?|img|pictures)/([0-9a-f]{1,3}|\d+)")
+"""A folder that is named after a hash, year or ID. More will appear beside it, so the volume belongs on its parent."""
 _BUILD_OUTPUT = frozenset({"static", "assets", "packs", "dist", "build", "out", "_site"})
 _ASSET = re.compile(r".+\.(css|m?js)")
 _DATA_FOLDER = re.compile(r"(.*[._-])?data|storage|instance|sqlite3?", re.IGNORECASE)
@@ -51,53 +51,6 @@ _DATA_FOLDER = re.compile(r"(.*[._-])?data|storage|instance|sqlite3?", re.IGNORE
 _PLUGIN_FOLDER = re.compile(r"(.*[._-])?(plugins|themes|extensions|addons)|tpl", re.IGNORECASE)
 _SETTINGS_FOLDER = re.compile(r"conf|cfg|settings")
 """Excludes `config`, where frameworks keep code that changes with each version."""
-
-
-class FileSelection(Struct, frozen=True):
-    """Files of a container, all of which are below `roots`. `paths` has the files and their directories."""
-
-    roots: tuple[str, ...]
-    paths: frozenset[str]
-
-    def includes(self, path: str) -> bool:
-        return path in self.paths
-
-
-def select_site_files(changes: Mapping[str, bool], skipped: Sequence[str]) -> FileSelection:
-    """Select the written files that `find_application_data` reports for a PHP site, except those below `skipped`.
-
-    `changes` comes from `Engine.list_all_changes`.
-    """
-    findings = find_application_data(changes, is_php_site=True)
-    found = [each for each in findings if each.path != OTHER_SITE_FILES]
-    # The findings cover only the first `_MAX_PATHS` paths that may be data.
-    has_others = (
-        len(found) < len(findings) or sum(_may_be_data(path, is_php_site=True) for path in changes) > _MAX_PATHS
-    )
-    parents = set(map(dirname, changes))
-    roots_by_file = {}
-    for path in (path for path in changes if path not in parents and not _is_within_any(path, skipped)):
-        if (data := next((each for each in found if _is_part_of(path, each)), None)) is not None:
-            roots_by_file[path] = data.folder or path
-        elif has_others and is_within(path, _SITE_FOLDER) and _may_be_data(path, is_php_site=True):
-            roots_by_file[path] = _SITE_FOLDER
-    paths = frozenset(each for path in roots_by_file for each in (path, *list_parent_folders(path)))
-    return FileSelection(_list_outermost([*roots_by_file.values()]), paths)
-
-
-def list_parent_folders(path: str) -> Iterator[str]:
-    """Yield the directories that contain an absolute path, except for the root."""
-    while (path := dirname(path)) != "/":
-        yield path
-
-
-def _list_outermost(paths: Sequence[str]) -> tuple[str, ...]:
-    known = set(paths)
-    return tuple(sorted(path for path in known if known.isdisjoint(list_parent_folders(path))))
-
-
-def _is_within_any(path: str, folders: Sequence[str]) -> bool:
-    return any(is_within(path, each) for each in folders)
 
 
 def find_layer_data(changes: Mapping[str, bool]) -> list[LayerData]:
@@ -260,4 +213,6 @@ def _find_upload_folder(path: str, changes: Mapping[str, bool], generated: set[s
         is_certain = _UPLOADS.fullmatch(name) and (root not in generated or is_within(root, folder))
         if is_certain or (not is_built and _MAY_BE_UPLOADS.fullmatch(name)):
             return folder
-    return root if not is_built and changes.get(root) and _DOCUMENT.fullmatch(path) else ""
+    if is_built or not changes.get(root) or not _DOCUMENT.fullmatch(path):
+        return ""
+    return dirname(root) if _BUCKET.fullmatch(root) else root

@@ -19,7 +19,7 @@ from runtime.engine.base import Engine, VolumeState
 from runtime.volumes.archives.archive import CHUNK_BYTES, translate_archive_errors, walk_archive
 from runtime.volumes.disk_errors import translate_disk_errors
 from runtime.volumes.layers.container_copy import unpack_archive_into_volume
-from runtime.volumes.layers.data_detection import FileSelection, list_parent_folders
+from runtime.volumes.layers.site_selection import FileSelection, list_parent_folders
 from runtime.volumes.thread_streams import BlockingChunkReader
 from runtime.waiting import open_first_error_nursery
 

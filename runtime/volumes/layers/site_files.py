@@ -14,16 +14,15 @@ import structlog
 import trio
 
 from consensus.commands import ReportCopies
-from consensus.model.app_spec import STACK_LABEL, AppSpec
+from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import normalize_path
 from consensus.model.namespace import qualify_name, strip_namespace
 from consensus.model.stack_settings import SETTINGS_SECRET, decode_settings
 from consensus.model.task import Task
 from consensus.model.volume_copies import SITE_FILES_SUFFIX, FoundCopy, copy_id
-from consensus.queries.apps.dependencies import is_migration
 from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.namespace_ownership import get_ownership_id
-from consensus.queries.volumes.data_transfers import keeps_site_files, list_file_mount_paths, list_mounted_paths
+from consensus.queries.volumes.data_transfers import is_site_service, list_file_mount_paths, list_mounted_paths
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.store.state import State
@@ -41,7 +40,7 @@ from runtime.volumes.mounting.usage_tracker import ALIVE
 from runtime.volumes.results import VolumeError
 
 if TYPE_CHECKING:
-    from runtime.volumes.layers.data_detection import FileSelection
+    from runtime.volumes.layers.site_selection import FileSelection
 
 log = structlog.get_logger()
 
@@ -71,9 +70,7 @@ class _Site(msgspec.Struct, frozen=True):
 def make_site_labels(state: State, task: Task, spec: AppSpec, delivered: Sequence[Mount]) -> dict[str, str]:
     """Return the label for a task's new main container if its files are to be saved, or else no label."""
     app, stack = state.apps.get(task.app), spec.namespace
-    if STACK_LABEL not in spec.labels or not keeps_site_files(state, stack):
-        return {}
-    if task.run or spec.database is not None or app is None or is_migration(state, app):
+    if task.run or app is None or not is_site_service(state, app):
         return {}
     site = _Site(task.id, stack, get_ownership_id(state, stack), list_mounted_paths(spec), map_source_kinds(delivered))
     return {labels.SITE: msgspec.json.encode(site).decode()}
@@ -138,7 +135,7 @@ class SiteFileSaver:
 
     async def _save(self, container: ContainerState, site: _Site, copied: Sequence[str]) -> None:
         from runtime.volumes.layers import site_archive
-        from runtime.volumes.layers.data_detection import select_site_files
+        from runtime.volumes.layers.site_selection import select_site_files
 
         app, engine_id = container.labels[labels.APP], container.engine_id
         skipped = [*site.mounted, *copied, *await self._list_given_up_paths(site, app)]

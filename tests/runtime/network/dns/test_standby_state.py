@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 from consensus import commands as c
 from consensus.model.app_spec import Port
 from consensus.model.tenant import Tenant
+from consensus.queries.network import shared_names
 from consensus.store.state import State
 from consensus.store.tables import TABLES
 from runtime.network.dns import responses, standby_state
@@ -88,9 +89,8 @@ def test_the_standby_state_includes_every_table_used_for_responses() -> None:
         found = (node for node in ast.walk(ast.parse(source)) if isinstance(node, ast.Attribute))
         return {node.attr for node in found if ast.unparse(node.value).rpartition(".")[2] in holders}
 
-    used = set().union(
-        *(attributes(file.read_text(), "state") for file in Path(responses.__file__).parent.glob("*.py"))
-    )
+    files = (*Path(responses.__file__).parent.glob("*.py"), Path(shared_names.__file__))
+    used = set().union(*(attributes(file.read_text(), "state") for file in files))
     (definition,) = ast.parse(inspect.getsource(State)).body
     methods = {node.name: ast.unparse(node) for node in ast.walk(definition) if isinstance(node, ast.FunctionDef)}
     while more := {name for method in used & methods.keys() for name in attributes(methods[method], "self")} - used:

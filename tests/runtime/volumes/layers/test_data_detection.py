@@ -52,6 +52,12 @@ def test_a_generated_php_site_needs_no_written_script_to_have_data(name, is_data
     assert (bool(find_application_data(changes, is_php_site=True)), find_application_data(changes)) == (is_data, [])
 
 
+def test_folders_that_are_named_after_hashes_share_one_volume():
+    added = ["3", "3/37", "3/37/A.png", "9", "9/9c", "9/9c/B.png", "archive", "archive/C.png", "lockdir"]
+    changes = {"/app": False, "/app/images": False} | {f"/app/images/{name}": True for name in added}
+    assert [each.folder for each in find_application_data(changes, is_php_site=True)] == ["/app/images"]
+
+
 def test_every_file_of_a_php_site_belongs_to_a_finding():
     files = ["/app/uploads/a.png", "/app/uploads2/a.php", *(f"/app/page{number}.php" for number in range(50))]
     found = [path for _, path, _ in list_findings(*files, scan=find_application_data)]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import os
+import random
 import tarfile
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
@@ -13,7 +14,8 @@ import trio
 
 from runtime.engine.errors import EngineError
 from runtime.volumes.layers import container_copy, site_archive
-from runtime.volumes.layers.data_detection import find_application_data, list_parent_folders, select_site_files
+from runtime.volumes.layers.data_detection import find_application_data
+from runtime.volumes.layers.site_selection import list_parent_folders, select_site_files
 from tests.support.stack_site import write_files
 
 WRITTEN = {"app/config.php": "x", "app/wp/plugins/new/" + "n" * 120: "y" * 700_000, "app/wp/plugins/old/a.php": ""}
@@ -78,7 +80,7 @@ async def test_the_copy_has_only_the_written_files_and_the_modes_of_their_folder
 
 
 async def test_a_failed_read_fails_the_copy(engine):
-    engine.broken = "/app/wp/plugins"
+    engine.broken = "/app/wp/plugins/new/" + "n" * 120
     with pytest.raises(EngineError, match="connection reset"):
         await copy(engine, select_site_files(list_changes(WRITTEN), []))
 
@@ -103,15 +105,49 @@ def test_files_beyond_the_listed_findings_are_selected():
 
 
 @pytest.mark.parametrize("others", [0, 100])
-def test_pages_and_drop_ins_are_selected_although_their_names_look_disposable(others):
-    pages = ["sessions/keynote.md", "log/day1.md", "temp/2027.csv", "cache.md", "travel-log/a.jpg"]
-    kept = [*(f"app/content/{name}" for name in pages), "app/wp-content/object-cache.php", "app/notes/cache.md"]
-    ignored = ["content/cache/a.md", "content/debug.log", "content/a/vendor/b.php", "var/cache/pages/a", "tmp/a.md"]
-    ignored += ["site/sessions/a", "wp-content/cache/a-cache.php", "config-cache.php", "wp-content/upgrade/pages/a"]
-    names = [*kept, *(f"app/{name}" for name in ignored)]
+def test_everything_is_selected_that_is_not_known_to_be_disposable(others):
+    pages = ["sessions/keynote.md", "log/day1.md", "temp/2027.csv", "cache.md", "travel-log/a.jpg", "cache/a.md"]
+    kept = [*(f"content/{name}" for name in pages), "wp-content/object-cache.php", "notes/cache.md", "orders.log"]
+    kept += [
+        ".settings",
+        ".store/a",
+        "tmp/a.md",
+        "logs/a",
+        "sessions/a",
+        "vendor/new/a.php",
+        "uploads/cache/a",
+        "cache",
+    ]
+    kept = [*(f"app/{name}" for name in (*kept, "new\nline", "long/" * 80 + "a")), "home/app/.a/store.json", "srv/a"]
+    ignored = ["var/cache/pages/a", "wp-content/cache/a-cache.php", "wp-content/upgrade/pages/a", "a/sess_" + "1" * 26]
+    ignored += ["storage/framework/views/a.php", "bootstrap/cache/packages.php"]
+    names = [*kept, *(f"app/{name}" for name in ignored), "tmp/a", "var/lib/php/a", "home/app/.bash_history"]
     changes = list_changes([*names, *(f"app/a-{number}.php" for number in range(others))])
     selection = select_site_files(changes, [])
     assert [name for name in names if selection.includes(f"/{name}")] == kept
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_each_selected_file_is_below_exactly_one_of_few_roots(seed):
+    chance = random.Random(seed)
+    folders = ("/".join(chance.choices("abcd", k=chance.randrange(6))) for _ in range(chance.choice([3, 60, 900])))
+    names = [os.path.join(chance.choice(["app", "home/app"]), each, f"{number}") for number, each in enumerate(folders)]
+    roots = set(select_site_files(list_changes(names), []).roots)
+    assert len(roots) <= 50
+    assert {len(roots & {f"/{name}", *list_parent_folders(f"/{name}")}) for name in names} == {1}
+
+
+def test_a_folder_that_has_only_lost_a_file_is_not_read_with_its_volumes():
+    assert select_site_files({"/app": False, "/app/wp-content": False}, ["/app/wp-content/uploads"]).roots == ()
+
+
+def test_pages_and_drop_ins_are_reported_although_their_names_look_disposable():
+    pages = ["sessions/keynote.md", "log/day1.md", "temp/2027.csv", "cache.md", "travel-log/a.jpg"]
+    kept = [*(f"content/{name}" for name in pages), "wp-content/object-cache.php", "notes/cache.md"]
+    ignored = ["content/cache/a.md", "content/debug.log", "content/a/vendor/b.php", "var/cache/pages/a", "tmp/a.md"]
+    ignored += ["site/sessions/a", "wp-content/cache/a-cache.php", "config-cache.php", "wp-content/upgrade/pages/a"]
+    changes = {name: list_changes([f"app/{name}"]) for name in (*kept, *ignored)}
+    assert [name for name, each in changes.items() if find_application_data(each, is_php_site=True)] == kept
 
 
 def test_a_drop_in_belongs_in_the_project_of_a_php_site_and_is_ignored_elsewhere():
