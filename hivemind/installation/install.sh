@@ -509,7 +509,7 @@ swap() {
   "$python" -I "$watcher" begin "$folder" "${home##*/}" "${before##*/}" "$digest" "$link" "$settings" || exit 1
   say "Restarting the daemon. If it does not rejoin its cluster and keep running, the previous version comes back."
   "$python" -I "$folder/watcher.py" wait "$folder" ||
-    fail "the new version is not confirmed. To install it regardless, use --no-rollback"
+    fail "the new version is not confirmed. If that is only because the cluster has no leader, use --no-rollback"
   say "hivemind.service runs the new version, with the settings in $settings."
 }
 

@@ -6,8 +6,10 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-_SIZES = re.compile(r"(?:(?:memory|disk|storage|network|block)_)?(?:total|available|usage|rx|tx|read|write|size|bytes)")
-"""Matches the API fields that hold a number of bytes, if their value is an integer."""
+_SIZES = re.compile(
+    r"(?!total$)(?:(?:memory|disk|storage|network|block)_)?(?:total|available|usage|rx|tx|read|write|size|bytes)"
+)
+"""Matches the API fields that hold a number of bytes, if their value is an integer. A plain `total` is a count."""
 _MEMORY = re.compile(r"memory(?:_limit)?")
 _MIN_RANGE = 10
 """The minimum number of consecutive ports that is shown as a range."""

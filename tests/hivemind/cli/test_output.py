@@ -142,3 +142,8 @@ def test_a_large_table_takes_about_as_long_as_its_json(capsys: pytest.CaptureFix
 
     times = [(took("table"), took("json")) for _ in range(5)]
     assert min(table / json for table, json in times) < 6
+
+
+def test_a_total_is_a_count(capsys: pytest.CaptureFixture[str]) -> None:
+    print_in_output_format("table", {"drain": {"total": 3, "disk_total": 3}})
+    assert capsys.readouterr().out.split() == ["drain", "total:", "3", "disk_total:", "3B"]
