@@ -49,7 +49,8 @@ echo json_encode([
     'is_secure' => isset($_SERVER['HTTPS']),
 ]);
 """
-PRIVATE = (".env", ".htpasswd", ".hidden/page.html", "dump.sql", "dump.SQL.gz", "app.sqlite", "config.php.bak", "a.log")
+HIDDEN = (".env", ".htpasswd", ".hidden/page.html", "css/.page.html", "css/.hidden/page.html", ".well-known/.page.html")
+PRIVATE = (*HIDDEN, "dump.sql", "dump.SQL.gz", "app.sqlite", "config.php.bak", "a.log")
 HUGO_SITE = {
     "hugo.toml": 'baseURL = "https://someone.example/blog/"\ntheme = "plain"\nenableGitInfo = true\n',
     "content/post.markdown": "---\ntitle: A post\n---\n",
@@ -105,6 +106,8 @@ def test_a_php_application_keeps_its_rows_and_uploads_through_a_push_and_a_rollb
     assert request(site, "notes", headers={"X-Forwarded-Proto": "https"}).json()["is_secure"]
     statuses = {name: request(site, "notes", f"/{name}").status_code for name in (*PRIVATE, "composer.json", "%2eenv")}
     assert set(statuses.values()) == {404}, statuses
+    for route in ("/index.php/.NET", "/notes/.NET", "/notes/a%2Fb", "/css%2F.page.html"):
+        assert request(site, "notes", route).json()["notes"] == ["first"], route
 
     log = site.deploy("notes", {"notes/src/Release.php": release % "two"})["log"]
     assert re.search(r"RUN composer install.*--no-scripts.* CACHED", log), log

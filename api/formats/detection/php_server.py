@@ -69,8 +69,13 @@ DirectoryIndex index.php index.html index.htm
 <FilesMatch "\.(?i:php|phtml)$">
   SetHandler application/x-httpd-php
 </FilesMatch>
-RewriteEngine On
-RewriteRule /\.(?!well-known/) - [R=404]"""
+AllowEncodedSlashes NoDecode
+RewriteEngine On"""
+# Further down, a segment with a leading dot may belong to a route, as in /wiki/.NET.
+_REFUSE_HIDDEN_FILES = r"""RewriteRule ^/\.(?!well-known/) - [R=404]
+RewriteCond %{DOCUMENT_ROOT}$1 -f [OR]
+RewriteCond %{DOCUMENT_ROOT}$1 -d
+RewriteRule ^(.*?/\.(?!well-known/)[^/]*) - [R=404]"""
 # Without short tags, a script that begins with `<?` would be sent as text. A php.ini in the project's root replaces the
 # distribution's, and PHP's own defaults show errors to visitors, with the arguments of each call.
 _PHP_SETTINGS = """variables_order = EGPCS
@@ -105,6 +110,7 @@ def make_server_steps(root: str, *, has_front_controller: bool, is_laravel: bool
     # A path such as /export.sql may be one of the application's routes.
     is_file = "RewriteCond %{DOCUMENT_ROOT}%{REQUEST_URI} -f"
     site = [
+        _REFUSE_HIDDEN_FILES,
         *(line for pattern in refused for line in (is_file, f'RewriteRule "{pattern}" - [NC,R=404]')),
         f'DocumentRoot "{path}"',
         "<Directory />",
