@@ -78,6 +78,7 @@ class EngineImages:
     def __init__(self, docker: Docker) -> None:
         self._docker = docker
         self._registry_images: dict[tuple[str, str], ImageFound] = {}
+        self._pause_image_lock = anyio.Lock()
 
     async def ensure(
         self,
@@ -92,7 +93,9 @@ class EngineImages:
         if present is not None and policy != "always":
             return present
         if image == HOLDER_IMAGE:
-            return await self._load_pause_image()
+            # The containerd image store fails one of two concurrent loads of an image with AlreadyExists.
+            async with self._pause_image_lock:
+                return await self._inspect_if_present(image) or await self._load_pause_image()
         if policy == "never":
             raise ImageNotFound(f"image {image} is not on this node, and its pull_policy is never")
         _reject_builtin_image(image)
