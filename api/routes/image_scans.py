@@ -68,6 +68,7 @@ async def scan_image(call: Call) -> Response:
     raise_for_problems(image_problems("image", body.image))
     namespace = body.namespace or call.default_namespace
     call.require_permission_in_namespace(namespace)
+    await call.deps.scans.require_scanner(body.image, namespace)
     image, problem = await _pin_image_to_digest(call, body.image, namespace)
     report = await call.deps.scans.scan(
         image, namespace, confirmed=bool(get_digest_from_reference(image)) and not problem

@@ -41,6 +41,12 @@ class ScanGateway:
         nodes.serve(SCAN, local.scan)
         nodes.serve_stream(ARCHIVE_SERVICE, self._send_archive)
 
+    async def require_scanner(self, image: str, namespace: str) -> None:
+        """Raise ScannerMissing if no node can scan. This contacts no registry."""
+        if reason := self._local.cannot_scan_reason:
+            peers = await self._query_peer_capabilities(ScanRequest(image=image, namespace=namespace))
+            _list_able_nodes({self._node_id: ScanCapability(False, reason, ""), **peers})
+
     async def scan(self, image: str, namespace: str, *, confirmed: bool = False) -> ScanReport:
         """Scan an image as `ScanRequest` describes, and record the result.
 
@@ -90,15 +96,21 @@ class ScanGateway:
                 await send_frame(stream, Chunk(problem=str(error)))
 
 
+def _list_able_nodes(offers: dict[str, ScanCapability]) -> list[str]:
+    """Return the nodes that can scan. Raises ScannerMissing if there are none."""
+    able = [node_id for node_id, offer in offers.items() if offer.able]
+    if not able:
+        reasons = dict.fromkeys(offer.reason for offer in offers.values())
+        raise ScannerMissing(f"no node can scan images: {'; '.join(reasons)}")
+    return able
+
+
 def _choose_scan_node_and_image_node(offers: dict[str, ScanCapability], *, in_registry: bool) -> tuple[str, str]:
     """Return the node that should scan, and the node that supplies the image ("" if none is needed).
 
     The first entry of `offers` is this node. Raises ScannerMissing if no node can scan.
     """
-    able = [node_id for node_id, offer in offers.items() if offer.able]
-    if not able:
-        reasons = dict.fromkeys(offer.reason for offer in offers.values())
-        raise ScannerMissing(f"no node can scan images: {'; '.join(reasons)}")
+    able = _list_able_nodes(offers)
     both = [node_id for node_id in able if offers[node_id].image_id]
     if both or in_registry:
         return (both or able)[0], ""

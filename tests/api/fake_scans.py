@@ -13,7 +13,7 @@ from consensus.model.image_scan import (
 )
 from consensus.replica.proposer import UserCommandProposer
 from consensus.replica.state_machine import StateMachine
-from runtime.container_access import GatewayError
+from runtime.container_access import GatewayError, ScannerMissing
 from runtime.scanning.messages import ScanReport
 
 SCANNED_S = 1_750_000_000.0
@@ -28,6 +28,10 @@ class FakeScans:
         self.asked: list[tuple[str, str, bool]] = []
         self._fsm = fsm
         self._proposer = proposer
+
+    async def require_scanner(self, image: str, namespace: str) -> None:
+        if isinstance(found := self.found.get(image.partition("@")[0]), ScannerMissing):
+            raise found
 
     async def scan(self, image: str, namespace: str, *, confirmed: bool = False) -> ScanReport:
         self.asked.append((image, namespace, confirmed))

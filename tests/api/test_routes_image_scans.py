@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from api.admission import image_checks
+from api.routes import image_scans
 from consensus.commands import Batch, DeployApp
 from consensus.model.app_spec import AppSpec
 from consensus.model.image_scan import PackageVulnerability, Severity, summarize_unidentified_archives
@@ -74,6 +75,14 @@ async def test_a_missing_scanner_is_not_reported_as_an_empty_result(vulnerable: 
     assert (status, error["message"]) == (503, "no node can scan images: install Trivy")
     status, error = await admin.send("POST", "/security/scan", {"image": "Not An Image"})
     assert status == 400
+
+
+async def test_a_missing_scanner_is_reported_before_the_registry_is_asked(
+    vulnerable: World, admin: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(image_scans, "_pin_image_to_digest", lambda *_: pytest.fail("the registry was asked"))
+    vulnerable.scans.found["nginx:latest"] = ScannerMissing("no node can scan images: install Trivy")
+    assert (await admin.send("POST", "/security/scan", {"image": "nginx:latest"}))[0] == 503
 
 
 async def test_a_policy_blocks_the_deploy_and_not_the_rollback(vulnerable: World, admin: Any) -> None:
