@@ -36,6 +36,10 @@ class ExportGateway(Protocol):
         """Return the status of each export on a node. Raises GatewayErrors."""
         ...
 
+    async def check_metrics_port(self, node_id: str, port: int) -> str:
+        """Return why a node cannot serve its metrics on `port`, or else "". Raises GatewayErrors."""
+        ...
+
     async def test(self, name: ExportName) -> str:
         """Send a test item from this node. Returns the reason if the target did not accept it, or else ""."""
         ...

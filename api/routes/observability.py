@@ -204,9 +204,31 @@ async def configure_metrics(call: Call) -> Response:
         changes["collectors"] = ",".join(dict.fromkeys(changes["collectors"]))
     if not body.port and not _get_metrics_export(call.state).port:
         changes["port"] = 9090 if body.port is UNSET else 0
-    await call.propose(ChangeSettings(_convert_to_cluster_settings("metrics", changes)))
+    settings = _convert_to_cluster_settings("metrics", changes)
+    port = changes.get("port", _get_metrics_export(call.state).port)
+    # Checked first, because afterwards the check would compete with the node's own attempt to open the port.
+    problems = await _list_metrics_port_problems(call, port) if port else []
+    await call.propose(ChangeSettings(settings))
+    call.warnings += problems
     now = _get_metrics_export(call.state)
-    return Response(MetricsAnswer(**structs.asdict(now), message="Metrics configured successfully"))
+    message = "Settings saved, but not every node may serve metrics" if problems else "Metrics configured successfully"
+    return Response(MetricsAnswer(**structs.asdict(now), message=message))
+
+
+async def _list_metrics_port_problems(call: Call, port: int) -> list[str]:
+    state = call.state
+    answers, unchecked = await query_nodes(state, None, lambda node: call.deps.exports.check_metrics_port(node, port))
+    # Published ports are forwarded by the firewall, so opening them can succeed.
+    publishers = {"app": state.app_by_host_port, "service": state.service_by_host_port}
+    return [
+        *(f"node {node}: {problem}; it keeps trying" for node, problem in answers.items() if problem),
+        *(f"port {port} was not checked on node {each.node_id}: {each.message}" for each in unchecked),
+        *(
+            f"{kind} {names[port, 'tcp']!r} publishes port {port}, and gets the connections to it"
+            for kind, names in publishers.items()
+            if (port, "tcp") in names
+        ),
+    ]
 
 
 async def end_metrics(call: Call) -> Response:

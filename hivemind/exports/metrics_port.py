@@ -36,7 +36,7 @@ class MetricsServer:
     def __init__(self, fsm: StateMachine, render: Callable[[Collection[str]], bytes], *, bind: str) -> None:
         self._fsm = fsm
         self._render = render
-        self._bind = bind
+        self._host = None if bind == "::" else bind
         self._open: MetricsSettings | None = None
         self._problem = ""
         self._answered = 0
@@ -48,6 +48,18 @@ class MetricsServer:
         if self._get_settings().port:
             return ExportStatus(name="metrics", state="failing", message=self._problem or "the port is not open yet")
         return ExportStatus(name="metrics", state="off")
+
+    async def check_port(self, port: int) -> str:
+        """Return why the metrics cannot be served on `port`, or "" if it is free or already serves them."""
+        if self._open is not None and self._open.port == port:
+            return ""
+        try:
+            listeners = await trio.open_tcp_listeners(port, host=self._host)
+        except OSError as error:
+            return _describe_closed_port(port, error)
+        for listener in listeners:
+            listener.socket.close()
+        return ""
 
     async def run(self) -> None:
         """Serve metrics until cancelled. If another program has the port, keep retrying without failing the daemon."""
@@ -64,15 +76,13 @@ class MetricsServer:
                 self._open, self._problem = None, ""
 
     async def _listen(self, settings: MetricsSettings) -> None:
-        host = None if self._bind == "::" else self._bind
         while True:
             try:
-                listeners = await trio.open_tcp_listeners(settings.port, host=host)
+                listeners = await trio.open_tcp_listeners(settings.port, host=self._host)
             except OSError as error:
-                reason = os.strerror(error.errno).lower() if error.errno else str(error)
                 if not self._problem:
-                    log.warning("metrics_port_closed", port=settings.port, reason=reason)
-                self._problem = f"port {settings.port} cannot be opened: {reason}"
+                    log.warning("metrics_port_closed", port=settings.port, reason=_describe_error(error))
+                self._problem = _describe_closed_port(settings.port, error)
                 record_problem("metrics_port_closed", self._problem, again_s=RETRY_S)
                 await trio.sleep(RETRY_S)
                 continue
@@ -89,6 +99,14 @@ class MetricsServer:
         groups = settings.collectors.split(",") if settings.collectors else COLLECTORS
         self._answered += 1
         return _make_response(200, self._render(groups), CONTENT_TYPE_LATEST)
+
+
+def _describe_error(error: OSError) -> str:
+    return os.strerror(error.errno).lower() if error.errno else str(error)
+
+
+def _describe_closed_port(port: int, error: OSError) -> str:
+    return f"port {port} cannot be opened: {_describe_error(error)}"
 
 
 def _make_response(status: int, body: bytes, content_type: str, **headers: str) -> RegistryResponse:

@@ -573,6 +573,10 @@ class FakeExports:
             raise NodeUnreachable(f"node {node_id} does not respond: timeout")
         return [ExportStatus(name="metrics", state="working", message="port 9090, path /metrics", sent=3)]
 
+    async def check_metrics_port(self, node_id: str, port: int) -> str:
+        await self.status(node_id)
+        return self.problem
+
     async def test(self, name: ExportName) -> str:
         return self.problem
 

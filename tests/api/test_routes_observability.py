@@ -36,6 +36,26 @@ async def test_the_metrics_port_is_set_and_unset(world: Any, admin: Any) -> None
     assert (await admin.get("/observability"))["metrics"] == {"port": 0, "path": "/metrics", "collectors": ALL}
 
 
+async def test_a_metrics_port_that_is_not_usable_is_not_reported_as_a_success(world: Any, admin: Any) -> None:
+    async def configure(**body: Any) -> list[str]:
+        status, answer = await admin.send("POST", "/observability/metrics/configure", body)
+        assert (status, "successfully" in answer["message"]) == (200, "warnings" not in answer)
+        return list(answer.get("warnings", ()))
+
+    world.exports.problem = "port 9090 cannot be opened: address already in use"
+    assert await configure() == await configure(path="/x") == [f"node node-1: {world.exports.problem}; it keeps trying"]
+    assert await configure(port=0) == []
+    world.exports.problem = ""
+    await admin.send(
+        "POST", "/deploy", {"name": "web", "image": "x", "ports": [{"container_port": 80, "host_port": 9100}]}
+    )
+    assert await configure(port=9100) == ["app 'web' publishes port 9100, and gets the connections to it"]
+    world.exports.silent.add("node-1")
+    assert await configure(port=9090) == [
+        "port 9090 was not checked on node node-1: node node-1 does not respond: timeout"
+    ]
+
+
 @pytest.mark.parametrize(
     ("body", "field"),
     [

@@ -100,6 +100,7 @@ class ExportComponents:
             [self._metrics, self._alerts],
             {"tracing": tracing.export, "logging": self._logs},
             senders.test,
+            check_port=self._metrics.check_port,
             leader=lambda: core.raft.leader_id,
         )
 

@@ -70,5 +70,8 @@ async def test_a_taken_port_is_reported_and_opened_when_it_is_free(
     feed.accepted(c.ChangeSettings({"metrics.port": port}))
     await _wait_for_status(served, "address already in use")
     assert served.status().state == "failing"
+    assert await served.check_port(port) == served.status().message
     await other.aclose()
+    assert await served.check_port(port) == ""
     await _wait_for_status(served, "working")
+    assert await served.check_port(port) == ""
