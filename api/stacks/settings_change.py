@@ -15,6 +15,7 @@ from api.deploy_engine.commit.execution import DeployResult, dry_run_plan, execu
 from api.deploy_engine.commit.submission import SubmitOptions, retry_on_stack_change
 from api.deploy_engine.deploying import check_deploy_allowed, commit_plan, prepare_plan
 from api.deploy_engine.model.desired_state import DesiredObjects, Owner
+from api.deploy_engine.render.service_extensions import list_missing_mounts
 from api.deploy_engine.settings.added_databases import with_database_defaults, with_images_matching_data
 from api.deploy_engine.settings.patch import (
     StackSettingsChange,
@@ -100,6 +101,7 @@ async def run_settings_change(call: Call, stack: str, body: StackSettingsChange)
         return DeployResult([], warnings)
 
     wanted, notes = await render_settings_change(call, stack, body, (present, settings), previous, running)
+    raise_for_problems(_list_split_databases(present, settings, running, wanted))
     await check_added_mounts(call, stack, wanted.apps.get("web"))
     submission = replace(submission, source=_make_deploy_source(previous.source, body))
     more = plan_settings_update(call, stack, wanted.settings or settings)
@@ -157,6 +159,20 @@ def _patch_and_validate_settings(
     check_variable_references(body, present, settings)
     validate_build_settings(body, settings)
     return settings
+
+
+def _list_split_databases(
+    present: StackSettings, settings: StackSettings, running: DesiredObjects, wanted: DesiredObjects
+) -> Iterator[tuple[str, str]]:
+    """Yield a problem for each new worker or cron job that would open an empty copy of its parent's database file.
+
+    Existing ones get only a warning, so that their stacks stay deployable.
+    """
+    specs = {**running.specs, **wanted.specs}
+    for name, own in settings.services.items():
+        if own.extends in specs and name in specs and own.extends != present.get_service(name).extends:
+            missing = list_missing_mounts(specs[name], specs[own.extends], own)
+            yield from ((f"services.{name}", each.message) for each in missing if each.has_database)
 
 
 def _has_services(body: StackSettingsChange, running: DesiredObjects) -> bool:

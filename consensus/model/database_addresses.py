@@ -26,6 +26,7 @@ _HOST_VARIABLE = re.compile(
 )
 _NAME_SUFFIXES = ("NAME", "DATABASE", "DB", "DBNAME")
 _DEFAULT_PORTS = ("5432", "3306", "27017", "1433")
+DATABASE_FILE_SUFFIXES = (".db", ".sqlite", ".sqlite3")
 MAX_TEXT_LENGTH = 4096
 """Longer values are certificates and key files. The leader's event loop must not search them."""
 

@@ -1,14 +1,19 @@
-"""Derives the spec of a worker or cron job from the stack service that it extends."""
+"""Derives the spec of a worker or cron job from the stack service that it extends, and finds the data that it lacks."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from pathlib import PurePosixPath
 from typing import Any
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
+from consensus.model.database_addresses import DATABASE_FILE_SUFFIXES, list_database_addresses
 from consensus.model.health_check import HealthCheck
 from consensus.model.job import JobSpec
+from consensus.model.mounts import BindMount, VolumeMount
 from consensus.model.stack_settings import ServiceSettings
 from consensus.model.workload import WorkloadSpec
 
@@ -17,6 +22,17 @@ _NOT_INHERITED = frozenset(
 )
 _INHERITED_APP_FIELDS = ("restart", "endpoint_mode", "image_volumes", "image_updates", "reschedule_after", "rebalance")
 """The app-only fields that a worker inherits. The others concern serving requests and scaling."""
+
+
+class MissingMount(Struct, frozen=True):
+    """A mount with data that a service does not get from the service that it extends.
+
+    Attributes:
+        has_database: whether one of the service's variables names a database file in the mount.
+    """
+
+    message: str
+    has_database: bool
 
 
 def extend_service(name: str, parent: AppSpec | JobSpec, own: ServiceSettings) -> AppSpec | JobSpec:
@@ -46,3 +62,40 @@ def extend_service(name: str, parent: AppSpec | JobSpec, own: ServiceSettings) -
         fields |= {field: getattr(parent, field) for field in _INHERITED_APP_FIELDS}
     # Disable the image's health check, which tests the parent's server.
     return AppSpec(**fields, depends_on=dependencies, health_check=HealthCheck(disable=True))
+
+
+def list_missing_mounts(
+    spec: AppSpec | JobSpec, parent: AppSpec | JobSpec, own: ServiceSettings
+) -> Iterator[MissingMount]:
+    """Yield the mounts of `parent` that its extension `spec` lacks, unless the user has removed them explicitly."""
+    present = {each.mount_path for mounts in (spec.volumes, spec.binds, spec.scratch) for each in mounts}
+    decided = {each.path for each in own.patch}
+    mounts: list[VolumeMount | BindMount] = [*parent.volumes, *parent.binds]
+    for mount in mounts:
+        path = mount.mount_path
+        if isinstance(mount, VolumeMount):
+            field, kind, source = "volumes", "volume", mount.name
+            has_flag = not (mount.per_replica or mount.sub_path)
+        else:
+            field, kind, source, has_flag = "binds", "host path", mount.host_path, True
+        if path in present or (field, path) in decided:
+            continue
+        database = _describe_database_in(spec, path)
+        flag = f"`-v {source}:{path}:shared`" if has_flag else "the same shared mount"
+        yield MissingMount(
+            f"it does not get the {kind} {source}, which {own.extends} has at {path}, so it does not see that data"
+            f"{database}. If both may write there at once, set {flag} for {own.extends} and then for this service;"
+            f" if it does not need the data, set `--remove {field}.{path}` for this service",
+            bool(database),
+        )
+
+
+def _describe_database_in(spec: AppSpec | JobSpec, mount_path: str) -> str:
+    """Return a clause about the variable that names a database file in `mount_path`, or ""."""
+    for variable, value in sorted(spec.env.items()):
+        files = [each.name for each in list_database_addresses({variable: value}) if not each.host]
+        for name in files or [value] * value.endswith(DATABASE_FILE_SUFFIXES):
+            path = PurePosixPath("/", name.lstrip("/"))
+            if name.startswith("/") and path.is_relative_to(mount_path):
+                return f", although {variable} names a database in it"
+    return ""

@@ -18,7 +18,7 @@ from api.deploy_engine.model.secret_substitution import (
     map_secret_references,
 )
 from api.deploy_engine.render.database_passwords import can_add_dependency
-from api.deploy_engine.render.service_extensions import extend_service
+from api.deploy_engine.render.service_extensions import extend_service, list_missing_mounts
 from api.specs.image_digest_pinning import ResolvedDigests
 from consensus.model.app_spec import STACK_LABEL, AppSpec, Port
 from consensus.model.database import POSTGRES_IMAGES
@@ -148,6 +148,8 @@ class ServiceSettingsApplier:
                 self.specs[name] = extend_service(name, self.specs[each.extends], each)
                 self._unsized |= set() if each.has_schedule else {name}
                 self._patch_service(name, each.patch)
+                missing = list_missing_mounts(self.specs[name], self.specs[each.extends], each)
+                self.notes += (DeployNote(name, mount.message) for mount in missing)
         mounts = (each for spec in self.specs.values() for each in spec.all_volume_mounts if not each.per_replica)
         self._add_volumes(each.name for each in mounts if each.name not in mounted)
         if is_whole:

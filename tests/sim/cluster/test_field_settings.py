@@ -373,3 +373,30 @@ def test_the_examples_of_set_and_unset_work_in_their_order(shop):
         if command.startswith(("hivemind set ", "hivemind unset ")) and " -n shop " in command:
             shop.run(*shlex.split(command.replace("shop", shop.name))[1:])
     assert list_fields(shop, "web").keys() == {"routes.www.example.com", "system_packages"}
+
+
+def test_a_job_is_refused_if_it_would_open_an_empty_copy_of_the_sqlite_database_of_web(shop):
+    shop.deploy(1)
+    set_fields(shop, "web", "-v", "data:/data", "-e", "DB=sqlite:////data/site.db")
+    job = ("--extends", "web", "--schedule", "@yearly")
+    error = set_fields(shop, "report", *job, fails=True)
+    assert "DB names a database in it" in error
+    assert shop.request("GET", f"/jobs?namespace={shop.name}")["jobs"] == []
+    share, decline = (shlex.split(each) for each in error.split("`")[1::2])
+    assert "does not get" not in set_fields(shop, "other", *job, *decline)
+    set_fields(shop, "web", *share)
+    assert "does not get" not in set_fields(shop, "report", *job, *share) + shop.deploy(2)
+    assert [(each["name"], each["mount_path"]) for each in get_job(shop, "report")["volumes"]] == list_mounts(shop)
+
+
+def test_deploys_warn_of_a_volume_that_a_worker_lacks_until_the_user_decides(shop):
+    warning = "does not get the volume uploads, which web has at /uploads"
+    shop.deploy(1)
+    set_fields(shop, "worker", "--extends", "web", "--", "serve", "worker")
+    assert warning in set_fields(shop, "web", "-v", "uploads:/uploads")
+    assert warning in set_fields(shop, "report", "--extends", "web", "--schedule", "@yearly")
+    assert warning in shop.deploy(2)
+    for name in ("worker", "report"):
+        set_fields(shop, name, "--remove", "volumes./uploads")
+    assert warning not in shop.deploy(3)
+    assert list_mounts(shop, "worker") == []

@@ -14,6 +14,7 @@ from api.formats.compose.loader.file_samples import sample_files
 from api.formats.compose.loader.loading import Project
 from api.formats.compose.mounts.facts import ProjectFacts, ProjectMount, ProjectOrigins, SourceFacts
 from consensus.encoding.expansion_limits import ExpansionBudget
+from consensus.model.database_addresses import DATABASE_FILE_SUFFIXES
 from consensus.model.mount_source import spell_path_source
 from consensus.model.secret_and_config_versions import MAX_BYTES
 from runtime.directory_listing import read_entries, walk_folder
@@ -26,7 +27,6 @@ _MAX_ENTRIES = 1000
 _MAX_INNER_IDENTITIES, _MAX_ENTRIES_PER_FOLDER = 500, 50
 VALUES_PER_FILE = 20
 """The cost of inspecting one file, counted against the project's size limit."""
-_DATABASE_SUFFIXES = (".db", ".sqlite", ".sqlite3")
 
 
 def list_project_bind_mounts(project: Project, folder: Path) -> Iterator[tuple[str, Mapping[str, Any]]]:
@@ -164,7 +164,7 @@ def _to_posix(path: Path) -> str:
 
 def _looks_like_data_file(file: Path) -> bool:
     """Return whether a writable file seems to hold application data. Most are config files that merely lack ``:ro``."""
-    if file.suffix in _DATABASE_SUFFIXES or not 0 < file.stat().st_size <= MAX_BYTES:
+    if file.suffix in DATABASE_FILE_SUFFIXES or not 0 < file.stat().st_size <= MAX_BYTES:
         return True
     with file.open("rb") as opened:
         return b"\0" in opened.read(4096)
