@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from msgspec import UNSET, Struct, UnsetType
+
 from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest
@@ -25,6 +27,13 @@ from consensus.model.service import ServiceChange, ServiceCheck, Strategy
 from consensus.model.sizes_and_durations import duration_problems
 
 PROTOCOLS = ("http", "https", "tcp", "command")
+_NULL_KEEPS_CHECK = 'health_check: null keeps the current check; {"disable": true} removes it'
+
+
+class _GivenCheck(Struct, frozen=True):
+    """The part of an update that tells a null health check from an omitted one."""
+
+    health_check: ServiceCheck | UnsetType | None = UNSET
 
 
 class CreateBody(ServiceChange, frozen=True, kw_only=True):
@@ -61,12 +70,17 @@ async def create_service(call: Call) -> Response:
 
 
 async def update_service(call: Call) -> Response:
-    """Update a service. Omitted fields are unchanged."""
+    """Update a service. Omitted and null fields are unchanged."""
     name = call.path["service_name"]
     body = await call.decode_body(ServiceChange)
+    service = call.state.services.get(name)
+    # Null cannot remove the check, because released versions document that it keeps the value.
+    if service and service.health_check and not body.health_check and await _has_null_check(call):
+        if not body.get_changed_settings():
+            raise InvalidRequest(_NULL_KEEPS_CHECK)
+        call.warnings.append(_NULL_KEEPS_CHECK)
     if not body.get_changed_settings():
         raise InvalidRequest(f"expected at least one of {', '.join(ServiceChange.__struct_fields__)}")
-    service = call.state.services.get(name)
     strategy = Strategy.ROUND_ROBIN if service is None else service.load_balancing_strategy
     raise_for_problems(_list_service_problems(body, strategy, _get_service_ip_range(call)))
     await call.propose(UpdateService(name=name, **body.get_changed_settings()))
@@ -78,6 +92,10 @@ async def delete_service(call: Call) -> Response:
     name = call.path["service_name"]
     await call.propose(DeleteService(name))
     return Response(Message(name=strip_namespace(name), message="Service deleted successfully"))
+
+
+async def _has_null_check(call: Call) -> bool:
+    return (await call.decode_body(_GivenCheck)).health_check is None
 
 
 def _get_service_ip_range(call: Call) -> str:
@@ -105,6 +123,8 @@ def _list_service_problems(change: ServiceChange, strategy: str, service_range: 
 
 def _list_health_check_problems(check: ServiceCheck) -> list[tuple[str, str]]:
     problems = []
+    if check.disable and check != ServiceCheck(disable=True):
+        problems.append(("health_check.disable", "expected no other fields with it"))
     if check.protocol not in PROTOCOLS:
         problems.append(("health_check.protocol", f"expected {', '.join(PROTOCOLS)}, got {check.protocol!r}"))
     if not check.path.startswith("/"):

@@ -66,6 +66,8 @@ def delete_unused_services(draft: Draft, names: Iterable[str], app: str) -> None
 
 
 def _validate_and_store(draft: Draft, service: Service) -> AnyOutcome:
+    if service.health_check is not None and service.health_check.disable:
+        service = replace(service, health_check=None)
     refusal = _check_port_conflict(draft, service) or _check_external_endpoint_ports(service)
     if refusal is not None:
         return refusal

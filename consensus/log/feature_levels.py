@@ -628,6 +628,8 @@ BUILD_SETTINGS = 8
 """From this level on, a stack's settings can specify how it is built. Older nodes would drop that."""
 LOST_ATTEMPTS = 9
 """From this level on, a run records the attempts whose logs are on a lost node."""
+REMOVABLE_SERVICE_CHECKS = 9
+"""From this level on, the health check of a service can be removed."""
 JOB_MOUNT_PINS = 9
 """From this level on, a rollback also returns scheduled jobs to earlier versions of secrets and config files."""
 INITIAL_SYNCS = 9
@@ -1109,6 +1111,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (AssignNamespace, "grants"): NAMESPACE_OWNERSHIPS,
     (DeleteTenant, "with_data"): NAMESPACE_OWNERSHIPS,
     (FoundCopy, "ownership"): NAMESPACE_OWNERSHIPS,
+    (ServiceCheck, "disable"): REMOVABLE_SERVICE_CHECKS,
     **{(AlertReceiver, name): 5 for name in ("discord", "telegram", "ntfy", "heartbeat")},
     (Cluster, "ca_rotation"): 5,
 }

@@ -54,6 +54,7 @@ class ServiceCheck(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         command: a shell command to run in the container.
         healthy_threshold: the number of consecutive successes after which a failing replica gets requests again.
         unhealthy_threshold: the number of consecutive failures after which a replica gets no more requests.
+        disable: removes the service's health check. It excludes the other fields.
     """
 
     protocol: str = "http"
@@ -64,6 +65,7 @@ class ServiceCheck(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     timeout: Duration = "5s"
     healthy_threshold: Threshold = 2
     unhealthy_threshold: Threshold = UNHEALTHY_THRESHOLD
+    disable: bool = False
 
 
 class ServicePort(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

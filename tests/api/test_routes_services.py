@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 import pytest
+
+from consensus.commands import UpdateService
+from consensus.log.feature_levels import compute_required_feature_level
+from consensus.model.service import ServiceCheck
 
 
 async def test_a_service_without_an_app_is_created_and_deleted(admin: Any) -> None:
@@ -41,6 +46,27 @@ async def test_an_apps_service_has_settings_but_cannot_be_deleted_alone(admin: A
     assert [port["port"] for port in shown["ports"]] == [80]
     status, error = await admin.send("DELETE", "/services/web")
     assert (status, error["message"]) == (409, "service 'web' is that of web: it goes with its last app")
+
+
+async def test_a_health_check_is_removed_by_disable_and_kept_by_null(world: Any, admin: Any) -> None:
+    assert (await admin.send("POST", "/services", {"name": "web", "health_check": {"path": "/up"}}))[0] == 201
+    status, answer = await admin.send("PUT", "/services/web", {"health_check": None, "prefer": "local"})
+    assert (status, (await admin.get("/services/web"))["health_check"]["path"]) == (200, "/up")
+    (warning,) = answer["warnings"]
+    status, error = await admin.send("PUT", "/services/web", {"health_check": None})
+    assert (status, error["message"]) == (400, warning)
+    assert not (await admin.send("PUT", "/services/web", {"prefer": "any"}))[1].get("warnings")
+
+    removal = json.loads(warning[warning.index("{") : warning.index("}") + 1])
+    assert (await admin.send("PUT", "/services/web", {"health_check": removal | {"path": "/up"}}))[0] == 400
+    assert (await admin.send("PUT", "/services/web", {"health_check": removal}))[0] == 200
+    assert (await admin.send("POST", "/services", {"name": "api", "health_check": removal}))[0] == 201
+    assert [each.health_check for each in world.fsm.state.services.values()] == [None, None]
+    assert not (await admin.send("PUT", "/services/web", {"health_check": None, "prefer": "any"}))[1].get("warnings")
+
+
+def test_removing_a_health_check_needs_feature_level_9() -> None:
+    assert compute_required_feature_level(UpdateService(name="web", health_check=ServiceCheck(disable=True))) == 9
 
 
 async def test_weights_need_a_strategy_that_uses_them_when_they_are_set(admin: Any) -> None:

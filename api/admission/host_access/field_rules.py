@@ -283,7 +283,7 @@ RULES: Mapping[type[Struct], Mapping[str, FieldAccessRule]] = {
     },
     ServiceCheck: {
         **_map_fields_to_rule(CONFINED, "protocol path port command"),
-        **_map_fields_to_rule(UNRESTRICTED, "interval timeout healthy_threshold unhealthy_threshold"),
+        **_map_fields_to_rule(UNRESTRICTED, "interval timeout healthy_threshold unhealthy_threshold disable"),
     },
     # -- builds and pipelines
     BuildOptions: {

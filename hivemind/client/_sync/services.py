@@ -44,7 +44,7 @@ class SyncServiceMethods(SyncOperations):
         health_check: Mapping[str, Any] | None = None,
         **settings: Any,
     ) -> models.Done:
-        """Update a service. Omitted fields are unchanged."""
+        """Update a service. Omitted and null fields are unchanged."""
         body = given({"load_balancing_strategy": load_balancing_strategy, "health_check": health_check, **settings})
         return typed(self.put(f"/services/{path_part(name)}", body), models.Done)
 

@@ -23,7 +23,7 @@ func (c *Client) Service(ctx context.Context, name string) (*types.Service, erro
 	return one[types.Service](ctx, c, get, "/services/"+part(name), nil)
 }
 
-// UpdateService updates a service. Omitted fields are unchanged.
+// UpdateService updates a service. Omitted and null fields are unchanged.
 func (c *Client) UpdateService(ctx context.Context, name string, update *types.ServiceUpdate) (*types.Done, error) {
 	return one[types.Done](ctx, c, put, "/services/"+part(name), update)
 }

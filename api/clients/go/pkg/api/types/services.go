@@ -82,6 +82,8 @@ type ServiceHealthCheck struct {
 	HealthyThreshold int `json:"healthy_threshold,omitempty"`
 	// UnhealthyThreshold: the number of consecutive failures after which a replica gets no more requests.
 	UnhealthyThreshold int `json:"unhealthy_threshold,omitempty"`
+	// Disable: removes the service's health check. It excludes the other fields.
+	Disable bool `json:"disable,omitempty"`
 
 	rest string // of a newer server
 }
