@@ -162,8 +162,8 @@ class EventFeed:
         self._foreign_id = since if is_foreign else None
         self._ownership_filter = OwnershipFilter.for_scopes([wanted.reach])
         self._owners = fsm.state.tenants, fsm.state.namespace_owners
-        self._first_indexes: dict[str | None, int] = {}
-        """The first log index that the client may read, by namespace. Valid for `_owners`."""
+        self._first_events: dict[str | None, EventPosition] = {}
+        """The first position that the client may read, by namespace. Valid for `_owners`."""
         self.live = False
 
     @property
@@ -207,10 +207,10 @@ class EventFeed:
     def _may_read(self, event: Event) -> bool:
         state, namespace = self._fsm.state, event.namespace
         if state.tenants is not self._owners[0] or state.namespace_owners is not self._owners[1]:
-            self._owners, self._first_indexes = (state.tenants, state.namespace_owners), {}
-        if namespace not in self._first_indexes:
-            self._first_indexes[namespace] = self._ownership_filter.find_history_start(state, namespace).index
-        return event.position.index >= self._first_indexes[namespace]
+            self._owners, self._first_events = (state.tenants, state.namespace_owners), {}
+        if namespace not in self._first_events:
+            self._first_events[namespace] = self._ownership_filter.find_history_start(state, namespace).first_event
+        return event.position >= self._first_events[namespace]
 
     async def wait_for_new_events(self) -> None:
         """Wait until the node applies another log entry. Call this after `ready` returned nothing. Safe to cancel."""

@@ -124,7 +124,7 @@ def _begin_ownership(draft: Draft, namespace: str, tenant_id: str) -> None:
     current = NamespaceOwnership(
         id=draft.generate_id(),
         tenant=tenant_id,
-        start=HistoryStart(index=draft.index, at_s=draft.time_s),
+        start=HistoryStart(index=draft.index, at_s=draft.time_s, event_number=len(draft.events)),
         inherited=(*previous.inherited, previous.id)[-MAX_EARLIER_OWNERSHIPS:] if is_handed_over else (),
     )
     # The first ownership stays, because it decides about data without an ID.

@@ -279,7 +279,7 @@ from consensus.model.stack_deploy import DeployPoint, DeploySource, StackDeploy
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.task import TaskStatus
 from consensus.model.task_wait_reasons import AwaitsDevice, AwaitsMove, AwaitsOperation
-from consensus.model.tenant import Tenant
+from consensus.model.tenant import HistoryStart, Tenant
 from consensus.model.update_strategy import Variant
 from consensus.model.user import ApiKey, User
 from consensus.model.volume import Volume
@@ -1111,6 +1111,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (AssignNamespace, "grants"): NAMESPACE_OWNERSHIPS,
     (DeleteTenant, "with_data"): NAMESPACE_OWNERSHIPS,
     (FoundCopy, "ownership"): NAMESPACE_OWNERSHIPS,
+    (HistoryStart, "event_number"): NAMESPACE_OWNERSHIPS,
     (ServiceCheck, "disable"): REMOVABLE_SERVICE_CHECKS,
     **{(AlertReceiver, name): 5 for name in ("discord", "telegram", "ntfy", "heartbeat")},
     (Cluster, "ca_rotation"): 5,

@@ -17,6 +17,7 @@ from msgspec import Meta, Struct, field, structs
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_resources import Resources
+from consensus.model.event import EventPosition
 from consensus.model.namespace import Name
 from consensus.model.sizes_and_durations import Memory, catch_parse_problems, format_size, memory_bytes
 from consensus.model.workload import WorkloadSpec
@@ -98,11 +99,24 @@ class Defaults(Struct, frozen=True, forbid_unknown_fields=True):
         yield from catch_parse_problems("volume_size", memory_bytes, self.volume_size)
 
 
-class HistoryStart(Struct, frozen=True, kw_only=True):
-    """The index and time of the log entry with which a namespace got a new owner."""
+class HistoryStart(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The index and time of the log entry with which a namespace got a new owner.
+
+    Attributes:
+        event_number: the number of the entry's first event after the change. In an atomic batch, the events before it
+            may concern the previous owner. None before feature level 9.
+    """
 
     index: int
     at_s: float
+    event_number: int | None = None
+
+    @property
+    def first_event(self) -> EventPosition:
+        """The position from which events belong to the new owner. If it is unknown, the whole entry is left out."""
+        if self.event_number is None:
+            return EventPosition(self.index + 1, 0)
+        return EventPosition(self.index, self.event_number)
 
 
 class Tenant(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -16,6 +16,7 @@ from msgspec import Struct
 
 from consensus.model.task import Task
 from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.queries.namespace_ownership import name_resource
 from consensus.replica.state_machine import StateMachine
 from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
@@ -140,7 +141,7 @@ class UsageSampler:
             else:
                 continue
             readings[engine_id], samples[engine_id] = reading, sample
-            if task is None:
+            if task is None or _is_of_earlier_owner(state, task.id):
                 continue
             owner = _get_task_owner(state, task)
             if task.id in replicas:
@@ -220,6 +221,11 @@ def _compute_sample(before: _CounterReading | None, now: _CounterReading, *, beg
     )
 
 
+def _is_of_earlier_owner(state: State, task_id: str) -> bool:
+    """Return whether a task is still stopping although its namespace has a new owner, who may read later samples."""
+    return name_resource("tasks", task_id) in state.retained_rows
+
+
 def _get_task_owner(state: State, task: Task) -> ContainerOwner:
     spec = state.specs.get((task.app, task.revision))
     return ContainerOwner(task.app, "" if spec is None else spec.namespace)
@@ -246,7 +252,7 @@ def _compute_request_rates(state: State, before: RequestTotals, now: RequestTota
         {
             task_id: (_get_task_owner(state, tasks[task_id]), sample)
             for task_id, sample in samples(before.replicas, now.replicas)
-            if task_id in tasks
+            if task_id in tasks and not _is_of_earlier_owner(state, task_id)
         },
     )
 

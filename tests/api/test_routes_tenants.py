@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands
+from consensus.log.feature_levels import HISTORY_STARTS, LEVEL
 from consensus.model.namespace_ownership import BEGINNING
 from consensus.model.node import NodeStatus
 from consensus.queries.namespace_ownership import find_history_start
@@ -143,6 +144,25 @@ async def test_a_reused_namespace_does_not_show_its_earlier_history(world: Any, 
         assert bool((await client.get("/history?by=app"))["series"]) is is_shown
         await client.get("/apps/db/requests?namespace=shop")
         assert (world.requests.asked[-1].since_s == 0) is is_shown
+
+
+@pytest.mark.parametrize("level", [HISTORY_STARTS, LEVEL])
+async def test_a_namespace_reused_within_a_batch_shows_no_earlier_events(
+    world: Any, admin: Any, owner: Any, level: int
+) -> None:
+    """All events of an atomic batch have the same log index."""
+    assert (await admin.send("POST", "/tenants", {"name": "sales", "namespaces": ["shop"]}))[0] == 201
+    await world.deploy("zebra", namespace="shop", replicas=int(level == LEVEL))
+    operations = [
+        {"method": "DELETE", "path": "/tenants/sales?cascade=true"},
+        {"method": "POST", "path": "/tenants/finance/namespaces", "body": {"namespace": "shop"}},
+        {"method": "POST", "path": "/deploy", "body": {"name": "okapi", "image": "x", "namespace": "shop"}},
+    ]
+    status, answer = await admin.send("POST", "/batch", {"atomic": True, "operations": operations})
+    assert status == 200, answer
+    events = str(await owner.get("/events"))
+    assert ("zebra" in events, "okapi" in events) == (False, level == LEVEL)
+    assert "zebra" in str(await admin.get("/events?types=app_deleted"))
 
 
 async def test_a_namespace_with_contents_is_handed_over_with_its_history(world: Any, admin: Any, owner: Any) -> None:
