@@ -27,9 +27,9 @@ Ping = Callable[[Collection[str], float], Awaitable[Collection[str]]]
 class LostMachineProber:
     """Pings lost nodes over the overlay network to find out whether their machines are still running.
 
-    Nodes outside the overlay are not pinged, because their containers are unreachable anyway. The `silent` nodes, which
-    gossip does not consider alive, are pinged too: without a quorum, as in a two-node cluster, no leader ever declares
-    them lost.
+    Nodes outside the overlay are not pinged, because their containers are unreachable anyway. In a cluster with
+    floating addresses, the `silent` nodes, which gossip does not consider alive, are pinged too: without a quorum, as
+    in a two-node cluster, no leader ever declares them lost.
 
     Attributes:
         off: the ids of the nodes that do not respond. The set is replaced on every change.
@@ -87,12 +87,14 @@ class LostMachineProber:
                     await self._fsm.wait_for_change(nodes=nodes)
             else:
                 await wait_first(partial(self._fsm.wait_for_change, nodes=nodes), self._silent.wait_for_silent_node)
-                # A silent node outside the overlay is never pinged.
+                # Not every silent node is pinged.
                 await trio.sleep_until(began_s + PERIOD_S)
 
     def _list_nodes_to_ping(self, state: State) -> list[Node]:
         """Return the other nodes on the overlay that are lost, or that gossip does not consider alive."""
-        silent = self._silent.find_silent_node_ids() if _is_in_overlay(state.nodes.get(self._node_id)) else ()
+        # Connections to a node that is off are reset, although they might survive a short partition.
+        pings_silent = state.addresses and _is_in_overlay(state.nodes.get(self._node_id))
+        silent = self._silent.find_silent_node_ids() if pings_silent else ()
         nodes = (
             *self._list_lost_overlay_nodes(state),
             *(node for node in map(state.nodes.get, silent) if node is not None),

@@ -17,8 +17,9 @@ from msgspec.structs import replace
 from consensus.apply.draft import Draft
 from consensus.commands import TaskReport
 from consensus.log.entry import CommandId
+from consensus.model.app_spec import Port
 from consensus.model.node import NodeStatus
-from consensus.model.task import Health
+from consensus.model.task import Health, Task
 from consensus.replica.state_machine import StateMachine, WrittenRows
 from consensus.store.state import State
 from hivemind.cluster.silent_nodes import SilentNodes
@@ -30,7 +31,7 @@ def apply_local_observations(state: State, node_id: str, reports: Mapping[str, T
     """Return `state` with the task `reports` of node `node_id` applied.
 
     `heard` is the set of nodes that are considered alive. Replicas on nodes outside `heard` are taken out of traffic if
-    their app has a serving replica on a node in `heard`. Otherwise they keep receiving traffic, because containers
+    replicas on nodes in `heard` serve all of their ports. Otherwise they keep receiving traffic, because containers
     outlive their daemon.
     """
     draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("observed", 1))
@@ -40,12 +41,24 @@ def apply_local_observations(state: State, node_id: str, reports: Mapping[str, T
             draft.put_task(replace(task, status=report.status, containers=report.containers))
     for app in {task.app for node in state.nodes if node not in heard for task in state.list_node_tasks(node)}:
         tasks = list(draft.state.list_app_tasks(app))
-        if not any(task.node_id in heard and draft.state.takes_traffic(task) for task in tasks):
-            continue
-        for task in tasks:
-            if task.node_id not in heard and task.status.ip_address is not None:
+        covered = {each for task in tasks if task.node_id in heard for each in _list_served_ports(draft.state, task)}
+        for task in tasks if covered else ():
+            is_unheard = task.node_id not in heard and task.status.ip_address is not None
+            if is_unheard and covered.issuperset(_list_served_ports(draft.state, task)):
                 draft.put_task(replace(task, status=replace(task.status, health=Health.UNREADY)))
     return draft.state
+
+
+def _list_served_ports(state: State, task: Task) -> Iterator[tuple[str, Port | None]]:
+    """Yield each service and port for which a replica takes traffic. None stands for the service's name.
+
+    The replicas of one app can differ, because revisions have their own ports, and services their own health checks.
+    """
+    if (app := state.apps.get(task.app)) is not None:
+        for service in app.service_names:
+            if state.takes_traffic(task, service):
+                ports = app.list_service_ports(service, state.specs[task.app, task.revision])
+                yield from ((service, port) for port in (None, *ports))
 
 
 def keep_lost_nodes_routable(state: State, serving: Set[str]) -> State:
@@ -197,10 +210,13 @@ class RoutingStateView(StateMachine):
             silent, serving = self._silent.find_silent_node_ids(), self._find_serving(state)
             if not (silent or serving):
                 return
-            if (now := (self._replica.index, silent, serving)) != seen:
-                seen, heard = now, set(state.nodes) - silent - serving
+            # Without a quorum, only these reports show that a replica here cannot stand in for a silent one.
+            reports = dict(self._unreported()) if silent else {}
+            if (now := (self._replica.index, silent, serving, reports)) != seen:
+                # A stopping daemon has left gossip, but its packet rules must keep its own replicas.
+                seen, heard = now, set(state.nodes) - (silent - {self._node_id}) - serving
                 self._replace_state_and_notify(
-                    apply_local_observations(keep_lost_nodes_routable(state, serving), self._node_id, {}, heard)
+                    apply_local_observations(keep_lost_nodes_routable(state, serving), self._node_id, reports, heard)
                 )
             await trio.sleep(POLL_S)
 

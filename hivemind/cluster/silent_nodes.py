@@ -1,8 +1,8 @@
 """Tracks silent nodes: nodes that gossip does not consider alive, but that no leader has declared lost yet.
 
-This node sends no traffic to their containers. A floating IP address moves within seconds and without a quorum, and its
-new holder must stop sending clients to the dead machine immediately. It cannot wait for an election and the leader's
-decision, and a two-node cluster would never get a leader.
+This node sends no traffic to their containers, because without a quorum no leader ever declares them lost. A node is
+silent once gossip considers it dead. In a cluster with a floating IP address, a suspicion is enough: the address moves
+within seconds, and its new holder must stop sending clients to the dead machine immediately.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ Its containers may have died with the machine, but the cluster state shows them 
 
 
 class SilentNodes:
-    """Finds the nodes that have tasks but are not alive in gossip. Active only if floating addresses exist.
+    """Finds the nodes that are alive in the cluster state, but not in gossip.
 
     Args:
         members: returns the gossip members, by node id.
@@ -82,9 +82,11 @@ class SilentNodes:
     def _map_silent_since(self) -> dict[str, float]:
         """Return the time from which each unreachable node counts as silent, on trio's clock."""
         state, times = self._fsm.state, {}
-        for node_id, member in self._members().items() if state.addresses else ():
+        for node_id, member in self._members().items():
             node = state.nodes.get(node_id)
             if member.state is MemberState.ALIVE or node is None or not node.tasks_count_as_alive:
+                continue
+            if member.state is MemberState.SUSPECT and not state.addresses:
                 continue
             meta = gossip_meta.unpack(member.meta)
             restarts = node.status is NodeStatus.RESTARTING or (

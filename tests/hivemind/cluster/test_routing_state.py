@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
 import trio
 from msgspec.structs import replace
 
 from consensus import commands as c
+from consensus.model.app_spec import Port
 from consensus.model.floating_address import FloatingAddress
 from consensus.model.node import NodeStatus
 from consensus.model.overlay_network import OverlayMode
@@ -184,15 +186,60 @@ async def test_a_restarting_daemon_keeps_its_traffic_for_the_grace_period(autoju
     assert list_serving_addresses(traffic.state) == WITHOUT_B
 
 
-async def test_without_a_floating_address_only_the_leader_decides(autojump_clock, nursery) -> None:
+async def test_without_a_floating_address_a_node_gets_traffic_until_it_is_dead(autojump_clock, nursery) -> None:
     feed, gossip, traffic = await start_watching(nursery, floats=False)
+    await gossip.tell(MemberState.SUSPECT)
+    assert traffic.state is feed.state
     await gossip.tell(MemberState.DEAD)
+    assert list_serving_addresses(traffic.state) == WITHOUT_B
+    await gossip.tell(MemberState.ALIVE)
     assert traffic.state is feed.state
 
 
-async def test_connections_to_an_unresponsive_machine_are_reset_without_a_leader(autojump_clock, nursery) -> None:
+async def test_a_dead_node_keeps_its_traffic_if_the_other_replica_fails_unreported(autojump_clock, nursery) -> None:
+    """Gossip may be wrong about the other node, but this node knows that its own replica does not serve."""
+    (feed, reports), gossip, has_leader, unreported = two_nodes(), Gossip(), trio.Event(), {}
+    has_leader.set()
+    traffic = make_routing_view(feed.fsm, unreported, has_leader, gossip)
+    nursery.start_soon(traffic.run)
+    await gossip.tell(MemberState.DEAD)
+    (own,) = reports
+    unreported[own] = c.TaskReport(own, replace(feed.state.tasks[own].status, health=Health.UNHEALTHY))
+    await trio.sleep(2 * POLL_S)
+    assert list_serving_addresses(traffic.state) == {"10.0.2.2", "10.0.2.3"}
+
+
+async def test_a_node_that_leaves_gossip_keeps_routing_to_its_own_replicas(autojump_clock, nursery) -> None:
+    """Its packet rules outlive the daemon, and a port in host mode has no other target."""
+    _, gossip, traffic = await start_watching(nursery, floats=False)
+    gossip.members["a"] = Member("a", "10.9.0.1", 7946, 1, MemberState.LEFT, b"", 1, trio.current_time())
+    await gossip.tell(MemberState.ALIVE)
+    assert list_serving_addresses(traffic.state) == ALL
+
+
+def test_a_port_that_only_an_unresponsive_replica_has_keeps_its_target() -> None:
+    feed, _ = two_nodes()
+    state, (task,) = feed.state, (each for each in feed.state.list_node_tasks("b") if each.app == "web")
+    older = replace(state.resolve_task_spec(task), ports=(Port(80, 8080),))
+    tasks, specs = state.tasks.set(task.id, replace(task, revision=0)), state.specs.set(("web", 0), older)
+    state = replace(state, tasks=tasks, specs=specs)
+    assert list_serving_addresses(apply_local_observations(state, "a", {}, {"a"})) == ALL
+
+
+def test_a_service_whose_check_only_an_unresponsive_replica_passes_keeps_its_target() -> None:
+    feed, reports = two_nodes()
+    app, (own,) = feed.state.apps["web"], reports
+    aliased = replace(app, spec=replace(app.spec, aliases=("admin",)))
+    failing = {"": Health.HEALTHY, "admin": Health.UNHEALTHY}
+    status = replace(feed.state.tasks[own].status, service_health=failing)
+    state = replace(feed.state, apps=feed.state.apps.set("web", aliased))
+    assert list_serving_addresses(apply_local_observations(state, "a", {own: c.TaskReport(own, status)}, {"a"})) == ALL
+
+
+@pytest.mark.parametrize("floats", [True, False])
+async def test_only_floating_addresses_reset_connections_without_a_leader(autojump_clock, nursery, floats) -> None:
     """Else the entries of failed attempts would lead later connections from the same ports to it, for two minutes."""
-    feed, gossip, _ = await start_watching(nursery)
+    feed, gossip, _ = await start_watching(nursery, floats=floats)
     nodes = feed.state.nodes
     for number, node in enumerate("ab", 1):
         in_overlay = replace(nodes[node].facts, overlay=OverlayMode.VXLAN)
@@ -217,7 +264,7 @@ async def test_connections_to_an_unresponsive_machine_are_reset_without_a_leader
     assert reset == set(), "only its daemon is away"
     answering.clear()
     await trio.sleep(3)
-    assert reset == {"10.0.2.0/24"}
+    assert reset == ({"10.0.2.0/24"} if floats else set())
     await gossip.tell(MemberState.ALIVE)
     await trio.sleep(4)
     assert machines.off == set()
