@@ -112,6 +112,6 @@ class StackImageBackup:
 
 async def _has_all_image_blobs(folder: BlobFolder, image: SavedImage) -> bool:
     for digest in image.blobs:
-        if await folder.measure(digest) is None:
+        if not await folder.can_reuse(digest):
             return False
     return True

@@ -43,7 +43,7 @@ async def upload_image_blobs(repository: Repository, content: Content, versions:
         for version in versions:
             try:
                 for digest in version.blobs:
-                    if await folder.measure(digest) is None:
+                    if not await folder.can_reuse(digest):
                         async with content.open_blob_from_holders(digest, 0, version.holders) as blob:
                             await folder.write_with_digest(blob.pieces, digest, blob.size)
             except (BlobError, BlobUnavailable, OSError) as error:

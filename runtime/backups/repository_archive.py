@@ -26,7 +26,7 @@ from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.wal_base_backups import WAL, list_snapshot_consistent_backups, select_base_backups
 from runtime.backups.repository_opener import RepositoryOpener
 from runtime.databases.wal_archive import ObjectDamaged, WalArchive
-from runtime.databases.wal_catalog import DamageMarker, Entry, History, parse_entry
+from runtime.databases.wal_catalog import Catalog, Chunk, DamageMarker, Entry, History, parse_entry
 from runtime.stores.store import BackupStore, StoredBackup, StoreError
 from runtime.volumes.backups.naming_and_retention import BackupName
 from runtime.volumes.backups.volume_backups import VolumeBackups
@@ -67,6 +67,23 @@ class RepositoryArchive(WalArchive):
     async def _list_objects(self) -> list[StoredBackup]:
         owners = map(make_wal_owner_prefix, await self._list_incarnations())
         return [each for owner in owners for each in await self._open_store(owner).stored()]
+
+    async def exclude_unreadable_tail(self, catalog: Catalog, history: History, position: int) -> None:
+        """Check the chunks that contain `position`, and the newest chunks back to the first readable one."""
+        check, store = self._repository.reuse_check, self._repository.open_folder(WAL, self._stack, self._volume)
+        chunks = [each for each in catalog.list_entries(history) if isinstance(each, Chunk)]
+        chunks.sort(key=lambda each: (each.timeline, each.end), reverse=True)
+        has_readable = False
+        await check.refresh()
+        for chunk in chunks:
+            if has_readable and not chunk.start <= position < chunk.end:
+                continue
+            if await check.can_reuse(store, chunk.name):
+                has_readable = True
+            else:
+                await self.mark_damaged(chunk)
+                catalog.discard(chunk)
+                catalog.damaged.add(chunk)
 
     async def measure_object_sizes(self) -> dict[Entry, int]:
         """Return the stored size of each object."""

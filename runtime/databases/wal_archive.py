@@ -101,6 +101,12 @@ class WalArchive:
         damaged = (damage.entry for each in stored if (damage := parse_damage_marker(each.name)) is not None)
         return await trio.to_thread.run_sync(Catalog, entries, backups, damaged)
 
+    async def exclude_unreadable_tail(self, catalog: Catalog, history: History, position: int) -> None:
+        """Mark as damaged the unreadable objects that archiving and a base backup at `position` would build on.
+
+        A schedule's archive needs no check, because each object's name has the fingerprint of its key.
+        """
+
     async def list_base_backups(self) -> list[BackupName]:
         return [name for each in await self._backups.stored() if (name := parse_backup_name(each.name)) is not None]
 

@@ -338,6 +338,7 @@ class WalArchiver:
         history = await archive.name_history(self._deps.line, self._server.facts.system)
         await archive.prepare()
         run = _TargetState(archive, history, await archive.read_catalog(), timelines)
+        await archive.exclude_unreadable_tail(run.catalog, history, kept_from)
         gap = await trio.to_thread.run_sync(self._set_resume_position, run, kept_from)
         self._last_run = run
         if run.position > (await self._server.read_wal_clock()).flushed:

@@ -6,6 +6,7 @@ a new one) writes and prunes only its own folder, so clusters need no locks.
 repository             the main interface to this package
 key_file               the repository's random key, encrypted with the passphrase
 key_markers            refuses a cluster's folder that has objects of two keys
+reuse_check            authenticates a stored image layer or WAL object before a backup relies on it
 encrypted_store        a folder whose objects are encrypted, and bound to their paths
 manifests              lists, reads and writes the manifests of recovery points
 pin_markers            the markers that pin and unpin recovery points

@@ -30,6 +30,7 @@ from consensus.model.recovery_point import RecoveryPoint
 from runtime.backups.repository.encrypted_store import MAX_OBJECT_BYTES, EncryptedStore
 from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
 from runtime.backups.repository.object_names import IMAGES, LAYERS, make_blob_name
+from runtime.backups.repository.reuse_check import ReuseCheck
 from runtime.registry.digests import DIGEST, WrongDigest, compute_digest
 from runtime.stores.location import Location
 from runtime.stores.retries import ignore_rejected_write
@@ -52,6 +53,9 @@ class Repository(Protocol):
     incarnation: str
     writes_restic: bool
 
+    @property
+    def reuse_check(self) -> ReuseCheck: ...
+
     def open_folder(self, *folders: str, incarnation: str | None = None, expected_bytes: int = 0) -> EncryptedStore: ...
 
     async def list_incarnations(self) -> list[str]: ...
@@ -70,6 +74,7 @@ class BlobFolder:
         self._marks: dict[tuple[str, str], int] = {}
         self._written_sizes: dict[str, set[int]] = {}
         self._parts: dict[str, list[str]] = {}
+        self._has_refreshed_reuse_check = False
 
     @classmethod
     async def open(cls, repository: Repository, incarnation: str | None = None) -> Self:
@@ -109,6 +114,29 @@ class BlobFolder:
             if self._is_damaged(_make_unsplit_marker_name(digest))
             else self._whole_sizes.get(make_blob_name(digest))
         )
+
+    async def can_reuse(self, digest: str) -> bool:
+        """Return whether a backup can rely on the stored copy of a blob; see `reuse_check`."""
+        with suppress(RepositoryDamaged):
+            for part in await self._list_blob_part_digests(digest):
+                await self._can_reuse_object(make_blob_name(part))
+        name, unsplit = make_blob_name(digest), _make_unsplit_marker_name(digest)
+        if name in self._whole_sizes and not self._is_damaged(unsplit):
+            await self._authenticate(self._whole, name, unsplit)
+        return await self.measure(digest) is not None
+
+    async def _can_reuse_object(self, name: str) -> bool:
+        if self._is_intact(name):
+            await self._authenticate(self._layers, name, name)
+        return self._is_intact(name)
+
+    async def _authenticate(self, store: EncryptedStore, name: str, marker_name: str) -> None:
+        """Mark an object as damaged if the repository's key cannot read it."""
+        if not self._has_refreshed_reuse_check:
+            await self._repository.reuse_check.refresh()
+            self._has_refreshed_reuse_check = True
+        if not await self._repository.reuse_check.can_reuse(store, name):
+            await self._mark_damaged(marker_name)
 
     async def record_missing_sizes(self, digest: str) -> None:
         """Read the objects of a blob that an earlier version stored without sizes, and record their sizes or damage."""
@@ -255,12 +283,12 @@ class BlobFolder:
             async for data in split:
                 await trio.to_thread.run_sync(checksum.update, data)
                 part, size = await trio.to_thread.run_sync(compute_digest, data), size + len(data)
-                if not self._is_intact(make_blob_name(part)) and part not in parts:
+                if part not in parts and not await self._can_reuse_object(make_blob_name(part)):
                     await slots.acquire()
                     nursery.start_soon(upload, make_blob_name(part), data)
                 parts.append(part)
         digest = f"sha256:{checksum.hexdigest()}"
-        if len(parts) > 1 and not self._is_intact(name := make_blob_name(digest) + _PARTS):
+        if len(parts) > 1 and not await self._can_reuse_object(name := make_blob_name(digest) + _PARTS):
             await self._put(name, "\n".join(parts).encode())
             self._parts[digest] = parts
         return digest, size

@@ -1,8 +1,8 @@
 """Records with which key a cluster has written to its folder, and refuses a folder that has had two.
 
-Image layers and WAL have the same names under every key, and a backup reuses them without reading them. If the objects
-of one repository are copied over those of another, a backup would therefore rely on data that its key cannot decrypt.
-Such a copy has the markers of both keys.
+Image layers and WAL have the same names under every key. If the objects of one repository are copied over those of
+another, a repair or a prune would therefore destroy the other's data. Such a copy has the markers of both keys, unless
+one was used only by versions up to 0.8.0; see `reuse_check`.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ import tempfile
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing, asynccontextmanager, contextmanager
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from typing import IO, Self
 
@@ -77,6 +77,7 @@ from runtime.backups.repository.restic.restoring import restore_snapshot
 from runtime.backups.repository.restic.snapshot_metadata import PROJECT_TAG
 from runtime.backups.repository.restic.store import DATA, INDEX, MARKS, SNAPSHOTS
 from runtime.backups.repository.restic_stores import ResticStores, hash_passphrase
+from runtime.backups.repository.reuse_check import ReuseCheck
 from runtime.backups.repository.stack_objects import DAMAGED, EXPECTED, FAILED, StackFolders
 from runtime.stores.location import Location, open_location
 from runtime.stores.retries import ignore_rejected_write, limit_retries_to_seconds
@@ -273,6 +274,11 @@ class Repository:
         if incarnation not in self._manifests:
             self._manifests[incarnation] = Manifests(self.open_folder(_POINTS, incarnation=incarnation), incarnation)
         return self._manifests[incarnation]
+
+    @cached_property
+    def reuse_check(self) -> ReuseCheck:
+        """The check for the objects in this incarnation's folder that a backup does not upload again."""
+        return ReuseCheck(self._open_manifests(self._require_incarnation()))
 
     async def find_previous(self, name: str, volume: str, node: str = "") -> BackupDataReference | None:
         """Return the volume's latest file backup, as the base for an incremental backup.

@@ -6,6 +6,7 @@ import json
 import random
 import shutil
 import tarfile
+from contextlib import aclosing
 
 import msgspec
 import pytest
@@ -51,7 +52,8 @@ async def stream_chunks(data):
 
 
 async def write_blob(repository, data):
-    return (await (await BlobFolder.open(repository)).write(stream_chunks(data)))[0]
+    async with aclosing(stream_chunks(data)) as pieces:
+        return (await (await BlobFolder.open(repository)).write(pieces))[0]
 
 
 async def read_blob(repository, digest):
