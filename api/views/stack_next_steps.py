@@ -215,9 +215,12 @@ def _list_reasons_to_deploy(state: State, stack: SummaryInputs, entries: Sequenc
 
 def _find_version_rejected_before_settings_change(entries: Sequence[HistoryEntry]) -> StackDeploy | None:
     """Return the newest deploy of files if it was rolled back, and only changes of settings have followed it."""
+    following = None
     for row in (each.row for each in reversed(entries)):
-        if not isinstance(row, StackDeploy):
+        # A pruned deploy may have been one of files. A revert changes nothing, and is therefore pruned first.
+        if not isinstance(row, StackDeploy) or following not in (None, row.number + 1):
             break
+        following = row.number
         if not row.source.settings:
             is_rejected = row.status is StackDeployStatus.ROLLED_BACK and row.source.kind != "rollback"
             return row if is_rejected and row.failures and row is not entries[-1].row else None

@@ -362,13 +362,15 @@ def _has_changes(plan: DeployPlan) -> bool:
 def _needs_deploy_record(plan: DeployPlan, submission: SubmitOptions, more: Mapping[str, Operation]) -> bool:
     """Return whether the request needs a record in the deploy history.
 
-    A non-atomic deploy that only repeats the last one needs none.
+    A non-atomic deploy that only repeats the last one needs none, unless the last files were rolled back.
     """
     if submission.mode == "atomic" or _has_changes(plan) or must_queue_deploy(plan, submission):
         return True
     newest = find_newest_deploy(plan.state, plan.stack)
     is_settled = newest is None or newest.status is StackDeployStatus.SUCCEEDED or _is_deploy_only_monitoring(newest)
-    return submission.stage != "last" and (bool(more) or not is_settled)
+    of_files = [row for row in list_deploys(plan.state, plan.stack) if not row.source.settings]
+    ends_rollback = bool(of_files) and of_files[-1].status is StackDeployStatus.ROLLED_BACK
+    return submission.stage != "last" and (bool(more) or not is_settled or ends_rollback)
 
 
 def _is_deploy_only_monitoring(row: StackDeploy) -> bool:

@@ -8,6 +8,7 @@ import shlex
 
 import pytest
 
+from consensus.model.stack_deploy import KEPT_DEPLOYS
 from tests.sim.cluster.test_stack_settings import BOX, PASSWORD, Shop
 from tests.sim.cluster.test_stack_settings import cluster as cluster
 from tests.sim.cluster.test_stack_settings import git as git
@@ -128,6 +129,30 @@ def test_a_settings_change_does_not_hide_a_failed_push(site):
     site.follow(site.check("deploy_failed", ("commit", second), **failing))
     site.check("running", sync="in sync")
     assert site.read("VERSION", "KEY") == ["2", "k"]
+
+
+def test_no_deploy_is_advised_when_the_revert_of_a_rolled_back_push_leaves_the_history(site):
+    site.commit(1)
+    site.commit(2, env={"CRASH": "1"})
+    assert site.stack["last_deploy"]["status"] == "rolled_back"
+    site.commit(1)
+    for number in range(KEPT_DEPLOYS):
+        site.env("set", f"MODE={number}")
+        assert site.stack["next_steps"] == []
+
+
+def test_a_detached_deploy_of_reverted_files_ends_the_advice_to_deploy(site):
+    deploy = "stack", "deploy", site.name, "-f", site.file
+    site.write(1)
+    site.run(*deploy)
+    site.write(2, env={"CRASH": "1"})
+    site.run(*deploy, fails=True)
+    site.env("set", "MODE=b")
+    assert "Deploy its files again" in site.stack["next_steps"][0]["text"]
+    site.write(1)
+    site.run(*deploy, "-d")
+    site.run("stack", "wait", site.name)
+    assert site.stack["next_steps"] == []
 
 
 @pytest.mark.soak
