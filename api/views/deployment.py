@@ -33,6 +33,7 @@ from consensus.queries.rollouts.rollout_progress import (
     RolloutStepProgress,
     describe_failing_replicas,
     describe_scheduling_blocker,
+    explain_stranded_successor,
     list_new_revision_replicas,
     measure_progress,
 )
@@ -313,7 +314,7 @@ def describe_rollout_step(state: State, app: App, deployment: Deployment, seen: 
         return RolloutStep(deployment.message)
     counts = f"{seen.counted} of {seen.wanted} new replicas ready"
     if deployment.is_stopping_all:
-        return RolloutStep("Stopping the old replicas")
+        return RolloutStep("Stopping the old replicas", obstacle=explain_stranded_successor(state, app, deployment))
     if seen.counted < seen.wanted:
         hindered = describe_scheduling_blocker(state, app, deployment, seen) or _explain_unready_replicas(
             state, app, deployment, seen
@@ -322,6 +323,7 @@ def describe_rollout_step(state: State, app: App, deployment: Deployment, seen: 
             # If old replicas stop first, no new replica exists yet to report that it is waiting for dependencies.
             hindered = format_wait_reason(AwaitsApps(tuple(awaited)), app.name)
         hindered = hindered or _describe_slow_stopping_replica(state, app)
+        hindered = hindered or explain_stranded_successor(state, app, deployment)
         return RolloutStep(f"Deploying new containers: {counts}", phase="starting", obstacle=hindered)
     if deployment.promoted:
         errors = next((describe_domain_problem(*each) for each in list_deployment_problems(state, deployment)), "")

@@ -9,9 +9,10 @@ from consensus.model.node import Node, NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.queries.backups.lost_data import is_failover_expected, list_ways_to_continue, suggest_path_recovery
+from consensus.queries.nodes.volume_drain_blockers import describe_move_off_draining_node, moves_on_drain
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
 from consensus.queries.volumes.host_path_homes import map_pinned_paths, suggest_path_move
-from consensus.queries.volumes.volume_groups import is_in_pool
+from consensus.queries.volumes.volume_groups import find_volume_group, is_in_pool
 from consensus.store.state import State
 
 
@@ -67,6 +68,10 @@ def explain_stranded_task(state: State, task: Task) -> str:
     elif is_inactive:
         cause = "is drained" if node.draining else "is in maintenance"
         ways = [f"keep using that node with {activate}", _suggest_volume_move(state, task, volumes)]
+        group = find_volume_group(state, volumes[0].name)
+        if node.draining and group is not None and moves_on_drain(state, group):
+            # The drain already moves the data, and what blocks that move would usually block a manual one too.
+            ways[1] = f"wait for the drain ({describe_move_off_draining_node(state, group).message})"
     else:
         cause = f"cannot start containers ({node.obstacle and node.obstacle.message})"
         ways = [f"repair that machine, whose state `hivemind node info {node_id}` shows"]
