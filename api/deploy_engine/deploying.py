@@ -61,6 +61,7 @@ from api.resources.name_resolution import get_read_permission
 from api.specs import secret_and_config_decoding
 from api.specs.anonymous_volume_warnings import warn_of_anonymous_volumes
 from api.specs.engine_warnings import warn_of_domain_port_conflicts, warn_of_ignored_settings
+from api.specs.local_image_warnings import warn_of_local_images
 from api.specs.port_warnings import warn_of_host_mode_ports
 from api.specs.secret_comparison import secret_has_value
 from api.views.network_restriction_warnings import warn_of_unenforceable_restrictions
@@ -197,6 +198,7 @@ async def _list_plan_warnings(call: Call, whole: DeployPlan, owner: Owner | None
         *warn_of_domain_port_conflicts(call, specs),
         *warn_of_host_mode_ports(call.state, specs),
         *await warn_of_anonymous_volumes(call, state, wanted.apps.values()),
+        *await warn_of_local_images(call, wanted.apps.values()),
     ]
     outdated = warn_of_outdated_jobs(
         state, namespace, planned, call.identity.get_allowed_namespaces(get_read_permission("jobs")).holds

@@ -25,6 +25,7 @@ from api.specs.anonymous_volume_warnings import warn_of_anonymous_volumes
 from api.specs.app_updates import pin_images_to_digests, update
 from api.specs.engine_warnings import list_engine_warnings
 from api.specs.identical_images import keep_digests_if_identical
+from api.specs.local_image_warnings import warn_of_local_images
 from api.specs.retained_digests import RunningImageDigests, is_from_catalog
 from api.specs.secret_and_config_access import authorise_secret_and_config_use
 from api.views.app import AppDetail, AppItem, app_detail, make_app_item
@@ -151,6 +152,7 @@ async def _prepare_spec(call: Call, spec: AppSpec, current: App | None) -> tuple
         spec, pins = await pin_images_to_digests(call, spec, current.spec)
     warnings = [*pins.warnings, *list_engine_warnings(call, spec)]
     warnings += await warn_of_anonymous_volumes(call, call.state, [spec])
+    warnings += await warn_of_local_images(call, [spec])
     if call.reach.holds(spec.namespace):
         warnings += warn_of_second_writer(call.state, spec)
     return spec, warnings

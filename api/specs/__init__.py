@@ -8,6 +8,7 @@ secret_and_config_decoding.py  decodes secret values and config file contents fr
 engine_warnings.py             warnings about specs that container engines interpret unexpectedly
 identical_images.py            keeps the running digest if a new digest resolves to the same image for the replicas
 image_digest_pinning.py        resolves the images of a deploy to digests, once, on the node that receives the request
+local_image_warnings.py        warnings about images that an app with a replicated volume would lack after a failover
 retained_digests.py            decides when an update keeps the running digest even though the tag may have moved
 port_warnings.py               warnings about ports published in `host` mode
 secret_comparison.py           compares the encrypted values of secrets with plaintext values

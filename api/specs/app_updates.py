@@ -15,6 +15,7 @@ from api.specs.anonymous_volume_warnings import warn_of_anonymous_volumes, warn_
 from api.specs.engine_warnings import list_engine_warnings
 from api.specs.identical_images import keep_digests_if_identical
 from api.specs.image_digest_pinning import ResolvedDigests
+from api.specs.local_image_warnings import warn_of_local_images
 from api.specs.retained_digests import RunningImageDigests, changes_only_routes, is_from_catalog
 from api.specs.secret_and_config_access import authorise_secret_and_config_use
 from consensus.commands import CreateDeployment
@@ -78,6 +79,7 @@ async def update(
     recorded = await propose_deployment(call, command)
     warnings = list_update_warnings(call, recorded, pins, spec.update_strategy)
     warnings += [*list_engine_warnings(call, spec), *await warn_of_anonymous_volumes(call, state, [spec])]
+    warnings += await warn_of_local_images(call, [spec])
     warnings += await _warn_of_omitted_replicas(call, spec, before)
     return AppUpdateResult(recorded.deployment_id, warnings)
 

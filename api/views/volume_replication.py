@@ -169,6 +169,7 @@ def make_replication_view(
     tasks = (state.tasks[task_id] for name in group.volumes for task_id in users.get(name, ()))
     obstacle = _explain_no_automatic_failover(group, policy, copies) or explain_apps_awaiting_node(state, tasks)
     obstacle = obstacle or _explain_unreplicated_writes(state, group, copies)
+    obstacle = obstacle or _explain_missing_images(group, copies, read_rounds(group))
     return ReplicationView(
         wanted=policy.copies,
         ready=sum(copy.state in ("writing", "ready") for copy in copies),
@@ -288,6 +289,15 @@ def _explain_unreplicated_writes(state: State, group: VolumeGroup, copies: list[
     return min(
         (explain_missing_writes(state, group, copy.node_id) for copy in copies if copy.state == "ready"), default=""
     )
+
+
+def _explain_missing_images(
+    group: VolumeGroup, copies: list[VolumeCopyView], answers: Mapping[str, Mapping[str, MirrorStatus]]
+) -> str:
+    """Return why no ready replica's node can get all images of the group's apps, or "" if one can."""
+    statuses = (_find_group_mirror_status(group, answers[copy.node_id]) for copy in copies if copy.state == "ready")
+    problem = min((status.image_problem for status in statuses if status is not None), default="")
+    return problem and f"its apps could not start after a failover: {problem}"
 
 
 def _make_move_view(state: State, group: VolumeGroup) -> OngoingMoveView | None:

@@ -94,12 +94,16 @@ class ProblemTracker:
         self._entries: dict[tuple[str, str], _ProblemRecord] = {}
         self._has_entries = trio.Event()
 
-    def record_failed_attempt(self, event: str, subject: str, reason: str, again_s: float) -> None:
+    def record_failed_attempt(
+        self, event: str, subject: str, reason: str, again_s: float, *, is_lasting: bool = False
+    ) -> None:
         now_s, entry = trio.current_time(), self._entries.get((event, subject))
         if entry is None or entry.until_s <= now_s:
             entry = self._entries[event, subject] = _ProblemRecord(now_s)
         entry.reason, entry.until_s = reason, now_s + 2 * again_s + _ATTEMPT_S
-        if again_s == math.inf or now_s >= entry.since_s + PERSISTENT_AFTER_S:
+        if is_lasting:
+            entry.lasting_at_s = now_s
+        elif again_s == math.inf or now_s >= entry.since_s + PERSISTENT_AFTER_S:
             entry.lasting_at_s = entry.since_s + PERSISTENT_AFTER_S
         self._has_entries.set()
 
@@ -125,15 +129,18 @@ class ProblemTracker:
 current_problems: ContextVar[ProblemTracker | None] = ContextVar("current_problems", default=None)
 
 
-def record_problem(event: str, reason: str, *, subject: str = "", again_s: float = 0.0) -> None:
+def record_problem(
+    event: str, reason: str, *, subject: str = "", again_s: float = 0.0, is_lasting: bool = False
+) -> None:
     """Record a failed attempt. Call this in the event loop. `reason` is shown to users and alert receivers.
 
     Args:
         again_s: the maximum delay before the next attempt. If it is infinite, the problem stays until `end_problem` is
             called.
+        is_lasting: whether the failure itself shows that waiting will not help. The alert is then raised at once.
     """
     if (problems := current_problems.get()) is not None:
-        problems.record_failed_attempt(event, subject, reason, again_s)
+        problems.record_failed_attempt(event, subject, reason, again_s, is_lasting=is_lasting)
 
 
 def end_problem(event: str, *, subject: str = "") -> None:

@@ -2,8 +2,8 @@
 
 The writer is the node with the live data, and mirrors are its replicas on other nodes. Mirrors that have all of a
 group's volumes are ranked by integrity and by how recent their data is. Unless a user requested the failover, a mirror
-is promoted only if it is undamaged, has all confirmed writes, and lags by no more than `max_loss`. The old writer's
-lease must have expired first.
+is promoted only if it is undamaged, has all confirmed writes, and lags by no more than `max_loss`. It must also
+have the images of at least one task. The old writer's lease must have expired first.
 """
 
 from __future__ import annotations
@@ -126,6 +126,12 @@ def choose_mirror_to_promote(
     # Prefer newer data over capacity to run the apps: a handover can move the volumes to another node later.
     equals = [choice for choice in choices if choice.rounds == choices[0].rounds]
     equals.sort(key=lambda choice: has_different_architecture(state, group.writer, choice.promotion.node_id))
+    reports = {node_id: next(iter(found.values())) for node_id, found in complete.items()}
+    startable = [choice for choice in equals if not reports[choice.promotion.node_id].starts_no_task]
+    if not startable and not failover.ordered:
+        # A promotion would start nothing, and would keep the writer from resuming with its images and newest data.
+        return reports[equals[0].promotion.node_id].image_problem
+    equals = sorted(startable or equals, key=lambda choice: bool(reports[choice.promotion.node_id].image_problem))
     return next((choice for choice in equals if can_run(choice.promotion.node_id)), equals[0])
 
 

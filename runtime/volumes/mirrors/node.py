@@ -29,7 +29,7 @@ from runtime.volumes.mirrors.promises import MirrorPromises
 from runtime.volumes.mirrors.promotion import ApplyLaterWrites, MirrorPromoter
 from runtime.volumes.mirrors.receiver import ReplicationReceiver
 from runtime.volumes.mirrors.sender import ReplicationLink
-from runtime.volumes.mirrors.services import KEEP_ROUND, VERIFY_REPLICAS
+from runtime.volumes.mirrors.services import KEEP_ROUND, VERIFY_REPLICAS, MirrorStatus
 from runtime.volumes.mirrors.store import MirrorStore
 from runtime.volumes.mirrors.wire import SERVICE
 from runtime.volumes.mirrors.write_confirmation import WriteConfirmationServer
@@ -96,9 +96,11 @@ class NodeVolumeReplication:
         self._has_groups = trio.Event()
         promoter = MirrorPromoter(store, provider, cleaner, complete)
         self._cleaner = MirrorCleaner(node_id, provider.state, proposer, store, promoter)
-        self._promises = MirrorPromises(
-            nodes, provider.state, report=promoter.report_newest_rounds, prepare=promoter.prepare_writable_volumes
-        )
+
+        async def report(keys: list[str]) -> dict[str, MirrorStatus]:
+            return self._images.add_image_problems(await promoter.report_newest_rounds(keys))
+
+        self._promises = MirrorPromises(nodes, provider.state, report=report, prepare=promoter.prepare_writable_volumes)
         nodes.serve(KEEP_ROUND, promoter.keep_round)
         nodes.serve(VERIFY_REPLICAS, health.verify_replicas)
         nodes.serve(PULL_IMAGES, self._images.pull)

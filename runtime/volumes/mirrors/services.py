@@ -22,6 +22,8 @@ class MirrorStatus(Struct, frozen=True, kw_only=True):
         promised_s: the seconds left of this node's promise not to be promoted, which lets the writer keep serving;
             negative if it has expired.
         snapshot: the name of the volume's snapshot, which is the same on the writer.
+        image_problem: why the node's last attempt to get an image of the group's tasks failed; "" if none did.
+        starts_no_task: whether each of those tasks needs such an image.
     """
 
     round: str
@@ -30,6 +32,8 @@ class MirrorStatus(Struct, frozen=True, kw_only=True):
     age_s: float
     promised_s: float | None = None
     snapshot: str = ""
+    image_problem: str = ""
+    starts_no_task: bool = False
 
 
 class PrepareRequest(Struct, frozen=True, kw_only=True):
