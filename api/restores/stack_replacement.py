@@ -36,11 +36,12 @@ from consensus.apply.draft import Draft
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import AnyCommand, BeginSwap, DeleteApp, DeleteJob, FinishSwap
 from consensus.log.entry import CommandId
+from consensus.log.feature_levels import REMOVABLE_SERVICE_CHECKS
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.job import JobSpec
 from consensus.model.network_policy import NetworkPolicy
 from consensus.model.restore import Restore
-from consensus.model.service import Service, ServiceChange
+from consensus.model.service import Service, ServiceChange, ServiceCheck
 from consensus.model.stack_backup_contents import (
     StackContents,
     decrypt_confidential_fields,
@@ -278,9 +279,14 @@ class _SwapPlanner:
             for spec in self._contents.apps.values()
             for name in (spec.service or spec.name, *spec.aliases, *spec.ports_by_service)
         }
-        for name, service in self._contents.services.items():
-            before = present.get(name) or Service(name=name, created_at_s=0.0)
+        for name in sorted({*self._contents.services, *present}):
+            # A backup omits the services that have only defaults.
+            default = Service(name=name, created_at_s=0.0)
+            service, before = self._contents.services.get(name, default), present.get(name, default)
             values = ((field, getattr(service, field)) for field in ServiceChange.__struct_fields__)
             body = {field: value for field, value in values if value not in (None, getattr(before, field))}
+            removes_check = before.health_check is not None and service.health_check is None
+            if removes_check and self._state.feature_level >= REMOVABLE_SERVICE_CHECKS:
+                body["health_check"] = ServiceCheck(disable=True)
             if body and (service.own or name in served):
                 yield PlannedChange("service", name, "update", self._make_operation("PUT", f"/services/{name}", body))

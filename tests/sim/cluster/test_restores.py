@@ -455,6 +455,22 @@ def test_free_space_is_checked_against_the_files_and_not_the_manifest(open_shop,
     assert (find_uploads(shop) / "photo").read_bytes() == photo
 
 
+def test_a_restore_returns_a_service_to_its_default_settings_and_an_undo_reverses_that(open_shop):
+    shop = open_shop()
+    shop.release("1")
+    shop.back_up()
+    saved = shop.state.services["shop/web"]
+    body = {"load_balancing_strategy": "random", "health_check": {"protocol": "command", "command": "true"}}
+    with shop.cluster.client(1) as client:
+        client.put("/api/services/web?namespace=shop", json=body).raise_for_status()
+    changed = shop.state.services["shop/web"]
+    assert changed != saved
+    shop.restore()
+    assert shop.state.services["shop/web"] == saved
+    shop.run("backup", "undo", "shop")
+    assert shop.state.services["shop/web"] == changed
+
+
 def test_a_restore_can_skip_the_migrations(open_shop):
     shop = open_shop()
     after = {"depends_on": {"migrate": {"condition": "service_completed_successfully"}}}
