@@ -31,6 +31,8 @@ _WITHOUT_CONTAINERD = re.compile(r"containerd\.sock.*: unavailable$|Unavailable:
 
 _REFUSED = re.compile(r"volume options size .* not supported|extraction point is not a directory")
 """Matches errors for which Podman and Docker respond with status 500, although a retry cannot succeed."""
+_BEING_REMOVED = re.compile(r"container is marked for removal")
+"""Matches the error of a start during a prune. The engine responds with status 409, and with 404 a moment later."""
 _NO_NETWORK = re.compile(r"network [0-9a-f]{64} not found")
 _NO_PATH = re.compile(r"bind source path does not exist: (\S.*)$")
 _SOCKET = re.compile(r"(?:read|write) (?:udp|tcp) \S+->\S+: (?:(?:read|write): )?")
@@ -72,6 +74,8 @@ def translate_docker_errors(errors: Errors) -> Iterator[None]:
             raise PathNotFound(missing[1]) from error
         if _WITHOUT_CONTAINERD.search(error.message):
             raise EngineUnavailable(error.message) from error
+        if _BEING_REMOVED.search(error.message):
+            raise ContainerNotFound(error.message) from error
         if _REFUSED.search(error.message):
             raise InvalidSpec(error.message) from error
         if kind is None:

@@ -6,7 +6,7 @@ import pytest
 
 from runtime.engine.docker.errors import strip_socket_addresses, translate_docker_errors
 from runtime.engine.docker_api import DockerError
-from runtime.engine.errors import EngineBusy, EngineError, EngineUnavailable, InvalidSpec
+from runtime.engine.errors import ContainerNotFound, EngineBusy, EngineError, EngineUnavailable, InvalidSpec
 
 WITHOUT_CONTAINERD = (
     'connection error: desc = "transport: Error while dialing dial unix /run/containerd/containerd.sock: connect:'
@@ -32,6 +32,11 @@ def test_an_engine_without_its_containerd_is_unavailable(status: int, message: s
     with pytest.raises(kind) as raised, translate_docker_errors({}):
         raise DockerError(status, message)
     assert type(raised.value) is kind
+
+
+def test_a_container_that_is_being_pruned_counts_as_gone() -> None:
+    with pytest.raises(ContainerNotFound), translate_docker_errors({}):
+        raise DockerError(409, "container is marked for removal and cannot be started")
 
 
 def test_all_attempts_to_pull_an_image_fail_for_the_same_reason() -> None:
