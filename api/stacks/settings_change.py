@@ -47,12 +47,13 @@ from consensus.log.feature_levels import (
 )
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import selector_matches_route
+from consensus.model.namespace import strip_namespace
 from consensus.model.operation import OperationStep
 from consensus.model.secret_references import MIN_SECRET_LENGTH
 from consensus.model.stack_deploy import DeploySource
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.stack_settings import SETTINGS_SECRET, ServiceSettings, StackSettings
-from consensus.queries.deploys.stack_deploys import find_newest_deploy
+from consensus.queries.deploys.stack_deploys import find_newest_deploy, list_deploys
 from consensus.queries.operations.operation_conflicts import explain_step_refusal
 from consensus.store.state import State
 
@@ -89,7 +90,8 @@ async def run_settings_change(call: Call, stack: str, body: StackSettingsChange)
         return DeployResult([], ["the edit changes no field"])
     raise_for_problems(body.problems())
     body = with_database_defaults(state, stack, body, present, running)
-    _check_changes_fit_services(stack, body, present, running, {*previous.apps, *previous.jobs})
+    failed = (strip_namespace(each.name) for row in list_deploys(state, stack) for each in row.failures)
+    _check_changes_fit_services(stack, body, present, running, {*previous.apps, *previous.jobs, *failed})
     body = await mark_secret_overrides(call, stack, body, present, running)
 
     settings = _patch_and_validate_settings(body, present, running)
@@ -208,8 +210,8 @@ def _check_changes_fit_services(
 ) -> None:
     """Check that each change applies to the service it names. Raises NotFound, InvalidRequest or Conflict.
 
-    `rendered` names the services in the stack's stored definition. They count as known even if a user has deleted them,
-    because the next deploy would recreate them.
+    `rendered` names the services in the stack's stored definition, and those that have failed a deploy. They count as
+    known even if a user or a rollback has deleted them, because the next deploy may recreate them.
     """
     for name, change in body.services.items():
         place, own = f"services.{name}", settings.get_service(name)

@@ -514,3 +514,17 @@ def test_secrets_of_a_git_stack_are_interpolated_into_project_paths(shop, git):
     shop.write(2, volumes=["${DATA}:/data"])
     shop.push(git)
     assert [each["name"] for each in shop.app()["volumes"]] == ["other"]
+
+
+def test_a_new_service_gets_the_setting_that_it_failed_without(shop):
+    shop.deploy()
+    project = json.loads(shop.file.read_text())
+    project["services"]["worker"] = BOX | {"command": ["serve", "worker"], "environment": {"CRASH": "1"}}
+    shop.file.write_text(json.dumps(project))
+    shop.run("stack", "deploy", shop.name, "-f", shop.file, fails=True)
+    assert "has no service 'wroker'" in shop.env("set", "--service", "wroker", "CRASH=", fails=True)
+    shop.env("set", "--service", "worker", "CRASH=")
+    shop.run("set", "worker", "-n", shop.name, "-v", "rows:/data")
+    shop.run("stack", "deploy", shop.name, "-f", shop.file)
+    worker = shop.app("worker")
+    assert (worker["running_replicas"], len(worker["volumes"])) == (1, 1)
