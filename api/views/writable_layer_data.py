@@ -18,6 +18,7 @@ from consensus.model.app import App
 from consensus.model.database_data_paths import is_within
 from consensus.model.mounts import normalize_path
 from consensus.model.namespace import strip_namespace
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
 from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.volumes.data_transfers import has_several_replicas, list_mounted_paths
 from consensus.store.state import State
@@ -111,7 +112,7 @@ def advise_persisting_data(state: State, app: App, found: Sequence[LayerData], d
     secrets = dict(suggest_names(state, "secrets", stack, [*settings, *bridged]))
     given_up = [] if bridged or OTHER_SITE_FILES in code else code
     steps = [
-        *_advise_copying_code(app, code),
+        *_advise_copying_code(state, app, code),
         *(_advise_creating_secret(app, name, path, is_in_project=path in code) for name, path in secrets.items()),
         *_advise_moving_files(app, moves, new_paths),
         *(step for folder in shared for step in _advise_merging_into_web(app, folder, found, moves.values())),
@@ -172,13 +173,17 @@ def _plan_database_moves(app: App, databases: Sequence[LayerData]) -> dict[str, 
     return {path: folder for path, folder in moves.items() if not any(is_within(folder, each) for each in mounted)}
 
 
-def _advise_copying_code(app: App, code: Sequence[str]) -> Iterator[str]:
+def _advise_copying_code(state: State, app: App, code: Sequence[str]) -> Iterator[str]:
     name, stack = strip_namespace(app.name), app.spec.namespace
     if OTHER_SITE_FILES in code:
         yield "update the project to the site's code"
     elif code:
         copies = (shlex.join([f"{name}:{path}", posixpath.relpath(path, "/app")]) for path in code)
         yield f"in the project's folder, run {', '.join(f'`hivemind cp {each} -n {stack}`' for each in copies)}"
+        if find_stack_pipeline(state, stack) is not None:
+            # Projects often ignore what their installer writes, and a push without it would succeed.
+            add = shlex.join(["git", "add", "--force", "--", *(posixpath.relpath(path, "/app") for path in code)])
+            yield f"run `{add}`, in case .gitignore excludes them, and commit"
 
 
 def _advise_restoring_discard_paths(stack: str, discarded: Sequence[str]) -> str:

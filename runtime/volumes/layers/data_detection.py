@@ -136,7 +136,10 @@ def _find_site_folder(path: str, changes: Mapping[str, bool]) -> str:
     # An update deletes a plug-in's own folder, which fails halfway if that is a mount point.
     if depth := next((count for count, name in enumerate(parts[:-1], 1) if _PLUGIN_FOLDER.fullmatch(name)), 0):
         return "/".join(parts[:depth])
-    return root if changes.get(root) else ""
+    if changes.get(root):
+        return root
+    # The engine lists an empty folder like a file, and installers create one for uploads.
+    return path if changes[path] and "." not in parts[-1] and _UPLOADS.fullmatch(parts[-1]) else ""
 
 
 def _may_be_data(path: str, *, is_php_site: bool) -> bool:

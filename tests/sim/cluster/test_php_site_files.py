@@ -155,7 +155,7 @@ def test_data_files_beside_the_code_move_to_a_volume_and_settings_to_a_secret(st
 
 
 @pytest.mark.parametrize("earlier", [[], ["/app/thumbnails"]])
-def test_a_file_that_was_copied_into_the_project_is_protected_again(stack, monkeypatch, earlier):
+def test_a_file_that_was_copied_into_the_project_is_protected_again(stack, monkeypatch, tmp_path, earlier):
     changes = {}
 
     async def list_changes(engine, engine_id):
@@ -170,6 +170,9 @@ def test_a_file_that_was_copied_into_the_project_is_protected_again(stack, monke
     changes |= {"/app": False, "/app/home.md": False}
     refusal = stack.run("env", "set", "A=1", "-n", "shop", fails=True)
     _, discard, protect, _ = list_commands(refusal)
+    write_project(clone := tmp_path / "clone", {".gitignore": "home.md", "home.md": "edited"})
+    (add,) = re.findall("`(git .*?)`", " ".join(refusal.split()))
+    assert subprocess.check_output(f"git init -q && {add} && git ls-files", shell=True, cwd=clone) == b"home.md\n"
     stack.run(*discard)
     stack.push(SITE | {"home.md": "edited"})
     changes.clear()

@@ -32,6 +32,13 @@ def test_all_files_of_a_php_site_count_as_data_once_it_has_written_a_script():
     ]
 
 
+@pytest.mark.parametrize(("name", "is_folder"), [("uploads", True), ("last.upload", False), ("counter", False)])
+def test_an_installers_empty_upload_folder_gets_a_volume(name, is_folder):
+    path = f"/app/public/{name}"
+    found = list_findings(path, "/app/config.php", scan=find_application_data)
+    assert [folder for _, each, folder in found if each == path] == [path * is_folder]
+
+
 def test_installed_plugins_share_a_volume_and_the_files_of_the_project_are_marked():
     changes = dict.fromkeys(["/app", "/app/wp-content", "/app/wp-content/plugins", "/app/index.php"], False)
     added = ["wp-content/plugins/a", "wp-content/plugins/a/a.php", "wp-content/upgrade", ".htaccess", "wp-config.php"]
