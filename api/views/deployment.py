@@ -24,6 +24,7 @@ from consensus.queries.apps.dependencies import list_unmet_dependencies
 from consensus.queries.apps.secret_and_config_usage import list_secret_or_config_mounts
 from consensus.queries.apps.stop_order import may_be_running
 from consensus.queries.network.domain_health import describe_domain_problem, list_deployment_problems
+from consensus.queries.nodes.stranded_tasks import explain_stranded_successor
 from consensus.queries.operations.operation_conflicts import (
     describe_wait_in_status,
     find_rollback_conflict,
@@ -33,7 +34,6 @@ from consensus.queries.rollouts.rollout_progress import (
     RolloutStepProgress,
     describe_failing_replicas,
     describe_scheduling_blocker,
-    explain_stranded_successor,
     list_new_revision_replicas,
     measure_progress,
 )

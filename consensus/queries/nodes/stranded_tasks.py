@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
+from consensus.model.app import App
+from consensus.model.deployment import Deployment
 from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.node import Node, NodeStatus
 from consensus.model.task import Task
@@ -30,6 +34,16 @@ def is_stranded(state: State, task: Task) -> bool:
     """Return whether the task's volumes or host paths are on a node that cannot accept it now."""
     homes = map_pinned_paths(state, task).values()
     return bool(list_stranded_volumes(state, task)) or not all(_accepts_task(state, each, task) for each in homes)
+
+
+def explain_stranded_successor(state: State, app: App, deployment: Deployment) -> str:
+    """Explain why the data of an old replica keeps its successor from starting, or return "" if none does.
+
+    If old replicas stop first, such a replica keeps serving, so no new replica exists to report the reason.
+    """
+    old = (task for task in state.list_app_tasks(app.name) if task.revision not in deployment.new_revisions)
+    successors = (replace(task, revision=deployment.new_revision, node_id=None) for task in old if state.serves(task))
+    return next(filter(None, (explain_stranded_task(state, task) for task in successors)), "")
 
 
 def explain_stranded_task(state: State, task: Task) -> str:

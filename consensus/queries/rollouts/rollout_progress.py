@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
@@ -12,7 +11,6 @@ from consensus.model.moment import Moment
 from consensus.model.task import Task, TaskState
 from consensus.model.update_strategy import ABTesting, BlueGreen, RollingUpdate
 from consensus.queries.apps.dependencies import is_completion_awaited, list_awaited_apps, will_never_serve
-from consensus.queries.nodes.stranded_tasks import explain_stranded_task
 from consensus.queries.operations.operation_conflicts import find_restart_conflict
 from consensus.queries.rollouts.rollout_deadline import (
     CLOCK_SKEW_S,
@@ -178,16 +176,6 @@ def describe_failing_replicas(state: State, app: App, deployment: Deployment) ->
         running = [task for task in tasks if task.status.state is TaskState.RUNNING and not task.serving]
         messages = {task.message for task in running if task.message}
     return "; ".join(sorted(messages)[:3])
-
-
-def explain_stranded_successor(state: State, app: App, deployment: Deployment) -> str:
-    """Explain why the data of an old replica keeps its successor from starting, or return "" if none does.
-
-    If old replicas stop first, such a replica keeps serving, so no new replica exists to report the reason.
-    """
-    old = (task for task in state.list_app_tasks(app.name) if task.revision not in deployment.new_revisions)
-    successors = (replace(task, revision=deployment.new_revision, node_id=None) for task in old if state.serves(task))
-    return next(filter(None, (explain_stranded_task(state, task) for task in successors)), "")
 
 
 def describe_scheduling_blocker(state: State, app: App, deployment: Deployment, seen: RolloutStepProgress) -> str:
