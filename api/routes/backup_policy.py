@@ -88,13 +88,19 @@ class PassphraseBody(Struct, frozen=True, forbid_unknown_fields=True):
     passphrase: _Passphrase
 
 
+class _GivenRetention(Struct, frozen=True):
+    """The periods that a request names. `PointRetention` replaces the omitted ones with defaults."""
+
+    keep: dict[str, int] | None = None
+
+
 def _require_backup_policy(call: Call) -> BackupPolicy:
     if (policy := call.state.backup_policy) is None:
         raise NotFound(NO_POLICY)
     return policy
 
 
-def _merge_policy_settings(call: Call, change: BackupPolicyChange) -> PolicySettings:
+async def _merge_policy_settings(call: Call, change: BackupPolicyChange) -> PolicySettings:
     known = call.state.backup_policy
     given = {
         name: value for name, value in extract_struct_fields(BackupPolicyChange, change).items() if value is not None
@@ -102,6 +108,10 @@ def _merge_policy_settings(call: Call, change: BackupPolicyChange) -> PolicySett
     new = PolicySettings()
     if call.state.feature_level >= GUARDED_BACKUPS:
         new = PolicySettings(keep_hours=NEW_KEEP_HOURS, verify_budget_bytes=NEW_VERIFY_BUDGET_BYTES)
+    if known is None and (cluster := call.state.cluster) and (disabled := cluster.disabled_backup_settings):
+        new = disabled
+        # A client cannot read a disabled policy, so it cannot fill in the periods that it wants to leave unchanged.
+        given["keep"] = replace(disabled.keep, **((await call.decode_body(_GivenRetention)).keep or {}))
     settings = replace(new if known is None else known.settings, **given)
     raise_for_problems(settings.problems())
     return settings
@@ -131,7 +141,8 @@ async def init_backups(call: Call) -> Response:
     _require_all_permissions(call)
     body, known = await call.decode_body(BackupPolicyBody), call.state.backup_policy
     target, secret_key = parse_backup_target(call, body.target)
-    command = SetBackupPolicy(RepositoryAccess(target=target, key_sealed=b""), "", _merge_policy_settings(call, body))
+    settings = await _merge_policy_settings(call, body)
+    command = SetBackupPolicy(RepositoryAccess(target=target, key_sealed=b""), "", settings)
     await call.perform_dry_run(command)
     try:
         with limit_retries_to_seconds():
@@ -277,7 +288,7 @@ async def update_backup_policy(call: Call) -> Response:
     """Change the schedule or the retention of all backups."""
     change, policy = await call.decode_body(BackupPolicyChange), _require_backup_policy(call)
     call.require_row_unchanged("backup_policies", POLICY_ID)
-    settings = _merge_policy_settings(call, change)
+    settings = await _merge_policy_settings(call, change)
     await call.propose(UpdateBackupPolicy(settings))
     return Response(make_backup_policy_detail(call.state, replace(policy, settings=settings), call.now_s))
 

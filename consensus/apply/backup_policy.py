@@ -10,7 +10,7 @@ from msgspec.structs import asdict, replace
 from consensus import commands
 from consensus.apply import alert
 from consensus.apply.draft import Draft
-from consensus.log.feature_levels import CORRECTED_TIMES, RECORDED_FAILURES
+from consensus.log.feature_levels import CORRECTED_TIMES, RECORDED_FAILURES, RESUMED_BACKUPS
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.backup_policy import (
     POLICY_ID,
@@ -64,8 +64,11 @@ def update_policy(draft: Draft, command: commands.UpdateBackupPolicy) -> AnyOutc
 
 
 def delete_policy(draft: Draft, _command: commands.DeleteBackupPolicy) -> AnyOutcome:
-    if draft.state.backup_policy is None:
+    if (known := draft.state.backup_policy) is None:
         return conflict(NO_POLICY)
+    if (cluster := draft.state.cluster) is not None and draft.state.feature_level >= RESUMED_BACKUPS:
+        # If backups resumed with the default retention, they would delete points that a longer one has kept.
+        draft.put_cluster(replace(cluster, disabled_backup_settings=known.settings))
     _reset_backup_results(draft)
     draft.delete(BackupPolicy, POLICY_ID)
     return Done()

@@ -298,6 +298,8 @@ SAVED_GIT_SOURCES = 9
 """From this level on, recovery points name a git stack's repository, and a restore remembers to reconnect it."""
 STORED_DECISIONS = 9
 """From this level on, rows record log positions and other facts that were inferred from timestamps or messages."""
+RESUMED_BACKUPS = 9
+"""From this level on, the settings of a disabled backup policy are kept for the next one."""
 SUPERSEDED_RUN_ALERTS = 9
 """From this level on, the successful deploy of a cancelled run resolves the alert about an earlier failed run."""
 PHP_AND_HUGO_BUILDS = 9
@@ -932,6 +934,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Restore, "fallback"): RECORDED_RECOVERIES,
     (Cluster, "index_offset"): RECORDED_RECOVERIES,
     (Cluster, "boots_before_recovery"): RECORDED_RECOVERIES,
+    (Cluster, "disabled_backup_settings"): RESUMED_BACKUPS,
     (StackDeploy, "previous_settings"): STORED_SOURCES,
     (StackDeploy, "replaces"): STORED_SOURCES,
     (DataMount, "skipped"): STACK_STATES,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct, field
 
+from consensus.model.backup_policy import PolicySettings
 from consensus.model.overlay_network import Network
 
 REHEARSAL = "this cluster is a restore rehearsal"
@@ -78,6 +79,7 @@ class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
         index_offset: added to the log index in API responses, which would otherwise decrease when a recovery or a
             restore discards log entries.
         boots_before_recovery: each node's `boot_id` at the last forced recovery.
+        disabled_backup_settings: the settings that the backup policy had when it was last disabled.
     """
 
     id: str
@@ -99,6 +101,7 @@ class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
     rehearsal: bool = False
     index_offset: int = 0
     boots_before_recovery: dict[str, str] = field(default_factory=dict)
+    disabled_backup_settings: PolicySettings | None = None
 
     @property
     def ca_step(self) -> int:

@@ -161,3 +161,20 @@ def test_a_backup_is_repeated_after_a_leader_failure_and_covers_every_node(simul
     assert cluster.node(other).name in owner.run("backup", "run", fails=True)
     (point,) = owner.read("backup", "ls")
     assert [each["name"] for each in point["volumes"]] == ["rows", "uploads"]
+
+
+def test_resumed_backups_keep_their_settings_and_their_recovery_points(simulate, tmp_path):
+    owner = Owner(simulate(nodes=1), tmp_path)
+    owner.deploy("shop", uploads=1)
+    owner.init("--schedule", "off", "--time-zone", "Europe/Berlin", "--keep-hours", 0, "--keep-last", 100)
+    for _ in range(5):
+        owner.run("backup", "run", "shop")
+    before = owner.read("backup", "set", "--keep-monthly", 36)
+
+    for options, keep in (((), before["keep"]), (("--keep-daily", 14), before["keep"] | {"daily": 14})):
+        owner.run("backup", "disable")
+        resumed = json.loads(owner.init(*options, "-o", "json"))
+        assert (resumed["schedule"], resumed["time_zone"], resumed["keep_hours"]) == ("off", "Europe/Berlin", 0)
+        assert resumed["keep"] == keep
+    owner.run("backup", "run", "shop")
+    assert len(owner.read("backup", "ls", "shop")) == 6
