@@ -2,6 +2,9 @@
 
 A backup consists of an index, which has the backup's name and is stored last, and a data object in the folder `data`. A
 chain starts with a full backup, and ends before restoring it would cost more than restoring two full backups.
+
+An empty size marker beside each data object names its size, so that a listing reveals a truncated object. A marker has
+the form of a data object's name, so all versions delete it with that object. Versions up to 0.8.0 wrote none.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ from typing import IO, cast
 import structlog
 import trio
 
-from runtime.stores.store import BackupStore, StoreError
+from runtime.stores.store import BackupStore, StoreError, write_bytes
 from runtime.volumes.archives import encryption
 from runtime.volumes.archives.archive import CHUNK_BYTES, ArchiveError
 from runtime.volumes.backups.encrypted_chunks import derive_key_of_backup, read_stored, write_stored
@@ -40,6 +43,7 @@ from runtime.volumes.thread_streams import BlockingChunkReader, iterate_in_threa
 log = structlog.get_logger()
 
 DATA_FOLDER = "data"
+_SIZE_MARK = "-size-"
 MAX_CHAIN_LENGTH = 30
 """Maximum backups per chain. A restore reads the data of all of them concurrently."""
 FindKey = Callable[[], Awaitable[encryption.Key | None]]
@@ -92,6 +96,9 @@ class IncrementalBackup:
         sizes = await _list_sizes(self._data)
         if missing := [name for name in sources if name not in sizes]:
             raise StoreError(f"its data {DATA_FOLDER}/{missing[0]} is missing")
+        for name, _, written in (marker.rpartition(_SIZE_MARK) for marker in sizes):
+            if name in sources and written != str(sizes[name]):
+                raise StoreError(f"its data {DATA_FOLDER}/{name} has {sizes[name]} bytes instead of {written}")
         first_bytes, *later_bytes = (sizes[name] for name in sources)
         if len(sources) < MAX_CHAIN_LENGTH and sum(later_bytes) < first_bytes:
             self.base, self._sources, self._key = previous.base, sources, key
@@ -120,7 +127,9 @@ class IncrementalBackup:
 
     async def store(self, name: str, data: AsyncIterator[bytes]) -> int:
         """Store the writer's data, and then its index. Returns the size of both in bytes. Raises StoreError."""
-        size_bytes = await write_stored(self._data, make_data_object_name(name, self._token), data, self._key)
+        data_name = make_data_object_name(name, self._token)
+        size_bytes = await write_stored(self._data, data_name, data, self._key)
+        await write_bytes(self._data, f"{data_name}{_SIZE_MARK}{size_bytes}", b"")
         if self._sources and (missing := set(self._sources) - (await _list_sizes(self._data)).keys()):
             raise StoreError(f"{DATA_FOLDER}/{min(missing)}, on which the backup builds, was deleted meanwhile")
         self._index.seek(0)

@@ -195,6 +195,10 @@ class NightlyBackups:
         (await self.node.directory() / "empty").touch()
         return await self.node.backups.make(self.current, make_backup_run(self.number))
 
+    def list_data(self):
+        """Return the data objects, without their size markers."""
+        return sorted(path for path in self.data.iterdir() if "-size-" not in path.name)
+
     async def list_bases(self, count):
         return [parse_backup_name((await self.make()).stored).base for _ in range(count)]
 
@@ -223,16 +227,16 @@ async def test_a_backup_restores_after_those_before_it_have_expired(nightly, s3,
     assert (verified.name, verified.size_bytes) == (made[2].stored, made[2].size_bytes)
     await corrupt_and_restore(nightly.node, made[2].stored)
     if more and not is_s3:
-        assert all(path.read_bytes().startswith(b"hivemind-sealed") for path in nightly.data.iterdir())
+        assert all(path.read_bytes().startswith(b"hivemind-sealed") for path in nightly.list_data())
 
 
 async def test_the_data_of_a_chain_is_deleted_with_its_last_backup(nightly, monkeypatch):
     monkeypatch.setattr(incremental_store, "MAX_CHAIN_LENGTH", 3)
     nightly.schedule(keep=Retention(count=2))
     assert await nightly.list_bases(4) == [1, 1, 1, 4]
-    assert len(list(nightly.data.iterdir())) == 4
+    assert len(nightly.list_data()) == 4
     assert await nightly.list_bases(1) == [4]
-    assert len(list(nightly.data.iterdir())) == 2
+    assert len(nightly.list_data()) == 2
     nightly.schedule(keep=Retention(count=2), incremental=False)
     assert await nightly.list_bases(2) == [0, 0]
     assert list(nightly.data.iterdir()) == []
@@ -256,7 +260,7 @@ async def test_no_increment_builds_on_an_unrestorable_backup(nightly):
     nightly.current = replace(nightly.current, last_verification=failed)
     assert await nightly.list_bases(2) == [3, 3]
 
-    sorted(nightly.data.iterdir())[2].unlink()
+    nightly.list_data()[2].unlink()
     with pytest.raises(ArchiveRefused, match=r"its data data/\S+ is missing"):
         await nightly.node.backups.verify("nightly")
     made = await nightly.make()
@@ -268,6 +272,29 @@ async def test_no_increment_builds_on_an_unrestorable_backup(nightly):
         nightly.schedule(passphrase_sealed=passphrase)
         assert await nightly.list_bases(2) == bases
         await nightly.node.backups.verify("nightly")
+
+
+@pytest.mark.parametrize("size_change", [-1, 1, -len(HELD)])
+@pytest.mark.parametrize("place", range(3))
+async def test_no_increment_builds_on_data_whose_size_has_changed(nightly, place, size_change):
+    for number in range(3):
+        (await nightly.node.directory() / f"night-{number}").write_bytes(random.Random(number).randbytes(100))
+        assert await nightly.list_bases(1) == [1]
+    damaged = nightly.list_data()[place]
+    os.truncate(damaged, max(0, damaged.stat().st_size + size_change))
+    made = await nightly.make()
+    assert parse_backup_name(made.stored).base == 4
+    assert f"{damaged.name} has {damaged.stat().st_size} bytes instead of" in made.warning
+    await nightly.node.backups.verify("nightly")
+
+
+async def test_a_chain_without_size_markers_is_continued(nightly):
+    await nightly.list_bases(2)
+    markers = set(nightly.data.iterdir()).difference(nightly.list_data())
+    assert len(markers) == 2
+    for marker in markers:
+        marker.unlink()
+    assert await nightly.list_bases(1) == [1]
 
 
 async def test_a_repeated_or_failed_run_damages_no_backup(nightly, monkeypatch):
