@@ -168,8 +168,10 @@ async def init_backups(call: Call) -> Response:
             warnings.append(f"{place} no longer has the earlier repository and its recovery points")
         else:
             warnings.append(f"the earlier recovery points stay in {place}; `hivemind backup restore --from` reads them")
+    if exposure := explain_exposed_repository(call.state):
+        warnings.append(exposure)
     if known is not None and known.exposed_to:
-        warnings += _warn_about_exposed_credentials(call, known, target)
+        warnings += _warn_about_exposed_credentials(known, target)
     if isinstance(target, DirectoryTarget):
         warnings.append("a directory is lost with its machine, unless it is mounted from elsewhere or copied there")
     return Response(make_backup_policy_detail(call.state, _require_backup_policy(call), call.now_s, warnings))
@@ -201,9 +203,7 @@ async def _refuse_exposed_credentials(
                 raise InvalidRequest(f"passphrase: expected a new one, because node {node} may know this one")
 
 
-def _warn_about_exposed_credentials(call: Call, known: BackupPolicy, target: Target) -> Iterator[str]:
-    if exposure := explain_exposed_repository(call.state):
-        yield exposure
+def _warn_about_exposed_credentials(known: BackupPolicy, target: Target) -> Iterator[str]:
     if isinstance(old := known.access.target, S3Target):
         name = f"the S3 key {old.access_key_id}" if old.access_key_id else "the S3 credentials of the nodes"
         is_reused = isinstance(target, S3Target) and target.access_key_id == old.access_key_id

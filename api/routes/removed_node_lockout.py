@@ -22,7 +22,7 @@ async def lock_out(call: Call, node_id: str) -> None:
     Raises:
         ApiError: some steps failed; the message names them.
     """
-    if call.state.backup_policy is not None and call.state.feature_level >= GUARDED_BACKUPS:
+    if call.state.feature_level >= GUARDED_BACKUPS:
         # Otherwise the leader would upload the new keys to a repository that the machine can read.
         await call.copy_for_next_command().propose(MarkRepositoryExposed(node_id))
     # The join token is rotated first, or the machine could rejoin and fetch the new keys. The login key is rotated

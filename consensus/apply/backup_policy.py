@@ -52,7 +52,8 @@ def set_policy(draft: Draft, command: commands.SetBackupPolicy) -> AnyOutcome:
                 draft.put(replace(row, last_check=replace(row.last_check, error=_REOPENED)))
     else:
         _reset_backup_results(draft)
-        draft.put(BackupPolicy(**asdict(command), created_at_s=draft.time_s))
+        exposed_to = _switch_repository(draft, command.repository_id)
+        draft.put(BackupPolicy(**asdict(command), created_at_s=draft.time_s, exposed_to=exposed_to))
     return Done()
 
 
@@ -70,13 +71,30 @@ def delete_policy(draft: Draft, _command: commands.DeleteBackupPolicy) -> AnyOut
         # If backups resumed with the default retention, they would delete points that a longer one has kept.
         draft.put_cluster(replace(cluster, disabled_backup_settings=known.settings))
     _reset_backup_results(draft)
+    _switch_repository(draft, None)
     draft.delete(BackupPolicy, POLICY_ID)
     return Done()
+
+
+def _switch_repository(draft: Draft, repository_id: str | None) -> str:
+    """Record the current repository as a former one. Return the node to which the next one is exposed, or ""."""
+    if (cluster := draft.state.cluster) is None or draft.state.feature_level < RESUMED_BACKUPS:
+        return ""
+    former = dict(cluster.former_repositories)
+    if (known := draft.state.backup_policy) is not None:
+        former[known.repository_id] = known.exposed_to
+    exposed_to = "" if repository_id is None else former.pop(repository_id, "")
+    if former != cluster.former_repositories:
+        draft.put_cluster(replace(cluster, former_repositories=former))
+    return exposed_to
 
 
 def mark_repository_exposed(draft: Draft, command: commands.MarkRepositoryExposed) -> AnyOutcome:
     if (known := draft.state.backup_policy) is not None:
         draft.put(replace(known, exposed_to=command.node_id))
+    if (cluster := draft.state.cluster) is not None and (former := cluster.former_repositories):
+        # The node may have the earlier keys too, and `backup init` can return to those repositories.
+        draft.put_cluster(replace(cluster, former_repositories=dict.fromkeys(former, command.node_id)))
     return Done()
 
 

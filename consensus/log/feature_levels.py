@@ -299,7 +299,7 @@ SAVED_GIT_SOURCES = 9
 STORED_DECISIONS = 9
 """From this level on, rows record log positions and other facts that were inferred from timestamps or messages."""
 RESUMED_BACKUPS = 9
-"""From this level on, the settings of a disabled backup policy are kept for the next one."""
+"""From this level on, a disabled backup policy's settings and the exposure of former repositories are kept."""
 SUPERSEDED_RUN_ALERTS = 9
 """From this level on, the successful deploy of a cancelled run resolves the alert about an earlier failed run."""
 PHP_AND_HUGO_BUILDS = 9
@@ -935,6 +935,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Cluster, "index_offset"): RECORDED_RECOVERIES,
     (Cluster, "boots_before_recovery"): RECORDED_RECOVERIES,
     (Cluster, "disabled_backup_settings"): RESUMED_BACKUPS,
+    (Cluster, "former_repositories"): RESUMED_BACKUPS,
     (StackDeploy, "previous_settings"): STORED_SOURCES,
     (StackDeploy, "replaces"): STORED_SOURCES,
     (DataMount, "skipped"): STACK_STATES,

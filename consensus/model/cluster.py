@@ -80,6 +80,8 @@ class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
             restore discards log entries.
         boots_before_recovery: each node's `boot_id` at the last forced recovery.
         disabled_backup_settings: the settings that the backup policy had when it was last disabled.
+        former_repositories: the backup repositories that the cluster no longer uses, by id, each with its
+            `BackupPolicy.exposed_to`.
     """
 
     id: str
@@ -102,6 +104,7 @@ class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
     index_offset: int = 0
     boots_before_recovery: dict[str, str] = field(default_factory=dict)
     disabled_backup_settings: PolicySettings | None = None
+    former_repositories: dict[str, str] = field(default_factory=dict)
 
     @property
     def ca_step(self) -> int:

@@ -49,7 +49,10 @@ def test_an_interrupted_restore_is_repeated(tmp_path: Path, monkeypatch: pytest.
         restore(backup, data_dir, node_id="n1")
 
 
-OF_THE_BACKUP = {"network", "earlier_ids", "unguarded", "index_offset"}
+OF_THE_BACKUP = {
+    *("network", "earlier_ids", "unguarded", "index_offset"),
+    *("disabled_backup_settings", "former_repositories"),
+}
 """The fields of the cluster's row that a restore carries over."""
 KEPT = {
     *("apps", "services", "volumes", "users", "api_keys", "revoked_tokens", "roles", "groups", "audit"),

@@ -99,6 +99,30 @@ def test_keys_rotated_after_a_node_theft_are_stored_only_in_a_new_repository(sim
     assert "monday" in [path.read_text() for path in (tmp_path / "cluster").rglob("logo")]
 
 
+@pytest.mark.parametrize("steps", ["theft disable", "disable theft", "theft move", "move theft disable"])
+def test_a_repository_stays_exposed_while_the_cluster_does_not_use_it(simulate, tmp_path, steps):
+    owner = Owner(simulate(nodes=2), tmp_path)
+    owner.deploy("shop", uploads=1)
+    assert "can decrypt" not in owner.init()
+    owner.run("backup", "run")
+    old, passphrase = owner.target, (tmp_path / "passphrase").read_text()
+    for step in steps.split():
+        if step == "theft":
+            owner.run("node", "rm", owner.cluster.node(2).name, "--force", "--rotate-keys")
+        elif step == "disable":
+            owner.run("backup", "disable")
+        else:
+            owner.target = tmp_path / "new"
+            owner.target.mkdir()
+            (tmp_path / "passphrase").write_text("battery staple")
+            assert "can decrypt" not in owner.init()
+    owner.target, states = old, set(old.glob("*/*/state/*"))
+    (tmp_path / "passphrase").write_text(passphrase)
+    assert "can decrypt the backup repository" in owner.init()
+    assert "can decrypt the backup repository" in owner.run("backup", "run", fails=True)
+    assert set(old.glob("*/*/state/*")) == states
+
+
 def test_append_only_credentials_can_recreate_a_lost_key_file(simulate, tmp_path):
     owner = Owner(simulate(nodes=1), tmp_path)
     owner.deploy("shop", uploads=1)
