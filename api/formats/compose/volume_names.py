@@ -29,6 +29,7 @@ def resolve_cluster_volume_names(
     state: State, project: ComposeProject, stack: str
 ) -> tuple[ComposeProject, list[DeployNote]]:
     """Return the project with its non-external volume keys replaced by cluster volume names, and any warnings."""
+    project = _resolve_external_names(state, project, stack)
     homes = {mount.home.volume for mount in project.mounts or () if mount.home is not None}
     own_volumes = {
         key: each or ComposeVolume()
@@ -71,6 +72,19 @@ def resolve_cluster_volume_names(
     return replace(project, volumes=volumes, services=services), notes
 
 
+def _resolve_external_names(state: State, project: ComposeProject, stack: str) -> ComposeProject:
+    """Point each external volume that does not exist under its `name:` to the volume that is labelled with it."""
+    volumes = dict(project.volumes)
+    for key, declared in project.volumes.items():
+        if (
+            declared
+            and declared.external
+            and _find_volume(state, stack, (name := declared.name or key).lower()) is None
+        ):
+            volumes[key] = replace(declared, name=next(_list_labelled_volumes(state, stack, name), declared.name))
+    return replace(project, volumes=volumes)
+
+
 def _has_default_compose_name(declared: ComposeVolume, key: str, stack: str) -> bool:
     """Return whether `name:` equals docker compose's default name for the volume `key`."""
     return str(declared.name).lower() == f"{stack}_{key}"
@@ -101,17 +115,22 @@ def _find_bound_volume(existing: Mapping[str, Volume], stack: str, name: str) ->
     return next((key for key, each in sources if each.path == source and not each.is_former), None)
 
 
-def _list_existing_volumes(state: State, stack: str, name: str, key: str) -> Iterator[str]:
-    """Yield the volumes labelled with `name`, and then the unlabelled volumes that match `key` or `name`.
-
-    A cloned volume inherits its original's label, which is ignored.
-    """
+def _list_labelled_volumes(state: State, stack: str, name: str) -> Iterator[str]:
+    """Yield the volumes labelled with `name`. A cloned volume inherits its original's label, which is ignored."""
     labelled: list[Volume] = list_rows_by_label(state, "volumes", stack, COMPOSE_NAME_LABEL, name)
     yield from (strip_namespace(volume.name) for volume in labelled if volume.cloned_from is None)
+
+
+def _list_existing_volumes(state: State, stack: str, name: str, key: str) -> Iterator[str]:
+    """Yield the volumes labelled with `name`, and then the unlabelled volumes that match `key` or `name`."""
+    yield from _list_labelled_volumes(state, stack, name)
     for each in [key, to_named_source(stack, name)] if name.startswith(f"{stack}_") else [key]:
         found = _find_volume(state, stack, each)
         if found is not None and (COMPOSE_NAME_LABEL not in found.labels or found.cloned_from is not None):
             yield each
+    # A volume that no deploy has created, such as a formerly external one, is named after no key.
+    if (found := _find_volume(state, stack, name.lower())) is not None and LABEL not in found.labels:
+        yield name.lower()
 
 
 def _list_rename_candidates(state: State, project: ComposeProject, stack: str, key: str) -> Iterator[str]:

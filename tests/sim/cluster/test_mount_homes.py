@@ -112,6 +112,21 @@ def test_a_named_volume_and_a_folder_exchange_their_data_only_on_request(shop):
         assert shown["source"] == source.removeprefix("files")
 
 
+@pytest.mark.parametrize("was_external", [False, True])
+def test_a_volume_keeps_its_data_when_only_external_changes(shop, was_external):
+    name = f"{shop.name}_rows"
+    if was_external:
+        run_cli(shop, "volume", "create", name, "-n", shop.name)
+    shop.volumes["rows"] = {"external": True, "name": name} if was_external else {}
+    deploy(shop, "./data:/d", "rows:/rows")
+    (shop.locate_new("web", "/rows") / "row").write_text("written")
+    volumes = list_volumes(shop)
+    for external in (not was_external, was_external):
+        shop.volumes["rows"] = {"external": external, "name": name}
+        deploy(shop, "./data:/d", "rows:/rows")
+        assert (list_files(shop, "/rows"), list_volumes(shop)) == (["row"], volumes)
+
+
 def test_a_host_path_bound_to_a_volume_is_reported_with_that_volume(shop, tmp_path):
     (shop.folder / "data").rename(moved := tmp_path / "moved")
     run_cli(shop, "volume", "bind", "data", moved, "-n", shop.name)
