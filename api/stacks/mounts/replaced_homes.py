@@ -170,6 +170,7 @@ def _shows_same_data(old: MountedData, new: MountedData) -> bool:
 
 def list_conditional_refusals(review: MountReview) -> Iterator[ConditionalRefusal]:
     """Yield the refusals that depend on the files in a volume."""
+    yield from _list_replaced_anonymous_volumes(review)
     for path, new in review.wanted.items():
         if not new.source.startswith(".") or not new.volume or review.recorded.find_record(new.source) is not None:
             continue
@@ -191,6 +192,19 @@ def list_conditional_refusals(review: MountReview) -> Iterator[ConditionalRefusa
             text = f"Start {new.source} without those files, in the empty folder {new.address}."
             ways = [bind, replace(narrow, text=text)]
             yield ConditionalRefusal(steps.make_refusal(problem, ways), volume, old.sub_path, new.sub_path)
+
+
+def _list_replaced_anonymous_volumes(review: MountReview) -> Iterator[ConditionalRefusal]:
+    for path, name in review.anonymous:
+        old, new, volume = MountedData(volume=name), review.wanted.get(path), review.volumes[name]
+        if new is None or not (new.volume or new.host_path) or volume.node_id is None:
+            continue
+        source = new.source or _name_source(review, new)
+        if _shows_same_data(old, new) or _has_existing_home(review, old, new) or review.is_separate(source, volume):
+            continue
+        problem = f"{path[0]}: {path[1]} has files in the anonymous volume {name}, and {source} would hide them"
+        ways = list(_list_steps_for_replacement(review, old, new, source))
+        yield ConditionalRefusal(steps.make_refusal(problem, ways), volume, "")
 
 
 def note_left_homes(review: MountReview) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
@@ -24,7 +24,10 @@ from consensus.model.mount_source import (
 )
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import Volume
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.mount_sources.source_homes import find_machine_node, map_homes
+from consensus.store.anonymous_volumes import list_inherited_mounts
 from consensus.store.state import State
 
 
@@ -38,6 +41,7 @@ class MountReview:
 
     Attributes:
         volumes: the stack's homes, and its other volumes that are or would be mounted.
+        anonymous: the anonymous volume that each replica has at a container path.
         homes: the resolved home of each source.
         own_node: the node on whose machine the project's files are, if any.
         warnings: what the checks have noted, but not refused.
@@ -57,7 +61,8 @@ class MountReview:
         specs = list(list_stack_specs(state, stack))
         names = [strip_namespace(mount.name) for spec in specs for mount in spec.all_volume_mounts]
         names += [each.volume for each in (*wanted.values(), *(mount.home for mount in self.facts.mounts)) if each]
-        self.volumes = map_homes(state, stack, names)
+        self.anonymous = [each for spec in specs for each in _list_anonymous_volumes(state, stack, spec)]
+        self.volumes = map_homes(state, stack, [*names, *(name for _, name in self.anonymous)])
         self.own_node = find_machine_node(state, self.facts.origins.machine) if self.facts.origins else None
         self.recorded = RecordedHomes(self.volumes, self.facts, self.own_node)
         self.running = map_spec_mounts(specs, self.volumes)
@@ -78,6 +83,13 @@ class MountReview:
         own = (each for each in self.recorded.records if each.name == home.volume and not each.source.is_former)
         between = ((each, self.facts.find_inner_path(source, each.source.path)) for each in own)
         return not any(inner is not None and each.make_home(inner).address == home.address for each, inner in between)
+
+
+def _list_anonymous_volumes(state: State, stack: str, spec: WorkloadSpec) -> Iterator[tuple[ContainerPath, str]]:
+    service = strip_namespace(spec.name)
+    app = find_row_by_name(state, "apps", stack, service)
+    for mount in () if app is None else list_inherited_mounts(state, app.name, app.spec):
+        yield make_container_path(mount.container or service, mount.path), strip_namespace(mount.volume)
 
 
 def is_written_home(volume: Volume) -> bool:

@@ -112,6 +112,24 @@ def test_a_named_volume_and_a_folder_exchange_their_data_only_on_request(shop):
         assert shown["source"] == source.removeprefix("files")
 
 
+@pytest.mark.parametrize(("source", "step", "files"), [("rows", 0, ["row"]), ("rows", 1, []), ("./rows", 0, ["row"])])
+def test_a_mount_over_a_written_anonymous_volume_needs_a_decision(shop, source, step, files):
+    deploy(shop, "./data:/d", "/rows")
+    (shop.locate_new("web", "/rows") / "row").write_text("written")
+    shop.volumes |= {} if source.startswith(".") else {source: {}}
+    output = deploy(shop, "./data:/d", f"{source}:/rows", code=ExitCode.CONFLICT)
+    run_cli(shop, *shlex.split(re.findall(r"Run `hivemind (.+?)`", output)[step]))
+    for _ in range(2):
+        deploy(shop, "./data:/d", f"{source}:/rows")
+        assert list_files(shop, "/rows") == files
+
+
+def test_an_empty_anonymous_volume_is_replaced_without_a_decision(shop):
+    deploy(shop, "./data:/d", "/rows")
+    shop.volumes["rows"] = {}
+    deploy(shop, "./data:/d", "rows:/rows")
+
+
 @pytest.mark.parametrize("was_external", [False, True])
 def test_a_volume_keeps_its_data_when_only_external_changes(shop, was_external):
     name = f"{shop.name}_rows"
