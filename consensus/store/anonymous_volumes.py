@@ -205,5 +205,6 @@ def describe_node_loss_data_risk(
         )
     return (
         f"{strip_namespace(spec.name)} has its data at {', '.join(paths)} in an anonymous volume. {fate}."
-        f" To make it wait for its data, name the volume: NAME:{next(iter(paths))} (see `hivemind help volumes`)"
+        f" To make it wait for its data, name the volume: NAME:{next(iter(paths))} (see `hivemind help volumes`)."
+        " A new name would start empty, so keep existing data by using the name that `hivemind volume ls` shows"
     )

@@ -102,6 +102,20 @@ async def test_the_volumes_of_an_unknown_image_are_known_once_it_runs(world: Any
     assert replaced.startswith("update_strategy.type: blue-green does not apply")
 
 
+async def test_an_app_keeps_its_data_under_the_name_that_the_warning_advises(world: Any, admin: Any) -> None:
+    (task_id,) = await world.deploy("db", replicas=1, image="postgres")
+    await world.propose(c.ClaimAnonymousVolumes("node-1", task_id, "", ["/rows"]))
+    (shown,) = (await admin.get("/apps/db"))["warnings"]
+    assert "NAME:/rows" in shown
+    assert "the name that `hivemind volume ls` shows" in shown
+    (volume,) = (await admin.get("/volumes"))["volumes"]
+    mount = {"name": volume["name"], "mount_path": "/rows"}
+    assert not await list_volume_warnings(
+        admin, "PUT", "/apps/db", {"name": "db", "image": "postgres", "volumes": [mount]}
+    )
+    assert [each["name"] for each in (await admin.get("/volumes"))["volumes"]] == [volume["name"]]
+
+
 @pytest.mark.parametrize(
     ("paths", "field"), [(["data"], "anonymous_volumes[0]"), (["/"], "anonymous_volumes[0]"), (["/a", "/a/"], "twice")]
 )

@@ -29,7 +29,12 @@ NOT_RESTORED = (
     r"|/stacks/diary/restores"
 )
 """Paths that a restore changes: join tokens, images (no backup has them), the CA's certificates, and stack restores."""
-REWORDED = {"app 'paused' has its data at": "paused has its data at", "has no copy yet": "has no replica yet"}
+REWORDED = {
+    "app 'paused' has its data at": "paused has its data at",
+    "has no copy yet": "has no replica yet",
+    "NAME:/cache (see `hivemind help volumes`)": "NAME:/cache (see `hivemind help volumes`). A new name would start"
+    " empty, so keep existing data by using the name that `hivemind volume ls` shows",
+}
 """Parts of the releases' messages → their present wording."""
 
 
