@@ -20,6 +20,7 @@ from consensus.queries.volumes.copy_records import explain_immovable_host_path, 
 from consensus.queries.volumes.host_path_homes import format_workloads, list_overlapping_homes
 from consensus.queries.volumes.host_path_moves import (
     PathMove,
+    explain_early_move,
     explain_move_refusal,
     is_written,
     list_move_warnings,
@@ -96,7 +97,7 @@ def require_ready_node(state: State, node_id: str) -> None:
 
 async def _check_move(call: Call, plan: PathMove, volume: Volume | None = None) -> None:
     """Raise Conflict if a user of the path prevents the move, or if the new node lacks a directory."""
-    if reason := explain_move_refusal(call.state, plan, volume):
+    if reason := explain_move_refusal(call.state, plan, volume) or explain_early_move(call.state, plan, call.now_s):
         raise Conflict(reason)
     paths = sorted({plan.path, *(normalize_path(each.path or "") for each in plan.volumes)})
     found = await call.deps.nodes.call(plan.node_id, FIND_PATHS, paths)

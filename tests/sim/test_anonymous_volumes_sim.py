@@ -28,8 +28,8 @@ from consensus.model.node import NodeStatus, Taint
 from consensus.model.side_container import SideContainer
 from consensus.model.update_strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Strategy, Variant
 from consensus.outcomes import Recorded, Refusal
+from consensus.queries.apps.lost_replicas import GRACE_S
 from consensus.queries.nodes.drain import measure_drain_progress
-from hivemind.orchestrator.nodes.rescheduling import GRACE_S
 from runtime.volumes.copying import engine_volume_copy
 from tests.sim.data_world import DATA, DataWorld
 from tests.support.jumping_clock import clock_without_threads

@@ -5,9 +5,21 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from consensus.log.feature_levels import AWAITED_REPLICAS
+from consensus.model.app_spec import AppSpec
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.store.state import State
+
+GRACE_S = 300.0
+"""The default `reschedule_after` for replicas of global apps, and for replicas whose data is on the lost node.
+
+Kubernetes waits equally long for a node (`default-unreachable-toleration-seconds`).
+"""
+
+
+def get_data_wait_s(spec: AppSpec) -> float:
+    """Return how long a replica without `keep_lost` waits for a lost node that has its data."""
+    return GRACE_S if spec.reschedule_after is None else spec.reschedule_after_s
 
 
 def is_on_lost_node(state: State, task: Task) -> bool:

@@ -5,11 +5,13 @@ A move copies nothing. It records that a person has put the files on the other n
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from shlex import quote
 
 from msgspec import Struct
 
+from consensus.model.app_spec import AppSpec
 from consensus.model.backup_selection import is_within
 from consensus.model.host_path_home import list_overlap_terms
 from consensus.model.mounts import normalize_path
@@ -17,11 +19,13 @@ from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
+from consensus.queries.apps.lost_replicas import get_data_wait_s
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
 from consensus.queries.volumes.host_path_homes import (
     find_home_node,
     format_workloads,
     has_several_replicas,
+    is_lost,
     list_bound_volumes,
     list_overlapping_homes,
     list_overlapping_mounts,
@@ -30,7 +34,9 @@ from consensus.queries.volumes.host_path_homes import (
     map_path_users,
     may_run_on,
 )
+from consensus.queries.volumes.volume_groups import find_volume_group
 from consensus.store import secondary_indexes
+from consensus.store.anonymous_volumes import find_slot_volumes, list_inherited_mounts
 from consensus.store.state import State
 
 
@@ -151,10 +157,44 @@ def explain_move_refusal(state: State, move: PathMove, volume: Volume | None = N
     return ""
 
 
+def _list_volumes_left_behind(state: State, move: PathMove) -> Iterator[tuple[AppSpec, Volume]]:
+    """Yield each anonymous volume on a lost node that a follower would replace with an empty one, with its app."""
+    for spec in (state.apps[owner].spec for owner in move.followers if owner in state.apps):
+        slots = (find_slot_volumes(state, task) for task in state.list_app_tasks(spec.name) if task.wanted)
+        used = {mount for slot in slots if slot is not None for mount in slot.used}
+        for mount in () if spec.keep_lost else list_inherited_mounts(state, spec.name, spec):
+            volume, group = state.volumes[mount.volume], find_volume_group(state, mount.volume)
+            if mount in used and is_lost(state, volume.node_id or "") and not (group and group.mirrors):
+                yield spec, volume
+
+
+def explain_early_move(state: State, move: PathMove, now_s: float) -> str:
+    """Return why the move would end a follower's wait for its anonymous volume too early, or "".
+
+    This is not part of `explain_move_refusal`, because earlier log entries have such moves. `now_s` is Unix time.
+    """
+    for spec, volume in _list_volumes_left_behind(state, move):
+        left_s = state.nodes[str(volume.node_id)].status_since_s + get_data_wait_s(spec) - now_s
+        if left_s > 0:
+            app = format_for_command(spec.name, spec.namespace)
+            return (
+                f"{format_workloads(state, [spec.name])} would start without the data of its anonymous volume"
+                f" {strip_namespace(volume.name)}, which is on node {volume.node_id}: start that machine. Or run"
+                f" `hivemind stop {app}`, repeat the move, restore that volume from a backup, and run"
+                f" `hivemind start {app}`. To start with an empty volume, repeat the move in {math.ceil(left_s)} s"
+            )
+    return ""
+
+
 def list_move_warnings(state: State, move: PathMove) -> Iterator[str]:
     """Yield the users that stay behind, and what the followers still need on the new node."""
     for owner, reason in move.staying.items():
         yield f"{format_workloads(state, [owner])} stays with the old files, because {reason}"
+    for app, left in _list_volumes_left_behind(state, move):
+        yield (
+            f"{format_workloads(state, [app.name])} starts with an empty anonymous volume. Its data stays in volume"
+            f" {strip_namespace(left.name)} on node {left.node_id}"
+        )
     specs, moved = map_path_users(state, move.path), {each.name for each in move.volumes}
     for owner in move.followers:
         spec, name = specs[owner], format_workloads(state, [owner])

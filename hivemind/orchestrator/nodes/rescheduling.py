@@ -17,7 +17,7 @@ from consensus.log.feature_levels import AWAITED_REPLICAS
 from consensus.model.app import App
 from consensus.model.node import Node, NodeStatus
 from consensus.model.task import Task, TaskState
-from consensus.queries.apps.lost_replicas import is_on_lost_node
+from consensus.queries.apps.lost_replicas import GRACE_S, get_data_wait_s, is_on_lost_node
 from consensus.queries.operations import migrations
 from consensus.queries.volumes.host_path_homes import is_lost, map_pinned_paths
 from consensus.queries.volumes.single_writer_rule import must_wait_for_lost_node, waits_only_for_task_to_stop
@@ -27,12 +27,6 @@ from consensus.store.state import State
 from hivemind.orchestrator.batches import batched
 from hivemind.orchestrator.nodes import mass_loss
 from runtime.supervision.error_boundary import catch_and_report
-
-GRACE_S = 300.0
-"""The default `reschedule_after` for replicas of global apps, and for replicas whose data is on the lost node.
-
-Kubernetes waits equally long for a node (`default-unreachable-toleration-seconds`).
-"""
 
 
 class _RescheduleAction(enum.Enum):
@@ -101,8 +95,7 @@ def _plan_host_path_failovers(state: State, wall_s: float) -> list[AllowHostPath
     """
     due: dict[str, list[str]] = defaultdict(list)
     for task, app, node in _list_replicas_awaiting_host_paths(state):
-        delay_s = GRACE_S if app.spec.reschedule_after is None else app.spec.reschedule_after_s
-        if wall_s - node.status_since_s >= delay_s:
+        if wall_s - node.status_since_s >= get_data_wait_s(app.spec):
             due[node.id].append(task.id)
     return [AllowHostPathFailover(node_id, batch) for node_id, ids in due.items() for batch in batched(ids)]
 
