@@ -209,6 +209,8 @@ class ProxyDriver:
         """
         self._held: frozenset[int] = frozenset()
         """The ports that the running proxy has open."""
+        self._port_holders: dict[PublishedPort, str] = {}
+        """The app that published each port that the last update could not open."""
         self._reload_after_s = self._again_at_s = -math.inf
         self._backoff = Backoff(first_s=1.0, last_s=30.0)
         self._updating = trio.Lock()
@@ -345,6 +347,10 @@ class ProxyDriver:
         # Network policies refer to other containers, whose addresses may have changed.
         changed |= bool(state.network_policies) and (bool(changes.targets) or differ("tasks"))
         changed |= self._has_logins and differ(*_LOGIN_INPUTS)
+        if any(state.find_app_publishing_port(port) != app for port, app in self._port_holders.items()):
+            # The app's socket may close a moment later, so the retries start again with the shortest delay.
+            self._backoff.reset()
+            changed = True
         if self._secret_names:
             changed |= not self._secret_names.isdisjoint(map(strip_namespace, state.secrets.diff(before.secrets)))
         return replace(changes, needs_full_update=True) if changed else changes
@@ -470,7 +476,7 @@ class ProxyDriver:
 
     async def _run_full_update(self, state: State, nursery: trio.Nursery) -> None:
         """Sync HAProxy with `state`, and report any unserved domains as a node condition."""
-        self._again_at_s = math.inf
+        self._again_at_s, self._port_holders = math.inf, {}
         targets = self._table.targets
         self._has_logins = any(target.route.login_groups for target in targets)
         self._secret_names = {
@@ -575,7 +581,9 @@ class ProxyDriver:
                     check_port_free(self._node.addresses, port)
             except OSError as error:
                 reason = os.strerror(error.errno or 0).lower()
-                holder = self._fsm.state.find_app_publishing_port(PublishedPort(port, "tcp"))
+                published = PublishedPort(port, "tcp")
+                if holder := self._fsm.state.find_app_publishing_port(published):
+                    self._port_holders[published] = holder
                 advice = f", app {holder} publishes it, even while stopped: delete that app or its port"
                 by = advice if holder and error.errno == errno.EADDRINUSE else ""
                 problems.append(f"port {port} cannot be opened for domains: {reason}{by}")

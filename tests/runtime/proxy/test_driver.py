@@ -431,6 +431,22 @@ async def test_a_taken_port_is_reported_and_opened_later(tmp_path: Path) -> None
                 await trio.sleep(0.02)
 
 
+async def test_a_port_is_opened_as_soon_as_the_app_that_published_it_is_deleted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(driver.Backoff, "next_delay_s", lambda self: 3600.0)
+    async with run_proxies(tmp_path) as net:
+        await net.deploy(AppSpec(name="nginx", image="nginx", replicas=0, ports=[Port(80, net.ports.http_port)]))
+        with socket.create_server((net.addresses["n1"], net.ports.http_port)):
+            (task,) = await net.deploy(replace(make_web_spec(), replicas=1))
+            await net.running(task, await net.container("a"))
+            assert await net.drivers["n1"].sync()
+            (condition,) = net.conditions["n1"].all()
+            assert "app nginx publishes it" in condition.message
+        await net.cluster.do(DeleteApp(name="nginx"))
+        await net.answers("n1", "a")
+
+
 async def test_only_the_route_that_haproxy_rejects_is_omitted_at_a_cold_start(tmp_path: Path) -> None:
     async with run_proxies(tmp_path) as net:
         await _issue_certificate(net, PemBundle(chain=self_signed(SHOP).chain, key=self_signed(SHOP).key))
