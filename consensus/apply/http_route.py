@@ -85,7 +85,10 @@ def check_route_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
                 " a user of both namespaces can add the route"
             )
         if route.tls not in (AUTO, OFF) and not has_uploaded_certificate(state, spec.namespace, route.tls):
-            return invalid(f"{place}.tls: certificate {route.tls!r} does not exist in namespace {spec.namespace!r}")
+            return invalid(
+                f"{place}.tls: expected `{AUTO}`, `{OFF}` for plain HTTP, or the name of a certificate in namespace"
+                f" {spec.namespace!r}, got {route.tls!r}"
+            )
         # Below this feature level, the proposer refuses the command with a better message.
         if route.login_groups and state.feature_level >= ROUTE_LOGINS and get_api_domain(state) is None:
             return conflict(

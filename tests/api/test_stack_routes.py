@@ -324,3 +324,11 @@ async def test_a_domain_moves_from_one_service_to_another(admin: Any, world: Wor
         status, answer = await admin.send("PUT", "/stacks/shop", project(owner))
         assert status == 200, answer
         assert (await admin.get("/domains/shop.example"))["apps"] == [owner]
+
+
+@pytest.mark.parametrize("value", ["false", "true", "missing"])
+async def test_an_unknown_tls_value_is_refused_with_the_choices(admin: Any, value: str) -> None:
+    service = {"image": "web:1", "x-hivemind": {"routes": [{"domain": "shop.test", "port": 80, "tls": value}]}}
+    status, error = await admin.send("PUT", "/stacks/shop", {"compose": {"services": {"web": service}}})
+    assert status == 400
+    assert "routes[0].tls: expected `auto`, `off` for plain HTTP, or the name of a certificate" in error["message"]
