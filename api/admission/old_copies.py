@@ -11,6 +11,7 @@ from consensus.model.mount_source import Separation, find_relative_path, join_su
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
+from consensus.queries.backups.stack_backups import is_managed
 from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.mount_sources.folder_owners import FolderOwners
 from consensus.store.state import State
@@ -65,7 +66,9 @@ def list_refusals(
     for path, top, volume in list_overlaps(state, namespace, paths, may_read):
         if find_relative_path(path, top) is not None:
             owner = f"volume {strip_namespace(volume.name)} of stack {volume.namespace}"
-            ways = [mount_steps.share_volume(volume), mount_steps.separate_source(namespace, path, volume)]
+            is_database = is_managed(state, volume.name)
+            first = mount_steps.connect_to_database() if is_database else mount_steps.share_volume(volume)
+            ways = [first, mount_steps.separate_source(namespace, path, volume)]
             problem = f"the host path {path} has only old files, since its data is in {owner}"
             yield path, mount_steps.make_refusal(problem, ways)
 

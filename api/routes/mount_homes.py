@@ -30,6 +30,7 @@ from consensus.model.mount_source import (
 )
 from consensus.model.namespace import Name, strip_namespace
 from consensus.model.volume import Volume
+from consensus.queries.backups.stack_backups import is_managed
 from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.tables import list_keys
@@ -106,7 +107,8 @@ async def bind_source(call: Call) -> Response:
     note = await _describe_missing_path(call, volume, sub_path)
     await run_atomically(call, [], titles=[f"volume {body.volume}"] * len(commands), last=commands)
     message = f"From the next deploy on, {source} stands for volume {join_sub_paths(body.volume, sub_path)}{note}"
-    if source.startswith("/") and volume is not None and volume.type == "local" and not sub_path:
+    can_share = volume is not None and volume.type == "local" and not is_managed(call.state, key)
+    if source.startswith("/") and can_share and not sub_path:
         message += f". To move the files to that host path, run `hivemind volume share {body.volume} -n {stack}`"
     return Response(Message(name=body.volume, message=message))
 

@@ -66,6 +66,10 @@ def share_volume(volume: Volume) -> NextStep:
     return NextStep(action="choose_data", text=text, command=command)
 
 
+def connect_to_database() -> NextStep:
+    return ask_person("A managed database cannot share its files. Remove the mount, and connect to the database.")
+
+
 def keep_stack_name(stack: str) -> NextStep:
     text = (
         f"Keep the stack's name, with the options that you gave. `name: {stack}` in the compose file makes that last."

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from consensus.commands import CreateVolume, RecordSources
+from consensus.commands import CreateVolume, RecordSources, ReportDatabase
+from consensus.model.database import DataFacts
 from consensus.model.mount_source import MountSource, Place, SourceOrigin
 from consensus.model.volume import Volume
 from consensus.queries.mount_sources.folder_shares import SharedFolder, list_share_losses
@@ -79,3 +80,23 @@ async def test_different_spellings_of_a_source_are_treated_as_equal(admin, world
         body = {"source": spelling, "volume": "files", "create": True}
         assert (await admin.send("POST", "/stacks/shop/sources", body))[0] == 200
     assert [each.path for each in world.fsm.state.volumes["shop/files"].sources] == ["./data"]
+
+
+async def test_sharing_is_not_advised_for_the_folder_of_a_managed_database(admin, world):
+    await world.propose(CreateVolume(Volume(name="data", node_id="node-1", created_at_s=0.0)))
+    mounts = [{"name": "data", "mount_path": "/var/lib/postgresql/data"}]
+    app = {"name": "db", "image": "postgres:17", "database": "postgres", "volumes": mounts}
+    status, answer = await admin.send("POST", "/deploy", app)
+    assert status < 300, answer
+    await world.run(list(world.fsm.state.unplaced_task_ids))
+    line = world.fsm.state.live_copies["data@node-1"].line
+    await world.propose(ReportDatabase("db", "node-1", DataFacts(volume="data", major=17, line=line, superuser="pg")))
+    origin = SourceOrigin(machine="server", place=Place(path="/srv/media"), project=Place(path="/srv/films"))
+    source = MountSource(path="../media", is_written=True, origins=(origin,))
+    await world.propose(RecordSources("default", {"data": (source,)}))
+    for path, body, expected in (
+        ("/stacks/shop/mounts", FACTS, "Step 1: A managed database cannot share its files"),
+        ("/volumes/data/share", {}, "a managed database needs volume data"),
+    ):
+        status, error = await admin.send("POST", path, body)
+        assert (status, expected in error["message"], "volume share" in error["message"]) == (409, True, False), error

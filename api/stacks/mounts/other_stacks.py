@@ -17,6 +17,7 @@ from api.stacks.mounts.neighbours import (
 from api.stacks.mounts.review import MountReview
 from api.views import mount_steps as steps
 from consensus.model.namespace import strip_namespace
+from consensus.queries.backups.stack_backups import is_managed
 
 
 def check_other_projects(review: MountReview) -> Iterator[ApiError]:
@@ -59,6 +60,8 @@ def _check_neighbour(
         ways.insert(0, steps.keep_stack_name(neighbour.stack))
     elif not neighbour.has_own_data:
         ways.insert(0, steps.ask_person("To share the folder, deploy as a user who may mount host paths."))
+    elif is_managed(review.state, volume.name):
+        ways.insert(0, steps.connect_to_database())
     elif review.own_node is not None and neighbour.has_moved:
         text = f"To share the folder, first deploy stack {neighbour.stack} again, so that it finds the moved folder."
         ways.insert(0, steps.ask_person(text))

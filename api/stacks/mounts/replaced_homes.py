@@ -29,6 +29,7 @@ from consensus.model.mount_source import (
 from consensus.model.mounts import BindMount
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import COMPOSE_NAME_LABEL, Volume
+from consensus.queries.backups.stack_backups import is_managed
 from consensus.queries.volumes.host_path_homes import list_overlapping_homes
 
 
@@ -127,6 +128,7 @@ def _can_move_to_host_path(review: MountReview, old: MountedData, new: MountedDa
         and not (new.volume or old.sub_path)
         and volume.type == "local"
         and volume.node_id is not None
+        and not is_managed(review.state, volume.name)
         and can_have_home(new.source)
         and not list_overlapping_homes(review.state, new.source)
         and all(each.volume != old.volume for each in review.wanted.values())

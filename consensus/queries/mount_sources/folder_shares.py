@@ -85,6 +85,9 @@ def list_mounting_specs(state: State, volume: str) -> list[WorkloadSpec]:
 def locate_folder(state: State, volume: Volume, node_id: str | None = None) -> SharedFolder:
     """Return the folder of a volume's sources on `node_id`, or on the only node that has one. Raises NotShareable."""
     name, stack, sources = strip_namespace(volume.name), volume.namespace, _list_sources_to_share(volume)
+    if is_managed(state, volume.name):
+        # No choice of a node or folder would help.
+        raise NotShareable(_explain_managed_volume(name))
     by_node: dict[str, list[tuple[MountSource, SourceOrigin]]] = {}
     for source in sources:
         for origin in source.origins:
@@ -124,6 +127,10 @@ def locate_folder(state: State, volume: Volume, node_id: str | None = None) -> S
     )
 
 
+def _explain_managed_volume(name: str) -> str:
+    return f"a managed database needs volume {name}: let other projects connect to the database instead"
+
+
 def _list_sources_to_share(volume: Volume) -> list[MountSource]:
     """Return the host path that was bound to the whole volume after its folder's last deploy, or else the folders."""
     located = [each for each in list_current_sources(volume) if each.origins]
@@ -143,7 +150,7 @@ def list_share_obstacles(state: State, volume: Volume, node_id: str) -> Iterator
     if (tenant := state.find_tenant(stack)) is not None and tenant.isolation_level == "hard":
         yield f"stack {stack} is in tenant {tenant.id}, whose isolation_level hard does not allow access to nodes"
     if is_managed(state, volume.name):
-        yield f"a managed database needs volume {name}: let other projects connect to the database instead"
+        yield _explain_managed_volume(name)
     if len(list_live_copies(state, volume.name)) > 1 or any(is_global(state, spec.name) for spec in specs):
         yield f"each node has its own data of volume {name}, so there is no single set of files to share"
     for each in dict.fromkeys(filter(None, (node_id, volume.node_id))):

@@ -27,6 +27,7 @@ from consensus.model.mounts import VolumeMount, mount_paths, normalize_path
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import Volume
 from consensus.queries.alert_reconciliation import ObservedProblem
+from consensus.queries.backups.stack_backups import is_managed
 from consensus.queries.mount_sources.folder_owners import FolderOwners, is_same_place
 from consensus.queries.mount_sources.folder_shares import list_current_sources, list_mounting_specs
 from consensus.queries.mount_sources.source_homes import find_machine_node
@@ -175,6 +176,8 @@ def _describe_projects(state: State, inner: Home, outer: Home, around: Sequence[
         for each in (inner, outer)
     )
     problem = f"two projects mount {inner.origin.place.path}, but do not see each other's files: {places}"
+    if any(is_managed(state, each.volume.name) for each in (inner, outer) if not each.is_in_place):
+        return f"{problem}. A managed database cannot share its files. {_suggest_separation(inner, outer)}"
     if find_machine_node(state, inner.origin.machine) is None:
         way = "To share the folder, deploy both projects as one stack, with `include:`"
         return f"{problem}. {way}. {_suggest_separation(inner, outer)}"
