@@ -156,7 +156,20 @@ class Repository:
 
     async def check(self) -> None:
         """Raise NoRepository unless this same repository is at the location, as seen from this machine."""
-        if (found := (await key_file.read_key_file(self.location)).id) != self.id:
+        try:
+            file = await key_file.read_key_file(self.location)
+        except KeyFileMissing:
+            raise
+        except NoRepository as error:
+            # An unmounted disk looks like an emptied one, and a new repository would fill the disk below the mount.
+            raise NoRepository(
+                f"{error}. Backups fail until the repository is back or replaced. If it is on a disk that is not"
+                " mounted, mount the disk. Only if it is lost for good, create a new one with `hivemind backup init`"
+            ) from error
+        self._refuse_other_repository(file.id)
+
+    def _refuse_other_repository(self, found: str) -> None:
+        if found != self.id:
             raise NoRepository(
                 f"{self.location} has a different backup repository ({found} instead of {self.id}). Run"
                 " `hivemind backup init` with an empty location, or with this one if it holds only that repository"
@@ -184,7 +197,8 @@ class Repository:
         Raises DeletionRefused if it cannot delete, unless the repository is append-only.
         """
         with limit_retries_to_seconds():
-            await self.check()
+            # `backup init` probes, so the advice of `check` to run that command would not help.
+            self._refuse_other_repository((await key_file.read_key_file(self.location)).id)
             if self.incarnation:
                 await key_markers.refuse_other_keys(self.location, self.incarnation, self.id)
             if not await _probe_store_access(self.location) and not self.is_append_only:

@@ -128,6 +128,34 @@ def test_the_status_shows_backups_that_are_missing_from_the_repository(shop, mon
         assert "`hivemind backup passphrase`" in shop.run("status")
 
 
+def test_the_advice_for_an_empty_location_or_a_missing_key_file_repairs_the_backups(shop):
+    def read_messages():
+        return shop.check()["message"], shop.run("backup", "run", "shop", fails=True), shop.map_alerts()[FAILED]
+
+    shop.back_up("a")
+    (shop.target / "hivemind-repository.json").unlink()
+    for message in read_messages():
+        assert "`hivemind backup passphrase`" in message
+        assert "backup init" not in message
+    shop.run("backup", "passphrase", "--passphrase-file", shop.home / "passphrase")
+    shop.back_up("b")
+
+    with shop.hide(shop.target):
+        shop.target.mkdir()
+        for message in read_messages():
+            assert re.search("mount the disk. Only if .* `hivemind backup init`", message)
+        # This fails if anything was written below the mount point.
+        shop.target.rmdir()
+    shop.back_up("c")
+
+    shutil.rmtree(shop.target)
+    shop.target.mkdir()
+    assert all("`hivemind backup init`" in message for message in read_messages())
+    shop.init()
+    point, _ = shop.back_up("d")
+    assert shop.observe() == (point, "passed", ["passed"], set())
+
+
 def test_the_periodic_check_reports_missing_objects_until_their_loss_is_accepted(shop):
     def list_messages():
         return [each["message"] for each in shop.read("alert", "ls") if each["kind"] == "backup-incomplete"]
