@@ -91,6 +91,8 @@ def summarise_stack(state: State, stack: SummaryInputs, now_s: float, watch_s: f
         return replace(summary, headline=_capitalise_and_add_period(f"{_format_short_entry_name(item)} {verb}"))
     newest = _describe_with_first_failure(state, entries[-1], now_s, watch_s) if entries else None
     failed = newest if newest is not None and newest.status in ("failed", "rolled_back") else None
+    if failed is not None and _has_restore_completed_since(stack, entries[-1]):
+        failed = None
     entry = _find_failed_pipeline_run_entry(stack, entries) if failed is None else entries[-1]
     if failed is None and entry is not None:
         failed = _describe_with_first_failure(state, entry, now_s, watch_s)
@@ -107,6 +109,14 @@ def summarise_stack(state: State, stack: SummaryInputs, now_s: float, watch_s: f
     headline = _format_headline(state, stack, summary, None if is_past else failed)
     summary = replace(summary, headline=_capitalise_and_add_period(headline), reason=reason)
     return _add_pauses(state, summary, stack, stopped_status) if stack.is_only_paused else summary
+
+
+def _has_restore_completed_since(stack: SummaryInputs, entry: HistoryEntry) -> bool:
+    """Return whether `entry` is a restore that failed only to start services, and these have started since."""
+    if not isinstance(entry.row, Restore) or not entry.row.failures:
+        return False
+    started = {each.name for each in stack.services if each.status in ("running", "completed")}
+    return all(each.name in started for each in entry.row.failures)
 
 
 def _add_pauses(state: State, summary: StackSummary, stack: SummaryInputs, stopped_status: str | None) -> StackSummary:

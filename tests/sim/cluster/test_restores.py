@@ -325,6 +325,27 @@ def test_services_that_do_not_start_keep_the_restored_data_until_an_undo(open_sh
     wait_until(lambda: not any(row.previous for row in shop.state.restores.values()), 60, "the end of the undo")
 
 
+def test_a_failed_restore_leaves_the_status_once_its_services_have_started(open_shop):
+    def read_stack():
+        return shop.read("stack", "info", "shop")
+
+    shop = open_shop()
+    shop.release("old")
+    shop.back_up()
+    shop.release("new")
+    shop.broken.add("old")
+    shop.restore(fails=True)
+    assert "the data was restored, but" in read_stack()["summary"]["message"]
+
+    shop.broken.clear()
+    shop.run("stack", "restart", "shop")
+    wait_until(lambda: read_stack()["status"] == "running", 300, "the start of the services", poll_s=10)
+    stack = read_stack()
+    assert (stack["summary"]["status"], stack["next_steps"]) == ("running", [])
+    assert shop.read("stack", "history", "shop", "--all")[0]["status"] == "failed"
+    shop.check("old")
+
+
 @pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=pytest.mark.soak) for each in range(1, 6))])
 def test_no_container_sees_partly_restored_data_whichever_daemon_dies(open_shop, monkeypatch, seed):
     shop, rng, points = open_shop(3), random.Random(seed), {}
