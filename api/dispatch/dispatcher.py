@@ -57,12 +57,13 @@ class _AccessChanged(Exception):
 
 
 class Caller:
-    """The client of a request: its IP address and, once the request is counted, its remaining rate limit."""
+    """The client of a request: its IP address, its time of arrival and, once counted, its remaining rate limit."""
 
     def __init__(self, address: str) -> None:
         self.address = address
         self.budget: RateLimitBudget | None = None
         self.address_cost = 0
+        self.arrived_s = trio.current_time()
 
 
 class Dispatcher(Struct, frozen=True):
@@ -227,7 +228,7 @@ class Dispatcher(Struct, frozen=True):
             return reply
         state = self.services.deps.replica.state
         try:
-            return await self._respond(call)
+            return await self._respond(call, caller.arrived_s)
         except (Conflict, InvalidRequest, NotFound):
             # Retry on a newer state, since the query may also name rows, and a row's children, such as a job's runs,
             # may be newer than the row.
@@ -235,7 +236,7 @@ class Dispatcher(Struct, frozen=True):
                 raise
             if await self.services.catch_up.fetch_newer_state(state) is None:
                 raise
-        return await self._respond(call)
+        return await self._respond(call, caller.arrived_s)
 
     async def _authorise_with_catch_up(
         self,
@@ -264,12 +265,12 @@ class Dispatcher(Struct, frozen=True):
                 raise _AccessChanged
         return authorise(self.services, names, route, path=path, target=target, address=address)
 
-    async def _respond(self, call: Call) -> Reply:
+    async def _respond(self, call: Call, arrived_s: float) -> Reply:
         if not call.route.reads:
             return await render_reply(await self._run_write(call), call)
         if call.query.boolean("consistent"):
             await self._wait_for_read_barrier()
-        poll = LongPoll(call.query, call.deps.replica, self.services.closing, call.deps.cluster)
+        poll = LongPoll(call.query, call.deps.replica, self.services.closing, call.deps.cluster, arrived_s)
         await poll.wait_for_index()
         while True:
             if poll.is_requested and not call.still_allowed():

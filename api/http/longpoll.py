@@ -30,13 +30,16 @@ class LongPoll:
         index: the `api_index` from before the response was built. The response may lack the effects of later entries.
     """
 
-    def __init__(self, query: Query, fsm: StateMachine, closing: ShutdownSignal, cluster: ClusterView) -> None:
+    def __init__(
+        self, query: Query, fsm: StateMachine, closing: ShutdownSignal, cluster: ClusterView, arrived_s: float
+    ) -> None:
         self._after = query.integer("wait")
         self._fsm = fsm
         self._closing = closing
         self._cluster = cluster
         self.index = fsm.api_index
-        self._deadline_s = trio.current_time() + _parse_timeout_s(query)
+        # The timeout counts from the arrival, because a read runs again on a newer state or with changed permissions.
+        self._deadline_s = arrived_s + _parse_timeout_s(query)
 
     @property
     def is_requested(self) -> bool:

@@ -128,6 +128,38 @@ async def test_a_blocking_read_returns_after_the_next_change(admin: Any, world: 
     assert (await admin.get(f"/apps?wait={world.fsm.index}&timeout=10ms"))["total"] == 1
 
 
+async def test_a_blocking_read_keeps_its_timeout_when_the_permissions_change(
+    admin: Any, world: Any, make_client: Any, autojump_clock: Any
+) -> None:
+    permission = {"resource": "apps", "verb": "read", "scope": "namespace/shop"}
+    assert (await admin.send("POST", "/roles", {"name": "shop", "permissions": [permission]}))[0] == 201
+    assert (await admin.send("PUT", "/users/vera/role", {"role": "shop"}))[0] == 200
+    vera = make_client(world, await world.login("vera"))
+    started_s = trio.current_time()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(vera.get, f"/apps?wait={world.fsm.index + 100}&timeout=20s")
+        await trio.testing.wait_all_tasks_blocked()
+        group = {"name": "readers", "roles": ["viewer"], "members": ["vera"]}
+        assert (await admin.send("POST", "/groups", group))[0] == 201
+    assert trio.current_time() - started_s == pytest.approx(20, abs=1)
+
+
+async def test_a_blocking_read_that_fails_on_a_lagging_node_waits_once(
+    admin: Any, world: Any, autojump_clock: Any
+) -> None:
+    started_s = trio.current_time()
+
+    async def ask() -> None:
+        status, _, _ = await admin.request("GET", f"/stacks/shop/file?wait={world.fsm.index + 100}&timeout=20s")
+        assert status == 404
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(ask)
+        await trio.testing.wait_all_tasks_blocked()
+        world.cluster.lag(lambda: world.deploy("web"))
+    assert trio.current_time() - started_s == pytest.approx(20, abs=1)
+
+
 async def test_a_change_during_a_response_ends_the_next_wait(admin: Any, world: Any) -> None:
     """The answer has the index that it was made from, not that of its end."""
     read = world.usage.read
