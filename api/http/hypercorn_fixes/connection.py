@@ -219,7 +219,8 @@ class Connection:
                     scope.deadline = trio.current_time() + self._limits.send_timeout_s
                     try:
                         await self._stream.send_all(memoryview(data)[start : start + SEND_BYTES])
-                    except (trio.BrokenResourceError, trio.ClosedResourceError, OSError):
+                    except (trio.BrokenResourceError, trio.ClosedResourceError, trio.BusyResourceError, OSError):
+                        # The stream is busy only while `_close_sending_side`, which takes no lock, closes it.
                         break
                 else:
                     return

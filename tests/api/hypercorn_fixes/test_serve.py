@@ -547,3 +547,16 @@ async def test_a_request_that_the_exit_of_the_daemon_cancels_gets_a_json_503(wor
             assert (status, headers["content-type"], headers["retry-after"]) == (503, JSON, "1")
             error = json.loads(await reader.to_end())["error"]
     assert (error["code"], "shutting down" in error["message"]) == ("unavailable", True)
+
+
+async def test_data_that_is_sent_while_the_connection_closes_is_dropped() -> None:
+    """Both ends of a WebSocket may close it at once. Trio orders the two tasks randomly, hence the repetitions."""
+    for _ in range(100):
+        ours, theirs = trio.socket.socketpair()
+        with ours, theirs:
+            limits = mock.Mock(send_timeout_s=5)
+            connection = Connection(mock.Mock(), mock.Mock(), mock.Mock(), limits, trio.SocketStream(ours), None)
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(connection._send_bytes, b"close")
+                nursery.start_soon(connection._close_sending_side)
+            assert await theirs.recv(10) in (b"", b"close")
