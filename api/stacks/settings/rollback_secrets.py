@@ -223,5 +223,6 @@ def _describe_mount(mount: DataMount) -> str:
 
 
 def _format_warning(names: set[str]) -> list[str]:
-    text = f"these secrets return to an earlier value: {', '.join(sorted(names))}; --keep-secrets prevents that"
+    advice = "--keep-secrets prevents that in a rollback without data"
+    text = f"these secrets return to an earlier value: {', '.join(sorted(names))}; {advice}"
     return [text] * bool(names)
