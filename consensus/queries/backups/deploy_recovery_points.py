@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.clock_steps import NO_STEPS, ClockJumps
-from consensus.log.feature_levels import STACK_STATES
+from consensus.log.feature_levels import SECRET_VALUE_DEPLOYS, STACK_STATES
 from consensus.model.namespace import strip_namespace
 from consensus.model.pre_update_snapshot import UpdateSnapshot
 from consensus.model.recovery_point import RecoveryPoint
@@ -93,7 +93,7 @@ def list_deploys_undone_by_rollback(state: State, stack: str, to: int | None = N
     `to` was just before a later deploy replaced it.
     """
     rows = list_deploys(state, stack)
-    changes = [row for row in rows if not (row.changes_nothing or _only_reconfigures(row))]
+    changes = [row for row in rows if not (row.changes_nothing or _only_reconfigures(state, row))]
     if to is None:
         first = max((row.first_attempt_number for row in changes if row.source.kind != "rollback"), default=0)
     else:
@@ -104,8 +104,12 @@ def list_deploys_undone_by_rollback(state: State, stack: str, to: int | None = N
     return undone if undone and undone[0].number == first else []
 
 
-def _only_reconfigures(row: StackDeploy) -> bool:
+def _only_reconfigures(state: State, row: StackDeploy) -> bool:
     """Return whether a deploy changes only domains, ports or replica counts, and so cannot affect the data."""
+    # A service that gets a new value of a secret is updated without a changed field.
+    has_new_values = any(each.runs_new_code and each.change == "update" and not each.fields for each in row.changes)
+    if has_new_values and state.feature_level >= SECRET_VALUE_DEPLOYS:
+        return False
     return bool(row.source.settings) and all(
         {*each.fields} <= {"routes", "ports", "replicas"} and each.change != "create" for each in row.changes
     )
