@@ -106,7 +106,11 @@ async def _prepare_snapshot_rollback(call: Call, stack: str, local: LocalRecover
     # Other apps and jobs of the namespace keep running.
     apps = {name: spec for name, spec in contents.apps.items() if name in objects.apps}
     jobs = {name: spec for name, spec in contents.jobs.items() if name in objects.jobs}
-    contents = replace(contents, apps=apps, jobs=jobs, paused=(), deploy=local.deploy, interrupted=())
+    # A deploy records its jobs without their pauses.
+    scheduled = (name for name, spec in jobs.items() if spec.schedule and not spec.suspended)
+    paused = tuple(name for name in scheduled if name in (contents.pauses or ()))
+    jobs |= {name: replace(jobs[name], suspended=True) for name in paused}
+    contents = replace(contents, apps=apps, jobs=jobs, paused=paused, deploy=local.deploy, interrupted=())
     return make_restore(
         call,
         kind="rollback",

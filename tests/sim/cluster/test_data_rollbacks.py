@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 from tests.sim.cluster.test_migration_records import old_shop as old_shop
@@ -36,3 +38,16 @@ def test_a_new_value_of_a_secret_counts_only_once_all_nodes_are_upgraded(old_sho
     assert "this undoes deploys 2, 3, 4" in old_shop.run(*WITH_DATA, "--dry-run")
     old_shop.upgrade()
     assert "this undoes deploy 4" in old_shop.run(*WITH_DATA, "--dry-run")
+
+
+@pytest.mark.parametrize(
+    ("command", "is_paused"), [(("job", "suspend", "mail", "-n", "shop"), True), (("stack", "stop", "shop"), False)]
+)
+def test_a_job_stays_suspended_unless_it_was_stopped_with_the_stack(shop, command, is_paused):
+    shop.deploy(1)
+    shop.run("set", "mail", "-n", "shop", "--extends", "web", "--schedule", "@yearly", "--", "chown", "a")
+    shop.deploy(2)
+    shop.run(*command)
+    shop.run(*WITH_DATA)
+    assert json.loads(shop.run("job", "info", "mail", "-n", "shop", "-o", "json"))["suspended"] == is_paused
+    assert ("mail is paused" in shop.run("stack", "info", "shop")) == is_paused
