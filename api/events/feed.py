@@ -5,7 +5,7 @@ A feed buffers no events. It holds only a position in the node's event history.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 import trio
@@ -145,14 +145,25 @@ class EventFeed:
     Args:
         since: the ID of the client's last event; None to start with new events.
         remembered: if `since` is None, start with the oldest event that the node still stores.
+        still_allowed: returns whether the client still has the permissions with which it opened the feed.
 
     Raises:
         InvalidRequest: `since` is not an event ID.
     """
 
-    def __init__(self, fsm: StateMachine, *, since: str | None, wanted: EventFilter, remembered: bool = False) -> None:
+    def __init__(
+        self,
+        fsm: StateMachine,
+        *,
+        since: str | None,
+        wanted: EventFilter,
+        remembered: bool = False,
+        still_allowed: Callable[[], bool] = lambda: True,
+    ) -> None:
         self._fsm = fsm
         self._wanted = wanted
+        self._still_allowed = still_allowed
+        self._opened_at = find_resume_position(fsm, None)
         try:
             self._position = fsm.events.position_before_oldest if remembered else find_resume_position(fsm, since)
         except ValueError as error:
@@ -210,7 +221,9 @@ class EventFeed:
             self._owners, self._first_events = (state.tenants, state.namespace_owners), {}
         if namespace not in self._first_events:
             self._first_events[namespace] = self._ownership_filter.find_history_start(state, namespace).first_event
-        return event.position >= self._first_events[namespace]
+        first = self._first_events[namespace]
+        # Streams recheck credentials only periodically, and the namespace may have got a new owner meanwhile.
+        return event.position >= first and (first <= self._opened_at or self._still_allowed())
 
     async def wait_for_new_events(self) -> None:
         """Wait until the node applies another log entry. Call this after `ready` returned nothing. Safe to cancel."""

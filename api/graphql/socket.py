@@ -180,7 +180,9 @@ class GraphQLSession:
                 arguments.get("resources") or (),
                 self._identity.get_allowed_namespaces(READ_LOGS),
             )
-            return EventFeed(self._deps.replica, since=arguments.get("since"), wanted=wanted)
+            return EventFeed(
+                self._deps.replica, since=arguments.get("since"), wanted=wanted, still_allowed=self._still_allowed
+            )
         except ApiError as error:
             raise Rejected([GraphQLError(error.message, extensions={"code": error.code})]) from None
         except GraphQLError as error:

@@ -75,7 +75,7 @@ async def stream_events(call: Call) -> StreamedResponse:
     require_leader_contact(call.deps.cluster)
     # A browser reconnects with its first URL, so the header is the newer position.
     since = call.headers.get("last-event-id") or call.query.text("since")
-    feed = EventFeed(call.deps.replica, since=since, wanted=wanted)
+    feed = EventFeed(call.deps.replica, since=since, wanted=wanted, still_allowed=call.still_allowed)
     return StreamedResponse(
         EventStreamBody(
             feed,
@@ -100,7 +100,7 @@ async def event_websocket(call: SocketCall) -> None:
     )
     require_leader_contact(deps.cluster)
     since = call.headers.get("last-event-id") or query.text("since")
-    feed = EventFeed(deps.replica, since=since, wanted=wanted)
+    feed = EventFeed(deps.replica, since=since, wanted=wanted, still_allowed=call.still_allowed)
     await call.socket.accept()
     await event_socket.stream_events(
         call.socket,

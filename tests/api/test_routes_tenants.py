@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+import trio
+import trio.testing
 from msgspec.structs import replace
 
 from consensus import commands
@@ -163,6 +165,28 @@ async def test_a_namespace_reused_within_a_batch_shows_no_earlier_events(
     events = str(await owner.get("/events"))
     assert ("zebra" in events, "okapi" in events) == (False, level == LEVEL)
     assert "zebra" in str(await admin.get("/events?types=app_deleted"))
+
+
+async def test_a_former_owners_open_stream_has_no_events_of_the_next_owner(world: Any, admin: Any, owner: Any) -> None:
+    async with world.app.test_client().websocket("/api/ws?types=app_created", headers=owner.headers) as socket:
+        while not world.app.closing.waiting:
+            await trio.testing.wait_all_tasks_blocked(0.01)
+        await world.deploy("zebra", namespace="finance", replicas=0)
+        assert "zebra" in await socket.receive()
+        assert (await admin.send("DELETE", "/tenants/finance?cascade=true"))[0] == 200
+        assert (await admin.send("POST", "/tenants", {"name": "sales", "namespaces": ["finance"]}))[0] == 201
+        await world.deploy("okapi", namespace="finance", replicas=0)
+        received = []
+
+        async def receive() -> None:
+            received.append(await socket.receive())
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(receive)
+            await trio.testing.wait_all_tasks_blocked(0.01)
+            nursery.cancel_scope.cancel()
+    assert received == []
+    assert "okapi" in str(await admin.get("/events?types=app_created"))
 
 
 async def test_a_namespace_with_contents_is_handed_over_with_its_history(world: Any, admin: Any, owner: Any) -> None:
