@@ -35,11 +35,12 @@ async def warn_of_local_images(call: Call, specs: Iterable[AppSpec]) -> list[str
     state, warnings = call.state, dict[ImageRequest, str]()
     questions: dict[tuple[str, ImageRequest], str] = {}
     for spec in (spec for spec in specs if call.reach.holds(spec.namespace)):
-        for _, each in spec.containers:
+        node_ids = _list_failover_nodes(state, spec)
+        for _, each in spec.containers if node_ids else ():
             is_local = each.pull_policy == "never"
             is_unresolved = lacks_digest(each) and (is_local or spec.resolve_image)
             if is_unresolved and state.find_registry_image(each.image, spec.namespace) is None:
-                for node_id in _list_failover_nodes(state, spec):
+                for node_id in node_ids:
                     questions[node_id, ImageRequest(each.image, spec.namespace, "never")] = (
                         f"{strip_namespace(spec.name)} has a replicated volume, but image {each.image} is missing on"
                         " a node that it may fail over to;"
