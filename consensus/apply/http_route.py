@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consensus.apply.draft import Draft
-from consensus.log.feature_levels import DOMAINS_OF_NAMESPACES, ROUTE_LOGINS
+from consensus.log.feature_levels import DOMAINS_OF_NAMESPACES, ROUTE_LOGINS, ROUTE_TLS_CHOICES
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import AUTO, OFF, HttpRoute
 from consensus.model.namespace import strip_namespace
@@ -85,6 +85,9 @@ def check_route_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
                 " a user of both namespaces can add the route"
             )
         if route.tls not in (AUTO, OFF) and not has_uploaded_certificate(state, spec.namespace, route.tls):
+            # Older nodes must produce the same response.
+            if state.feature_level < ROUTE_TLS_CHOICES:
+                return invalid(f"{place}.tls: certificate {route.tls!r} does not exist in namespace {spec.namespace!r}")
             return invalid(
                 f"{place}.tls: expected `{AUTO}`, `{OFF}` for plain HTTP, or the name of a certificate in namespace"
                 f" {spec.namespace!r}, got {route.tls!r}"

@@ -638,6 +638,8 @@ INITIAL_SYNCS = 9
 """A folder sync can fill a volume that has no node yet."""
 ROUTED_ACCESS = 9
 """A setting admits machines that route to containers, and upgraded nodes report that they still admit all."""
+ROUTE_TLS_CHOICES = 9
+"""From this level on, the refusal of a route's unknown certificate lists the valid values."""
 SECRET_VALUE_DEPLOYS = 9
 """From this level on, a change of only a secret's value counts as a deploy for a rollback with data."""
 KEPT_SECRETS = 9
