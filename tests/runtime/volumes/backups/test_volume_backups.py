@@ -510,7 +510,8 @@ async def test_backups_with_one_passphrase_share_a_derived_key_but_no_nonce(
         made = await node.backups.make(schedule, make_backup_run(number))
         await node.backups.verify("nightly")
     await corrupt_and_restore(node, made.stored)
-    starts = [path.read_bytes()[len(MAGIC) :] for path in (tmp_path / "nightly").rglob("*.sealed*")]
+    objects = (path for path in (tmp_path / "nightly").rglob("*.sealed*") if "-size-" not in path.name)
+    starts = [path.read_bytes()[len(MAGIC) :] for path in objects]
     assert (len(derived), len({start[:16] for start in starts}), len({start[16:40] for start in starts})) == (1, 1, 6)
 
 
