@@ -62,7 +62,7 @@ class SocketApp(QuartTrio):
 
     def _make_websocket_handler(self, route: SocketRoute) -> Callable[..., Awaitable[None]]:
         async def run(**path: str) -> None:
-            socket = websocket._get_current_object()  # type: ignore[attr-defined]
+            socket = websocket._get_current_object()
             await serve_socket(self._dispatcher, route, socket, g.caller, path)
 
         return run

@@ -40,14 +40,17 @@ class TokenClaims(Struct, frozen=True):
 
 
 class _KeyPair(Struct, frozen=True):
-    private: Ed25519PrivateKey
+    private: jwt.Key
+    public: jwt.Key
     id: str
 
 
 @lru_cache(maxsize=4)
 def _make_key_pair(key: bytes) -> _KeyPair:
     private = Ed25519PrivateKey.from_private_bytes(key)
-    return _KeyPair(private, hashlib.sha256(private.public_key().public_bytes_raw()).hexdigest()[:16])
+    public = private.public_key()
+    key_id = hashlib.sha256(public.public_bytes_raw()).hexdigest()[:16]
+    return _KeyPair(jwt.Key.load(private, _ALGORITHM), jwt.Key.load(public, _ALGORITHM), key_id)
 
 
 def issue(
@@ -65,7 +68,7 @@ def issue(
         "login": login,
     }
     pair = _make_key_pair(key)
-    token = jwt.encode(claims, pair.private, algorithm=_ALGORITHM, headers={"kid": pair.id})
+    token = jwt.encode(claims, pair.private, headers={"kid": pair.id})
     return token, float(expires_at_s)
 
 
@@ -91,8 +94,7 @@ def verify(token: str, keys: Sequence[bytes]) -> TokenClaims:
         pair = _make_key_pair(find_signing_key(token, keys))
         claims: dict[str, Any] = jwt.decode(
             token,
-            pair.private.public_key(),
-            algorithms=[_ALGORITHM],
+            pair.public,
             # `check_claims_valid` compares the times with the caller's clock.
             options={"require": _REQUIRED, "verify_exp": False, "verify_iat": False},
         )

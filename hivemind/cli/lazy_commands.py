@@ -51,7 +51,7 @@ class LazyCommands(dict[str, click.Command]):
 
     def get(self, name: str, default: Any = None) -> Any:
         # `dict.get` does not call `__missing__`.
-        return self[name] if name in self else default  # noqa: SIM401
+        return self[name] if name in self else default
 
     def keys(self) -> dict[str, None]:  # type: ignore[override]
         return dict.fromkeys(self)

@@ -80,7 +80,7 @@ async def fetch_google_token(client: httpx2.AsyncClient, key: GoogleServiceAccou
     }
     headers = {"kid": key.private_key_id} if key.private_key_id else None
     try:
-        signed = jwt.encode(claims, key.private_key, algorithm="RS256", headers=headers)
+        signed = jwt.encode(claims, jwt.Key.load(key.private_key, "RS256"), headers=headers)
     except (ValueError, TypeError, jwt.PyJWTError) as error:
         raise CloudRefusal(f"the secret's private_key is invalid: {error}") from error
     form = {"grant_type": "urn:ietf:params:oauth:grant-type:jwt-bearer", "assertion": signed}

@@ -97,8 +97,8 @@ def decrypt_yaml(data: bytes, open_value: OpenValue) -> bytes:
     documents = []
     with bounded_yaml.open_loader(data, _Loader) as loader:
         while loader.check_node():
-            if isinstance(root := loader.get_node(), yaml.MappingNode):
-                documents.append(convert(root, ""))
+            if isinstance(root := loader.get_node(), yaml.MappingNode) and (document := convert(root, "")):
+                documents.append(document)
     # Without resolvers, the dumper leaves plain scalars plain, so they keep their types for every reader.
     written: str = yaml.serialize_all(documents, Dumper=yaml.BaseDumper, indent=4, width=1 << 30, allow_unicode=True)
     return written.encode()

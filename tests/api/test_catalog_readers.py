@@ -78,7 +78,7 @@ def test_coolify_signs_the_keys_of_supabase_with_its_secret() -> None:
     environment = read(make_coolify_template("A=$SERVICE_SUPABASEANON_KEY", "B=$SERVICE_PASSWORD_JWT"))[0]["services"][
         "web"
     ]["environment"]
-    assert jwt.decode(environment["A"], environment["B"], ["HS256"])["role"] == "anon"
+    assert jwt.decode(environment["A"], jwt.Key.from_secret(environment["B"]))["role"] == "anon"
 
 
 def test_a_coolify_default_applies_everywhere_and_a_required_variable_is_prompted_for() -> None:
@@ -150,7 +150,7 @@ DEBUG = false
         36,
     )
     assert re.fullmatch("[0-9a-f]{6}-[0-9a-f]{8}", found["TWO"])
-    claims = jwt.decode(found["TOKEN"], found["KEY"], ["HS256"])
+    claims = jwt.decode(found["TOKEN"], jwt.Key.from_secret(found["KEY"]))
     assert (claims["role"], claims["exp"]) == ("anon", 4102444800)
     assert [found[name] for name in ("MAIL", "QUOTED", "EARLIER", "DEBUG")] == [
         "admin@app.test",

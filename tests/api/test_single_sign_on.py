@@ -172,13 +172,16 @@ async def test_only_signatures_by_the_providers_current_keys_are_accepted(site: 
     await site.log_in()
     withdrawn, provider.keys = provider.keys["first"], {"second": ec.generate_private_key(ec.SECP256R1())}
     await site.log_in()
-    provider.sign = lambda claims: jwt.encode(claims, provider.keys["second"], "ES256")
+    provider.sign = lambda claims: jwt.encode(claims, jwt.Key.load(provider.keys["second"], "ES256"))
     await site.log_in()
     for sign, expected in (
-        (lambda claims: jwt.encode(claims, withdrawn, "ES256", {"kid": "first"}), "current keys"),
-        (lambda claims: jwt.encode(claims, withdrawn, "ES256", {"kid": "second"}), "current keys"),
+        (lambda claims: jwt.encode(claims, jwt.Key.load(withdrawn, "ES256"), headers={"kid": "first"}), "current keys"),
+        (
+            lambda claims: jwt.encode(claims, jwt.Key.load(withdrawn, "ES256"), headers={"kid": "second"}),
+            "current keys",
+        ),
         (lambda claims: jwt.encode(claims, None, "none"), "algorithms"),
-        (lambda claims: jwt.encode(claims, CLIENT_SECRET * 3, "HS256"), "algorithms"),
+        (lambda claims: jwt.encode(claims, jwt.Key.from_secret(CLIENT_SECRET * 3)), "algorithms"),
         (lambda claims: "no token", "ID token is refused"),
     ):
         provider.sign = sign

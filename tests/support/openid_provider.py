@@ -86,7 +86,7 @@ class OpenIdProvider:
 
     def _sign(self, claims: dict[str, Any]) -> str:
         name, key = list(self.keys.items())[-1]
-        return jwt.api_jws.encode(json.dumps(claims).encode(), key, "ES256", headers={"kid": name})
+        return jwt.api_jws.encode(json.dumps(claims).encode(), jwt.Key.load(key, "ES256"), headers={"kid": name})
 
 
 @contextmanager

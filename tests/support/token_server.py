@@ -100,7 +100,7 @@ class TokenServer(ThreadingHTTPServer):
             "access": access,
         }
         chain = [base64.b64encode(self._certificate.public_bytes(Encoding.DER)).decode()]
-        return jwt.encode(claims, self._key, "ES256", headers={"x5c": chain})
+        return jwt.encode(claims, jwt.Key.load(self._key, "ES256"), headers={"x5c": chain})
 
 
 def _parse_scope(scope: str) -> tuple[str, str, list[str]]:

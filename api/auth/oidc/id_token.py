@@ -56,10 +56,8 @@ def _decode(token: str, keys: Sequence[Mapping[str, Any]], provider: LoginProvid
         with suppress(jwt.InvalidSignatureError):
             claims: Claims = jwt.decode(
                 token,
-                key.key,
-                algorithms=[algorithm],
+                jwt.Key.load(key.key, algorithm),
                 audience=provider.client_id,
-                # Pass a list, because PyJWT 2.10.0 accepts any substring of a string as a match.
                 issuer=[provider.issuer],
                 # `_check_time_claims` compares with the caller's clock.
                 options={

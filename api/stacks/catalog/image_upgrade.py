@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 import msgspec
 from msgspec import Struct
@@ -131,7 +132,7 @@ async def _attempt_upgrade(call: Call, body: TemplateUpgradeBody) -> TemplateUpg
         if each.was_rolled_back
     ]
     message = "Stack upgrade started" if images and not body.dry_run else "Nothing was changed"
-    fields = {"name": stack, "message": message, "images": images, "revision": revision}
+    fields: dict[str, Any] = {"name": stack, "message": message, "images": images, "revision": revision}
     if not images:
         return TemplateUpgradeAnswer(name=stack, message=message, revision=revision, objects=[], warnings=warnings)
     found, services = {each.image: lookup.found[each.image] for each in images}, {each.service for each in images}
@@ -151,7 +152,8 @@ async def _attempt_upgrade(call: Call, body: TemplateUpgradeBody) -> TemplateUpg
         call, stack, wanted, seen, owner=owner, dry_run=body.dry_run, submission=submission
     )
     done = await commit_plan(call, plan, of_images, {}, owner=owner, submission=submission, dry_run=body.dry_run)
-    return TemplateUpgradeAnswer(**asdict(done) | fields | {"warnings": [*warnings, *done.warnings]})
+    fields["warnings"] = [*warnings, *done.warnings]
+    return TemplateUpgradeAnswer(**asdict(done) | fields)
 
 
 def _list_stack_app_specs(state: State, stack: str) -> list[AppSpec]:

@@ -100,7 +100,7 @@ async def _import_running_stack(call: Call, stack: str) -> Rendering:
     if any(
         list_changed_fields(spec, running[name])
         for name, spec in specs.items()
-        if type(running.get(name)) is type(spec)
+        if name in running and type(running[name]) is type(spec)
     ):
         for version in {each.objects.settings_version for each in rows[start:]} - {newest}:
             if (settings := load_settings_version(call, stack, version)) is not None:
@@ -312,7 +312,8 @@ def _remove_stack_settings_from_spec(spec: W, settings: StackSettings) -> W:
         return replace(container, secrets=[each for each in container.secrets if not is_secret_variable_mount(each)])
 
     spec = replace(restore(spec), sidecars=list(map(restore, spec.sidecars)))
-    spec = unpin_secret_and_config_versions(unmount(spec).map_side_containers(unmount))
+    unmounted: W = unmount(spec).map_side_containers(unmount)
+    spec = unpin_secret_and_config_versions(unmounted)
     if not isinstance(spec, AppSpec):
         return spec
     saved = {route.key for route in settings.get_service(spec.name).routes}

@@ -48,7 +48,7 @@ def make_unsigned_token() -> str:
 
 def hmac_signed() -> str:
     claims = {"sub": "u", "jti": "t", "iat": 1, "exp": 9_999_999_999, "ver": 1}
-    return jwt.encode(claims, KEY, algorithm="HS256")
+    return jwt.encode(claims, jwt.Key.from_secret(KEY))
 
 
 @pytest.mark.parametrize(

@@ -127,7 +127,7 @@ async def test_a_service_account_signs_its_request() -> None:
 
     def token(request: httpx2.Request, match: re.Match[str]) -> dict[str, Any]:
         form = dict(httpx2.QueryParams(request.content.decode()))
-        claims = jwt.decode(form["assertion"], private.public_key(), algorithms=["RS256"], audience=f"{URL}/token")
+        claims = jwt.decode(form["assertion"], jwt.Key.load(private.public_key(), "RS256"), audience=f"{URL}/token")
         assert (claims["iss"], claims["scope"]) == ("a@p.iam", "https://www.googleapis.com/auth/compute")
         return {"access_token": "t", "expires_in": 3599}
 

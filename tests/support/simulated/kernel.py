@@ -135,7 +135,7 @@ def _sort_directories(patch: pytest.MonkeyPatch) -> None:
 class _SortedEntries(AbstractContextManager["_SortedEntries"], Iterator[os.DirEntry[str]]):
     def __init__(self, entries: Any) -> None:
         with entries:
-            self._entries = iter(sorted(entries, key=lambda entry: entry.name))
+            self._entries: Iterator[os.DirEntry[str]] = iter(sorted(entries, key=lambda entry: entry.name))
 
     def __next__(self) -> os.DirEntry[str]:
         return next(self._entries)
