@@ -72,12 +72,12 @@ ensure_npm_packages() {
 ensure_script_checks() {
   local place=$root/.venv-scripts
   tsc=$place/node_modules/.bin/tsc biome=$place/node_modules/.bin/biome
-  ensure_npm_packages "$place" typescript@7.1.2 @biomejs/biome@2.6.11
+  ensure_npm_packages "$place" typescript@7.1.2 @biomejs/biome@2.6.13
 }
 
 find_python() {
   local candidate
-  for candidate in python3.13 python3.12 python3.11 python3; do
+  for candidate in python3 python3.15 python3.14 python3.13 python3.12 python3.11; do
     # Print the path, not the name: given a name, uv might download another Python.
     "$candidate" -c 'import sys; sys.version_info < (3, 11) and sys.exit(1); print(sys.executable)' 2>/dev/null &&
       return
@@ -160,6 +160,15 @@ ensure_venv() {
 
 # Prints the releases of scripts/requirements.txt, as constraints for pip.
 pins() { sed -n 's/ *\\$//; /^[a-zA-Z].*==/p' "$root/scripts/requirements.txt"; }
+
+# Installs the libraries of the tests that have no wheel for the newest Pythons, and therefore need a compiler.
+ensure_compiled_libraries() {
+  local wanted
+  ! "$venv/bin/python" -c 'import immutables, thriftpy2' 2>/dev/null || return 0
+  mapfile -t wanted < <(pins | grep -oE '^(immutables|thriftpy2)==[^ ]+')
+  say "compiling ${wanted[*]}"
+  pip_install "${wanted[@]}" || fail "${wanted[*]} cannot be installed; they need a C compiler and Python's headers"
+}
 
 # A daemon uses nearly all of Hivemind's modules, which are compiled meanwhile, but only a third of the libraries'.
 install_program() {

@@ -23,6 +23,23 @@ jobs:
           fetch-depth: 0
       - run: ./scripts/test
 
+  latest:
+    needs: default
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.15"
+      - uses: actions/setup-node@v4
+        with:
+          node-version: "26"
+      - run: ./scripts/test --unit
+      - run: ./scripts/check
+
   # The parts of .ci/run, side by side, with the long one in shards.
   gate:
     needs: default

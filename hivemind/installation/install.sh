@@ -188,7 +188,7 @@ check_options() {
 has_package() { dpkg-query -W -f '${Status}' "$1" 2>/dev/null | grep -q ' installed$'; }
 
 find_python() {
-  for python in python3 python3.14 python3.13 python3.12 python3.11; do
+  for python in python3 python3.15 python3.14 python3.13 python3.12 python3.11; do
     "$python" -c 'import ssl, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null && return
   done
   return 1

@@ -6,8 +6,6 @@ import io
 
 import pytest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
-from thriftpy2.parser import load_fp
-from thriftpy2.utils import deserialize
 
 from hivemind.exports import trace_formats as formats
 from hivemind.exports.spans import Span, SpanId, parse_traceparent
@@ -67,7 +65,12 @@ def test_spans_are_encoded_as_otlp() -> None:
     assert child.attributes[0].value.string_value == "web-0"
 
 
+@pytest.mark.needs("gcc")
 def test_spans_are_encoded_as_jaeger_thrift() -> None:
+    # On Python 3.15, only the full suite has this library, because it must be compiled.
+    from thriftpy2.parser import load_fp
+    from thriftpy2.utils import deserialize
+
     batch = deserialize(
         load_fp(io.StringIO(JAEGER), "jaeger_thrift").Batch(), formats.encode_jaeger([ROOT, CHILD], "prod", "n")
     )
