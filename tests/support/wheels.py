@@ -21,11 +21,12 @@ def find_pip(work: Path) -> list[str | Path]:
 def collect_wheels(clone: Path, folder: Path, pip: Sequence[str | Path] = ()) -> None:
     """Put into `folder` the wheels of the clone's Hivemind, of its libraries, and of what builds and installs it.
 
-    `pip`: the command of another Python's pip, if the wheels are not for this one.
+    `pip`: the command of another Python's pip, if the wheels are not for the system's, which the lab's machines have.
     """
     lines = (clone / "scripts/requirements.txt").read_text().splitlines()
     with tempfile.TemporaryDirectory() as work:
         pins = Path(work, "pins")
         pins.write_text("\n".join(line.removesuffix(" \\") for line in lines if "==" in line and line[0] != "#"))
-        wheel = [*(pip or find_pip(Path(work))), "wheel", "--quiet", "--use-pep517", "--wheel-dir", str(folder)]
+        pip = pip or [*find_pip(Path(work)), "--python", "/usr/bin/python3"]
+        wheel = [*pip, "wheel", "--quiet", "--use-pep517", "--wheel-dir", str(folder)]
         subprocess.run([*wheel, "--constraint", str(pins), str(clone), "hatchling", "editables", "uv"], check=True)
