@@ -79,8 +79,9 @@ find_python() {
   local candidate
   for candidate in python3 python3.15 python3.14 python3.13 python3.12 python3.11; do
     # Print the path, not the name: given a name, uv might download another Python.
-    "$candidate" -c 'import sys; sys.version_info < (3, 11) and sys.exit(1); print(sys.executable)' 2>/dev/null &&
-      return
+    # Links are resolved, since other users and sealed test hosts may not reach those in a home folder, such as pyenv's.
+    "$candidate" -c 'import os, sys; sys.version_info < (3, 11) and sys.exit(1); print(os.path.realpath(sys.executable))' \
+      2>/dev/null && return
   done
   fail "Python 3.11 or newer is missing; on Debian 12, Ubuntu 24.04 and later: apt install python3-venv"
 }
