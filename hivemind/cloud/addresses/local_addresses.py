@@ -7,6 +7,7 @@ response.
 
 from __future__ import annotations
 
+import errno
 import ipaddress
 import math
 import socket
@@ -162,5 +163,7 @@ def _reconcile_kernel_addresses(wanted: dict[str, str], record: Path, may_remove
         try:
             interface_addresses.add_address(address, interface)
         except OSError as error:
-            problems[address] = f"cannot add it to {interface}: {error.strerror or error}"
+            # Newer Pythons report a missing interface only as "No such device".
+            reason = "no interface with this name" if error.errno == errno.ENODEV else error.strerror or error
+            problems[address] = f"cannot add it to {interface}: {reason}"
     return problems
