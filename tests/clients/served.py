@@ -10,6 +10,7 @@ from datetime import datetime
 from typing import Any
 
 import trio
+import zstandard
 
 from api.catalog import all_routes
 from api.serve import serve
@@ -46,6 +47,8 @@ class Recorder:
     def check_exchange(self, result: Any) -> None:
         """Check that the whole body arrived, and that `result` has all values of the response, or of its items."""
         text = gzip.decompress(self.sent) if self.sent.startswith(b"\x1f\x8b") else self.sent
+        # The HTTP library also accepts zstd if the standard library has it.
+        text = zstandard.decompress(text) if text.startswith(zstandard.FRAME_HEADER) else text
         listing, data = self.request.route.listing, json.loads(text)["data"]
         assert list(find_losses(self.request.body, json.loads(self.received or "null"))) == []
         assert list(find_losses(data[listing.key] if listing else data, result)) == []

@@ -1,6 +1,6 @@
 """Tests that the launcher survives the removal of its Python, as in a distribution upgrade.
 
-Uses a temporary copy of Python.
+Uses a temporary copy of the distribution's Python. Other builds, such as conda's, need libraries of their own.
 """
 
 from __future__ import annotations
@@ -8,8 +8,6 @@ from __future__ import annotations
 import shlex
 import shutil
 import subprocess
-import sys
-import sysconfig
 from pathlib import Path
 
 import pytest
@@ -17,10 +15,12 @@ import pytest
 from hivemind.installation import launcher, unpack
 from tests.hivemind.installation.machines import Machine, pack_program
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(bool(launcher._find_shared_interpreter()), reason="this Python cannot be copied"),
-]
+_SYSTEM_PYTHON = Path("/usr/bin/python3")
+pytestmark = [pytest.mark.slow, pytest.mark.needs(str(_SYSTEM_PYTHON))]
+_DESCRIBE = """
+import sysconfig
+print(sysconfig.get_config_var("SOABI"), sysconfig.get_path("stdlib"), open("/proc/self/maps").read(), sep="\\n")
+"""
 _MAIN = """
 import json, os, ssl, subprocess, sys
 from pathlib import Path
@@ -44,11 +44,14 @@ class Node:
         self.machine = machine = Machine(root, "Debian 12", ["python3"])
         self.command = root / "usr/local/bin/hivemind"
         self.python = root / "old/bin/python3"
-        self.library = root / "old" / Path(sysconfig.get_path("stdlib")).relative_to(sys.base_prefix)
+        abi, stdlib, mapped = subprocess.check_output([_SYSTEM_PYTHON, "-I", "-c", _DESCRIBE], text=True).split("\n", 2)
+        if "/libpython" in mapped:
+            pytest.skip("this Python cannot be copied")
+        self.library = root / "old" / Path(stdlib).relative_to("/usr")
         self.python.parent.mkdir(parents=True)
-        shutil.copy2(Path(sys.executable).resolve(), self.python)
+        shutil.copy2(_SYSTEM_PYTHON, self.python)
         self.library.mkdir(parents=True)
-        for entry in Path(sysconfig.get_path("stdlib")).iterdir():
+        for entry in Path(stdlib).iterdir():
             if entry.is_file():
                 shutil.copy2(entry, self.library)
             elif entry.is_dir() and not entry.name.startswith(("test", "config-", "site-packages")):
@@ -60,7 +63,7 @@ class Node:
         files["hivemind-1.0.dist-info/RECORD"] = "".join(f"{name},,\n" for name in names)
         packed = {f"program/{name}": text for name, text in files.items()}
         packed["libraries/quart-0.23.1.dist-info/METADATA"] = "Name: quart\nVersion: 0.23.1\n"
-        (root / "program.tar").write_bytes(pack_program(more_files=packed))
+        (root / "program.tar").write_bytes(pack_program(abi, packed))
         machine.add_program("python3", f'exec {self.python} -S "$@"')
         done = machine.run("--found")
         assert done.returncode == 0, done.stderr
