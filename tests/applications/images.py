@@ -90,10 +90,8 @@ def _build_wordpress() -> bytes:
 @built_once
 def _build_python() -> bytes:
     """The hosts do not reach PyPI, so pip finds the guestbook's requirements in the image."""
-    with tempfile.TemporaryDirectory() as wheels:
-        # pip evaluates markers for the Python that runs it, and Debian's 3.11.2 needs a library that later ones do not.
-        pip = [sys.executable, "-m", "pip", "--python", "/usr/bin/python3"]
-        download = [*pip, "download", "--quiet", "--only-binary=:all:", "--python-version=3.11"]
+    with tempfile.TemporaryDirectory() as work, tempfile.TemporaryDirectory() as wheels:
+        download = [*find_pip(Path(work)), "download", "--quiet", "--only-binary=:all:", "--python-version=3.11"]
         subprocess.run([*download, "-d", wheels, "-r", _HERE / "projects/guestbook/requirements.txt"], check=True)
         return assemble(
             "python",

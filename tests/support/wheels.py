@@ -11,22 +11,26 @@ from pathlib import Path
 
 
 def find_pip(work: Path) -> list[str | Path]:
-    """Return the command of a pip for this Python. An environment that uv has made has none, so `work` gets one."""
-    if find_spec("pip"):
-        return [sys.executable, "-m", "pip"]
-    subprocess.run([sys.executable, "-m", "venv", work / "venv"], check=True)
-    return [work / "venv/bin/python", "-m", "pip"]
+    """Return the command of a pip that runs on the system's Python, which the lab's machines and images have.
+
+    pip evaluates markers for the Python that runs it, whatever `--python-version` says. An environment that uv has made
+    has no pip, so `work` gets one.
+    """
+    python: str | Path = sys.executable
+    if not find_spec("pip"):
+        subprocess.run([sys.executable, "-m", "venv", work / "venv"], check=True)
+        python = work / "venv/bin/python"
+    return [python, "-m", "pip", "--python", "/usr/bin/python3"]
 
 
 def collect_wheels(clone: Path, folder: Path, pip: Sequence[str | Path] = ()) -> None:
     """Put into `folder` the wheels of the clone's Hivemind, of its libraries, and of what builds and installs it.
 
-    `pip`: the command of another Python's pip, if the wheels are not for the system's, which the lab's machines have.
+    `pip`: the command of another Python's pip, if the wheels are not for the system's.
     """
     lines = (clone / "scripts/requirements.txt").read_text().splitlines()
     with tempfile.TemporaryDirectory() as work:
         pins = Path(work, "pins")
         pins.write_text("\n".join(line.removesuffix(" \\") for line in lines if "==" in line and line[0] != "#"))
-        pip = pip or [*find_pip(Path(work)), "--python", "/usr/bin/python3"]
-        wheel = [*pip, "wheel", "--quiet", "--use-pep517", "--wheel-dir", str(folder)]
+        wheel = [*(pip or find_pip(Path(work))), "wheel", "--quiet", "--use-pep517", "--wheel-dir", str(folder)]
         subprocess.run([*wheel, "--constraint", str(pins), str(clone), "hatchling", "editables", "uv"], check=True)
