@@ -21,6 +21,7 @@ from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from api.resources.subject import RouteTargetRow
 from api.specs import image_digest_pinning
+from api.specs.anonymous_volume_guard import reject_hidden_anonymous_data
 from api.specs.anonymous_volume_warnings import warn_of_anonymous_volumes
 from api.specs.app_updates import pin_images_to_digests, update
 from api.specs.engine_warnings import list_engine_warnings
@@ -187,6 +188,7 @@ async def _dry_run_deploy(call: Call, spec: AppSpec, warnings: list[str], *, upd
         await call.perform_dry_run(DeployApp(spec))
     else:
         call.identity.authorise_in_namespace(_UPDATE_PERMISSION, spec.namespace)
+        await reject_hidden_anonymous_data(call, before.name, spec)
         change = Change(spec=replace(spec, name=before.name))
         await call.perform_dry_run(CreateDeployment(app=before.name, change=change, execute=True))
     plan = call.deps.plan_deploy

@@ -18,6 +18,8 @@ from api.routes.stacks import parse_stack_name
 from api.views.stack import FOLDER_LABEL, LABEL
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.commands import AnyCommand, BindSource, CreateVolume, RecordSources, SeparateSource
+from consensus.model.anonymous_volume import APP_LABEL
+from consensus.model.app_spec import STACK_LABEL
 from consensus.model.mount_source import (
     MountSource,
     PathText,
@@ -155,7 +157,9 @@ async def separate_source(call: Call) -> Response:
         raise Conflict(f"source: this volume is the home of {separation.source}. To give it new data, run `{command}`")
     await call.propose(SeparateSource(volume.name, separation), about=("volumes", volume.name))
     name = strip_namespace(volume.name)
-    message = f"{separation.source} of stack {separation.stack} may go on without the data in volume {name}"
+    is_of_app = body.stack is None and APP_LABEL in volume.labels and STACK_LABEL not in volume.labels
+    owner = f"app {volume.labels[APP_LABEL]}" if is_of_app else f"stack {separation.stack}"
+    message = f"{separation.source} of {owner} may go on without the data in volume {name}"
     # A first deploy may have been refused, so the stack need not exist.
     if not any(list_keys(call.state, table, separation.stack) for table in ("apps", "jobs", "volumes")):
         message += f". There is no stack {separation.stack} yet, so this applies from its first deploy on"

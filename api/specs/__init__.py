@@ -1,5 +1,6 @@
 """Validates app and job specs, fills in defaults, and produces warnings.
 
+anonymous_volume_guard.py      refuses an update that mounts something else over the files of an anonymous volume
 anonymous_volume_warnings.py   warnings about data in anonymous volumes, which does not survive the loss of its node
 app_updates.py                 updates an app to a new spec, which its update strategy rolls out
 replication_warnings.py        warnings about the limits of a volume's replication, and the effects of a new policy
@@ -14,4 +15,5 @@ port_warnings.py               warnings about ports published in `host` mode
 secret_comparison.py           compares the encrypted values of secrets with plaintext values
 parallel_image_lookup.py       looks up the images of a spec concurrently
 stored_input_guard.py          prevents privilege escalation through inputs that a less privileged user has stored
+volume_contents.py             asks nodes whether a changed mount would hide the files in a volume
 """

@@ -11,6 +11,7 @@ from api.dispatch.call import Call
 from api.http import body as bodies
 from api.http.errors import InternalError
 from api.specs import image_digest_pinning
+from api.specs.anonymous_volume_guard import reject_hidden_anonymous_data
 from api.specs.anonymous_volume_warnings import warn_of_anonymous_volumes, warn_of_forced_rolling_update
 from api.specs.engine_warnings import list_engine_warnings
 from api.specs.identical_images import keep_digests_if_identical
@@ -72,6 +73,7 @@ async def update(
 ) -> AppUpdateResult:
     """Replace the spec of the app with the key `name`. Raises ApiError."""
     authorise_secret_and_config_use(call, spec)
+    await reject_hidden_anonymous_data(call, name, spec)
     spec, pins = await pin_images_to_digests(call, replace(spec, name=name), before, pulls=pulls)
     strategy = pins.pin_strategy_images(None, spec.update_strategy)
     command = CreateDeployment(app=name, change=Change(spec=spec), strategy=strategy, execute=True)

@@ -12,6 +12,7 @@ from api.formats.compose.mounts.facts import SourceHome
 from api.formats.compose.volume_names import to_named_source
 from api.http.errors import ApiError
 from api.interfaces.next_step import NextStep
+from api.specs.volume_contents import VolumePath
 from api.stacks.mounts.container_paths import (
     ContainerPath,
     MountedData,
@@ -34,12 +35,11 @@ from consensus.queries.volumes.host_path_homes import list_overlapping_homes
 
 
 class ConditionalRefusal(Struct, frozen=True):
-    """A refusal that holds if a volume has files in `old_path`, and none in `new_path`, if that is given."""
+    """A refusal that holds if there are files in `old`, and none in `new`, if that is given."""
 
     error: ApiError
-    volume: Volume
-    old_path: str
-    new_path: str | None = None
+    old: VolumePath
+    new: VolumePath | None = None
 
 
 def check_replaced_homes(review: MountReview) -> Iterator[ApiError]:
@@ -187,13 +187,14 @@ def list_conditional_refusals(review: MountReview) -> Iterator[ConditionalRefusa
         bind = bind_source(review.stack, new.source, SourceHome(old.volume, old.sub_path))
         if covered is not None and new.volume not in review.volumes and not new.read_only:
             ways = [bind, steps.separate_source(review.stack, new.source, volume)]
-            yield ConditionalRefusal(steps.make_refusal(problem, ways), volume, old.sub_path)
+            yield ConditionalRefusal(steps.make_refusal(problem, ways), VolumePath(volume, old.sub_path))
         elif covered is None and find_relative_path(new.address, old.address):
             # The user may have moved the files down into that subfolder, which the volume has not seen.
             narrow = bind_source(review.stack, new.source, SourceHome(new.volume, new.sub_path))
             text = f"Start {new.source} without those files, in the empty folder {new.address}."
             ways = [bind, replace(narrow, text=text)]
-            yield ConditionalRefusal(steps.make_refusal(problem, ways), volume, old.sub_path, new.sub_path)
+            places = VolumePath(volume, old.sub_path), VolumePath(volume, new.sub_path)
+            yield ConditionalRefusal(steps.make_refusal(problem, ways), *places)
 
 
 def _list_replaced_anonymous_volumes(review: MountReview) -> Iterator[ConditionalRefusal]:
@@ -202,11 +203,18 @@ def _list_replaced_anonymous_volumes(review: MountReview) -> Iterator[Conditiona
         if new is None or not (new.volume or new.host_path) or volume.node_id is None:
             continue
         source = new.source or _name_source(review, new)
-        if _shows_same_data(old, new) or _has_existing_home(review, old, new) or review.is_separate(source, volume):
+        if _shows_same_data(old, new) or review.is_separate(source, volume):
             continue
+        existing = None
+        if _has_existing_home(review, old, new):
+            # It may be empty, as when a database's volume was mounted at the wrong path.
+            home = review.volumes.get(new.volume)
+            if home is None or home.type != "local" or home.node_id is None:
+                continue
+            existing = VolumePath(home, new.sub_path)
         problem = f"{path[0]}: {path[1]} has files in the anonymous volume {name}, and {source} would hide them"
         ways = list(_list_steps_for_replacement(review, old, new, source))
-        yield ConditionalRefusal(steps.make_refusal(problem, ways), volume, "")
+        yield ConditionalRefusal(steps.make_refusal(problem, ways), VolumePath(volume), existing)
 
 
 def note_left_homes(review: MountReview) -> None:

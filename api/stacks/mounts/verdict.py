@@ -9,12 +9,10 @@ import trio
 
 from api.dispatch.call import Call
 from api.http.errors import ApiError
+from api.specs.volume_contents import would_hide_files
 from api.stacks.mounts import folders_in_place, moved_folders, namesakes, nested_homes, other_stacks, replaced_homes
 from api.stacks.mounts.review import MountReview
-from consensus.model.volume import Volume
-from runtime.volumes.gateway import LIST_FILES, FileRequest
 from runtime.volumes.mounting.host_paths import FIND_PATHS
-from runtime.volumes.results import PathMissing, PathRefused, VolumeNotHere
 
 _MAX_LISTINGS = 100
 
@@ -39,8 +37,7 @@ async def raise_first_refusal(call: Call, review: MountReview) -> None:
         lambda: list(islice(replaced_homes.list_conditional_refusals(review), _MAX_LISTINGS))
     )
     for each in doubts:
-        keeps_files = each.new_path is not None and await _has_files(call, each.volume, each.new_path, if_file=True)
-        if not keeps_files and await _has_files(call, each.volume, each.old_path):
+        if await would_hide_files(call, each.old, each.new):
             raise each.error
 
 
@@ -57,15 +54,3 @@ def _list_refusals(review: MountReview) -> Iterator[ApiError]:
     yield from folders_in_place.check_copies_of_folders_in_place(review)
     replaced_homes.note_left_homes(review)
     other_stacks.note_copied_projects(review)
-
-
-async def _has_files(call: Call, volume: Volume, path: str, *, if_file: bool = False) -> bool:
-    """Return whether a folder of a volume has entries. If the path is a file, return `if_file`."""
-    assert volume.node_id is not None
-    try:
-        found = await call.deps.nodes.call(volume.node_id, LIST_FILES, FileRequest(volume.name, f"/{path}"))
-    except (PathMissing, VolumeNotHere):
-        return False
-    except PathRefused:
-        return if_file  # It is no folder. An engine also leaves an empty file as a mount point.
-    return found.total > 0

@@ -124,6 +124,18 @@ def test_a_mount_over_a_written_anonymous_volume_needs_a_decision(shop, source, 
         assert list_files(shop, "/rows") == files
 
 
+@pytest.mark.parametrize(("step", "files"), [(0, ["row"]), (1, [])])
+def test_correcting_the_path_of_an_empty_volume_needs_a_decision(shop, step, files):
+    shop.volumes["rows"] = {}
+    deploy(shop, "./data:/d", "rows:/wrong", "/rows")
+    (shop.locate_new("web", "/rows") / "row").write_text("written")
+    output = deploy(shop, "./data:/d", "rows:/rows", code=ExitCode.CONFLICT)
+    run_cli(shop, *shlex.split(re.findall(r"Run `hivemind (.+?)`", output)[step]))
+    for _ in range(2):
+        deploy(shop, "./data:/d", "rows:/rows")
+        assert list_files(shop, "/rows") == files
+
+
 def test_an_empty_anonymous_volume_is_replaced_without_a_decision(shop):
     deploy(shop, "./data:/d", "/rows")
     shop.volumes["rows"] = {}

@@ -36,7 +36,8 @@ def bind(session: Session, name: str, source: str, subpath: str, create: bool) -
 def separate(session: Session, name: str, source: str, stack: str | None) -> None:
     """Let a mount's SOURCE go on without a volume's data, which is kept.
 
-    SOURCE is as in the compose file: a path such as ./data, or the key of a named volume.
+    SOURCE is as in the compose file: a path such as ./data, or the key of a named volume. For an app
+    outside a stack, it is the new volume's name, or the host path.
     """
     path, body = f"/volumes/{path_part(name)}/separations", {"source": source, "stack": stack}
     print_in_output_format(session.output, session.ask(lambda client: client.post(path, body)))
