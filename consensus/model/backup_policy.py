@@ -35,7 +35,8 @@ NEW_KEEP_HOURS = 48
 """The `keep_hours` of a new policy."""
 NEW_VERIFY_BUDGET_BYTES = 50 << 30
 """The default monthly download budget for restore tests: half of AWS's free monthly traffic."""
-_MAX_FREEZE_S = 60.0
+FREEZE_LIMIT_S = 60.0
+"""The highest `max_freeze`. No freeze of a container lasts longer."""
 _MAX_EXCLUDE_CHARS = 256 * 1024
 
 Hours = Annotated[int, Meta(ge=0, le=100_000)]
@@ -154,8 +155,8 @@ class StackBackupSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
             yield from schedule_problems(self.schedule, "UTC")
         if found := list(duration_problems(self, ("max_freeze",), positive=("max_freeze",))):
             yield from found
-        elif duration_s(self.max_freeze) > _MAX_FREEZE_S:
-            yield "max_freeze", f"expected at most {_MAX_FREEZE_S:g}s, got {self.max_freeze}"
+        elif duration_s(self.max_freeze) > FREEZE_LIMIT_S:
+            yield "max_freeze", f"expected at most {FREEZE_LIMIT_S:g}s, got {self.max_freeze}"
 
 
 class PointRun(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -31,7 +31,14 @@ from runtime.container_gateway.exec import EXEC, PORT, ExecRequest, PortRequest
 from runtime.container_gateway.logs import LOGS, LogRequest
 from runtime.container_gateway.ports import connect_to_container_port
 from runtime.engine.base import ContainerState, CpuTime, Engine
-from runtime.engine.errors import ContainerNotFound, ContainerNotRunning, EngineError, InvalidSpec, NoSuchFile
+from runtime.engine.errors import (
+    ContainerNotFound,
+    ContainerNotRunning,
+    ContainerPaused,
+    EngineError,
+    InvalidSpec,
+    NoSuchFile,
+)
 from runtime.logs.read_ahead import read_ahead
 from runtime.logs.removed_container import FormerContainer
 from runtime.logs.retained_logs import RetainedLogs
@@ -85,6 +92,8 @@ def _translate_engine_errors(task_id: str, path: str = "") -> Iterator[None]:
         yield
     except ContainerNotFound as error:
         raise ContainerGone(f"container {task_id} is gone") from error
+    except ContainerPaused as error:
+        raise ContainerGone(f"container {task_id} is not running: {error}") from error
     except ContainerNotRunning as error:
         raise ContainerGone(f"container {task_id} is not running") from error
     except NoSuchFile as error:

@@ -571,7 +571,10 @@ class Engine(Protocol):
         timeout_s: float,
         env: Mapping[str, str] | None = None,
     ) -> ExecResult:
-        """Run a command in the container. Raises TimeoutError after `timeout_s`, and ContainerNotRunning."""
+        """Run a command in the container. Raises TimeoutError after `timeout_s`, and ContainerNotRunning.
+
+        The start waits for the end of a freeze, which does not count towards `timeout_s`.
+        """
 
     def exec_stream(
         self,
@@ -588,7 +591,7 @@ class Engine(Protocol):
 
         `user` and `workdir` default to the container's. Raises InvalidSpec if they cannot be applied to the command.
         With `kill_at_end`, a command that is still running when the context exits is killed before it sees the end of
-        its input.
+        its input. The start waits for the end of a freeze.
         """
 
     def read_files(self, engine_id: str, path: str) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:

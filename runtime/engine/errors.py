@@ -11,6 +11,7 @@
     ├── LoginUnavailable       temporary: the registry credentials cannot be read
     ├── ContainerNotFound
     ├── ContainerNotRunning    exec, kill or stats on a container that is not running
+    │   └── ContainerPaused    a person has paused it
     ├── ContainerRunning       removing a running container without force
     ├── VolumeNotFound
     ├── VolumeInUse
@@ -89,6 +90,10 @@ class ContainerNotFound(EngineError):
 
 class ContainerNotRunning(EngineError):
     """The container exists, but does not run."""
+
+
+class ContainerPaused(ContainerNotRunning):
+    """A person has paused the container with the engine's own command."""
 
 
 class ContainerRunning(EngineError):

@@ -25,5 +25,6 @@ networks             creates bridge networks for the overlay
 logs                 reads a container's log; `followed_log` recovers lines that the engine skips, and `json_file_logs`
                      reads the engine's log files
 exec                 the streams and exit code of a command in a container; `exec_kill` kills a command that times out
+exec_start           starts a command, and waits while its container is frozen
 registry_digest      looks up an image's digest, without a request that the registry counts as a pull
 """

@@ -5,6 +5,7 @@ from __future__ import annotations
 import secrets
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, Literal, TypeVar
 from urllib.parse import urlsplit
@@ -49,6 +50,7 @@ from runtime.engine.docker.errors import (
 )
 from runtime.engine.docker.exec import DockerExecStream, wait_for_exit_code
 from runtime.engine.docker.exec_kill import MARKER_VARIABLE, kill_marked_processes
+from runtime.engine.docker.exec_start import start_when_thawed
 from runtime.engine.docker.followed_log import open_log
 from runtime.engine.docker.foreign_containers import make_restart_policy_update, parse_container_details
 from runtime.engine.docker.images import EngineImages
@@ -76,6 +78,7 @@ from runtime.engine.docker.pipeline_workspaces import DockerWorkspaces
 from runtime.engine.docker.sub_paths import convert_sub_paths_to_binds, make_directory, supports_sub_paths
 from runtime.engine.docker.volume_permissions import set_access
 from runtime.engine.docker_api import Docker, DockerConnectionError, DockerError
+from runtime.engine.docker_api.exec import Exec
 from runtime.engine.docker_api.multiplexed import Message
 from runtime.engine.docker_api.responses import Volume, VolumeList, decoded
 from runtime.engine.docker_api.streams import ResponseStream
@@ -445,14 +448,22 @@ class DockerEngine:
     ) -> ExecResult:
         output = bytearray()
         container, mark = self._docker.containers.container(engine_id), secrets.token_hex(8)
-        exec_ = None
+        exec_: Exec | None = None
+
+        async def create() -> Exec:
+            nonlocal exec_
+            exec_ = await container.exec(command, environment={**(env or {}), MARKER_VARIABLE: mark})
+            return exec_
+
+        def restart_timeout(delay_s: float) -> None:
+            timeout.deadline = anyio.current_time() + delay_s + timeout_s
+
         try:
-            with translate_docker_errors(RUNNING_ERRORS), anyio.fail_after(timeout_s):
-                exec_ = await container.exec(command, environment={**(env or {}), MARKER_VARIABLE: mark})
-                async with exec_.start() as stream:
+            with translate_docker_errors(RUNNING_ERRORS), anyio.fail_after(timeout_s) as timeout:
+                async with start_when_thawed(create, restart_timeout) as (started, stream):
                     while (message := await stream.read_out()) is not None:
                         output += message.data[: EXEC_OUTPUT_LIMIT_BYTES - len(output)]
-                exit_code = await wait_for_exit_code(exec_)
+                exit_code = await wait_for_exit_code(started)
         except TimeoutError:
             if exec_ is not None:
                 await kill_marked_processes(container, exec_, mark)
@@ -474,10 +485,10 @@ class DockerEngine:
         with translate_docker_errors(RUNNING_ERRORS):
             container, mark = self._docker.containers.container(engine_id), secrets.token_hex(8)
             env = {**(env or {}), MARKER_VARIABLE: mark} if kill_at_end else env
-            exec_ = await container.exec(
-                command, stdin=True, tty=tty, environment=env, user=user, workdir=workdir or None
+            create = partial(
+                container.exec, command, stdin=True, tty=tty, environment=env, user=user, workdir=workdir or None
             )
-            async with exec_.start() as stream:
+            async with start_when_thawed(create) as (exec_, stream):
                 command_stream = DockerExecStream(exec_, stream, tty=tty)
                 try:
                     yield command_stream

@@ -10,6 +10,7 @@ from runtime.engine.docker_api import DockerConnectionError, DockerError
 from runtime.engine.errors import (
     ContainerNotFound,
     ContainerNotRunning,
+    ContainerPaused,
     EngineBusy,
     EngineError,
     EngineUnavailable,
@@ -33,6 +34,7 @@ _REFUSED = re.compile(r"volume options size .* not supported|extraction point is
 """Matches errors for which Podman and Docker respond with status 500, although a retry cannot succeed."""
 _BEING_REMOVED = re.compile(r"container is marked for removal")
 """Matches the error of a start during a prune. The engine responds with status 409, and with 404 a moment later."""
+_PAUSED = re.compile(r"[Cc]ontainer ([0-9a-f]{12})[0-9a-f]* is paused")
 _NO_NETWORK = re.compile(r"network [0-9a-f]{64} not found")
 _NO_PATH = re.compile(r"bind source path does not exist: (\S.*)$")
 _SOCKET = re.compile(r"(?:read|write) (?:udp|tcp) \S+->\S+: (?:(?:read|write): )?")
@@ -78,6 +80,9 @@ def translate_docker_errors(errors: Errors) -> Iterator[None]:
             raise ContainerNotFound(error.message) from error
         if _REFUSED.search(error.message):
             raise InvalidSpec(error.message) from error
+        if kind is ContainerNotRunning and (paused := _PAUSED.search(error.message)) is not None:
+            advice = f"`docker unpause {paused[1]}` on its node resumes it"
+            raise ContainerPaused(f"the container was paused with `docker pause`; {advice}") from error
         if kind is None:
             kind = InvalidSpec if error.status == 400 else EngineBusy if error.status >= 500 else EngineError
         raise kind(strip_socket_addresses(error.message)) from error

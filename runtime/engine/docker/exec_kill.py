@@ -6,10 +6,13 @@ works even if the engine is on another machine. The container needs `/bin/sh`, `
 
 from __future__ import annotations
 
+from functools import partial
+
 import anyio
 import structlog
 
 from runtime.engine.docker.exec import is_running, wait_for_exit_code
+from runtime.engine.docker.exec_start import start_when_thawed
 from runtime.engine.docker_api import DockerError
 from runtime.engine.docker_api.containers import DockerContainer
 from runtime.engine.docker_api.exec import Exec
@@ -100,8 +103,8 @@ async def kill_marked_processes(container: DockerContainer, command: Exec, mark:
 
 async def _run_kill_script(container: DockerContainer, mark: str) -> str:
     """Run the kill script once. Returns an error message, or "" on success. Raises DockerError."""
-    killer, output = await container.exec(["/bin/sh", "-c", SCRIPT, f"{MARKER_VARIABLE}={mark}"]), ""
-    async with killer.start() as stream:
+    create, output = partial(container.exec, ["/bin/sh", "-c", SCRIPT, f"{MARKER_VARIABLE}={mark}"]), ""
+    async with start_when_thawed(create) as (killer, stream):
         while (message := await stream.read_out()) is not None:
             output += message.data.decode(errors="replace")
     exit_code = await wait_for_exit_code(killer)

@@ -57,6 +57,10 @@ class Stream:
 
     async def read_out(self) -> Message | None:
         """Return the next chunk of output, or None at the end."""
+        return None if await self.peek_out() is None else self._ready.pop(0)
+
+    async def peek_out(self) -> Message | None:
+        """Return the next chunk of output without consuming it, or None at the end."""
         network = await self._open()
         while not self._ready:
             try:
@@ -66,7 +70,7 @@ class Stream:
                 self._ready = [Message(1, data)] if self._parser is None else self._parser.feed(data)
             except (BrokenConnection, FrameError) as error:
                 raise DockerConnectionError(f"the exec's connection broke: {error}") from error
-        return self._ready.pop(0)
+        return self._ready[0]
 
     async def read_batch(self) -> list[Message]:
         """Wait for output and return all chunks that have arrived, or an empty list at the end."""

@@ -360,6 +360,7 @@ class ExecState(Struct, rename="pascal"):
 
     running: bool
     exit_code: int | None = None
+    pid: int | None = None
 
 
 class Progress(Struct):

@@ -41,7 +41,7 @@ class Container:
     async def exec(self, command: Sequence[str]) -> Command:
         await trio.lowlevel.checkpoint()
         self.killers += 1
-        return Command([{"Running": False, "ExitCode": 0}])
+        return Command([{"Running": True, "Pid": 7}, {"Running": False, "ExitCode": 0}])
 
 
 async def test_a_command_that_the_engine_starts_after_the_first_poll_is_killed_too(
