@@ -12,7 +12,6 @@ from typing import Any
 from msgspec import UNSET, Struct, UnsetType, structs
 
 from api.dispatch.backup_repository import use_repository
-from api.dispatch.batch import run_atomically
 from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.resource_routes import make_list_route
 from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied
@@ -25,7 +24,7 @@ from api.resources.subject import RouteTargetRow
 from api.routes import permission_granting
 from api.routes.owners import describe_user_deletion_effects
 from api.routes.tenant_bodies import GrantBody, MemberBody, NamespaceBody, QuotasBody, TenantBody, TenantUpdate
-from api.routes.tenant_deletion import plan_tenant_deletions
+from api.routes.tenant_deletion import delete_tenant_with_contents
 from api.routes.top_level_domains import is_top_level_domain
 from api.routes.users import make_user
 from api.views.tenant import (
@@ -229,14 +228,10 @@ async def delete_tenant(call: Call) -> Response:
     """Delete a tenant. Without `cascade`, its namespaces must be empty."""
     tenant = call.require_row_named_in_path(call.state.tenants, "tenant_id", "tenant")
     cascade, volumes = call.query.boolean(_CASCADE.name), call.query.boolean(_VOLUMES.name)
-    operations = list(plan_tenant_deletions(call.state, tenant, volumes=volumes)) if cascade else []
-    with_data = cascade and volumes and call.state.feature_level >= NAMESPACE_OWNERSHIPS
-    command = DeleteTenant(tenant_id=tenant.id, kept=cascade and not volumes, with_data=with_data)
-    if operations:
-        titles = [*(each.path.partition("?")[0] for each in operations), f"/tenants/{tenant.id}"]
-        await run_atomically(call, operations, titles=titles, last=[command])
+    if cascade:
+        await delete_tenant_with_contents(call, tenant, volumes=volumes)
     else:
-        await call.propose(command)
+        await call.propose(DeleteTenant(tenant_id=tenant.id))
     warnings = [
         f"the volumes of namespace {name} remain, and its next tenant gets them together with its history."
         f" `hivemind volume ls -n {name}` lists them"

@@ -136,16 +136,23 @@ def delete(draft: Draft, command: DeleteTenant) -> AnyOutcome:
         return not_found("tenant", command.tenant_id)
     if command.with_data:
         _delete_remaining_data(draft, tenant)
-    return delete_if_empty(draft, tenant, keeps_volumes=command.kept)
+    return delete_if_empty(draft, tenant, keeps_volumes=command.kept, is_cascade=command.kept or command.with_data)
 
 
-def delete_if_empty(draft: Draft, tenant: Tenant, *, keeps_volumes: bool = False) -> AnyOutcome:
-    """Delete a tenant and its own users, or refuse if its namespaces have contents."""
+def delete_if_empty(
+    draft: Draft, tenant: Tenant, *, keeps_volumes: bool = False, is_cascade: bool = False
+) -> AnyOutcome:
+    """Delete a tenant and its own users, or refuse if its namespaces have contents.
+
+    `is_cascade` means that the same entry has deleted all the contents that the request knew of.
+    """
     data_tables = select_tables("data")
     blocking = list_contents(draft.state, *tenant.namespaces, lifetimes=("object", "data"))
     if content := Counter(table for table, _ in blocking if not (keeps_volumes and table in data_tables)):
         text = ", ".join(f"{count} {table.replace('_', ' ')}" for table, count in content.items())
         # Older nodes must produce the same response.
+        if is_cascade and draft.state.feature_level >= NAMESPACE_OWNERSHIPS:
+            return conflict(f"tenant {tenant.id!r} has received {text} meanwhile; repeat the request")
         has_data = draft.state.feature_level >= NAMESPACE_OWNERSHIPS and not content.keys().isdisjoint(data_tables)
         if has_data:
             return conflict(

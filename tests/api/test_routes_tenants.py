@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
@@ -213,3 +214,78 @@ async def test_revoking_access_warns_of_lost_nodes(world: Any, admin: Any, owner
     (warning,) = await add_and_remove_member()
     # A tenant's owner may not see the names of nodes.
     assert warning.startswith("1 node has not confirmed this change. ")
+
+
+def before_next_proposal(world: Any, monkeypatch: Any, change: Callable[[], Awaitable[object]]) -> None:
+    """Commit `change` between the next request's planning and its commit."""
+    propose = world.proposer.propose
+
+    async def overtake(command: Any, **options: Any) -> Any:
+        monkeypatch.setattr(world.proposer, "propose", propose)
+        await change()
+        return await propose(command, **options)
+
+    monkeypatch.setattr(world.proposer, "propose", overtake)
+
+
+async def add_database(admin: Any, name: str, namespace: str = "finance") -> None:
+    body = {"name": name, "image": "x", "namespace": namespace, "volumes": [{"name": name, "mount_path": "/data"}]}
+    assert (await admin.send("POST", "/deploy", body))[0] == 201
+
+
+@pytest.mark.parametrize("is_empty", [True, False])
+@pytest.mark.parametrize("volumes", [True, False])
+async def test_a_cascade_includes_objects_that_are_created_meanwhile(
+    world: Any, admin: Any, owner: Any, monkeypatch: Any, is_empty: bool, volumes: bool
+) -> None:
+    if not is_empty:
+        await world.deploy("web", namespace="finance")
+    before_next_proposal(world, monkeypatch, lambda: add_database(admin, "late"))
+    path = "/tenants/finance?cascade=true" + "&volumes=true" * volumes
+    response = await admin.request("DELETE", path, **{"Idempotency-Key": "k"})
+    assert response[0] == 200, response
+    state = world.fsm.state
+    assert (list(state.tenants), list(state.apps), "finance/late" in state.volumes) == ([], [], not volumes)
+
+
+async def test_a_cascade_skips_objects_that_are_deleted_meanwhile(
+    world: Any, admin: Any, owner: Any, monkeypatch: Any
+) -> None:
+    await world.deploy("web", namespace="finance")
+    before_next_proposal(world, monkeypatch, lambda: world.propose(commands.DeleteApp("finance/web")))
+    status, answer = await admin.send("DELETE", "/tenants/finance?cascade=true")
+    assert (status, list(world.fsm.state.tenants)) == (200, []), answer
+
+
+@pytest.mark.parametrize("is_added", [True, False])
+async def test_a_cascade_spares_a_namespace_that_changes_its_tenant_meanwhile(
+    world: Any, admin: Any, owner: Any, monkeypatch: Any, is_added: bool
+) -> None:
+    assert (await admin.send("POST", "/tenants", {"name": "sales", "namespaces": ["shop"]}))[0] == 201
+    await add_database(admin, "db", "shop")
+    deleted, body = "finance" if is_added else "sales", {"namespace": "shop", "move": True}
+    before_next_proposal(world, monkeypatch, lambda: admin.send("POST", "/tenants/finance/namespaces", body))
+    status, answer = await admin.send("DELETE", f"/tenants/{deleted}?cascade=true&volumes=true")
+    state = world.fsm.state
+    assert (list(state.apps), list(state.volumes)) == (["shop/db"], ["shop/db"])
+    assert (status, "namespace shop" in answer["message"]) == ((409, True) if is_added else (200, False)), answer
+
+
+async def test_an_overtaken_cascade_in_an_atomic_batch_succeeds_when_repeated(
+    world: Any, admin: Any, owner: Any, monkeypatch: Any
+) -> None:
+    before_next_proposal(world, monkeypatch, lambda: add_database(admin, "late"))
+    batch = {"atomic": True, "operations": [{"method": "DELETE", "path": "/tenants/finance?cascade=true"}]}
+    status, error = await admin.send("POST", "/batch", batch)
+    assert (status, "repeat the request" in error["message"], "`cascade`" in error["message"]) == (409, True, False)
+    assert (await admin.send("POST", "/batch", batch))[0] == 200
+
+
+async def test_a_cascade_deletes_a_service_that_outlives_its_apps(world: Any, admin: Any, owner: Any) -> None:
+    status, answer = await admin.send("POST", "/services", {"name": "front", "namespace": "finance"})
+    assert status == 201, answer
+    body = {"name": "web", "image": "x", "namespace": "finance", "service": "front"}
+    status, answer = await admin.send("POST", "/deploy", body)
+    assert (status, bool(world.fsm.state.apps_by_service.get("finance/front"))) == (201, True), answer
+    status, answer = await admin.send("DELETE", "/tenants/finance?cascade=true")
+    assert (status, list(world.fsm.state.services)) == (200, []), answer
