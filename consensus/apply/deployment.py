@@ -5,6 +5,8 @@ Users create, promote and roll back deployments; the leader advances them step b
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from msgspec.structs import replace
 
 from consensus.apply import legacy_conflicts, rollout
@@ -32,6 +34,7 @@ from consensus.commands import (
     RollbackDeployment,
 )
 from consensus.log.feature_levels import (
+    CHECKED_PENDING_DEPLOYMENTS,
     CHECKED_ROLLBACKS,
     FIELDS_SINCE,
     OBSERVED_DATABASES,
@@ -104,9 +107,31 @@ def create(draft: Draft, command: CreateDeployment) -> AnyOutcome:
             _store_as_failed(draft, app, deployment, refusal.message)
         elif refusal is not None:
             return refusal
+    elif (refusal := _check_pending(draft, app, deployment)) is not None:
+        return refusal
     else:
         _cancel_oldest_pending(draft, app)
     return Recorded(deployment_id=deployment.id, app=app.name)
+
+
+def _check_pending(draft: Draft, app: App, deployment: Deployment) -> Refusal | None:
+    """Return the refusal that executing the deployment would get for a reason that waiting does not remove.
+
+    A running deployment may still replace the app's spec, so a deployment that suits the new spec is accepted.
+    """
+    if draft.state.feature_level < CHECKED_PENDING_DEPLOYMENTS:
+        return None
+
+    def check(base: App) -> Refusal | None:
+        return _check_ab_test_replica_count(base, deployment) or _check_new_revisions(
+            draft, base, _pin_newest_versions(draft, base, deployment), _check_spec_suits_app
+        )
+
+    refusal, running = check(app), draft.state.find_active_deployment(app)
+    upcoming = None if running is None else draft.state.specs.get((app.name, running.new_revision))
+    if refusal is None or running is None or upcoming is None:
+        return refusal
+    return refusal if check(replace(app, spec=replace(upcoming, replicas=running.replicas))) else None
 
 
 def _store_as_failed(draft: Draft, app: App, deployment: Deployment, reason: str) -> None:
@@ -157,46 +182,75 @@ def _validate_and_begin(draft: Draft, deployment: Deployment) -> Refusal | None:
     refusal = _check_ab_test_replica_count(app, deployment) or _check_tenant_not_suspended(draft, app)
     if refusal is not None:
         return refusal
-    target = rollout.compute_target_spec(app, deployment)
-    versions = find_newest_versions(draft.state, target, by_user=not deployment.reason)
-    deployment = replace(deployment, data_versions=versions)
+    deployment = _pin_newest_versions(draft, app, deployment)
     if is_swapping_in_restored_data(draft.state, app.spec.namespace):
         spec = rollout.compute_target_spec(app, deployment)
         if (refusal := _check_spec(draft, app, spec) or check_image_policies(draft, spec)) is None:
             rollout.apply_spec_without_rollout(draft, app, deployment)
         return refusal
+    if (refusal := _check_new_revisions(draft, app, deployment, _check_spec)) is None:
+        rollout.begin_deployment(draft, app, deployment)
+    return refusal
+
+
+def _pin_newest_versions(draft: Draft, app: App, deployment: Deployment) -> Deployment:
+    target = rollout.compute_target_spec(app, deployment)
+    return replace(deployment, data_versions=find_newest_versions(draft.state, target, by_user=not deployment.reason))
+
+
+def _check_new_revisions(
+    draft: Draft, app: App, deployment: Deployment, check_spec: Callable[[Draft, App, AppSpec], Refusal | None]
+) -> Refusal | None:
+    """Return a refusal if a new revision fails `check_spec`, or cannot be rolled out with the deployment's strategy."""
     for spec in rollout.compute_new_revision_specs(app, deployment):
         if spec.mode != app.spec.mode:
             return conflict(f"mode: app {app.name!r} is {app.spec.mode}; delete it and deploy it as {spec.mode}")
-        refusal = _check_spec(draft, app, spec) or _check_single_volume_writer(draft, app, deployment, spec)
+        refusal = check_spec(draft, app, spec) or _check_single_volume_writer(draft, app, deployment, spec)
         refusal = refusal or check_image_policies(draft, spec, deployment.strategy)
         if refusal is not None:
             return refusal
-    rollout.begin_deployment(draft, app, deployment)
     return None
 
 
 def _check_spec(draft: Draft, app: App, spec: AppSpec) -> Refusal | None:
     """Return a refusal if `spec` is not valid for `app` in the current state."""
     return (
-        check_same_namespace(app.name, app.spec, spec)
-        or check_cross_namespace_references(draft, spec)
-        or check_volume_ownership(draft, spec, max(app.spec.replicas, spec.replicas))
+        _check_ownership(draft, app, spec)
         or check_secrets_and_configs_exist(draft, spec)
         or check_priority_class(draft, spec)
         or check_port_conflict(draft, spec)
         or check_domain_port_conflict(draft, spec)
         or check_route_conflict(draft, spec)
         or check_dependency_cycle(draft, spec)
+        or _check_database_idle(draft, spec)
         or _check_database_compatibility(draft, spec)
     )
 
 
+def _check_spec_suits_app(draft: Draft, app: App, spec: AppSpec) -> Refusal | None:
+    """Run the checks of `_check_spec` that depend only on the app and its data, and not on other objects."""
+    # An operation in progress may change the database's version.
+    is_database_idle = _check_database_idle(draft, spec) is None
+    return _check_ownership(draft, app, spec) or (
+        _check_database_compatibility(draft, spec) if is_database_idle else None
+    )
+
+
+def _check_ownership(draft: Draft, app: App, spec: AppSpec) -> Refusal | None:
+    return (
+        check_same_namespace(app.name, app.spec, spec)
+        or check_cross_namespace_references(draft, spec)
+        or check_volume_ownership(draft, spec, max(app.spec.replicas, spec.replicas))
+    )
+
+
+def _check_database_idle(draft: Draft, spec: AppSpec) -> Refusal | None:
+    reason = explain_database_change_refusal(draft.state, spec.name)
+    reason = reason or legacy_conflicts.explain_upgrade_conflict(draft.state, spec.name)
+    return blocked(reason) if reason else None
+
+
 def _check_database_compatibility(draft: Draft, spec: AppSpec) -> Refusal | None:
-    if upgrading := explain_database_change_refusal(
-        draft.state, spec.name
-    ) or legacy_conflicts.explain_upgrade_conflict(draft.state, spec.name):
-        return blocked(upgrading)
     if draft.state.feature_level >= OBSERVED_DATABASES and (
         slots := explain_replication_slot_conflict(draft.state, spec)
     ):

@@ -644,6 +644,8 @@ SECRET_VALUE_DEPLOYS = 9
 """From this level on, a change of only a secret's value counts as a deploy for a rollback with data."""
 KEPT_SECRETS = 9
 """From this level on, a rollback can keep the current secrets. An older leader would drop that from a queued one."""
+CHECKED_PENDING_DEPLOYMENTS = 9
+"""From this level on, a deployment that could never be executed is refused when it is created."""
 STOPPED_VOLUME_USERS = 9
 """From this level on, the forced deletion of a volume stops the tasks that mount it."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {

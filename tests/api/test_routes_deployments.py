@@ -219,3 +219,44 @@ async def test_a_new_app_does_not_list_the_deployments_of_a_deleted_app_of_that_
     assert await list_ids("") == {old, new}
     _, body, _ = await admin.request("POST", "/graphql", {"query": "{ apps { deployments { id } } }"})
     assert body["data"]["apps"] == [{"deployments": [{"id": new}]}]
+
+
+VARIANTS = [{"name": name, "image": f"nginx:{name}", "percentage": 50} for name in "ab"]
+DATA = [{"name": "data", "mount_path": "/data"}]
+
+
+async def _deploy_single_writer(admin: Any) -> None:
+    assert (await admin.send("POST", "/deploy", {"name": "web", "image": "nginx:1", "volumes": DATA}))[0] == 201
+
+
+@pytest.mark.parametrize("is_busy", [False, True])
+@pytest.mark.parametrize(
+    ("strategy", "reason"),
+    [
+        ({"type": "blue-green"}, "may write to volume"),
+        ({"type": "canary"}, "may write to volume"),
+        ({"type": "rolling-update", "order": "start-first"}, "may write to volume"),
+        ({"type": "ab-testing", "variants": VARIANTS}, "for an A/B test"),
+    ],
+)
+async def test_a_deployment_that_cannot_be_executed_is_not_created(
+    admin: Any, world: Any, strategy: dict[str, Any], reason: str, is_busy: bool
+) -> None:
+    await _deploy_single_writer(admin)
+    if is_busy:
+        assert (await admin.send("PUT", "/apps/web", {"name": "web", "image": "nginx:3", "volumes": DATA}))[0] == 200
+    before = set(world.fsm.state.deployments)
+    status, error = await admin.send("POST", "/deployments", {"app_name": "web", "image": "x:2", "strategy": strategy})
+    assert (status, reason in error["message"], set(world.fsm.state.deployments)) == (409, True, before), error
+
+
+@pytest.mark.parametrize(("strategy", "volumes"), [("rolling-update", DATA), ("blue-green", [])])
+async def test_a_running_deployment_does_not_prevent_creating_another(
+    admin: Any, strategy: str, volumes: list[Any]
+) -> None:
+    """The running deployment may even remove the volume that rules out the strategy."""
+    await _deploy_single_writer(admin)
+    assert (await admin.send("PUT", "/apps/web", {"name": "web", "image": "nginx:3", "volumes": volumes}))[0] == 200
+    deployment_id = await _create(admin, replicas=1, strategy={"type": strategy})
+    status, error = await admin.send("POST", f"/deployments/{deployment_id}/execute")
+    assert (status, "wait for it" in error["message"]) == (409, True), error

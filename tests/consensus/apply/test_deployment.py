@@ -9,12 +9,13 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.apply.deployment import MAX_PENDING_DEPLOYMENTS
-from consensus.log.feature_levels import LEVEL
+from consensus.log.feature_levels import CHECKED_PENDING_DEPLOYMENTS, LEVEL
 from consensus.model.app import App, Standby
 from consensus.model.app_spec import Port
 from consensus.model.autoscale import Autoscale
 from consensus.model.deployment import Change, Deployment, DeploymentAction, DeploymentStatus
 from consensus.model.event import EventType
+from consensus.model.mounts import VolumeMount
 from consensus.model.task import TaskState, TaskStatus
 from consensus.model.update_strategy import ABTesting, BlueGreen, RollingUpdate, Strategy, Variant
 from consensus.outcomes import Done, Recorded, Refusal, RefusalCode
@@ -342,3 +343,15 @@ def test_a_conflict_with_a_paused_deployment_says_how_to_end_it() -> None:
     outcome = feed(c.CreateDeployment("web", Change(image="newer"), execute=True))
     assert isinstance(outcome, Refusal)
     assert "is paused; promote it or roll it back" in outcome.message
+
+
+@pytest.mark.parametrize("level", [CHECKED_PENDING_DEPLOYMENTS - 1, LEVEL])
+def test_a_deployment_that_cannot_be_executed_is_refused_only_from_its_feature_level(level: int) -> None:
+    feed = Feed(level=level)
+    feed.accepted(c.DeployApp(spec("web", 1, volumes=[VolumeMount("data", "/data")])))
+    refusal = feed(c.CreateDeployment("web", Change(image="new"), BlueGreen(), execute=True))
+    assert isinstance(refusal, Refusal)
+    outcome = feed(c.CreateDeployment("web", Change(image="new"), BlueGreen()))
+    if level < CHECKED_PENDING_DEPLOYMENTS:
+        outcome = feed(c.ExecuteDeployment(get_deployment_id(outcome)))
+    assert outcome == refusal
