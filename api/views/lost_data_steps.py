@@ -122,11 +122,16 @@ def list_steps_without_source(state: State, lost: LostData) -> Iterator[NextStep
     yield NextStep(action="view_nodes", text=text, person="provide_node")
     if lost.volume is not None:
         yield from _list_reset_steps(state, lost, lost.volume)
-        return
+    else:
+        yield _make_lost_path_step(state, lost, is_alternative=True)
+
+
+def _make_lost_path_step(state: State, lost: LostData, *, is_alternative: bool) -> NextStep:
     volumes = (state.volumes[key] for key in sorted(list_keys(state, "volumes", lost.stack)))
     own = (each for each in volumes if each.type == "hostpath" and normalize_path(each.path or "") == lost.name)
     volume = next((strip_namespace(each.name) for each in own), "")
-    yield make_path_move_step(lost.name, (volume, "NODE", "-n", lost.stack) if volume else (lost.name, "NODE"))
+    arguments = (volume, "NODE", "-n", lost.stack) if volume else (lost.name, "NODE")
+    return make_path_move_step(lost.name, arguments, is_alternative=is_alternative)
 
 
 def _list_reset_steps(state: State, lost: LostData, volume: Volume) -> Iterator[NextStep]:
@@ -146,4 +151,9 @@ def _list_reset_steps(state: State, lost: LostData, volume: Volume) -> Iterator[
         loses=f"all data of {lost.title}",
     )
     if apps:
+        # The start would wait for the apps' lost host paths.
+        for path in list_lost_data(state, lost.stack):
+            users = (strip_namespace(each.name) for each in list_data_users(state, lost.stack, [path.name]))
+            if path.volume is None and not has_recorded_source(state, path) and not set(apps).isdisjoint(users):
+                yield _make_lost_path_step(state, path, is_alternative=False)
         yield NextStep(action="start", text="Start its apps.", command=("start", *apps, "-n", lost.stack))

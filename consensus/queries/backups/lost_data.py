@@ -12,7 +12,7 @@ from msgspec import Struct
 from consensus.log.feature_levels import PARTIAL_RESTORES
 from consensus.model.moment import Moment
 from consensus.model.mounts import normalize_path
-from consensus.model.namespace import strip_namespace
+from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.volume import Volume
 from consensus.model.volume_copies import KeptCopy
 from consensus.queries.backups.host_path_backups import map_host_paths_to_nodes
@@ -34,6 +34,7 @@ from consensus.queries.volumes.copy_records import (
     suggest_mirror_promotion,
 )
 from consensus.queries.volumes.host_path_homes import find_home_node, has_several_replicas, is_global
+from consensus.queries.volumes.host_path_moves import list_volumes_blocking_move
 from consensus.queries.volumes.volume_groups import explain_writer_outage, find_volume_group, predict_failover_problem
 from consensus.store.state import State
 from consensus.store.tables import list_keys
@@ -173,14 +174,40 @@ def suggest_path_recovery(state: State, stack: str, paths: Collection[str]) -> s
     return _suggest_recovery(stack) if good is not None and good.report.host_paths.keys() >= set(paths) else ""
 
 
+def suggest_move_with_apps_stopped(state: State, paths: Collection[str], move: str) -> str:
+    """Return the advice `move` with the steps that anonymous volumes on a lost node need, or "" if there are none.
+
+    The move of `paths` is refused while an app waits for such a volume.
+    """
+    blockers = list_volumes_blocking_move(state, paths)
+    if not blockers:
+        return ""
+    apps = dict.fromkeys(format_for_command(spec.name, spec.namespace) for spec, _ in blockers)
+    stops, starts = (" and ".join(f"`hivemind {verb} {app}`" for app in apps) for verb in ("stop", "start"))
+    names = ", ".join(strip_namespace(volume.name) for _, volume in blockers)
+    restores = " and ".join(dict.fromkeys(next(list_ways_to_continue(state, volume)) for _, volume in blockers))
+    return (
+        f"run {stops}, {move}, then {restores} (otherwise anonymous volume {names} is replaced with an empty one),"
+        f" then run {starts}"
+    )
+
+
+def is_move_advised(state: State, volume: Volume) -> bool:
+    """Return whether a lost volume is a hostpath volume that `stack recover` cannot replace."""
+    return volume.type == "hostpath" and not (
+        state.feature_level >= PARTIAL_RESTORES and has_recorded_source(state, _describe_volume(volume))
+    )
+
+
 def list_ways_to_continue(state: State, volume: Volume) -> Iterator[str]:
     """Yield clauses on how to continue without the lost data of a local or hostpath volume, the best first."""
     name, where = strip_namespace(volume.name), f"-n {volume.namespace}"
     has_source = has_recorded_source(state, _describe_volume(volume))
-    if has_source and state.feature_level >= PARTIAL_RESTORES:
+    if is_move_advised(state, volume):
+        move = f"put the files of {volume.path} on another node and run `hivemind volume move {name} NODE {where}`"
+        yield suggest_move_with_apps_stopped(state, [normalize_path(volume.path or "")], move) or move
+    elif has_source and state.feature_level >= PARTIAL_RESTORES:
         yield _suggest_recovery(volume.namespace)
-    elif volume.type == "hostpath":
-        yield f"put the files of {volume.path} on another node and run `hivemind volume move {name} NODE {where}`"
     elif has_source:
         # The level cannot rise while a node is lost, so an interrupted upgrade needs the commands of older versions.
         backup = find_best_recovery_option(state, volume, without_node=True)

@@ -8,14 +8,22 @@ from msgspec.structs import replace
 
 from consensus.model.app import App
 from consensus.model.deployment import Deployment
+from consensus.model.mounts import normalize_path
 from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.node import Node, NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume import Volume
-from consensus.queries.backups.lost_data import is_failover_expected, list_ways_to_continue, suggest_path_recovery
+from consensus.queries.backups.lost_data import (
+    is_failover_expected,
+    is_move_advised,
+    list_ways_to_continue,
+    suggest_move_with_apps_stopped,
+    suggest_path_recovery,
+)
 from consensus.queries.nodes.volume_drain_blockers import describe_move_off_draining_node, moves_on_drain
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
 from consensus.queries.volumes.host_path_homes import map_pinned_paths, suggest_path_move
+from consensus.queries.volumes.host_path_moves import list_volumes_blocking_move
 from consensus.queries.volumes.volume_groups import find_volume_group, is_in_pool
 from consensus.store.state import State
 
@@ -60,8 +68,11 @@ def explain_stranded_task(state: State, task: Task) -> str:
     paths = [path for path, each in pins.items() if each == node_id]
     is_lost, stack = is_node_lost_or_removed(state, node_id), state.resolve_task_spec(task).namespace
     recovery = suggest_path_recovery(state, stack, paths) if is_lost else ""
+    moved_paths = [] if recovery else paths
+    move = suggest_move_with_apps_stopped(state, moved_paths, suggest_path_move(*paths, apps="any other apps"))
+    path_advice = recovery or move or suggest_path_move(*paths)
     if not volumes:
-        return _explain_stranded_paths(state.nodes[node_id], paths, recovery)
+        return _explain_stranded_paths(state.nodes[node_id], paths, path_advice)
     node = state.nodes.get(node_id)
     names = ", ".join(strip_namespace(volume.name) for volume in volumes)
     place = f"the data of volume{'s' * (len(volumes) > 1)} {names} is on node {node_id}"
@@ -72,11 +83,11 @@ def explain_stranded_task(state: State, task: Task) -> str:
     if node is None or node.status is NodeStatus.LEFT:
         cause, ways = (
             "has left the cluster",
-            ["let that machine join again", *_list_options_without_node(state, volumes)],
+            ["let that machine join again", *_list_options_without_node(state, volumes, moved_paths)],
         )
     elif node.status is NodeStatus.LOST:
         start = f"start that machine and run {activate}" if is_inactive else "start that machine"
-        cause, ways = "is down", [start, *_list_options_without_node(state, volumes)]
+        cause, ways = "is down", [start, *_list_options_without_node(state, volumes, moved_paths)]
     elif node.status is not NodeStatus.READY:
         cause, ways = f"is {node.status}", [f"when it is ready, run {activate}" if is_inactive else "wait for it"]
     elif is_inactive:
@@ -89,13 +100,11 @@ def explain_stranded_task(state: State, task: Task) -> str:
     else:
         cause = f"cannot start containers ({node.obstacle and node.obstacle.message})"
         ways = [f"repair that machine, whose state `hivemind node info {node_id}` shows"]
-    also = (
-        f". The files of host path {', '.join(paths)} are there too: to move, {recovery or suggest_path_move(*paths)}"
-    )
+    also = f". The files of host path {', '.join(paths)} are there too: to move, {path_advice}"
     return f"{place}, which {cause}: {', or '.join(filter(None, ways))}{also if paths else ''}"
 
 
-def _explain_stranded_paths(node: Node, paths: Sequence[str], recovery: str) -> str:
+def _explain_stranded_paths(node: Node, paths: Sequence[str], advice: str) -> str:
     activate = f"run `hivemind node activate {node.id}`"
     is_inactive = node.draining or node.maintenance
     if node.status is NodeStatus.LOST:
@@ -107,12 +116,17 @@ def _explain_stranded_paths(node: Node, paths: Sequence[str], recovery: str) -> 
     else:
         cause, way = f"cannot start containers ({node.obstacle and node.obstacle.message})", "repair that machine"
     place = f"the files of host path {', '.join(paths)} are on node {node.id}"
-    return f"{place}, which {cause}: {way}, or {recovery or suggest_path_move(*paths)}"
+    return f"{place}, which {cause}: {way}, or {advice}"
 
 
-def _list_options_without_node(state: State, volumes: Sequence[Volume]) -> list[str]:
-    """Return the options for continuing without the volumes' node, which must help all of them."""
-    ways = [list(list_ways_to_continue(state, volume)) for volume in volumes]
+def _list_options_without_node(state: State, volumes: Sequence[Volume], moved_paths: Sequence[str]) -> list[str]:
+    """Return the options for continuing without the volumes' node, which must help all of them.
+
+    They omit the anonymous volumes that are part of the advice to move a hostpath volume or `moved_paths`.
+    """
+    paths = [*moved_paths, *(normalize_path(each.path or "") for each in volumes if is_move_advised(state, each))]
+    covered = {volume.name for _, volume in list_volumes_blocking_move(state, paths)}
+    ways = [list(list_ways_to_continue(state, volume)) for volume in volumes if volume.name not in covered]
     return ways[0] if len(ways) == 1 else [", and ".join(dict.fromkeys(each[0] for each in ways))]
 
 

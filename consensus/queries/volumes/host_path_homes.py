@@ -287,10 +287,10 @@ def list_paths_used_on(state: State, node_id: str) -> list[str]:
     ]
 
 
-def suggest_path_move(*paths: str) -> str:
-    """Return the advice on using host paths on another node."""
+def suggest_path_move(*paths: str, apps: str = "the apps") -> str:
+    """Return the advice on using host paths on another node. `apps` are the words for the apps to stop."""
     commands = " and ".join(f"`hivemind volume move {quote(path)} NODE`" for path in paths)
-    return f"stop the apps that use them, put the files on another node and run {commands}"
+    return f"stop {apps} that use them, put the files on another node and run {commands}"
 
 
 def format_workloads(state: State, owners: Iterable[str]) -> str:

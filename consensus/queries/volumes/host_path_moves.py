@@ -6,7 +6,7 @@ A move copies nothing. It records that a person has put the files on the other n
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from shlex import quote
 
 from msgspec import Struct
@@ -157,9 +157,21 @@ def explain_move_refusal(state: State, move: PathMove, volume: Volume | None = N
     return ""
 
 
-def _list_volumes_left_behind(state: State, move: PathMove) -> Iterator[tuple[AppSpec, Volume]]:
+def list_volumes_blocking_move(state: State, paths: Iterable[str]) -> list[tuple[AppSpec, Volume]]:
+    """Return the anonymous volumes that can delay a move of normalized paths to any node, each with its app."""
+    followers = {
+        owner
+        for path in paths
+        for owner, spec in map_path_users(state, path).items()
+        if not has_several_replicas(state, owner)
+        or any(each.type == "hostpath" for each in list_bound_volumes(state, spec))
+    }
+    return list(_list_volumes_left_behind(state, sorted(followers)))
+
+
+def _list_volumes_left_behind(state: State, followers: Iterable[str]) -> Iterator[tuple[AppSpec, Volume]]:
     """Yield each anonymous volume on a lost node that a follower would replace with an empty one, with its app."""
-    for spec in (state.apps[owner].spec for owner in move.followers if owner in state.apps):
+    for spec in (state.apps[owner].spec for owner in followers if owner in state.apps):
         slots = (find_slot_volumes(state, task) for task in state.list_app_tasks(spec.name) if task.wanted)
         used = {mount for slot in slots if slot is not None for mount in slot.used}
         for mount in () if spec.keep_lost else list_inherited_mounts(state, spec.name, spec):
@@ -173,7 +185,7 @@ def explain_early_move(state: State, move: PathMove, now_s: float) -> str:
 
     This is not part of `explain_move_refusal`, because earlier log entries have such moves. `now_s` is Unix time.
     """
-    for spec, volume in _list_volumes_left_behind(state, move):
+    for spec, volume in _list_volumes_left_behind(state, move.followers):
         left_s = state.nodes[str(volume.node_id)].status_since_s + get_data_wait_s(spec) - now_s
         if left_s > 0:
             app = format_for_command(spec.name, spec.namespace)
@@ -190,7 +202,7 @@ def list_move_warnings(state: State, move: PathMove) -> Iterator[str]:
     """Yield the users that stay behind, and what the followers still need on the new node."""
     for owner, reason in move.staying.items():
         yield f"{format_workloads(state, [owner])} stays with the old files, because {reason}"
-    for app, left in _list_volumes_left_behind(state, move):
+    for app, left in _list_volumes_left_behind(state, move.followers):
         yield (
             f"{format_workloads(state, [app.name])} starts with an empty anonymous volume. Its data stays in volume"
             f" {strip_namespace(left.name)} on node {left.node_id}"
