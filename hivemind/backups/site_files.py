@@ -15,7 +15,7 @@ from api.restores.request_identity import make_system_call
 from api.views.writable_layer_data import StackLayerData, format_discard_flags
 from consensus.model.app_spec import STACK_LABEL
 from consensus.queries.apps.dependencies import is_migration
-from consensus.queries.volumes.data_transfers import find_stored_source
+from consensus.queries.volumes.data_transfers import keeps_site_files
 from consensus.store.tables import list_rows_by_label
 
 _SCAN_WAITS = 4
@@ -38,8 +38,7 @@ class OmittedFiles(Struct, frozen=True):
 
 async def find_omitted_site_files(services: SharedApiServices, stack: str) -> OmittedFiles:
     """Return what a PHP site has outside its volumes and `discard_paths`, or may have, if it cannot be checked."""
-    source = find_stored_source(services.deps.replica.state, stack)
-    if source is None or not source.is_php_site:
+    if not keeps_site_files(services.deps.replica.state, stack):
         return OmittedFiles()
     call = make_system_call(services, stack)
     call.query = Query([("scan", "true")])
