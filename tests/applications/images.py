@@ -10,7 +10,6 @@ import json
 import os
 import shutil
 import subprocess
-import sys
 import tarfile
 import tempfile
 from collections.abc import Callable, Mapping
@@ -124,7 +123,7 @@ def _build_guestbook() -> bytes:
     with tempfile.TemporaryDirectory() as folder:
         root, without_pip = Path(folder, "root"), shutil.ignore_patterns("dist-packages")
         shutil.copytree(unpack_package("bookworm", "python3-pip"), root, symlinks=True, ignore=without_pip)
-        install = [sys.executable, "-m", "pip", "install", "--quiet", "--only-binary=:all:", "--python-version=3.11"]
+        install = [*find_pip(Path(folder)), "install", "--quiet", "--only-binary=:all:", "--python-version=3.11"]
         subprocess.run([*install, "--no-compile", "--target", root / "app", *requirements], check=True)
         shutil.copytree(project / "book", root / "app/book")
         # It has most of the files, which three hosts would have to unpack.
