@@ -164,11 +164,13 @@ pins() { sed -n 's/ *\\$//; /^[a-zA-Z].*==/p' "$root/scripts/requirements.txt"; 
 
 # Installs the libraries of the tests that have no wheel for the newest Pythons, and therefore need a compiler.
 ensure_compiled_libraries() {
-  local wanted
+  local -x PIP_CONSTRAINT=/dev/null UV_CONSTRAINT=/dev/null
   ! "$venv/bin/python" -c 'import immutables, thriftpy2' 2>/dev/null || return 0
-  mapfile -t wanted < <(pins | grep -oE '^(immutables|thriftpy2)==[^ ]+')
-  say "compiling ${wanted[*]}"
-  pip_install "${wanted[@]}" || fail "${wanted[*]} cannot be installed; they need a C compiler and Python's headers"
+  # thriftpy2 needs ijson and ply. The markers of all four exclude the newest Pythons.
+  sed -nE '/^(immutables|thriftpy2|ijson|ply)==/,/[^\\]$/{s/ ;[^\\]*/ /;p;}' "$root/scripts/requirements.txt" >"$venv/compiled"
+  say "compiling immutables and thriftpy2"
+  pip_install --require-hashes -r "$venv/compiled" ||
+    fail "immutables and thriftpy2 cannot be installed; they need a C compiler and Python's headers"
 }
 
 # A daemon uses nearly all of Hivemind's modules, which are compiled meanwhile, but only a third of the libraries'.
