@@ -128,9 +128,7 @@ def _declare(name: str, request_type: type[Q], *, discards_input: bool) -> Strea
     async def respond(handler: Callable[[Q], _Command], peer: str, body: Any, stream: PeerStream) -> None:
         with suppress(PeerError):
             try:
-                async with handler(GATEWAY_ERRORS.decode_request(body, request_type)) as command:
-                    await send_frame(stream, Response())
-                    await _relay_input_and_output(command, stream)
+                await _start_and_relay(handler(GATEWAY_ERRORS.decode_request(body, request_type)), stream)
             except GatewayError as error:
                 await send_frame(stream, GATEWAY_ERRORS.encode_error(error))
 
@@ -141,13 +139,24 @@ EXEC = _declare("container.exec", ExecRequest, discards_input=True)
 PORT = _declare("container.port", PortRequest, discards_input=False)
 
 
-async def _relay_input_and_output(command: ExecStream, stream: PeerStream) -> None:
+async def _start_and_relay(opening: _Command, stream: PeerStream) -> None:
+    """Start the command, and relay its input and output until it ends or the client disconnects.
+
+    The start can wait for a freeze. The input is already read during that wait, so that a disconnect cancels the start.
+    """
     failure: Exception | None = None
+    started: list[ExecStream] = []
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(_receive_input, command, stream, nursery.cancel_scope)
+        nursery.start_soon(_receive_input, started, stream, nursery.cancel_scope)
         nursery.start_soon(_cancel_on_disconnect, stream, nursery.cancel_scope)
         try:
-            await _send_output(command, stream)
+            async with opening as command:
+                started.append(command)
+                try:
+                    await send_frame(stream, Response())
+                    await _send_output(command, stream)
+                finally:
+                    started.clear()
         except Exception as error:
             if not isinstance(error, (GatewayError, PeerError)):
                 raise
@@ -157,14 +166,16 @@ async def _relay_input_and_output(command: ExecStream, stream: PeerStream) -> No
         raise failure
 
 
-async def _receive_input(command: ExecStream, stream: PeerStream, scope: trio.CancelScope) -> None:
+async def _receive_input(started: list[ExecStream], stream: PeerStream, scope: trio.CancelScope) -> None:
+    """Pass the input to the command, which is in `started` while it is open. Clients send none before the start."""
     frames = FrameReader(stream)
     with suppress(FrameError, msgspec.MsgspecError, PeerError):
         while (data := await frames.next()) is not None:
             message = msgspec.msgpack.decode(data, type=_InputFrame)
             # A command that has exited or closed its stdin accepts no input, but its output still matters.
             with suppress(GatewayError, OSError, trio.BrokenResourceError, trio.ClosedResourceError):
-                await _apply_input(command, message)
+                if started:
+                    await _apply_input(started[0], message)
     # The client has closed the connection.
     scope.cancel()
 

@@ -131,3 +131,24 @@ async def test_errors_are_sent_to_the_client() -> None:
             await remote.send(b"break")
             with pytest.raises(EngineTrouble, match="went away"):
                 await remote.receive()
+
+
+async def test_a_command_does_not_start_after_its_client_has_left(autojump_clock: trio.testing.MockClock) -> None:
+    """The start can wait for a freeze. A client that gives up meanwhile may send the command to another server."""
+    started = []
+
+    @asynccontextmanager
+    async def start_late(request: ExecRequest) -> AsyncIterator[ExecStream]:
+        await trio.sleep(10.1)
+        started.append(request)
+        yield Command()  # type: ignore[misc]
+
+    async with trio.open_nursery() as nursery:
+        net = PeerNet(nursery)
+        net.channel("n1").nodes.serve_streaming(EXEC, start_late)
+        with trio.move_on_after(10):
+            async with net.channel("n2").nodes.call_streaming("n1", EXEC, make_exec_request()):
+                pytest.fail("the command started early")
+        await trio.sleep(60)
+        nursery.cancel_scope.cancel()
+    assert started == []
