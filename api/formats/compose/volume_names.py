@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from api.deploy_engine.model.desired_state import DeployNote
 from api.formats.compose.model import ComposeProject, ComposeVolume
 from api.views.stack import LABEL
+from consensus.model.clone import Clone
 from consensus.model.mount_source import is_path_source
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import COMPOSE_NAME_LABEL, Volume
@@ -124,6 +125,8 @@ def _list_labelled_volumes(state: State, stack: str, name: str) -> Iterator[str]
 def _list_existing_volumes(state: State, stack: str, name: str, key: str) -> Iterator[str]:
     """Yield the volumes labelled with `name`, and then the unlabelled volumes that match `key` or `name`."""
     yield from _list_labelled_volumes(state, stack, name)
+    if (clone := state.clones.get(stack)) is not None and name.startswith(f"{stack}_"):
+        yield from _list_copied_volumes(state, clone, name.removeprefix(f"{stack}_"))
     for each in [key, to_named_source(stack, name)] if name.startswith(f"{stack}_") else [key]:
         found = _find_volume(state, stack, each)
         if found is not None and (COMPOSE_NAME_LABEL not in found.labels or found.cloned_from is not None):
@@ -131,6 +134,15 @@ def _list_existing_volumes(state: State, stack: str, name: str, key: str) -> Ite
     # A volume that no deploy has created, such as a formerly external one, is named after no key.
     if (found := _find_volume(state, stack, name.lower())) is not None and LABEL not in found.labels:
         yield name.lower()
+
+
+def _list_copied_volumes(state: State, clone: Clone, key: str) -> Iterator[str]:
+    """Yield the volumes that a clone has copied for `key`. Their labels have the default name in the original stack."""
+    yield from _list_labelled_volumes(state, clone.namespace, f"{clone.source}_{key}")
+    # A clone of a clone has the labels of the first stack, which may no longer be known.
+    volume = _find_volume(state, clone.namespace, key.lower())
+    if volume is not None and volume.name in clone.copied.get("volumes", ()):
+        yield key.lower()
 
 
 def _list_rename_candidates(state: State, project: ComposeProject, stack: str, key: str) -> Iterator[str]:

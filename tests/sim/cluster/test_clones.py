@@ -119,6 +119,17 @@ def test_a_clone_has_the_data_and_stays_a_clone_until_it_is_deleted(shop):
     wait_until(lambda: not shop.state.clones, 60)
 
 
+def test_deploying_the_file_of_production_to_a_clone_keeps_its_data(shop):
+    shop.allow_unguarded()
+    for source, clone in (("shop", "staging"), ("staging", "review")):
+        shop.run("stack", "clone", source, clone)
+        for version in ("2", "3"):
+            shop.release(version, clone, **{"x-hivemind": {}})
+            mounted = {each.name for app in shop.state.apps.values() for each in app.spec.volumes}
+            assert {name for name in mounted if name.startswith(f"{clone}/")} == {f"{clone}/rows"}
+        assert shop.find_rows(clone).read_text() == "monday"
+
+
 def test_deleting_a_clone_removes_the_objects_created_for_it(shop):
     def list_left():
         tables = ("apps", "jobs", "volumes", "secrets", "config_files", "services")
