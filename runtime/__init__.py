@@ -33,6 +33,7 @@ system_calls        Linux system calls that some Python builds lack
 tar_header_limits   reads the headers of user-supplied archives, with size limits
 directory_listing   lists directories whose entries may be deleted concurrently
 file_identity       identifies the machine, and a file independently of its path
+mountinfo           parses a process's table of mounts
 portable_files      reads the files of a user's project, handling the differences of macOS and Windows
 trees               removes directories of any depth
 ssrf_protection     requests to user-supplied URLs

@@ -6,7 +6,7 @@ methods raise `runtime.engine.errors.EngineError` or its subclasses.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any, Literal, Protocol
@@ -403,6 +403,14 @@ class VolumeState(Struct, frozen=True, kw_only=True):
     is_bound: bool = False
 
 
+class ForgottenWriter(Struct, frozen=True, kw_only=True):
+    """A running container that the engine no longer lists. `pid` is its oldest process, and it writes to `path`."""
+
+    engine_id: str
+    pid: int
+    path: str
+
+
 def make_bind_volume_options(path: str) -> dict[str, str]:
     """Return the driver options for a volume that bind-mounts `path`. No container starts if `path` is missing."""
     return {"type": "none", "o": "bind", "device": path}
@@ -442,6 +450,9 @@ class Engine(Protocol):
 
         This queries the operating system, not the engine, so it works even while the engine is unresponsive.
         """
+
+    async def find_forgotten_writer(self, paths: Collection[str]) -> ForgottenWriter | None:
+        """Return a container that the engine no longer lists, and that can write to one of these host paths."""
 
     async def ensure_image(
         self,

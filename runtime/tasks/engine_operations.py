@@ -14,8 +14,10 @@ from consensus.model.anonymous_volume import mounted
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.devices import DeviceAllocation
+from consensus.model.namespace import strip_namespace
 from consensus.model.node import NodeFacts
 from consensus.queries.network.hostnames import find_stable_hostname
+from consensus.queries.volumes.single_writer_rule import list_single_writer_volumes
 from consensus.replica.state_machine import StateMachine
 from runtime import labels
 from runtime.agent_config import AgentConfig
@@ -288,6 +290,7 @@ class EngineOperationRunner:
                 image = self._images.name_on_engine(spec.pinned_image, spec.namespace)
                 if not await self._volumes.mounts_current_data(engine_id, settings.volumes):
                     await self._remove_container_of_other_data(operation)
+                await self._refuse_forgotten_writer(labels.get_parent_task_id(task_id), spec)
                 await self._snapshots.take_due_snapshots(labels.get_parent_task_id(task_id), settings.volumes)
                 with self._images.lent_names.use(image) as image:
                     await chown_added_volumes(self._engine, self._volumes, task_id, engine_id, image)
@@ -302,6 +305,23 @@ class EngineOperationRunner:
                 await self._remove(operation)
                 self._anonymous.on_container_removal()
         return None
+
+    async def _refuse_forgotten_writer(self, task_id: str, spec: AppSpec) -> None:
+        """Raise VolumeBusy if a container that the engine no longer lists writes to single-writer data of `spec`."""
+        state, names = self._fsm.state, dict[str, str]()
+        task = state.tasks.get(task_id)
+        app = None if task is None or task.run else state.apps.get(task.app)
+        for volume in list_single_writer_volumes(state, app, spec):
+            if volume.type == "hostpath" and volume.path:
+                names[volume.path] = volume.path
+            elif volume.type == "local" and (found := await self._volumes.existing(volume.name)) is not None:
+                names[found.path] = f"volume {strip_namespace(volume.name)}"
+        if names and (writer := await self._engine.find_forgotten_writer(names)) is not None:
+            raise VolumeBusy(
+                f"container {writer.engine_id[:12]} still writes to {names[writer.path]}, but Docker no longer lists"
+                " it, as after a change of its image store or data root with live-restore. Undo that change, or run"
+                f" `kill {writer.pid}` on node {self._deps.node_id}; add -9 if the process ignores that"
+            )
 
     async def _write_secrets_and_configs(self, task_id: str, settings: ContainerSettings) -> DeliveredMountsAndEnv:
         """Write the secrets and configs of a container before it is created or started."""

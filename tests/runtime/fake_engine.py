@@ -160,6 +160,9 @@ class FakeEngine:
     async def ping(self) -> None:
         await self._call("ping", "")
 
+    async def find_forgotten_writer(self, paths: object) -> None:
+        return None
+
     def has_container_ended(self, running: ContainerState) -> bool:
         known = self.containers.get(running.engine_id)
         return known is None or known.status not in ("running", "paused")

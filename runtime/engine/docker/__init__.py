@@ -16,6 +16,7 @@ pipeline_caches      cache volumes that persist between pipeline runs
 pipeline_workspaces  runs pipeline commands in containers that share a directory
 pause_image          generates the image of the pause containers that hold a replica's network namespace
 missed_exits         detects the exits that Docker misses while containerd is down
+forgotten_containers finds containers that still write to a directory, although Docker no longer lists them
 errors               maps the API's errors to those of `runtime.engine.errors`
 foreign_containers   parses the restart policies, mounts and ports of containers that other programs created
 changed_files        lists the files in which a container differs from its image

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -26,6 +26,7 @@ from runtime.engine.base import (
     EngineInfo,
     ExecResult,
     ForeignContainerDetails,
+    ForgottenWriter,
     ImageLayer,
     ImageRef,
     LogFiles,
@@ -35,6 +36,7 @@ from runtime.engine.base import (
     StoredImage,
     VolumeState,
 )
+from runtime.engine.cgroups import Cgroups
 from runtime.engine.docker.builds import DockerBuilds
 from runtime.engine.docker.cgroup_placement import ParentCgroupPlacer
 from runtime.engine.docker.changed_files import read_all_changed_files, read_changed_files
@@ -53,6 +55,7 @@ from runtime.engine.docker.exec_kill import MARKER_VARIABLE, kill_marked_process
 from runtime.engine.docker.exec_start import start_when_thawed
 from runtime.engine.docker.followed_log import open_log
 from runtime.engine.docker.foreign_containers import make_restart_policy_update, parse_container_details
+from runtime.engine.docker.forgotten_containers import find_forgotten_writer
 from runtime.engine.docker.images import EngineImages
 from runtime.engine.docker.json_conversion import (
     build_container_config,
@@ -151,6 +154,10 @@ class DockerEngine:
 
     def has_container_ended(self, running: ContainerState) -> bool:
         return self._exits.is_process_gone(running)
+
+    async def find_forgotten_writer(self, paths: Collection[str]) -> ForgottenWriter | None:
+        is_local = self._docker.docker_host.startswith("unix:")
+        return await find_forgotten_writer(Cgroups(), paths, self.inspect) if is_local else None
 
     async def ensure_image(
         self,

@@ -9,7 +9,7 @@ import subprocess
 import sys
 import time
 from collections import defaultdict
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from typing import Literal
@@ -33,6 +33,7 @@ from runtime.engine.base import (
     EngineInfo,
     ExecResult,
     ForeignContainerDetails,
+    ForgottenWriter,
     ImageLayer,
     ImageRef,
     LogFiles,
@@ -143,6 +144,10 @@ class ProcessEngine:
 
     def has_container_ended(self, running: ContainerState) -> bool:
         return self._had_address and not machine_has_ip_address(self._address)
+
+    async def find_forgotten_writer(self, paths: Collection[str]) -> ForgottenWriter | None:
+        """Return None, because this engine has no settings that hide its processes from it."""
+        return None
 
     async def ensure_image(
         self,

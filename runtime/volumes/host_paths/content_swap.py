@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import os
 import posixpath
-import re
 import secrets
 import stat
 from collections.abc import Iterator
@@ -19,6 +18,7 @@ from pathlib import Path
 from consensus.model.backup_selection import FileFilter, is_within
 from consensus.model.namespace import make_valid_name
 from consensus.model.sizes_and_durations import format_size
+from runtime.mountinfo import unescape_path
 from runtime.node import disks
 from runtime.portable_files import WORK_PREFIX
 from runtime.trees import remove_tree
@@ -170,4 +170,4 @@ def require_disk_space(new: Path, size_bytes: int, purpose: str) -> None:
 
 def _list_mount_points() -> list[str]:
     lines = Path("/proc/self/mountinfo").read_text(errors="surrogateescape").splitlines()
-    return [re.sub(r"\\([0-7]{3})", lambda escape: chr(int(escape[1], 8)), line.split(" ")[4]) for line in lines]
+    return [unescape_path(line.split(" ")[4]) for line in lines]

@@ -15,6 +15,7 @@ from typing import Literal
 
 from msgspec import Struct
 
+from runtime.mountinfo import find_mount
 from runtime.volumes.pool import btrfs, image_file, location, loop_device
 
 _CAP_SYS_ADMIN = 21
@@ -74,7 +75,7 @@ def is_mount_root_plain_directory(directory: Path, mountinfo: str) -> bool:
     `btrfs receive` assumes that the mount point is the root of a subvolume, so it rejects all incremental streams
     there.
     """
-    fields = _find_mount(directory, mountinfo)
+    fields = find_mount(directory, mountinfo)
     options = dict(option.partition("=")[::2] for option in fields[-1].split(",")) if fields else {}
     return "subvol" in options and options["subvol"] != fields[3]
 
@@ -142,16 +143,5 @@ def is_mount_propagated(directory: Path, own: str, other: str) -> bool:
 
 def _find_propagation_tags(directory: Path, mountinfo: str) -> list[str]:
     """Return the propagation tags, such as ``shared:1``, of the mount that contains `directory`."""
-    fields = _find_mount(directory, mountinfo)
+    fields = find_mount(directory, mountinfo)
     return fields[6 : fields.index("-", 6)] if fields else []
-
-
-def _find_mount(directory: Path, mountinfo: str) -> list[str]:
-    """Return the mountinfo fields of the mount that contains `directory`; empty if there is none."""
-    found: list[str] = []
-    depth = 0
-    for fields in map(str.split, mountinfo.splitlines()):
-        point = Path(re.sub(r"\\([0-7]{3})", lambda escape: chr(int(escape[1], 8)), fields[4]))
-        if directory.is_relative_to(point) and len(point.parts) >= depth:
-            found, depth = fields, len(point.parts)
-    return found
