@@ -63,7 +63,12 @@ def evaluate_firewall(
     opened = [port for door, findings in by_door if not findings for port in door.ports]
     if opened:
         found.insert(0, Finding("firewall", FindingSeverity.OK, f"this machine's rules accept {format_ports(opened)}"))
-    return found if overlay is None else [*found, *_evaluate_overlay(tables, overlay)]
+    if overlay is None:
+        return found
+    # Check only native nftables tables. The daemon adds iptables rules for these packets, but cannot override other
+    # tables.
+    others = [table for table in tables if table.program == "nft"]
+    return [*found, *_evaluate_overlay(others, overlay), *_evaluate_published_ports(others, overlay, doors[-1].link)]
 
 
 def evaluate_default_bridge(tables: Sequence[Table], link: str, container: Network) -> list[Finding]:
@@ -131,14 +136,11 @@ def _find_allowed_senders(
 
 
 def _evaluate_overlay(tables: Sequence[Table], overlay: OverlayRangesAndInterface) -> Iterator[Finding]:
-    # Check only native nftables tables. The daemon adds iptables rules for these packets, but cannot override other
-    # tables.
-    others = [table for table in tables if table.program == "nft"]
     traced = [
         (purpose, range_, obstacle)
         for range_ in overlay.ranges
         for purpose, packet in _list_overlay_packets(range_, overlay.link)
-        for obstacle in find_dropping_chains(others, packet)
+        for obstacle in find_dropping_chains(tables, packet)
     ]
     if certain := [each for each in traced if not each[2].doubt]:
         firewalls = _describe_firewalls([obstacle for _, _, obstacle in certain])
@@ -154,6 +156,28 @@ def _evaluate_overlay(tables: Sequence[Table], overlay: OverlayRangesAndInterfac
         purpose, _, obstacle = traced[0]
         text = f"cannot tell whether the overlay's {purpose} pass: it depends on {obstacle.doubt}"
         yield Finding("firewall", FindingSeverity.NOTE, text, "`hivemind overlay ls` shows the results of its probes")
+
+
+def _evaluate_published_ports(
+    tables: Sequence[Table], overlay: OverlayRangesAndInterface, link: str
+) -> Iterator[Finding]:
+    """Yield a note if a forward chain drops the clients of published ports. An admin may intend that."""
+    packets = (
+        Packet(
+            protocol="tcp", port=_ANY_PORT, source=None, destination=range_, link=link, out_link=out, is_translated=True
+        )
+        for range_ in overlay.ranges
+        if range_.version == 4
+        for out in (BRIDGE, overlay.link)
+    )
+    traced = (obstacle for packet in packets for obstacle in find_dropping_chains(tables, packet))
+    if blocking := [each for each in traced if each.entry.hook == "forward" and not each.doubt]:
+        places = (f"{each.table.family} {each.table.name} {each.entry.chain}" for each in blocking)
+        commands = _join_firewall_commands(f"nft insert rule {place} ct status dnat accept" for place in places)
+        text = (
+            f"{_describe_firewalls(blocking)} drops connections to published ports on {link}, unless a rule admits them"
+        )
+        yield Finding("firewall", FindingSeverity.NOTE, text, f"to open all published ports to everyone: {commands}")
 
 
 def _list_overlay_packets(range_: Network, link: str) -> Iterator[tuple[str, Packet]]:

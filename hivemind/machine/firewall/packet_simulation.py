@@ -37,6 +37,7 @@ class Packet(Struct, frozen=True, kw_only=True):
     Attributes:
         source: the sender, or None for an arbitrary address that appears in no rule.
         out_link: the interface that it is forwarded to, or empty if it is addressed to this machine.
+        is_translated: whether DNAT has replaced its destination, as for a published port.
     """
 
     protocol: str
@@ -45,6 +46,7 @@ class Packet(Struct, frozen=True, kw_only=True):
     destination: Network
     link: str
     out_link: str = ""
+    is_translated: bool = False
 
 
 class FieldMatch(Struct, frozen=True):
@@ -210,7 +212,9 @@ def _condition_may_match(condition: Condition, packet: Packet) -> bool:
         PacketField.OUT_LINK: packet.out_link,
         PacketField.STATE: "new",
     }
-    return any(_value_matches(value, actual[condition.field]) for value in condition.values) != condition.is_negated
+    is_dnat = condition.field is PacketField.STATE and packet.is_translated and "dnat" in condition.values
+    matches = is_dnat or any(_value_matches(value, actual[condition.field]) for value in condition.values)
+    return matches != condition.is_negated
 
 
 def _value_matches(value: Value, actual: str | int | Network | None) -> bool:

@@ -267,6 +267,17 @@ def test_the_overlay_has_the_ranges_and_the_tunnel_of_the_running_daemon():
     assert trust == TRUST.replace("244", "99")
 
 
+def test_the_advice_for_a_forward_chain_also_opens_published_ports():
+    add_link()
+    chain = "type filter hook forward priority 0; policy drop; ct state established,related accept;"
+    run_shell("nft -f -", f"table inet filter {{ chain forward {{ {chain} }}; }}")
+    overlay, published = summarise_findings(check_firewall())
+    assert (published[0], "drops connections to published ports" in published[1]) == ("note", True)
+    for (_, _, advice), remaining in ((overlay, [published]), (published, [])):
+        run_shell(advice.split("`")[1])
+        assert summarise_findings(check_firewall()) == remaining
+
+
 def test_ufw_needs_ports_only(monkeypatch):
     add_link()
     load_ruleset("ufw-closed.rules")
