@@ -64,7 +64,7 @@ _READ_BACKUPS = RequiredPermission(Access.VIEW, "backups:read")
 
 
 class LoadedRecoveryPoint(Struct, frozen=True):
-    """A loaded recovery point, in the form that `submit_restore` takes as arguments.
+    """A loaded recovery point, in the form that `make_restore` takes as arguments.
 
     Attributes:
         warnings: warnings about data that the point lacks.
@@ -311,18 +311,3 @@ def _warn_about_reverted_deploys(state: State, row: Restore) -> Iterator[str]:
         yield "the stack follows a git repository: revert the change there, or the next push deploys it again"
     elif reverted:
         yield f"the next push or `hivemind pipeline trigger {row.stack} -n {row.stack}` deploys the newest commit again"
-
-
-async def submit_restore(
-    call: Call,
-    *,
-    kind: RestoreKind,
-    source: RestoreSource,
-    contents: StackContents,
-    volumes: Sequence[VolumeRestore],
-    warnings: Sequence[str] = (),
-    records: Sequence[AnyCommand] = (),
-) -> Restore:
-    """Begin a restore into the namespace of `contents`."""
-    row = make_restore(call, kind=kind, source=source, contents=contents, volumes=volumes, warnings=warnings)
-    return (await admit_and_commit_restore(call, row, records))[0]

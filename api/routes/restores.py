@@ -213,9 +213,10 @@ async def undo_stack_restore(call: Call) -> Response:
         return make_restore_response(call, *await submission.admit_and_commit_restore(call, undo, dry_run=body.dry_run))
     if not (is_open or newest.lacks_data):
         raise Conflict(f"the restore of stack {stack!r} cannot be undone: {obstacle}")
-    cancel = AdvanceRestore(
-        newest.id, newest.version, RestoreStatus.CANCELLED, f"cancelled by {call.identity.username}"
-    )
+    message = f"cancelled by {call.identity.username}"
+    if newest.is_swapped:
+        message += " after it had replaced the data" + (f", which cannot be undone: {obstacle}" * (row is newest))
+    cancel = AdvanceRestore(newest.id, newest.version, RestoreStatus.CANCELLED, message)
     if not body.dry_run:
         await call.propose(cancel if is_open else ReleaseRestore(newest.id, starts=True))
     return make_restore_response(

@@ -127,13 +127,18 @@ def store_restore_changes(draft: Draft, row: Restore, **changes: Any) -> Restore
     if changed.status is not row.status:
         changed = replace(changed, step_at_s=draft.time_s)
     draft.put(changed)
-    if (changed.status, changed.closes_domains) != (row.status, row.closes_domains):
+    if _describe_holds(changed) != _describe_holds(row):
         _mark_stack_workloads_changed(draft, row.stack)
     if row.lacks_data and changed.status.is_final:
         _update_incomplete_data_alert(draft, changed)
     if changed.is_swapped and changed.status.is_final and not row.status.is_final:
         _raise_lost_commit_alerts(draft, changed)
     return changed
+
+
+def _describe_holds(row: Restore) -> tuple[object, ...]:
+    """Return everything that decides which of the stack's workloads may run, and whether its domains are open."""
+    return row.status, row.blocks_containers, row.closes_domains, row.loaders, row.spared
 
 
 def _raise_lost_commit_alerts(draft: Draft, row: Restore) -> None:

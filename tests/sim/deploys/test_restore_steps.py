@@ -9,11 +9,11 @@ from msgspec.structs import replace
 from api.http.errors import to_api_error
 from api.restores.contents import collect_namespace_contents
 from api.restores.request_identity import make_author_call
-from api.restores.submission import submit_restore
+from api.restores.submission import admit_and_commit_restore, make_restore
 from consensus import commands
 from consensus.model.alert import AlertKind
 from consensus.model.ownership import Person
-from consensus.model.restore import Restore, RestoreSource, VolumeRestore
+from consensus.model.restore import PathRestore, Restore, RestoreSource, VolumeRestore
 from consensus.model.stack_deploy import DeployAuthor
 from consensus.model.user import Role
 from consensus.model.volume_copies import CopyName
@@ -52,12 +52,13 @@ class Restores:
     def save(self):
         return collect_namespace_contents(self.services.deps, self.world.fsm.state, STACK)
 
-    async def begin(self, contents, *volumes, user="ada", source=SOURCE):
+    async def begin(self, contents, *volumes, user="ada", source=SOURCE, paths=()):
         """Return the error, or None."""
         author = DeployAuthor(person=Person(user_id=user), username=user, rights="nodes")
         call = make_author_call(self.services, Restore(stack=STACK, source=SOURCE, author=author))
         try:
-            await submit_restore(call, kind="restore", source=source, contents=contents, volumes=volumes)
+            row = make_restore(call, kind="restore", source=source, contents=contents, volumes=volumes, warnings=())
+            await admit_and_commit_restore(call, replace(row, paths=paths))
         except Exception as error:
             return to_api_error(error)
         return None
@@ -201,6 +202,35 @@ async def test_no_service_runs_on_a_dump_that_did_not_load(clock, world, had_dat
     await restores.reach("succeeded")
     assert world.serving() == {"web": {"1"}, "db": {"1"}}
     assert not world.fsm.state.list_alerts(AlertKind.RESTORE_FAILED)
+
+
+async def test_a_dump_is_loaded_after_the_host_paths(clock, world):
+    restores = Restores(world)
+    await world.deploy(with_database(1), compose=ROWS)
+    (live,) = world.fsm.state.live_copies.values()
+    paths = (PathRestore(path="/srv/media", node_id=live.node_id, token="media"),)
+    assert await restores.begin(restores.save(), DUMP, paths=paths) is None
+    (path,) = restores.row.paths
+    await world.propose(commands.ReportHostPath(restores.row.id, path.token))
+    await restores.fetch()
+    await restores.reach("loading")
+    await trio.sleep(60)
+    assert not world.serving()
+    await world.propose(commands.ReportHostPath(restores.row.id, path.token, is_applied=True))
+    await trio.sleep(60)
+    assert world.serving() == {"db": {"1"}}
+    await restores.report("rows", is_loaded=True)
+    await restores.reach("succeeded")
+
+
+async def test_a_cancellation_says_if_the_data_was_replaced(clock, world):
+    restores = Restores(world)
+    await world.deploy(with_database(1), compose=ROWS)
+    await restores.begin(restores.save(), DUMP)
+    await restores.fetch()
+    await restores.reach("loading")
+    _, answer = await world.admin.send("POST", f"/stacks/{STACK}/restores/undo", {})
+    assert "after it had replaced the data, which cannot be undone: volume rows had no data" in answer["message"]
 
 
 async def test_a_late_report_does_not_touch_restored_data(clock, world):
