@@ -46,7 +46,7 @@ from runtime.databases.peer_calls import Ranges, Restored, RestoreRequest, TimeR
 from runtime.databases.wal_archive import ObjectDamaged, OpenArchive
 from runtime.databases.wal_archiver import WalArchiver
 from runtime.databases.wal_catalog import BaseFacts, Chunk, RestoreChain
-from runtime.databases.wal_positions import format_position, format_timeline_history, name_history
+from runtime.databases.wal_positions import format_position, format_timeline_history, name_history, parse_position
 from runtime.databases.wal_segments import SegmentLayout
 from runtime.databases.workbench import ROOT, Workbench, get_path_in_helper_container
 from runtime.node import disks
@@ -75,12 +75,14 @@ class AttemptFailed(Exception):
     Attributes:
         is_damage: whether an object is known to be damaged.
         chunk: the WAL that could not be read, if that is the cause.
+        reachable_ms: if PostgreSQL rejected a part of the WAL, the last Unix time that the chain can restore; else 0.
     """
 
-    def __init__(self, problem: str, *, is_damage: bool, chunk: Chunk | None = None) -> None:
+    def __init__(self, problem: str, *, is_damage: bool, chunk: Chunk | None = None, reachable_ms: int = 0) -> None:
         super().__init__(problem)
         self.is_damage = is_damage
         self.chunk = chunk
+        self.reachable_ms = reachable_ms
 
 
 class Restorer:
@@ -196,6 +198,7 @@ class Restorer:
                 restored = await self._restore_chain(request, source, chain, chunks)
             except AttemptFailed as failure:
                 problems.append(f"schedule {strip_namespace(source.schedule)}: {failure}")
+                reachable_ms = max(reachable_ms, failure.reachable_ms)
                 if failure.chunk is not None:
                     unreadable.add((source.schedule, failure.chunk))
                     reachable_ms = max(reachable_ms, _find_last_restorable_ms(source, chain, unreadable))
@@ -456,8 +459,34 @@ async def replay_wal_on_copy(
             owner = (await bench.run_script_function("print_owner", ROOT)).strip()
             start = format_position(chain.base.end)
             await bench.run_script_function("recover", owner, TIMELINE=str(timeline), TARGET=target, START=start)
+            if not target:
+                require_complete_replay(chain, await bench.run_script_function("print_replay_end", owner))
         except DatabaseFailed as error:
             raise AttemptFailed(f"{chain.backup} cannot be recovered: {error}", is_damage=False) from error
+
+
+def require_complete_replay(chain: RestoreChain, report: str) -> None:
+    """Raise AttemptFailed if a replay without a target ended early. `report` is the output of `print_replay_end`.
+
+    PostgreSQL takes an invalid record for the end of the WAL. An intact object has one if the WAL was damaged on disk
+    before it was archived.
+    """
+    if not chain.until_ms:
+        return
+    fields = dict(line.split(" ", 1) for line in report.splitlines())
+    last_ms = math.floor(datetime.fromisoformat(fields["time"]).timestamp() * 1000) if "time" in fields else 0
+    end = next(chunk.end for chunk, until_ms in chain.chunks if until_ms == chain.until_ms)
+    # The position decides if the server's clock was set back later.
+    if last_ms >= chain.until_ms or parse_position(fields.get("position", "0/0")) >= end:
+        return
+    reached = format_utc_second(max(last_ms, chain.base.at_ms) / 1000)
+    raise AttemptFailed(
+        f"the WAL after {chain.backup} has an invalid record, so it ends at {reached} instead of"
+        f" {format_utc_second(chain.until_ms / 1000)}",
+        is_damage=False,
+        # A restore must see a commit after its target.
+        reachable_ms=last_ms - 1 if (last_ms - 1) // 1000 >= chain.restorable_range_s[0] else 0,
+    )
 
 
 async def fetch_wal(source: ScheduleArchive, chunks: Sequence[Chunk], segment_bytes: int, folder: Path) -> int:

@@ -88,8 +88,15 @@ recover() {
   rm -rf "$DATA"/pg_replslot/*
   : >"$DATA/recovery.signal"
   start recovered "$DATA" -c shared_preload_libraries="$PRELOADED" -c restore_command="cp $WORK/wal/%f %p 2>/dev/null" \
-    -c recovery_target_timeline="$TIMELINE" -c recovery_target_action=promote "$@"
+    -c recovery_target_timeline="$TIMELINE" -c recovery_target_action=promote \
+    -c timezone=GMT -c log_min_messages=warning "$@"
   stop
+}
+
+# After `recover`: prints the position of the last replayed record, and the time of the last replayed transaction.
+print_replay_end() {
+  sed -n -e 's/.*redo done at \([0-9A-F]*\/[0-9A-F]*\).*/position \1/p' \
+    -e 's/.*last completed transaction was at log time \([-0-9 :.+]*\).*/time \1/p' "$WORK/recovered/log"
 }
 
 # -- a rehearsal of the service

@@ -73,7 +73,7 @@ class FakeNodeComponents:
         yield self
 
     async def run_script_function(self, function, user, **variables):
-        return ""
+        return "position FFFF/0" if function == "print_replay_end" else ""
 
 
 class Site:

@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import tempfile
 from contextlib import ExitStack
+from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -17,8 +18,8 @@ import trio
 
 from runtime.databases import restore_losses
 from runtime.databases.major_version_conversion import parse_loss_warnings, read_upgrade_losses_sql
-from runtime.databases.restore import fetch_wal
-from runtime.databases.wal_catalog import Catalog, Chunk, History
+from runtime.databases.restore import AttemptFailed, fetch_wal, require_complete_replay
+from runtime.databases.wal_catalog import BaseBackupEntry, Catalog, Chunk, History, RestoreChain
 from runtime.databases.wal_positions import floor_to_segment, format_segment_name, parse_position
 from runtime.databases.workbench import build_function_call_script
 from tests.support.postgres_images import find_bin, why_missing
@@ -379,6 +380,35 @@ def test_a_restore_excludes_the_effects_of_later_statements(site, major):
     with pytest.raises(Failed, match="the archived WAL ends before"):
         archive.restore(archive.read_time(), timeline=2)
     assert archive.restore("", timeline=2).ask("SELECT count(*) FROM pg_tablespace WHERE spcname = 'other'") == "0"
+
+
+@pytest.mark.parametrize("major", [OLD, NEW])
+def test_a_replay_that_ends_at_an_invalid_record_fails_and_names_a_restorable_time(site, major):
+    server = site.create(major, "live", "--wal-segsize=1", settings=_KEEPS_WAL).start()
+    server.ask("CREATE TABLE marks (n int)", "ALTER SYSTEM SET timezone = 'EST5'")
+    archive = Archive(site, server)
+    server.ask("INSERT INTO marks VALUES (1)", "SELECT pg_sleep(1.01)", "INSERT INTO marks VALUES (2)")
+    damaged = parse_position(server.ask("SELECT pg_current_wal_insert_lsn()"))
+    server.ask("INSERT INTO marks SELECT generate_series(1, 100)", "SELECT pg_sleep(0.01)")
+    until_ms = int(datetime.fromisoformat(archive.read_time()).timestamp() * 1000)
+    server.ask("SELECT pg_logical_emit_message(true, 'hivemind', '')")
+    history, end = History("owner", "line", "1"), parse_position(server.ask("SELECT pg_current_wal_flush_lsn()"))
+    base, chunk = BaseBackupEntry(history, 1, 0, 0, 1, 1), Chunk(history, 1, 0, end, until_ms)
+    chain = RestoreChain(base, "base", [(chunk, until_ms)], until_ms, (1, end))
+    server.stop("immediate")
+
+    def replay():
+        archive.restore("").stop("immediate")
+        require_complete_replay(chain, site.call(major, "print_replay_end"))
+
+    replay()
+    with (server.data / "pg_wal" / format_segment_name(1, damaged, SEGMENT)).open("r+b") as file:
+        file.seek(damaged % SEGMENT)
+        file.write(bytes(64))
+    with pytest.raises(AttemptFailed, match="has an invalid record") as failure:
+        replay()
+    advised = datetime.fromtimestamp(failure.value.reachable_ms // 1000, UTC)
+    assert archive.restore(f"{advised:%Y-%m-%d %H:%M:%S.%f}+00").ask("TABLE marks") == "1"
 
 
 def test_chunks_that_cross_segment_boundaries_leave_no_segment_without_a_header(site):
