@@ -64,6 +64,10 @@ from runtime.volumes.undo.update_snapshots import PreUpdateSnapshotTaker
 _MEBIBYTE = 1024 * 1024
 
 
+class _SecondWriter(Exception):
+    """Starting a container would give its data a second writer. The start counts as failed, which raises an alert."""
+
+
 class ContainerDeps(Struct, frozen=True, kw_only=True):
     """The parts of a node that its containers are created, started and removed with.
 
@@ -160,7 +164,7 @@ class EngineOperationRunner:
             return OperationFailed(number, str(error), not_now=True)
         except SiteFilesNotSaved as error:
             return OperationFailed(number, str(error), not_now=True, keeps_container=True)
-        except (VolumeNotHere, ImageNotFound) as error:
+        except (VolumeNotHere, ImageNotFound, _SecondWriter) as error:
             # A prune can remove an image between the pull and the creation of its container.
             return OperationFailed(number, str(error), unready=True)
         except ContainerNotFound as error:
@@ -307,7 +311,7 @@ class EngineOperationRunner:
         return None
 
     async def _refuse_forgotten_writer(self, task_id: str, spec: AppSpec) -> None:
-        """Raise VolumeBusy if a container that the engine no longer lists writes to single-writer data of `spec`."""
+        """Raise _SecondWriter if a container that the engine has forgotten writes to single-writer data of `spec`."""
         state, names = self._fsm.state, dict[str, str]()
         task = state.tasks.get(task_id)
         app = None if task is None or task.run else state.apps.get(task.app)
@@ -317,9 +321,9 @@ class EngineOperationRunner:
             elif volume.type == "local" and (found := await self._volumes.existing(volume.name)) is not None:
                 names[found.path] = f"volume {strip_namespace(volume.name)}"
         if names and (writer := await self._engine.find_forgotten_writer(names)) is not None:
-            raise VolumeBusy(
+            raise _SecondWriter(
                 f"container {writer.engine_id[:12]} still writes to {names[writer.path]}, but Docker no longer lists"
-                " it, as after a change of its image store or data root with live-restore. Undo that change, or run"
+                " it, as after a change of its image store or data root. Run"
                 f" `kill {writer.pid}` on node {self._deps.node_id}; add -9 if the process ignores that"
             )
 

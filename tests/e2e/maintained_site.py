@@ -13,6 +13,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+import psutil
+
 from runtime.engine.cgroups import Cgroups
 from runtime.engine.system_reserve import GROUP
 from tests.e2e.copied_databases import NOT_YET, WAIT_S, Site
@@ -186,6 +188,15 @@ def _end_processes(host: Host, pids: list[int], number: signal.Signals) -> None:
         send_signal(pid, number)
     # A process stays in the host's cgroup until its last thread has ended, and the lab would not start another.
     wait_until(lambda: set(pids).isdisjoint(host.all_pids()), WAIT_S, f"the end of {pids}")
+
+
+def list_postmasters(node: LabNode) -> set[int]:
+    """Return the main processes of the PostgreSQL servers on the node's host."""
+    pids, found = node.host.pids("postgres"), set()
+    for pid in pids:
+        with suppress(psutil.NoSuchProcess):
+            found |= set() if psutil.Process(pid).ppid() in pids else {pid}
+    return found
 
 
 def restart_docker(node: LabNode) -> None:

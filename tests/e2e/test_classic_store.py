@@ -68,9 +68,9 @@ def test_a_container_that_docker_has_forgotten_gets_no_second_writer(tmp_path: P
         host.engine.load_image(busybox_archive())
 
         def find_advice() -> re.Match[str] | None:
-            return re.search(r"writes to volume rows.*`kill ([0-9]+)`", str(cluster.containers(1, "db")))
+            return re.search(r"writes to volume rows.*`kill ([0-9]+)`", str(cluster.get(1, "/alerts")["alerts"]))
 
-        advice = wait_until(find_advice, 90, lambda: f"advice in {cluster.containers(1, 'db')}")
+        advice = wait_until(find_advice, 90, lambda: f"an alert about {cluster.containers(1, 'db')}")
         assert log.read_text() == "started\n"
         host.exec("sh", "-c", f"kill {advice[1]}")
         wait_until(lambda: log.read_text() == "started\n" * 2, 90, "the replacement's write")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+import shutil
 import time
 from collections.abc import Iterator
 
@@ -11,6 +13,7 @@ from tests.e2e import maintained_site
 from tests.e2e.lab_cluster import LabNode
 from tests.e2e.maintained_site import EVENTS, MAJOR, Event, MaintainedSite, open_maintained_site
 from tests.support.postgres_images import why_missing
+from tests.support.waiting import wait_until
 
 _MISSING = why_missing(MAJOR)
 pytestmark = [
@@ -59,6 +62,23 @@ def test_protections_recover_after_one_event_of_each_kind(site: MaintainedSite) 
 @pytest.mark.parametrize("role", ["writer", "standby"])
 def test_protections_recover_after_every_event(site: MaintainedSite, event: Event, daemon: str, role: str) -> None:
     check_event(site, event, is_daemon_stopped=daemon == "stopped", role=role)
+
+
+@pytest.mark.soak
+def test_a_database_that_docker_has_forgotten_gets_no_second_server(site: MaintainedSite) -> None:
+    def forget_containers(node: LabNode) -> None:
+        host, forgotten = node.host, maintained_site.list_postmasters(node)
+        host.kill_engine()
+        shutil.rmtree(host.folder / "docker/containers", ignore_errors=True)  # Mount points remain.
+        host.start_engine()
+
+        def find_advice() -> re.Match[str] | None:
+            assert maintained_site.list_postmasters(node) == forgotten
+            return re.search(r"`(kill [0-9]+)`", str(site.cluster.get(node.number, "/alerts")["alerts"]))
+
+        host.exec("sh", "-c", wait_until(find_advice, 180, "an alert with advice")[1])
+
+    check_event(site, forget_containers, is_daemon_stopped=False)
 
 
 @pytest.mark.soak
