@@ -15,6 +15,8 @@ _USE_DOCKER = "start a node with Docker or Podman (--runtime docker), or try hiv
 PUSH_COMMAND = "`hivemind image push "
 PUSH_ADVICE = f"; run {PUSH_COMMAND}"
 """The start of the clause with which a node explains how to get an image that it must not pull."""
+_SEE_LOGS = "`hivemind logs {app}` shows the whole output"
+_SIGKILL_EXIT_CODE = 137
 _REMEDIES = (
     (CANNOT_RUN_IMAGE, _USE_DOCKER),
     (
@@ -37,7 +39,7 @@ _REMEDIES = (
         "`hivemind logs {app}` shows its output, `hivemind app update {app} --health-http [PORT]/PATH` changes it"
         + _IN_STACK,
     ),
-    ("exited with code", "`hivemind logs {app}` shows the whole output"),
+    ("exited with code", _SEE_LOGS),
     ("memory", "`hivemind app update {app} --memory-limit SIZE` gives it more" + _IN_STACK),
 )
 """Pairs of a substring of a failure reason and the advice for it. The first match applies."""
@@ -63,6 +65,18 @@ def suggest_next_step(app: str, reason: str) -> str:
     if ADVICE in reason or HOST_ADVICE in reason:
         return ""
     return _find_remedy(app, reason) or f"`hivemind app info {app}` shows more"
+
+
+def suggest_manual_start(app: str, reason: str, exit_code: int | None) -> str:
+    """Return advice for a failed replica that its restart policy will not start again.
+
+    The logs are not suggested after a SIGKILL. They do not explain it, and `docker rm --force` deletes them.
+    """
+    remedy = _find_remedy(app, reason)
+    if exit_code == _SIGKILL_EXIT_CODE and remedy == _SEE_LOGS.format(app=app):
+        remedy = ""
+    start = f"its restart policy does not start it again, but `hivemind start {app}` does"
+    return f"{remedy}; {start}" if remedy else start
 
 
 def suggest_fix_after_rollback(reason: str) -> str:

@@ -13,12 +13,14 @@ from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.app import App
 from consensus.model.component_alerts import list_failing_components, make_alert_subject, split_alert_subject
+from consensus.model.failure_advice import suggest_manual_start
 from consensus.model.namespace import format_for_command
 from consensus.model.node import ConditionKind, Node, NodeStatus
 from consensus.model.overlay_network import OPEN_ROUTING_ADVICE, OPEN_ROUTING_PROBLEM, OverlayMode
 from consensus.model.task import Health, Task, TaskState
 from consensus.model.volume_copies import live_copy_id
 from consensus.queries.alert_reconciliation import ObservedProblem, reconcile_alert, reconcile_alerts
+from consensus.queries.apps.dependencies import is_completion_awaited, list_ended_replicas
 from consensus.queries.network.domain_health import (
     describe_domain_problem,
     list_known_problems_in_stack,
@@ -178,12 +180,27 @@ def _find_failing_replicas_problem(state: State, app: App) -> ObservedProblem | 
     if not failing:
         return None
     reasons = sorted({task.message or task.placement_message or task.health.value for task in failing})
+    details = "; ".join(filter(None, [*reasons[:_MAX_REASONS], _advise_manual_start(state, app)]))
     serving = any(task.serving for task in tasks)
     return ObservedProblem(
         Severity.WARNING if serving else Severity.CRITICAL,
         f"app/{app.name}",
-        f"{len(failing)} of {len(tasks)} replicas of {app.name} fail: {'; '.join(reasons[:_MAX_REASONS])}",
+        f"{len(failing)} of {len(tasks)} replicas of {app.name} fail: {details}",
     )
+
+
+def _advise_manual_start(state: State, app: App) -> str:
+    """Return advice if a replica has run, failed, and stays down until a user starts the app; otherwise "".
+
+    A failed migration is excluded, because the failed deploy has its own advice.
+    """
+    for task in list_ended_replicas(state, app):
+        status = task.status
+        has_failed = status.final and status.state is TaskState.FAILED and status.started_at_s is not None
+        if has_failed and not is_completion_awaited(state, app):
+            argument = format_for_command(app.name, app.spec.namespace)
+            return suggest_manual_start(argument, task.message, status.exit_code)
+    return ""
 
 
 def _find_route_error_problem(state: State, app: App) -> ObservedProblem | None:

@@ -8,7 +8,7 @@ import time
 import pytest
 import trio
 
-from tests.sim.cluster.test_advice import list_alerts
+from tests.sim.cluster.test_advice import list_alerts, list_commands, run_cli
 from tests.sim.cluster.test_measured_states import call_api
 from tests.support.waiting import wait_until
 
@@ -80,3 +80,26 @@ def test_a_worker_that_exits_on_purpose_passes_its_deploys_without_an_alert(simu
     assert seen >= {"running", "completed"}
     assert app["containers"][0]["restart_count"] >= 3
     assert deploy(cluster, command="true").returncode == 1
+
+
+@pytest.mark.parametrize("end", ["removed", "killed", "crashed"])
+def test_the_alert_about_a_service_without_a_restart_policy_names_the_command_that_starts_it(simulate, end):
+    cluster = simulate(nodes=1)
+    assert deploy(cluster, command="sleep 9999", restart="no").returncode == 0
+    engine = cluster.node(1).engine
+    (engine_id,) = engine.processes
+
+    async def end_container():
+        if end != "removed":
+            engine.die(engine_id, 1 if end == "crashed" else 137)
+        if end != "crashed":
+            await engine.remove(engine_id, force=True)
+
+    cluster.loop.run(end_container)
+    wait_until(lambda: list_failures(cluster), 30, poll_s=1)
+    (alert,) = json.loads(run_cli(cluster, 1, "alert", "ls", "-o", "json"))
+    commands = list_commands(alert["message"])
+    assert [words[0] for words in commands] == (["logs", "start"] if end == "crashed" else ["start"])
+    for words in commands:
+        run_cli(cluster, 1, *words)
+    wait_until(lambda: fetch_app(cluster)["status"] == "running" and not list_failures(cluster), 30, poll_s=1)
