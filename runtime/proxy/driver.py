@@ -265,6 +265,10 @@ class ProxyDriver:
 
         Waits for the local state to catch up first, because the proxy knows more replicas than a stale state does.
         """
+        if await self._haproxy.find_orphans():
+            # The first update replaces them.
+            await self._caught_up()
+            return
         if not await self._is_running():
             self._is_taken_over = True
             return
@@ -486,6 +490,9 @@ class ProxyDriver:
             targets = (*targets, build_api_target(domain, is_served=self._services.to_api is not None))
         problems: dict[str, str] = {}
         try:
+            if await self._haproxy.stop_orphans():
+                log.info("proxy_orphan_stopped")
+                self._forget_loaded_config()
             if targets:
                 problems = await self._apply_targets(state, targets, nursery)
             elif self._held:

@@ -17,6 +17,7 @@ import subprocess
 from contextlib import suppress
 from pathlib import Path
 
+import psutil
 import structlog
 import trio
 from msgspec import Struct
@@ -104,6 +105,8 @@ class Haproxy:
         self._requests = requests
         self._socket = folder / "master.sock"
         self._errors = folder / "errors"
+        self._may_have_orphans = True
+        """False from a search that found no orphan until the next start. Saves searches on nodes without domains."""
 
     @property
     def config_path(self) -> Path:
@@ -148,6 +151,28 @@ class Haproxy:
         # A process has no arguments during `exec`, which the master calls at each reload.
         is_own = not arguments or os.fsencode(self.config_path) in arguments
         return pid if is_own and name in ("haproxy", "sh") and state != "Z" else None
+
+    async def find_orphans(self) -> list[psutil.Process]:
+        """Return the HAProxy processes of this node that still run although the PID file was deleted.
+
+        They hold the ports, and cannot be reloaded without the master socket.
+        """
+        if not self._may_have_orphans or self.pid_file.exists():
+            return []
+        orphans = await trio.to_thread.run_sync(_list_masters, self.config_path)
+        self._may_have_orphans = bool(orphans)
+        return orphans
+
+    async def stop_orphans(self) -> bool:
+        """Stop the processes of `find_orphans`, and wait for them to exit. Return whether there were any."""
+        orphans = await self.find_orphans()
+        for process in orphans:
+            with suppress(psutil.NoSuchProcess):
+                process.terminate()
+        with trio.move_on_after(_START_TIMEOUT_S):
+            while any(map(_is_running, orphans)):  # noqa: ASYNC110 - another process ends
+                await trio.sleep(_POLL_S)
+        return bool(orphans)
 
     def find_access_log_path(self) -> Path | None:
         """Return the current path of the running HAProxy's access log, read from /proc, or None if not running."""
@@ -228,6 +253,7 @@ class Haproxy:
         master = f"{self._socket},mode,600,level,admin"
         command = [program, SHARED_POOLS, "-W", "-S", master, "-C", str(place), "-f", str(self.config_path)]
         self._errors.unlink(missing_ok=True)
+        self._may_have_orphans = True
         with self._requests.open("ab") as requests, self._errors.open("ab") as messages:
             # The shell exits immediately, so that HAProxy is detached and outlives the daemon.
             await trio.run_process(
@@ -281,6 +307,28 @@ class Haproxy:
             with trio.move_on_after(_START_TIMEOUT_S):
                 while self._read_master_pid() is not None:  # noqa: ASYNC110 - another process ends
                     await trio.sleep(_POLL_S)
+
+
+def _list_masters(config_path: Path) -> list[psutil.Process]:
+    """Return this user's HAProxy masters for `config_path`, and their workers if those run as the same user.
+
+    The path names the cluster and the node, so no other HAProxy on the machine has it.
+    """
+    masters = []
+    for pid in psutil.pids():
+        with suppress(psutil.NoSuchProcess, psutil.AccessDenied):
+            process = psutil.Process(pid)
+            is_candidate = process.name() == "haproxy" and process.uids().real == os.getuid()
+            if is_candidate and {"-W", str(config_path)}.issubset(process.cmdline()):
+                masters.append(process)
+    return masters
+
+
+def _is_running(process: psutil.Process) -> bool:
+    try:
+        return process.is_running() and process.status() != psutil.STATUS_ZOMBIE
+    except psutil.NoSuchProcess:
+        return False
 
 
 def _parse_processes(master: re.Match[str], answer: str) -> HaproxyProcesses:

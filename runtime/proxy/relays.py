@@ -67,6 +67,11 @@ class Relays:
         if self._gate is not None:
             wanted[self._folder / "durable"] = self._gate
         self._workers = self._workers or KeyedTaskSet(nursery)
+        if not all(path.exists() for path in self._listeners):
+            # The folder was emptied, so HAProxy can no longer connect to the open sockets.
+            self._workers.update({})
+            while self._listeners:
+                self._listeners.popitem()[1].socket.close()
         try:
             for path in wanted.keys() - self._listeners.keys():
                 self._listeners[path] = await self._listen(path)

@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 
 import httpx2
+import psutil
 import pytest
 import trio
 import trio.testing
@@ -40,6 +41,7 @@ from runtime.proxy.drain import RequestDrain
 from runtime.proxy.driver import DaemonServices, ProxyDriver
 from runtime.proxy.haproxy import Haproxy, find_haproxy_binary
 from runtime.proxy.relays import Relays
+from runtime.trees import remove_tree
 from tests.runtime.local_cluster import LocalCluster
 from tests.runtime.peer_net import PeerNet
 from tests.support.addresses import free_port
@@ -546,3 +548,34 @@ async def test_a_relay_can_be_closed_while_a_connection_arrives(tmp_path: Path) 
                 await trio.lowlevel.checkpoint()
                 await relays.update([], nursery)
             assert not relays.path(backend).exists()
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+async def test_a_proxy_whose_folder_was_emptied_is_replaced(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, restarts: bool
+) -> None:
+    monkeypatch.setattr(driver, "WATCH_S", 0.2)
+    async with run_proxies(tmp_path) as net:
+        (task,) = await net.deploy(replace(make_web_spec(), replicas=1))
+        await net.running(task, await net.container("a"))
+        for node_id in net.addresses:
+            await net.answers(node_id, "a")
+        lost = psutil.Process((await net.reloads("n1"))[0])
+        bystander, folder = (await net.reloads("n2"))[0], net.haproxy("n1").config_path.parent
+        try:
+            if restarts:
+                net.stop("n1")
+                await trio.testing.wait_all_tasks_blocked(0.1)
+            for path in list(folder.iterdir()):
+                remove_tree(path)
+            if restarts:
+                net.run("n1")
+            await wait_until_async(net.haproxy("n1").processes, 15, "a new HAProxy")
+            await net.running(task, await net.container("b"))
+            await net.answers("n1", "b")
+            assert not lost.is_running() or lost.status() == psutil.STATUS_ZOMBIE
+            assert (folder / "relays" / "durable").is_socket()
+            assert (net.conditions["n1"].all(), (await net.reloads("n2"))[0]) == ((), bystander)
+        finally:
+            with suppress(psutil.NoSuchProcess):
+                lost.terminate()

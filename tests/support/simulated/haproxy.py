@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import psutil
 import pytest
 import trio
 
@@ -22,6 +23,9 @@ class _IdleHaproxy(Haproxy):
 
     def is_alive(self) -> bool:
         return self._loads > 0
+
+    async def find_orphans(self) -> list[psutil.Process]:
+        return []
 
     async def processes(self) -> HaproxyProcesses | None:
         await trio.lowlevel.checkpoint()
