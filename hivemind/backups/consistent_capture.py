@@ -95,14 +95,14 @@ class StackCapture:
 
     async def finish_and_list_entries(self) -> list[VolumeEntry]:
         by_node = await self._call(rpcs.FINISH, self._homes, Finishing, is_incomplete=bool(self.flaws))
-        entries = (entry for own in by_node for entry in own)
-        return [
-            replace(
-                entry,
-                warning="; ".join(filter(None, (entry.warning, self._warn_of_partial_mysql_dump(entry), self.warning))),
-            )
-            for entry in sorted(entries, key=lambda entry: entry.name)
-        ]
+        entries = sorted((entry for own in by_node for entry in own), key=lambda entry: entry.name)
+        result = []
+        for entry in entries:
+            # The warnings of all entries are shown together, so only one has the warning about the whole capture.
+            shared = self.warning if entry is entries[-1] else ""
+            warnings = (entry.warning, self._warn_of_partial_mysql_dump(entry), shared)
+            result.append(replace(entry, warning="; ".join(filter(None, warnings))))
+        return result
 
     def _warn_of_partial_mysql_dump(self, entry: VolumeEntry) -> str:
         """Return a warning about what a MySQL dump lacks, or "" for other entries.
@@ -121,6 +121,11 @@ class StackCapture:
     async def _capture_database(self, name: str, problem: str) -> None:
         facts = self._facts[name]
         if name in self._dumps and not facts.is_pooled:
+            # A client that runs a server's image has an idle volume without database files, and nothing to dump.
+            # A Redis server needs no such files.
+            may_be_client = not facts.database and self._dumps[name].preset != "redis"
+            if may_be_client and len(self._homes) > 1 and not await self._try_consistent_capture([name]):
+                return
             try:
                 await self._call(rpcs.DUMP, [name], Dumping, dump=self._dumps[name])
             except DumpFailed as error:

@@ -76,3 +76,35 @@ async def test_a_mysql_dump_warns_that_it_omits_accounts():
 
     capture = StackCapture(SimpleNamespace(call=call), "shop", "1", {"mysql": "n1", "postgres": "n1"}, {}, 2.0)
     assert ["accounts" in each.warning for each in await capture.finish_and_list_entries()] == [True, False]
+
+
+@pytest.mark.parametrize(
+    ("preset", "is_quiet", "expected"),
+    [("mysql", True, rpcs.CAPTURE), ("mysql", False, rpcs.READ_LIVE), ("redis", True, rpcs.DUMP)],
+)
+async def test_an_idle_volume_without_database_files_is_not_dumped(preset, is_quiet, expected, autojump_clock):
+    """A client that runs a server's image has such a volume. Redis may have all its data in memory."""
+    reads = {}
+
+    async def call(node, service, step):
+        if service is rpcs.OPEN:
+            return dict.fromkeys(step.volumes, VolumeFacts(False, ""))
+        reads.update(dict.fromkeys(step.volumes, service))
+        if service is rpcs.DUMP and preset == "mysql":
+            raise DumpFailed("no server is running")
+        return "too slow" if service is rpcs.CAPTURE and not (is_quiet and step.volumes == ("client",)) else ""
+
+    homes, dumps = {"client": "n1", "uploads": "n1"}, {"client": Dump(preset=preset)}
+    capture = StackCapture(SimpleNamespace(call=call), "shop", "1", homes, dumps, 2.0)
+    await capture.open()
+    await capture.capture()
+    assert (reads["client"], len(capture.flaws)) == (expected, int(not is_quiet))
+
+
+async def test_a_recovery_point_warns_only_once_that_it_is_not_one_snapshot():
+    async def call(node, service, step):
+        return [VolumeEntry(name=name, consistency="dump", data=None, dump=name) for name in step.volumes]
+
+    capture = StackCapture(SimpleNamespace(call=call), "shop", "1", {"mysql": "n1", "postgres": "n2"}, {}, 2.0)
+    capture.warning = "not captured as one consistent snapshot: too slow"
+    assert sum(each.warning.count(capture.warning) for each in await capture.finish_and_list_entries()) == 1

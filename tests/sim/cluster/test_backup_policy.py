@@ -12,6 +12,7 @@ import yaml
 
 from consensus.queries.backups.stack_backups import FIRST_DELAY_S
 from hivemind.backups.consistent_capture import StackCapture
+from runtime.backups.capture.session import CaptureSession
 from tests.support.leaders import leader, wait_all_voting
 from tests.support.waiting import wait_until
 
@@ -178,3 +179,24 @@ def test_resumed_backups_keep_their_settings_and_their_recovery_points(simulate,
         assert resumed["keep"] == keep
     owner.run("backup", "run", "shop")
     assert len(owner.read("backup", "ls", "shop")) == 6
+
+
+def test_the_empty_volume_of_a_database_client_does_not_fail_a_backup_without_a_freeze(simulate, tmp_path, monkeypatch):
+    make_capture = CaptureSession._make_volume_capture
+
+    async def keep_uploads_busy(session, name, *arguments):
+        volume = await make_capture(session, name, *arguments)
+        volume.is_quiet &= name != "shop/uploads"
+        return volume
+
+    monkeypatch.setattr(CaptureSession, "_make_volume_capture", keep_uploads_busy)
+    owner = Owner(simulate(nodes=1), tmp_path)
+    client = {"image": "mariadb:local", "command": ["sleep", "99999"], "volumes": ["/var/lib/mysql", "uploads:/data"]}
+    (file := tmp_path / "compose.yaml").write_text(
+        yaml.safe_dump({"services": {"web": client}, "volumes": {"uploads": {}}})
+    )
+    owner.run("stack", "deploy", "-f", file, "shop")
+    time.sleep(60)  # simulated
+    owner.init("--schedule", "off")
+    assert owner.run("backup", "run", "shop").count("not captured as one consistent snapshot") == 1
+    assert [each["complete"] for each in owner.read("backup", "ls")] == [True]
