@@ -49,6 +49,9 @@ async def prepare_clone(call: Call, clone: Clone, point: str | None) -> Restore:
     if point is not None or not exists or stack_backups.get_stack_backup_state(state, stack).last_good is not None:
         found = await load_recovery_point(call, stack, point)
         source, contents, volumes, warnings = found.source, found.contents, found.volumes, found.warnings
+        if point is None and found.doubt:
+            # A clone replaces no data, so a warning is enough where a restore refuses.
+            warnings += (found.doubt,)
     else:
         live = _list_live_volumes(state, stack)
         source, contents = RestoreSource(stack=stack, at_s=call.now_s), await collect_live_contents(call, stack)

@@ -76,8 +76,17 @@ def _may_see_stack(call: Call, stack: str) -> bool:
     )
 
 
+def _reject_clone_or_preview(call: Call, stack: str) -> None:
+    """Raise NotFound, with the reason, if the stack is visible to the user but of a kind that has no backups."""
+    kind = "clone" if stack in call.state.clones else "preview" if stack in call.state.previews else ""
+    if kind and _may_see_stack(call, stack):
+        call.require_permission_in_namespace(stack)
+        raise NotFound(f"stack {stack!r} is a {kind}, and {kind}s are not backed up")
+
+
 def _require_stack_covered_by_policy(call: Call) -> str:
     stack = call.path["stack_name"]
+    _reject_clone_or_preview(call, stack)
     if not (_may_see_stack(call, stack) and stack_backups.is_covered_by_policy(call.state, stack)):
         raise NotFound(f"there is no stack {stack[:80]!r} that can be backed up")
     call.require_permission_in_namespace(stack)
@@ -193,6 +202,8 @@ async def run_backups(call: Call) -> Response:
     """Back up stacks now."""
     body = await call.decode_body(BackupRunBody) if await call.has_body() else BackupRunBody()
     state = call.state
+    for name in body.stacks:
+        _reject_clone_or_preview(call, name)
     stacks = sorted(set(body.stacks)) or [
         stack
         for stack in list_permitted_stacks(call)

@@ -30,6 +30,7 @@ from consensus.model.sizes_and_durations import format_duration, format_size
 from consensus.model.volume import Volume
 from consensus.model.volume_copies import KeptCopy
 from consensus.queries.backups.lost_data import warn_of_unused_sources
+from consensus.queries.backups.restore_undo import warn_of_partial_undo
 from consensus.queries.backups.undo_copies import (
     describe_retention,
     find_undo_copy,
@@ -157,8 +158,10 @@ async def _find_replacement_source(call: Call, volume: Volume, order: str) -> _R
         )
         size = "" if copy.size is None else f" ({format_size(copy.size.size_bytes)})"
         what = "copy of the changed files" if copy.is_partial else "data"
-        title, remark = f"The {what} from before {copy.undo and copy.undo.cause}{size}", f"The undo restarts {apps}."
-        return _ReplacementSource(copy.id, title, copy.kept_at_s, remark=apps and remark, is_partial=copy.is_partial)
+        title = f"The {what} from before {copy.undo and copy.undo.cause}{size}"
+        remarks = (apps and f"The undo restarts {apps}.", warn_of_partial_undo(call.state, volume.namespace, copy))
+        remark = " ".join(filter(None, remarks))
+        return _ReplacementSource(copy.id, title, copy.kept_at_s, remark=remark, is_partial=copy.is_partial)
     if order == "rollback":
         snapshot = require_snapshot(call, volume, call.query.text("snapshot") or "")
         return _ReplacementSource(

@@ -70,6 +70,19 @@ def map_reachable_undo_copies(state: State, row: Restore) -> dict[str, KeptCopy]
     }
 
 
+def warn_of_partial_undo(state: State, stack: str, copy: KeptCopy) -> str:
+    """Return a warning if reverting one volume to `copy` would undo only a part of a stack's restore; otherwise ""."""
+    if (row := find_undoable_restore(state, stack)) is None or explain_why_not_undoable(state, row):
+        return ""
+    copies = {each.id for each in map_reachable_undo_copies(state, row).values()}
+    if copy.id not in copies or (row.has_only_data and len(copies) == 1 and not row.paths):
+        return ""
+    return (
+        "This reverts only one volume, which may no longer match the rest of the stack, and `backup undo` is then"
+        f" refused. To revert all of restore {row.number}, run `hivemind backup undo {stack}` instead."
+    )
+
+
 def _would_separate(state: State, stack: str, name: str, returning: Mapping[str, KeptCopy]) -> bool:
     """Return whether a volume that stays would be on another node than a volume that is mounted with it."""
     if (volume := find_volume(state, stack, name)) is None:

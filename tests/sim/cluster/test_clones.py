@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import time
+
 import pytest
 import yaml
 from msgspec.structs import replace
@@ -232,3 +234,28 @@ def test_a_restore_test_that_cannot_finish_raises_no_alert_and_is_deleted(shop, 
     assert expected[event] in shop.get_test()["message"]
     assert "restore-test-failed" not in shop.run("alert", "ls")
     shop.wait_for_cleanup()
+
+
+def test_a_clone_of_a_redeployed_stack_names_the_recovery_point_of_the_earlier_data(shop):
+    shop.allow_unguarded()
+    shop.back_up()
+    earlier = shop.read("backup", "ls")[0]["id"]
+    shop.run("stack", "rm", "shop", "--volumes")
+    time.sleep(60)  # simulated
+    shop.release("2")
+    shop.run("backup", "run", "shop")
+    assert f"`--point {earlier}`" in shop.run("stack", "clone", "shop", "staging", "--dry-run")
+    assert f"`--point {earlier}`" in shop.run("stack", "clone", "shop", "staging")
+    newest = shop.read("backup", "ls")[0]["id"]
+    assert "empty volumes" not in shop.run("stack", "clone", "shop", "chosen", "--point", newest, "--dry-run")
+    shop.run("stack", "clone", "shop", "review", "--point", earlier)
+    assert shop.find_rows("review").read_text() == "monday"
+
+
+def test_backup_commands_say_that_a_clone_has_no_backups(shop):
+    shop.allow_unguarded()
+    shop.back_up()
+    shop.run("stack", "clone", "shop", "staging")
+    for words in (("run", "staging"), ("set", "staging", "--max-freeze", "5s")):
+        assert "'staging' is a clone, and clones are not backed up" in shop.run("backup", *words, fails=True)
+    assert "no stack 'shpo'" in shop.run("backup", "run", "shpo", fails=True)

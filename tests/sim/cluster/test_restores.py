@@ -521,3 +521,24 @@ def test_a_node_that_cannot_leave_because_it_holds_undo_data_raises_an_alert(ope
     assert "`hivemind backup undo shop` needs (`hivemind volume kept delete" in list_messages()[0]
     shop.run("node", "activate", node_id)
     wait_until(lambda: not list_messages(), 90, "the end of the alert", poll_s=1)
+
+
+def test_the_undo_of_one_volume_warns_if_it_splits_a_restore_of_the_stack(open_shop):
+    shop = open_shop()
+    shop.release("old")
+    shop.back_up()
+    shop.release("new")
+    shop.restore()
+    with shop.cluster.client(1) as client:
+        query = {"namespace": "shop", "by": "undo"}
+        preview = client.get("/api/volumes/rows/replacement", params=query).json()["data"]["message"]
+    assert "`hivemind backup undo shop`" in preview
+    shop.run("backup", "undo", "shop")
+    shop.check("new")
+
+    undo = ("volume", "undo", "rows", "-n", "shop", "--yes")
+    assert "may no longer match the rest of the stack" in " ".join(shop.run(*undo).split())
+    assert "is in use again" in shop.run("backup", "undo", "shop", fails=True)
+    assert "backup undo" not in shop.run(*undo)
+    shop.restore("--volume", "rows")
+    assert "backup undo" not in shop.run(*undo)
