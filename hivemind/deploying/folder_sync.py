@@ -10,7 +10,6 @@ import posixpath
 import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -122,8 +121,9 @@ async def compare_folders_with_volumes(
             report(DeployWarning(text))
         if not homes.get(name) or not any(folder.locate(part).exists() for part in folder.parts):
             continue
+        skipped: list[str] = []
         try:
-            index, origins = await trio.to_thread.run_sync(_index_with_origins, folder, choices.is_commit)
+            index, origins = await trio.to_thread.run_sync(_index_with_origins, folder, choices.is_commit, skipped)
             index = replace(
                 index,
                 overwrite=_list_overlapping_paths(choices.overwrite, folder),
@@ -141,6 +141,10 @@ async def compare_folders_with_volumes(
                 problem = f"a deploy would fail: {problem}"
             report(DeployWarning(problem))
             continue
+        if skipped := sorted(each for each in skipped if not is_within(each, index.keep)):
+            files = _format_file_list(folder, skipped).encode(errors="backslashreplace").decode()
+            text = f"edits of {files} are not copied to volume {name}: unreadable, or not named in UTF-8"
+            report(DeployWarning(text))
         deleted = sorted({path for origin in origins for path in sync.left_by_origin.get(origin, ())})
         found[name] = FolderEdits(folder, index, sync, choices, deleted)
         for warning in _describe_skipped_edits(name, found[name]):
@@ -169,9 +173,9 @@ def _explain_unavailable_volume(
 
 
 def _index_with_origins(
-    folder: FolderBackedVolume, is_commit: bool, *, skips_invalid_names: bool = False
+    folder: FolderBackedVolume, is_commit: bool, skipped: list[str] | None = None
 ) -> tuple[FolderIndex, tuple[str, ...]]:
-    index = index_folder(folder, skips_invalid_names=skips_invalid_names)
+    index = index_folder(folder, skipped)
     entries, origins = dict(index.entries), dict[str, None]()
     for part in (None, *folder.moved):
         top = folder.path if part is None else folder.moved[part]
@@ -334,7 +338,7 @@ async def fill_empty_volumes(
             # The exact copy takes one local folder, so the moved parts follow as edits.
             unmoved = replace(folder, parts=folder.parts.difference(folder.moved), moved={})
             index, _ = await trio.to_thread.run_sync(
-                partial(_index_with_origins, unmoved, is_commit, skips_invalid_names=is_initial)
+                _index_with_origins, unmoved, is_commit, [] if is_initial else None
             )
             node = (_find_co_mounted_volume_node(project, name, homes) or folder.node_id) if is_initial else None
             sync = await sync_files_to_volume(

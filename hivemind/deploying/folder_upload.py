@@ -45,10 +45,11 @@ def _list_outermost(parts: Collection[str]) -> list[str]:
     return [part for part in parts if not is_within(part, set(parts) - {part})]
 
 
-def index_folder(folder: FolderBackedVolume, *, skips_invalid_names: bool = False) -> FolderIndex:
+def index_folder(folder: FolderBackedVolume, skipped: list[str] | None = None) -> FolderIndex:
     """Index the existing files in the mounted parts of a folder, skipping sockets, pipes and devices.
 
-    Raises OSError, also for a name that is not UTF-8, unless `skips_invalid_names` is true.
+    Raises OSError, also for an unreadable file or a name that is not UTF-8. If `skipped` is given, such paths are added
+    to it instead, and a sync leaves them unchanged.
     """
     entries: dict[str, Entry] = {}
     parts = _list_existing_parts(folder)
@@ -70,16 +71,27 @@ def index_folder(folder: FolderBackedVolume, *, skips_invalid_names: bool = Fals
             if name in tops:
                 raise
             continue
-        if any("\ud800" <= letter <= "\udfff" for letter in name + entry.content):
-            if skips_invalid_names:
-                continue
-            raise OSError(f"expected names in UTF-8, got {str(path)!r}")
+        except PermissionError:
+            if skipped is None or not name:
+                raise
+            skipped.append(name)
+            continue
+        if not _is_utf8(name + entry.content):
+            if skipped is None:
+                raise OSError(f"expected names in UTF-8, got {str(path)!r}")
+            skipped.append(name)
+            continue
         names = (posixpath.join(name, each) for each in inner if not each.startswith(WORK_PREFIX))
         waiting += [each for each in names if each not in folder.moved]
         if name and entry.kind != "other":
             entries[name] = entry
-    protected = sorted(folder.protected - folder.moved.keys() | folder.moved.keys() - parts) or msgspec.UNSET
-    return FolderIndex(entries=entries, parts=parts, read_only=folder.read_only, protected=protected)
+    protected = folder.protected - folder.moved.keys() | folder.moved.keys() - parts
+    listed = sorted({*protected, *filter(_is_utf8, skipped or ())}) or msgspec.UNSET
+    return FolderIndex(entries=entries, parts=parts, read_only=folder.read_only, protected=listed)
+
+
+def _is_utf8(name: str) -> bool:
+    return not any("\ud800" <= letter <= "\udfff" for letter in name)
 
 
 async def sync_files_to_volume(

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from runtime.volumes.sync.folder_entries import describe_file
 from tests.sim.cluster.test_stack_settings import BOX
 from tests.sim.cluster.test_stack_settings import cluster as cluster
 from tests.sim.cluster.test_stack_settings import git as git
@@ -102,6 +103,25 @@ def test_a_deletion_or_a_conflict_fails_the_deploy_until_it_is_resolved(site, fl
     site.follow_flag(site.deploy_folder(fails=True), flag)
     assert site.read_file("conf.d", "b.conf") == ("mine" if flag == "--overwrite" else "theirs")
     assert "conf" not in "".join(line for line in site.deploy_folder().splitlines() if "warning" in line.lower())
+
+
+@pytest.mark.parametrize("name", ["secret", "private/key", os.fsdecode(b"caf\xe9")])
+def test_a_file_that_cannot_be_compared_does_not_hold_back_other_edits(site, monkeypatch, name):
+    def describe_unless_private(path, status):
+        if path.endswith(("secret", "private")):
+            raise PermissionError(path)
+        return describe_file(path, status)
+
+    site.write_files(CONF | {f"conf.d/{name}": "kept", "compose.yaml": site.make_compose_file("./conf.d:/conf.d")})
+    site.deploy_folder()
+    # Root can read any file.
+    monkeypatch.setattr("hivemind.deploying.folder_upload.describe_file", describe_unless_private)
+    site.write_files({"conf.d/a.conf": "edited"})
+    assert "unreadable, or not named in UTF-8" in site.run("stack", "deploy", site.name, "--overwrite", "conf.d")
+    (process,) = (
+        each for each in site.cluster.list_running() if each.spec.labels["hivemind.app"] == f"{site.name}/web"
+    )
+    assert [Path(process.volumes["/conf.d"], each).read_text() for each in ("a.conf", name)] == ["edited", "kept"]
 
 
 def test_a_deploy_from_another_checkout_may_lack_some_files(site):
