@@ -66,6 +66,7 @@ migration_records.py        which migrations have started on which data; migrati
                             from feature level 8
 compose_adoption.py         takeover of a running Compose project by a deploy; adopted_volumes.py: its volumes
 stack_change_blockers.py    the rollouts and migrations that a change of a stack must wait for
+removed_volumes.py          the anonymous volumes of a stack's deleted services, which a rollback gives back
 pauses.py                   the services of a stack that a user has stopped individually
 preview.py                  previews of pull requests
 priority_class.py           priority classes

@@ -11,6 +11,7 @@ from consensus.apply import database_reports, legacy_conflicts
 from consensus.apply.draft import Draft
 from consensus.apply.http_route import check_domain_port_conflict, check_route_conflict
 from consensus.apply.namespace_isolation import check_cross_namespace_references
+from consensus.apply.removed_volumes import record_removed_volumes
 from consensus.apply.replica_slots import choose_free_slots, choose_tasks_to_remove, desired_tasks_by_slot
 from consensus.apply.rollout import fail_unfinished_deployments, scale_app_during_deployment
 from consensus.apply.secret_version_pins import check_secrets_and_configs_exist, find_newest_versions, pin_versions
@@ -360,6 +361,7 @@ def delete(draft: Draft, command: DeleteApp) -> AnyOutcome:
     draft.delete_app(app)
     if app.name in draft.state.app_volumes:
         # The volumes stay. As with Docker, a new app of this name starts with new ones.
+        record_removed_volumes(draft, app, draft.state.app_volumes[app.name])
         draft.delete(AppVolumes, app.name)
     _emit_app_event(draft, EventType.APP_DELETED, app)
     for task_id in nsmallest(MAX_TASKS_PER_COMMAND, draft.state.task_ids_by_app.get(app.name, ())):

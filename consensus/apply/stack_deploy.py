@@ -23,6 +23,7 @@ from consensus.apply import (
 )
 from consensus.apply.deploy_steps import record_deploy_steps
 from consensus.apply.draft import Draft
+from consensus.apply.removed_volumes import return_removed_volumes
 from consensus.apply.secret_version_pins import find_newest_versions
 from consensus.apply.stack_change_blockers import find_deploy_step_blockers, find_running_deployment
 from consensus.apply.stack_migrations import (
@@ -136,6 +137,7 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
         _mark_new_secret_versions_seen(draft, _list_apps_pending_deletion(draft.state, row))
         if row.source.kind == "rollback":
             _mark_restored_secrets_seen(draft, row.stack)
+            return_removed_volumes(draft, row.stack)
         mark_one_shots_completed(draft, row.stack, command.pending.completed)
     if (
         is_queued
@@ -222,6 +224,8 @@ def advance_deploy_step(draft: Draft, command: AdvanceStackDeploy) -> AnyOutcome
         mark_one_shots_completed(draft, row.stack, command.completed)
         if is_rollback or row.is_queued_rollback:
             _mark_restored_secrets_seen(draft, row.stack)
+        if is_rollback or row.source.kind == "rollback":
+            return_removed_volumes(draft, row.stack)
         if row.is_queued_rollback and draft.state.feature_level >= QUEUED_ROLLBACK_FILES:
             row = _record_restored_files(draft.state, row)
         applied = _attach_rollout_ids(draft.state, row.stack, command.applied)

@@ -646,6 +646,8 @@ KEPT_SECRETS = 9
 """From this level on, a rollback can keep the current secrets. An older leader would drop that from a queued one."""
 CHECKED_PENDING_DEPLOYMENTS = 9
 """From this level on, a deployment that could never be executed is refused when it is created."""
+REMOVED_VOLUMES = 9
+"""From this level on, a rollback gives a deleted service its anonymous volumes back."""
 STOPPED_VOLUME_USERS = 9
 """From this level on, the forced deletion of a volume stops the tasks that mount it."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from msgspec import Struct, field
 
+from consensus.model.anonymous_volume import SlotVolumes
 from consensus.model.compose_adoption import AdoptedProject
 from consensus.model.migration_record import MigrationRecords
 from consensus.model.mount_source import MountSource
@@ -66,6 +67,7 @@ class StackState(Struct, frozen=True, kw_only=True, omit_defaults=True):
             begins to write to one must know of them.
         disconnected: the repository of a restored stack that has no pipeline, until a user connects a repository or
             deploys other files.
+        removed_volumes: the anonymous volumes of deleted services, by service and replica slot, for a rollback.
     """
 
     stack: str
@@ -81,3 +83,4 @@ class StackState(Struct, frozen=True, kw_only=True, omit_defaults=True):
     migrations: MigrationRecords = ()
     embedded_sources: tuple[MountSource, ...] = ()
     disconnected: SavedGitSource | None = None
+    removed_volumes: dict[str, dict[str, SlotVolumes]] = field(default_factory=dict)

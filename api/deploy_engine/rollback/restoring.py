@@ -45,6 +45,7 @@ from consensus.queries.deploys.stack_state import (
 from consensus.queries.mount_sources.source_homes import map_homes, map_moved_homes
 from consensus.queries.stacks.migrated_data import has_version_succeeded
 from consensus.queries.stacks.pauses import is_service_stopped
+from consensus.queries.stacks.removed_volumes import get_removed_slots, select_free_volumes
 from consensus.store.state import State
 
 T = TypeVar("T")
@@ -117,8 +118,10 @@ def plan_rollback(
     for name, old in replaced.apps.items():
         app = find_row_by_name(state, "apps", stack, name)
         if app is None:
-            if old is not None and (old.anonymous_volumes or old.image_volumes):
-                warnings.append(f"{name} is recreated, so any anonymous volumes start empty; the old ones are kept")
+            slots = get_removed_slots(state, stack, name)
+            gets_volumes = bool(slots) and select_free_volumes(state, slots) == slots
+            if old is not None and (old.anonymous_volumes or old.image_volumes) and not gets_volumes:
+                warnings.append(f"{name} is recreated, so any anonymous volumes may start empty; the old ones are kept")
         elif (is_done := have_all_replicas_completed(state, app)) or name in completed:
             if is_done and old != to_user_facing_spec(state, app.spec, pins=True):
                 warnings.append(f"{name} has completed: what it has done, such as a migration, is not rolled back")

@@ -173,6 +173,7 @@ def _shows_same_data(old: MountedData, new: MountedData) -> bool:
 def list_conditional_refusals(review: MountReview) -> Iterator[ConditionalRefusal]:
     """Yield the refusals that depend on the files in a volume."""
     yield from _list_replaced_anonymous_volumes(review)
+    yield from _list_anonymous_volumes_of_moved_services(review)
     for path, new in review.wanted.items():
         if not new.source.startswith(".") or not new.volume or review.recorded.find_record(new.source) is not None:
             continue
@@ -215,6 +216,25 @@ def _list_replaced_anonymous_volumes(review: MountReview) -> Iterator[Conditiona
         problem = f"{path[0]}: {path[1]} has files in the anonymous volume {name}, and {source} would hide them"
         ways = list(_list_steps_for_replacement(review, old, new, source))
         yield ConditionalRefusal(steps.make_refusal(problem, ways), VolumePath(volume), existing)
+
+
+def _list_anonymous_volumes_of_moved_services(review: MountReview) -> Iterator[ConditionalRefusal]:
+    """Anonymous volumes belong to an app, and services that share a network namespace form one app."""
+    for (service, target), name in review.anonymous:
+        volume, app = review.volumes[name], review.new_apps.get(service)
+        if app is None or (service, target) in review.wanted or volume.node_id is None:
+            continue
+        if not review.is_separate(target, volume):
+            problem = (
+                f"{service}: {target} has files in the anonymous volume {name}, and would start without them, because"
+                f" `network_mode` makes {service} part of the app {app}"
+            )
+            keep = steps.ask_person(
+                f"Add the mount `{name}:{target}` to the service {service}, and declare that volume with"
+                " `external: true`."
+            )
+            ways = [keep, steps.separate_source(review.stack, target, volume)]
+            yield ConditionalRefusal(steps.make_refusal(problem, ways), VolumePath(volume))
 
 
 def note_left_homes(review: MountReview) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
@@ -38,10 +38,12 @@ class MountReview:
         facts: the facts with the resolved mounts, or None if the client has only sent volume names.
         wanted: what the deploy's specs mount, if they are known yet.
         declared: the volumes that the deploy defines.
+        workloads: the deploy's specs, if they are known yet.
 
     Attributes:
         volumes: the stack's homes, and its other volumes that are or would be mounted.
         anonymous: the anonymous volume that each replica has at a container path.
+        new_apps: the app that each service would join, if it now runs in another one.
         homes: the resolved home of each source.
         own_node: the node on whose machine the project's files are, if any.
         warnings: what the checks have noted, but not refused.
@@ -55,6 +57,7 @@ class MountReview:
         may_read: MayRead,
         wanted: Mapping[ContainerPath, MountedData] = {},
         declared: Mapping[str, Volume] = {},
+        workloads: Iterable[WorkloadSpec] = (),
     ) -> None:
         self.state, self.stack, self.may_read, self.declared = state, stack, may_read, declared
         self.knows_sources, self.facts = facts is not None, facts or ProjectFacts(mounts=[])
@@ -62,6 +65,8 @@ class MountReview:
         names = [strip_namespace(mount.name) for spec in specs for mount in spec.all_volume_mounts]
         names += [each.volume for each in (*wanted.values(), *(mount.home for mount in self.facts.mounts)) if each]
         self.anonymous = [each for spec in specs for each in _list_anonymous_volumes(state, stack, spec)]
+        apps = _map_services_to_apps(specs)
+        self.new_apps = {key: app for key, app in _map_services_to_apps(workloads).items() if apps.get(key, app) != app}
         self.volumes = map_homes(state, stack, [*names, *(name for _, name in self.anonymous)])
         self.own_node = find_machine_node(state, self.facts.origins.machine) if self.facts.origins else None
         self.recorded = RecordedHomes(self.volumes, self.facts, self.own_node)
@@ -83,6 +88,14 @@ class MountReview:
         own = (each for each in self.recorded.records if each.name == home.volume and not each.source.is_former)
         between = ((each, self.facts.find_inner_path(source, each.source.path)) for each in own)
         return not any(inner is not None and each.make_home(inner).address == home.address for each, inner in between)
+
+
+def _map_services_to_apps(specs: Iterable[WorkloadSpec]) -> dict[str, str]:
+    return {
+        strip_namespace(container.name).lower(): strip_namespace(spec.name)
+        for spec in specs
+        for _, container in spec.containers
+    }
 
 
 def _list_anonymous_volumes(state: State, stack: str, spec: WorkloadSpec) -> Iterator[tuple[ContainerPath, str]]:

@@ -7,6 +7,7 @@ owned_objects.py     finds the objects that are deleted with a stack: those crea
 pauses.py            the services that a user has stopped individually, which automatic deploys leave stopped
 pipeline_queue.py    per-tenant concurrency limit for pipeline runs: decides which runs must queue behind others
 previews.py          decides each pull request preview's next step, and derives its pipeline
+removed_volumes.py   the anonymous volumes that a rollback gives back to a service that it creates again
 restore_progress.py  computes the progress of a restored stack's services, using the same rules as for a deploy
 stack_drift.py       drift detection: finds the changes made to a stack since its git commit was deployed
 stack_history.py     merges a stack's deploys, restores, and builds without a deploy into one ordered history

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import json
+import os
 import re
 import shlex
 import shutil
@@ -134,6 +135,52 @@ def test_correcting_the_path_of_an_empty_volume_needs_a_decision(shop, step, fil
     for _ in range(2):
         deploy(shop, "./data:/d", "rows:/rows")
         assert list_files(shop, "/rows") == files
+
+
+def deploy_with_written_anonymous_volume(shop):
+    shop.services["db"] = {"image": "app", "command": ["sleep", "86400"], "volumes": ["/rows"]}
+    deploy(shop, "./data:/d")
+    (shop.locate_new("db", "/rows") / "row").write_text("written")
+
+
+def list_rows(shop):
+    (folder,) = (each.volumes["/rows"] for each in shop.list_new() if "/rows" in each.volumes)
+    return os.listdir(folder)
+
+
+@pytest.mark.parametrize("way_back", ["rollback", "failure", "deploy"])
+@pytest.mark.parametrize("is_renamed", [False, True])
+def test_only_a_rollback_gives_a_removed_service_its_anonymous_volume_back(shop, way_back, is_renamed):
+    deploy_with_written_anonymous_volume(shop)
+    service = shop.services.pop("db")
+    shop.services |= {"renamed": service} if is_renamed else {}
+    shop.services |= {"broken": {"image": "app", "command": ["false"]}} if way_back == "failure" else {}
+    deploy(shop, "./data:/d", code=int(way_back == "failure"))
+    if way_back == "rollback":
+        run_cli(shop, "stack", "rollback", shop.name)
+    elif way_back == "deploy":
+        shop.services = {"db": service}
+        deploy(shop, "./data:/d")
+    wait_until(lambda: len(shop.list_new()) == 2, 120, "the two services")
+    assert list_rows(shop) == ([] if way_back == "deploy" else ["row"])
+
+
+@pytest.mark.parametrize("keeps_data", [True, False])
+def test_a_service_that_joins_another_app_needs_a_decision_about_its_anonymous_volume(shop, keeps_data):
+    deploy_with_written_anonymous_volume(shop)
+    shop.services["tool"] = {"image": "app", "command": ["sleep", "86400"], "network_mode": "service:db"}
+    output = deploy(shop, "./data:/d", code=ExitCode.CONFLICT)
+    if keeps_data:
+        name = re.search(r"Add the mount `(.+?):/rows`", output)[1]
+        shop.services["db"]["volumes"], shop.volumes[name] = [f"{name}:/rows"], {"external": True}
+    else:
+        run_cli(shop, *shlex.split(re.search(r"Run `hivemind (.+?)`", output)[1]))
+    deploy(shop, "./data:/d")
+    wait_until(lambda: not any(each.spec.labels["hivemind.app"].endswith("/db") for each in shop.list_new()), 120)
+    assert list_rows(shop) == (["row"] if keeps_data else [])
+    run_cli(shop, "stack", "rollback", shop.name)
+    wait_until(lambda: len(shop.list_new()) == 2, 120, "the two services")
+    assert list_rows(shop) == ["row"]
 
 
 def test_an_empty_anonymous_volume_is_replaced_without_a_decision(shop):
