@@ -104,17 +104,18 @@ def _refuse_second_adoption(
             " `hivemind stack deploy NAME --adopt`"
         )
     for node_id, containers in found.items():
-        if running := [
-            it for it in containers if it.is_running and it.directory not in _list_same_name_project_dirs(state, stack)
-        ]:
-            if shared := list_data_shared_with_stack(state, stack, running):
-                raise Conflict(
-                    f"adopt: the project runs beside stack {stack!r}."
-                    f" {advise_removing_project_containers(stack, running, shared)}"
-                )
+        own = [it for it in containers if it.directory not in _list_same_name_project_dirs(state, stack)]
+        running = [it for it in own if it.is_running]
+        if running and (shared := list_data_shared_with_stack(state, stack, running)):
+            raise Conflict(
+                f"adopt: the project runs beside stack {stack!r}."
+                f" {advise_removing_project_containers(stack, running, shared)}"
+            )
+        # An adoption leaves the project's containers stopped, and repeating its command is harmless.
+        if running or (own and stack not in map_adopted_projects(state)):
             raise Conflict(
                 f"adopt: stack {stack!r} already has services. To replace its data with that of the compose project on"
-                f" node {node_id}, run `hivemind stack rm {stack}` first"
+                f" node {node_id}, run `hivemind stack rm {stack}` first{'' if running else ', and start the project'}"
             )
 
 

@@ -197,6 +197,13 @@ def test_a_deploy_without_the_adoption_flag_warns(project):
 
     project.cluster.loop.run(lambda: project.node.engine.stop(project.containers["db"]))
     assert "is stopped, but starts at boot" in project.run("diff").stderr
+    (project.locate_old("db", "/data") / "row").write_text("old")
+    assert "` first, and start the project" in run_cli(project, "deploy", "--adopt", code=7)
+    assert project.cluster.cli(1, "stack", "rm", project.name).returncode == 0
+    project.cluster.loop.run(lambda: project.node.engine.start(project.containers["db"]))
+    run_cli(project, "deploy", "--adopt")
+    assert (project.locate_new("db", "/data") / "row").read_text() == "old"
+    assert "adopt: ignored" in run_cli(project, "deploy", "--adopt")
 
 
 def test_a_file_that_is_deleted_after_the_adoption_fails_the_next_deploy(project):
