@@ -35,6 +35,9 @@ def exempt_other_projects_from_prune(
     # Services added through settings belong to no project, and may predate the first project.
     services = {} if wanted.settings is None else wanted.settings.services
     numbers = {name: number for name, number in numbers.items() if name not in services or services[name].spec is None}
+    # Services that share a network namespace form one app, whose name changes with its members.
+    known |= {side.name for spec in wanted.apps.values() for side in spec.sidecars}
+    known |= {strip_namespace(row.name) for row in rows if any(side.name in known for side in row.spec.sidecars)}
     own = {number for name, number in numbers.items() if name in known}
     if not own and numbers and is_asked:
         own = {next(number for number in map(str, count(2)) if number not in numbers.values())}

@@ -183,6 +183,14 @@ def test_a_service_that_joins_another_app_needs_a_decision_about_its_anonymous_v
     assert list_rows(shop) == ["row"]
 
 
+def test_an_app_whose_name_changes_with_its_members_is_not_taken_for_another_project(shop):
+    member = {"image": "app", "command": ["sleep", "86400"], "network_mode": "service:web"}
+    for members, app in ((["a"], "a"), (["a", "b"], "b"), (["a"], "a")):
+        shop.services = dict.fromkeys(members, member)
+        deploy(shop, "./data:/d")
+        assert [each["name"] for each in json.loads(run_cli(shop, "app", "ls", "-n", shop.name, "-o", "json"))] == [app]
+
+
 def test_an_empty_anonymous_volume_is_replaced_without_a_decision(shop):
     deploy(shop, "./data:/d", "/rows")
     shop.volumes["rows"] = {}
