@@ -82,6 +82,8 @@ def _measure_stack_progress(state: State, name: str, apps: list[App], is_loading
             ]
             return StackRestoreProgress(name, f"not restored: {'; '.join(problems)}", has_failed=True)
         return StackRestoreProgress(name, f"waiting for {'; '.join(problems)}", is_busy=is_loading_images)
+    if name in state.clones and list_keys(state, "volumes", name):
+        return StackRestoreProgress(name, "started with empty volumes, because a clone has no backups", is_running=True)
     return StackRestoreProgress(name, f"restored{'' if row is None else _describe_restored_data(row)}", is_running=True)
 
 

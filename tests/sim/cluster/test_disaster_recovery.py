@@ -139,6 +139,14 @@ def test_three_nodes_are_restored_onto_one_and_nothing_starts_on_empty_data(simu
     wait_until(lambda: ("unsaved-anonymous 1", []) in site.starts, 60, "the start on an empty anonymous volume")
 
 
+def test_a_clone_is_not_reported_as_restored(site):
+    site.run("node", "label", site.cluster.node(1).name, "hivemind.unguarded=*")
+    site.run("stack", "clone", "shop", "staging")
+    time.sleep(state_backups.BATCH_INTERVAL_S + 5)
+    site.lose()
+    assert "staging: started with empty volumes" in site.restore()
+
+
 @pytest.mark.soak
 def test_restoring_to_a_time_includes_a_deleted_stack_but_the_default_does_not(site):
     time.sleep(2)
