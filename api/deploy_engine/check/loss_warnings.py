@@ -32,6 +32,8 @@ def warn_of_unmounted_volumes(
             if mount.read_only or after.get(path) == volume:
                 continue
             anonymous = _find_anonymous_volume(state, stack, name, path)
+            if anonymous == volume and path not in after:
+                continue
             if path in after:
                 instead = f"It gets volume {after[path]} instead"
             elif anonymous:
@@ -44,7 +46,7 @@ def warn_of_unmounted_volumes(
 def _find_anonymous_volume(state: State, stack: str, service: str, path: str) -> str:
     app = find_row_by_name(state, "apps", stack, service)
     row = None if app is None else state.app_volumes.get(app.name)
-    mounts = (each for slot in (() if row is None else row.slots.values()) for each in slot.unused)
+    mounts = (each for slot in (() if row is None else row.slots.values()) for each in (*slot.used, *slot.unused))
     return next((strip_namespace(each.volume) for each in mounts if each.place == ("", path)), "")
 
 

@@ -137,6 +137,18 @@ def test_correcting_the_path_of_an_empty_volume_needs_a_decision(shop, step, fil
         assert list_files(shop, "/rows") == files
 
 
+def test_a_rollback_to_the_anonymous_mount_of_a_bound_volume_reports_no_loss(shop):
+    deploy(shop, "./data:/d", "/rows")
+    (shop.locate_new("web", "/rows") / "row").write_text("written")
+    shop.volumes["rows"] = {}
+    output = deploy(shop, "./data:/d", "rows:/rows", code=ExitCode.CONFLICT)
+    run_cli(shop, *shlex.split(re.search(r"Run `hivemind (.+?)`", output)[1]))
+    deploy(shop, "./data:/d", "rows:/rows")
+    done = shop.cluster.cli(1, "stack", "rollback", shop.name)
+    assert (done.returncode, "no longer has the files" in done.stderr) == (0, False), done.stderr
+    assert list_files(shop, "/rows") == ["row"]
+
+
 def deploy_with_written_anonymous_volume(shop):
     shop.services["db"] = {"image": "app", "command": ["sleep", "86400"], "volumes": ["/rows"]}
     deploy(shop, "./data:/d")
