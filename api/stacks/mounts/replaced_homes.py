@@ -18,7 +18,7 @@ from api.stacks.mounts.container_paths import (
     MountedData,
     find_enclosing_mount,
 )
-from api.stacks.mounts.review import MountReview, bind_source, create_home, is_written_home
+from api.stacks.mounts.review import MountReview, bind_source, create_home, describe_source, is_written_home
 from api.views import mount_steps as steps
 from api.views.stack import FOLDER_LABEL
 from consensus.model.host_path_home import can_have_home
@@ -80,9 +80,8 @@ def _list_replacements(review: MountReview) -> Iterator[tuple[str, list[NextStep
             and (gets_new_home or not is_named)
             and not review.is_separate(source, volume)
         ):
-            problem = (
-                f"{place} has written data in volume {old.address}, and {source} would replace it with other files"
-            )
+            title = describe_source(source)
+            problem = f"{place} has written data in volume {old.address}, and {title} would replace it with other files"
             if _can_move_to_host_path(review, old, new):
                 yield problem, _list_steps_to_host_path(review, volume, new.source)
             else:

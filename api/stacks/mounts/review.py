@@ -110,8 +110,12 @@ def is_written_home(volume: Volume) -> bool:
     return any(each.is_written or volume.type == "hostpath" for each in volume.sources or ())
 
 
+def describe_source(source: str) -> str:
+    return source if is_path_source(source) else f"the named volume {source}"
+
+
 def bind_source(stack: str, source: str, home: SourceHome) -> NextStep:
-    name = source if is_path_source(source) else f"the named volume {source}"
+    name = describe_source(source)
     inner = ("--subpath", home.sub_path) if home.sub_path else ()
     command = ("volume", "bind", home.volume, source, "-n", stack, *inner)
     return NextStep(action="choose_data", text=f"Use the data in volume {home.address} for {name}.", command=command)
