@@ -74,9 +74,10 @@ def test_a_database_that_docker_has_forgotten_gets_no_second_server(site: Mainta
 
         def find_advice() -> re.Match[str] | None:
             assert maintained_site.list_postmasters(node) == forgotten
-            return re.search(r"`(kill [0-9]+)`", str(site.cluster.get(node.number, "/alerts")["alerts"]))
+            return re.search(r"`kill ([0-9]+)`.* add -9", str(site.cluster.get(node.number, "/alerts")["alerts"]))
 
-        host.exec("sh", "-c", wait_until(find_advice, 180, "an alert with advice")[1])
+        # After SIGTERM, PostgreSQL waits for its clients, so this takes the advice for a process that ignores it.
+        host.exec("sh", "-c", f"kill -9 {wait_until(find_advice, 180, 'an alert with advice')[1]}")
 
     check_event(site, forget_containers, is_daemon_stopped=False)
 
