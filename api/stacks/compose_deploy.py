@@ -206,7 +206,9 @@ async def run_deploy(
     hidden = await check_hidden_site_files(call, name, body.source)
 
     decrypted, source = await extract_decrypted_values(call, name, body.compose, body.source, body.decrypted)
-    storage = await plan_file_storage(call, name, source, external=_list_external_objects(objects))
+    # The CLI omits the files from its dry runs, so their absence says nothing about the deploy itself.
+    external = () if body.dry_run and source is None else _list_external_objects(objects)
+    storage = await plan_file_storage(call, name, source, external=external)
     stored = replace(stored, template=submission.source.template, has_files=storage.has_files)
     previous = await _load_previous_rendering(call, name, objects, prune=prune)
     referenced = list_referenced_secret_variables(settings, stored, body.source)

@@ -215,6 +215,8 @@ class NodeFailureImpact:
 
     def _advise_replication(self, volume: Volume) -> str:
         argument, copies = format_for_command(volume.name, volume.namespace), self._find_copies(volume)
+        if volume.type == "hostpath":
+            return "a host path cannot be replicated, so copy its files to a new volume: see `hivemind help volumes`"
         if not self._is_named_volume(volume):
             return "keep the data in a named volume, which can be replicated and backed up"
         if len(self._others) < 2 or not self.keeps_quorum:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 
 import trio
@@ -248,6 +249,9 @@ class StackBackupRun:
                 await self._deps.nodes.call(node_id, CHECK_PATH, path)
             except VolumeError as error:
                 unread[path] = f"on node {node_id}, {str(error).removeprefix(f'host path {path}: ')}"
+                if not isinstance(error, VolumeUnreachable):
+                    command = f"hivemind backup set {self._stack} --no-include {shlex.quote(path)}"
+                    unread[path] += f". If the stack no longer uses it, run `{command}`"
         return {path: node_id for path, node_id in homes.items() if path not in unread}, unread
 
     def _plan_capture(self, state: State, paths: Mapping[str, str]) -> tuple[StackCapture, list[str]]:

@@ -16,8 +16,10 @@ from api.stacks.mounts.neighbours import (
 )
 from api.stacks.mounts.review import MountReview
 from api.views import mount_steps as steps
-from consensus.model.namespace import strip_namespace
+from consensus.model.namespace import format_for_command, strip_namespace
+from consensus.model.volume import Volume
 from consensus.queries.backups.stack_backups import is_managed
+from consensus.queries.mount_sources.folder_shares import list_mounting_specs
 
 
 def check_other_projects(review: MountReview) -> Iterator[ApiError]:
@@ -63,8 +65,7 @@ def _check_neighbour(
     elif is_managed(review.state, volume.name):
         ways.insert(0, steps.connect_to_database())
     elif review.own_node is not None and neighbour.has_moved:
-        text = f"To share the folder, first deploy stack {neighbour.stack} again, so that it finds the moved folder."
-        ways.insert(0, steps.ask_person(text))
+        ways.insert(0, steps.ask_person(_advise_on_moved_folder(review, neighbour, volume)))
     elif review.own_node is not None:
         ways.insert(0, steps.share_volume(volume))
     else:
@@ -78,6 +79,22 @@ def _check_neighbour(
         )
     else:
         yield steps.make_refusal(f"{problem}, and stack {review.stack} would get a separate copy", ways)
+
+
+def _advise_on_moved_folder(review: MountReview, neighbour: Neighbour, volume: Volume) -> str:
+    """Return how to share a moved folder. `volume share` writes to the path from which the volume was last deployed."""
+    if list_mounting_specs(review.state, volume.name):
+        return (
+            f"To share the folder, first deploy stack {neighbour.stack} again, with the folder's new path. To take the"
+            " folder over, first remove its mounts from that stack."
+        )
+    assert review.facts.origins is not None
+    origin = neighbour.record.find_origin(review.facts.origins.machine)
+    assert origin is not None
+    return (
+        f"To get the data, move {neighbour.path} back to {origin.place.path}, run"
+        f" `hivemind volume share {format_for_command(volume.name, volume.namespace)}`, and move the folder here again."
+    )
 
 
 def _describe(neighbour: Neighbour) -> str:

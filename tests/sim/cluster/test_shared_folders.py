@@ -613,3 +613,68 @@ def test_a_new_volume_is_filled_from_a_folder_that_is_bound_to_a_subpath(start):
     server.run("volume", "bind", "files", "./uploads", "--subpath", "in/up", "--create", "-n", "one")
     server.release("one", "./uploads:/up")
     assert read_tree(server.see("one", "/up")) == {"logo": "logo"}
+
+
+def move_folder_to_another_project(server: Server) -> tuple[Path, Path]:
+    """Deploy a project that writes to `./data`, move that folder to a second project, and return both paths."""
+    server.machine = "machine-1"
+    write_tree(old := server.root / "one/data", {"seed": "seed"})
+    server.release("one", db=["./data:/shared"])
+    write_tree(server.see("one", service="db"), {"rows": "written"})
+    (server.root / "two").mkdir()
+    return old, old.rename(server.root / "two/data")
+
+
+def test_a_folder_that_was_moved_to_another_project_gets_its_data_by_the_advice(start):
+    server = start()
+    server.init("--schedule", "off")
+    old, new = move_folder_to_another_project(server)
+    assert "remove its mounts from that stack" in " ".join(server.release("two", "./data:/shared", fails=True).split())
+    server.release("one")
+    refusal = " ".join(server.release("two", "./data:/shared", fails=True).split())
+    assert f"move {new} back to {old}," in refusal
+    new.rename(old)
+    server.follow(refusal, "volume share")
+    old.rename(new)
+    server.release("two", "./data:/shared")
+    assert read_tree(server.see("two")) == {"seed": "seed", "rows": "written"}
+
+    server.follow(server.run("backup", "run", "one", fails=True).partition("Error:")[2], "backup set")
+    server.run("backup", "run", "one")
+    assert server.list_alerts() == []
+
+
+def test_a_shared_folder_becomes_a_local_volume_as_the_failure_impact_advises(start, tmp_path):
+    server = start()
+    server.machine = "machine-1"
+    write_tree(folder := server.root / "one/data", {"rows": "written"})
+    server.release("one", "./data:/shared")
+    server.run("volume", "share", "data", "-n", "one")
+    server.see("one")
+
+    def read_remedy() -> str:
+        (fate,) = (each for each in server.read("stack", "survival", "one")["fates"] if each["name"] == "web")
+        return fate["remedy"]
+
+    assert "copy its files to a new volume" in read_remedy()
+    assert "volume restore files files.tar.gz" in " ".join(server.follow(read_remedy(), "help").split())
+    server.run("stack", "stop", "one")
+    subprocess.run(["tar", "-czf", tmp_path / "files.tar.gz", "-C", folder, "."], check=True)
+    server.run("volume", "create", "files", "-n", "one")
+    server.run("volume", "restore", "files", tmp_path / "files.tar.gz", "-n", "one")
+    server.release("one", "files:/shared", top={"volumes": {"files": {}}})
+    server.run("volume", "rm", "data", "-n", "one")
+    assert read_tree(folder) == {"rows": "written"}
+    assert (server.state.volumes["one/files"].type, read_tree(server.see("one"))) == ("local", {"rows": "written"})
+    assert "three nodes" in read_remedy()
+
+
+def test_a_volume_that_becomes_external_is_kept_without_a_warning(start):
+    """The dry run that precedes a deploy with folders does not send the project's files."""
+    server = start()
+    write_tree(server.root / "one", {"data/seed": "seed"})
+    mounts = ("./data:/shared", "rows:/rows")
+    server.release("one", *mounts, top={"volumes": {"rows": {}}})
+    assert "external" not in server.release("one", *mounts, top={"volumes": {"rows": {"external": True}}})
+    server.run("stack", "rm", "one", "--volumes")
+    assert list(server.state.volumes) == ["one/rows"]
