@@ -140,7 +140,7 @@ def list_slots_with_data(state: AnonymousVolumeTables, app: str) -> list[int]:
 def describe_unmounted_data_risk(
     state: AnonymousVolumeTables, app: str, spec: AppSpec, image_paths: Mapping[str, Sequence[str]]
 ) -> str:
-    """Return a warning if new images drop a `VOLUME` path where the app has data, or else "".
+    """Return a warning if new images or mounts drop an anonymous volume in which the app has data, or else "".
 
     `image_paths` has the images' `VOLUME` paths, by container name.
     """
@@ -156,9 +156,8 @@ def describe_unmounted_data_risk(
         return ""
     volume, path = strip_namespace(left[0].volume), left[0].path
     return (
-        f"{strip_namespace(spec.name)} starts without its data at {path}, since the new image declares no"
-        " VOLUME there. The"
-        f" data stays in volume {volume}: to go on with it, mount {volume}:{path}"
+        f"{strip_namespace(spec.name)} starts without its data at {path}, since neither its image nor its mounts"
+        f" declare a volume there. The data stays in volume {volume}: to go on with it, mount {volume}:{path}"
     )
 
 

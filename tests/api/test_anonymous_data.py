@@ -163,3 +163,4 @@ async def test_an_image_that_has_lost_its_volume_gets_a_warning(world: Any, admi
     _, answer = await admin.send("PUT", "/apps/db", {"name": "db", "image": "redis"})
     (warning,) = [text for text in answer["warnings"] if "starts without its data at /rows" in text]
     assert f"mount {volume['name']}:/rows" in warning
+    assert "neither its image nor its mounts" in warning
