@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     from hivemind.cli.connection.session import Session
     from hivemind.client._async.requests import AsyncRequests
 
+_TYPES_WHOSE_FILES_STAY = ("hostpath", "nfs", "network")
+
 add_yes_option = click.option("--yes", "-y", is_flag=True, help="Skip the confirmation prompt.")
 add_ignored_yes_option = click.option(
     "--yes", "-y", is_flag=True, expose_value=False, help="Accepted, although there is no prompt."
@@ -45,20 +47,27 @@ def make_deleted_volume_reporter(session: Session, namespaces: Sequence[str]) ->
 
     The server decides which volumes belong to a stack or tenant, so the CLI reports the observed difference.
     """
-    before = _list_volumes(session, namespaces)
+    before = _map_volume_types(session, namespaces)
 
     def report() -> None:
-        if before and (deleted := sorted(before - _list_volumes(session, namespaces))):
-            print_note(f"Deleted the data of volume{'s' * (len(deleted) > 1)} {', '.join(deleted)}.")
+        deleted = sorted(before.keys() - _map_volume_types(session, namespaces).keys()) if before else []
+        if with_data := [name for name in deleted if before[name] not in _TYPES_WHOSE_FILES_STAY]:
+            print_note(f"Deleted the data of {_describe_volumes(with_data)}.")
+        if without_data := [name for name in deleted if before[name] in _TYPES_WHOSE_FILES_STAY]:
+            print_note(f"Deleted {_describe_volumes(without_data)}. The files stay on the node or file server.")
 
     return report
 
 
-def _list_volumes(session: Session, namespaces: Sequence[str]) -> set[str]:
+def _describe_volumes(names: Sequence[str]) -> str:
+    return f"volume{'s' * (len(names) > 1)} {', '.join(names)}"
+
+
+def _map_volume_types(session: Session, namespaces: Sequence[str]) -> dict[str, str]:
     from hivemind.client import ApiError
     from hivemind.deploying.connection import fetch_all_rows
 
-    names = set[str]()
+    types = dict[str, str]()
     for namespace in namespaces:
         try:
             rows = fetch_all_rows(session, "/volumes", "volumes", namespace=namespace)
@@ -67,8 +76,8 @@ def _list_volumes(session: Session, namespaces: Sequence[str]) -> set[str]:
             if error.status not in (400, 403):
                 raise
         else:
-            names |= {f"{namespace}/{row['name']}" for row in rows}
-    return names
+            types |= {f"{namespace}/{row['name']}": row["type"] for row in rows}
+    return types
 
 
 async def confirm_data_loss(

@@ -82,6 +82,20 @@ async def test_stack_rm_names_only_the_deleted_volumes(world, hivemind, flags):
     assert done.stderr == ("Deleted the data of volume shop/uploads.\n" if flags else "")
 
 
+async def test_stack_rm_says_that_the_files_of_a_host_path_stay(world, hivemind):
+    volumes = {"uploads": {}, "media": {"driver_opts": {"type": "none", "o": "bind", "device": "/srv/media"}}}
+    mounts = [{"type": "volume", "source": name, "target": f"/{name}"} for name in volumes]
+    services = {"web": {"image": "web", "volumes": mounts}}
+    admin = Client(world, await world.login())
+    status, response = await admin.send("PUT", "/stacks/shop", {"compose": {"services": services, "volumes": volumes}})
+    assert status < 300, response
+    done = await hivemind("stack", "rm", "shop", "--volumes")
+    assert done.stderr.splitlines() == [
+        "Deleted the data of volume shop/uploads.",
+        "Deleted volume shop/media. The files stay on the node or file server.",
+    ]
+
+
 async def test_tenant_delete_names_the_deleted_volumes(world, hivemind):
     tenant = json.loads((await hivemind("tenant", "create", "team", "-o", "json")).stdout)["id"]
     for command in (f"tenant add-namespace {tenant} red", "volume create red/files", "volume create other/files"):
