@@ -131,6 +131,13 @@ def test_a_container_in_the_network_of_another_has_no_ports_or_hostname_to_compa
     assert compare(document) == []
 
 
+def test_a_disabled_restart_policy_is_explained():
+    document = read_inspection()
+    assert compare(document, restart="on-failure") == ["`restart` differs"]
+    document["HostConfig"]["RestartPolicy"] = {"Name": "no"}
+    assert compare(document) == ["`restart` is off in the container, which is expected if it was adopted before"]
+
+
 def test_variables_are_listed_by_name():
     assert compare(read_inspection(), environment={"DEBUG": "1", "PATH": "/usr/bin"}) == [
         "changed variables: PATH",

@@ -183,7 +183,10 @@ def _compare_networks(_: Any, pair: ContainerAndReplacement) -> Iterator[str]:
 def _compare_restart_policy(value: Any, pair: ContainerAndReplacement) -> Iterator[str]:
     old, spec = ((value or {}).get("Name") or "no").replace("unless-stopped", "always"), pair.new.workload
     if isinstance(spec, AppSpec) and not pair.new.name and old != spec.restart.policy:
-        yield "`restart` differs"
+        if old == "no":
+            yield "`restart` is off in the container, which is expected if it was adopted before"
+        else:
+            yield "`restart` differs"
 
 
 def _compare_tmpfs(value: Any, pair: ContainerAndReplacement) -> Iterator[str]:
