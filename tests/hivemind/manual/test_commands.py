@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -138,3 +139,16 @@ def list_compatible_commands() -> Iterator[str]:
 @pytest.mark.parametrize("command", list(list_compatible_commands()))
 def test_commands_of_other_tools_in_the_manual_are_accepted(command: str) -> None:
     assert find_usage_error(shlex.split(command)) is None
+
+
+def test_unpacking_the_archive_of_a_single_file_leaves_its_folder_unchanged(tmp_path: Path) -> None:
+    """The archive has an entry for the volume's root, whose owner and mode `tar` would give to the folder."""
+    (page,) = (each for each in PAGES if each.stem == "migrating-to-hivemind")
+    (row,) = (line for line in page.read_text().splitlines() if line.startswith("| a single file"))
+    volume, project, archive = tmp_path / "volume", tmp_path / "project", tmp_path / "file.tar.gz"
+    volume.mkdir(mode=0o755)
+    project.mkdir(mode=0o700)
+    (volume / "app.db").write_text("rows")
+    subprocess.run(["tar", "-czf", archive, "-C", volume, "."], check=True)
+    subprocess.run(["tar", "-xpzf", archive, *re.findall(r"`tar (--[a-z-]+)`", row), "-C", project], check=True)
+    assert (project.stat().st_mode & 0o777, (project / "app.db").read_text()) == (0o700, "rows")
