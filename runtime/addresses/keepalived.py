@@ -13,8 +13,10 @@ import signal
 import subprocess
 import tempfile
 from contextlib import suppress
+from itertools import pairwise
 from pathlib import Path
 
+import psutil
 import trio
 
 from runtime.addresses import keepalived_config
@@ -89,10 +91,16 @@ class Keepalived:
         """
         try:
             pid = int(pid_file.read_text())
-            arguments = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
         except (OSError, ValueError):
             return None
-        return pid if os.fsencode(self._config) in arguments else None
+        return pid if self._has_own_config(pid) else None
+
+    def _has_own_config(self, pid: int) -> bool:
+        try:
+            arguments = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
+        except OSError:
+            return False
+        return (b"--use-file", os.fsencode(self._config)) in pairwise(arguments)
 
     async def start_or_reload(self, config: str) -> None:
         """Start keepalived with `config`, or reload it if its configuration differs. A reload moves no address.
@@ -111,7 +119,15 @@ class Keepalived:
                 return
         await self._start(program)
 
+    def _restore_pid_files(self) -> None:
+        """Record the processes of a keepalived whose pid files were deleted, so that `stop` finds them."""
+        pids = [pid for pid in psutil.pids() if self._has_own_config(pid)]
+        for path, pid in zip((self._started_pid, self._child_pid), pids, strict=False):
+            path.write_text(str(pid))
+
     async def _start(self, program: str) -> None:
+        if not self._started_pid.exists():
+            await trio.to_thread.run_sync(self._restore_pid_files)
         await self.stop()
         command = [program, "--vrrp", "--dont-fork", "--log-console", "--no-syslog", "--use-file", str(self._config)]
         command += ["--pid", str(self._parent_pid), "--vrrp_pid", str(self._child_pid)]

@@ -324,6 +324,26 @@ async def test_a_single_candidate_sends_no_vrrp_advertisements(make_lan):
         assert "packets 0 " in lan.sh("nft list counter bridge tap adverts")
 
 
+async def test_a_keepalived_whose_files_were_deleted_is_replaced(make_lan, tmp_path):
+    old, new = "198.18.0.98", "198.18.0.99"
+    config = "vrrp_instance own {{\n interface eth0\n virtual_router_id 50\n virtual_ipaddress {{\n {}\n }}\n}}\n"
+    (folder := tmp_path / "own").mkdir()
+    own = keepalived.Keepalived(folder)
+    async with make_lan(1) as lan:
+        host = lan.nodes[0]
+        try:
+            with host.inside():
+                await own.start_or_reload(config.format(old))
+            await lan.wait_for_holder(old)
+            for path in folder.iterdir():
+                path.unlink()
+            with host.inside():
+                await own.start_or_reload(config.format(new))
+            assert not host.holds(old)
+        finally:
+            await own.stop()
+
+
 @soak
 async def test_another_keepalived_with_the_same_router_id_is_left_alone(make_lan, tmp_path):
     """It uses multicast and a higher priority, on a node's own machine."""
