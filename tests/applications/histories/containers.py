@@ -24,10 +24,16 @@ _LISTENING = "0A"
 
 
 @dataclass
+class RealSpec:
+    hostname: str | None = None
+
+
+@dataclass
 class RealProcess:
     """What the checks read of a simulated `Process`. `pid` is that on its host, and 0 until it is inspected."""
 
     pid: int = 0
+    spec: RealSpec = field(default_factory=RealSpec)
     env: dict[str, str] = field(default_factory=dict)
     volumes: dict[str, object] = field(default_factory=lambda: {"/data": object()})
     ended: trio.Event = field(default_factory=trio.Event)
@@ -126,7 +132,7 @@ class EngineWatcher:
 
     def _read_details(self, container: Container, details: dict[str, Any]) -> None:
         process = container.process
-        process.pid = details["State"]["Pid"]
+        process.pid, process.spec.hostname = details["State"]["Pid"], details["Config"]["Hostname"]
         for mount in details["Mounts"]:
             if mount["Destination"] == "/var/lib/postgresql":
                 process.volumes["/data"] = (container.node, mount["Source"])
