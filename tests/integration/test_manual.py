@@ -60,6 +60,7 @@ GIVEN = {
         echo secret > key.txt
         hivemind run --name db -n shop -v data:/data hivemind/whoami
     """,
+    "volumes": "mkdir -p media && echo one > media/photo && tar -czf files.tar.gz -C media .",
 }
 """What the readers of a page have done before."""
 
