@@ -7,6 +7,7 @@ A source is spelled as in a compose file, relative to the project's folder and n
 from __future__ import annotations
 
 import posixpath
+import re
 from collections.abc import Iterator
 from pathlib import PurePosixPath
 from typing import Annotated
@@ -33,6 +34,12 @@ class Place(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknow
     path: SourcePath
     identity: Identifier = ""
     rest: PathText = ""
+
+    @property
+    def created_at_s(self) -> float | None:
+        """The birth time of the path, by its machine's clock, or None if that is not known."""
+        found = re.fullmatch(r"[0-9a-f]+-([0-9a-f]+)", self.identity)
+        return None if found is None or self.rest else int(found[1], 16) / 1e9
 
 
 class SourceOrigin(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):

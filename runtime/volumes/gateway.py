@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
 
 import structlog
+import trio
 from msgspec import Struct
 
 from runtime.peers.chunks import Download, declare_download, declare_upload
@@ -28,7 +29,8 @@ from runtime.volumes.results import (
     VolumeError,
     VolumeUnreachable,
 )
-from runtime.volumes.sync.folder_plan import SyncReport
+from runtime.volumes.sync.folder_plan import Entry, SyncReport
+from runtime.volumes.sync.folder_sync import decode_sync_record
 from runtime.volumes.thread_streams import iterate_in_thread
 
 log = structlog.get_logger()
@@ -232,6 +234,11 @@ class VolumeGateway:
             iterate_in_thread(base[at : at + CHUNK_BYTES] for at in range(0, len(base), CHUNK_BYTES))
         ) as pieces:
             yield pieces
+
+    async def fetch_last_sync(self, node_id: str, name: str) -> dict[str, Entry]:
+        """Return the files that the last folder sync has listed; none if there was no sync, or the node is down."""
+        record = await self._fetch_sync_record(node_id, name)
+        return {} if record is None else await trio.to_thread.run_sync(decode_sync_record, record)
 
     async def _fetch_sync_record(self, node_id: str, name: str) -> bytes | None:
         try:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import re
+import shutil
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -149,3 +151,35 @@ def test_the_released_command_line_is_refused_only_if_it_would_strand_data(docke
             assert deploy(**stranding) == ExitCode.CONFLICT, stranding
         assert site.list_restarted(containers) == set()
         assert site.run("exec shop/db -- cat /d/row").strip() == "written"
+
+
+def test_the_folders_of_released_stacks_are_recognised_before_their_next_deploy(
+    docker_host: str, tmp_path: Path
+) -> None:
+    write_files(tmp_path, {"shop/data/a": "local", "blog/data/post": "local", "other/shop/data/b": "unrelated"})
+    project = make_project(db=["./data:/d"])
+    with open_released_site(tmp_path, nodes=1, docker_host=docker_host, release=RELEASES[8]) as site:
+        for stack in ("shop", "blog"):
+            site.deploy(stack, project)
+            site.run(f"exec {stack}/db -- sh -c 'echo {stack} >/d/row'")
+        site.run("stack rm blog")
+        site.upgrade(1)
+        wait_until(lambda: site.ask("GET", "/stacks/shop")["mounts"][0]["source"], 60, "the home of ./data")
+
+        def deploy(folder: str, content: object, *, fails: bool = False) -> str:
+            write_files(tmp_path, {f"{folder}/compose.yaml": json.dumps(content)})
+            return site.run(f"stack deploy --file {tmp_path}/{folder}/compose.yaml", fails=fails)
+
+        namesake = {"services": {"db": IDLE | {"volumes": ["./data:/d"], "environment": {"OTHER": "1"}}}}
+        assert "a project with other files" in deploy("other/shop", namesake, fails=True)
+        assert "Deploy stack shop once" in deploy("reader", make_project(web=["../shop/data:/d"]), fails=True)
+        (tmp_path / "shop").rename(tmp_path / "store")
+        assert "the renamed project of stack shop" in deploy("store", project, fails=True)
+        shutil.copytree(tmp_path / "store", tmp_path / "copy")
+        deploy("copy", project)
+
+        (tmp_path / "blog/data").rename(tmp_path / "blog/posts")
+        renamed = make_project(db=["./posts:/d"])
+        site.run_in_shell(re.findall(r"Step 1: .* Run `(.*)`", deploy("blog", renamed, fails=True))[0])
+        deploy("blog", renamed)
+        assert [site.run(f"exec {stack}/db -- cat /d/row").strip() for stack in ("shop", "blog")] == ["shop", "blog"]

@@ -59,7 +59,8 @@ async def check_deployed_mounts(
 
     def prepare() -> tuple[MountReview, list[AnyCommand], CheckedMounts]:
         specs = map_spec_mounts(wanted.workloads, {**wanted.volumes, **map_homes(state, stack, wanted.volumes)})
-        review = MountReview(state, stack, known, may_read, specs, wanted.volumes, wanted.workloads)
+        skipped = set(wanted.project or ()).difference(wanted.apps, wanted.jobs)
+        review = MountReview(state, stack, known, may_read, specs, wanted.volumes, wanted.workloads, skipped)
         if known is None:
             return review, [], CheckedMounts()
         backups = _follow_moves_in_backups(call, stack, compose, map_moved_folders(review, specs))

@@ -74,9 +74,11 @@ def _check_source(
     if here is None:
         # One differing file may just have been edited.
         if has_other_services and (is_other_repository or differing_files > 1):
-            yield Suspicion(_make_refusal(review, origins, source, home, "a project with other services and files"))
+            yield Suspicion(
+                make_namesake_refusal(review, origins, source, home, "a project with other services and files")
+            )
         return
-    error = _make_refusal(review, origins, source, home, f"the project in {here.project.path}")
+    error = make_namesake_refusal(review, origins, source, home, f"the project in {here.project.path}")
     # Any other name was chosen by a user, for example for the temporary folders of a CI job.
     is_named_after_folder = review.stack == origins.name
     if has_other_services or (is_named_after_folder and (is_other_repository or differing_files)):
@@ -85,7 +87,9 @@ def _check_source(
         yield Suspicion(error, here.project.path)
 
 
-def _make_refusal(review: MountReview, origins: ProjectOrigins, source: str, home: SourceHome, owner: str) -> ApiError:
+def make_namesake_refusal(
+    review: MountReview, origins: ProjectOrigins, source: str, home: SourceHome, owner: str
+) -> ApiError:
     problem = (
         f"{source} would get the written data in volume {home.address}, but stack {review.stack} has that from {owner}"
     )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
@@ -39,8 +39,11 @@ class MountReview:
         wanted: what the deploy's specs mount, if they are known yet.
         declared: the volumes that the deploy defines.
         workloads: the deploy's specs, if they are known yet.
+        skipped: the project's services that the deploy leaves alone.
 
     Attributes:
+        project_specs: the deploy's specs, and the present ones of the skipped services.
+        specs: the specs that the stack has now.
         volumes: the stack's homes, and its other volumes that are or would be mounted.
         anonymous: the anonymous volume that each replica has at a container path.
         new_apps: the app that each service would join, if it now runs in another one.
@@ -57,11 +60,13 @@ class MountReview:
         may_read: MayRead,
         wanted: Mapping[ContainerPath, MountedData] = {},
         declared: Mapping[str, Volume] = {},
-        workloads: Iterable[WorkloadSpec] = (),
+        workloads: Collection[WorkloadSpec] = (),
+        skipped: Collection[str] = (),
     ) -> None:
         self.state, self.stack, self.may_read, self.declared = state, stack, may_read, declared
         self.knows_sources, self.facts = facts is not None, facts or ProjectFacts(mounts=[])
-        specs = list(list_stack_specs(state, stack))
+        self.specs = specs = list(list_stack_specs(state, stack))
+        self.project_specs = [*workloads, *(each for each in specs if strip_namespace(each.name) in skipped)]
         names = [strip_namespace(mount.name) for spec in specs for mount in spec.all_volume_mounts]
         names += [each.volume for each in (*wanted.values(), *(mount.home for mount in self.facts.mounts)) if each]
         self.anonymous = [each for spec in specs for each in _list_anonymous_volumes(state, stack, spec)]

@@ -12,6 +12,7 @@ from api.http.errors import ApiError
 from api.specs.volume_contents import would_hide_files
 from api.stacks.mounts import folders_in_place, moved_folders, namesakes, nested_homes, other_stacks, replaced_homes
 from api.stacks.mounts.review import MountReview
+from api.stacks.mounts.unknown_origins import raise_for_unknown_origins
 from runtime.volumes.mounting.host_paths import FIND_PATHS
 
 _MAX_LISTINGS = 100
@@ -39,6 +40,8 @@ async def raise_first_refusal(call: Call, review: MountReview) -> None:
     for each in doubts:
         if await would_hide_files(call, each.old, each.new):
             raise each.error
+    if review.project_specs:
+        await raise_for_unknown_origins(call, review)
 
 
 def _list_refusals(review: MountReview) -> Iterator[ApiError]:

@@ -182,7 +182,11 @@ def compare_with_last_sync(directory: Path, read: IO[bytes]) -> SyncReport:
 
 def load_last_sync_entries(directory: Path) -> dict[str, Entry] | None:
     base = read_sync_record(directory)
-    return None if base is None else msgspec.msgpack.decode(base, type=dict[str, Entry])
+    return None if base is None else decode_sync_record(base)
+
+
+def decode_sync_record(record: bytes) -> dict[str, Entry]:
+    return msgspec.msgpack.decode(record, type=dict[str, Entry])
 
 
 def save_last_sync_entries(directory: Path, base: Mapping[str, Entry]) -> None:

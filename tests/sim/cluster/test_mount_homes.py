@@ -395,6 +395,7 @@ def test_the_leader_records_what_an_older_client_has_deployed(cluster, tmp_path)
         return homes["./data/db"], homes["./cache"]["volume"] == "cache"
 
     wait_until(lambda: resolve() == ({"volume": "data", "sub_path": "db"}, False), 30, lambda: str(resolve()))
+    run_cli(project, "stack", "rm", project.name)
 
 
 def test_a_folder_that_an_older_client_has_made_read_only_still_counts_as_written(cluster, tmp_path):
@@ -416,6 +417,7 @@ def test_a_folder_that_an_older_client_has_made_read_only_still_counts_as_writte
     put_stack(project, body)
     renamed = make_dashboard_request(project, "./storage:/d:ro") | {"dry_run": True}
     wait_until(lambda: send_request(project, "PUT", "", renamed)[0] == 409, 30, "the rename is refused")
+    run_cli(project, "stack", "rm", project.name)
 
 
 def test_restoring_a_deleted_stack_restores_its_folder_bindings(shop, tmp_path):

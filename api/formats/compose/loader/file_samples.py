@@ -7,21 +7,36 @@ import os
 from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
+from typing import NamedTuple
 
 from consensus.model.mount_source import MAX_SAMPLES
 
 _MAX_FOLDERS, _MAX_ENTRIES_PER_FOLDER = 10, 1000
-_SAMPLED_BYTES = 4096
+_SAMPLED_BYTES, _HASHED_BYTES = 4096, 1024 * 1024
 
 
-def sample_files(path: Path) -> tuple[str, ...]:
-    """Return digests of a file, or of the first files in a folder.
+class FileSample(NamedTuple):
+    """A file of a mounted path.
+
+    Attributes:
+        name: its path within the mounted one.
+        digest: covers the name, the size and the first bytes.
+        sha256: of the contents, as a folder sync records it; "" if the file is large.
+    """
+
+    name: str
+    digest: str
+    sha256: str
+
+
+def sample_files(path: Path) -> list[FileSample]:
+    """Describe a file, or the first files in a folder.
 
     Hidden and empty files are skipped, because placeholders such as ``.gitkeep`` are alike in all folders.
     """
     files = iter([path]) if os.path.isfile(path) else _list_first_files(path)
-    digests = (_digest(file, file.relative_to(path).as_posix()) for file in islice(files, 4 * MAX_SAMPLES))
-    return tuple(islice(filter(None, digests), MAX_SAMPLES))
+    samples = (_read_sample(file, file.relative_to(path).as_posix()) for file in islice(files, 4 * MAX_SAMPLES))
+    return list(islice(filter(None, samples), MAX_SAMPLES))
 
 
 def _list_first_files(top: Path) -> Iterator[Path]:
@@ -37,11 +52,17 @@ def _list_first_files(top: Path) -> Iterator[Path]:
         folders += (Path(each) for each in visible if each.is_dir(follow_symlinks=False))
 
 
-def _digest(file: Path, name: str) -> str:
-    """Return a digest of a file's name, size and first bytes, or "" if it is empty or unreadable."""
+def _read_sample(file: Path, name: str) -> FileSample | None:
+    """Return None if the file is empty or unreadable."""
     try:
         with file.open("rb") as opened:
-            size, start = os.fstat(opened.fileno()).st_size, opened.read(_SAMPLED_BYTES)
+            size = os.fstat(opened.fileno()).st_size
+            start = opened.read(_HASHED_BYTES if size <= _HASHED_BYTES else _SAMPLED_BYTES)
     except OSError:
-        return ""
-    return hashlib.blake2b(b"%s\0%d\0%s" % (os.fsencode(name), size, start), digest_size=4).hexdigest() if start else ""
+        return None
+    if not start:
+        return None
+    raw_name = os.fsencode(name)
+    digest = hashlib.blake2b(b"%s\0%d\0%s" % (raw_name, size, start[:_SAMPLED_BYTES]), digest_size=4).hexdigest()
+    sha256 = hashlib.sha256(start).hexdigest() if size <= _HASHED_BYTES else ""
+    return FileSample(raw_name.decode(errors="replace"), digest, sha256)

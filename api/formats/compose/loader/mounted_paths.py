@@ -108,9 +108,10 @@ class MountedPaths:
             return SourceFacts(kind=kind, has_files=True, looks_like_data=True, is_shared=shared, link=link)
 
     def _add_samples(self, facts: SourceFacts, path: Path) -> SourceFacts:
-        samples = sample_files(path) if facts.has_files else ()
+        samples = sample_files(path) if facts.has_files else []
         self._allowance.spend(values=len(samples))
-        return replace(facts, samples=samples)
+        first_files = {each.name: each.sha256 for each in samples}
+        return replace(facts, samples=tuple(each.digest for each in samples), first_files=first_files)
 
     def _find_deepest_link(self, path: Path) -> str:
         steps = (each for each in (path, *path.parents) if not self._folder.is_relative_to(each))

@@ -8,6 +8,7 @@ from typing import Annotated, Literal
 from msgspec import Meta, Struct
 
 from consensus.model.mount_source import (
+    MAX_SAMPLES,
     Identifier,
     MountSource,
     PathText,
@@ -73,6 +74,7 @@ class SourceFacts(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         is_shared: in an adoption, whether other containers use it, too.
         link: the deepest symbolic link on the way to it, as a source.
         samples: digests of its first files.
+        first_files: the paths of those files in it, each with its SHA-256, or "" if it is large.
     """
 
     kind: Literal["file", "folder", "missing"] = "missing"
@@ -82,6 +84,7 @@ class SourceFacts(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
     is_shared: bool = False
     link: PathText = ""
     samples: Samples = ()
+    first_files: Annotated[dict[PathText, Identifier], Meta(max_length=MAX_SAMPLES)] = {}
 
 
 class ProjectOrigins(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

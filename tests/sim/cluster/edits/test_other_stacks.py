@@ -2,95 +2,21 @@
 
 from __future__ import annotations
 
-import itertools
 import json
 import re
 import shlex
 import shutil
 import subprocess
-from collections.abc import Iterator
-from contextlib import chdir
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from consensus.queries.mount_sources.split_sources import list_splits, map_split_problems
-from hivemind.node.components import host
 from hivemind.terminal.notes_and_exit_codes import ExitCode
-from tests.support.simulated.cluster import SimulatedCluster
+from tests.sim.cluster.edits.server import SLEEP, Server, list_commands
 
 pytestmark = pytest.mark.slow
-
-NUMBERS = itertools.count(1)
-SLEEP = ["sleep", "86400"]
-
-
-class Server:
-    """A node, on which a user deploys projects. Stacks are named after their folders."""
-
-    def __init__(self, cluster: SimulatedCluster, root: Path) -> None:
-        self.cluster, self.root, self.name = cluster, root, f"www{next(NUMBERS)}"
-
-    def create(self, parent: str, *, name: str = "", file: str = "") -> Path:
-        (folder := self.root / parent / (name or self.name)).joinpath("data").mkdir(parents=True)
-        if file:
-            (folder / "data" / file).write_text(parent)
-        return folder
-
-    def deploy(self, folder: Path, *words: str, code: int = 0, **mounts: str) -> str:
-        services = {name: {"image": "app", "command": SLEEP, "volumes": [each]} for name, each in mounts.items()}
-        (folder / "compose.yaml").write_text(json.dumps({"services": services}))
-        with chdir(folder):
-            return self.run("stack", "deploy", *words, code=code)
-
-    def run(self, *words: str, code: int = 0) -> str:
-        done = self.cluster.cli(1, *words)
-        assert done.returncode == code, done.stdout + done.stderr
-        return done.stdout + done.stderr
-
-    def locate(self, app: str) -> Path:
-        """Return the directory that an app's container has at `/d`."""
-        *_, process = (each for each in self.cluster.list_running() if each.spec.labels.get("hivemind.app") == app)
-        (mount,) = (each for each in process.spec.mounts if each.target == "/d")
-        return Path(process.volumes["/d"] if mount.kind == "volume" else mount.source)
-
-    def read(self, app: str) -> list[str]:
-        return sorted(each.name for each in self.locate(app).iterdir())
-
-    def start(self, folder: Path) -> None:
-        """Deploy a project whose service `crm` writes the file `customers` to `./data`."""
-        self.deploy(folder, crm="./data:/d")
-        (self.locate(f"{self.name}/crm") / "customers").write_text("written")
-
-
-@pytest.fixture(scope="module")
-def cores() -> Iterator[list[Any]]:
-    """The cores of the nodes that start, which have their state."""
-    found, start = [], host.HostComponents.__init__
-
-    def remember(components: host.HostComponents, core: Any, *arguments: Any, **options: Any) -> None:
-        found.append(core)
-        start(components, core, *arguments, **options)
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(host.HostComponents, "__init__", remember)
-        yield found
-
-
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory, cores: list[Any]) -> Iterator[SimulatedCluster]:
-    with SimulatedCluster(nodes=1, data_dir=tmp_path_factory.mktemp("cluster")) as started:
-        yield started
-
-
-@pytest.fixture
-def server(cluster: SimulatedCluster, tmp_path: Path) -> Server:
-    return Server(cluster, tmp_path)
-
-
-def list_commands(output: str) -> list[list[str]]:
-    return [shlex.split(each) for each in re.findall(r"Step \d: .* Run `hivemind (.*)`", output)]
 
 
 def run_git(folder: Path, *words: str) -> None:

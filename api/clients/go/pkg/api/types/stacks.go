@@ -545,6 +545,8 @@ type SourceFacts struct {
 	Link string `json:"link,omitempty"`
 	// Samples: digests of its first files.
 	Samples []string `json:"samples,omitempty"`
+	// FirstFiles: the paths of those files in it, each with its SHA-256, or "" if it is large.
+	FirstFiles map[string]string `json:"first_files,omitempty"`
 }
 
 // ProjectOrigins is part of what PUT /stacks/{stack_name} takes. Where a project's files are. All paths are without

@@ -1,0 +1,300 @@
+"""The refusals for written data whose project folder is not recorded, because a version before 0.9.0 deployed it.
+
+The other checks recognise a folder by its origin. Until the stack's next deploy records one, these use what the older
+version has left: the stack's name and services, and the list of the files that it last copied to the volume.
+"""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Iterable, Iterator
+from difflib import SequenceMatcher
+from pathlib import Path
+from typing import Literal
+
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.dispatch.call import Call
+from api.formats.compose.loader.loading import derive_project_name_from_folder
+from api.formats.compose.mounts.facts import ProjectOrigins, SourceHome
+from api.formats.compose.mounts.layout import derive_names
+from api.formats.compose.translation import list_stack_specs
+from api.http.errors import ApiError
+from api.stacks.mounts.namesakes import make_namesake_refusal
+from api.stacks.mounts.review import MountReview, bind_source
+from api.views import mount_steps as steps
+from api.views.stack import find_stack_files_secret
+from consensus.model.anonymous_volume import APP_LABEL
+from consensus.model.app_spec import AppSpec
+from consensus.model.image import repository
+from consensus.model.mount_source import MountSource, find_relative_path, list_parents
+from consensus.model.namespace import strip_namespace
+from consensus.model.volume import Volume
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.backups.stack_backups import is_managed
+from consensus.queries.deploys.git_stacks import find_stack_pipeline
+from consensus.store import secondary_indexes
+from consensus.store.state import State
+
+FileMatch = Literal["same", "similar", "different", "unknown"]
+"""How a source's files compare with those last copied to a volume: most are the `same`, they only have a name in common
+and are `similar`, or they are all `different`. It is `unknown` if either side has no files.
+"""
+_ANY: tuple[FileMatch, ...] = ("same", "similar", "different", "unknown")
+
+
+class _Doubt(Struct, frozen=True):
+    """A refusal that holds if the files of `source` compare with those of `home` in one of the ways `refused`."""
+
+    error: ApiError
+    source: str
+    home: _OldHome
+    refused: tuple[FileMatch, ...]
+
+
+class _OldHome(Struct, frozen=True):
+    """A home without an origin. It has no `record` if its stack or mount was removed before the upgrade."""
+
+    volume: Volume
+    record: MountSource | None = None
+
+    @property
+    def stack(self) -> str:
+        return self.volume.namespace
+
+    @property
+    def place(self) -> SourceHome:
+        return SourceHome(strip_namespace(self.volume.name), self.record.sub_path if self.record else "")
+
+    def had_source(self, source: str) -> bool:
+        return self.record.path == source if self.record else self.place.volume in derive_names(source)
+
+
+async def raise_for_unknown_origins(call: Call, review: MountReview) -> None:
+    """Raise the first refusal, if any. It needs the deploy's specs."""
+    for each in await trio.to_thread.run_sync(lambda: list(_list_doubts(review))):
+        if each.refused == _ANY or await _compare_files(call, review, each) in each.refused:
+            raise each.error
+
+
+def _list_doubts(review: MountReview) -> Iterator[_Doubt]:
+    if not review.knows_sources:
+        yield from _check_project_of_older_client(review)
+    if (origins := review.facts.origins) is not None:
+        yield from _check_namesake(review, origins)
+        yield from _check_renamed_mounts(review)
+        yield from _check_renamed_project(review, origins)
+    yield from _check_folders_of_other_stacks(review)
+
+
+async def _compare_files(call: Call, review: MountReview, doubt: _Doubt) -> FileMatch:
+    local, volume = review.facts.get_source(doubt.source).first_files, doubt.home.volume
+    if not local or volume.node_id is None:
+        return "unknown"
+    entries, top = await call.deps.volumes.fetch_last_sync(volume.node_id, volume.name), doubt.home.place.sub_path
+    copied = {
+        inner or ".": entry.content
+        for path, entry in entries.items()
+        if entry.kind == "file" and (inner := find_relative_path(path, top)) is not None
+        # The client skips hidden files.
+        if "/." not in f"/{inner}"
+    }
+    if 2 * sum(copied.get(path) == digest for path, digest in local.items()) > min(len(local), len(copied)):
+        return "same"
+    return "similar" if copied.keys() & local.keys() else "different" if copied else "unknown"
+
+
+def _list_old_homes(state: State, stack: str) -> Iterator[_OldHome]:
+    """Yield the homes of a stack that may have written data, and that no deploy has reported any facts about."""
+    indexes = secondary_indexes.HOMES_BY_STACK, secondary_indexes.UNRECORDED_VOLUMES_BY_STACK
+    for key in sorted(key for index in indexes for key in state.find(index, stack)):
+        volume = state.volumes[key]
+        if volume.type != "local" or volume.node_id is None or APP_LABEL in volume.labels:
+            continue
+        if volume.sources is None and not is_managed(state, key):
+            yield _OldHome(volume)
+        for each in volume.sources or ():
+            is_known = each.origins or each.samples or each.is_chosen or each.is_former
+            yield from [_OldHome(volume, each)] if each.is_written and each.path[0] == "." and not is_known else []
+
+
+def _list_other_folder_stacks(review: MountReview) -> Iterator[str]:
+    """Yield the other stacks with volumes that the user may read, unless they are deployed from git."""
+    state = review.state
+    indexes = secondary_indexes.HOMES_BY_STACK, secondary_indexes.UNRECORDED_VOLUMES_BY_STACK
+    for stack in sorted({stack for index in indexes for stack in state.list_terms(index)} - {review.stack}):
+        if review.may_read(stack) and stack not in state.previews and find_stack_pipeline(state, stack) is None:
+            yield stack
+
+
+def _map_programs(stack: str, specs: Iterable[WorkloadSpec]) -> dict[str, str]:
+    """Map each service to its image's name, without the registry, the version, and the stack that built it."""
+    return {
+        strip_namespace(each.name).lower(): posixpath.basename(repository(each.image)).removeprefix(f"{stack}-")
+        for spec in specs
+        for _, each in spec.containers
+    }
+
+
+def _describe_settings(specs: Iterable[WorkloadSpec]) -> set[object]:
+    """Return the settings that tell two projects with the same images apart, and that a routine deploy keeps."""
+    return {
+        (
+            strip_namespace(spec.name),
+            (*(spec.command or ()), *(spec.args or ())),
+            frozenset(spec.env),
+            frozenset(port.host_port for port in spec.ports) if isinstance(spec, AppSpec) else None,
+        )
+        for spec in specs
+    }
+
+
+def _has_same_services(review: MountReview, stack: str) -> bool:
+    old = _map_programs(stack, list_stack_specs(review.state, stack))
+    new = _map_programs(review.stack, review.project_specs)
+    return 2 * len(old.items() & new.items()) > max(len(old), len(new))
+
+
+def _has_other_images(review: MountReview) -> bool:
+    old, new = (_map_programs(review.stack, each).values() for each in (review.specs, review.project_specs))
+    return bool(old) and set(old).isdisjoint(new)
+
+
+def _list_new_written_sources(review: MountReview) -> list[str]:
+    """Return the writable sources that would get a new volume."""
+    mounts = (each for each in review.facts.mounts if not each.read_only and each.source.startswith("."))
+    return sorted({each.source for each in mounts if each.home and each.home.volume not in review.volumes})
+
+
+def _check_project_of_older_client(review: MountReview) -> Iterator[_Doubt]:
+    """Refuse written data to a project that has none of the stack's services and images.
+
+    An older client reports nothing about its folder, so that is all that the cluster can know.
+    """
+    old, new = (_map_programs(review.stack, each) for each in (review.specs, review.project_specs))
+    if not _has_other_images(review) or old.keys() & new.keys():
+        return
+    for data in review.wanted.values():
+        volume = review.volumes.get(data.volume)
+        if volume is not None and any(each.is_written and not each.is_chosen for each in volume.sources or ()):
+            problem = (
+                f"the project would get the written data in volume {data.address}, but stack {review.stack} has that"
+                " from a project with other services and images"
+            )
+            ways = [
+                steps.ask_person("Give this project a stack of its own, with `name:` in the compose file."),
+                steps.ask_person("If it is the same project, deploy with version 0.9.0 or later of the command line."),
+            ]
+            yield _Doubt(steps.make_refusal(problem, ways), "", _OldHome(volume), _ANY)
+
+
+def _check_namesake(review: MountReview, origins: ProjectOrigins) -> Iterator[_Doubt]:
+    """Refuse written data to a project that has other images, or other settings and files."""
+    refused: tuple[FileMatch, ...]
+    if _has_other_images(review):
+        owner, refused = "a project with other images", ("similar", "different", "unknown")
+    elif review.stack == origins.name and _describe_settings(review.specs) != _describe_settings(review.project_specs):
+        owner, refused = "a project with other files", ("different",)
+    else:
+        return
+    for old in _list_old_homes(review.state, review.stack):
+        for source, home in review.homes.items():
+            if home is not None and home.address == old.place.address and old.had_source(source):
+                yield _Doubt(make_namesake_refusal(review, origins, source, home, owner), source, old, refused)
+
+
+def _check_renamed_mounts(review: MountReview) -> Iterator[_Doubt]:
+    """Refuse a new source that may be a folder whose written data the deploy leaves behind.
+
+    A running stack shows by its mounts what was replaced. A removed one does not, so only other files rule that out.
+    """
+    mounted = {each.volume for each in review.wanted.values()}
+    left = [each for each in _list_old_homes(review.state, review.stack) if each.place.volume not in mounted]
+    refused: tuple[FileMatch, ...] = ("same",) if review.specs else ("same", "similar", "unknown")
+    pairs = [(source, old) for source in _list_new_written_sources(review) for old in left]
+    # If several folders were renamed at once, the advice must not swap their data.
+    pairs.sort(key=lambda pair: _measure_difference(derive_names(pair[0])[0], pair[1].place.volume))
+    for source, old in pairs:
+        if not review.is_separate(source, old.volume):
+            problem = (
+                f"{source} would get a new volume, but may be a renamed folder whose written data is in volume"
+                f" {old.place.address}, which nothing mounts any more"
+            )
+            ways = [
+                bind_source(review.stack, source, old.place),
+                steps.separate_source(review.stack, source, old.volume),
+            ]
+            yield _Doubt(steps.make_refusal(problem, ways), source, old, refused)
+
+
+def _check_renamed_project(review: MountReview, origins: ProjectOrigins) -> Iterator[_Doubt]:
+    """Refuse the first deploy of a folder that another stack may have been deployed from under its former name.
+
+    A copy or a clone that was made after that stack's last deploy cannot be that folder.
+    """
+    created_at_s, sources = origins.describe_place(origins.project).created_at_s, _list_new_written_sources(review)
+    if review.specs or review.stack != origins.name or created_at_s is None or not sources:
+        return
+    doubts = []
+    for stack in sorted(_list_other_folder_stacks(review), key=lambda each: _measure_difference(each, review.stack)):
+        files = find_stack_files_secret(review.state, stack)
+        for old in _list_old_homes(review.state, stack):
+            if created_at_s <= max(old.volume.created_at_s, files.updated_at_s if files else 0.0):
+                own = (each for each in sources if old.had_source(each) and not review.is_separate(each, old.volume))
+                doubts += [_Doubt(_make_rename_refusal(review, each, old), each, old, ("same",)) for each in own]
+    # Of several instances of one application, the one with the same files is the most likely.
+    yield from doubts
+    yield from (replace(each, refused=_ANY) for each in doubts if _has_same_services(review, each.home.stack))
+
+
+def _make_rename_refusal(review: MountReview, source: str, old: _OldHome) -> ApiError:
+    problem = (
+        f"{source} would get a new volume, but this folder may be the renamed project of stack {old.stack}, whose"
+        f" written data is in volume {old.place.address}"
+    )
+    keep = steps.keep_stack_name(old.stack)
+    keep = replace(keep, text=f"If it is that project, keep the stack's name, as with `name: {old.stack}` in the file.")
+    return steps.make_refusal(problem, [keep, steps.separate_source(review.stack, source, old.volume)])
+
+
+def _measure_difference(one: str, other: str) -> float:
+    return 1 - SequenceMatcher(None, one, other).ratio()
+
+
+def _check_folders_of_other_stacks(review: MountReview) -> Iterator[_Doubt]:
+    """Refuse a new mount of a path at which another stack's folder is, if that stack is named after its project."""
+    origins = review.facts.origins
+    running = {each.host_path for each in review.running.values()}
+    paths = {each.host_path: each.host_path for each in review.wanted.values() if not each.volume}
+    paths = {source: path for source, path in paths.items() if path and path not in running}
+    for mount in review.facts.mounts if origins else ():
+        has_data = mount.home is not None and mount.home.volume in review.volumes
+        if origins and mount.source in origins.paths and not (has_data or review.is_running(mount)):
+            paths[mount.source] = origins.paths[mount.source]
+    own = "" if origins is None else origins.project
+    for stack in _list_other_folder_stacks(review) if paths else ():
+        for source, path in sorted(paths.items()):
+            projects = [top for top, _ in list_parents(path) if derive_project_name_from_folder(Path(top)) == stack]
+            # Two projects beside each other may both mount `../shared`, unless they are one project under two names.
+            if source.startswith("..") and not _has_same_services(review, stack):
+                projects.append(posixpath.join(posixpath.dirname(own), stack))
+            for old in _list_old_homes(review.state, stack) if projects else ():
+                if old.record is None or review.is_separate(source, old.volume):
+                    continue
+                folders = (posixpath.normpath(f"{top}/{old.record.path}") for top in projects if top != own)
+                if any(find_relative_path(path, each) is not None for each in folders):
+                    yield _Doubt(_make_neighbour_refusal(review, source, old), source, old, _ANY)
+
+
+def _make_neighbour_refusal(review: MountReview, source: str, old: _OldHome) -> ApiError:
+    stack = old.stack
+    problem = (
+        f"{source} seems to be an old copy of a folder of stack {stack}, whose data is in volume {old.place.address}"
+    )
+    record = steps.ask_person(
+        f"Deploy stack {stack} once from its folder, so that the cluster knows where that is. Then deploy this project"
+        " again."
+    )
+    return steps.make_refusal(problem, [record, steps.separate_source(review.stack, source, old.volume)])
