@@ -29,7 +29,11 @@ from api.deploy_engine.settings.store import (
     load_settings_for_next_deploy,
     plan_settings_update,
 )
-from api.deploy_engine.settings.variable_validation import check_variable_references, uses_newer_variable_fields
+from api.deploy_engine.settings.variable_validation import (
+    check_database_overrides,
+    check_variable_references,
+    uses_newer_variable_fields,
+)
 from api.dispatch.call import Call, raise_for_problems
 from api.http.errors import Blocked, Conflict, InvalidRequest, NotFound, require_feature_level
 from api.stacks.compose_deploy import StackAnswer
@@ -159,6 +163,7 @@ def _patch_and_validate_settings(
     settings = _record_removed_db_images(present, patch_settings(present, body), running)
     check_patches_and_extends(body, settings, running)
     check_variable_references(body, present, settings)
+    check_database_overrides(body, present, settings)
     validate_build_settings(body, settings)
     return settings
 

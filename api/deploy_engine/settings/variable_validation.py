@@ -2,12 +2,22 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 
 from api.deploy_engine.settings.patch import StackSettingsChange, VariableChange, VariableChanges
 from api.http.errors import Conflict, InvalidRequest
-from consensus.model.database_variables import DATABASE_PREFIX, FALLBACK_PREFIX, list_referenced_variables, look_up
+from consensus.model.database_variables import (
+    DATABASE_PREFIX,
+    FALLBACK_PREFIX,
+    expand_variable_references,
+    list_referenced_variables,
+    look_up,
+)
 from consensus.model.stack_settings import StackSettings
+
+_LOCAL_DATABASE = re.compile(r"$|[/.]|sqlite|file:|(localhost|127\.0\.0\.1|\[::1\])([:/]|$)")
+"""Matches a located database that is a file, or is in the client's own container."""
 
 
 def uses_newer_variable_fields(body: StackSettingsChange) -> bool:
@@ -43,6 +53,33 @@ def check_variable_references(body: StackSettingsChange, present: StackSettings,
         if isinstance(given, VariableChange) and given.override_database and name not in urls:
             expected = ", ".join(sorted(urls)) or "the stack has none"
             raise InvalidRequest(f"variables.{name}.override_database: expected a database's variable ({expected})")
+
+
+def check_database_overrides(body: StackSettingsChange, present: StackSettings, changed: StackSettings) -> None:
+    """Raise `Conflict` if a variable that replaces a database's URL would move its clients without being meant to.
+
+    An imported ``.env`` often has a developer's URL. So only a request for that variable alone, with a remote server,
+    may name another database without `override_database`.
+    """
+    for name, given in body.variables.items():
+        is_explicit = isinstance(given, VariableChange) and given.override_database is not None
+        if given is None or is_explicit or not changed.variables[name].overrides_database:
+            continue
+        old, new = (_locate_database(each, name) for each in (present, changed))
+        if old != new and (len(body.variables) > 1 or _LOCAL_DATABASE.match(new)):
+            raise Conflict(
+                f"variables.{name}: the new value would move the services to another database. Leave it out, or set it"
+                " with `hivemind env set --override-database`"
+            )
+
+
+def _locate_database(settings: StackSettings, name: str) -> str:
+    """Return a variable's URL without its scheme, credentials and options."""
+    variable = settings.variables[name]
+    url = variable.value
+    if variable.expands:
+        url = expand_variable_references(url, settings.referenceable_variables)
+    return (url.partition("://")[2] or url).rpartition("@")[2].partition("?")[0]
 
 
 def _list_variable_changes(body: StackSettingsChange) -> Iterator[tuple[str, VariableChanges]]:

@@ -74,6 +74,23 @@ def test_a_database_url_is_overridden_only_with_an_explicit_flag(shop):
     assert shop.read("CACHE") == [url]
 
 
+@pytest.mark.parametrize("override", [("--expand", "CACHE=${CACHE}?timeout=1"), ("CACHE=redis://:old@hosted:6379",)])
+def test_an_import_does_not_move_the_clients_of_an_overridden_url(shop, override):
+    shop.deploy(1)
+    shop.database("add", "redis", "--variable", "CACHE", "--service", "web")
+    shop.env("set", "--override-database", *override)
+    (url,) = shop.read("CACHE")
+    for file in ("CACHE=redis://staging\nA=1", "CACHE=redis://localhost:6379", "CACHE=sqlite:///./dev.db", "CACHE="):
+        assert "Leave it out" in shop.env("import", "-", stdin=file, fails=True)
+    assert shop.read("CACHE") == [url]
+
+    with_other_options = f"{url.partition('?')[0]}?timeout=2"
+    shop.env("import", "-", stdin=f"CACHE={with_other_options}\nA=1")
+    assert shop.read("CACHE") == [with_other_options]
+    shop.env("set", "--override-database", "CACHE=redis://localhost")
+    assert shop.read("CACHE") == ["redis://localhost"]
+
+
 @pytest.mark.soak
 def test_imported_and_service_variables_expand_and_are_exported(shop):
     shop.deploy(1, environment=NAMED | {"ALIAS": "${ALIAS:-}"})
