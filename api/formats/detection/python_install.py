@@ -171,7 +171,8 @@ def plan_dependency_install(folder: BoundedProjectFolder, inputs: DetectionInput
         )
     warnings += ["local packages need their sources, so each edit reinstalls the dependencies"] * is_local
     is_locked = bool(manager) and folder.has(_MANAGERS[manager][0][1])
-    if not is_locked and (loose := [_normalise_package_name(each) for each in declared if _UNBOUNDED.fullmatch(each)]):
+    names = (_normalise_package_name(each) for each in declared if _UNBOUNDED.fullmatch(each))
+    if not is_locked and (loose := list(filter(None, names))):
         warnings.append(
             f"{join_names_truncated(loose)}: no version is pinned, so builds get the newest, which may not work"
         )
@@ -238,7 +239,9 @@ def _read_requirements(folder: BoundedProjectFolder, first: str) -> tuple[list[s
                     raise DetectionError(f"{name}: expected a file in this folder, got {included[1][:200]!r}")
                 files += [] if path in files else [path]
             elif (
-                re.match(r"(?:(?:-e|--editable|-f|--find-links)[\s=]*)?(?:\.|file:|[\w-]+/)", line) or "@ file:" in line
+                re.match(r"(?:(?:-e|--editable)[\s=]*)?(?:\.|file:|[\w-]+/)", line)
+                or re.search(r"(?:^|\s)(?:-f|--find-links)[\s=]*(?!https?:)[^\s=]", line)
+                or "@ file:" in line
             ):
                 is_local = True
             elif line and line[0] != "#":

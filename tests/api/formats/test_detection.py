@@ -150,6 +150,17 @@ def test_each_package_manager_is_pinned(make, python):
         assert re.search(r"(--global --force|/opt/tools/bin/pip install) \S+(@|==)\d+\.\d+\.\d+'?\n", text), text
 
 
+@pytest.mark.parametrize(
+    ("options", "is_local"),
+    [("--no-index\n--find-links vendor", True), ("--no-index -f vendor", True), ("-f https://example.org/", False)],
+)
+def test_options_in_requirements_are_no_packages_and_get_their_folder(make, options, is_local):
+    generated = generate(make({"requirements.txt": f"{options}\nflask\n", "app.py": "app = Flask(__name__)"}))
+    copied = list_context_sources(generated.recipe.dockerfile)
+    assert copied[0] == ("." if is_local else "requirements.txt")
+    assert any(each.startswith("flask: no version is pinned") for each in generated.warnings)
+
+
 def test_a_new_django_project_gets_its_version_and_a_server(make):
     generated = generate(make(DJANGO))
     assert '["pip", "install", "gunicorn", "Django~=5.2.0"]' in generated.recipe.dockerfile
