@@ -29,11 +29,14 @@ _TIME_ZONE_FILES = ("/etc/localtime", "/etc/timezone")
 def adapt_to_clone(state: State, namespace: str, wanted: DesiredObjects) -> DesiredObjects:
     """Return `wanted` with the isolation rules applied, if `namespace` is a clone.
 
-    The clone keeps the domains and ports that its source stack does not use.
+    The clone keeps the domains and ports that neither its source stack uses, nor the stacks that this is a clone of.
     """
     if (clone := state.clones.get(namespace)) is None:
         return wanted
-    source = [state.apps[key].spec for key in list_keys(state, "apps", clone.source)]
+    stacks = [namespace]
+    while stacks[-1] in state.clones and (above := state.clones[stacks[-1]].source) not in stacks:
+        stacks.append(above)
+    source = [state.apps[key].spec for stack in stacks[1:] for key in list_keys(state, "apps", stack)]
     apps = {name: isolate_cloned_app(spec, source) for name, spec in wanted.apps.items()}
     jobs = {name: isolate_cloned_job(spec) for name, spec in wanted.jobs.items()}
     notes = [DeployNote(namespace, f"it is a clone of {clone.source}, and stays isolated")]

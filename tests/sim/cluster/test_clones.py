@@ -126,7 +126,7 @@ def test_deploying_the_file_of_production_to_a_clone_keeps_its_data(shop):
     for source, clone in (("shop", "staging"), ("staging", "review")):
         shop.run("stack", "clone", source, clone)
         for version in ("2", "3"):
-            shop.release(version, clone, **{"x-hivemind": {}})
+            assert "does not serve shop.example.com" in shop.release(version, clone)
             mounted = {each.name for app in shop.state.apps.values() for each in app.spec.volumes}
             assert {name for name in mounted if name.startswith(f"{clone}/")} == {f"{clone}/rows"}
         assert shop.find_rows(clone).read_text() == "monday"
