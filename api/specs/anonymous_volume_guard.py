@@ -16,9 +16,10 @@ from api.views import mount_steps
 from consensus.model.anonymous_volume import AnonymousMount, map_containers_by_name
 from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL, AppSpec
-from consensus.model.mount_source import Separation, spell_path_source
+from consensus.model.mount_source import Separation, list_parents, spell_path_source
 from consensus.model.mounts import normalize_path
 from consensus.model.namespace import strip_namespace
+from consensus.model.side_container import SideContainer
 from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.store.anonymous_volumes import list_inherited_mounts
 from consensus.store.state import State
@@ -74,13 +75,14 @@ def _list_replacements(state: State, app: App, spec: AppSpec) -> Iterator[_Repla
     """Yield each replica's anonymous volumes at whose paths `spec` mounts something else that stores data."""
     if not (inherited := set(list_inherited_mounts(state, app.name, app.spec))):
         return
-    containers = map_containers_by_name(spec)
+    containers, before = map_containers_by_name(spec), map_containers_by_name(app.spec)
     for slot_key, slot in state.app_volumes[app.name].slots.items():
         for old in (each for each in slot.used if each in inherited and each.container in containers):
             container = containers[old.container]
-            for bind in (each for each in container.binds if normalize_path(each.mount_path) == old.path):
+            places = {old.path, *_list_new_parents(before.get(old.container), container, old.path)}
+            for bind in (each for each in container.binds if normalize_path(each.mount_path) in places):
                 yield _Replacement(old, spell_path_source(bind.host_path))
-            for mount in (each for each in container.volumes if normalize_path(each.mount_path) == old.path):
+            for mount in (each for each in container.volumes if normalize_path(each.mount_path) in places):
                 name = strip_namespace(
                     (mount.resolve_for_replica(int(slot_key)) if slot_key.isdecimal() else mount).name
                 )
@@ -90,3 +92,14 @@ def _list_replacements(state: State, app: App, spec: AppSpec) -> Iterator[_Repla
                 # As in a stack, a network file system or a node's folder that has a volume counts as existing data.
                 elif volume.type == "local" and volume.name != old.volume:
                     yield _Replacement(old, name, VolumePath(volume, mount.sub_path or ""))
+
+
+def _list_new_parents(old: AppSpec | SideContainer | None, new: AppSpec | SideContainer, path: str) -> set[str]:
+    """Return the parents of `path` that had no mount, if its anonymous mount is removed. A mount there hides it."""
+    if old is None or path not in map(normalize_path, old.anonymous_volumes):
+        return set()
+    if path in map(normalize_path, new.anonymous_volumes):
+        return set()
+    mounted = {normalize_path(each.mount_path) for each in old.binds}
+    mounted |= {normalize_path(each.mount_path) for each in old.volumes}
+    return {top for top, _ in list_parents(path)} - mounted

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -17,6 +17,7 @@ from api.stacks.mounts.container_paths import (
     ContainerPath,
     MountedData,
     find_enclosing_mount,
+    make_container_path,
 )
 from api.stacks.mounts.review import MountReview, bind_source, create_home, describe_source, is_written_home
 from api.views import mount_steps as steps
@@ -30,6 +31,7 @@ from consensus.model.mount_source import (
 from consensus.model.mounts import BindMount
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import COMPOSE_NAME_LABEL, Volume
+from consensus.model.workload import WorkloadSpec
 from consensus.queries.backups.stack_backups import is_managed
 from consensus.queries.volumes.host_path_homes import list_overlapping_homes
 
@@ -199,7 +201,8 @@ def list_conditional_refusals(review: MountReview) -> Iterator[ConditionalRefusa
 
 def _list_replaced_anonymous_volumes(review: MountReview) -> Iterator[ConditionalRefusal]:
     for path, name in review.anonymous:
-        old, new, volume = MountedData(volume=name), review.wanted.get(path), review.volumes[name]
+        old, volume = MountedData(volume=name), review.volumes[name]
+        new = review.wanted.get(path) or _find_new_cover(review, path)
         if new is None or not (new.volume or new.host_path) or volume.node_id is None:
             continue
         source = new.source or _name_source(review, new)
@@ -214,7 +217,27 @@ def _list_replaced_anonymous_volumes(review: MountReview) -> Iterator[Conditiona
             existing = VolumePath(home, new.sub_path)
         problem = f"{path[0]}: {path[1]} has files in the anonymous volume {name}, and {source} would hide them"
         ways = list(_list_steps_for_replacement(review, old, new, source))
+        if path not in review.wanted:
+            ways[0] = steps.ask_person(f"Keep the mount `{path[1]}` beside the new one.")
         yield ConditionalRefusal(steps.make_refusal(problem, ways), VolumePath(volume), existing)
+
+
+def _find_new_cover(review: MountReview, path: ContainerPath) -> MountedData | None:
+    """Return the data at the path of a removed anonymous mount, if a new mount is around it."""
+    found, specs = find_enclosing_mount(review.wanted, path), review.project_specs
+    if found is None or not specs or find_enclosing_mount(review.running, path) is not None:
+        return None
+    is_removed = _declares_anonymous_volume(review.specs, path) and not _declares_anonymous_volume(specs, path)
+    return found[1] if is_removed else None
+
+
+def _declares_anonymous_volume(specs: Iterable[WorkloadSpec], path: ContainerPath) -> bool:
+    return any(
+        make_container_path(strip_namespace(container.name), target) == path
+        for spec in specs
+        for _, container in spec.containers
+        for target in container.anonymous_volumes
+    )
 
 
 def _list_anonymous_volumes_of_moved_services(review: MountReview) -> Iterator[ConditionalRefusal]:

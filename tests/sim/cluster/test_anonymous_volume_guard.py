@@ -142,3 +142,13 @@ def test_an_unreachable_node_leaves_a_way_forward(simulate, tmp_path):
     app.separate(refusal)
     app.update(**mount("rows"))
     assert any(each.node != 3 for each in cluster.list_running())
+
+
+def test_a_new_mount_around_an_anonymous_volume_is_refused_only_if_that_is_removed(cluster, tmp_path):
+    app, around = App(cluster, tmp_path), {"volumes": [{"name": "all", "mount_path": "/app"}]}
+    app.update(anonymous_volumes=["/app/rows"])
+    (process,) = cluster.list_running()
+    Path(process.volumes["/app/rows"], "row").write_text("written")
+    assert "/app/rows has files" in app.update(ExitCode.CONFLICT, **around)
+    app.update(anonymous_volumes=["/app/rows"], **around)
+    app.update(**around)

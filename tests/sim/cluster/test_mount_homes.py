@@ -125,6 +125,22 @@ def test_a_mount_over_a_written_anonymous_volume_needs_a_decision(shop, source, 
         assert list_files(shop, "/rows") == files
 
 
+@pytest.mark.parametrize("source", ["./app", "app"])
+@pytest.mark.parametrize("keeps_data", [True, False])
+def test_a_new_mount_around_a_removed_anonymous_volume_needs_a_decision(shop, source, keeps_data):
+    deploy(shop, "/app/rows")
+    (shop.locate_new("web", "/app/rows") / "row").write_text("written")
+    shop.volumes |= {} if source.startswith(".") else {source: {}}
+    output = deploy(shop, f"{source}:/app", code=ExitCode.CONFLICT)
+    if keeps_data:
+        deploy(shop, f"{source}:/app", *re.findall(r"Keep the mount `(.+?)`", output))
+        assert list_files(shop, "/app/rows") == ["row"]
+    else:
+        run_cli(shop, *shlex.split(re.findall(r"Run `hivemind (.+?)`", output)[-1]))
+        deploy(shop, f"{source}:/app")
+        assert list_files(shop, "/app") == []
+
+
 @pytest.mark.parametrize(("step", "files"), [(0, ["row"]), (1, [])])
 def test_correcting_the_path_of_an_empty_volume_needs_a_decision(shop, step, files):
     shop.volumes["rows"] = {}
