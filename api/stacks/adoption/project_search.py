@@ -206,8 +206,9 @@ def _describe_competing_project(
     shared = list_data_shared_with_stack(state, stack, running)
     if not (shared or has_services(state, stack)):
         return (
-            f"{start}. This deploy uses the data that the stack's volumes already have, and does not free the project's"
-            f" ports: `docker stop {shlex.join(each.name for each in running)}` does"
+            f"{start}. This deploy uses the data that the stack's volumes already have, without what the project has"
+            " written since. It does not free the project's ports:"
+            f" `docker stop {shlex.join(each.name for each in running)}` does"
         )
     return f"{start}. {advise_removing_project_containers(stack, running, shared)}"
 
