@@ -17,15 +17,17 @@ from api.views.stranded_steps import find_inactive_home, list_activation_steps, 
 from consensus.encoding.timestamp import format_utc
 from consensus.model.added_database import find_added_database_volume
 from consensus.model.app import App
+from consensus.model.failure_advice import is_killed_from_outside
 from consensus.model.namespace import strip_namespace
 from consensus.model.restore import Restore, RestoreSource
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.stack_rendering import Unapplied
+from consensus.queries.apps.dependencies import find_replica_awaiting_start
 from consensus.queries.backups.restores import explain_stop_by_restore, find_newest_restore
 from consensus.queries.deploys.git_stacks import find_disconnected_source
 from consensus.queries.deploys.stack_deploys import find_row_by_name, list_desired_replicas
 from consensus.queries.deploys.stack_rendering import find_rendering
-from consensus.queries.network.unserved_domains import list_domain_commands
+from consensus.queries.network.unserved_domains import awaits_first_files, list_domain_commands
 from consensus.queries.root_causes import find_root_cause
 from consensus.queries.stacks.migrated_data import list_migrations_behind_data
 from consensus.queries.stacks.stack_history import HistoryEntry, list_history_entries
@@ -61,7 +63,7 @@ def choose_stack_steps(
     # Each repair ends with a deploy, which also brings everything else that is missing.
     deploys = repairs or list(_list_reasons_to_deploy(state, stack, entries))[:1]
     # Before the first deploy of the files, a setting has not lost its service, but waits for it.
-    orphans = stack.unapplied if _has_code(state, name) else ()
+    orphans = () if awaits_first_files(state, name) else stack.unapplied
     settings = (step for each in orphans for step in _list_setting_repairs(state, name, each))
     if (source := find_disconnected_source(state, name)) is not None:
         # Reconnecting deploys the newest commit, and the other ways to deploy need the project's directory.
@@ -79,7 +81,7 @@ def choose_stack_steps(
 
 def explain_outage(state: State, stack: SummaryInputs) -> str:
     """Return a sentence on why the stack's site is not running, or "" if it runs."""
-    if not _has_code(state, stack.name):
+    if awaits_first_files(state, stack.name):
         return "No site is running, because the stack's files are not deployed."
     stopped = _list_stopped_services(state, stack)
     facts = [
@@ -100,12 +102,6 @@ def explain_outage(state: State, stack: SummaryInputs) -> str:
 
 def _list_apps(state: State, stack: str) -> list[App]:
     return [state.apps[key] for key in state.find(secondary_indexes.APPS_BY_STACK, stack)]
-
-
-def _has_code(state: State, stack: str) -> bool:
-    """Return whether the stack has any service other than added databases."""
-    has_jobs = bool(state.get_indexed_keys(secondary_indexes.JOBS_BY_STACK, stack))
-    return has_jobs or any(find_added_database_volume(app.spec) is None for app in _list_apps(state, stack))
 
 
 def _list_stopped_services(state: State, stack: SummaryInputs) -> list[str]:
@@ -180,6 +176,9 @@ def _list_repairs(state: State, stack: SummaryInputs, *, shows_logs: bool, shows
         yield from choose_steps_after_failure(
             state, name, entry, cause, is_down=bool(failing), shows_variables=shows_variables
         )
+    elif killed := [each for each in failing if _is_killed_for_good(state, name, each)]:
+        text = f"Start {format_name_list(killed)} again, which the restart policy does not do."
+        yield NextStep(action="start", text=text, command=("start", *killed, "-n", name), service=killed[0])
     elif failing:
         text = f"Find out in its logs why {failing[0]} fails, and correct the code or the setting"
         yield make_correction_step(state, name, text, "investigate", "view_logs", failing[0])
@@ -188,10 +187,17 @@ def _list_repairs(state: State, stack: SummaryInputs, *, shows_logs: bool, shows
         yield make_correction_step(state, name, text, "investigate", "view_logs")
 
 
+def _is_killed_for_good(state: State, stack: str, service: str) -> bool:
+    """Return whether a service stays down after it was killed or removed, which its logs do not explain."""
+    app = find_row_by_name(state, "apps", stack, service)
+    task = None if app is None else find_replica_awaiting_start(state, app)
+    return task is not None and is_killed_from_outside(task.message, task.status.exit_code)
+
+
 def _list_reasons_to_deploy(state: State, stack: SummaryInputs, entries: Sequence[HistoryEntry]) -> Iterator[NextStep]:
     """Yield a step for each difference that a deploy of the files removes, the most important first."""
     name, source, kinds = stack.name, stack.source, {each.kind for each in stack.unapplied}
-    if not _has_code(state, name):
+    if awaits_first_files(state, name):
         yield make_deploy_step(state, name, "Deploy the stack's files")
     if source is not None and source.rolled_back and "commit" in kinds:
         # Deploying the newest commit as it is would bring back the fault that was rolled back.

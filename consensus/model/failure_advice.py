@@ -67,14 +67,17 @@ def suggest_next_step(app: str, reason: str) -> str:
     return _find_remedy(app, reason) or f"`hivemind app info {app}` shows more"
 
 
+def is_killed_from_outside(reason: str, exit_code: int | None) -> bool:
+    """Return whether a replica was removed or got a SIGKILL, and not for a known cause such as its memory limit."""
+    return exit_code in (None, _SIGKILL_EXIT_CODE) and _find_remedy("", reason) in ("", _SEE_LOGS.format(app=""))
+
+
 def suggest_manual_start(app: str, reason: str, exit_code: int | None) -> str:
     """Return advice for a failed replica that its restart policy will not start again.
 
     The logs are not suggested after a SIGKILL. They do not explain it, and `docker rm --force` deletes them.
     """
-    remedy = _find_remedy(app, reason)
-    if exit_code == _SIGKILL_EXIT_CODE and remedy == _SEE_LOGS.format(app=app):
-        remedy = ""
+    remedy = "" if is_killed_from_outside(reason, exit_code) else _find_remedy(app, reason)
     start = f"its restart policy does not start it again, but `hivemind start {app}` does"
     return f"{remedy}; {start}" if remedy else start
 

@@ -315,3 +315,15 @@ def get_next_revision(state: State, app: App) -> int:
 def _get_revision_spec(state: State, app: App, revision: int) -> AppSpec:
     # Changes that do not replace the replicas, such as to `depends_on`, do not create a new revision.
     return app.spec if app.revision == revision else state.specs[app.name, revision]
+
+
+def find_replica_awaiting_start(state: State, app: App) -> Task | None:
+    """Return a replica that has run, failed, and stays down until a user starts the app.
+
+    A failed migration is excluded, because the failed deploy has its own advice.
+    """
+    for task in list_ended_replicas(state, app):
+        status = task.status
+        if status.final and status.state is TaskState.FAILED and status.started_at_s is not None:
+            return None if is_completion_awaited(state, app) else task
+    return None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 
 from consensus.log.feature_levels import REDIRECT_ADVICE
+from consensus.model.added_database import find_added_database_volume
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import HttpRoute
@@ -46,12 +47,21 @@ def explain_unserved_domain(state: State, stack: str, domain: Unapplied) -> str:
     own, subject = find_row_by_name(state, "apps", stack, service), f"the saved domain {domain.name} is not served"
     if own is None and service in rendering.apps:
         return f"{subject}, because {service} was deleted manually; {suggest_deploy_command(state, stack)} restores it"
+    if awaits_first_files(state, stack):
+        return f"{subject} until the stack's files are deployed"
     fixes = [
         f"`hivemind {shlex.join(each)}` {f'serves it from {each[3]}' if each[1] == 'add' else 'removes it'}"
         for each in list_domain_commands(state, stack, domain)
     ]
     cause = f"there is no service {service}" if own is None else f"it was removed from {service} manually"
     return f"{subject}, because {cause}; {', or '.join(fixes)}"
+
+
+def awaits_first_files(state: State, stack: str) -> bool:
+    """Return whether the stack has no services other than added databases."""
+    apps = (state.apps[key] for key in state.get_indexed_keys(secondary_indexes.APPS_BY_STACK, stack))
+    has_jobs = bool(state.get_indexed_keys(secondary_indexes.JOBS_BY_STACK, stack))
+    return not has_jobs and all(find_added_database_volume(app.spec) is not None for app in apps)
 
 
 def list_domain_commands(state: State, stack: str, domain: Unapplied) -> list[tuple[str, ...]]:

@@ -20,7 +20,7 @@ from consensus.model.overlay_network import OPEN_ROUTING_ADVICE, OPEN_ROUTING_PR
 from consensus.model.task import Health, Task, TaskState
 from consensus.model.volume_copies import live_copy_id
 from consensus.queries.alert_reconciliation import ObservedProblem, reconcile_alert, reconcile_alerts
-from consensus.queries.apps.dependencies import is_completion_awaited, list_ended_replicas
+from consensus.queries.apps.dependencies import find_replica_awaiting_start
 from consensus.queries.network.domain_health import (
     describe_domain_problem,
     list_known_problems_in_stack,
@@ -190,17 +190,9 @@ def _find_failing_replicas_problem(state: State, app: App) -> ObservedProblem | 
 
 
 def _advise_manual_start(state: State, app: App) -> str:
-    """Return advice if a replica has run, failed, and stays down until a user starts the app; otherwise "".
-
-    A failed migration is excluded, because the failed deploy has its own advice.
-    """
-    for task in list_ended_replicas(state, app):
-        status = task.status
-        has_failed = status.final and status.state is TaskState.FAILED and status.started_at_s is not None
-        if has_failed and not is_completion_awaited(state, app):
-            argument = format_for_command(app.name, app.spec.namespace)
-            return suggest_manual_start(argument, task.message, status.exit_code)
-    return ""
+    if (task := find_replica_awaiting_start(state, app)) is None:
+        return ""
+    return suggest_manual_start(format_for_command(app.name, app.spec.namespace), task.message, task.status.exit_code)
 
 
 def _find_route_error_problem(state: State, app: App) -> ObservedProblem | None:

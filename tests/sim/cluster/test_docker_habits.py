@@ -100,6 +100,8 @@ def test_the_alert_about_a_service_without_a_restart_policy_names_the_command_th
     (alert,) = json.loads(run_cli(cluster, 1, "alert", "ls", "-o", "json"))
     commands = list_commands(alert["message"])
     assert [words[0] for words in commands] == (["logs", "start"] if end == "crashed" else ["start"])
-    for words in commands:
+    (step,) = json.loads(run_cli(cluster, 1, "stack", "info", "shop", "-o", "json"))["next_steps"]
+    assert step["action"] == ("view_logs" if end == "crashed" else "start")
+    for words in [step["command"]] if end == "removed" else commands:
         run_cli(cluster, 1, *words)
     wait_until(lambda: fetch_app(cluster)["status"] == "running" and not list_failures(cluster), 30, poll_s=1)
