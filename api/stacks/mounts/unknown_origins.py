@@ -39,10 +39,11 @@ from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 FileMatch = Literal["same", "similar", "different", "unknown"]
-"""How a source's files compare with those last copied to a volume: most are the `same`, they only have a name in common
+"""How a source's files compare with those last copied to a volume: most are the `same`, they may be edits of those
 and are `similar`, or they are all `different`. It is `unknown` if either side has no files.
 """
 _ANY: tuple[FileMatch, ...] = ("same", "similar", "different", "unknown")
+_MAX_NOTES = 3
 
 
 class _Doubt(Struct, frozen=True):
@@ -90,7 +91,8 @@ def _list_doubts(review: MountReview) -> Iterator[_Doubt]:
 
 
 async def _compare_files(call: Call, review: MountReview, doubt: _Doubt) -> FileMatch:
-    local, volume = review.facts.get_source(doubt.source).first_files, doubt.home.volume
+    facts, volume = review.facts.get_source(doubt.source), doubt.home.volume
+    local = facts.first_files
     if not local or volume.node_id is None:
         return "unknown"
     entries, top = await call.deps.volumes.fetch_last_sync(volume.node_id, volume.name), doubt.home.place.sub_path
@@ -103,7 +105,16 @@ async def _compare_files(call: Call, review: MountReview, doubt: _Doubt) -> File
     }
     if 2 * sum(copied.get(path) == digest for path, digest in local.items()) > min(len(local), len(copied)):
         return "same"
-    return "similar" if copied.keys() & local.keys() else "different" if copied else "unknown"
+    is_newer = facts.modified_at_s > _find_last_deploy_s(review.state, doubt.home)
+    if any(is_newer or local[path] in ("", copied[path]) for path in copied.keys() & local.keys()):
+        return "similar"
+    return "different" if copied else "unknown"
+
+
+def _find_last_deploy_s(state: State, old: _OldHome) -> float:
+    """Return the time of the stack's last deploy or, if it was removed, of the home's first."""
+    files = find_stack_files_secret(state, old.stack)
+    return max(old.volume.created_at_s, 0.0 if files is None else files.updated_at_s)
 
 
 def _list_old_homes(state: State, stack: str) -> Iterator[_OldHome]:
@@ -121,11 +132,12 @@ def _list_old_homes(state: State, stack: str) -> Iterator[_OldHome]:
 
 
 def _list_other_folder_stacks(review: MountReview) -> Iterator[str]:
-    """Yield the other stacks with volumes that the user may read, unless they are deployed from git."""
+    """Yield the other stacks with volumes that the user may read, except clones and those from git."""
     state = review.state
     indexes = secondary_indexes.HOMES_BY_STACK, secondary_indexes.UNRECORDED_VOLUMES_BY_STACK
     for stack in sorted({stack for index in indexes for stack in state.list_terms(index)} - {review.stack}):
-        if review.may_read(stack) and stack not in state.previews and find_stack_pipeline(state, stack) is None:
+        has_no_folder = stack in state.previews or stack in state.clones or find_stack_pipeline(state, stack)
+        if review.may_read(stack) and not has_no_folder:
             yield stack
 
 
@@ -232,21 +244,27 @@ def _check_renamed_mounts(review: MountReview) -> Iterator[_Doubt]:
 def _check_renamed_project(review: MountReview, origins: ProjectOrigins) -> Iterator[_Doubt]:
     """Refuse the first deploy of a folder that another stack may have been deployed from under its former name.
 
-    A copy or a clone that was made after that stack's last deploy cannot be that folder.
+    It is not that folder if it was created after the stack's last deploy, or if one with the stack's name is beside it.
     """
     created_at_s, sources = origins.describe_place(origins.project).created_at_s, _list_new_written_sources(review)
     if review.specs or review.stack != origins.name or created_at_s is None or not sources:
         return
     doubts = []
-    for stack in sorted(_list_other_folder_stacks(review), key=lambda each: _measure_difference(each, review.stack)):
-        files = find_stack_files_secret(review.state, stack)
+    stacks = (each for each in _list_other_folder_stacks(review) if not origins.has_sibling(each))
+    for stack in sorted(stacks, key=lambda each: _measure_difference(each, review.stack)):
         for old in _list_old_homes(review.state, stack):
-            if created_at_s <= max(old.volume.created_at_s, files.updated_at_s if files else 0.0):
+            if created_at_s <= _find_last_deploy_s(review.state, old):
                 own = (each for each in sources if old.had_source(each) and not review.is_separate(each, old.volume))
                 doubts += [_Doubt(_make_rename_refusal(review, each, old), each, old, ("same",)) for each in own]
     # Of several instances of one application, the one with the same files is the most likely.
     yield from doubts
     yield from (replace(each, refused=_ANY) for each in doubts if _has_same_services(review, each.home.stack))
+    # A removed stack has no services to compare. Any old volume would fit, so that is too little for a refusal.
+    for each in [each for each in doubts if not any(list_stack_specs(review.state, each.home.stack))][:_MAX_NOTES]:
+        review.warnings.append(
+            f"{each.source} gets a new volume. If this folder is the renamed project of the removed stack"
+            f" {each.home.stack}, deploy it under that name to get the data in volume {each.home.place.address}"
+        )
 
 
 def _make_rename_refusal(review: MountReview, source: str, old: _OldHome) -> ApiError:
@@ -278,7 +296,12 @@ def _check_folders_of_other_stacks(review: MountReview) -> Iterator[_Doubt]:
         for source, path in sorted(paths.items()):
             projects = [top for top, _ in list_parents(path) if derive_project_name_from_folder(Path(top)) == stack]
             # Two projects beside each other may both mount `../shared`, unless they are one project under two names.
-            if source.startswith("..") and not _has_same_services(review, stack):
+            if (
+                origins
+                and source.startswith("..")
+                and origins.has_sibling(stack)
+                and not _has_same_services(review, stack)
+            ):
                 projects.append(posixpath.join(posixpath.dirname(own), stack))
             for old in _list_old_homes(review.state, stack) if projects else ():
                 if old.record is None or review.is_separate(source, old.volume):

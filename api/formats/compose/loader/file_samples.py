@@ -27,6 +27,7 @@ class FileSample(NamedTuple):
     name: str
     digest: str
     sha256: str
+    modified_at_s: float
 
 
 def sample_files(path: Path) -> list[FileSample]:
@@ -56,7 +57,8 @@ def _read_sample(file: Path, name: str) -> FileSample | None:
     """Return None if the file is empty or unreadable."""
     try:
         with file.open("rb") as opened:
-            size = os.fstat(opened.fileno()).st_size
+            status = os.fstat(opened.fileno())
+            size = status.st_size
             start = opened.read(_HASHED_BYTES if size <= _HASHED_BYTES else _SAMPLED_BYTES)
     except OSError:
         return None
@@ -65,4 +67,4 @@ def _read_sample(file: Path, name: str) -> FileSample | None:
     raw_name = os.fsencode(name)
     digest = hashlib.blake2b(b"%s\0%d\0%s" % (raw_name, size, start[:_SAMPLED_BYTES]), digest_size=4).hexdigest()
     sha256 = hashlib.sha256(start).hexdigest() if size <= _HASHED_BYTES else ""
-    return FileSample(raw_name.decode(errors="replace"), digest, sha256)
+    return FileSample(raw_name.decode(errors="replace"), digest, sha256, status.st_mtime)

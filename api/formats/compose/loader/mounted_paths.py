@@ -11,8 +11,15 @@ from typing import Any, Literal
 from msgspec.structs import replace
 
 from api.formats.compose.loader.file_samples import sample_files
-from api.formats.compose.loader.loading import Project
-from api.formats.compose.mounts.facts import ProjectFacts, ProjectMount, ProjectOrigins, SourceFacts
+from api.formats.compose.loader.loading import Project, derive_project_name_from_folder
+from api.formats.compose.mounts.facts import (
+    MAX_SIBLINGS,
+    ProjectFacts,
+    ProjectMount,
+    ProjectOrigins,
+    SourceFacts,
+    digest_stack_name,
+)
 from consensus.encoding.expansion_limits import ExpansionBudget
 from consensus.model.database_addresses import DATABASE_FILE_SUFFIXES
 from consensus.model.mount_source import spell_path_source
@@ -110,8 +117,12 @@ class MountedPaths:
     def _add_samples(self, facts: SourceFacts, path: Path) -> SourceFacts:
         samples = sample_files(path) if facts.has_files else []
         self._allowance.spend(values=len(samples))
-        first_files = {each.name: each.sha256 for each in samples}
-        return replace(facts, samples=tuple(each.digest for each in samples), first_files=first_files)
+        return replace(
+            facts,
+            samples=tuple(each.digest for each in samples),
+            first_files={each.name: each.sha256 for each in samples},
+            modified_at_s=max((each.modified_at_s for each in samples), default=0.0),
+        )
 
     def _find_deepest_link(self, path: Path) -> str:
         steps = (each for each in (path, *path.parents) if not self._folder.is_relative_to(each))
@@ -127,6 +138,7 @@ class MountedPaths:
             project=_to_posix(project),
             name=folder_name,
             repository=repository,
+            siblings=_list_siblings(Path(os.path.abspath(self._folder))),
             paths={source: _to_posix(path) for source, path in paths.items()},
             identities={_to_posix(each): read_file_identity(each) for each in sorted(seen) if os.path.exists(each)},
         )
@@ -150,10 +162,16 @@ def _list_near_entries(folders: Sequence[Path]) -> Iterator[Path]:
         yield from folders
 
 
-def _list_first_names(folder: Path) -> list[str]:
+def _list_siblings(project: Path) -> list[str]:
+    paths = (project.parent / name for name in _list_first_names(project.parent, MAX_SIBLINGS))
+    folders = (each for each in paths if os.path.isdir(each) and not os.path.islink(each))
+    return sorted({digest_stack_name(derive_project_name_from_folder(each)) for each in folders})
+
+
+def _list_first_names(folder: Path, limit: int = _MAX_ENTRIES_PER_FOLDER) -> list[str]:
     try:
         with os.scandir(folder) as listing:
-            return list(islice((each.name for each in listing), _MAX_ENTRIES_PER_FOLDER))
+            return list(islice((each.name for each in listing), limit))
     except OSError:
         return []  # It is a file or missing, or only its container may read it.
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import posixpath
 from typing import Annotated, Literal
 
@@ -24,7 +25,7 @@ from consensus.model.namespace import Name
 
 MOUNTS_KEY = "x-hivemind-mounts"
 """The key of a parsed project that lists its bind mounts with their homes. Clients before 0.9.0 omit it."""
-MAX_MOUNTS = 10_000
+MAX_MOUNTS, MAX_SIBLINGS = 10_000, 500
 AbsolutePath = Annotated[str, Meta(pattern="^/", max_length=4096)]
 MountedPath = Annotated[str, Meta(pattern="^[./]", max_length=4096)]
 
@@ -75,6 +76,7 @@ class SourceFacts(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         link: the deepest symbolic link on the way to it, as a source.
         samples: digests of its first files.
         first_files: the paths of those files in it, each with its SHA-256, or "" if it is large.
+        modified_at_s: when the newest of those files was modified.
     """
 
     kind: Literal["file", "folder", "missing"] = "missing"
@@ -85,6 +87,11 @@ class SourceFacts(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
     link: PathText = ""
     samples: Samples = ()
     first_files: Annotated[dict[PathText, Identifier], Meta(max_length=MAX_SAMPLES)] = {}
+    modified_at_s: float = 0.0
+
+
+def digest_stack_name(name: str) -> str:
+    return hashlib.blake2b(name.encode(), digest_size=4).hexdigest()
 
 
 class ProjectOrigins(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -98,6 +105,7 @@ class ProjectOrigins(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         identities: for each of these paths and their parents that exists, and for some entries near the top of each,
             its inode and birth time, or "".
         repository: digests that identify the project's place in its git repository, if it is in one.
+        siblings: digests of the stack names that the folders beside the project's would give.
     """
 
     machine: Identifier
@@ -106,6 +114,11 @@ class ProjectOrigins(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     paths: dict[SourcePath, AbsolutePath] = {}
     identities: dict[AbsolutePath, Identifier] = {}
     repository: Samples = ()
+    siblings: Annotated[list[Identifier], Meta(max_length=MAX_SIBLINGS)] = []
+
+    def has_sibling(self, stack: str) -> bool:
+        """Return whether a folder with the name of `stack` is beside the project's."""
+        return digest_stack_name(stack) in self.siblings
 
     def describe_place(self, path: str) -> Place:
         nearest, rest = next((each for each in list_parents(path) if each[0] in self.identities), (path, ""))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import shutil
 import time
 from collections.abc import Iterator
@@ -117,6 +118,14 @@ def test_the_renamed_folder_of_a_removed_stack_is_recognised_by_its_files(server
     assert has_customers(server)
 
 
+def test_the_renamed_folder_of_a_removed_stack_without_files_gets_a_note(server, start):
+    folder = start(removed="before the upgrade").rename(server.root / f"{server.name}-new")
+    assert f"the removed stack {server.name}, deploy it under that name" in deploy(server, folder)
+    server.run("stack", "rm", folder.name)
+    deploy(server, folder, server.name)
+    assert has_customers(server)
+
+
 def test_a_renamed_project_is_matched_with_the_instance_that_has_its_files(server, start):
     twin = server.create("second", name=f"{server.name}-1", file="seed")
     with use_older_client():
@@ -185,6 +194,7 @@ def test_an_ordinary_first_deploy_keeps_the_data(server, start, file, change):
     services = {"crm": make_service(image="app:2", environment={"NEW": "1"} if change in ("settings", "file") else {})}
     if change == "file":
         (folder / "data/seed").write_text("edited")
+        os.utime(folder / "data/seed", (time.time() + 1,) * 2)
     elif change == "all files":
         (folder / "data/seed").unlink(missing_ok=True)
         (folder / "data/other").write_text("new")
@@ -204,16 +214,22 @@ def test_an_ordinary_first_deploy_keeps_the_data(server, start, file, change):
     assert has_customers(server, service=next(iter(services)))
 
 
+def test_a_namesake_is_recognised_by_a_file_that_differs_but_was_not_edited(server, start):
+    other = server.create("second", file="seed")
+    start("seed")
+    assert "with other files" in deploy(server, other, code=REFUSED, crm=make_service(environment={"OTHER": "1"}))
+
+
 def test_another_image_keeps_the_data_if_the_folder_has_the_same_files(server, start):
     deploy(server, start("seed"), crm=make_service(image="other"))
     assert has_customers(server)
 
 
 @with_and_without_files
-@pytest.mark.parametrize("way", ["second name", "later copy", "unrelated project"])
+@pytest.mark.parametrize("way", ["second name", "later copy", "sibling", "unrelated project"])
 def test_a_second_stack_gets_its_own_data_without_a_decision(server, start, monkeypatch, file, way):
     name = f"{server.name}-second"
-    older = server.create("second", name=name, file=file)
+    older = server.create("first" if way == "sibling" else "second", name=name, file=file)
     folder = start(file)
     if way == "second name":
         deploy(server, folder, name)
@@ -222,5 +238,5 @@ def test_a_second_stack_gets_its_own_data_without_a_decision(server, start, monk
         monkeypatch.setattr(file_identity, "_read_linux_birth_time_ns", lambda _: now_ns)
         deploy(server, shutil.copytree(folder, server.root / name))
     else:
-        deploy(server, older, crm=make_service(image="other"))
+        deploy(server, older, crm=make_service(image="app" if way == "sibling" else "other"))
     assert (has_customers(server), has_customers(server, name)) == (True, False)

@@ -547,6 +547,8 @@ type SourceFacts struct {
 	Samples []string `json:"samples,omitempty"`
 	// FirstFiles: the paths of those files in it, each with its SHA-256, or "" if it is large.
 	FirstFiles map[string]string `json:"first_files,omitempty"`
+	// ModifiedAtS: when the newest of those files was modified.
+	ModifiedAtS float64 `json:"modified_at_s,omitempty"`
 }
 
 // ProjectOrigins is part of what PUT /stacks/{stack_name} takes. Where a project's files are. All paths are without
@@ -565,6 +567,8 @@ type ProjectOrigins struct {
 	Identities map[string]string `json:"identities,omitempty"`
 	// Repository: digests that identify the project's place in its git repository, if it is in one.
 	Repository []string `json:"repository,omitempty"`
+	// Siblings: digests of the stack names that the folders beside the project's would give.
+	Siblings []string `json:"siblings,omitempty"`
 }
 
 // DeployedObject is part of what PUT /stacks/{stack_name} returns. One object of a deploy, and its change: create,
