@@ -60,7 +60,8 @@ class RegistryListener:
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Serve requests and discard idle uploads until cancelled.
 
-        While another program holds the port, the daemon runs without the loopback registry and keeps retrying.
+        It counts as started after the first attempt to listen. While another program holds the port, the daemon runs
+        without the loopback registry and keeps retrying.
         """
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._distribution.run)
@@ -74,6 +75,8 @@ class RegistryListener:
                 if not self.problem.startswith("cannot"):
                     log.warning("registry_not_open", address=self.address, reason=str(error))
                 self.problem = f"cannot listen on {self.address} (--registry-port): {error.strerror or error}"
+                task_status.started()
+                task_status = trio.TASK_STATUS_IGNORED
                 await trio.sleep(RETRY_S)
                 continue
             self.problem, self._distribution.on_loopback = "", f"{self.address} {secrets.token_hex(16)}"

@@ -155,8 +155,6 @@ class ImageComponents:
         return [
             Component("lent-image-names", self.pulls.lent_names.run),
             Component("image-cleaner", self.cleaner.run),
-            # The daemon does not wait for the registry's port, which another program may hold.
-            Component("registry", lambda: self.registry.run()),
             Component("registry-upkeep", self.upkeep.run),
             Component("image-scans", self._scans.run),
             Component("scheduled-scans", self._running_scans.run),

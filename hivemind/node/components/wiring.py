@@ -195,6 +195,8 @@ class NodeComponents:
             Component("fences", partial(self.containers.fences.run, self.containers.agent), optional=False),
             *self.cluster.list_components(),
             *self.network.list_pre_agent_components(),
+            # Before the agent, whose tasks would otherwise fail to get the cluster's own images.
+            Component("registry", self.images.registry.run),
             Component("agent", self.containers.agent.run),
             *self.host.list_components(),
             *self.installation.list_components(),

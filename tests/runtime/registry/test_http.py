@@ -130,6 +130,18 @@ async def test_large_uploads_arrive_intact_or_are_refused(nursery: trio.Nursery,
     assert blobs.read(compute_digest(data)) == data
 
 
+async def test_a_taken_port_does_not_delay_the_start(nursery: trio.Nursery, tmp_path: Path) -> None:
+    unused: Any = None
+    content = Content(
+        folder=tmp_path, fsm=founded_machine(), proposer=unused, nodes=PeerNet(unused).channel("n1").nodes
+    )
+    address = free_addresses(1, (PORT,))[0]
+    first, second = (RegistryListener(DistributionApi(content), bind=address, port=PORT) for _ in range(2))
+    for each in (first, second):
+        await nursery.start(each.run)
+    assert (first.problem, second.problem.startswith("cannot listen")) == ("", True)
+
+
 async def test_only_user_credentials_are_forwarded(nursery: trio.Nursery, tmp_path: Path) -> None:
     """Not that of the daemon's last run, which an engine may still have: it would count as a guessed password."""
     unused: Any = None

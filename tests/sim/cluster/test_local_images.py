@@ -1,6 +1,7 @@
 """Tests an app with a replicated volume, whose image only the writer's engine has."""
 
 import re
+from functools import wraps
 
 import pytest
 import yaml
@@ -8,7 +9,9 @@ import yaml
 from consensus.model.cluster_image import ImageVersion
 from consensus.store.state import State
 from hivemind.node.components import images as image_parts
+from runtime.agent import Agent
 from runtime.engine.errors import ImageNotFound, ImagePullFailed, RegistryRefused
+from runtime.registry.listener import RegistryListener
 from tests.sim.cluster.test_backup_policy import Owner
 from tests.support.simulated.engine import SimulatedEngine
 from tests.support.simulated.faults import Faults
@@ -177,3 +180,21 @@ def test_the_alert_advises_a_push_and_ends_promptly(simulate, tmp_path, monkeypa
     else:
         site.run("stack", "rm", "shop")
     wait_until(lambda: not site.find_alert(), 60, "the end of the alert", poll_s=5)
+
+
+def test_no_task_starts_before_the_registry_has_tried_to_listen(simulate, monkeypatch):
+    registries, problems, create, run = [], [], RegistryListener.__init__, Agent.run
+
+    def remember(registry, *arguments, **options):
+        registries.append(registry)
+        create(registry, *arguments, **options)
+
+    @wraps(run)
+    async def run_agent(*arguments, **options):
+        problems.append(registries[0].problem)
+        await run(*arguments, **options)
+
+    monkeypatch.setattr(RegistryListener, "__init__", remember)
+    monkeypatch.setattr(Agent, "run", run_agent)
+    simulate(nodes=1)
+    assert problems == [""]
