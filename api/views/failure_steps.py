@@ -231,7 +231,7 @@ class _Failure:
         names = [each.partition(" of ")[0] for each in variables] if shows_variables else ["NAME"]
         advice = "Correct the value" if is_value_at_fault else "Correct the cause"
         text = f"{advice}, then set {', '.join(names) if shows_variables else 'the variables'} again."
-        return self._make_variable_step(text, names, variables[0].partition(" of ")[2])
+        return self._make_variable_step(text, names, variables[0].partition(" of ")[2], is_new=True)
 
     def _has_lost_node(self) -> bool:
         return "the loss of node" in self._cause.details or " is lost" in self._cause.reason
@@ -251,8 +251,6 @@ class _Failure:
                 return NextStep(action="add_database", text=text, command=command, service=cause.service)
         if name := find_missing_variable(cause.last_lines, given):
             step = self._set_variable(name, is_missing=True)
-            if step is not None and step.template is not None and is_probably_secret(name, ""):
-                step = replace(step, template=(*step.template, "--secret"))
             return step and replace(step, text=f"Set the variable {name}, which {cause.service} lacks.")
         scopes = self._map_saved_variables()
         if name := find_rejected_variable(cause.last_lines, given.intersection(scopes)):
@@ -285,13 +283,15 @@ class _Failure:
         # A stack variable reaches a compose file's service only if the file refers to it.
         is_used = source.method == "compose" and self._spec is not None and name in self._spec.env
         if (source.method == "dockerfile" or is_used) and not (is_missing and name in self._map_saved_variables()):
-            return self._make_variable_step("", [name])
+            return self._make_variable_step("", [name], is_new=is_missing)
         exists = any(find_row_by_name(self._state, table, self._stack, service) for table in ("apps", "jobs"))
-        return self._make_variable_step("", [name], service) if exists else None
+        return self._make_variable_step("", [name], service, is_new=is_missing) if exists else None
 
-    def _make_variable_step(self, text: str, names: list[str], service: str = "") -> NextStep:
+    def _make_variable_step(self, text: str, names: list[str], service: str = "", *, is_new: bool = False) -> NextStep:
+        """Return the step that sets variables. Only a stored one remembers that it is secret."""
+        flags = ("--secret",) if is_new and any(is_probably_secret(name, "") for name in names) else ()
         scope = ("--service", service) if service else ()
-        template = ("env", "set", "-n", self._stack, *scope, *(f"{name}=VALUE" for name in names))
+        template = ("env", "set", "-n", self._stack, *scope, *(f"{name}=VALUE" for name in names), *flags)
         return NextStep(
             action="edit_variables", text=text, person="supply_value", template=template, service=service or None
         )

@@ -109,6 +109,13 @@ def test_a_wrong_value_is_corrected_where_it_was_set(shop, scope):
     assert shop.follow(output) == [f"env set -n shop {scope}MAIL_KEY=VALUE"]
 
 
+def test_a_discarded_credential_is_set_again_as_a_secret(shop):
+    shop.write("MAIL_KEY", environment={"MAIL_KEY": "${MAIL_KEY:-default}"})
+    shop.run("stack deploy shop")
+    output = shop.run("env set -n shop --no-secret MAIL_KEY=wrong", code=1)
+    assert shop.follow(output) == ["env set -n shop MAIL_KEY=VALUE --secret"]
+
+
 def test_a_variable_that_the_files_override_is_set_for_the_service(shop):
     shop.write("MAIL_KEY", environment={"MAIL_KEY": ""})
     typed = shop.follow(shop.run("stack deploy shop", code=1))
