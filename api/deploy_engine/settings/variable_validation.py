@@ -16,7 +16,7 @@ from consensus.model.database_variables import (
 )
 from consensus.model.stack_settings import StackSettings
 
-_LOCAL_DATABASE = re.compile(r"$|[/.]|sqlite|file:|(localhost|127\.0\.0\.1|\[::1\])([:/]|$)")
+_LOCAL_DATABASE = re.compile(r"\Z|[/.]|sqlite|file:|(localhost|127\.0\.0\.1|\[::1\])([:/]|\Z)")
 """Matches a located database that is a file, or is in the client's own container."""
 
 
