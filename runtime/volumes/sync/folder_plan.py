@@ -239,8 +239,9 @@ def plan_sync(
         elif base is not None:
             is_untouched = has_same_content(found, before)
         elif found is None:
-            # A file that is newer than the volume was not in its initial copy, so no container has deleted it.
-            is_untouched = index.read_only or entry.modified_at_s > created_at_s
+            # A file that is newer than the volume was not in its initial copy, so no container has deleted it. A
+            # directory has no recorded time, and creating one brings back no data.
+            is_untouched = index.read_only or entry.kind == "directory" or entry.modified_at_s > created_at_s
         else:
             is_untouched = index.read_only and found.modified_at_s < created_at_s
         (copied if is_untouched or is_within(path, index.overwrite) else conflicts).add(path)

@@ -168,6 +168,14 @@ def test_a_volume_filled_by_an_earlier_version_is_synced(tmp_path, read_only, mo
     assert read(pair.volume)["page"] == ("one" if conflicts else "two")
 
 
+def test_a_new_empty_folder_is_no_conflict_in_a_volume_that_began_empty(tmp_path):
+    pair = Pair(tmp_path, {})
+    write_sync_record(pair.volume, None)
+    (pair.local / "cache").mkdir()
+    assert pair.sync(created_at_s=100.0).conflicts == []
+    assert (pair.volume / "cache").is_dir()
+
+
 def test_a_single_file_mount_keeps_its_inode(tmp_path):
     pair = Pair(tmp_path, {"x.conf": "the first", "unmounted": "x"}, parts=frozenset({"x.conf"}))
     with (pair.volume / "x.conf").open() as mounted:
