@@ -116,3 +116,12 @@ def warn_of_database_url_conflicts(body: StackSettingsChange, rendered: StackSet
             )
     for name in (name for name, given in body.variables.items() if given and name.startswith(DATABASE_PREFIX)):
         yield f"{name} only fills references, and changes no database; `hivemind database password` changes a password"
+
+
+def warn_of_service_variables(body: StackSettingsChange, changed: StackSettings) -> Iterator[str]:
+    """Yield a warning for each changed stack variable that services do not get, because they have their own."""
+    own = {service: variables for service, variables in _list_variable_changes(body) if service}
+    for name in (name for name, given in body.variables.items() if given is not None):
+        keepers = (service for service, each in changed.services.items() if name in each.variables)
+        for service in sorted(each for each in keepers if name not in own.get(each, ())):
+            yield f"{service} keeps its own value of {name}; to change that too, repeat it with --service {service}"

@@ -26,7 +26,7 @@ from api.deploy_engine.settings.patch import StackSettingsChange
 from api.deploy_engine.settings.secret_rows import find_secret
 from api.deploy_engine.settings.store import load_settings_version
 from api.deploy_engine.settings.variable_secrets import find_referenced_secrets
-from api.deploy_engine.settings.variable_validation import warn_of_database_url_conflicts
+from api.deploy_engine.settings.variable_validation import warn_of_database_url_conflicts, warn_of_service_variables
 from api.dispatch.call import Call
 from api.http.errors import InvalidRequest
 from api.specs.secret_comparison import secret_has_value
@@ -106,7 +106,7 @@ async def render_settings_change(
     warnings = [
         f"{name} takes effect at the next deploy: {deferred[name]}" for name in body.variables if name in deferred
     ]
-    warnings += warn_of_database_url_conflicts(body, new.settings)
+    warnings += [*warn_of_database_url_conflicts(body, new.settings), *warn_of_service_variables(body, changed)]
     if body.variables and not warnings and present.variables != changed.variables and _renders_same_objects(old, new):
         warnings.append(
             "no service changes; for a variable that the files do not use, name the service with --service"

@@ -21,6 +21,7 @@ from api.stacks.source.stored_files import load_files, omit_stack_variables
 from api.stacks.source.stored_variables import list_secret_variables
 from consensus.model.app_spec import AppSpec
 from consensus.model.catalog_source import TEMPLATE_SECRET
+from consensus.model.database_connections import format_password_reference
 from consensus.model.database_variables import FALLBACK_PREFIX, list_referenced_variables
 from consensus.model.http_route import HttpRoute
 from consensus.model.secret_references import MIN_SECRET_LENGTH, PREFIX, REFERENCE
@@ -174,9 +175,7 @@ async def describe_settings(call: Call, stack: str) -> StackSettingsAnswer:
                     name=name,
                     engine=each.engine,
                     variable=each.variable,
-                    services=sorted(
-                        one.name for one in running.workloads if name in settings.get_database_connections(one.name)
-                    ),
+                    services=sorted(one.name for one in running.workloads if _is_client(settings, one, name)),
                     volume=make_data_volume_name(name),
                     password_secret=make_password_mount(name).name,
                 )
@@ -221,6 +220,12 @@ def _describe_stack_variables(
     return found
 
 
+def _is_client(settings: StackSettings, spec: WorkloadSpec, database: str) -> bool:
+    """Return whether a service gets a database's URL, or an override that has the database's password."""
+    url = spec.env.get(settings.databases[database].variable, "")
+    return database in settings.get_database_connections(spec.name) or format_password_reference(database) in url
+
+
 def _describe_variable_setting(
     name: str, service: str | None, each: Variable, *, overrides: bool, unused: bool
 ) -> StackVariable:
@@ -250,6 +255,7 @@ def _describe_service_variables(
         source: Source = "database" if own.database else origin if own.spec is None else "setting"
         source = "extends" if own.extends else source
         urls = {each.variable: each for each in hidden.connections.values()}
+        overridden = {name for name, each in settings.variables.items() if each.overrides_database}
         replaced = {*hidden.env, *(each.env for each in (*hidden.secrets, *hidden.configs))}
         found = {
             name: _describe_variable_setting(name, service, each, overrides=name in replaced, unused=container is None)
@@ -269,7 +275,7 @@ def _describe_service_variables(
                     service=service,
                     value=None if is_secret else text,
                     secret=is_secret,
-                    source="manual" if is_manual else "database" if name in urls else source,
+                    source="manual" if is_manual else "database" if name in urls or name in overridden else source,
                     overrides=name in urls and bool(urls[name].text or urls[name].secrets or urls[name].configs),
                 )
         yield from (found[name] for name in sorted(found))

@@ -80,6 +80,8 @@ def test_an_import_does_not_move_the_clients_of_an_overridden_url(shop, override
     shop.database("add", "redis", "--variable", "CACHE", "--service", "web")
     shop.env("set", "--override-database", *override)
     (url,) = shop.read("CACHE")
+    (database,) = shop.request("GET", f"/stacks/{shop.name}/settings")["databases"]
+    assert database["services"] == (["migrate", "web"] if "--expand" in override else [])
     for file in ("CACHE=redis://staging\nA=1", "CACHE=redis://localhost:6379", "CACHE=sqlite:///./dev.db", "CACHE="):
         assert "Leave it out" in shop.env("import", "-", stdin=file, fails=True)
     assert shop.read("CACHE") == [url]

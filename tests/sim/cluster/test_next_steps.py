@@ -116,6 +116,13 @@ def test_a_discarded_credential_is_set_again_as_a_secret(shop):
     assert shop.follow(output) == ["env set -n shop MAIL_KEY=VALUE --secret"]
 
 
+def test_a_changed_stack_variable_names_the_service_that_keeps_its_own(shop):
+    shop.write()
+    shop.run("stack deploy shop")
+    assert "keeps its own" not in shop.run("env set -n shop --service web MAIL_KEY=old")
+    assert "web keeps its own value of MAIL_KEY" in shop.run("env set -n shop MAIL_KEY=new")
+
+
 def test_a_variable_that_the_files_override_is_set_for_the_service(shop):
     shop.write("MAIL_KEY", environment={"MAIL_KEY": ""})
     typed = shop.follow(shop.run("stack deploy shop", code=1))
