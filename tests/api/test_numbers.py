@@ -31,6 +31,7 @@ HARMLESS = {
     "sets the pace of an update, whose plan shows it": """min_available min_healthy progress_deadline max_failure_ratio
         max_unavailable max_surge batch_delay monitor verification_timeout keep_old duration""",
     "has Docker's meaning, which compose files rely on": "stop_grace_period max_files",
+    "is a fact about a client's file, and is only compared": "SourceFacts.modified_at_s",
     "gets the warnings of the volume's copies": "copies",
     "is at most half of max_loss, which has a rule": "sync_interval",
 }

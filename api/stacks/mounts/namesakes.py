@@ -98,7 +98,7 @@ def make_namesake_refusal(
     name = next(
         each for each in names if not any(list_keys(review.state, table, each) for table in ("apps", "jobs", "volumes"))
     )
-    own = f"Deploy this project as a stack of its own. `name: {name}` in the compose file makes that last."
+    own = f"If it is another project, give it its own stack. `name: {name}` in the compose file makes that last."
     same = f"If it is the same project, use the data in volume {home.address} for {source}."
     ways = (
         replace(steps.keep_stack_name(name), text=own),

@@ -22,6 +22,7 @@ from api.formats.compose.mounts.facts import ProjectOrigins, SourceHome
 from api.formats.compose.mounts.layout import derive_names
 from api.formats.compose.translation import list_stack_specs
 from api.http.errors import ApiError
+from api.stacks.mounts.container_paths import make_container_path, map_spec_mounts
 from api.stacks.mounts.namesakes import make_namesake_refusal
 from api.stacks.mounts.review import MountReview, bind_source
 from api.views import mount_steps as steps
@@ -29,7 +30,7 @@ from api.views.stack import find_stack_files_secret
 from consensus.model.anonymous_volume import APP_LABEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.image import repository
-from consensus.model.mount_source import MountSource, find_relative_path, list_parents
+from consensus.model.mount_source import MountSource, find_relative_path, list_parents, paths_overlap
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
@@ -87,7 +88,6 @@ def _list_doubts(review: MountReview) -> Iterator[_Doubt]:
         yield from _check_namesake(review, origins)
         yield from _check_renamed_mounts(review)
         yield from _check_renamed_project(review, origins)
-    yield from _check_folders_of_other_stacks(review)
 
 
 async def _compare_files(call: Call, review: MountReview, doubt: _Doubt) -> FileMatch:
@@ -166,7 +166,7 @@ def _describe_settings(specs: Iterable[WorkloadSpec]) -> set[object]:
 def _has_same_services(review: MountReview, stack: str) -> bool:
     old = _map_programs(stack, list_stack_specs(review.state, stack))
     new = _map_programs(review.stack, review.project_specs)
-    return 2 * len(old.items() & new.items()) > max(len(old), len(new))
+    return 2 * len(old.items() & new.items()) > min(len(old), len(new))
 
 
 def _has_other_images(review: MountReview) -> bool:
@@ -203,18 +203,21 @@ def _check_project_of_older_client(review: MountReview) -> Iterator[_Doubt]:
 
 
 def _check_namesake(review: MountReview, origins: ProjectOrigins) -> Iterator[_Doubt]:
-    """Refuse written data to a project that has other images, or other settings and files."""
-    refused: tuple[FileMatch, ...]
-    if _has_other_images(review):
-        owner, refused = "a project with other images", ("similar", "different", "unknown")
-    elif review.stack == origins.name and _describe_settings(review.specs) != _describe_settings(review.project_specs):
-        owner, refused = "a project with other files", ("different",)
-    else:
-        return
-    for old in _list_old_homes(review.state, review.stack):
+    """Refuse written data to a project that has other images and mounts, or other settings and files."""
+    has_other_images = _has_other_images(review)
+    is_changed = has_other_images or _describe_settings(review.specs) != _describe_settings(review.project_specs)
+    for old in _list_old_homes(review.state, review.stack) if is_changed else ():
         for source, home in review.homes.items():
-            if home is not None and home.address == old.place.address and old.had_source(source):
-                yield _Doubt(make_namesake_refusal(review, origins, source, home, owner), source, old, refused)
+            if home is None or home.address != old.place.address or not old.had_source(source):
+                continue
+            # A fork or a build of the same program is mounted as before.
+            is_as_before = any(review.is_running(each) for each in review.facts.mounts if each.source == source)
+            if has_other_images and not is_as_before:
+                error = make_namesake_refusal(review, origins, source, home, "a project with other images")
+                yield _Doubt(error, source, old, ("similar", "different", "unknown"))
+            elif review.stack == origins.name:
+                error = make_namesake_refusal(review, origins, source, home, "a project with other files")
+                yield _Doubt(error, source, old, ("different",))
 
 
 def _check_renamed_mounts(review: MountReview) -> Iterator[_Doubt]:
@@ -281,7 +284,7 @@ def _measure_difference(one: str, other: str) -> float:
     return 1 - SequenceMatcher(None, one, other).ratio()
 
 
-def _check_folders_of_other_stacks(review: MountReview) -> Iterator[_Doubt]:
+def check_folders_of_older_stacks(review: MountReview) -> Iterator[ApiError]:
     """Refuse a new mount of a path at which another stack's folder is, if that stack is named after its project."""
     origins = review.facts.origins
     running = {each.host_path for each in review.running.values()}
@@ -291,24 +294,41 @@ def _check_folders_of_other_stacks(review: MountReview) -> Iterator[_Doubt]:
         has_data = mount.home is not None and mount.home.volume in review.volumes
         if origins and mount.source in origins.paths and not (has_data or review.is_running(mount)):
             paths[mount.source] = origins.paths[mount.source]
-    own = "" if origins is None else origins.project
     for stack in _list_other_folder_stacks(review) if paths else ():
-        for source, path in sorted(paths.items()):
-            projects = [top for top, _ in list_parents(path) if derive_project_name_from_folder(Path(top)) == stack]
-            # Two projects beside each other may both mount `../shared`, unless they are one project under two names.
-            if (
-                origins
-                and source.startswith("..")
-                and origins.has_sibling(stack)
-                and not _has_same_services(review, stack)
-            ):
-                projects.append(posixpath.join(posixpath.dirname(own), stack))
-            for old in _list_old_homes(review.state, stack) if projects else ():
-                if old.record is None or review.is_separate(source, old.volume):
-                    continue
-                folders = (posixpath.normpath(f"{top}/{old.record.path}") for top in projects if top != own)
-                if any(find_relative_path(path, each) is not None for each in folders):
-                    yield _Doubt(_make_neighbour_refusal(review, source, old), source, old, _ANY)
+        for old in _list_old_homes(review.state, stack):
+            for source, path in sorted(paths.items()) if old.record else ():
+                folders = _list_possible_folders(review, old, source, path)
+                # A host path such as /srv is not meant to share the projects in it.
+                may_contain = source.startswith(".")
+                is_shared = any(
+                    paths_overlap(path, each) if may_contain else find_relative_path(path, each) is not None
+                    for each in folders
+                )
+                if is_shared and not (review.is_separate(source, old.volume) or _is_second_stack(review, old, source)):
+                    yield _make_neighbour_refusal(review, source, old)
+
+
+def _is_second_stack(review: MountReview, old: _OldHome, source: str) -> bool:
+    """Return whether the deploy seems to be the project of `old` under a second name, which gets separate data."""
+    origins = review.facts.origins
+    if origins is None or review.stack == origins.name or not old.had_source(source):
+        return False
+    mounts = (make_container_path(each.service, each.target) for each in review.facts.mounts if each.source == source)
+    return not map_spec_mounts(list_stack_specs(review.state, old.stack), {}).keys().isdisjoint(mounts)
+
+
+def _list_possible_folders(review: MountReview, old: _OldHome, source: str, path: str) -> Iterator[str]:
+    """Yield where the folder of `old` is if its project is around or beside `path`, and has its stack's name."""
+    assert old.record is not None
+    projects = [top for top, _ in list_parents(path) if derive_project_name_from_folder(Path(top)) == old.stack]
+    if (origins := review.facts.origins) is not None and source in origins.paths:
+        deployed_s = _find_last_deploy_s(review.state, old)
+        places = (origins.describe_place(top) for top in projects if top != origins.project)
+        projects = [each.path for each in places if not each.rest and (each.created_at_s or 0.0) <= deployed_s]
+        # Two projects may both mount `../shared`.
+        if source.startswith("..") and origins.has_sibling(old.stack) and origins.name != old.stack:
+            projects.append(posixpath.join(posixpath.dirname(origins.project), old.stack))
+    return (posixpath.normpath(f"{top}/{old.record.path}") for top in projects)
 
 
 def _make_neighbour_refusal(review: MountReview, source: str, old: _OldHome) -> ApiError:

@@ -12,7 +12,7 @@ from api.http.errors import ApiError
 from api.specs.volume_contents import would_hide_files
 from api.stacks.mounts import folders_in_place, moved_folders, namesakes, nested_homes, other_stacks, replaced_homes
 from api.stacks.mounts.review import MountReview
-from api.stacks.mounts.unknown_origins import raise_for_unknown_origins
+from api.stacks.mounts.unknown_origins import check_folders_of_older_stacks, raise_for_unknown_origins
 from runtime.volumes.mounting.host_paths import FIND_PATHS
 
 _MAX_LISTINGS = 100
@@ -52,6 +52,8 @@ def _list_refusals(review: MountReview) -> Iterator[ApiError]:
     yield from moved_folders.check_folders_with_known_files(review)
     yield from nested_homes.check_hidden_homes(review)
     yield from nested_homes.check_returns_to_left_homes(review)
+    # Until such a stack has an origin, the next check would take its project's second stack for the folder's owner.
+    yield from check_folders_of_older_stacks(review)
     yield from other_stacks.check_other_projects(review)
     yield from other_stacks.check_new_host_paths(review)
     yield from folders_in_place.check_copies_of_folders_in_place(review)

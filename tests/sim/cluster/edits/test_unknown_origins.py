@@ -24,7 +24,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
-REFUSED = ExitCode.CONFLICT
+REFUSED, DAY_S = ExitCode.CONFLICT, 86400
 with_and_without_files = pytest.mark.parametrize("file", ["", "seed"])
 
 
@@ -47,6 +47,21 @@ def deploy(server: Server, folder: Path, *words: str, code: int = 0, **services)
         return server.run("stack", "deploy", *words, code=code)
 
 
+@pytest.fixture(autouse=True)
+def backdate_folders(monkeypatch):
+    """Make folders and their first files older than any deploy, wherever the simulated clock is."""
+    read, create = file_identity._read_linux_birth_time_ns, Server.create
+
+    def create_long_ago(server, *arguments, **options):
+        folder = create(server, *arguments, **options)
+        for each in (folder / "data").iterdir():
+            os.utime(each, (DAY_S, DAY_S))
+        return folder
+
+    monkeypatch.setattr(file_identity, "_read_linux_birth_time_ns", lambda path: read(path) - DAY_S * 10**9)
+    monkeypatch.setattr(Server, "create", create_long_ago)
+
+
 @pytest.fixture
 def start(server, cores, monkeypatch):
     """A function that deploys a project as version 0.8.0 did, writes `customers`, and returns the project's folder."""
@@ -67,7 +82,7 @@ def start(server, cores, monkeypatch):
         return folder
 
     yield start
-    # The simulated clock is ahead, so the folders of later tests would seem older than this stack.
+    # The folders of later tests are older than this stack, so each of them might be its project.
     if any(list_stack_specs(cores[-1].fsm.state, server.name)):
         server.run("stack", "rm", server.name)
     volumes = server.run("volume", "ls", "-q", "-n", server.name).split()
@@ -84,12 +99,12 @@ def has_customers(server: Server, stack: str = "", service: str = "crm") -> bool
 
 @pytest.mark.parametrize(
     ("own_file", "file", "changes"),
-    [("", "", {"image": "other"}), ("index", "index", {"image": "other"}), ("a", "b", {"environment": {"OTHER": "1"}})],
+    [("index", "index", {"image": "other"}), ("a", "b", {"environment": {"OTHER": "1"}})],
 )
 @pytest.mark.parametrize("is_same", [False, True])
 def test_another_project_of_the_same_name_needs_a_decision(server, start, own_file, file, changes, is_same):
-    start(own_file)
     other, crm = server.create("second", file=file), make_service(**changes)
+    start(own_file)
     own_name, bind = list_commands(deploy(server, other, code=REFUSED, crm=crm))
     assert server.read(f"{server.name}/crm") == sorted(filter(None, ["customers", own_file]))
     if is_same:
@@ -174,6 +189,23 @@ def test_a_mount_of_another_stacks_folder_is_refused_until_that_is_shared(server
     assert server.locate(f"{other.name}/reader").is_relative_to(server.locate(f"{server.name}/crm"))
 
 
+@pytest.mark.parametrize("inner", ["", "/data"])
+def test_a_second_stack_that_is_deployed_first_does_not_become_the_owner_of_the_folder(server, start, inner):
+    folder, other = start("seed"), server.create("first", name=f"{server.name}-other")
+    deploy(server, folder, f"{server.name}-staging")
+    reader = make_service(f"../{server.name}{inner}:/d")
+    assert f"Deploy stack {server.name} once" in deploy(server, other, code=REFUSED, reader=reader)
+    deploy(server, folder)
+    assert list_commands(deploy(server, other, code=REFUSED, reader=reader))[0][-1] == server.name
+
+
+def test_a_second_name_gets_its_own_copy_of_a_folder_outside_the_project(server, start):
+    folder, name = start("seed", source=".."), f"{server.name}-staging"
+    (inner := folder / "docker").mkdir()
+    deploy(server, inner, name, crm=make_service("..:/d"))
+    assert not has_customers(server, name)
+
+
 def test_an_older_client_cannot_give_written_data_to_other_services_and_images(server, start):
     folder = start()
     with use_older_client():
@@ -214,15 +246,35 @@ def test_an_ordinary_first_deploy_keeps_the_data(server, start, file, change):
     assert has_customers(server, service=next(iter(services)))
 
 
+@pytest.mark.parametrize(("service", "target"), [("shop", "/d"), ("crm", "/var/lib/other")])
+def test_a_namesake_without_files_is_recognised_by_its_image_and_mount(server, start, service, target):
+    start()
+    services = {service: make_service(f"./data:{target}", image="other")}
+    assert "with other images" in deploy(server, server.create("second"), code=REFUSED, **services)
+
+
+def test_a_renamed_project_is_recognised_with_an_added_service(server, start):
+    folder = start().rename(server.root / f"{server.name}-new")
+    assert "renamed project" in deploy(server, folder, code=REFUSED, crm=make_service(), tool=make_service("/t"))
+
+
+def test_a_new_subfolder_with_the_name_of_a_stack_is_not_its_project(server, start):
+    start()
+    other = server.create("second", name=f"{server.name}-other")
+    deploy(server, other, cache=make_service(f"./{server.name}/data:/d", image="other"))
+    assert server.read(f"{other.name}/cache") == []
+
+
 def test_a_namesake_is_recognised_by_a_file_that_differs_but_was_not_edited(server, start):
     other = server.create("second", file="seed")
     start("seed")
     assert "with other files" in deploy(server, other, code=REFUSED, crm=make_service(environment={"OTHER": "1"}))
 
 
-def test_another_image_keeps_the_data_if_the_folder_has_the_same_files(server, start):
-    deploy(server, start("seed"), crm=make_service(image="other"))
-    assert has_customers(server)
+@pytest.mark.parametrize(("file", "service"), [("seed", "shop"), ("", "crm")])
+def test_another_image_keeps_the_data_with_the_same_files_or_mount(server, start, file, service):
+    deploy(server, start(file), "--prune", **{service: make_service(image="other")})
+    assert has_customers(server, service=service)
 
 
 @with_and_without_files
