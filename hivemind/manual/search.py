@@ -15,9 +15,14 @@ def search_titles_and_descriptions(term: str) -> list[str]:
 
 
 def search_page_text(term: str) -> list[str]:
-    """Return the topics whose text has the term, with the most matches first."""
-    pattern = _compile_search_pattern(term)
-    counts = {page.topic: count for page in load_pages() if (count := len(pattern.findall(page.text)))}
+    """Return the topics whose text has the term, or else each of its words, with the most matches first."""
+    return _rank_pages([term]) or _rank_pages(re.split(r"[\s-]+", term.strip(" -")))
+
+
+def _rank_pages(terms: list[str]) -> list[str]:
+    patterns = [_compile_search_pattern(each) for each in terms]
+    found = ((page.topic, min(len(each.findall(page.text)) for each in patterns)) for page in load_pages())
+    counts = {topic: count for topic, count in found if count}
     return sorted(counts, key=lambda topic: -counts[topic])
 
 

@@ -52,6 +52,7 @@ TERMS = {
     "service discovery": "networking",
     "two-factor": "users-and-roles",
     "zero downtime": "running-apps",
+    "autoscale": "apps",
     "RBAC": "users-and-roles",
 }
 
@@ -62,6 +63,11 @@ def test_help_shows_the_page_or_suggests_it_first(term, topic):
     text = CliRunner().invoke(cli, ["help", *term.split()]).output
     is_shown = text.startswith(f"{title}\n") or f"This is a section of `hivemind help --manual {topic}`" in text
     assert is_shown or re.findall(r"Did you mean `hivemind help (\S+)`", text) == [topic], text
+
+
+def test_help_finds_the_words_of_a_phrase_separately():
+    assert "`hivemind help networking`" in CliRunner().invoke(cli, ["help", "firewall", "ports"]).output
+    assert "Did you mean" not in CliRunner().invoke(cli, ["help", "firewall", "zeppelin"]).output
 
 
 @pytest.mark.browser
