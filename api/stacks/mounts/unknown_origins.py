@@ -26,7 +26,7 @@ from api.stacks.mounts.container_paths import make_container_path, map_spec_moun
 from api.stacks.mounts.namesakes import make_namesake_refusal
 from api.stacks.mounts.review import MountReview, bind_source
 from api.views import mount_steps as steps
-from api.views.stack import find_stack_files_secret
+from api.views.stack import FOLDER_LABEL, find_stack_files_secret
 from consensus.model.anonymous_volume import APP_LABEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.image import repository
@@ -41,7 +41,7 @@ from consensus.store.state import State
 
 FileMatch = Literal["same", "similar", "different", "unknown"]
 """How a source's files compare with those last copied to a volume: most are the `same`, they may be edits of those
-and are `similar`, or they are all `different`. It is `unknown` if either side has no files.
+and are `similar`, or they are all `different`. It is `unknown` if there are none to compare.
 """
 _ANY: tuple[FileMatch, ...] = ("same", "similar", "different", "unknown")
 _MAX_NOTES = 3
@@ -106,6 +106,9 @@ async def _compare_files(call: Call, review: MountReview, doubt: _Doubt) -> File
     if 2 * sum(copied.get(path) == digest for path, digest in local.items()) > min(len(local), len(copied)):
         return "same"
     is_newer = facts.modified_at_s > _find_last_deploy_s(review.state, doubt.home)
+    if not (entries or FOLDER_LABEL in volume.labels):
+        # The stack's folder had no files, but may have got some since.
+        return "unknown" if is_newer and _may_be_its_folder(review, doubt.home) else "different"
     if any(is_newer or local[path] in ("", copied[path]) for path in copied.keys() & local.keys()):
         return "similar"
     return "different" if copied else "unknown"
@@ -115,6 +118,13 @@ def _find_last_deploy_s(state: State, old: _OldHome) -> float:
     """Return the time of the stack's last deploy or, if it was removed, of the home's first."""
     files = find_stack_files_secret(state, old.stack)
     return max(old.volume.created_at_s, 0.0 if files is None else files.updated_at_s)
+
+
+def _may_be_its_folder(review: MountReview, old: _OldHome) -> bool:
+    """Return False if the project's folder was created after the last deploy of `old`, as a clone or a copy is."""
+    origins = review.facts.origins
+    created_at_s = origins and origins.describe_place(origins.project).created_at_s
+    return not created_at_s or created_at_s <= _find_last_deploy_s(review.state, old)
 
 
 def _list_old_homes(state: State, stack: str) -> Iterator[_OldHome]:
@@ -150,11 +160,11 @@ def _map_programs(stack: str, specs: Iterable[WorkloadSpec]) -> dict[str, str]:
     }
 
 
-def _describe_settings(specs: Iterable[WorkloadSpec]) -> set[object]:
-    """Return the settings that tell two projects with the same images apart, and that a routine deploy keeps."""
+def _describe_settings(stack: str, specs: Iterable[WorkloadSpec]) -> set[object]:
+    """Return the settings that tell two projects apart, and that a routine deploy keeps."""
     return {
         (
-            strip_namespace(spec.name),
+            *_map_programs(stack, [spec]).items(),
             (*(spec.command or ()), *(spec.args or ())),
             frozenset(spec.env),
             frozenset(port.host_port for port in spec.ports) if isinstance(spec, AppSpec) else None,
@@ -169,9 +179,15 @@ def _has_same_services(review: MountReview, stack: str) -> bool:
     return 2 * len(old.items() & new.items()) > min(len(old), len(new))
 
 
-def _has_other_images(review: MountReview) -> bool:
-    old, new = (_map_programs(review.stack, each).values() for each in (review.specs, review.project_specs))
-    return bool(old) and set(old).isdisjoint(new)
+def _replaces_most_services(review: MountReview) -> bool:
+    """Return whether at least half of the stack's services give way to others. Adding or removing some does not count.
+
+    A service stays if its image does, or if it keeps its name and its folder, as with a fork of the same program.
+    """
+    old, new = (_map_programs(review.stack, each) for each in (review.specs, review.project_specs))
+    mounting = {each.service.lower() for each in review.facts.mounts if each.home and review.is_running(each)}
+    staying = [service for service, program in old.items() if program in new.values() or service in mounting]
+    return bool(old) and 2 * len(staying) <= min(len(old), len(new))
 
 
 def _list_new_written_sources(review: MountReview) -> list[str]:
@@ -186,11 +202,11 @@ def _check_project_of_older_client(review: MountReview) -> Iterator[_Doubt]:
     An older client reports nothing about its folder, so that is all that the cluster can know.
     """
     old, new = (_map_programs(review.stack, each) for each in (review.specs, review.project_specs))
-    if not _has_other_images(review) or old.keys() & new.keys():
+    if not old or old.keys() & new.keys() or set(old.values()) & set(new.values()):
         return
     for data in review.wanted.values():
         volume = review.volumes.get(data.volume)
-        if volume is not None and any(each.is_written and not each.is_chosen for each in volume.sources or ()):
+        if volume and volume.node_id and any(each.is_written and not each.is_chosen for each in volume.sources or ()):
             problem = (
                 f"the project would get the written data in volume {data.address}, but stack {review.stack} has that"
                 " from a project with other services and images"
@@ -203,21 +219,25 @@ def _check_project_of_older_client(review: MountReview) -> Iterator[_Doubt]:
 
 
 def _check_namesake(review: MountReview, origins: ProjectOrigins) -> Iterator[_Doubt]:
-    """Refuse written data to a project that has other images and mounts, or other settings and files."""
-    has_other_images = _has_other_images(review)
-    is_changed = has_other_images or _describe_settings(review.specs) != _describe_settings(review.project_specs)
-    for old in _list_old_homes(review.state, review.stack) if is_changed else ():
+    """Refuse written data to a project that has mostly other services, or other settings and files."""
+    is_replacement = _replaces_most_services(review)
+    is_changed = _describe_settings(review.stack, review.specs) != _describe_settings(
+        review.stack, review.project_specs
+    )
+    for old in _list_old_homes(review.state, review.stack):
         for source, home in review.homes.items():
             if home is None or home.address != old.place.address or not old.had_source(source):
                 continue
-            # A fork or a build of the same program is mounted as before.
-            is_as_before = any(review.is_running(each) for each in review.facts.mounts if each.source == source)
-            if has_other_images and not is_as_before:
-                error = make_namesake_refusal(review, origins, source, home, "a project with other images")
+            if is_replacement:
+                error = make_namesake_refusal(review, origins, source, home, "a project with other services")
                 yield _Doubt(error, source, old, ("similar", "different", "unknown"))
-            elif review.stack == origins.name:
+            elif is_changed and review.stack == origins.name:
                 error = make_namesake_refusal(review, origins, source, home, "a project with other files")
                 yield _Doubt(error, source, old, ("different",))
+            if not (review.specs or _may_be_its_folder(review, old)):
+                review.warnings.append(
+                    f"{source} gets the data that the removed stack {review.stack} has left in volume {home.address}"
+                )
 
 
 def _check_renamed_mounts(review: MountReview) -> Iterator[_Doubt]:
@@ -256,7 +276,7 @@ def _check_renamed_project(review: MountReview, origins: ProjectOrigins) -> Iter
     stacks = (each for each in _list_other_folder_stacks(review) if not origins.has_sibling(each))
     for stack in sorted(stacks, key=lambda each: _measure_difference(each, review.stack)):
         for old in _list_old_homes(review.state, stack):
-            if created_at_s <= _find_last_deploy_s(review.state, old):
+            if _may_be_its_folder(review, old):
                 own = (each for each in sources if old.had_source(each) and not review.is_separate(each, old.volume))
                 doubts += [_Doubt(_make_rename_refusal(review, each, old), each, old, ("same",)) for each in own]
     # Of several instances of one application, the one with the same files is the most likely.
@@ -275,8 +295,8 @@ def _make_rename_refusal(review: MountReview, source: str, old: _OldHome) -> Api
         f"{source} would get a new volume, but this folder may be the renamed project of stack {old.stack}, whose"
         f" written data is in volume {old.place.address}"
     )
-    keep = steps.keep_stack_name(old.stack)
-    keep = replace(keep, text=f"If it is that project, keep the stack's name, as with `name: {old.stack}` in the file.")
+    text = f"If it is that project, deploy it under that name. Later deploys need `name: {old.stack}` in the file."
+    keep = replace(steps.keep_stack_name(old.stack), text=text)
     return steps.make_refusal(problem, [keep, steps.separate_source(review.stack, source, old.volume)])
 
 

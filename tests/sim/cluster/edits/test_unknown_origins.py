@@ -250,7 +250,33 @@ def test_an_ordinary_first_deploy_keeps_the_data(server, start, file, change):
 def test_a_namesake_without_files_is_recognised_by_its_image_and_mount(server, start, service, target):
     start()
     services = {service: make_service(f"./data:{target}", image="other")}
-    assert "with other images" in deploy(server, server.create("second"), code=REFUSED, **services)
+    assert "with other services" in deploy(server, server.create("second"), code=REFUSED, **services)
+
+
+def test_one_common_image_does_not_make_a_namesake_the_same_project(server, start):
+    folder = start()
+    with use_older_client():
+        deploy(server, folder, crm=make_service(), blog=make_service("/t", image="blog"))
+    services = {"crm": make_service(), "shop": make_service("/t", image="shop")}
+    assert "with other services" in deploy(server, server.create("second"), code=REFUSED, **services)
+
+
+@pytest.mark.parametrize("removed", ["before the upgrade", "after the upgrade"])
+def test_a_namesake_with_files_does_not_get_the_data_of_a_removed_stack_without_any(server, start, removed):
+    folder = start(removed=removed)
+    assert "with other files" in deploy(server, server.create("second", file="config"), code=REFUSED)
+    (folder / "data/config").write_text("new")
+    os.utime(folder / "data/config", (time.time() + 1,) * 2)
+    deploy(server, folder)
+    assert has_customers(server)
+
+
+def test_a_fresh_clone_gets_the_data_of_its_removed_stack_with_a_note(server, start, monkeypatch):
+    start(removed="before the upgrade")
+    now_ns = int((time.time() + 1) * 1e9)
+    monkeypatch.setattr(file_identity, "_read_linux_birth_time_ns", lambda _: now_ns)
+    assert "gets the data that the removed stack" in deploy(server, server.create("clone"))
+    assert has_customers(server)
 
 
 def test_a_renamed_project_is_recognised_with_an_added_service(server, start):
