@@ -28,7 +28,7 @@ from runtime.databases.wal_catalog import (
     parse_damage_marker,
     parse_entry,
 )
-from runtime.stores.store import BackupStore, StoredBackup, StoreError
+from runtime.stores.store import BackupStore, StoredBackup, StoreError, write_bytes
 from runtime.volumes import file_access
 from runtime.volumes.archives import encryption
 from runtime.volumes.archives.archive import ArchiveError
@@ -138,11 +138,8 @@ class WalArchive:
 
     async def write(self, entry: Entry, data: bytes) -> None:
         key = await self._derive_history_key(entry.history)
-
-        async def pack() -> AsyncIterator[bytes]:
-            yield await trio.to_thread.run_sync(_compress_and_encrypt, data, key)
-
-        await self._open_store(self.owner).write(entry.name, pack())
+        packed = await trio.to_thread.run_sync(_compress_and_encrypt, data, key)
+        await write_bytes(self._open_store(self.owner), entry.name, packed)
 
     async def read(self, entry: Entry) -> bytes:
         key = await self._derive_history_key(entry.history) if entry.history.key else None
@@ -174,10 +171,7 @@ class WalArchive:
         return msgspec.structs.replace(facts, directory=directory)
 
     async def mark_damaged(self, entry: Entry) -> None:
-        async def pack() -> AsyncIterator[bytes]:
-            yield b""
-
-        await self._open_store(self.owner).write(DamageMarker(entry).name, pack())
+        await write_bytes(self._open_store(self.owner), DamageMarker(entry).name, b"")
 
     async def remove(self, objects: Iterable[Entry | DamageMarker]) -> None:
         await self._open_store(self.owner).remove_many(

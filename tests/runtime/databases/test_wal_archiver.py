@@ -241,6 +241,23 @@ async def test_an_object_marked_damaged_by_another_node_leaves_the_catalog_after
         assert damaged not in archiver.history_and_catalog[1]
 
 
+async def test_a_cancelled_write_closes_the_pieces_that_it_gave_to_the_store(scenario, monkeypatch):
+    async with scenario.archiving():
+        await scenario.back_up()
+    entry, given = parse_entry(scenario.list_chunks()[0].name), []
+
+    async def take_one_piece(store, name, pieces):
+        given.append(pieces)
+        await anext(pieces)
+        scope.cancel()
+        await trio.sleep_forever()
+
+    monkeypatch.setattr(DirectoryStore, "write", take_one_piece)
+    with trio.CancelScope() as scope:
+        await open_archive(scenario.root).write(entry, b"rows")
+    assert [each.ag_frame for each in given] == [None]
+
+
 async def test_a_new_base_backup_is_requested_when_all_are_deleted(scenario):
     async with scenario.archiving() as archiver:
         await scenario.back_up()
