@@ -135,7 +135,13 @@ def test_an_unreachable_node_leaves_a_way_forward(simulate, tmp_path):
     cluster = simulate(nodes=3)
     app = App(cluster, tmp_path, node_affinity=f"node.id={cluster.node(3).name}")
     cluster.node(3).kill9()
-    wait_until(lambda: cluster.cli(1, "volume", "create", "probe").returncode == 0, 60.0, "a leader")
+
+    def is_lost():
+        done = cluster.cli(1, "node", "info", cluster.node(3).name, "-o", "json")
+        return done.returncode == 0 and json.loads(done.stdout)["status"] == "lost"
+
+    # Until then, the scheduler may still put the new volume on that node.
+    wait_until(is_lost, 60.0, "the node is lost", poll_s=1)
     del app.spec["node_affinity"]
     refusal = app.update(ExitCode.CONFLICT, **mount("rows"))
     assert "may have files" in refusal
