@@ -144,7 +144,9 @@ def _format_settings_undo_hint(state: State, stack: str) -> str:
     good = [row for row in rows if row.number < last.number and row.status is StackDeployStatus.SUCCEEDED]
     if not good or good[-1].source.commit != last.source.commit:
         return ""
-    return f"deploy {last.number} changed the settings, and `hivemind rollback {stack} --stack` undoes just that change"
+    # With --to, because a rollback of the code becomes the last change.
+    command = f"hivemind rollback {stack} --stack --to {good[-1].number}"
+    return f"deploy {last.number} changed the settings, and `{command}` undoes just that change"
 
 
 def _is_kept_by_rollback(row: StackDeploy) -> bool:

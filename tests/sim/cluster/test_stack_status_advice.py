@@ -260,7 +260,7 @@ def test_a_rollback_after_a_bad_variable_suggests_its_undo(site):
     output = site.run("stack", "rollback", site.name, "-d")
     site.settle()
     assert site.read("VERSION", "MODE") == ["1", "bad"]
-    site.follow(output)
+    site.follow(output.partition("changed the settings")[2])
     assert site.read("VERSION", "MODE") == ["2", "a"]
     site.check("running", sync="in sync")
 
