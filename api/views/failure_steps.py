@@ -41,6 +41,9 @@ from consensus.queries.stacks.stack_history import HistoryEntry
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
+RESTORE_MIGRATION_FILE = (
+    "The database has a migration that this code lacks. Put that migration's file back into the code"
+)
 _CLOSED_PORT = re.compile(r"nothing listens on ([0-9]+) in ")
 _CONTAINER_STAGES = ("start", "migration", "health_check")
 
@@ -320,8 +323,7 @@ class _Failure:
         if FOLLOW_THE_STEPS in cause.reason:
             return "Follow the steps in the failure's message", "investigate", "choose_data"
         if reports_newer_schema(cause.last_lines):
-            text = "The database has a migration that this code lacks. Put that migration's file back into the code"
-            return text, "correct_code", "view_logs"
+            return RESTORE_MIGRATION_FILE, "correct_code", "view_logs"
         if CANNOT_RUN_IMAGE in cause.reason:
             return "Start a node with Docker or Podman", "provide_node", "view_nodes"
         if PUSH_ADVICE in cause.reason:

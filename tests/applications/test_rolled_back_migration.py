@@ -53,7 +53,14 @@ class Ledger:
 
     def push(self, revision, required=""):
         """Push a new revision, and return the status of its deploy."""
-        commit = self.commit(revision, required)
+        status = self.wait_for_deploy(self.commit(revision, required))
+        self.expected["schema"] = revision
+        if status == "succeeded":
+            self.expected["release"] = revision
+        return status
+
+    def wait_for_deploy(self, commit):
+        """Return the final status of the commit's deploy."""
 
         def find_result():
             stack = self.platform.get(f"/stacks/{STACK}")
@@ -61,11 +68,8 @@ class Ledger:
             has_ended = last_run["commit_hash"] == commit and last_run["status"] in ("success", "failed")
             return has_ended and stack["last_deploy"]["status"]
 
-        status = wait_until(find_result, WAIT_S, f"the deploy of revision {revision}", poll_s=1)
+        status = wait_until(find_result, WAIT_S, f"the deploy of commit {commit}", poll_s=1)
         self.run("stack", "history", STACK, "--all")
-        self.expected["schema"] = revision
-        if status == "succeeded":
-            self.expected["release"] = revision
         return status
 
     def check(self, step):
@@ -145,4 +149,21 @@ def test_every_operation_works_after_a_rollback_and_no_row_is_lost(roll_back, tm
 
         assert ledger.push(3, required="LEDGER_KEY") == "succeeded"
         ledger.check("the third revision")
+        assert platform.get(f"/stacks/{STACK}")["summary"]["status"] == "running"
+
+
+@pytest.mark.soak
+def test_the_advice_after_a_reverted_migration_survives_a_change_of_settings(tmp_path, monkeypatch):
+    with ExitStack() as resources:
+        platform, servers = open_tenant(resources, tmp_path, monkeypatch, [STACK], 1)
+        ledger = Ledger(platform, servers[STACK])
+        roll_back_manually(ledger)
+        assert ledger.wait_for_deploy(ledger.git.push("Revert", {"migrations/versions/2.py": None})) == "failed"
+        ledger.set_variable("LEDGER_TITLE", "first")
+        stack = platform.get(f"/stacks/{STACK}")
+        assert stack["summary"]["status"] == "unapplied"
+        assert "Put that migration's file back" in stack["next_steps"][0]["text"]
+
+        assert ledger.push(2) == "succeeded"
+        ledger.check("the restored file")
         assert platform.get(f"/stacks/{STACK}")["summary"]["status"] == "running"

@@ -26,7 +26,7 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.secret import SecretUnavailable
 from consensus.model.secret_and_config_versions import make_version_row_key
 from consensus.model.secret_references import REFERENCE
-from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
+from consensus.model.stack_deploy import MigrationStatus, StackDeploy, StackDeployStatus
 from consensus.model.task import Task
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps.dependencies import is_migration, list_transitive_dependencies
@@ -135,6 +135,21 @@ def list_migrations_behind_data(state: State, stack: str) -> list[str]:
                 behind.append(name)
                 break
     return behind
+
+
+def list_failed_migrations_skipped_since(state: State, row: StackDeploy) -> list[str]:
+    """Return the migrations that failed in `row`, and now count as completed only because the data is newer."""
+    skipped = []
+    for name, migration in sorted(row.migrations.items()):
+        workload = find_row_by_name(state, "apps", row.stack, name) or find_row_by_name(state, "jobs", row.stack, name)
+        if migration.status is not MigrationStatus.FAILED or workload is None:
+            continue
+        newest = max(state.list_app_tasks(workload.name), key=lambda each: each.created_at_s, default=None)
+        if newest is not None and newest.has_completed and newest.migration is None:
+            # A task from before feature level 9 has no `migration` either.
+            version = compute_version(state, workload.spec)
+            skipped += [name] * any(each.supersedes(version) for each in list_stack_records(state, row.stack, name))
+    return skipped
 
 
 def describe_skip(stack: str, name: str) -> str:

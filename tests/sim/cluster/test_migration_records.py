@@ -202,6 +202,48 @@ def test_old_code_runs_if_it_is_deployed_or_run_explicitly(shop):
     assert shop.take_runs() == []
 
 
+@pytest.mark.parametrize("is_from_git", [False, True])
+def test_a_change_of_settings_does_not_hide_that_reverted_code_fails_to_migrate(shop, is_from_git):
+    def deploy(version, *command, fails=False):
+        if not is_from_git:
+            return shop.deploy(version, fails=fails)
+        shop.write_project(version)
+        shop.repository.push({"compose.yaml": (shop.folder / "compose.yaml").read_text()})
+        return shop.run(*command or ("pipeline", "trigger", "shop", "-n", "shop", "--follow"), fails=fails)
+
+    def read_stack():
+        return json.loads(shop.cluster.cli(1, "stack", "info", "shop", "-o", "json").stdout)
+
+    deploy(1, "stack", "deploy", "shop", "--repository", "https://git.test/shop")
+    deploy(2)
+    shop.run("rollback", "shop")
+    shop.set("KEY=0")
+    assert all(each["kind"] == "commit" for each in read_stack()["unapplied"])
+
+    deploy(1, fails=True)
+    for change in (["KEY=1"], ["--service", "web", "OTHER=1"]):
+        assert "Step 1: The database has a migration that this code lacks." in shop.set(*change)
+        stack = read_stack()
+        assert stack["summary"]["status"] == "unapplied"
+        assert "migrate failed in deploy 5, and has been skipped since" in stack["summary"]["message"]
+        (step,) = stack["next_steps"]
+        assert step["text"].startswith("The database has a migration that this code lacks. Put that migration's file")
+        for command in (("info", "shop"), ("ls",)):
+            assert "has been skipped since" in shop.run("stack", *command)
+
+    deploy(3)
+    assert (read_stack()["summary"]["status"], read_stack()["next_steps"]) == ("running", [])
+
+
+def test_a_failed_migration_that_a_change_of_settings_repairs_is_not_reported(shop):
+    shop.roll_back()
+    shop.deploy(1, fails=True)
+    shop.set("NAME=other")
+    assert shop.take_runs() == [1, 1]
+    stack = json.loads(shop.cluster.cli(1, "stack", "info", "shop", "-o", "json").stdout)
+    assert (stack["summary"]["status"], stack["next_steps"]) == ("running", [])
+
+
 def test_an_unchanged_one_shot_runs_beside_a_skipped_migration(shop):
     chown = {"chown": {"command": ["chown", "${OWNER:-a}"], "volumes": ["files:/files"]}}
     for version in (1, 2):
