@@ -11,6 +11,8 @@ nested_homes.py     the refusals for a source inside another one that has a sepa
 other_stacks.py     the refusals for folders whose data lives in another stack
 namesakes.py        the refusal for another project that has the stack's name
 unknown_origins.py  the refusals for written data whose project folder an earlier version has not recorded
+old_neighbours.py   the refusal for a mount of such a folder in another project
+old_homes.py        lists the homes of such folders, and compares their files with a project's
 folders_in_place.py the refusal for a copy of a folder that services use in place
 written_files.py    checks the deploys that replace a writable config file
 hidden_site_files.py checks a PHP site's changes of files that a volume or secret hides

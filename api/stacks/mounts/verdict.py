@@ -11,8 +11,9 @@ from api.dispatch.call import Call
 from api.http.errors import ApiError
 from api.specs.volume_contents import would_hide_files
 from api.stacks.mounts import folders_in_place, moved_folders, namesakes, nested_homes, other_stacks, replaced_homes
+from api.stacks.mounts.old_neighbours import check_folders_of_older_stacks
 from api.stacks.mounts.review import MountReview
-from api.stacks.mounts.unknown_origins import check_folders_of_older_stacks, raise_for_unknown_origins
+from api.stacks.mounts.unknown_origins import raise_for_unknown_origins
 from runtime.volumes.mounting.host_paths import FIND_PATHS
 
 _MAX_LISTINGS = 100
