@@ -10,6 +10,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from runtime.mountinfo import split_mounts
 from runtime.trees import remove_tree
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -56,12 +57,11 @@ class MountPoint(Struct, frozen=True):
 def find_mount_point(device: int, text: str) -> MountPoint | None:
     """Find the mount with the device number `device` in the mountinfo `text`; None if there is none."""
     wanted = f"{os.major(device)}:{os.minor(device)}"
-    for line in text.splitlines():
-        before, _, after = line.partition(" - ")
-        fields = before.split(" ")
+    for fields in split_mounts(text):
         if fields[2] == wanted:
-            receives = any(field.startswith("master:") for field in fields[6:])
-            return MountPoint(wanted, after.split(" ")[0], receives)
+            separator = fields.index("-", 6)
+            receives = any(field.startswith("master:") for field in fields[6:separator])
+            return MountPoint(wanted, fields[separator + 1], receives)
     return None
 
 

@@ -19,7 +19,7 @@ from runtime.engine.base import ForgottenWriter
 from runtime.engine.cgroups import Cgroups
 from runtime.engine.errors import ContainerNotFound
 from runtime.engine.system_reserve import GROUP, SLICE
-from runtime.mountinfo import find_mount, unescape_path
+from runtime.mountinfo import find_mount, split_mounts, unescape_path
 
 _PARENT_GROUPS = (GROUP, SLICE, "docker", "system.slice")
 """The parents of containers' cgroups for both cgroup drivers, with and without the node's reserve."""
@@ -85,10 +85,9 @@ def _locate(path: str, mountinfo: str) -> _Place | None:
 
 def _list_writable_mounts(proc: Path, pid: int) -> list[_Place]:
     try:
-        lines = (proc / f"{pid}/mountinfo").read_text(errors="surrogateescape").splitlines()
+        mounts = split_mounts((proc / f"{pid}/mountinfo").read_text(errors="surrogateescape"))
     except OSError:
         return []  # The process has just exited.
-    mounts = (line.split(" ") for line in lines)
     return [(fields[2], Path(unescape_path(fields[3]))) for fields in mounts if "rw" in fields[5].split(",")]
 
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from consensus.model.backup_selection import FileFilter, is_within
 from consensus.model.namespace import make_valid_name
 from consensus.model.sizes_and_durations import format_size
-from runtime.mountinfo import unescape_path
+from runtime.mountinfo import list_mount_points
 from runtime.node import disks
 from runtime.portable_files import WORK_PREFIX
 from runtime.trees import remove_tree
@@ -169,5 +169,4 @@ def require_disk_space(new: Path, size_bytes: int, purpose: str) -> None:
 
 
 def _list_mount_points() -> list[str]:
-    lines = Path("/proc/self/mountinfo").read_text(errors="surrogateescape").splitlines()
-    return [unescape_path(line.split(" ")[4]) for line in lines]
+    return list_mount_points(Path("/proc/self/mountinfo").read_text(errors="surrogateescape"))

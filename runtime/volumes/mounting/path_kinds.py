@@ -9,6 +9,7 @@ from pathlib import Path
 
 from consensus.model.host_path_home import PathKind
 from runtime.data_mounts.memory_folder import find_mount_point
+from runtime.mountinfo import list_mount_points
 
 _NETWORK_FILE_SYSTEMS = frozenset((
     "afs", "beegfs", "ceph", "cifs", "davfs", "gfs2", "glusterfs", "gpfs", "lustre", "nfs", "nfs4", "ocfs2", "smb3",
@@ -22,7 +23,7 @@ _MAX_ENTRIES = 64
 def map_path_kinds(paths: Iterable[str]) -> dict[str, PathKind]:
     """Return the kind of each of `paths`."""
     try:
-        mounts = Path("/proc/self/mountinfo").read_text(errors="replace")
+        mounts = Path("/proc/self/mountinfo").read_text(errors="surrogateescape")
     except FileNotFoundError:
         mounts = ""  # Only Linux has it.
     return {path: classify_path(path, mounts) for path in paths}
@@ -44,8 +45,8 @@ def classify_path(path: str, mounts: str) -> PathKind:
 
 def _has_mounts(directory: str, mounts: str) -> bool:
     """Return whether something is mounted below a directory. Searching there could hang on an unreachable server."""
-    prefix = os.path.realpath(directory).replace(" ", "\\040") + "/"
-    return any(line.split(" ")[4].startswith(prefix) for line in mounts.splitlines())
+    prefix = os.path.realpath(directory) + "/"
+    return any(each.startswith(prefix) for each in list_mount_points(mounts))
 
 
 def _has_files(directory: str) -> bool:
