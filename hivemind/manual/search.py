@@ -27,6 +27,6 @@ def _rank_pages(terms: list[str]) -> list[str]:
 
 
 def _compile_search_pattern(term: str) -> re.Pattern[str]:
-    """Match the term and its plural, whether its words are hyphenated, separate or joined."""
+    """Match the term, its plural and its gerund, whether its words are hyphenated, separate or joined."""
     letters = r"[\s-]*".join(map(re.escape, re.sub(r"[\s-]", "", term) or term))
-    return re.compile(rf"\b{letters}s?\b", re.IGNORECASE)
+    return re.compile(rf"\b{letters}(?:s|ing)?\b", re.IGNORECASE)

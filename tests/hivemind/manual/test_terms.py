@@ -65,6 +65,13 @@ def test_help_shows_the_page_or_suggests_it_first(term, topic):
     assert is_shown or re.findall(r"Did you mean `hivemind help (\S+)`", text) == [topic], text
 
 
+@pytest.mark.parametrize(
+    ("term", "topic"), [("uninstall", "upgrading"), ("disk full", "emergencies"), ("redis", "stack-deploys")]
+)
+def test_help_finds_other_forms_of_a_term(term, topic):
+    assert f"Did you mean `hivemind help {topic}`" in CliRunner().invoke(cli, ["help", term]).output
+
+
 def test_help_finds_the_words_of_a_phrase_separately():
     assert "`hivemind help networking`" in CliRunner().invoke(cli, ["help", "firewall", "ports"]).output
     assert "Did you mean" not in CliRunner().invoke(cli, ["help", "firewall", "zeppelin"]).output
