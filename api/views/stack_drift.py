@@ -148,7 +148,7 @@ def _describe_skipped_migrations(state: State, stack: str) -> Iterator[StackUnap
     for name in list_failed_migrations_skipped_since(state, files):
         message = (
             f"the migration {name} failed in deploy {files.number}, and has been skipped since, because a newer version"
-            " has migrated the data; add that version's migration files before the next deploy"
+            " has run on the data; add that version's migration files before the next deploy"
         )
         yield StackUnapplied(kind="update", service=name, message=message)
 

@@ -154,7 +154,7 @@ def list_failed_migrations_skipped_since(state: State, row: StackDeploy) -> list
 
 def describe_skip(stack: str, name: str) -> str:
     return (
-        f"{name} counts as completed without running, because a newer version has migrated the data;"
+        f"{name} counts as completed without running, because a newer version has run on the data;"
         f" `hivemind stack run -n {stack} {name}` runs it anyway"
     )
 

@@ -18,7 +18,7 @@ from tests.support.simulated.pipelines import OPTIONS
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
-SKIPPED = "counts as completed without running, because a newer version has migrated the data; `hivemind stack run -n"
+SKIPPED = "counts as completed without running, because a newer version has run on the data; `hivemind stack run -n"
 EXTERNAL = "postgresql://app:first-password@db.example.test/shop"
 DATABASES = {
     "url": {"environment": {"DATABASE_URL": "postgresql://app:${PASSWORD:-x}@db/${NAME:-shop}"}},
