@@ -93,7 +93,8 @@ def _topic_is_command(root: click.Group, topic: Sequence[str]) -> bool:
 def _make_did_you_mean_hint(name: str, names: Sequence[str]) -> str:
     """Return a "Did you mean" hint: pages about the term, similar names, or pages that mention it."""
     similar = difflib.get_close_matches(name, names, n=3, cutoff=0.7)
-    described = search_titles_and_descriptions(name) or search_titles_and_descriptions("-".join(name.replace(" ", "-").split("-")[::-1]))
+    reverse = " ".join(reversed(name.replace("-", " ").split())) or name
+    described = search_titles_and_descriptions(name) or search_titles_and_descriptions(reverse)
     near = list(dict.fromkeys([*described[:2], *similar])) or search_page_text(name)
     return f" Did you mean {' or '.join(f'`hivemind help {each}`' for each in near[:3])}?" if near else ""
 
