@@ -70,6 +70,13 @@ def format_volume_details(row: Mapping[str, Any]) -> dict[str, Any]:
         from hivemind.cli.output.mounts import format_mounts
 
         shown["mounts"] = "\n".join(format_mounts(mounts))
+    if steps := shown.pop("next_steps", None):
+        from hivemind.client.answers import typed
+        from hivemind.deploying.deploy_status import NextStep
+        from hivemind.progress.next_steps import format_next_step
+
+        numbered = enumerate(typed(steps, list[NextStep]), 1)
+        shown["next_steps"] = "\n".join(format_next_step(number, step) for number, step in numbered)
     for key in ("recovery", "progress"):
         if detail := shown.pop(key, None):
             shown[key] = detail["message"]

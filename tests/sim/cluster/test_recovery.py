@@ -640,6 +640,7 @@ def test_a_recovery_does_not_revive_data_that_a_restore_has_replaced(simulate, t
     del engine.volumes[key]
     shop.cluster.cli(1, "start", "uploads", "-n", "shop", "--detach")
     wait_until(lambda: shop.read("volume", "info", "uploads", "-n", "shop")["next_steps"], 120, "the advice", poll_s=5)
+    assert "Run `hivemind stack recover shop`" in shop.run("volume", "info", "uploads", "-n", "shop")
 
     shop.target.rename(away := tmp_path / "unmounted")
     assert "mount it first" in shop.run("stack", "recover", "shop", "--dry-run")
