@@ -31,8 +31,7 @@ from consensus.queries.network.unserved_domains import (
     list_unserved_domains,
     suggest_deploy_command,
 )
-from consensus.queries.stacks.migrated_data import list_failed_migrations_skipped_since
-from consensus.queries.stacks.stack_history import find_files_under_settings_changes, list_history_entries
+from consensus.queries.stacks.migrated_data import find_migration_behind_schema
 from consensus.queries.volumes.data_holds import explain_data_hold, is_held
 from consensus.store.state import State
 
@@ -80,7 +79,7 @@ def describe_unapplied_changes(state: State, stack: str, *, shows_variables: boo
         _convert(each, each.name, explain_unserved_domain(state, stack, each))
         for each in list_unserved_domains(state, stack)
     )
-    found += _describe_skipped_migrations(state, stack)
+    found += _describe_skipped_migration(state, stack)
     others = [] if rendering is None else [each for each in rendering.unapplied if each.kind != "domain"]
     rotated = {} if pipeline is None else map_rotated_secrets(state, pipeline, _find_last_secret_read(state, pipeline))
     remedy = f"{suggest_deploy_command(state, stack)} deploys it" if others or rotated else ""
@@ -141,13 +140,12 @@ def _describe_undeployed_commit(state: State, pipeline: Pipeline) -> Iterator[St
     yield StackUnapplied(kind="commit", name=wanted, message=f"{subject} is not deployed, because {cause}")
 
 
-def _describe_skipped_migrations(state: State, stack: str) -> Iterator[StackUnapplied]:
-    """Yield each migration that the next deploy of the files would fail on again."""
-    if (files := find_files_under_settings_changes(list_history_entries(state, stack))) is None:
-        return
-    for name in list_failed_migrations_skipped_since(state, files):
+def _describe_skipped_migration(state: State, stack: str) -> Iterator[StackUnapplied]:
+    """Yield the migration that the next deploy of the files would fail on again."""
+    if (found := find_migration_behind_schema(state, stack)) is not None:
+        row, name = found
         message = (
-            f"the migration {name} failed in deploy {files.number}, and has been skipped since, because a newer version"
+            f"the migration {name} failed in deploy {row.number}, and has been skipped since, because a newer version"
             " has run on the data; add that version's migration files before the next deploy"
         )
         yield StackUnapplied(kind="update", service=name, message=message)

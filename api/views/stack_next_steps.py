@@ -25,7 +25,7 @@ from consensus.model.app import App
 from consensus.model.failure_advice import is_killed_from_outside
 from consensus.model.namespace import strip_namespace
 from consensus.model.restore import Restore, RestoreSource
-from consensus.model.stack_deploy import StackDeployStatus
+from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.stack_rendering import Unapplied
 from consensus.queries.apps.dependencies import find_replica_awaiting_start
 from consensus.queries.backups.restores import explain_stop_by_restore, find_newest_restore
@@ -34,8 +34,8 @@ from consensus.queries.deploys.stack_deploys import find_row_by_name, list_desir
 from consensus.queries.deploys.stack_rendering import find_rendering
 from consensus.queries.network.unserved_domains import awaits_first_files, list_domain_commands
 from consensus.queries.root_causes import find_root_cause
-from consensus.queries.stacks.migrated_data import list_failed_migrations_skipped_since, list_migrations_behind_data
-from consensus.queries.stacks.stack_history import HistoryEntry, find_files_under_settings_changes, list_history_entries
+from consensus.queries.stacks.migrated_data import find_migration_behind_schema, list_migrations_behind_data
+from consensus.queries.stacks.stack_history import HistoryEntry, list_history_entries
 from consensus.queries.volumes.data_holds import list_apps_under_data_hold
 from consensus.store import secondary_indexes
 from consensus.store.state import State
@@ -175,8 +175,10 @@ def _list_prerequisites(state: State, stack: SummaryInputs) -> Iterator[NextStep
 def _list_repairs(state: State, stack: SummaryInputs, *, shows_logs: bool, shows_variables: bool) -> Iterator[NextStep]:
     """Yield the steps for the stack's failed deploy, or else for the service that is failing."""
     name, failing = stack.name, [each.name for each in stack.services if each.status in _FAILING]
-    entry = find_current_failure(state, name)
-    if entry is not None and (cause := find_root_cause(state, entry)) is not None:
+    entry, behind = find_current_failure(state, name), find_migration_behind_schema(state, name)
+    if behind is not None and not failing and (entry is None or entry.row is behind[0]):
+        yield make_correction_step(state, name, RESTORE_MIGRATION_FILE, "correct_code", "view_logs", behind[1])
+    elif entry is not None and (cause := find_root_cause(state, entry)) is not None:
         cause = cause if shows_logs else replace(cause, last_lines=())
         yield from choose_steps_after_failure(
             state, name, entry, cause, is_down=bool(failing), shows_variables=shows_variables
@@ -210,11 +212,8 @@ def _list_reasons_to_deploy(state: State, stack: SummaryInputs, entries: Sequenc
         yield make_correction_step(state, name, text, "correct_code", "deploy")
     if "commit" in kinds:
         yield make_deploy_step(state, name, "Deploy the newest commit")
-    files = find_files_under_settings_changes(entries)
-    if files is not None and (skipped := list_failed_migrations_skipped_since(state, files)):
-        yield make_correction_step(state, name, RESTORE_MIGRATION_FILE, "correct_code", "view_logs", skipped[0])
-    if files is not None and files.status is StackDeployStatus.ROLLED_BACK and files.failures:
-        text = f"Deploy {files.number} was rolled back, and the settings have changed since. Deploy its files again"
+    if (rejected := _find_version_rejected_before_settings_change(entries)) is not None:
+        text = f"Deploy {rejected.number} was rolled back, and the settings have changed since. Deploy its files again"
         yield make_deploy_step(state, name, text)
     if deleted := _list_deleted_services(state, name):
         yield make_deploy_step(state, name, f"To bring back {format_name_list(deleted)}, deploy")
@@ -225,6 +224,20 @@ def _list_reasons_to_deploy(state: State, stack: SummaryInputs, entries: Sequenc
     if source is not None and source.has_manual_changes:
         text = "Add the manual changes that you want to keep to the repository"
         yield make_correction_step(state, name, text, "correct_code", "deploy")
+
+
+def _find_version_rejected_before_settings_change(entries: Sequence[HistoryEntry]) -> StackDeploy | None:
+    """Return the newest deploy of files if it was rolled back, and only changes of settings have followed it."""
+    following = None
+    for row in (each.row for each in reversed(entries)):
+        # A pruned deploy may have been one of files. A revert changes nothing, and is therefore pruned first.
+        if not isinstance(row, StackDeploy) or following not in (None, row.number + 1):
+            break
+        following = row.number
+        if not row.source.settings:
+            is_rejected = row.status is StackDeployStatus.ROLLED_BACK and row.source.kind != "rollback"
+            return row if is_rejected and row.failures and row is not entries[-1].row else None
+    return None
 
 
 def _list_setting_repairs(state: State, stack: str, setting: StackUnapplied) -> Iterator[NextStep]:

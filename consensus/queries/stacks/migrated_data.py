@@ -28,10 +28,11 @@ from consensus.model.secret_and_config_versions import make_version_row_key
 from consensus.model.secret_references import REFERENCE
 from consensus.model.stack_deploy import MigrationStatus, StackDeploy, StackDeployStatus
 from consensus.model.task import Task
+from consensus.model.variable_errors import reports_newer_schema
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps.dependencies import is_migration, list_transitive_dependencies
 from consensus.queries.apps.unresolved_secret_references import OpenSecret
-from consensus.queries.deploys.stack_deploys import find_deploy_in_progress, find_row_by_name
+from consensus.queries.deploys.stack_deploys import find_deploy_in_progress, find_row_by_name, list_deploys
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 from consensus.store.tables import list_keys
@@ -51,8 +52,9 @@ def is_run_requested(state: State, task: Task, stack: str) -> bool:
     row = find_deploy_in_progress(state, stack)
     if row is None or (migration := row.migrations.get(strip_namespace(task.app))) is None:
         return (run := state.runs.get(task.run)) is not None and run.reason == "manual"
-    deploys_files = not (row.source.kind == "rollback" or row.source.settings or rebuilds_earlier_commit(state, row))
-    return deploys_files and row.status is StackDeployStatus.APPLYING and migration.revision == task.revision
+    return (
+        _deploys_files(state, row) and row.status is StackDeployStatus.APPLYING and migration.revision == task.revision
+    )
 
 
 def rebuilds_earlier_commit(state: State, row: StackDeploy) -> bool:
@@ -137,19 +139,42 @@ def list_migrations_behind_data(state: State, stack: str) -> list[str]:
     return behind
 
 
-def list_failed_migrations_skipped_since(state: State, row: StackDeploy) -> list[str]:
-    """Return the migrations that failed in `row`, and now count as completed only because the data is newer."""
-    skipped = []
+def find_migration_behind_schema(state: State, stack: str) -> tuple[StackDeploy, str] | None:
+    """Return the newest deploy of files and its migration, if that failed on a newer schema and is now skipped.
+
+    Changes of settings, restores and rollbacks then succeed, but those files would fail again.
+    """
+    rows = (each for each in reversed(list_deploys(state, stack)) if _deploys_files(state, each))
+    if (row := next(rows, None)) is None:
+        return None
     for name, migration in sorted(row.migrations.items()):
-        workload = find_row_by_name(state, "apps", row.stack, name) or find_row_by_name(state, "jobs", row.stack, name)
-        if migration.status is not MigrationStatus.FAILED or workload is None:
+        spec = row.objects.apps.get(name) or row.objects.jobs.get(name)
+        if migration.status is not MigrationStatus.FAILED or spec is None or not _was_skipped(state, stack, name):
             continue
-        newest = max(state.list_app_tasks(workload.name), key=lambda each: each.created_at_s, default=None)
-        if newest is not None and newest.has_completed and newest.migration is None:
-            # A task from before feature level 9 has no `migration` either.
-            version = compute_version(state, workload.spec)
-            skipped += [name] * any(each.supersedes(version) for each in list_stack_records(state, row.stack, name))
-    return skipped
+        logs = (replica.last_lines for each in row.failures if each.name == name for replica in each.replicas)
+        if _is_superseded_anywhere(state, stack, name, spec) or any(map(reports_newer_schema, logs)):
+            return row, name
+    return None
+
+
+def _deploys_files(state: State, row: StackDeploy) -> bool:
+    return not (row.source.kind == "rollback" or row.source.settings or rebuilds_earlier_commit(state, row))
+
+
+def _was_skipped(state: State, stack: str, name: str) -> bool:
+    """Return whether a migration's newest task has completed without running."""
+    workload = find_row_by_name(state, "apps", stack, name) or find_row_by_name(state, "jobs", stack, name)
+    if workload is None:
+        return False
+    newest = max(state.list_app_tasks(workload.name), key=lambda each: each.created_at_s, default=None)
+    is_unrecorded = newest is not None and newest.has_completed and newest.migration is None
+    # A task from before feature level 9 has no `migration` either.
+    return is_unrecorded and _is_superseded_anywhere(state, stack, name, workload.spec)
+
+
+def _is_superseded_anywhere(state: State, stack: str, name: str, spec: WorkloadSpec) -> bool:
+    version = compute_version(state, spec)
+    return any(each.supersedes(version) for each in list_stack_records(state, stack, name))
 
 
 def describe_skip(stack: str, name: str) -> str:

@@ -6,7 +6,6 @@ A deploy keeps its own number. Every other entry is numbered after the preceding
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
 
 from msgspec import Struct
 
@@ -69,19 +68,6 @@ def list_history_entries(state: State, stack: str) -> list[HistoryEntry]:
         entries.append(HistoryEntry(position, row, row if isinstance(row, PipelineRun) else None))
     entries.sort(key=lambda entry: entry.position or (0, 0))
     return [*entries, *(HistoryEntry(None, run, run) for run in builds if not run.status.ended)]
-
-
-def find_files_under_settings_changes(entries: Sequence[HistoryEntry]) -> StackDeploy | None:
-    """Return the newest deploy of files if changes of settings have followed it, and nothing else has."""
-    following = None
-    for row in (each.row for each in reversed(entries)):
-        # A pruned deploy may have been one of files. A revert changes nothing, and is therefore pruned first.
-        if not isinstance(row, StackDeploy) or following not in (None, row.number + 1):
-            break
-        if not row.source.settings:
-            return row if following is not None and row.source.kind != "rollback" else None
-        following = row.number
-    return None
 
 
 def _find_next_deploy_number(deploys: list[StackDeploy], number: int) -> int:

@@ -59,7 +59,10 @@ class Shop:
         folder = self.servers.get(url.hostname) or process.volumes.get("/data") or self.folder / url.hostname
         folder.mkdir(exist_ok=True)
         schema = folder / url.path.rpartition("/")[2]
-        if self.is_broken or variables.get("FAIL") or (schema.exists() and int(schema.read_text()) > version):
+        if self.is_broken or variables.get("FAIL"):
+            return 1
+        if schema.exists() and int(schema.read_text()) > version:
+            process.print(f"FAILED: Can't locate revision identified by '{schema.read_text()}'", "stderr")
             return 1
         schema.write_text(str(version))
         return 0
@@ -68,6 +71,9 @@ class Shop:
         done = self.cluster.cli(1, *map(str, words))
         assert bool(done.returncode) == fails, done.stdout + done.stderr
         return " ".join((done.stdout + done.stderr).split())
+
+    def read_stack(self):
+        return json.loads(self.cluster.cli(1, "stack", "info", "shop", "-o", "json").stdout)
 
     def set(self, *words, **options):
         return self.run("env", "set", "-n", "shop", *words, **options)
@@ -203,36 +209,42 @@ def test_old_code_runs_if_it_is_deployed_or_run_explicitly(shop):
 
 
 @pytest.mark.parametrize("is_from_git", [False, True])
-def test_a_change_of_settings_does_not_hide_that_reverted_code_fails_to_migrate(shop, is_from_git):
-    def deploy(version, *command, fails=False):
-        if not is_from_git:
-            return shop.deploy(version, fails=fails)
+@pytest.mark.parametrize("is_rebuilt", [False, True])
+def test_no_operation_hides_that_reverted_code_fails_to_migrate(shop, is_from_git, is_rebuilt):
+    def deploy(version, *command, image="app", fails=False):
         shop.write_project(version)
-        shop.repository.push({"compose.yaml": (shop.folder / "compose.yaml").read_text()})
+        file = shop.folder / "compose.yaml"
+        file.write_text(file.read_text().replace(f"app:{version}", f"{image}:{version}"))
+        if not is_from_git:
+            return shop.run("stack", "deploy", "shop", "-f", file, fails=fails)
+        shop.repository.push({"compose.yaml": file.read_text()})
         return shop.run(*command or ("pipeline", "trigger", "shop", "-n", "shop", "--follow"), fails=fails)
 
-    def read_stack():
-        return json.loads(shop.cluster.cli(1, "stack", "info", "shop", "-o", "json").stdout)
-
+    shop.init_backups()
     deploy(1, "stack", "deploy", "shop", "--repository", "https://git.test/shop")
     deploy(2)
     shop.run("rollback", "shop")
     shop.set("KEY=0")
-    assert all(each["kind"] == "commit" for each in read_stack()["unapplied"])
+    assert all(each["kind"] == "commit" for each in shop.read_stack()["unapplied"])
 
-    deploy(1, fails=True)
-    for change in (["KEY=1"], ["--service", "web", "OTHER=1"]):
-        assert "Step 1: The database has a migration that this code lacks." in shop.set(*change)
-        stack = read_stack()
-        assert stack["summary"]["status"] == "unapplied"
-        assert "migrate failed in deploy 5, and has been skipped since" in stack["summary"]["message"]
+    deploy(1, image="rebuilt" if is_rebuilt else "app", fails=True)
+    for command in (
+        "env set -n shop KEY=1",
+        "env set -n shop --service web OTHER=1",
+        "stack restart shop",
+        "backup run shop",
+        "backup restore shop --yes",
+        "env set -n shop KEY=2",
+    ):
+        shop.run(*command.split())
+        stack = shop.read_stack()
+        assert stack["summary"]["status"] != "running", command
+        assert "migrate failed in deploy 5, and has been skipped since" in shop.run("stack", "info", "shop"), command
         (step,) = stack["next_steps"]
-        assert step["text"].startswith("The database has a migration that this code lacks. Put that migration's file")
-        for command in (("info", "shop"), ("ls",)):
-            assert "has been skipped since" in shop.run("stack", *command)
+        assert step["text"].startswith("The database has a migration that this code lacks."), command
 
     deploy(3)
-    assert (read_stack()["summary"]["status"], read_stack()["next_steps"]) == ("running", [])
+    assert (shop.read_stack()["summary"]["status"], shop.read_stack()["next_steps"]) == ("running", [])
 
 
 def test_a_failed_migration_that_a_change_of_settings_repairs_is_not_reported(shop):
@@ -240,8 +252,17 @@ def test_a_failed_migration_that_a_change_of_settings_repairs_is_not_reported(sh
     shop.deploy(1, fails=True)
     shop.set("NAME=other")
     assert shop.take_runs() == [1, 1]
-    stack = json.loads(shop.cluster.cli(1, "stack", "info", "shop", "-o", "json").stdout)
-    assert (stack["summary"]["status"], stack["next_steps"]) == ("running", [])
+    assert (shop.read_stack()["summary"]["status"], shop.read_stack()["next_steps"]) == ("running", [])
+
+
+def test_a_new_migration_that_fails_is_not_said_to_lack_files(shop):
+    shop.deploy(1)
+    shop.is_broken = True
+    shop.deploy(2, fails=True)
+    assert SKIPPED in shop.set("KEY=1")
+    stack = shop.read_stack()
+    assert stack["unapplied"] == []
+    assert [each["command"] for each in stack["next_steps"]] == [["stack", "deploy", "shop"]]
 
 
 def test_an_unchanged_one_shot_runs_beside_a_skipped_migration(shop):
