@@ -185,7 +185,7 @@ async def _check_replicas(
         progress.update(done, wanted, f"{name}: {'running' if wanted else 'stopped'}")
         return _ReplicaCheckResult(None, warnings=tuple(app.get("warnings", ())) if wanted else ())
     progress.update(done, wanted, f"{name}: {waits_for}")
-    staying = [c for c in containers if not c.get("retired")]
+    staying = [c for c in containers if wanted and not c.get("retired")]
     looping = [c for c in staying if crashes.record(c)]
     lost = bool(looping) or any(_has_failed_permanently(c, app["restart"]) for c in staying)
     up = max(done - len(unproven), 0)
