@@ -161,6 +161,7 @@ def test_the_advice_after_a_reverted_migration_survives_a_change_of_settings(tmp
         assert ledger.wait_for_deploy(ledger.git.push("Revert", {"migrations/versions/2.py": None})) == "failed"
         # A push runs its migration, whatever the schema. The change of settings must not run it again.
         ledger.expected["outdated_migrations"] = [[1, 2]]
+        ledger.stop_and_start()
         ledger.set_variable("LEDGER_TITLE", "first")
         stack = platform.get(f"/stacks/{STACK}")
         assert stack["summary"]["status"] == "unapplied"

@@ -37,6 +37,7 @@ from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.operations.migrations import must_not_rerun_after_abort
 from consensus.queries.rollouts.database_passwords import find_auto_rotating_server
 from consensus.queries.rollouts.secret_and_config_rollouts import follows_newest_version, has_pending_version
+from consensus.queries.stacks.migrated_data import has_failed_on_newer_data
 from consensus.queries.volumes.data_holds import explain_data_hold, is_held
 from consensus.queries.volumes.volume_groups import find_replication_policy
 from consensus.store.name_resolution import find_or_make_row_key, find_row_key
@@ -250,6 +251,8 @@ def _plan_existing_app_change(state: State, app: App, wanted: DesiredObjects, *,
     resumes = may_start and is_app_stopped(state, app) and (is_unsized or spec.replicas > 0)
     replicas = (count_replicas_before_stop(state, app) or 1) if resumes else coming.replicas
     starts = state.feature_level >= ENDING_APPS and (resumes or (may_start and list_ended_replicas(state, app)))
+    # Its failure would otherwise block every change to the services that wait for it.
+    starts = starts or (name not in {*wanted.paused, *wanted.completed} and has_failed_on_newer_data(state, app))
     start = _make_operation("POST", f"/apps/{name}/start", namespace)
 
     def is_wanted(present: AppSpec) -> bool:

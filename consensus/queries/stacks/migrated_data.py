@@ -12,6 +12,7 @@ import msgspec
 
 from consensus.log.feature_levels import MIGRATION_RECORDS
 from consensus.model.added_database import find_added_database_volume
+from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.database_addresses import MAX_TEXT_LENGTH, DatabaseAddress, list_database_addresses
 from consensus.model.dependency import Dependency
@@ -155,6 +156,13 @@ def find_migration_behind_schema(state: State, stack: str) -> tuple[StackDeploy,
         if _is_superseded_anywhere(state, stack, name, spec) or any(map(reports_newer_schema, logs)):
             return row, name
     return None
+
+
+def has_failed_on_newer_data(state: State, app: App) -> bool:
+    """Return whether the app is a migration whose run has failed, and whose next start would skip it."""
+    spec, tasks = app.spec, state.list_app_tasks(app.name)
+    has_failed = any(each.wanted and each.migration and each.status.final and not each.has_completed for each in tasks)
+    return has_failed and _is_superseded_anywhere(state, spec.namespace, strip_namespace(app.name), spec)
 
 
 def _deploys_files(state: State, row: StackDeploy) -> bool:

@@ -229,8 +229,8 @@ def test_no_operation_hides_that_reverted_code_fails_to_migrate(shop, is_from_gi
 
     deploy(1, image="rebuilt" if is_rebuilt else "app", fails=True)
     for command in (
-        "env set -n shop KEY=1",
         "env set -n shop --service web OTHER=1",
+        "env set -n shop KEY=1",
         "stack restart shop",
         "backup run shop",
         "backup restore shop --yes",
@@ -253,6 +253,13 @@ def test_a_failed_migration_that_a_change_of_settings_repairs_is_not_reported(sh
     shop.set("NAME=other")
     assert shop.take_runs() == [1, 1]
     assert (shop.read_stack()["summary"]["status"], shop.read_stack()["next_steps"]) == ("running", [])
+
+
+def test_a_stack_with_a_failed_migration_stops_and_starts(shop):
+    shop.roll_back()
+    shop.deploy(1, fails=True)
+    shop.run("stack", "stop", "shop")
+    assert SKIPPED in shop.run("stack", "start", "shop")
 
 
 def test_a_new_migration_that_fails_is_not_said_to_lack_files(shop):
