@@ -77,6 +77,12 @@ def keep_stack_name(stack: str) -> NextStep:
     return NextStep(action="deploy", text=text, command=("stack", "deploy", stack))
 
 
+def deploy_as_stack(stack: str) -> NextStep:
+    """Return the step for a project that may be the one of `stack`."""
+    text = f"If it is that project, deploy it under that name. Later deploys need `name: {stack}` in the file."
+    return NextStep(action="deploy", text=text, command=keep_stack_name(stack).command)
+
+
 def add_mount(service: str, mount: str) -> NextStep:
     text = f"Add the mount `{mount}` to the service {service}."
     return NextStep(action="edit_source", text=text, person="correct_code", service=service)

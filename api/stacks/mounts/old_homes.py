@@ -60,10 +60,10 @@ async def compare_files(call: Call, review: MountReview, source: str, old: OldHo
     }
     if 2 * sum(copied.get(path) == digest for path, digest in local.items()) > min(len(local), len(copied)):
         return "same"
-    is_newer = facts.modified_at_s > find_last_deploy_s(review.state, old)
     if not (entries or FOLDER_LABEL in volume.labels):
         # The stack's folder had no files, but may have got some since.
-        return "unknown" if is_newer and may_be_its_folder(review, old) else "different"
+        return "unknown" if may_be_edited_in_place(review, source, old) else "different"
+    is_newer = facts.modified_at_s > find_last_deploy_s(review.state, old)
     if any(is_newer or local[path] in ("", copied[path]) for path in copied.keys() & local.keys()):
         return "similar"
     return "different" if copied else "unknown"
@@ -80,6 +80,12 @@ def may_be_its_folder(review: MountReview, old: OldHome) -> bool:
     origins = review.facts.origins
     created_at_s = origins and origins.describe_place(origins.project).created_at_s
     return not created_at_s or created_at_s <= find_last_deploy_s(review.state, old)
+
+
+def may_be_edited_in_place(review: MountReview, source: str, old: OldHome) -> bool:
+    """Return whether the source's files have changed since the last deploy, in a folder that may be the stack's."""
+    is_newer = review.facts.get_source(source).modified_at_s > find_last_deploy_s(review.state, old)
+    return is_newer and may_be_its_folder(review, old)
 
 
 def list_old_homes(state: State, stack: str) -> Iterator[OldHome]:

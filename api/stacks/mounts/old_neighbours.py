@@ -50,6 +50,11 @@ def _is_second_stack(review: MountReview, old: OldHome, source: str) -> bool:
     origins = review.facts.origins
     if origins is None or review.stack == origins.name or not old.had_source(source):
         return False
+    return _mounts_like(review, old, source)
+
+
+def _mounts_like(review: MountReview, old: OldHome, source: str) -> bool:
+    """Return whether the project mounts `source` in a service and at a path that the stack of `old` has too."""
     mounts = (make_container_path(each.service, each.target) for each in review.facts.mounts if each.source == source)
     return not map_spec_mounts(list_stack_specs(review.state, old.stack), {}).keys().isdisjoint(mounts)
 
@@ -77,4 +82,7 @@ def _make_neighbour_refusal(review: MountReview, source: str, old: OldHome) -> A
         f"Deploy stack {stack} once from its folder, so that the cluster knows where that is. Then deploy this project"
         " again."
     )
-    return steps.make_refusal(problem, [record, steps.separate_source(review.stack, source, old.volume)])
+    ways = [record, steps.separate_source(review.stack, source, old.volume)]
+    if not review.specs and _mounts_like(review, old, source):
+        ways.insert(0, steps.deploy_as_stack(stack))
+    return steps.make_refusal(problem, ways)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import posixpath
 from collections.abc import Iterable, Iterator
 from difflib import SequenceMatcher
+from itertools import islice
 
 import trio
 from msgspec import Struct
@@ -26,6 +27,7 @@ from api.stacks.mounts.old_homes import (
     compare_files,
     list_old_homes,
     list_other_folder_stacks,
+    may_be_edited_in_place,
     may_be_its_folder,
 )
 from api.stacks.mounts.review import MountReview, bind_source
@@ -62,6 +64,7 @@ def _list_doubts(review: MountReview) -> Iterator[_Doubt]:
         yield from _check_namesake(review, origins)
         yield from _check_renamed_mounts(review)
         yield from _check_renamed_project(review, origins)
+        review.warnings.extend(islice(_note_second_stacks(review), _MAX_NOTES))
 
 
 def _map_programs(stack: str, specs: Iterable[WorkloadSpec]) -> dict[str, str]:
@@ -92,15 +95,25 @@ def _has_same_services(review: MountReview, stack: str) -> bool:
     return 2 * len(old.items() & new.items()) > min(len(old), len(new))
 
 
-def _replaces_most_services(review: MountReview) -> bool:
+def _replaces_most_services(review: MountReview, origins: ProjectOrigins) -> bool:
     """Return whether at least half of the stack's services give way to others. Adding or removing some does not count.
 
-    A service stays if its image does, or if it keeps its name and its folder, as with a fork of the same program.
+    A service stays if its image does. If a user has named the stack, it also stays if it keeps its name and its
+    folder, as with a fork of the same program. A folder's name, such as `docker`, says too little for that.
     """
     old, new = (_map_programs(review.stack, each) for each in (review.specs, review.project_specs))
     mounting = {each.service.lower() for each in review.facts.mounts if each.home and review.is_running(each)}
+    mounting = set() if review.stack == origins.name else mounting
     staying = [service for service, program in old.items() if program in new.values() or service in mounting]
     return bool(old) and 2 * len(staying) <= min(len(old), len(new))
+
+
+def _replaces_all_domains(review: MountReview) -> bool:
+    old, new = (
+        {route.domain for spec in specs if isinstance(spec, AppSpec) for route in spec.routes}
+        for specs in (review.specs, review.project_specs)
+    )
+    return bool(old and new) and old.isdisjoint(new)
 
 
 def _list_new_written_sources(review: MountReview) -> list[str]:
@@ -132,8 +145,10 @@ def _check_project_of_older_client(review: MountReview) -> Iterator[_Doubt]:
 
 
 def _check_namesake(review: MountReview, origins: ProjectOrigins) -> Iterator[_Doubt]:
-    """Refuse written data to a project that has mostly other services, or other settings and files."""
-    is_replacement = _replaces_most_services(review)
+    """Refuse written data to a project that has mostly other services, only other domains, or other files."""
+    is_named_after_folder = review.stack == origins.name
+    replaced = "services" if _replaces_most_services(review, origins) else ""
+    replaced = replaced or ("domains" if is_named_after_folder and _replaces_all_domains(review) else "")
     is_changed = _describe_settings(review.stack, review.specs) != _describe_settings(
         review.stack, review.project_specs
     )
@@ -141,10 +156,10 @@ def _check_namesake(review: MountReview, origins: ProjectOrigins) -> Iterator[_D
         for source, home in review.homes.items():
             if home is None or home.address != old.place.address or not old.had_source(source):
                 continue
-            if is_replacement:
-                error = make_namesake_refusal(review, origins, source, home, "a project with other services")
+            if replaced:
+                error = make_namesake_refusal(review, origins, source, home, f"a project with other {replaced}")
                 yield _Doubt(error, source, old, ("similar", "different", "unknown"))
-            elif is_changed and review.stack == origins.name:
+            elif is_named_after_folder and (is_changed or not may_be_edited_in_place(review, source, old)):
                 error = make_namesake_refusal(review, origins, source, home, "a project with other files")
                 yield _Doubt(error, source, old, ("different",))
             if not (review.specs or may_be_its_folder(review, old)):
@@ -203,13 +218,25 @@ def _check_renamed_project(review: MountReview, origins: ProjectOrigins) -> Iter
         )
 
 
+def _note_second_stacks(review: MountReview) -> Iterator[str]:
+    """Yield a note for each stack of which this first deploy may be a second instance, with separate data."""
+    sources = [] if review.specs else _list_new_written_sources(review)
+    for stack in list_other_folder_stacks(review) if sources else ():
+        homes = list_old_homes(review.state, stack) if _has_same_services(review, stack) else ()
+        pairs = ((source, old) for old in homes for source in sources if old.had_source(source))
+        for source, old in islice((each for each in pairs if not review.is_separate(each[0], each[1].volume)), 1):
+            yield (
+                f"{source} gets a new volume. If this is the project of stack {stack}, which has the same services,"
+                f" deploy it under that name to get the data in volume {old.place.address}"
+            )
+
+
 def _make_rename_refusal(review: MountReview, source: str, old: OldHome) -> ApiError:
     problem = (
         f"{source} would get a new volume, but this folder may be the renamed project of stack {old.stack}, whose"
         f" written data is in volume {old.place.address}"
     )
-    text = f"If it is that project, deploy it under that name. Later deploys need `name: {old.stack}` in the file."
-    keep = replace(steps.keep_stack_name(old.stack), text=text)
+    keep = steps.deploy_as_stack(old.stack)
     return steps.make_refusal(problem, [keep, steps.separate_source(review.stack, source, old.volume)])
 
 

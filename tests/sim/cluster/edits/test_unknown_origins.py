@@ -99,7 +99,13 @@ def has_customers(server: Server, stack: str = "", service: str = "crm") -> bool
 
 @pytest.mark.parametrize(
     ("own_file", "file", "changes"),
-    [("index", "index", {"image": "other"}), ("a", "b", {"environment": {"OTHER": "1"}})],
+    [
+        ("index", "index", {"image": "other"}),
+        ("a", "b", {"environment": {"OTHER": "1"}}),
+        ("a", "b", {}),
+        ("index", "index", {}),
+        ("", "", {"image": "other"}),
+    ],
 )
 @pytest.mark.parametrize("is_same", [False, True])
 def test_another_project_of_the_same_name_needs_a_decision(server, start, own_file, file, changes, is_same):
@@ -230,6 +236,7 @@ def test_an_ordinary_first_deploy_keeps_the_data(server, start, file, change):
     elif change == "all files":
         (folder / "data/seed").unlink(missing_ok=True)
         (folder / "data/other").write_text("new")
+        os.utime(folder / "data/other", (time.time() + 1,) * 2)
     elif change == "service name":
         services = {"web": make_service()}
     elif change == "added mount":
@@ -297,10 +304,38 @@ def test_a_namesake_is_recognised_by_a_file_that_differs_but_was_not_edited(serv
     assert "with other files" in deploy(server, other, code=REFUSED, crm=make_service(environment={"OTHER": "1"}))
 
 
-@pytest.mark.parametrize(("file", "service"), [("seed", "shop"), ("", "crm")])
-def test_another_image_keeps_the_data_with_the_same_files_or_mount(server, start, file, service):
-    deploy(server, start(file), "--prune", **{service: make_service(image="other")})
-    assert has_customers(server, service=service)
+def test_another_image_keeps_the_data_with_the_same_files(server, start):
+    deploy(server, start("seed"), "--prune", shop=make_service(image="other"))
+    assert has_customers(server, service="shop")
+
+
+def test_another_image_keeps_the_data_of_a_stack_that_a_user_has_named(server, start):
+    folder = start().rename(server.root / "checkout")
+    deploy(server, folder, server.name, crm=make_service(image="other"))
+    assert has_customers(server)
+
+
+@pytest.mark.parametrize(("domains", "code"), [(["bob"], REFUSED), (["alice", "bob"], 0), ([], 0)])
+def test_a_namesake_without_files_is_recognised_by_its_domains(server, start, domains, code):
+    def serve(names):
+        routes = [{"domain": f"{each}.{server.name}.example.com", "port": 80, "tls": "off"} for each in names]
+        return make_service(healthcheck={"disable": True}, **{"x-hivemind": {"routes": routes}})
+
+    folder = start()
+    with use_older_client():
+        deploy(server, folder, crm=serve(["alice"]))
+    output = deploy(server, server.create("second"), code=code, crm=serve(domains))
+    assert ("with other domains" in output) == bool(code)
+
+
+def test_the_advice_for_a_compose_file_that_has_moved_into_a_subfolder_leads_to_its_data(server, start):
+    (folder := start() / "ops").mkdir()
+    crm = make_service("../data:/d")
+    keep, *_ = list_commands(deploy(server, folder, code=REFUSED, crm=crm))
+    bind, *_ = list_commands(deploy(server, folder, *keep[2:], code=REFUSED, crm=crm))
+    server.run(*bind)
+    deploy(server, folder, *keep[2:], crm=crm)
+    assert has_customers(server)
 
 
 @with_and_without_files
@@ -310,11 +345,12 @@ def test_a_second_stack_gets_its_own_data_without_a_decision(server, start, monk
     older = server.create("first" if way == "sibling" else "second", name=name, file=file)
     folder = start(file)
     if way == "second name":
-        deploy(server, folder, name)
+        output = deploy(server, folder, name)
     elif way == "later copy":
         now_ns = int((time.time() + 1) * 1e9)
         monkeypatch.setattr(file_identity, "_read_linux_birth_time_ns", lambda _: now_ns)
-        deploy(server, shutil.copytree(folder, server.root / name))
+        output = deploy(server, shutil.copytree(folder, server.root / name))
     else:
-        deploy(server, older, crm=make_service(image="app" if way == "sibling" else "other"))
+        output = deploy(server, older, crm=make_service(image="app" if way == "sibling" else "other"))
+    assert (f"If this is the project of stack {server.name}," in output) == (way != "unrelated project")
     assert (has_customers(server), has_customers(server, name)) == (True, False)
