@@ -512,6 +512,7 @@ def test_secrets_of_a_git_stack_are_interpolated_into_project_paths(shop, git):
     assert (shop.read("GREETING"), [each["name"] for each in shop.app()["volumes"]]) == (["again"], ["data"])
     shop.env("set", "--no-secret", "DATA=./other")
     shop.write(2, volumes=["${DATA}:/data"])
+    shop.run("volume", "separate", "data", "./other", "-n", shop.name)
     shop.push(git)
     assert [each["name"] for each in shop.app()["volumes"]] == ["other"]
 
