@@ -63,7 +63,7 @@ def test_the_scheduled_jobs_guide_works(site: Site, tmp_path: Path) -> None:
     """The stand-in for PostgreSQL's image has no `vacuumdb`."""
     reader = Reader(site.cluster, tmp_path, {**site.words, "-- vacuumdb": "-- echo"})
     given = """
-        echo change-me > password.txt
+        echo change-me | hivemind secret create -n shop db-password -
         echo '{services: {web: {image: nginx}}}' > compose.yaml; hivemind stack deploy shop
     """
     reader.follow(*pages(["scheduled-jobs"]), given)
