@@ -10,10 +10,11 @@ T = TypeVar("T")
 Arguments = TypeVarTuple("Arguments")
 
 
-def run_interruptible(work: Callable[[*Arguments], Awaitable[T]], *arguments: *Arguments) -> T:
+def run_interruptible(work: Callable[[*Arguments], Awaitable[T]], *arguments: *Arguments, can_prompt: bool = True) -> T:
     """Run `work` under trio and return its result.
 
-    Ctrl-C raises KeyboardInterrupt, possibly wrapped in an exception group.
+    Ctrl-C raises KeyboardInterrupt, possibly wrapped in an exception group. Without `can_prompt`, only the
+    main task gets it, at a checkpoint, and the other tasks are cancelled.
     """
     import trio
 
@@ -21,7 +22,7 @@ def run_interruptible(work: Callable[[*Arguments], Awaitable[T]], *arguments: *A
     # Deferring every Ctrl-C to a checkpoint would also fix that, but a terminal prompt has no checkpoint.
     trio.lowlevel.enable_ki_protection(trio.Nursery.start_soon)
     trio.lowlevel.enable_ki_protection(trio.Nursery.start)
-    return trio.run(work, *arguments)
+    return trio.run(work, *arguments, restrict_keyboard_interrupt_to_checkpoints=not can_prompt)
 
 
 def list_termination_signals() -> tuple[int, ...]:

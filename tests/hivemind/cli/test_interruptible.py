@@ -78,6 +78,26 @@ def test_ctrl_c_while_a_task_starts_ends_the_command(begin):
     assert lines > 20
 
 
+def test_without_prompts_ctrl_c_only_cancels_a_spawned_task():
+    errors = []
+
+    async def serve_connection():
+        try:
+            signal.raise_signal(signal.SIGINT)
+            await trio.sleep_forever()
+        except BaseException as error:
+            errors.append(type(error))
+            raise
+
+    async def work():
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(serve_connection)
+
+    with pytest.RaisesGroup(KeyboardInterrupt):
+        run_interruptible(work, can_prompt=False)
+    assert errors == [trio.Cancelled]
+
+
 def test_commands_start_trio_in_one_place():
     root = Path(hivemind.__file__).parent
     starting = {

@@ -55,7 +55,8 @@ def port_forward(session: Session, name: str, ports: Sequence[str], addresses: S
     session.run(lambda client: _require_container(client, name))
     listening = [address for text in addresses for address in text.split(",")]
     try:
-        run_interruptible(_listen_and_forward, session, name, forwarded, listening)
+        # A Ctrl-C inside a connection's task could be lost, or leave its cancel scopes half closed.
+        run_interruptible(_listen_and_forward, session, name, forwarded, listening, can_prompt=False)
     except* KeyboardInterrupt:
         click.echo()
 
