@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
+from typing import Any
 
 import anyio
 from msgspec.structs import replace
@@ -63,6 +64,8 @@ The containerd image store passes on only the registry's message, without its er
 _NO_PLATFORM = ("no matching manifest", "no match for platform", "no image found in")
 """The error phrases of Docker, containerd and Podman for an image index that lacks the requested platform."""
 
+_LIST_ATTEMPTS = 10
+_LIST_PAUSE_S = 0.2
 _TRANSFER_STATUSES = ("Downloading", "Extracting")
 _PROGRESS_S = 0.02
 """The interval between reads of a pull's progress.
@@ -185,7 +188,18 @@ class EngineImages:
             # does not remove it.
             containers = await self._docker.containers.list(all=True)
             used = Counter(decoded(ContainerSummary, container.attrs).image_id for container in containers)
-            return [parse_stored_image(image, used) for image in await self._docker.images.list()]
+            return [parse_stored_image(image, used) for image in await self._fetch_image_list()]
+
+    async def _fetch_image_list(self) -> list[dict[str, Any]]:
+        """With the containerd store, Docker fails the whole list with 404 if an image is removed while it is read."""
+        for _ in range(_LIST_ATTEMPTS - 1):
+            try:
+                return await self._docker.images.list()
+            except DockerError as error:
+                if error.status != 404:
+                    raise
+            await anyio.sleep(_LIST_PAUSE_S)
+        return await self._docker.images.list()
 
     async def list_layers(self, image_id: str) -> Sequence[ImageLayer]:
         """Return an image's layers, lowest first. Raises ImageNotFound."""
