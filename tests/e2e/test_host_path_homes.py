@@ -15,6 +15,8 @@ from tests.support.images import BUSYBOX_IMAGE
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.lab
+CHECK_INTERVAL = "1m"
+"""Only the first check matters, which is prompt. One `exec` per second in each container would occupy a core."""
 
 
 class GrowingCluster(LabCluster):
@@ -44,7 +46,7 @@ def test_services_stay_on_the_node_with_their_host_paths(own_lab: Lab, tmp_path:
 
         def deploy(stack: str, release: int, **mounts: str) -> str:
             common = {"image": BUSYBOX_IMAGE, "command": ["sleep", f"900{release}"], "stop_grace_period": "200ms"}
-            common["healthcheck"] = {"test": ["CMD", "true"], "interval": "1s"}
+            common["healthcheck"] = {"test": ["CMD", "true"], "interval": CHECK_INTERVAL}
             services = {
                 name: {**common, "volumes": [f"{disk}/{mount.replace(' ', ':/data:')}"]}
                 for name, mount in mounts.items()
@@ -60,7 +62,7 @@ def test_services_stay_on_the_node_with_their_host_paths(own_lab: Lab, tmp_path:
         deploy("home", 1, media="media rw")
         shell("home", "media", "echo new > /data/file")
         deploy("backup", 1, media="media ro")
-        cluster.deploy(1, "stateless", 3, health_check={"command": "true", "interval": "1s"})
+        cluster.deploy(1, "stateless", 3, health_check={"command": "true", "interval": CHECK_INTERVAL})
         cluster.join_others()
         wait_until(lambda: len(cluster.spread(1, "stateless")) == 3, 120, "the rebalance")
 
