@@ -234,8 +234,11 @@ class SimulatedLoop:
         patch.setattr(time, "sleep", lambda wait_s: self._sleep(wait_s) if may_block() else sleep(wait_s))
         patch.setattr(time, "monotonic", lambda: self.elapsed_s() if self.is_simulated() else monotonic())
         patch.setattr(socket.socket, "recv", wait_and_receive)
+        # The options of `trio.run` configure a new loop, so they do not apply to this one.
         patch.setattr(
-            trio, "run", lambda *arguments, **options: (self.run if may_block() else run)(*arguments, **options)
+            trio,
+            "run",
+            lambda *arguments, **options: self.run(*arguments) if may_block() else run(*arguments, **options),
         )
 
 
