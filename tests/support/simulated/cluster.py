@@ -27,7 +27,7 @@ import subprocess
 import traceback
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, nullcontext
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
@@ -269,10 +269,7 @@ class SimulatedCluster(Cluster):
 
     def _open_repeatably(self, seed: int) -> None:
         self._stack.enter_context(seed_randomness(seed))
-        # Scripts lack the plugin that keeps the collector away from the modules.
-        if not gc.get_freeze_count():
-            gc.collect()
-            gc.freeze()
+        _freeze_modules()
         self._stack.callback(gc.set_threshold, *gc.get_threshold())
         gc.set_threshold(_YOUNG_OBJECTS)
         # The daemons need these replacements until they have ended with the loop.
@@ -299,6 +296,14 @@ class SimulatedCluster(Cluster):
         """Run `hivemind …` in this process. Commands that need a terminal or signals, such as `exec`, cannot run."""
         done = CliRunner().invoke(cli, arguments, env=self.login_variables(number), catch_exceptions=False)
         return subprocess.CompletedProcess(arguments, done.exit_code, done.stdout, done.stderr)
+
+
+@cache
+def _freeze_modules() -> None:
+    """Keep the collector away from the modules, as a plugin does in tests. Counting visits every frozen object."""
+    if not gc.get_freeze_count():
+        gc.collect()
+        gc.freeze()
 
 
 def _log_at_node(_: object, method: str, event: structlog.typing.EventDict) -> str:
