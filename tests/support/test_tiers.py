@@ -1,5 +1,6 @@
 """Which tests a run selects, and which skips fail it."""
 
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -32,6 +33,13 @@ import pytest
 
 @pytest.mark.parametrize("reason", ["older versions cancel such a stream", "no haproxy"])
 def test_a_grpc_stream_that_the_server_ends_first(reason): pytest.skip(reason)
+"""
+REPEATED = """
+import pytest
+
+@pytest.mark.soak_after(2)
+@pytest.mark.parametrize("case", [pytest.param("a", marks=pytest.mark.soak), "b", "c", "d"])
+def test_cases(case): pass
 """
 
 
@@ -75,3 +83,14 @@ def test_a_skip_fails_with_require_all_unless_it_is_listed(tmp_path: Path) -> No
     done = subprocess.run([*command, *options], cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 1, done.stdout + done.stderr
     assert "2 failed, 1 skipped, 1 xfailed, 3 errors" in done.stdout
+
+
+@pytest.mark.slow
+def test_each_case_of_a_repeated_test_is_in_one_tier(tmp_path: Path) -> None:
+    (tmp_path / "tests").mkdir()
+    (tmp_path / "tests/test_repeated.py").write_text(REPEATED)
+    command = [sys.executable, "-m", "pytest", "-p", "tests.conftest", f"--rootdir={tmp_path}", str(tmp_path)]
+    for tier, expected in (("full", ["b", "c"]), ("soak", ["a", "d"])):
+        options = ["--collect-only", "-q", "-o", "markers=soak\nsoak_after", "--tier", tier]
+        done = subprocess.run([*command, *options], cwd=ROOT, capture_output=True, text=True)
+        assert re.findall(r"test_cases\[(.)\]", done.stdout) == expected, done.stdout + done.stderr

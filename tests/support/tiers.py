@@ -15,7 +15,7 @@ import shutil
 import sys
 import tempfile
 from collections import Counter
-from collections.abc import Callable, Generator, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -76,6 +76,17 @@ def find_run(config: pytest.Config) -> str | None:
     return "unit" if run == "default" and (has_filter or config.args_source == config.ArgsSource.ARGS) else run
 
 
+def mark_repetitions(items: Iterable[pytest.Item]) -> None:
+    """Mark the cases of a test with `soak_after(N)` as soaks, except for its first N that are not soaks already."""
+    cases: Counter[str] = Counter()
+    for item in items:
+        if (marker := item.get_closest_marker("soak_after")) and not item.get_closest_marker("soak"):
+            test = item.nodeid.partition("[")[0]
+            cases[test] += 1
+            if cases[test] > marker.args[0]:
+                item.add_marker("soak")
+
+
 class Tiers:
     """A plugin for pytest.
 
@@ -108,6 +119,7 @@ class Tiers:
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> Generator[None]:
+        mark_repetitions(items)
         in_suite = {get_file(item.nodeid) for item in items if self.find_tier(item) in TIERS["full"]}
         self.only_long = sorted({get_file(item.nodeid) for item in items} - in_suite)
         # Only what `-m` and `-k` have selected can be missed.
