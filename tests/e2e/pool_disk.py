@@ -57,13 +57,17 @@ def install_on_empty_disk(machine: Machine, device: Path, install: Callable[...,
     assert "Formatting /dev/disk0" in install("--pool-disk /dev/disk0")
 
 
-def check_pool(machine: Machine, image: str, install: Callable[..., str]) -> None:
-    """Check that an app's volume is on the disk, and that a second installation keeps it. Needs a login."""
+def check_pool(machine: Machine, image: str) -> None:
+    """Check that an app's volume is on the disk. Needs a login."""
     wait_until(lambda: "ledger" in machine.shell("hivemind volume create ledger --pooled", check=False), 60)
     machine.shell(f"hivemind run --name app -v ledger:/data {image} sleep 600")
     assert machine.shell("stat -f -c %T /var/lib/hivemind-disk/hivemind-pool/root/volumes/*/data") == "btrfs"
     assert "pool.img" not in machine.shell("ls /var/lib/hivemind/pool/")
+    assert "hivemind.service" in machine.shell("systemctl show -p Before 'var-lib-hivemind\\x2ddisk.mount'")
 
+
+def check_repeated_installation(machine: Machine, install: Callable[..., str]) -> None:
+    """Check that a second installation keeps the disk and its settings."""
     assert "Formatting" not in install("--pool-disk /dev/disk0"), "a repeated command keeps the data"
     assert machine.shell("grep -c hivemind-disk /etc/fstab /etc/hivemind/config.yaml -h").split() == ["1", "1"]
     assert "hivemind.service" in machine.shell("systemctl show -p Before 'var-lib-hivemind\\x2ddisk.mount'")

@@ -79,8 +79,9 @@ def make_source(version: str) -> dict[str, str]:
     return make_coolify("one", name_image(18), version) | make_dokploy("two", name_image(18), version)
 
 
+@pytest.mark.soak
 @pytest.mark.browser
-@pytest.mark.parametrize("hosts", [1, pytest.param(3, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("hosts", [1, 3])
 def test_apps_are_installed_and_updated_and_survive_the_loss_of_their_machine(visitor: Visitor, hosts: int) -> None:
     """In CI, tests/applications/test_durable_responses.py cuts the power of a template's machine."""
     site = visitor.site

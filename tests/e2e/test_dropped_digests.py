@@ -23,6 +23,7 @@ ERRORS = (
 )
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize(
     ("sender", "receiver"),
     [

@@ -14,7 +14,7 @@ import pytest
 
 from hivemind.client.pinning import API_NAME
 from tests.e2e.installing import ROOT, VERSION, pinned, typed
-from tests.e2e.pool_disk import check_pool, install_on_empty_disk, open_machine_with_disk
+from tests.e2e.pool_disk import check_pool, check_repeated_installation, install_on_empty_disk, open_machine_with_disk
 from tests.lab.capture import Capture
 from tests.lab.debian import DebianLab, Machine, why_no_debian
 from tests.support.history import require_commit
@@ -67,7 +67,10 @@ def log_in(machine: Machine) -> str:
 
 
 @pytest.mark.btrfs
-def test_the_installer_makes_a_fresh_machine_a_node_with_docker_and_a_pool_disk(wheels: Path, tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_repeated", [False, pytest.param(True, marks=pytest.mark.soak)], ids=["once", "twice"])
+def test_the_installer_makes_a_fresh_machine_a_node_with_docker_and_a_pool_disk(
+    wheels: Path, tmp_path: Path, is_repeated: bool
+) -> None:
     """One installation serves both checks, since it takes minutes."""
     with open_machine_with_disk(tmp_path) as (machine, device):
 
@@ -81,7 +84,9 @@ def test_the_installer_makes_a_fresh_machine_a_node_with_docker_and_a_pool_disk(
         assert typed(machine, "hivemind cluster token").startswith("hm1.")
         machine.copy(image := write_busybox_archive(tmp_path), "/root")
         machine.shell(f"docker load -i {image.name}")
-        check_pool(machine, BUSYBOX_IMAGE, install)
+        check_pool(machine, BUSYBOX_IMAGE)
+        if is_repeated:
+            check_repeated_installation(machine, install)
         assert machine.shell("docker ps --all --quiet"), "the app must run in Docker"
 
 

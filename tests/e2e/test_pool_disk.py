@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 
 from tests.e2e.installed import PASSWORD, install, pack_checkout
-from tests.e2e.pool_disk import check_pool, install_on_empty_disk, open_machine_with_disk
+from tests.e2e.pool_disk import check_pool, check_repeated_installation, install_on_empty_disk, open_machine_with_disk
 
 pytestmark = [pytest.mark.lab, pytest.mark.soak, pytest.mark.timeout(900)]
 
@@ -22,4 +22,5 @@ def test_only_an_empty_disk_becomes_the_pool(tmp_path):
         (machine.root / "root/config.yaml").write_text(f"runtime: process\nadmin_password: {PASSWORD}")
         install_on_empty_disk(machine, device, run_script)
         machine.shell(f"hivemind login --password '{PASSWORD}'")
-        check_pool(machine, "hivemind/sleeper", run_script)
+        check_pool(machine, "hivemind/sleeper")
+        check_repeated_installation(machine, run_script)

@@ -123,6 +123,7 @@ def check_initialization(site: Site, folder: Path) -> None:
     assert execute(moved, "cat", "/etc/hostname") == hostname
 
 
+@pytest.mark.soak
 def test_a_major_upgrade_is_rolled_back_and_the_database_becomes_unmanaged_again(site: Site, tmp_path: Path) -> None:
     database = Postgres(site, 15, site.take_port())
     site.deploy(database, node=2)

@@ -76,7 +76,8 @@ def test_a_container_that_ended_while_no_daemon_ran_is_restarted(cluster: LabClu
     cluster.wait_engines_agree(2, "web", 3)
 
 
-@pytest.mark.parametrize("victim", [pytest.param("follower", marks=pytest.mark.soak), "leader"])
+@pytest.mark.soak
+@pytest.mark.parametrize("victim", ["follower", "leader"])
 def test_a_daemon_ends_on_sigterm_and_its_containers_stay(cluster: LabCluster, victim: str) -> None:
     cluster.deploy(1, "web", 6)
     cluster.wait_engines_agree(1, "web", 6)

@@ -124,7 +124,8 @@ def test_nginx_reaches_its_upstream_from_its_start_and_after_an_update(cluster, 
     assert [restarts for _, _, restarts in fronts] == [0], "one container at one port has served both releases"
 
 
-@pytest.mark.parametrize("start_s", [5, pytest.param(15, marks=pytest.mark.soak)])
+@pytest.mark.soak
+@pytest.mark.parametrize("start_s", [5, 15])
 def test_an_update_of_a_slow_app_behind_nginx_fails_no_request(cluster, tmp_path, start_s):
     """The app has no health check. The update drops `expose`, so only the predecessor's port is known."""
     (tmp_path / "nginx.conf").write_text(NGINX)

@@ -104,6 +104,7 @@ def point_domain_at_followers(cluster: Cluster, server: Pebble, domain: str) -> 
     return chief, others
 
 
+@pytest.mark.soak
 def test_a_new_leader_continues_with_the_same_acme_order(three: Cluster, tmp_path: Path) -> None:
     """The leader is killed while the server checks the domain."""
     slow = {"PEBBLE_VA_NOSLEEP": "0", "PEBBLE_VA_SLEEPTIME": "5", "PEBBLE_WFE_NONCEREJECT": "0"}

@@ -324,6 +324,7 @@ def test_an_upgrade_of_the_cluster_names_the_command_for_a_released_node(tmp_pat
         subprocess.run([*program, "admin", "inspect", backup], check=True)
 
 
+@pytest.mark.soak
 def test_a_worker_follows_leaders_of_either_version(tmp_path: Path) -> None:
     """The worker is upgraded between two voters, so that it meets old and new leaders in both of its versions."""
     program = released_program(tmp_path / "released", RELEASES[LAST_LEVEL])

@@ -57,7 +57,8 @@ def describe_data(site: UpgradedSite, engine: EngineApi) -> object:
     return volumes, {(name, each["Destination"], each["Source"]) for name, own in mounts.items() for each in own}
 
 
-@pytest.mark.parametrize("nodes", [1, pytest.param(3, marks=pytest.mark.soak)])
+@pytest.mark.soak
+@pytest.mark.parametrize("nodes", [1, 3])
 def test_an_upgrade_records_host_path_nodes_and_changes_nothing_else(
     docker_host: str, tmp_path: Path, nodes: int
 ) -> None:
@@ -153,6 +154,7 @@ def test_the_released_command_line_is_refused_only_if_it_would_strand_data(docke
         assert site.run("exec shop/db -- cat /d/row").strip() == "written"
 
 
+@pytest.mark.soak
 def test_the_folders_of_released_stacks_are_recognised_before_their_next_deploy(
     docker_host: str, tmp_path: Path
 ) -> None:

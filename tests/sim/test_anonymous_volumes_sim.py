@@ -259,6 +259,7 @@ def test_the_scenarios_cover_all_rollout_strategies() -> None:
     assert {type(strategy) for strategy in STRATEGIES.values()} == set(get_args(Strategy))
 
 
+@pytest.mark.soak_after(2)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("shape", "seed"),

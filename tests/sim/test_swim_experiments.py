@@ -21,7 +21,7 @@ SEEDS = pytest.mark.parametrize(
 )
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_lifeguard_removes_nearly_all_false_positives() -> None:
     """Lifeguard §V: at most 2 % of plain SWIM's false positives remain. 8 of the 48 members are slow."""
     anomaly = lifeguard.Anomaly()

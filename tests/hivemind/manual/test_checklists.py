@@ -51,7 +51,7 @@ def test_the_examples_have_the_current_feature_level() -> None:
     assert f'"contact_email"): {LEVEL},' in text, "update the level in extending.md"
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_resource_type_and_a_field_can_be_added(tmp_path: Path) -> None:
     """Both in one copy, since starting Python takes most of the time. Type checks would take minutes."""
     clone, page = tmp_path / "clone", tmp_path / "extending.md"

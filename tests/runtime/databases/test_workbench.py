@@ -176,6 +176,7 @@ def test_an_upgrade_keeps_everything_that_it_does_not_list_as_dropped(site):
     assert [each.name for each in (site.root / "volume").iterdir()] == ["18"]
 
 
+@pytest.mark.soak
 def test_the_dump_is_loaded_with_the_settings_from_files_and_arguments(site):
     """The constraint stands for an index that needs memory, or an extension that needs its settings."""
     (mounted := site.root / "mounted.conf").write_text("maintenance_work_mem = 512MB\nsynchronous_standby_names = x\n")
@@ -245,6 +246,7 @@ DROPPED = [
 ]
 
 
+@pytest.mark.soak
 def test_an_upgrade_lists_all_that_it_drops_and_its_advice_resumes_a_subscription(site):
     publisher = site.create(OLD, "publisher", settings="wal_level = logical").start()
     publisher.ask("CREATE TABLE t (n int PRIMARY KEY)", "INSERT INTO t VALUES (1)", "CREATE PUBLICATION p FOR TABLE t")
@@ -382,6 +384,7 @@ def test_a_restore_excludes_the_effects_of_later_statements(site, major):
     assert archive.restore("", timeline=2).ask("SELECT count(*) FROM pg_tablespace WHERE spcname = 'other'") == "0"
 
 
+@pytest.mark.soak_after(1)
 @pytest.mark.parametrize("major", [OLD, NEW])
 def test_a_replay_that_ends_at_an_invalid_record_fails_and_names_a_restorable_time(site, major):
     server = site.create(major, "live", "--wal-segsize=1", settings=_KEEPS_WAL).start()

@@ -294,6 +294,7 @@ def test_adding_a_database_to_a_failed_first_push_gives_the_right_status(shop, g
     site.admin("stack", "rm", site.name)
 
 
+@pytest.mark.soak_after(1)
 @pytest.mark.parametrize("flags", [(), ("--to", 1)], ids=["previous", "to"])
 def test_a_rollback_of_a_stopped_stack_starts_everything_but_its_paused_services(shop, flags):
     shop.deploy(1)

@@ -296,7 +296,7 @@ def test_all_entry_points_end_in_the_same_state(shop, monkeypatch, entry_point, 
     assert ["1", "2", "3"][: len(state[0])] == MIGRATIONS
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_run_that_starts_again_on_a_busy_cluster_does_not_repeat_its_migration(shop, monkeypatch):
     """The daemon of the run restarts when the migration has completed, while `front` is still starting."""
 

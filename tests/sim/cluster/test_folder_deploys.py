@@ -136,6 +136,7 @@ def test_a_deploy_from_another_checkout_may_lack_some_files(site):
     assert "you deleted: ./conf.d/b.conf." in site.deploy_folder(fails=True)
 
 
+@pytest.mark.soak
 def test_a_push_may_omit_ignored_files_but_a_deletion_must_be_resolved_in_a_clone(site):
     first = CONF | {"compose.yaml": site.make_compose_file("./conf.d:/conf.d"), ".gitignore": "*.key"}
     assert site.push(first)["status"] == "success"

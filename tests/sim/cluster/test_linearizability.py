@@ -31,6 +31,7 @@ def test_the_api_is_linearizable_under_each_fault(simulate):
     run(cluster, Faults(cluster), list(FAULTS), seed=1).assert_passed()
 
 
+@pytest.mark.soak
 def test_the_api_is_linearizable_with_clients_at_a_learner(simulate):
     cluster = start_cluster(simulate, nodes=4)
     faults = ["leader in a minority", "kill the leader", "pause the leader", "cut one link"]

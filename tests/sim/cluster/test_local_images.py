@@ -117,6 +117,7 @@ def test_a_deploy_and_the_volume_advise_a_push_until_it_is_done(simulate, tmp_pa
     assert PUSH not in site.redeploy()
 
 
+@pytest.mark.soak_after(1)
 @pytest.mark.parametrize("remedy", ["push", "load", "return"])
 def test_a_failover_waits_while_it_would_start_nothing(simulate, tmp_path, monkeypatch, remedy):
     site = Site(simulate, tmp_path, monkeypatch, "never")
@@ -144,6 +145,7 @@ def test_a_missing_image_does_not_delay_the_failover_of_another_app(simulate, tm
     wait_until(site.runs_elsewhere, 120, "the failover", poll_s=5)
 
 
+@pytest.mark.soak_after(1)
 @pytest.mark.parametrize("remedy", ["push", "activate"])
 @pytest.mark.parametrize("order", ["stop-first", None])
 def test_a_deploy_explains_its_wait_for_a_blocked_drain(simulate, tmp_path, monkeypatch, order, remedy):

@@ -161,6 +161,7 @@ def list_cases():
             yield pytest.param(database, code, row % 2 == 0, marks=pytest.mark.soak)
 
 
+@pytest.mark.soak_after(2)
 @pytest.mark.parametrize(("database", "code", "automatically"), list(list_cases()))
 def test_a_stack_accepts_every_change_after_a_rollback(shop, database, code, automatically):
     shop.database, shop.code = database, code
@@ -208,6 +209,7 @@ def test_old_code_runs_if_it_is_deployed_or_run_explicitly(shop):
     assert shop.take_runs() == []
 
 
+@pytest.mark.soak_after(1)
 @pytest.mark.parametrize("is_from_git", [False, True])
 @pytest.mark.parametrize("is_rebuilt", [False, True])
 def test_no_operation_hides_that_reverted_code_fails_to_migrate(shop, is_from_git, is_rebuilt):

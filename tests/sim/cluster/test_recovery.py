@@ -140,6 +140,7 @@ def expect_versions(lost, replica, has_backups):
     return {kind: version for kind, version in best.items() if version is not None}
 
 
+@pytest.mark.soak_after(3)
 @pytest.mark.parametrize("has_backups", [True, False], ids=["backups", "no-backups"])
 @pytest.mark.parametrize(
     ("lost", "replica"),
@@ -338,6 +339,7 @@ class PinnedStack(Owner):
         assert self.list_steps() == []
 
 
+@pytest.mark.soak_after(1)
 @pytest.mark.parametrize(
     ("constraint", "mounts"),
     [
@@ -422,6 +424,7 @@ def test_a_host_path_deleted_on_a_running_node_is_reported_as_lost(simulate, tmp
     assert "no lost data" in shop.run("stack", "recover", "shop")
 
 
+@pytest.mark.soak_after(1)
 @pytest.mark.parametrize("deploys_in_outage", [False, True])
 def test_a_recovered_project_folder_gets_the_files_of_later_deploys(simulate, tmp_path, monkeypatch, deploys_in_outage):
     shop = Owner(cluster := simulate(nodes=3, seed=1), tmp_path)
@@ -462,6 +465,7 @@ def test_a_recovered_project_folder_gets_the_files_of_later_deploys(simulate, tm
     assert shop.read("stack", "info", "shop")["next_steps"] == []
 
 
+@pytest.mark.soak_after(1)
 @pytest.mark.parametrize("outage_s", [40, 400], ids=["retried", "failed"])
 @pytest.mark.parametrize("ending", ["recovery", "return"])
 def test_a_push_is_not_deployed_without_the_files_of_a_lost_folder(tmp_path, ending, outage_s):
@@ -554,6 +558,7 @@ def test_a_recovery_without_a_quorum_suggests_the_forced_recovery(simulate, tmp_
         assert "admin recover" in shop.run("stack", "recover", "shop", *options, fails=True)
 
 
+@pytest.mark.soak_after(1)
 @pytest.mark.parametrize("awaited", [["db"], ["db", "files"]])
 def test_a_volume_without_a_backup_blocks_only_the_services_that_need_it(simulate, tmp_path, awaited):
     shop = Owner(cluster := simulate(nodes=3, seed=1), tmp_path)
@@ -597,6 +602,7 @@ def test_a_volume_without_a_backup_blocks_only_the_services_that_need_it(simulat
     assert [map_files()[name].read_text() for name in ("/rows", "/uploads")] == ["saved"] * 2
 
 
+@pytest.mark.soak_after(2)
 @pytest.mark.parametrize(
     ("history", "expected"),
     [

@@ -113,6 +113,7 @@ def test_a_rollback_needs_no_registry(simulate, tmp_path):
     assert [process.env["NAME"] for process in site.cluster.list_running()] == ["shop 1"]
 
 
+@pytest.mark.soak
 def test_a_restore_reports_its_commit_and_a_disaster_recovery_catches_up(blog):
     first = blog.push("one")
     blog.deploy_head("--variable", "GREETING=hello")
@@ -138,6 +139,7 @@ def test_a_restore_reports_its_commit_and_a_disaster_recovery_catches_up(blog):
     assert blog.list_history()[:2] == [("3", "deploy", "succeeded"), ("2.1", "recovery", "succeeded")]
 
 
+@pytest.mark.soak
 def test_a_folder_that_is_restored_from_before_the_running_commit_is_drift(blog):
     def deploy(text):
         blog.git.push(text, {"html/index.html": text})

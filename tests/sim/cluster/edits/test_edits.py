@@ -84,6 +84,7 @@ def check_edit_sequence(steps: Steps) -> Result:
     return result
 
 
+@pytest.mark.soak_after(8)
 @pytest.mark.parametrize(("text", "followed"), DECISIONS)
 def test_the_suggested_commands_of_a_refusal_work(text: str, followed: str) -> None:
     assert ", ".join(check_edit_sequence(parse_steps(text)).followed) == followed
@@ -94,6 +95,7 @@ def test_regression_edit_sequences_preserve_service_data(text: str) -> None:
     assert check_edit_sequence(parse_steps(text)).followed == []
 
 
-@pytest.mark.parametrize("seed", [*range(10), *(pytest.param(each, marks=pytest.mark.soak) for each in range(10, 300))])
+@pytest.mark.soak_after(3)
+@pytest.mark.parametrize("seed", range(300))
 def test_a_random_sequence_of_edits_keeps_all_data(seed: int) -> None:
     check_edit_sequence(draw_steps(seed))

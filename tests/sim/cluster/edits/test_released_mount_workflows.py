@@ -129,6 +129,7 @@ def test_a_folder_with_a_reused_inode_is_not_treated_as_the_original(
     assert read_mounted_rows(site, "b/web") == {"row-3"}
 
 
+@pytest.mark.soak_after(6)
 @pytest.mark.parametrize("machine", ["server", "git"])
 @pytest.mark.parametrize(
     "edit",

@@ -222,6 +222,7 @@ def test_an_older_client_cannot_give_written_data_to_other_services_and_images(s
     assert has_customers(server, service="shop")
 
 
+@pytest.mark.soak_after(6)
 @with_and_without_files
 @pytest.mark.parametrize(
     "change",
