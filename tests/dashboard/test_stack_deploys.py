@@ -46,6 +46,7 @@ def stack(cluster):
         client.delete("/api/stacks/store").raise_for_status()
 
 
+@pytest.mark.soak
 def test_a_stack_survives_a_broken_rename_and_a_cancel_and_rolls_back_to_any_deploy(open_page, cluster, stack):
     page = open_page("deploy/compose")
     result = page.locator(".rollout")

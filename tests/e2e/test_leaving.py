@@ -12,7 +12,8 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.lab
 
 
-@pytest.mark.parametrize("victim", [pytest.param("follower", marks=pytest.mark.soak), "leader"])
+@pytest.mark.soak
+@pytest.mark.parametrize("victim", ["follower", "leader"])
 def test_a_node_leaves_without_its_replicas_and_joins_again(cluster: LabCluster, victim: str) -> None:
     cluster.deploy(1, "web", 6, scratch=[{"mount_path": "/var/cache"}])
     leader = cluster.leader(1)

@@ -191,7 +191,8 @@ def watch_bad_deploy(shop: Shop, **mistake: Any) -> float:
     return took_s
 
 
-@pytest.mark.parametrize("is_all", [False, pytest.param(True, marks=pytest.mark.soak)])
+@pytest.mark.soak
+@pytest.mark.parametrize("is_all", [False, True])
 def test_every_outage_is_detected(cluster, tmp_path, figure, is_all):
     kinds = BREAKS if is_all else {"stopped-api": BREAKS["stopped-api"]}
     mistakes = {"upstream": {"port": 3001}} | ({"token": {"token": "wrong"}} if is_all else {})

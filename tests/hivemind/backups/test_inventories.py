@@ -153,6 +153,7 @@ def run_async(function, *arguments, **options):
     return trio.run(partial(function, *arguments, **options))
 
 
+@pytest.mark.soak
 def test_verify_fails_for_any_missing_object_and_reports_the_newest_complete_inventory(repository_copy):
     """An object is first needed by the inventory that follows it, so the one before that is still complete."""
     complete_without, before = {}, repository_copy.list_files()

@@ -164,6 +164,7 @@ def test_a_deploy_explains_its_wait_for_a_blocked_drain(simulate, tmp_path, monk
     assert "succeeded" in site.run("stack", "wait", "shop")
 
 
+@pytest.mark.soak_after(1)
 @pytest.mark.parametrize(("policy", "failure"), FAILURES)
 def test_the_advised_push_ends_a_blocked_drain(simulate, tmp_path, monkeypatch, policy, failure):
     site = Site(simulate, tmp_path, monkeypatch, policy, failure)

@@ -75,6 +75,7 @@ def test_logs_list_unreachable_nodes_and_fail_if_no_replica_is_reachable(simulat
     assert request(cluster, near, "/apps/alone/logs").status_code == 503
 
 
+@pytest.mark.soak_after(1)
 @pytest.mark.parametrize(
     ("fault", "outage_s", "is_down_first"),
     [
@@ -116,6 +117,7 @@ def test_a_log_stream_resumes_without_a_gap(simulate, fault, outage_s, is_down_f
         assert numbers == sorted(set(numbers))
 
 
+@pytest.mark.soak_after(1)
 @pytest.mark.parametrize(
     ("fault", "running_s"), [("isolate", 5), ("kill_daemon", 5), pytest.param("isolate", 40, marks=pytest.mark.soak)]
 )

@@ -92,6 +92,7 @@ def interrupt_catch_up(simulate, rafts, history):
     return cluster
 
 
+@pytest.mark.soak_after(1)
 @pytest.mark.parametrize("is_isolated", [False, True], ids=["connected", "isolated"])
 @pytest.mark.parametrize("history", ["founder", "recovered"])
 def test_a_restart_during_the_catch_up_elects_no_second_leader(simulate, rafts, history, is_isolated):

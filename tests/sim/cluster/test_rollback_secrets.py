@@ -301,6 +301,7 @@ def test_a_rollback_plan_omits_removed_secrets_and_skips_database_only_deploys(s
     assert plans[1]["keeps"] == kept
 
 
+@pytest.mark.soak_after(1)
 @pytest.mark.parametrize("way", ["rollback", "stack rollback", "automatic", f"rollback {KEEP}"])
 def test_a_cron_job_follows_a_rollback_of_its_files(shop, way):
     """`shared` and `conf` are also mounted by an app, and `own` only by the job."""

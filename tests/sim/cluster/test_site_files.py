@@ -230,6 +230,7 @@ def test_another_stack_is_not_saved_even_with_a_label_of_its_own(start):
     assert site.read_volumes() == {}
 
 
+@pytest.mark.soak_after(1)
 @pytest.mark.parametrize("is_php", [True, False])
 def test_neither_a_rebalance_nor_a_node_pool_moves_the_replicas_of_a_site(start, monkeypatch, is_php):
     reasons, plan_next_move = set(), rebalancing.Balancer.next_relocation

@@ -131,6 +131,7 @@ def test_a_settings_change_does_not_hide_a_failed_push(site):
     assert site.read("VERSION", "KEY") == ["2", "k"]
 
 
+@pytest.mark.soak
 def test_no_deploy_is_advised_when_the_revert_of_a_rolled_back_push_leaves_the_history(site):
     site.commit(1)
     site.commit(2, env={"CRASH": "1"})

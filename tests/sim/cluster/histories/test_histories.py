@@ -183,7 +183,7 @@ def check_invariants(result: Result) -> None:
     assert result.record.violation is None, describe_violation(result)
 
 
-@pytest.mark.soak_after(20)
+@pytest.mark.soak_after(12)
 @pytest.mark.parametrize(
     "text", [*REGRESSIONS, *(pytest.param(each, marks=pytest.mark.soak) for each in SLOW_REGRESSIONS)]
 )
