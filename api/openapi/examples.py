@@ -109,7 +109,7 @@ _EXAMPLES_BY_FIELD_NAME: dict[str, Any] = {
     "effect": "NoSchedule",
     "token": "eyJhbGciOiJFZERTQSJ9.eyJzdWIiOiJhZG1pbiJ9.c2lnbmF0dXJl",
     "key": "hmk_3f9c1b2a7e11_c2VjcmV0",
-    "version": "0.9.0",
+    "version": "0.10.0",
     "logs": "Log line 1\nLog line 2\n",
     "severity": "warning",
     "max_severity": "Medium",

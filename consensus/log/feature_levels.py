@@ -287,11 +287,13 @@ from consensus.model.volume_copies import FoundCopy
 from consensus.model.volume_group import Failover, PolicyRequest, StoragePoolReport, VolumeGroup, VolumePolicy
 from consensus.store.tables import TABLES, find_command_table
 
-LEVEL = 9
+LEVEL = 10
 """The highest feature level that this version supports.
 
-The latest release supports level 8. Changes before the next release belong to level 9.
+The latest release supports level 9. Changes before the next release belong to level 10.
 """
+OLDEST_LEVEL = 9
+"""The oldest feature level from which a rolling upgrade is guaranteed. Stored data of every level stays readable."""
 MIGRATION_RECORDS = 9
 """From this level on, data records which versions of a migration have started on it, and older ones are skipped."""
 SAVED_GIT_SOURCES = 9

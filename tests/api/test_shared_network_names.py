@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands
-from consensus.log.feature_levels import LEVEL
+from consensus.log.feature_levels import LEVEL, NAME_CLAIMS
 from consensus.model.app_spec import AppSpec
 from consensus.model.clone import Clone
 from consensus.model.deployment import DeploymentAction
@@ -166,7 +166,7 @@ async def test_a_name_that_was_given_up_passes_on_with_a_warning_and_does_not_re
 
 
 @each_rival
-@pytest.mark.parametrize("level", [LEVEL - 1])
+@pytest.mark.parametrize("level", [NAME_CLAIMS - 1])
 async def test_an_upgrade_keeps_the_meaning_of_a_duplicate_name(stacks: Stacks, rival: str) -> None:
     for stack, kind in (("site", ""), ("main", "hostname"), (rival, "hostname")):
         await stacks.deploy(stack, make_project(kind))
