@@ -3,6 +3,7 @@
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 venv=$root/.venv
+locks=$root/scripts/locks
 releases=locked
 uv=() uv_variables=()
 
@@ -57,22 +58,21 @@ apt_install() {
   run_apt install -y --no-install-recommends "$@"
 }
 
-# Installs pinned releases from npm into a folder, unless it has them. Fails without npm.
+# Installs the packages of scripts/locks/NAME into the given folder .venv-NAME, unless it has them. Fails without npm.
 ensure_npm_packages() {
-  local place=$1
-  shift
-  [ "$(cat "$place/.installed" 2>/dev/null)" = "$*" ] && return
+  local place=$1 source=$locks/${1##*/.venv-}
+  ! cmp -s "$source/package-lock.json" "$place/.installed" || return 0
   command -v npm >/dev/null || return
-  say "installing $* into $place"
-  mkdir -p "$place"
-  quietly npm install --prefix "$place" --no-save --no-audit --no-fund "$@" && printf '%s' "$*" >"$place/.installed"
+  say "installing the packages of $source into $place"
+  mkdir -p "$place" && cp "$source"/package{,-lock}.json "$place" &&
+    (cd "$place" && quietly npm ci --no-audit --no-fund) && cp "$source/package-lock.json" "$place/.installed"
 }
 
 # Sets $tsc and $biome to TypeScript's compiler and to a linter, which check the dashboard's scripts. Fails without npm.
 ensure_script_checks() {
   local place=$root/.venv-scripts
   tsc=$place/node_modules/.bin/tsc biome=$place/node_modules/.bin/biome
-  ensure_npm_packages "$place" typescript@7.1.2 @biomejs/biome@2.6.13
+  ensure_npm_packages "$place"
 }
 
 find_python() {
@@ -132,7 +132,7 @@ PYTHON
 }
 
 # Creates the virtual environment and installs the project in it, or updates it after a change of pyproject.toml or
-# scripts/requirements.txt.
+# a lock file.
 #
 # $releases selects the releases of the dependencies:
 #   locked   those of scripts/requirements.txt, in .venv
@@ -143,7 +143,7 @@ ensure_venv() {
   local stamp wanted installed
   case $releases in newest | lowest) venv=$root/.venv-$releases ;; esac
   stamp=$venv/.installed
-  wanted=$(cat "$root/pyproject.toml" "$root/scripts/requirements.txt" | sha256sum | cut -d ' ' -f 1)
+  wanted=$(cat "$root/pyproject.toml" "$root/scripts/requirements.txt" "$locks"/{build,program}.txt | sha256sum | cut -d ' ' -f 1)
   installed=$(cat "$stamp" 2>/dev/null || true)
   if ! "$venv/bin/python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; then
     say "creating $venv"
@@ -159,18 +159,45 @@ ensure_venv() {
   printf '%s\n' "$wanted" >"$stamp"
 }
 
-# Prints the releases of scripts/requirements.txt, as constraints for pip.
-pins() { sed -n 's/ *\\$//; /^[a-zA-Z].*==/p' "$root/scripts/requirements.txt"; }
+# Installs the releases of a lock file, and checks their hashes: install_hashed [OPTION…] -r FILE
+#
+# An isolated build would download its back end without hashes, so `install_build_tools` must precede any build.
+# A constraint from the environment or from pip's settings has nothing left to select, and the installers reject one that
+# is a range.
+install_hashed() {
+  local -x PIP_CONSTRAINT=/dev/null UV_CONSTRAINT=/dev/null
+  pip_install "$@" --require-hashes --no-deps --no-build-isolation
+}
+
+# Installs Hivemind from a folder or a wheel, and downloads nothing: install_project [OPTION…] PATH
+install_project() {
+  local -x PIP_CONSTRAINT=/dev/null UV_CONSTRAINT=/dev/null
+  pip_install "$@" --no-deps --no-build-isolation
+}
+
+install_build_tools() { install_hashed --no-compile -r "$locks/build.txt"; }
 
 # Installs the libraries of the tests that have no wheel for the newest Pythons, and therefore need a compiler.
 ensure_compiled_libraries() {
-  local -x PIP_CONSTRAINT=/dev/null UV_CONSTRAINT=/dev/null
   ! "$venv/bin/python" -c 'import immutables, thriftpy2' 2>/dev/null || return 0
-  # thriftpy2 needs ijson and ply. The markers of all four exclude the newest Pythons.
-  sed -nE '/^(immutables|thriftpy2|ijson|ply)==/,/[^\\]$/{s/ ;[^\\]*/ /;p;}' "$root/scripts/requirements.txt" >"$venv/compiled"
   say "compiling immutables and thriftpy2"
-  pip_install --require-hashes -r "$venv/compiled" ||
+  # Optimization and debug information take most of the compiler's time, and the tests use these libraries little.
+  install_hashed --no-compile -r "$locks/cython.txt" && CFLAGS='-O0 -g0' install_hashed -r "$locks/compiled.txt" ||
     fail "immutables and thriftpy2 cannot be installed; they need a C compiler and Python's headers"
+}
+
+# Installs the program's libraries, and then Hivemind itself: install_with_libraries [-e] FOLDER
+install_with_libraries() {
+  install_build_tools && install_hashed --no-compile -r "$locks/program.txt" && install_project --no-compile "$@"
+}
+
+# Installs Hivemind and its libraries into a folder, for another Python: install_into FOLDER VERSION WHEEL_OR_FOLDER
+install_into() {
+  # Copies, not links to the cache: `tar` refuses files that get another link meanwhile.
+  local options=(--no-compile --link-mode copy --target "$1" --python-version "$2")
+  # pip evaluates markers for the Python that runs it, whatever --python-version says.
+  PIP_CONSTRAINT=/dev/null ensure_uv && install_build_tools &&
+    install_hashed "${options[@]}" -r "$locks/program.txt" && install_project "${options[@]}" "$3"
 }
 
 # A daemon uses nearly all of Hivemind's modules, which are compiled meanwhile, but only a third of the libraries'.
@@ -178,17 +205,13 @@ install_program() {
   local compiling status=0
   (cd "$root" && exec "$venv/bin/python" -m compileall -q hivemind membership consensus runtime api) >&2 &
   compiling=$!
-  pins >"$venv/pins" && pip_install --no-compile --constraint "$venv/pins" -e "$root" || status=$?
+  install_with_libraries -e "$root" || status=$?
   wait "$compiling" || say "not all modules are compiled"
   return "$status"
 }
 
-# The lock file pins every release by its hash. A constraint from the environment or from pip's settings has nothing left
-# to select, and the installers reject one that is a range.
 install_locked() {
-  local -x PIP_CONSTRAINT=/dev/null UV_CONSTRAINT=/dev/null
-  pip_install --require-hashes -r "$root/scripts/requirements.txt" &&
-    pip_install --no-deps --no-build-isolation -e "$root"
+  install_build_tools && install_hashed -r "$root/scripts/requirements.txt" && install_project -e "$root"
 }
 
 install_newest() {
@@ -201,9 +224,17 @@ install_newest() {
 
 # Only uv can select the lowest releases.
 install_lowest() {
-  find_uv || { pip_install uv && uv=("$venv/bin/uv" pip install); } || return
-  pip_install --resolution lowest-direct -e "$root[dev]"
+  ensure_uv && pip_install --resolution lowest-direct -e "$root[dev]"
 }
+
+# Installs the pinned uv into $venv, with pip.
+bootstrap_uv() {
+  PIP_CONSTRAINT=/dev/null "$venv/bin/python" -m pip install --quiet --no-compile --only-binary uv \
+    --require-hashes -r "$locks/uv.txt"
+}
+
+# Sets $uv like `find_uv`, even if uv would not follow a setting of pip.
+ensure_uv() { find_uv || { quietly bootstrap_uv && uv=("$venv/bin/uv" pip install); }; }
 
 # Sets $uv to the command that installs by uv, which takes an eighth of pip's time. Without a uv of the user's, it gets
 # one for $venv, and passes pip's sources on to it. Fails if pip has a setting that uv would not follow.
@@ -230,7 +261,7 @@ find_uv() {
       *) return 1 ;;
     esac
   done <<<"$listed"
-  "$venv/bin/python" -m pip install --quiet --no-compile --only-binary uv "$(pins | grep '^uv==')" >/dev/null 2>&1 || return
+  bootstrap_uv >/dev/null 2>&1 || return
   uv_variables=("${variables[@]}") uv=("$venv/bin/uv" pip install "${flags[@]}")
 }
 
@@ -248,7 +279,7 @@ pip_install() {
     uv_error=$(quietly run_uv "${compile[@]}" "$@" 2>&1) && return
   fi
   # pip may still succeed, with a certificate or a proxy that only it knows. It does not know the indexes of the user's uv.
-  [ "${uv[0]-}" != uv ] && quietly "$venv/bin/python" -m pip install --quiet "$@" && return
+  [ "${uv[0]-}" != uv ] && quietly "$venv/bin/python" -m pip install --quiet --use-pep517 "$@" && return
   [ -z "$uv_error" ] || say "$uv_error"
   return 1
 }

@@ -12,6 +12,7 @@ from __future__ import annotations
 import argparse
 import os
 import subprocess
+import sys
 import tempfile
 import time
 from pathlib import Path
@@ -23,7 +24,7 @@ from tests.support.addresses import free_addresses
 from tests.support.cluster import API_PORT, PEER_PORT
 from tests.support.released import LAST_RELEASE, unpack_release
 from tests.support.waiting import wait_until
-from tests.support.wheels import collect_wheels
+from tests.support.wheels import LOCKS, collect_wheels
 
 COMMITS = ("HEAD", LAST_RELEASE)
 
@@ -48,10 +49,22 @@ def time_dev(commit: str, folder: Path) -> float:
         return took_s
 
 
+def write_locks(clone: Path) -> None:
+    """Derive the lock files that `collect_wheels` reads, for a release that has only scripts/requirements.txt."""
+    (clone / "scripts/locks").mkdir()
+    lock = [sys.executable, "-m", "uv", "pip", "compile", "--quiet", "--universal", "--python-version=3.11"]
+    lock += ["--generate-hashes", "--constraint=scripts/requirements.txt"]
+    for name, source in {"build": LOCKS / "build.in", "uv": LOCKS / "uv.in", "program": "pyproject.toml"}.items():
+        subprocess.run([*lock, f"--output-file=scripts/locks/{name}.txt", str(source)], cwd=clone, check=True)
+
+
 def time_install(commit: str, folder: Path) -> float:
     archive = folder / f"{commit}.tar"
     if not archive.exists():
-        collect_wheels(unpack_release(folder / commit / "clone", commit), folder / commit / "wheels")
+        clone = unpack_release(folder / commit / "clone", commit)
+        if not (clone / "scripts/locks").exists():
+            write_locks(clone)
+        collect_wheels(clone, folder / commit / "wheels")
         subprocess.run(["tar", "-C", folder / commit, "-cf", archive, "clone", "wheels"], check=True)
     with DebianLab(1) as lab:
         machine = lab.machine(1)

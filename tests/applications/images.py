@@ -21,7 +21,7 @@ from tests.support.built_once import built_once
 from tests.support.docker_registry import DockerRegistry
 from tests.support.images import find_busybox, image_archive, image_config
 from tests.support.program_images import mariadb_archive, redis_archive
-from tests.support.wheels import find_pip
+from tests.support.wheels import FOR_IMAGES, LOCKS, run_pip
 
 RELEASE_LABEL = "testbed.release"
 _HERE = Path(__file__).parent
@@ -89,9 +89,8 @@ def _build_wordpress() -> bytes:
 @built_once
 def _build_python() -> bytes:
     """The hosts do not reach PyPI, so pip finds the guestbook's requirements in the image."""
-    with tempfile.TemporaryDirectory() as work, tempfile.TemporaryDirectory() as wheels:
-        download = [*find_pip(Path(work)), "download", "--quiet", "--only-binary=:all:", "--python-version=3.11"]
-        subprocess.run([*download, "-d", wheels, "-r", _HERE / "projects/guestbook/requirements.txt"], check=True)
+    with tempfile.TemporaryDirectory() as wheels:
+        run_pip("download", *FOR_IMAGES, "--dest", wheels, locks=[LOCKS / "image-python.txt"])
         return assemble(
             "python",
             {".": unpack_package("bookworm", "python3-pip"), "wheels": Path(wheels)},
@@ -105,9 +104,7 @@ def _build_slim_python() -> bytes:
     """The base of generated Dockerfiles, with the wheels for the projects `notes` and `ledger`."""
     with tempfile.TemporaryDirectory() as folder:
         wheels, python = Path(folder, "wheels"), Path(folder, "python")
-        download = [*find_pip(Path(folder)), "download", "--quiet", "--only-binary=:all:", "--python-version=3.11"]
-        requirements = [f"--requirement={_HERE}/projects/{name}/requirements.txt" for name in ("notes", "ledger")]
-        subprocess.run([*download, "-d", wheels, *requirements], check=True)
+        run_pip("download", *FOR_IMAGES, "--dest", wheels, locks=[LOCKS / "image-python-slim.txt"])
         python.symlink_to("/usr/bin/python3")
         sources = {".": unpack_package("bookworm", "python3-venv"), "usr/local/bin/python": python, "wheels": wheels}
         # Django needs it, and the official images have it.
@@ -119,12 +116,10 @@ def _build_slim_python() -> bytes:
 def _build_guestbook() -> bytes:
     """The guestbook without its worker, for the histories. They start it often, so its bytecode is compiled."""
     project = _HERE / "projects/guestbook"
-    requirements = [each for each in (project / "requirements.txt").read_text().split() if "celery" not in each]
     with tempfile.TemporaryDirectory() as folder:
         root, without_pip = Path(folder, "root"), shutil.ignore_patterns("dist-packages")
         shutil.copytree(unpack_package("bookworm", "python3-pip"), root, symlinks=True, ignore=without_pip)
-        install = [*find_pip(Path(folder)), "install", "--quiet", "--only-binary=:all:", "--python-version=3.11"]
-        subprocess.run([*install, "--no-compile", "--target", root / "app", *requirements], check=True)
+        run_pip("install", *FOR_IMAGES, "--no-compile", "--target", root / "app", locks=[LOCKS / "image-guestbook.txt"])
         shutil.copytree(project / "book", root / "app/book")
         # It has most of the files, which three hosts would have to unpack.
         shutil.rmtree(root / "app/django/contrib")

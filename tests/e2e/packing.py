@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import sys
 from pathlib import Path
 
 from tests.e2e.installing import ROOT
@@ -20,14 +19,9 @@ python3 -c 'from hivemind.installation.script import script; print(script(), end
 
 def pack_program(root: Path, folder: Path) -> None:
     """Puts the files that `INSTALL` needs into `root`, with the code of this checkout. `folder` is for scratch."""
-    uv = shutil.which("uv")
-    if uv is None:
-        run([sys.executable, "-m", "venv", folder / "venv"])
-        run([folder / "venv/bin/pip", "install", "--quiet", "uv"])
-        uv = str(folder / "venv/bin/uv")
-    (folder / "pins").write_text(run(["bash", "-c", '. "$0" && pins', ROOT / "scripts/lib.sh"]))
     libraries = root / "root/libraries"
-    options = ["--quiet", "--link-mode", "copy", "--python", sys.executable, "--python-version", PYTHON]
-    run([uv, "pip", "install", *options, "--target", libraries, "--constraint", folder / "pins", ROOT])
+    # As scripts/package does. `find_pip` would select the releases for this machine's Python.
+    script = '. "$0" && venv=$1 && make_venv && install_into "$2" "$3" "$root"'
+    run(["bash", "-c", script, ROOT / "scripts/lib.sh", folder / "venv", libraries, PYTHON])
     run_inside(root, "env", "PYTHONPATH=/root/libraries", "sh", "-ec", _PACK)
     shutil.rmtree(libraries)

@@ -23,7 +23,8 @@ def test_the_default_tests_pass_on_arm64(tmp_path: Path) -> None:
 
     run(copy_arm64_python(tmp_path / "python"), "-m", "venv", "--without-pip", tmp_path / "venv")
     run(python, "-c", "import platform; assert platform.machine() == 'aarch64'")
-    install = (sys.executable, "-m", "uv", "pip", "install", "--quiet", "--native-tls", "--python", python)
-    run(*install, "--require-hashes", "-r", "scripts/requirements.txt")
-    run(*install, "--no-deps", "--no-build-isolation", "-e", ".")
+    uv, options = (sys.executable, "-m", "uv"), ("--quiet", "--native-tls", "--no-build-isolation", "--python", python)
+    for lock in ("scripts/locks/build.txt", "scripts/requirements.txt"):
+        run(*uv, "pip", "install", *options, "--require-hashes", "-r", lock)
+    run(*uv, "pip", "install", *options, "--no-index", "--no-deps", "-e", ".")
     run(python, "-m", "pytest", "--tier", "default", "-n", "0", "--require-all", "--basetemp", tmp_path / "tests")

@@ -13,7 +13,7 @@ import pytest
 pytestmark = pytest.mark.slow
 UV = str(Path(sys.executable).with_name("uv"))
 BACKEND = """
-import shutil
+import shutil, build_tool
 def build_editable(folder, *args, **kwargs):
     return shutil.copy("project-1-py3-none-any.whl", folder).rpartition("/")[2]
 """
@@ -30,10 +30,19 @@ def write_wheel(folder: Path, name: str) -> str:
     return hashlib.sha256(path.read_bytes()).hexdigest()
 
 
-def install(root: Path, uv: str, *, has_pip: bool) -> subprocess.CompletedProcess[str]:
-    (root / "scripts").mkdir()
+def install(
+    root: Path, uv: str, *, has_pip: bool, function: str = "install_locked", replaced: str = ""
+) -> subprocess.CompletedProcess[str]:
+    """Run a function of scripts/lib.sh in a small project. The wheel `replaced` is changed after it was locked."""
+    (root / "scripts/locks").mkdir(parents=True)
     shutil.copy(Path(__file__).parents[2] / "scripts/lib.sh", root / "scripts")
-    (root / "scripts/requirements.txt").write_text(f"library==1 --hash=sha256:{write_wheel(root, 'library')}\n")
+    for name, locks in {"library": ("requirements", "locks/program"), "build_tool": ("locks/build",)}.items():
+        line = f"{name}==1 --hash=sha256:{write_wheel(root, name)}\n"
+        for lock in locks:
+            (root / f"scripts/{lock}.txt").write_text(line)
+    if replaced:
+        with zipfile.ZipFile(root / f"{replaced}-1-py3-none-any.whl", "a") as wheel:
+            wheel.comment = b"changed"
     write_wheel(root, "project")
     (root / "backend.py").write_text(BACKEND)
     (root / "pyproject.toml").write_text('[build-system]\nrequires=[]\nbuild-backend="backend"\nbackend-path=["."]\n')
@@ -46,7 +55,7 @@ def install(root: Path, uv: str, *, has_pip: bool) -> subprocess.CompletedProces
         "$0" -m venv --without-pip .venv
         {"add_pip" if has_pip else ""}
         uv=("$1" pip install --no-index --find-links .)
-        install_locked
+        {function}
         .venv/bin/python -c 'import library, project'
     """
     command = ["bash", "-c", script, sys.executable, uv]
@@ -64,3 +73,11 @@ def test_both_errors_are_shown_if_the_fallback_fails_too(tmp_path: Path) -> None
     assert done.returncode == 1
     assert "run_uv" in done.stderr
     assert "No module named pip" in done.stderr
+
+
+@pytest.mark.parametrize("replaced", ["library", "build_tool"])
+@pytest.mark.parametrize("function", ["install_locked", "install_program"])
+def test_a_wheel_with_another_hash_is_rejected(tmp_path: Path, function: str, replaced: str) -> None:
+    done = install(tmp_path, UV, has_pip=False, function=function, replaced=replaced)
+    assert done.returncode == 1
+    assert f"Hash mismatch for `{replaced.replace('_', '-')}==1`" in done.stderr

@@ -21,7 +21,7 @@ from api.formats.detection import nodejs_install, python_install
 from tests.applications.images import assemble
 from tests.lab.engines import unpack_package
 from tests.support.program_images import libraries
-from tests.support.wheels import find_pip
+from tests.support.wheels import FOR_IMAGES, find_pip
 
 _PATH = "PATH=/usr/local/bin:/usr/bin:/bin:/busybox"
 _GENERATORS = {
@@ -124,12 +124,12 @@ def make_python_project(work: Path, framework: str, manager: str) -> Project:
     folder, cache = work / "project", work / "cache"
     folder.mkdir()
     wanted = {"django": ["django~=5.2.0", "gunicorn"], "fastapi": ["fastapi", "uvicorn"]}[framework]
-    download = ("download", "--quiet", "--only-binary=:all:", "--python-version=3.11", "-d", cache / "wheels")
+    download = ("download", "--quiet", *FOR_IMAGES, "-d", cache / "wheels")
     tools = [] if manager == "pip" else [python_install.pin_package_manager(manager, "3.11")]
     for requirements in filter(None, (wanted, tools)):
         _run(work, *find_pip(work), *download, *requirements)
     _run(work, sys.executable, "-m", "venv", "tools")
-    _run(work, work / "tools/bin/pip", "install", "--quiet", *(tools or wanted[:1]))
+    _run(work, *find_pip(work, work / "tools/bin/python"), "install", "--quiet", *(tools or wanted[:1]))
     extra: dict[str, Path] = {}
     if framework == "django":
         _run(work, work / "tools/bin/django-admin", "startproject", "shop", folder)

@@ -1,17 +1,22 @@
-"""Collects the wheels for machines that do not reach PyPI."""
+"""Downloads Python packages for machines and images that do not reach PyPI, checked by the hashes of a lock file."""
 
 from __future__ import annotations
 
 import subprocess
 import sys
 import tempfile
+import zipfile
 from collections.abc import Sequence
 from importlib.util import find_spec
 from pathlib import Path
 
+LOCKS = Path(__file__).parents[2] / "scripts/locks"
+FOR_IMAGES = ("--only-binary=:all:", "--python-version=3.11")
+"""pip's options for images, which have Debian 12's Python and no compiler."""
 
-def find_pip(work: Path) -> list[str | Path]:
-    """Return the command of a pip that runs on the system's Python, which the lab's machines and images have.
+
+def find_pip(work: Path, target: str | Path = "/usr/bin/python3") -> list[str | Path]:
+    """Return the command of a pip that runs on `target`: by default the system's Python, as on the lab's machines.
 
     pip evaluates markers for the Python that runs it, whatever `--python-version` says. An environment that uv has made
     has no pip, so `work` gets one.
@@ -20,17 +25,34 @@ def find_pip(work: Path) -> list[str | Path]:
     if not find_spec("pip"):
         subprocess.run([sys.executable, "-m", "venv", work / "venv"], check=True)
         python = work / "venv/bin/python"
-    return [python, "-m", "pip", "--python", "/usr/bin/python3"]
+    return [python, "-m", "pip", "--python", target]
+
+
+def run_pip(*arguments: str | Path, locks: Sequence[Path], pip: Sequence[str | Path] = ()) -> None:
+    """Run pip's command `download` or `install` for the releases of lock files.
+
+    `pip`: the command of another Python's pip, if the packages are not for the system's.
+    """
+    with tempfile.TemporaryDirectory() as work:
+        command = [*(pip or find_pip(Path(work))), *arguments, "--quiet", "--no-deps", "--require-hashes"]
+        # pip rejects a constraint from the environment if it is a range.
+        without_constraints = ("env", "PIP_CONSTRAINT=/dev/null")
+        subprocess.run([*without_constraints, *command, *(f"--requirement={lock}" for lock in locks)], check=True)
 
 
 def collect_wheels(clone: Path, folder: Path, pip: Sequence[str | Path] = ()) -> None:
     """Put into `folder` the wheels of the clone's Hivemind, of its libraries, and of what builds and installs it.
 
+    PySyncObj stays a source archive, because a wheel built from it would not have a hash of the lock file.
     `pip`: the command of another Python's pip, if the wheels are not for the system's.
     """
-    lines = (clone / "scripts/requirements.txt").read_text().splitlines()
+    locks = clone / "scripts/locks"
     with tempfile.TemporaryDirectory() as work:
-        pins = Path(work, "pins")
-        pins.write_text("\n".join(line.removesuffix(" \\") for line in lines if "==" in line and line[0] != "#"))
-        wheel = [*(pip or find_pip(Path(work))), "wheel", "--quiet", "--use-pep517", "--wheel-dir", str(folder)]
-        subprocess.run([*wheel, "--constraint", str(pins), str(clone), "hatchling", "editables", "uv"], check=True)
+        pip = pip or find_pip(Path(work))
+        run_pip("download", "--dest", folder, locks=[locks / "build.txt", locks / "uv.txt"], pip=pip)
+        # pip needs a back end to read a source archive, and would download one without hashes.
+        with zipfile.ZipFile(max(folder.glob("setuptools-*.whl"))) as setuptools:
+            setuptools.extractall(backend := Path(work, "backend"))
+        options = ("--dest", folder, "--use-pep517", "--no-build-isolation")
+        run_pip("download", *options, locks=[locks / "program.txt"], pip=["env", f"PYTHONPATH={backend}", *pip])
+    subprocess.run([sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", folder], cwd=clone, check=True)
