@@ -261,10 +261,7 @@ def test_the_scenarios_cover_all_rollout_strategies() -> None:
 
 @pytest.mark.soak_after(2)
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("shape", "seed"),
-    [pytest.param(shape, seed, marks=pytest.mark.soak if seed else ()) for shape in SHAPES for seed in range(10)],
-)
+@pytest.mark.parametrize(("shape", "seed"), [(shape, seed) for seed in range(10) for shape in SHAPES])
 async def test_no_row_is_lost(shape: str, seed: int, tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
     async with open_running_world(tmp_path, SHAPES[shape], seed=seed) as world:
         for name in world.rng.sample(sorted(WAYS), len(WAYS)):

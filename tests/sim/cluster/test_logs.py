@@ -118,9 +118,7 @@ def test_a_log_stream_resumes_without_a_gap(simulate, fault, outage_s, is_down_f
 
 
 @pytest.mark.soak_after(1)
-@pytest.mark.parametrize(
-    ("fault", "running_s"), [("isolate", 5), ("kill_daemon", 5), pytest.param("isolate", 40, marks=pytest.mark.soak)]
-)
+@pytest.mark.parametrize(("fault", "running_s"), [("isolate", 5), ("kill_daemon", 5), ("isolate", 40)])
 def test_the_output_of_a_run_is_available_again_when_its_node_returns(simulate, fault, running_s):
     cluster, near, far = start_three(simulate)
     job = {"name": "bill", "command": ["work"], "backoff_limit": 0, **place_on(far)}

@@ -156,12 +156,11 @@ def shop(tmp_path):
 def list_cases():
     for row, database in enumerate(DATABASES):
         for column, code in enumerate(CODE):
-            marks = () if row % len(CODE) == column else pytest.mark.soak
+            marks = () if row == column and row < 2 else pytest.mark.soak
             yield pytest.param(database, code, row % 2 == 1, marks=marks)
             yield pytest.param(database, code, row % 2 == 0, marks=pytest.mark.soak)
 
 
-@pytest.mark.soak_after(2)
 @pytest.mark.parametrize(("database", "code", "automatically"), list(list_cases()))
 def test_a_stack_accepts_every_change_after_a_rollback(shop, database, code, automatically):
     shop.database, shop.code = database, code

@@ -184,9 +184,7 @@ def check_invariants(result: Result) -> None:
 
 
 @pytest.mark.soak_after(12)
-@pytest.mark.parametrize(
-    "text", [*REGRESSIONS, *(pytest.param(each, marks=pytest.mark.soak) for each in SLOW_REGRESSIONS)]
-)
+@pytest.mark.parametrize("text", [*REGRESSIONS, *SLOW_REGRESSIONS])
 def test_a_regression_history_has_no_violation(text):
     result = run_history(parse_history(text), closes=False)
     assert (result.record.violation, result.missed) == (None, []), describe_violation(result)
