@@ -10,13 +10,14 @@ from hivemind.installation.method import FOLDER
 from hivemind.installation.services import BEGIN_SWAP, INSTALLATION
 from tests.e2e.installed import install, open_cluster, pack_checkout, pack_release
 from tests.e2e.test_swap import call_daemon_service, wait_for_end
-from tests.support.released import LAST_RELEASE
+from tests.support.released import RELEASES
 
 pytestmark = [pytest.mark.lab, pytest.mark.soak, pytest.mark.timeout(1800)]
 
 
 def test_an_upgraded_node_starts_without_its_python(tmp_path: Path) -> None:
-    release = pack_release(tmp_path, LAST_RELEASE)
+    # Version 0.8.0 is the last that keeps no copy of its Python.
+    release = pack_release(tmp_path, RELEASES[8])
     with open_cluster(2, release) as lab:
         first, last = lab.machines
         for archive in (pack_checkout(tmp_path), release, pack_checkout(tmp_path)):

@@ -1,4 +1,4 @@
-"""Tests upgrades from the last release under systemd, while an app acknowledges writes to a replicated volume."""
+"""Tests upgrades from a release under systemd, while an app acknowledges writes to a replicated volume."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.e2e.installed import install, make_startup_fault, open_cluster, pack_
 from tests.e2e.test_cluster_upgrade import run_json_command
 from tests.lab.debian import DebianLab, Machine
 from tests.support.images import write_busybox_archive
-from tests.support.released import LAST_RELEASE
+from tests.support.released import LAST_RELEASE, RELEASES
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.btrfs, pytest.mark.soak, pytest.mark.timeout(2400)]
@@ -100,9 +100,11 @@ def expect_no_lost_write(lab: DebianLab, what: str) -> Iterator[None]:
     assert read_replication(lab.machine(1))["last_failover"] is None
 
 
-def test_a_version_that_cannot_start_on_the_writer_loses_no_write(tmp_path: Path) -> None:
+@pytest.mark.parametrize("release", [RELEASES[8], LAST_RELEASE])
+def test_a_version_that_cannot_start_on_the_writer_loses_no_write(tmp_path: Path, release: str) -> None:
+    """Version 0.8.0 hands no volume over when it restarts, so the new version's installer must do that."""
     checkout = pack_checkout(tmp_path)
-    with open_cluster(3, pack_release(tmp_path, LAST_RELEASE), docker=True, pools=True) as lab:
+    with open_cluster(3, pack_release(tmp_path, release), docker=True, pools=True) as lab:
         first, source, third = lab.machines
         broken = {
             name: text + make_startup_fault(third, FAULT)[name]

@@ -14,11 +14,12 @@ from typing import Any
 import httpx2
 import pytest
 
+from consensus.log.feature_levels import OLDEST_LEVEL
 from tests.support.apps import deploy, wait_running
 from tests.support.cluster import Cluster
 from tests.support.images import BUSYBOX_IMAGE
 from tests.support.leaders import catch_up, wait_all_voting
-from tests.support.released import LAST_LEVEL, LAST_RELEASE, RELEASES, released_program
+from tests.support.released import LAST_LEVEL, RELEASES, released_program
 
 pytestmark = pytest.mark.docker
 _NAMES = (f"made-{number}" for number in itertools.count())
@@ -27,7 +28,10 @@ _NAMES = (f"made-{number}" for number in itertools.count())
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize(
     "release",
-    [*(pytest.param(RELEASES[old], marks=pytest.mark.soak) for old in range(4, LAST_LEVEL)), LAST_RELEASE],
+    [
+        pytest.param(RELEASES[old], marks=pytest.mark.soak if old < OLDEST_LEVEL else ())
+        for old in range(4, LAST_LEVEL + 1)
+    ],
 )
 def test_all_nodes_interoperate_in_each_mix_of_versions(
     docker_host: str, tmp_path: Path, release: str, figure: Any

@@ -11,7 +11,7 @@ from typing import Any
 import httpx2
 import pytest
 
-from consensus.log.feature_levels import FINDINGS, LEVEL
+from consensus.log.feature_levels import FINDINGS, LEVEL, OLDEST_LEVEL
 from consensus.raft.snapshot import read_snapshot
 from consensus.replica import snapshot
 from consensus.replica.fingerprint import Fingerprint
@@ -29,10 +29,16 @@ KINDS = {"loop": "crash_loop", "wrong": "wrong_port"}
 """The apps that fail, each with its finding."""
 each_recent_release = pytest.mark.parametrize(
     "old_level",
-    [*(pytest.param(level, marks=pytest.mark.soak) for level in range(FINDINGS - 1, LAST_LEVEL)), LAST_LEVEL],
+    [
+        pytest.param(level, marks=pytest.mark.soak if level < OLDEST_LEVEL else ())
+        for level in range(FINDINGS - 1, LAST_LEVEL + 1)
+    ],
     ids=RELEASES.get,
 )
-"""The releases since the last one that reports findings only in the text of messages."""
+"""The releases since the last one that reports findings only in the text of messages.
+
+Those from which no rolling upgrade is guaranteed are soaks.
+"""
 LISTEN_ELSEWHERE = (sys.executable, "-c", "import socket; socket.create_server(('127.0.0.1', 0)).accept()")
 
 

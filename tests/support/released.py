@@ -14,7 +14,16 @@ from tests.support.archives import unpack
 from tests.support.history import read_archive
 
 ROOT = Path(__file__).parents[2]
-RELEASES = {2: "4a334b3", 3: "0e92af48", 4: "6de7d675", 5: "271fd75d", 6: "e3e27609", 7: "2ae143df", 8: "88b19ac6"}
+RELEASES = {
+    2: "4a334b3",
+    3: "0e92af48",
+    4: "6de7d675",
+    5: "271fd75d",
+    6: "e3e27609",
+    7: "2ae143df",
+    8: "88b19ac6",
+    9: "26f89294",
+}
 """The released commits, by their feature levels."""
 LAST_LEVEL = max(RELEASES)
 LAST_RELEASE = RELEASES[LAST_LEVEL]

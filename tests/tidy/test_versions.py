@@ -6,7 +6,8 @@ import re
 import tomllib
 from datetime import date
 
-from consensus.log.feature_levels import LEVEL
+from consensus.log.feature_levels import LEVEL, OLDEST_LEVEL
+from tests.support.released import LAST_LEVEL, RELEASES
 from tests.tidy.sources import ROOT
 
 VERSION = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
@@ -41,6 +42,12 @@ def test_the_changelog_begins_with_this_version_and_has_every_level() -> None:
     assert versions[0] == VERSION, f"begin CHANGELOG.md with a section for {VERSION}"
     levels = {int(version.split(".")[1]) for version in versions}
     assert levels == set(range(FIRST_RELEASED_LEVEL, LEVEL + 1)), "keep a section for each version in CHANGELOG.md"
+
+
+def test_the_upgrade_tests_know_each_release_of_the_changelog() -> None:
+    rows = re.findall(r"^\| \[.*\) \| (\d+) \| (\w+) \|$", CHANGELOG.read_text(), re.MULTILINE)
+    assert {int(level): commit for level, commit in rows} == RELEASES, "update tests/support/released.py"
+    assert OLDEST_LEVEL <= LAST_LEVEL, "OLDEST_LEVEL must be the level of a release"
 
 
 def test_versions_have_their_dates_with_the_newest_first() -> None:

@@ -12,7 +12,7 @@ from hivemind.manual.pages import INDEX, load_pages, load_redirects, read_page_m
 from hivemind.manual.site import site
 
 RELEASED = Path(__file__).with_name("released.txt").read_text().split()
-"""Every ``TOPIC`` and ``TOPIC#ANCHOR`` of versions 0.5.0 to 0.8.0."""
+"""Every ``TOPIC`` and ``TOPIC#ANCHOR`` of versions 0.5.0 to 0.9.0."""
 
 
 @pytest.fixture(scope="module")
