@@ -10,6 +10,7 @@ rolled_back_migrations.py  adds two stacks that were rolled back after a migrati
 deleted_tenants.py adds what remains of two deleted tenants
 exports.py         records what the release exports from each recovery point
 peer_messages.py   records the tags and fields of its peer messages; fingerprint_texts.py: the texts of its log
+upgrade_logs.py    records clusters that were upgraded to 0.9.0, or stopped on the way there, in upgrade_logs_0_9/
 at_time.py         runs the current Hivemind with the clock at the time of the data, so that no schedule has become due
 release_1/         data of commit 4a334b3: the data directory of a one-node cluster, a backup, and API responses
 release_2/         the same of commit 0e92af48, with rows in every table of feature level 3
@@ -29,6 +30,7 @@ import json
 import lzma
 import subprocess
 import tarfile
+import tomllib
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -36,6 +38,7 @@ from typing import Any
 from consensus.raft.snapshot import read_snapshot
 from consensus.replica import snapshot
 from tests.support.archives import unpack
+from tests.support.released import released_program
 
 RELEASES = sorted(Path(__file__).parent.glob("release_*"))
 NEWEST, NEWEST_LEVEL = RELEASES[-1], 8
@@ -59,6 +62,15 @@ print(json.dumps({"index": machine.index, "chain": machine.fingerprint.chain.hex
 def name_folder(folder: Path) -> str:
     """Return the test id of a release or site."""
     return "-".join(folder.relative_to(Path(__file__).parent).parts)
+
+
+def unpack_program(folder: Path, commit: str) -> tuple[str, ...]:
+    """Unpack a release into `folder`, and return its command, which reports the version of that release."""
+    program = released_program(folder, commit)
+    version = tomllib.loads((folder / "pyproject.toml").read_text())["project"]["version"]
+    (metadata := folder / f"hivemind-{version}.dist-info").mkdir(exist_ok=True)
+    (metadata / "METADATA").write_text(f"Metadata-Version: 2.1\nName: hivemind\nVersion: {version}\n")
+    return program
 
 
 def pack_data_dir(program: Sequence[str], data_dir: Path, release: Path) -> None:
