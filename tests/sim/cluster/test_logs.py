@@ -82,10 +82,10 @@ def test_logs_list_unreachable_nodes_and_fail_if_no_replica_is_reachable(simulat
         ("kill_daemon", 20, False),
         ("kill_daemon", 20, True),
         ("isolate", LOST_S, False),
-        pytest.param("isolate", 20, False, marks=pytest.mark.soak),
-        pytest.param("isolate", 20, True, marks=pytest.mark.soak),
-        pytest.param("isolate", LOST_S, True, marks=pytest.mark.soak),
-        pytest.param("kill_daemon", LOST_S, False, marks=pytest.mark.soak),
+        ("isolate", 20, False),
+        ("isolate", 20, True),
+        ("isolate", LOST_S, True),
+        ("kill_daemon", LOST_S, False),
     ],
 )
 def test_a_log_stream_resumes_without_a_gap(simulate, fault, outage_s, is_down_first):
