@@ -15,7 +15,6 @@ import pytest
 
 from tests.support.addresses import free_addresses
 from tests.support.cluster import API_PORT, PEER_PORT, PROGRAM, Cluster, Node
-from tests.support.processes import end_processes_of
 from tests.support.waiting import wait_until
 
 STARTUP_S = 60.0
@@ -29,13 +28,12 @@ def seed_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 
 @pytest.fixture
-def joining_nodes(tmp_path: Path) -> Iterator[list[Node]]:
+def joining_nodes() -> Iterator[list[Node]]:
     """The daemons that a test starts, which are stopped at its end."""
     started: list[Node] = []
     yield started
     for node in started:
-        node.stop()
-    end_processes_of(tmp_path)
+        node.close()
 
 
 def make_joining_node(cluster: Cluster, folder: Path, started: list[Node], *options: str) -> Node:

@@ -38,7 +38,7 @@ def first_node(tmp_path: Path) -> Iterator[Node]:
     (address,) = free_addresses(1, (API_PORT, PEER_PORT))
     node = Node(1, "node-1", address, tmp_path, [sys.executable, "-m", "hivemind", "daemon", "--runtime", "process"])
     yield node
-    node.stop()
+    node.close()
 
 
 def write_certificate_files(folder: Path, ca: ClusterCA, address: str) -> CertificateFiles:

@@ -28,6 +28,7 @@ from tests.support import forked
 from tests.support.addresses import free_addresses
 from tests.support.forked import Forked
 from tests.support.leftovers import end_leftovers
+from tests.support.processes import end_processes_of
 from tests.support.reaper import reap_after_exit
 from tests.support.waiting import wait_until
 
@@ -133,6 +134,11 @@ class Node:
                 self.wait()
             except subprocess.TimeoutExpired:
                 self.kill9()
+
+    def close(self) -> None:
+        """End the daemon and the processes that outlive it, such as HAProxy and shims. For nodes without a Cluster."""
+        self.stop()
+        end_processes_of(self.data_dir)
 
 
 class Cluster:

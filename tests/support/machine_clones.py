@@ -22,4 +22,4 @@ def open_clone(original: Node, folder: Path) -> Iterator[Node]:
     try:
         yield clone
     finally:
-        clone.stop()
+        clone.close()
