@@ -19,6 +19,7 @@ release_4/         the same of commit 271fd75d, with rows in every table of leve
 release_5/         the same of commit e3e27609, with a deploy history and a backup repository
 release_6/         the same of commit 2ae143df, and in site/ the data of docker_site.py
 release_7/         the same of commit 88b19ac6, whose site also has the mounted folders, migrations and deleted tenants
+release_8/         the same of commit 26f89294, with rows in every table of level 9, a pause and backup inventories
 
 The folders are numbered in the order of the releases, so the feature level of release_N is N + 1.
 Each folder's fingerprint.json is the fingerprint that its release computes for the log in the data directory.
@@ -41,7 +42,7 @@ from tests.support.archives import unpack
 from tests.support.released import released_program
 
 RELEASES = sorted(Path(__file__).parent.glob("release_*"))
-NEWEST, NEWEST_LEVEL = RELEASES[-1], 8
+NEWEST, NEWEST_LEVEL = RELEASES[-1], 9
 FULLY_RECORDED = RELEASES[3:]
 """The releases whose volume backups, public names and protocol are recorded, too."""
 WITH_REPOSITORY = RELEASES[4:]

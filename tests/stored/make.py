@@ -26,12 +26,12 @@ from tests.stored import (
     peer_messages,
     public_names,
     stack_history,
+    unpack_program,
     volume_backups,
 )
 from tests.stored.nouns import SampleResources, data_of
 from tests.support import trivy
 from tests.support.cluster import Cluster, Node
-from tests.support.released import released_program
 
 READ = (
     *("/apps/web-server", "/apps/shop", "/apps/database", "/apps/front", "/apps/wiki?namespace=wiki"),
@@ -46,6 +46,7 @@ READ = (
     *("/apps/postgres", "/databases/postgres", "/apps/status", "/owners", "/catalog/sources", "/catalog/installed"),
     *("/stacks/book", "/apps/book?namespace=book"),
     *("/stacks/diary/deploys", "/stacks/diary/restores", "/stacks/diary/file", "/apps/writer?namespace=diary"),
+    *("/stacks/mail", "/stacks/mail/settings", "/apps/sorter?namespace=mail", "/apps/neighbour?namespace=south"),
 )
 
 
@@ -69,7 +70,7 @@ def main(commit: str, folder: Path) -> None:
     options = {1: first, 2: second}
     with ExitStack() as stack:
         scratch = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        program = released_program(scratch / "release", commit)
+        program = unpack_program(scratch / "release", commit)
         cluster = OneNode(scratch / "cluster", nodes=2, node_options=options, program=program, executed=True)
         stack.enter_context(cluster)
         node = cluster.node(1)

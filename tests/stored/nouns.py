@@ -205,6 +205,14 @@ OF_LEVEL_5: tuple[tuple[str, str, dict[str, Any]], ...] = (
     ("PUT", "/jobs/report/owner", {"owner": "olga"}),
     ("POST", "/volumes/create", {"name": "photos"}),
 )
+NEIGHBOUR = {"name": "neighbour", "image": "hivemind/whoami", "replicas": 0, "networks": ["backend"]}
+OF_LEVEL_9: tuple[tuple[str, str, dict[str, Any] | None], ...] = (
+    # The second name on a shared network is claimed.
+    *(("POST", "/deploy", {**NEIGHBOUR, "namespace": each}) for each in ("north", "south")),
+    # The deletion of a name that another namespace also has is recorded.
+    *(("POST", "/volumes/create", {"name": "twin", "namespace": each}) for each in ("north", "south")),
+    ("DELETE", "/volumes/twin?namespace=south", None),
+)
 _OCI = "application/vnd.oci.image"
 
 
@@ -244,6 +252,7 @@ class SampleResources:
         self._use_cloud()
         self._use_level_4()
         self._use_level_5()
+        self._use_level_9()
         self._wait(lambda: not self._is_busy(), "the end of the updates and of the run")
         self._wait(lambda: self._ask("GET", "/stacks/blog")["last_deploy"]["status"] == "succeeded", "the deploy")
         self._ask(*LAST)
@@ -281,10 +290,10 @@ class SampleResources:
         self._wait(lambda: second.name not in self._cluster.ready_nodes(1), "the second node is lost")
         self._ask("DELETE", f"/nodes/{second.name}?force=true")
 
-    def _deploy_stack(self, file: str) -> None:
+    def _deploy_stack(self, file: str, stack: str = "blog") -> None:
         source = {"file": file}
-        read = self._ask("POST", "/stacks/blog/compose", source)
-        self._ask("PUT", "/stacks/blog", {"compose": read["compose"], "source": source})
+        read = self._ask("POST", f"/stacks/{stack}/compose", source)
+        self._ask("PUT", f"/stacks/{stack}", {"compose": read["compose"], "source": source})
 
     def _install_chart(self) -> None:
         chart = {"chart": "notes", "archive": base64.b64encode(pack_texts(CHART)).decode()}
@@ -369,6 +378,32 @@ class SampleResources:
         self._verify_incremental_backup()
         self._add_chat_receivers()
         self._wait(lambda: self._ask("GET", "/domains/own.example.com")["answering_nodes"], "the report of the domain")
+
+    def _use_level_9(self) -> None:
+        for method, path, body in OF_LEVEL_9:
+            self._ask(method, path, body)
+        self._pause_host_path_writer()
+        self._delete_tenant_with_history()
+
+    def _pause_host_path_writer(self) -> None:
+        """Give a host path a home, and pause the service that writes to it. Its stack also discards a path."""
+        (path := self._scratch / "inbox").mkdir()
+        sorter = {"image": "hivemind/whoami", "restart": "always", "volumes": [f"{path}:/inbox"]}
+        self._deploy_stack(json.dumps({"services": {"sorter": sorter}}), "mail")
+        self._wait(lambda: self._ask("GET", "/stacks/mail")["last_deploy"]["status"] == "succeeded", "the deploy")
+        self._ask("POST", "/apps/sorter/stop?namespace=mail")
+        self._wait(lambda: not self._ask("GET", "/apps/sorter?namespace=mail")["containers"], "the end of the writer")
+        self._ask("PATCH", "/stacks/mail/settings", {"build": {"discard_paths": ["/app/cache"]}})
+
+    def _delete_tenant_with_history(self) -> None:
+        """Leave the deployment of a deleted tenant's app as a retained row."""
+        app = {"name": "till", "namespace": "former", "image": "hivemind/whoami", "replicas": 1}
+        self._ask("POST", "/tenants", {"id": "former", "name": "Former", "namespaces": ["former"]})
+        self._ask("POST", "/deploy", app)
+        self._ask("PUT", "/apps/till?namespace=former", {**app, "env": {"VERSION": "2"}})
+        self._wait(lambda: not self._is_busy(), "the end of the tenant's update")
+        done = self._cluster.cli(1, "tenant", "delete", "former", "--cascade", "--yes")
+        assert done.returncode == 0, done.stderr
 
     def _verify_incremental_backup(self) -> None:
         target, path = {"type": "directory", "path": str(self._scratch)}, "/backup-schedules/verified"

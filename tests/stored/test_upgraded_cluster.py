@@ -68,6 +68,18 @@ def cluster(release, tmp_path, monkeypatch):
         cluster.stop()
 
 
+def list_points_to_prune_and_pin(exported, stack):
+    """Return a stack's recovery points, beginning with the oldest one on which no exported WAL archive is based."""
+    names = [each for each in exported if each.startswith(f"{stack} ")]
+    points = [each for each in names if ".base." not in each]
+    # An archive is named after the time of its oldest base backup, which belongs to the last point begun by then.
+    times = (time.gmtime(int(each.split(".")[-3]) // 1000) for each in names if ".base." in each)
+    limits = (time.strftime(f"{stack} %Y%m%dT%H%M%SZ", each) for each in times)
+    bases = {max(each for each in points if each[: len(limit)] <= limit) for limit in limits}
+    pruned = next(each for each in points if each not in bases)
+    return [pruned, *(each for each in points if each != pruned)]
+
+
 def back_up_and_prune(cluster, stack, volume, points):
     """Add recovery points, and prune some of them and `points[0]`. The other `points` are pinned."""
     for point in points[1:]:
@@ -102,7 +114,7 @@ def test_released_points_restore_exactly_after_new_backups_and_prunes(release, c
             cluster.run("backup", "set", stack, "--no-include", path)
     cluster.run("backup", "init", *repository)
     for stack, volume in volumes.items():
-        points = [each for each in expected if each.startswith(f"{stack} ") and ".base." not in each]
+        points = list_points_to_prune_and_pin(expected, stack)
         back_up_and_prune(cluster, stack, volume, points)
         del expected[points[0]]
         assert any(not path.exists() for path in objects if path.parent.name == stack), "released data was pruned"
