@@ -21,19 +21,22 @@ OF_THE_MOMENT = {"containers", "endpoints", "running_replicas", "used_by"}
 """Fields that depend on what is running."""
 OF_THIS_RUN = (
     r"/tenants/acme\.usage\.timestamp|/security/secrets\..*\.last_accessed|/cloud/pools/workers\.message"
-    r"|/stacks/diary/restores\.restores\[0\]\.undo_until"
+    r"|/stacks/diary/restores\.restores\[0\]\.undo_until|/stacks/mail\.next_steps"
 )
-"""Paths that depend on the present time, the node's address, or the files of volumes, which are not stored."""
+"""Paths that depend on the present time, the node's address, or the unstored files of volumes and host paths."""
 NOT_RESTORED = (
     r"/cluster/join-tokens|/images/held\.images\[0\]\.(nodes|status)|/certificates\.certificates\[2\]\.\w+_at"
-    r"|/stacks/diary/restores"
+    r"|/stacks/diary/restores|/stacks/mail\.mounts\[0\]\.(node_id|location)"
 )
-"""Paths that a restore changes: join tokens, images (no backup has them), the CA's certificates, and stack restores."""
+"""Paths that a restore changes.
+
+These are join tokens, images (no backup has them), the CA's certificates, stack restores, and the homes of host paths.
+"""
 REWORDED = {
     "app 'paused' has its data at": "paused has its data at",
     "has no copy yet": "has no replica yet",
-    "NAME:/cache (see `hivemind help volumes`)": "NAME:/cache (see `hivemind help volumes`). A new name would start"
-    " empty, so keep existing data by using the name that `hivemind volume ls` shows",
+    'NAME:/cache (see `hivemind help volumes`)"': "NAME:/cache (see `hivemind help volumes`). A new name would start"
+    ' empty, so keep existing data by using the name that `hivemind volume ls` shows"',
 }
 """Parts of the releases' messages → their present wording."""
 
