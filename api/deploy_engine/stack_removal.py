@@ -94,7 +94,7 @@ class StackRemovalPlan:
 
     def _list_external_volumes(self) -> list[str]:
         mounted = {mount.name for spec in self._specs for mount in spec.all_volume_mounts}
-        return sorted(mounted.intersection(self._state.volumes).difference(self._volumes))
+        return sorted(key for key in mounted.difference(self._volumes) if key in self._state.volumes)
 
     def _plan_leftover_service_deletion(self) -> None:
         """Plan the deletion of a clone's leftover services.
