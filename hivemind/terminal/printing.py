@@ -201,7 +201,8 @@ def get_dotted_field(row: Mapping[str, Any], path: str) -> Any:
     for part in path.split("."):
         if isinstance(value, list) and part == "count":
             return len(value)
-        value = value.get(part) if isinstance(value, Mapping) else None
+        # Testing for the abstract class alone takes several times as long, and this runs for each cell.
+        value = value.get(part) if isinstance(value, (dict, Mapping)) else None
     return value
 
 
@@ -217,7 +218,9 @@ def format_status(status: Any) -> str:
 
 def format_cell(value: Any) -> str:
     """Format `value` as a table cell."""
-    if value is None or value in ("", [], {}):
+    if isinstance(value, str):
+        return escape_control_characters(str(value)) or "-"
+    if value is None or value in ([], {}):
         return "-"
     if isinstance(value, bool):
         return "yes" if value else "no"

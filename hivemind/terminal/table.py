@@ -70,8 +70,10 @@ def _measure_word_widths(rows: Sequence[Sequence[str]]) -> list[int]:
 
 def lay_out_row(row: Sequence[str], widths: Sequence[int]) -> list[list[str]]:
     """Return the cells of each printed line of a row, padded to `widths`. A wrapped cell spans several lines."""
-    if all(cell.isascii() and len(cell) <= width and "\n" not in cell for cell, width in zip(row, widths, strict=True)):
-        return [[cell.ljust(width) for cell, width in zip(row, widths, strict=True)]]
+    padded = [cell.ljust(width) for cell, width in zip(row, widths, strict=True)]
+    text = "".join(padded)
+    if text.isascii() and "\n" not in text and len(text) == sum(widths):
+        return [padded]
     columns = [
         [part for line in cell.split("\n") for part in _wrap_line(line, width)]
         for cell, width in zip(row, widths, strict=True)

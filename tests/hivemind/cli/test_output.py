@@ -135,10 +135,11 @@ def test_a_large_table_takes_about_as_long_as_its_json(capsys: pytest.CaptureFix
     rows = [{"id": f"v{number}", "about": {"name": "data"}, "used_by": ["web", "db"]} for number in range(5000)]
 
     def took(form: str) -> float:
-        began = time.perf_counter()
+        # On a busy machine, the longer of the two is interrupted more often, so elapsed times would not compare.
+        began = time.thread_time()
         print_in_output_format(form, rows, COLUMNS)
         capsys.readouterr()
-        return time.perf_counter() - began
+        return time.thread_time() - began
 
     times = [(took("table"), took("json")) for _ in range(5)]
     assert min(table / json for table, json in times) < 6
