@@ -399,6 +399,7 @@ def test_no_write_is_lost_when_the_copy_from_another_node_is_interrupted(start, 
     assert [each.name for each in (server.root / ".hivemind-restore-shared").iterdir()] == [f"shared-one.{volume}"]
 
 
+@pytest.mark.btrfs
 def test_ending_replication_needs_confirmation(start):
     server = start(3)
     folder, server.machine = server.root / "shared", "machine-1"
