@@ -67,9 +67,6 @@ soak rclone rclone
 soak compose docker-compose=5.5
 '
 
-# The tools of tests/clients that generate a TypeScript client. The generator needs TypeScript 5.
-typescript_packages=(openapi-typescript@7.13.0 openapi-fetch@0.17.0 typescript@5.9.3)
-
 # Prints the lines of a table that the tier needs, without their first column.
 select_programs() { awk -v tier="$1" '$1 == "full" || $1 == tier { $1 = ""; print }' <<<"$2"; }
 
@@ -136,7 +133,7 @@ ensure_programs() {
       fail "$release cannot be installed"
   done
   if command -v npm >/dev/null; then
-    ensure_npm_packages "$root/.venv-typescript" "${typescript_packages[@]}" ||
-      fail "${typescript_packages[*]} cannot be installed"
+    # The tools of tests/clients that generate a TypeScript client. The generator needs TypeScript 5.
+    ensure_npm_packages "$root/.venv-typescript" || fail "the packages of scripts/locks/typescript cannot be installed"
   fi
 }

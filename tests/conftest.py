@@ -23,8 +23,8 @@ from tests.support.buildx import why_no_buildx
 from tests.support.built_once import share_builds
 from tests.support.cluster import Cluster
 from tests.support.debian_programs import link_program
-from tests.support.duration_recorder import DurationRecorder, find_folder
 from tests.support.durations import DurationReport
+from tests.support.early_failures import EarlyFailures
 from tests.support.engine_api import EngineApi
 from tests.support.garbage import RareCollections
 from tests.support.gitea import Gitea, run_gitea, why_no_gitea
@@ -33,11 +33,14 @@ from tests.support.haproxy import why_no_haproxy
 from tests.support.images import BUSYBOX_IMAGE, BusyboxMissing, busybox_archive, find_busybox
 from tests.support.keepalived import why_no_keepalived
 from tests.support.knot import why_no_lego
+from tests.support.leaked_processes import LeakedProcesses
+from tests.support.measurements import VARIABLE, register_measurements
 from tests.support.orderly_end import OrderlyEnd
 from tests.support.pebble import why_no_pebble
 from tests.support.pools import PoolMaker, why_no_btrfs
 from tests.support.prometheus import why_no_prometheus
 from tests.support.recorded import recorded
+from tests.support.rotation import Rotation
 from tests.support.scheduling import ByDuration, Shard
 from tests.support.skips import NoSkips
 from tests.support.sops import why_no_sops
@@ -89,6 +92,14 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--require-all", "--require-docker", action="store_true", help="fail if chosen tests are skipped or cannot run"
     )
     parser.addoption("--shard", metavar="K/N", help="run only part K of N parts of about the same duration")
+    parser.addoption(
+        "--rotation",
+        metavar="K",
+        help="of the real tests, run the guarantees, the changed files and rotation K or `date`",
+    )
+    parser.addoption("--first-cases", action="store_true", help="of the long tests, run only what is no repetition")
+    parser.addoption("--resume", action="store_true", help=f"leave out the files that have passed in ${VARIABLE}")
+    parser.addoption("--early-failures", action="store_true", help="also print each traceback when its test fails")
     parser.addoption("--programs-of", metavar="SUITE", help="use the HAProxy and the keepalived of this Debian suite")
 
 
@@ -118,9 +129,11 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(NoSkips())
     if shard := config.getoption("--shard"):
         config.pluginmanager.register(Shard(config, shard))
-    if folder := find_folder(config):
-        config.pluginmanager.register(DurationRecorder(folder, tiers))
+    if rotation := config.getoption("--rotation"):
+        config.pluginmanager.register(Rotation(config, rotation, tiers))
+    register_measurements(config, tiers)
     config.pluginmanager.register(OrderlyEnd())
+    config.pluginmanager.register(LeakedProcesses())
     config.pluginmanager.register(StrayCancellation())
     config.pluginmanager.register(RareCollections())
     if worker := getattr(config, "workerinput", None):
@@ -130,6 +143,8 @@ def pytest_configure(config: pytest.Config) -> None:
     else:
         config.pluginmanager.register(DurationReport(config), "duration-report")
         config.add_cleanup(share_builds())
+        if config.getoption("--early-failures"):
+            config.pluginmanager.register(EarlyFailures(config))
 
 
 @pytest.hookimpl(wrapper=True)

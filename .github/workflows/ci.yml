@@ -40,23 +40,18 @@ jobs:
       - run: ./scripts/test --unit
       - run: ./scripts/check
 
-  # The parts of .ci/run, side by side, with the long one in shards.
   gate:
     needs: default
     strategy:
       fail-fast: false
       matrix:
         command:
+          - .ci/run
           - .ci/bare
-          - ./scripts/check
-          - ./scripts/test --rest --require-all --shard 1/4
-          - ./scripts/test --rest --require-all --shard 2/4
-          - ./scripts/test --rest --require-all --shard 3/4
-          - ./scripts/test --rest --require-all --shard 4/4
     uses: ./.github/workflows/in-debian.yml
     with:
       command: ${{ matrix.command }}
-      minutes: 45
+      minutes: 90
 
   newest:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
@@ -75,6 +70,7 @@ jobs:
       fail-fast: false
       matrix:
         arguments:
+          - --real --require-all
           - --soak tests/e2e --ignore tests/e2e/test_machines.py
           - --soak tests/e2e/test_machines.py tests/compared
           - --soak --ignore tests/e2e --ignore tests/compared

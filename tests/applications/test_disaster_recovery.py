@@ -87,6 +87,7 @@ def restore_on_empty_host(platform, applications, *arguments):
         pytest.param([Gitea, Guestbook], 3, open_bucket, id="three-onto-one", marks=ON_GARAGE),
     ],
 )
+@pytest.mark.guarantee
 def test_an_application_is_restored_from_a_recovery_point(kinds, hosts, open_location, tmp_path):
     with open_platform(Hivemind, tmp_path, hosts) as platform, open_location(platform) as location:
         kept = start_backups(platform, location)

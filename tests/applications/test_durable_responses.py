@@ -191,6 +191,7 @@ def has_status(error, status):
 
 
 @pytest.mark.timeout(1800)
+@pytest.mark.guarantee
 def test_sqlite_keeps_acknowledged_writes_through_a_power_cut(tmp_path):
     with open_platform(Hivemind, tmp_path, hosts=3) as platform:
         faults = Faults(platform, [ntfy := platform.install(Ntfy)])

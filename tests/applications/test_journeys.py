@@ -32,6 +32,7 @@ def use_at_every_host(platform, application, release):
 
 
 @pytest.mark.parametrize(("kind", "platform_kind", "hosts"), CASES)
+@pytest.mark.guarantee
 def test_the_user_journey_succeeds(kind, platform_kind, hosts, tmp_path):
     with open_platform(platform_kind, tmp_path, hosts) as platform:
         application = platform.install(kind)

@@ -111,6 +111,7 @@ def roll_back_automatically(ledger):
 
 
 @pytest.mark.timeout(1800)
+@pytest.mark.guarantee
 def test_a_variable_can_be_set_and_the_stack_started_after_a_rollback(tmp_path, monkeypatch):
     with ExitStack() as resources:
         platform, servers = open_tenant(resources, tmp_path, monkeypatch, [STACK], 1)

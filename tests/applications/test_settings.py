@@ -96,6 +96,7 @@ def follow_readme(platform, git, files=NEEDS_DATABASE):
 
 
 @pytest.mark.timeout(1800)
+@pytest.mark.guarantee
 def test_the_commands_of_the_readme_lead_from_a_repository_to_a_site(tmp_path, monkeypatch):
     with ExitStack() as resources:
         platform, servers = open_tenant(resources, tmp_path, monkeypatch, ["shop"], 1)

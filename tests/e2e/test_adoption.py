@@ -50,6 +50,7 @@ def describe_unusual_files(top):
     )
 
 
+@pytest.mark.guarantee
 def test_a_project_is_reverted_after_a_failure_and_then_adopted_with_all_its_data(cluster, tmp_path):
     site = AdoptedSite(cluster, "moving", tmp_path, 18431)
     try:

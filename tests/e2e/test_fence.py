@@ -25,6 +25,7 @@ APP = {
 }
 
 
+@pytest.mark.guarantee
 def test_a_writer_responds_only_while_it_has_a_lease(tmp_path, figure):
     with Lab(3) as lab, LabCluster(lab, data_dir=tmp_path / "cluster", options=["--pool-max-size", "512Mi"]) as cluster:
         _check(cluster, figure)

@@ -83,6 +83,7 @@ def print_timing_summary(what: str, times_s: list[float]) -> None:
 @pytest.mark.parametrize(
     ("hosts", "rounds"), [(2, 1), *(pytest.param(hosts, ROUNDS, marks=pytest.mark.soak) for hosts in (2, 3))]
 )
+@pytest.mark.guarantee
 def test_the_address_fails_over_when_the_holder_loses_power(tmp_path: Path, hosts: int, rounds: int) -> None:
     """Every other time, the holder leads. Of two nodes, the survivor then has no quorum."""
     with open_shop(tmp_path, hosts) as (site, clients):

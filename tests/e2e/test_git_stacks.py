@@ -138,6 +138,7 @@ class Site:
         wait_until(is_everywhere, TIMEOUT_S, f"{page!r} at {domain}", errors=(OSError, HTTPException), poll_s=1.0)
 
 
+@pytest.mark.guarantee
 def test_a_push_is_deployed_and_its_commit_gets_the_status(cluster, server, tmp_path):
     site = Site(cluster, server, "news")
     files = {"compose.yaml": site.compose + SECRETIVE, "Dockerfile": DOCKERFILE, "page": "one"}

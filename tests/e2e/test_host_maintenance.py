@@ -46,6 +46,7 @@ def check_event(site: MaintainedSite, event: Event, *, is_daemon_stopped: bool, 
     print(f"{event.__name__} on node {node.number}: protected after {time.monotonic() - began_s:.1f} s", flush=True)
 
 
+@pytest.mark.guarantee
 def test_protections_recover_after_one_event_of_each_kind(site: MaintainedSite) -> None:
     check_event(site, maintained_site.restart_docker, is_daemon_stopped=False)
     check_event(site, maintained_site.kill_containerd, is_daemon_stopped=False)

@@ -68,6 +68,7 @@ def log_in(machine: Machine) -> str:
 
 @pytest.mark.btrfs
 @pytest.mark.parametrize("is_repeated", [False, pytest.param(True, marks=pytest.mark.soak)], ids=["once", "twice"])
+@pytest.mark.guarantee
 def test_the_installer_makes_a_fresh_machine_a_node_with_docker_and_a_pool_disk(
     wheels: Path, tmp_path: Path, is_repeated: bool
 ) -> None:

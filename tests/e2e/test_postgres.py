@@ -53,6 +53,7 @@ def site(tmp_path: Path) -> Iterator[Site]:
         yield opened
 
 
+@pytest.mark.guarantee
 def test_no_commit_is_lost_and_point_in_time_recovery_works(site: Site) -> None:
     database, load = start_postgres(site, 18)
     with serve_s3(site.cluster.lab.place.observer) as store:
@@ -123,7 +124,6 @@ def check_initialization(site: Site, folder: Path) -> None:
     assert execute(moved, "cat", "/etc/hostname") == hostname
 
 
-@pytest.mark.soak
 def test_a_major_upgrade_is_rolled_back_and_the_database_becomes_unmanaged_again(site: Site, tmp_path: Path) -> None:
     database = Postgres(site, 15, site.take_port())
     site.deploy(database, node=2)

@@ -263,6 +263,7 @@ def run_pair(site, rng, note):
     note(f"{history}: all was well {time.time() - ended_s:.0f} s after their end")
 
 
+@pytest.mark.guarantee
 def test_the_site_survives_a_stall_and_a_power_cut(site, note):
     run_case(site, "short stall", site.find_node("cache"), note)
     run_case(site, "power", site.find_node("db"), note)

@@ -123,6 +123,7 @@ def _extract_command(advice: str) -> list[str]:
     return re.findall(r"`([^`]+)`", advice)[0].split()
 
 
+@pytest.mark.guarantee
 def test_only_an_admitted_neighbour_reaches_unpublished_ports(cluster: LabCluster) -> None:
     """The FORWARD policy of these hosts is ACCEPT."""
     site = Site(cluster)
@@ -224,7 +225,6 @@ def test_a_refused_neighbour_is_never_served(cluster: LabCluster) -> None:
     _wait_for_guards([host], is_wanted=False)
 
 
-@pytest.mark.soak
 def test_restrictions_do_not_apply_to_the_overlay_between_nodes(cluster: LabCluster) -> None:
     """On a direct route, the overlay's packets arrive on the same link as those of outside clients."""
     hosts, neighbour, port = [cluster.lab.host(each) for each in cluster.numbers], Neighbour(cluster.lab), 8094
@@ -283,7 +283,6 @@ def _wait_for_guards(hosts: list[Host], *, is_wanted: bool) -> None:
     wait_until(is_done, _TIMEOUT_S, "the guards" if is_wanted else "the end of the guards")
 
 
-@pytest.mark.soak
 def test_an_upgraded_node_keeps_routing_until_the_advice_is_followed(tmp_path: Path) -> None:
     program = released_program(tmp_path / "released", VERSIONS[8])
     with Lab(1) as lab, LabCluster(lab, data_dir=tmp_path / "cluster", program=program) as cluster:

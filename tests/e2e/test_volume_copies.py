@@ -37,6 +37,7 @@ def site(tmp_path: Path) -> Iterator[Site]:
         yield opened
 
 
+@pytest.mark.guarantee
 def test_a_database_survives_a_drain_and_a_power_cut(site: Site) -> None:
     load = site.start(site.make_postgres(), node=2, copies=2)
     site.wait_protected(load.database)

@@ -104,7 +104,6 @@ def point_domain_at_followers(cluster: Cluster, server: Pebble, domain: str) -> 
     return chief, others
 
 
-@pytest.mark.soak
 def test_a_new_leader_continues_with_the_same_acme_order(three: Cluster, tmp_path: Path) -> None:
     """The leader is killed while the server checks the domain."""
     slow = {"PEBBLE_VA_NOSLEEP": "0", "PEBBLE_VA_SLEEPTIME": "5", "PEBBLE_WFE_NONCEREJECT": "0"}
@@ -128,6 +127,7 @@ def test_a_new_leader_continues_with_the_same_acme_order(three: Cluster, tmp_pat
             client.delete("/api/apps/late").raise_for_status()
 
 
+@pytest.mark.guarantee
 def test_domains_get_certificates_which_are_renewed(three: Cluster, tmp_path: Path) -> None:
     cluster = three
     with pebble(tmp_path / "pebble", http_port=HTTP_PORT, lifetime_s=45, PEBBLE_WFE_NONCEREJECT="30") as server:

@@ -25,6 +25,7 @@ while True:
 """
 
 
+@pytest.mark.guarantee
 def test_only_a_deploy_that_names_the_database_replaces_it(tmp_path, monkeypatch):
     (data := tmp_path / "lite/data").mkdir(parents=True)
     monkeypatch.chdir(data.parent)

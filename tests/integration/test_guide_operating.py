@@ -83,6 +83,7 @@ def test_the_running_machines_guide_works(reader: Reader) -> None:
     reader.follow(*pages(["running-machines"]), "hivemind run --name web -n shop --replicas 3 nginx")
 
 
+@pytest.mark.guarantee
 def test_each_receiver_gets_its_test_message(reader: Reader, services: Services) -> None:
     (page,) = pages(["getting-alerts"])
     # Without its word, such a receiver would have the URL of the real service.

@@ -33,6 +33,7 @@ _NAMES = (f"made-{number}" for number in itertools.count())
         for old in range(4, LAST_LEVEL + 1)
     ],
 )
+@pytest.mark.guarantee
 def test_all_nodes_interoperate_in_each_mix_of_versions(
     docker_host: str, tmp_path: Path, release: str, figure: Any
 ) -> None:

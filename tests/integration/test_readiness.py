@@ -49,6 +49,7 @@ def _roll_out_update(cluster: Cluster, ready_after_s: str, deadline: str) -> tup
     return seen, messages
 
 
+@pytest.mark.guarantee
 def test_no_request_reaches_an_unready_or_terminating_replica(cluster: Cluster) -> None:
     """Before they are ready and after `pre_stop`, the replicas answer 404, which counts as a failed request."""
     body = {
@@ -83,6 +84,7 @@ def test_no_request_reaches_an_unready_or_terminating_replica(cluster: Cluster) 
 
 
 @pytest.mark.parametrize("cluster", ["process"], indirect=True)
+@pytest.mark.guarantee
 def test_a_rejected_canary_gets_no_requests_while_its_replacement_starts(cluster: Cluster, tmp_path: Path) -> None:
     """No replica becomes ready once the file `hold` exists, so the rollback lasts until the requests are counted."""
     body = {

@@ -141,6 +141,7 @@ def test_a_released_cluster_is_upgraded_under_running_replicas(tmp_path: Path, o
 
 @pytest.mark.timeout(600)
 @each_recent_release
+@pytest.mark.guarantee
 def test_a_release_is_upgraded_under_requests_with_failing_replicas_on_both_versions(
     tmp_path: Path, old_level: int, figure: Any
 ) -> None:
@@ -330,7 +331,6 @@ def test_an_upgrade_of_the_cluster_names_the_command_for_a_released_node(tmp_pat
         subprocess.run([*program, "admin", "inspect", backup], check=True)
 
 
-@pytest.mark.soak
 def test_a_worker_follows_leaders_of_either_version(tmp_path: Path) -> None:
     """The worker is upgraded between two voters, so that it meets old and new leaders in both of its versions."""
     program = released_program(tmp_path / "released", RELEASES[LAST_LEVEL])

@@ -1,117 +1,87 @@
-"""Measures each test file's elapsed time and CPU time, and updates the record from these measurements.
+"""Updates tests/durations.json from the measurements in a folder.
 
     HIVEMIND_TEST_DURATIONS=FOLDER .ci/run
     .venv/bin/python -m tests.support.duration_recorder FOLDER
 
-A run with that variable writes only to FOLDER, so it also works in `.ci/bare`, which tests a copy of the checkout.
+With --check, it changes nothing, and fails if the folder has real tests of a file that the record lacks.
 """
 
 from __future__ import annotations
 
-import os
+import argparse
 import sys
-import time
-from collections.abc import Generator
-from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
 import msgspec
-import psutil
-import pytest
 
-from tests.support.durations import RECORDED_TIERS, Duration, Record, read_record, write_record
-from tests.support.tiers import Tiers, get_file
-
-VARIABLE = "HIVEMIND_TEST_DURATIONS"
+from scripts.gate.steps import RESULT_FILE, Result
+from tests.support.durations import RECORD, STEPS, Duration, Record, read_record, write_record
+from tests.support.measurements import VARIABLE, read_measurements
+from tests.support.tiers import TIERS, get_file
 
 
-def find_folder(config: pytest.Config) -> Path | None:
-    """Return the folder for this run's measurements, or None if the run records nothing."""
-    # Some tests run pytest themselves. Those runs must not inherit the variable.
-    folder = getattr(config, "workerinput", os.environ).pop(VARIABLE, None)
-    return Path(folder).resolve() if folder else None
+def sum_up_files(folder: Path) -> Record:
+    """Return the durations of the measured files, by tier. A file with a failed test is left out, because that test
+    may have ended early, or waited for its timeout."""
+    measurements = [each for each in read_measurements(folder) if each.tier in TIERS["full"]]
+    failed = {get_file(each.test) for each in measurements if not each.passed}
+    record: Record = {}
+    for each in measurements:
+        if (file := get_file(each.test)) not in failed:
+            files = record.setdefault(each.tier, {})
+            files[file] = files.get(file, Duration()) + each.duration
+    return record
 
 
-def measure_cpu_s() -> float:
-    """Return the CPU time of this process and its descendants, including those that have ended."""
-    total_s = sum(os.times()[:4])
-    # The kernel adds a child's time to its parent's only after the child has ended, and fork servers outlive a test.
-    for process in psutil.Process().children(recursive=True):
-        with suppress(psutil.NoSuchProcess):
-            total_s += sum(process.cpu_times()[:4])
-    return total_s
-
-
-class DurationRecorder:
-    """A pytest plugin. Each process that runs tests writes its measurements to a file of its own in `folder`."""
-
-    def __init__(self, folder: Path, tiers: Tiers) -> None:
-        folder.mkdir(parents=True, exist_ok=True)
-        self._folder = folder
-        self._tiers = tiers
-        self._measured: dict[tuple[str, str], Duration] = {}
-        """By tier and file."""
-        self._failed: set[str] = set()
-        self._batch: list[pytest.Item] = []
-        """The consecutive tests of one tier and file being measured. Listing processes for each test is too slow."""
-        self._start_s = self._start_cpu_s = 0.0
-
-    @pytest.hookimpl(optionalhook=True)
-    def pytest_configure_node(self, node: Any) -> None:
-        node.workerinput[VARIABLE] = str(self._folder)
-
-    @pytest.hookimpl(wrapper=True)
-    def pytest_runtest_protocol(self, item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None, Any, Any]:
-        if not self._batch:
-            self._start_s, self._start_cpu_s = time.perf_counter(), measure_cpu_s()
-        self._batch.append(item)
-        result = yield
-        if nextitem is None or self._get_key(nextitem) != self._get_key(item):
-            self._end_batch(self._get_key(item))
-        return result
-
-    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        if report.failed:
-            self._failed.add(get_file(report.nodeid))
-
-    def pytest_sessionfinish(self) -> None:
-        record: Record = {tier: {} for tier in RECORDED_TIERS}
-        record["rest"] |= dict.fromkeys(self._tiers.only_long, Duration(0.0))
-        for (tier, file), duration in self._measured.items():
-            # A failed test may have ended early, or waited for its timeout.
-            if tier in record and file not in self._failed:
-                record[tier][file] = duration
-        (self._folder / f"{time.time_ns()}-{os.getpid()}.json").write_bytes(msgspec.json.encode(record))
-
-    def _get_key(self, item: pytest.Item) -> tuple[str, str]:
-        return self._tiers.find_tier(item), get_file(item.nodeid)
-
-    def _end_batch(self, key: tuple[str, str]) -> None:
-        before = self._measured.get(key, Duration(0.0, cpu_s=0.0))
-        elapsed_s, cpu_s = before.elapsed_s + time.perf_counter() - self._start_s, None
-        if before.cpu_s is not None and all(map(self._tiers.is_in_process, self._batch)):
-            # The total falls if a descendant is orphaned.
-            cpu_s = round(before.cpu_s + max(measure_cpu_s() - self._start_cpu_s, 0.0), 2)
-        self._measured[key] = Duration(round(elapsed_s, 2), cpu_s)
-        self._batch.clear()
+def read_steps(folder: Path) -> dict[str, Duration]:
+    """Return the newest duration of each step that has passed, without the CPU time of its tests."""
+    steps = {}
+    for path in sorted(folder.rglob(RESULT_FILE)):
+        result = msgspec.json.decode(path.read_bytes(), type=Result)
+        if result.outcome == "passed" and result.cpu_s is not None:
+            tests_s = sum(each.duration.cpu_s for each in read_measurements(path.parent))
+            steps[result.name] = Duration(result.elapsed_s, result.cpu_s - tests_s)
+    return steps
 
 
 def update_record(root: Path, folder: Path) -> int:
-    """Store the newest measurement of each file in `folder`, drop deleted files, and return how many were measured."""
-    record, measured = read_record(root), set[str]()
-    for path in sorted(folder.glob("*.json")):
-        for tier, files in msgspec.json.decode(path.read_bytes(), type=Record).items():
-            record.setdefault(tier, {}).update(files)
-            measured.update(files)
-    if measured:
+    """Store the newest measurement of each file and step, drop deleted files, and return how many were measured."""
+    record, measured = read_record(root), sum_up_files(folder) | {STEPS: read_steps(folder)}
+    for tier, durations in measured.items():
+        record.setdefault(tier, {}).update(durations)
+    count = len(set().union(*measured.values()))
+    if count:
         write_record(root, record)
-    return len(measured)
+    return count
+
+
+def list_unrecorded(root: Path, folder: Path) -> list[str]:
+    """Return the files whose real tests ran, and are missing in the record."""
+    record, measured = read_record(root), sum_up_files(folder)
+    missing = set()
+    for tier in TIERS["real"]:
+        for file, duration in measured.get(tier, {}).items():
+            if duration.cpu_s > 0 and record.get(tier, {}).get(file, Duration()).cpu_s == 0:
+                missing.add(file)
+    return sorted(missing)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("folder", type=Path)
+    parser.add_argument("--check", action="store_true")
+    options, root = parser.parse_args(), Path(__file__).parents[2]
+    if options.check:
+        if missing := list_unrecorded(root, options.folder):
+            command = f".venv/bin/python -m tests.support.duration_recorder {options.folder}"
+            sys.exit(
+                "\n".join([f"{RECORD} lacks real tests of:", *missing, f"Run this, and commit the result: {command}"])
+            )
+    elif count := update_record(root, options.folder):
+        print(f"recorded {count} files and steps")
+    else:
+        sys.exit(f"{options.folder} has no measurements: run the tests with {VARIABLE} set to it")
 
 
 if __name__ == "__main__":
-    if len(sys.argv) != 2:
-        sys.exit(__doc__)
-    if not (count := update_record(Path(__file__).parents[2], Path(sys.argv[1]))):
-        sys.exit(f"{sys.argv[1]} has no measurements: run the tests with {VARIABLE} set to it")
-    print(f"recorded {count} files")
+    main()

@@ -3,49 +3,63 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 
 import msgspec
 import pytest
 
-from tests.support.tiers import TIERS, get_file, is_real
+from tests.support.tiers import TIERS, get_file, is_real, list_test_files
 
 RECORD = Path("tests/durations.json")
 """Relative to the root of the checkout. duration_recorder.py updates it."""
-RECORDED_TIERS = ("unit", "rest")
+STEPS = "steps"
+"""The key of the record for the steps of `.ci/run`. Their CPU time excludes the tests that they run."""
 _LISTED = 10
 _REPORTED_FROM_S = 10.0
 """A shorter run is a single test or file, where the report would only hide the result."""
 
 
-class Duration(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The time that a file's tests of one tier take, with their fixtures.
+class Duration(msgspec.Struct, frozen=True):
+    """The time that a step takes, or a file's tests of one tier with their fixtures.
 
     Attributes:
         elapsed_s: the wall time, by which the scheduler orders the files.
-        cpu_s: the CPU time, including child processes. None if a test uses real daemons or other programs, because
-            such tests mostly wait, and much of their work happens in processes that are not their children.
+        cpu_s: the CPU time, including daemons, hosts, engines and containers. The budget and the rotation use it.
     """
 
-    elapsed_s: float
-    cpu_s: float | None = None
+    elapsed_s: float = 0.0
+    cpu_s: float = 0.0
+
+    def __add__(self, other: Duration) -> Duration:
+        return Duration(self.elapsed_s + other.elapsed_s, self.cpu_s + other.cpu_s)
 
 
 Record = dict[str, dict[str, Duration]]
-"""By tier and test file. A file with only long tests has 0 in `rest`."""
+"""By tier and test file, and by `STEPS` and name. A file with only long tests has 0 in `real`."""
 
 
 def get_default(file: str) -> Duration:
     """Return the estimate for a file that has no record."""
-    return Duration(60.0) if is_real(file) else Duration(2.0, cpu_s=2.0)
+    return Duration(60.0, 20.0) if is_real(file) else Duration(2.0, 2.0)
+
+
+def estimate(record: Record, file: str, tiers: Collection[str]) -> Duration:
+    """Return the duration of a file's tests of these tiers. An unrecorded file counts in its folder's usual tier."""
+    if not set(tiers) <= TIERS["full"]:
+        # Long tests have no record.
+        return get_default(file)
+    if any(file in files for files in record.values()):
+        return sum((record.get(tier, {}).get(file, Duration()) for tier in tiers), Duration())
+    usual_tier = "real" if is_real(file) else "unit"
+    return get_default(file) if usual_tier in tiers else Duration()
 
 
 def read_durations(config: pytest.Config) -> dict[str, float]:
-    """Return the recorded elapsed seconds of each test file, for the tiers of this run."""
+    """Return the expected elapsed seconds of each test file, for the tiers of this run."""
     record = read_record(config.rootpath)
-    tiers = TIERS.get(config.getoption("--tier"), RECORDED_TIERS)
-    return _add_up((file, each.elapsed_s) for tier in tiers for file, each in record.get(tier, {}).items())
+    tiers = TIERS[config.getoption("--tier") or "full"]
+    return {file: estimate(record, file, tiers).elapsed_s for file in list_test_files(config.rootpath)}
 
 
 def get_area(test: str) -> str:
@@ -89,14 +103,22 @@ def read_record(root: Path) -> Record:
 
 
 def write_record(root: Path, record: Record) -> None:
-    """Write the files that still exist, one per line."""
+    """Write the steps and the files that still exist, one per line."""
 
     def format_tier(tier: str) -> str:
-        files = sorted(file for file in record[tier] if (root / file).exists())
-        lines = (f'  "{file}": {msgspec.json.encode(record[tier][file]).decode()}' for file in files)
+        lines = []
+        for name, each in sorted(record[tier].items()):
+            if tier == STEPS or (root / name).exists():
+                rounded = Duration(_round_up(each.elapsed_s), _round_up(each.cpu_s))
+                lines.append(f'  "{name}": {msgspec.json.encode(rounded).decode()}')
         return f' "{tier}": {{\n' + ",\n".join(lines) + "\n }"
 
     (root / RECORD).write_text("{\n" + ",\n".join(map(format_tier, sorted(record))) + "\n}\n")
+
+
+def _round_up(seconds: float) -> float:
+    """Round to hundredths. Only a file without tests may get 0."""
+    return max(round(seconds, 2), 0.01) if seconds > 0 else 0.0
 
 
 def _add_up(entries: Iterable[tuple[str, float]]) -> dict[str, float]:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.tiers import get_function
+
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -11,5 +13,5 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     kept: dict[tuple[str, frozenset[str]], pytest.Item] = {}
     for item in items:
         markers = frozenset(marker.name for marker in item.iter_markers())
-        kept.setdefault((item.nodeid.partition("[")[0], markers), item)
+        kept.setdefault((get_function(item.nodeid), markers), item)
     items[:] = kept.values()

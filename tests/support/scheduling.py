@@ -22,8 +22,8 @@ from tests.support.tiers import get_file, is_real, list_test_files
 SHARING = {
     "tests/clients": math.inf,
     "tests/conformance": math.inf,
-    "tests/dashboard": 800.0,
-    "tests/e2e": 800.0,
+    "tests/dashboard": 300.0,
+    "tests/e2e": 300.0,
     "tests/tidy": math.inf,
 }
 """Folders whose files share a cluster, a lab or the parsed sources, with the seconds that a batch may take. Each batch
@@ -83,8 +83,7 @@ class Shard:
         if not (number.isdecimal() and count.isdecimal() and 1 <= int(number) <= int(count)):
             raise pytest.UsageError(f"--shard: expected K/N with K from 1 to N, got {text!r}")
         files = list_test_files(config.rootpath)
-        recorded = dict.fromkeys(files, 0.0) | read_durations(config)
-        shard = plan_shards(plan_batches(files, recorded), int(count))[int(number) - 1]
+        shard = plan_shards(plan_batches(files, read_durations(config)), int(count))[int(number) - 1]
         self._others = {config.rootpath / file for file in set(files).difference(*(batch.files for batch in shard))}
 
     def pytest_ignore_collect(self, collection_path: Path) -> bool | None:

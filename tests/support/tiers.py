@@ -1,11 +1,13 @@
 """Sorts the tests into tiers, and leaves out those that cannot run on this machine.
 
-unit     need Python and the programs of any Linux: no root, and nothing installed
-rest     need root or another program, start real daemons, or are `slow`; with the unit tests they are the full suite
-soak     take long, or repeat a shorter test
-virtual  boot virtual machines
+unit       need Python and the programs of any Linux: no root, and nothing installed
+slow       the same, but are marked `slow`; with the unit tests they are the in-process tests
+real       need root or another program, or start real daemons
+guarantee  the real tests that are marked `guarantee`, and never rotate
+soak       take long, or repeat a shorter test
+virtual    boot virtual machines
 
-The default run has the unit tests of the files in default_run.py.
+The default run has the unit tests of the files in default_run.py, and `scripts/check` those of static_run.py.
 """
 
 from __future__ import annotations
@@ -22,16 +24,19 @@ from typing import Any
 
 import pytest
 
-from tests.support import default_run
+from tests.support import default_run, static_run
 from tests.support.history import HistoryMissing
 from tests.support.skips import get_reason
 
+IN_PROCESS = frozenset({"unit", "slow"})
 TIERS = {
     "default": {"unit"},
     "unit": {"unit"},
     "other-unit": {"unit"},
-    "rest": {"rest"},
-    "full": {"unit", "rest"},
+    "static": {*IN_PROCESS},
+    "in-process": {*IN_PROCESS},
+    "real": {"guarantee", "real"},
+    "full": {*IN_PROCESS, "guarantee", "real"},
     "soak": {"soak"},
     "virtual": {"virtual"},
 }
@@ -44,7 +49,7 @@ BASE_PROGRAMS = """
     readlink realpath rm rmdir sed seq setsid sh sha256sum sleep sort stat stty sync tail tar tee test timeout touch tr
     true truncate tty uname uniq wc which xargs yes
 """
-"""All that unit tests find on their PATH, so that they pass where nothing else is installed."""
+"""All that in-process tests find on their PATH, so that they pass where nothing else is installed."""
 SOAK_TIMEOUT_S = 3600
 """The limit of a soak that has no `timeout` marker; thousands of seeds outlast the limit of the other tests."""
 _LEFT_OUT = "left_out"
@@ -59,6 +64,11 @@ long runs and virtual machines                         ./scripts/test --soak, ./
 def is_real(test: str) -> bool:
     """Return whether a test, or a test file, is in one of the `REAL_FOLDERS`."""
     return test.split("/", 2)[1] in REAL_FOLDERS
+
+
+def get_function(test: str) -> str:
+    """Return a test's ID without its parameters."""
+    return test.partition("[")[0]
 
 
 def get_file(test: str) -> str:
@@ -77,13 +87,15 @@ def find_run(config: pytest.Config) -> str | None:
 
 
 def mark_repetitions(items: Iterable[pytest.Item]) -> None:
-    """Mark the cases of a test with `soak_after(N)` as soaks, except for its first N that are not soaks already."""
+    """Mark the cases of a test with `soak_after(N)` as soaks, except for its first N."""
     cases: Counter[str] = Counter()
     for item in items:
-        if (marker := item.get_closest_marker("soak_after")) and not item.get_closest_marker("soak"):
-            test = item.nodeid.partition("[")[0]
-            cases[test] += 1
-            if cases[test] > marker.args[0]:
+        if marker := item.get_closest_marker("soak_after"):
+            function = get_function(item.nodeid)
+            if item.get_closest_marker("soak"):
+                raise pytest.UsageError(f"{function} has both `soak_after` and `soak`: keep one of them")
+            cases[function] += 1
+            if cases[function] > marker.args[0]:
                 item.add_marker("soak")
 
 
@@ -103,30 +115,40 @@ class Tiers:
         """The tests that were chosen and cannot run, by the reason."""
         self.only_long: list[str] = []
         """The collected files that have no test in the full suite."""
-        if self._chosen == {"unit"} and not hasattr(config, "workerinput"):
+        self._is_in_process = self._chosen is not None and self._chosen <= IN_PROCESS
+        if self._is_in_process and not hasattr(config, "workerinput"):
             _restrict_path(config)
 
     def pytest_ignore_collect(self, collection_path: Path) -> bool | None:
         """Importing files without a chosen test would take each worker seconds."""
-        if self._chosen != {"unit"} or _TESTS not in collection_path.parents:
+        if not self._is_in_process or _TESTS not in collection_path.parents:
             return None
         path = collection_path.relative_to(_TESTS.parent).as_posix()
-        if self._run == "default":
-            is_ignored = not any(f"{file}/".startswith(f"{path}/") for file in default_run.FILES)
-        else:
-            is_ignored = is_real(path) or (self._run == "other-unit" and path in default_run.FILES)
+        match self._run:
+            case "default":
+                is_ignored = not _overlaps(path, default_run.FILES)
+            case "static":
+                is_ignored = not _overlaps(path, static_run.PATHS)
+            case "other-unit":
+                is_ignored = is_real(path) or path in default_run.FILES
+            case "in-process":
+                is_ignored = is_real(path) or path in static_run.PATHS
+            case _:
+                is_ignored = is_real(path)
         return is_ignored or None
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> Generator[None]:
         mark_repetitions(items)
+        self._check_guarantees(items)
         in_suite = {get_file(item.nodeid) for item in items if self.find_tier(item) in TIERS["full"]}
         self.only_long = sorted({get_file(item.nodeid) for item in items} - in_suite)
+        repetitions = self._list_repetitions(items) if self._config.getoption("--first-cases") else set()
         # Only what `-m` and `-k` have selected can be missed.
         yield
         kept, others = [], []
         for item in items:
-            if self._chosen is not None and self.find_tier(item) not in self._chosen:
+            if item in repetitions or (self._chosen is not None and self.find_tier(item) not in self._chosen):
                 others.append(item)
             elif (reason := next(self._list_skip_reasons(item), None)) is not None:
                 others.append(item)
@@ -137,6 +159,27 @@ class Tiers:
         self._config.hook.pytest_deselected(items=others)
         items[:] = kept
 
+    def _check_guarantees(self, items: list[pytest.Item]) -> None:
+        """Refuse a guarantee that has only long cases, because CI would then check nothing of it."""
+        if any("::" in arg for arg in self._config.args):
+            # The arguments may select only a long case.
+            return
+        marked = {get_function(item.nodeid) for item in items if item.get_closest_marker("guarantee")}
+        kept = {get_function(item.nodeid) for item in items if self.find_tier(item) == "guarantee"}
+        if lost := sorted(marked - kept):
+            raise pytest.UsageError(f"a guarantee requires a case that is no soak: {', '.join(lost)}")
+
+    def _list_repetitions(self, items: list[pytest.Item]) -> set[pytest.Item]:
+        """Return the long cases that `--first-cases` leaves out: all of a function that has a case in the full suite,
+        and otherwise all but the first."""
+        covered = {get_function(item.nodeid) for item in items if self.find_tier(item) in TIERS["full"]}
+        repetitions = set()
+        for item in items:
+            if self.find_tier(item) not in TIERS["full"] and get_function(item.nodeid) in covered:
+                repetitions.add(item)
+            covered.add(get_function(item.nodeid))
+        return repetitions
+
     def _extend_timeout(self, item: pytest.Item) -> None:
         has_limit = item.get_closest_marker("timeout") or self._config.getoption("timeout") is not None
         if self.find_tier(item) == "soak" and not has_limit:
@@ -146,12 +189,11 @@ class Tiers:
         markers = {marker.name for marker in item.iter_markers()}
         if long := markers & {"soak", "virtual"}:
             return max(long)
-        return "unit" if self.is_in_process(item) and "slow" not in markers else "rest"
-
-    def is_in_process(self, item: pytest.Item) -> bool:
-        """Return whether a test is outside the `REAL_FOLDERS`, and needs neither root nor an installed program."""
-        markers = {marker.name for marker in item.iter_markers()}
-        return not is_real(item.nodeid) and not markers & {"needs", *self._requirements}
+        if "guarantee" in markers:
+            return "guarantee"
+        if is_real(item.nodeid) or markers & {"needs", *self._requirements}:
+            return "real"
+        return "slow" if "slow" in markers else "unit"
 
     def _list_skip_reasons(self, item: pytest.Item) -> Iterator[str]:
         for marker in item.iter_markers():
@@ -199,6 +241,11 @@ class Tiers:
             worker[_LEFT_OUT] = self._not_run
         if self._not_run and self._config.getoption("--require-all"):
             session.exitstatus = exitstatus or pytest.ExitCode.TESTS_FAILED
+
+
+def _overlaps(path: str, chosen: Iterable[str]) -> bool:
+    """Return whether a file or folder is, contains, or is inside one of the chosen paths."""
+    return any(f"{each}/".startswith(f"{path}/") or path.startswith(f"{each}/") for each in chosen)
 
 
 @cache

@@ -2,63 +2,92 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
+from scripts.gate.__main__ import list_steps
 from tests.conformance.cases import headings
 from tests.support import default_run
-from tests.support.durations import Duration, Record, get_default, read_record
-from tests.support.tiers import list_test_files
+from tests.support.durations import STEPS, Duration, Record, estimate, read_record
+from tests.support.rotation import (
+    AFFECTED_BUDGET_S,
+    BY_DATE,
+    ROTATION_BUDGET_S,
+    list_guarantee_files,
+    plan_rotations,
+    read_real_files,
+)
+from tests.support.tiers import IN_PROCESS, list_test_files
 from tests.tidy.sources import PACKAGES, ROOT
 
 DEFAULT_RUN_BUDGET_S = 60
-"""Summed over all workers."""
-CI_BUDGET_S = 3600
-"""For `.ci/run` on an idle machine. Never raise a budget: make tests cheaper, or move repetitions to the soaks."""
-CORES = 2
-WORKERS = 5
-"""Of `scripts/test --rest`."""
-SETUP_S = 300
-"""The allowance for installing, the demo's tour, the checks, and collecting the tests."""
+BUDGETS_S = {
+    "set-up": 1000,
+    "in-process": 3300,
+    "guarantees": 1600,
+    "other real tests": ROTATION_BUDGET_S + AFFECTED_BUDGET_S,
+}
+"""CPU time, on the machine that development.md names. Never raise a budget."""
 _ADVICE = "make tests cheaper, or mark repetitions `soak`: see Durations and scheduling in development.md"
 RECORD = read_record(ROOT)
 
 
-def estimate_ci_s(record: Record, files: list[str]) -> float:
-    """Return the duration of `.ci/run`. In-process tests share the cores, and each other test occupies a worker."""
-    total_s = float(SETUP_S)
-    for file in files:
-        for each in [tier[file] for tier in record.values() if file in tier] or [get_default(file)]:
-            total_s += each.elapsed_s / WORKERS if each.cpu_s is None else each.cpu_s / CORES
-    return total_s
+def estimate_gate_s(record: Record, files: list[str]) -> dict[str, float]:
+    """Return the CPU time of each part of `.ci/run`, with the longest rotation and all that a change can add."""
+    costs = {file: estimate(record, file, ["real"]).cpu_s for file in files}
+    rotation_s = max(sum(costs[file] for file in rotation) for rotation in plan_rotations(costs))
+    return {
+        "set-up": sum(each.cpu_s for each in record[STEPS].values()),
+        "in-process": sum(estimate(record, file, IN_PROCESS).cpu_s for file in files),
+        "guarantees": sum(estimate(record, file, ["guarantee"]).cpu_s for file in files),
+        "other real tests": rotation_s + AFFECTED_BUDGET_S,
+    }
+
+
+def list_exceeded(record: Record, files: list[str]) -> dict[str, float]:
+    return {part: cpu_s for part, cpu_s in estimate_gate_s(record, files).items() if cpu_s > BUDGETS_S[part]}
 
 
 def test_the_default_run_is_within_its_budget() -> None:
-    durations = [RECORD["unit"].get(file, get_default(file)) for file in default_run.FILES]
-    total_s = sum(each.elapsed_s if each.cpu_s is None else each.cpu_s for each in durations)
+    total_s = sum(estimate(RECORD, file, ["unit"]).cpu_s for file in default_run.FILES)
     assert total_s <= DEFAULT_RUN_BUDGET_S, _ADVICE
 
 
 def test_ci_is_within_its_budget() -> None:
-    assert estimate_ci_s(RECORD, list_test_files(ROOT)) <= CI_BUDGET_S, _ADVICE
+    assert list_exceeded(RECORD, list_test_files(ROOT)) == {}, _ADVICE
 
 
 @pytest.mark.parametrize(
-    ("file", "duration", "added_s"),
+    ("tier", "file", "duration", "exceeded"),
     [
-        pytest.param("tests/sim/test_new.py", Duration(9000, cpu_s=10), 5, id="a busy machine costs nothing"),
-        pytest.param("tests/sim/test_new.py", Duration(7200, cpu_s=7200), CI_BUDGET_S, id="CPU time"),
-        pytest.param("tests/e2e/test_new.py", Duration(18_000), CI_BUDGET_S, id="real daemons"),
-        pytest.param("tests/sim/test_new.py", None, 1, id="an unrecorded simulation"),
-        pytest.param("tests/e2e/test_new.py", None, 12, id="unrecorded real daemons"),
+        pytest.param("slow", "tests/sim/test_new.py", Duration(9000, 10), [], id="a busy machine costs nothing"),
+        pytest.param("slow", "tests/sim/test_new.py", Duration(10, 9000), ["in-process"], id="a simulation"),
+        pytest.param("guarantee", "tests/e2e/test_new.py", Duration(10, 9000), ["guarantees"], id="a guarantee"),
+        pytest.param("real", "tests/e2e/test_new.py", Duration(10, 9000), ["other real tests"], id="a real test"),
+        pytest.param(STEPS, "programs", Duration(10, 9000), ["set-up"], id="a step"),
     ],
 )
-def test_a_new_file_counts_towards_the_budget(file: str, duration: Duration | None, added_s: float) -> None:
-    record = {"unit": {"tests/api/test_deleted.py": Duration(50)}, "rest": {file: duration} if duration else {}}
-    assert estimate_ci_s(record, [file]) == SETUP_S + added_s
+def test_cpu_time_counts_towards_its_part(tier: str, file: str, duration: Duration, exceeded: list[str]) -> None:
+    record = {STEPS: {}, "unit": {"tests/api/test_deleted.py": Duration(9000, 9000)}, tier: {file: duration}}
+    assert list(list_exceeded(record, [file if tier != STEPS else "tests/api/test_new.py"])) == exceeded
 
 
-def test_the_estimate_has_the_workers_of_ci() -> None:
-    assert f"full | rest) workers={WORKERS} ;;" in (ROOT / "scripts/test").read_text(), "update WORKERS"
+def test_a_new_file_counts_with_a_default() -> None:
+    parts = estimate_gate_s({STEPS: {}}, ["tests/sim/test_new.py", "tests/e2e/test_new.py"])
+    assert parts == {"set-up": 0, "in-process": 2, "guarantees": 0, "other real tests": 20 + AFFECTED_BUDGET_S}
+
+
+def test_the_record_has_the_steps_of_the_gate() -> None:
+    steps = {step.name for step in list_steps(BY_DATE)}
+    assert RECORD[STEPS].keys() == steps, "record the gate again: see Durations and scheduling in development.md"
+
+
+def test_the_marked_guarantees_are_those_of_the_manual() -> None:
+    page = (ROOT / "hivemind/docs/internals/development.md").read_text()
+    table = page.partition("### Guarantees in CI")[2].partition("\n### ")[0]
+    marked = list_guarantee_files(read_real_files(ROOT))
+    assert sorted(re.findall(r"`(tests/\S+\.py)`", table)) == marked, "mark a test `guarantee`, or update the table"
 
 
 def test_the_default_run_covers_each_package() -> None:

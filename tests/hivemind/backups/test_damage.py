@@ -243,6 +243,7 @@ def list_cases():
 
 
 @pytest.mark.parametrize(("backed_up_stack", "damage", "sample"), list(list_cases()), indirect=["backed_up_stack"])
+@pytest.mark.guarantee
 async def test_repository_damage_is_isolated_and_reported(backed_up_stack, damage, sample):
     pinned = await backed_up_stack.back_up(1)
     await backed_up_stack.repository.set_pinned(pinned, is_pinned=True)

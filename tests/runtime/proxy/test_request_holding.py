@@ -145,6 +145,7 @@ def open_net(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize(("node_id", "reloads"), [("n1", 0), ("n1", 2), ("n2", 1)])
+@pytest.mark.guarantee
 async def test_held_requests_reach_the_next_replica_once_and_unchanged(open_net, node_id, reloads):
     async with open_net() as net:
         site = await Site(net, node_id=node_id).deploy(path="/a", strip_path=True, sticky=True, max_body="5M")

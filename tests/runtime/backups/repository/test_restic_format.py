@@ -77,6 +77,7 @@ def corrupt_file(path, at):
 
 @needs_restic
 @pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=pytest.mark.soak) for each in range(1, 30))])
+@pytest.mark.guarantee
 async def test_all_three_readers_restore_a_generated_tree_exactly(repository, folder, tmp_path, monkeypatch, seed):
     monkeypatch.setattr(trees, "_BUFFERED_BYTES", 2000)
     generate_tree(root := tmp_path / "volume", random.Random(seed))
@@ -341,6 +342,7 @@ async def test_restics_locks_snapshots_and_index_files_are_respected(repository,
     assert describe_tree(Path(f"{tmp_path}/mine/{root}/a")) == expected
 
 
+@needs_restic
 @pytest.mark.parametrize(
     "patterns",
     [["*.log", "!keep.log", "/cache", "b/c/", "[^a-c]?"], ["a/**/x", "/b/*", "!/b/cache", "\\*", "#ü"]],
