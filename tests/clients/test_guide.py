@@ -95,6 +95,5 @@ def test_a_generated_typescript_client_lists_deploys_and_scales(follow, tmp_path
     follow(read_page("api-clients", "TypeScript"))
 
 
-@pytest.mark.soak
 def test_a_generator_accepts_the_document_without_warnings(follow):
     follow(read_page("api-clients", "Generate a client"))

@@ -85,7 +85,6 @@ def test_a_stack_is_backed_up_restored_and_the_restore_undone(open_page, cluster
     assert list_accessibility_violations(page) == []
 
 
-@pytest.mark.soak
 def test_a_missing_volume_is_recovered_from_the_stacks_page(open_page, cluster, tmp_path):
     def run(*words):
         done = cluster.cli(1, *map(str, words))

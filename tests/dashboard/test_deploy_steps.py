@@ -62,7 +62,6 @@ def capture_terminal_lines(cluster, *words, code=0):
     return re.sub(r"(?m)^warning: .*\n(  .*\n)*", "", screen).splitlines(), output
 
 
-@pytest.mark.soak
 def test_a_first_deploy_leaves_a_few_lines_on_a_terminal(site):
     cluster, git = site
     push(git, "good", migrate="true")

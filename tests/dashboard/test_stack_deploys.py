@@ -46,7 +46,6 @@ def stack(cluster):
         client.delete("/api/stacks/store").raise_for_status()
 
 
-@pytest.mark.soak
 def test_a_stack_survives_a_broken_rename_and_a_cancel_and_rolls_back_to_any_deploy(open_page, cluster, stack):
     page = open_page("deploy/compose")
     result = page.locator(".rollout")
@@ -99,7 +98,6 @@ def test_a_stack_survives_a_broken_rename_and_a_cancel_and_rolls_back_to_any_dep
     assert read_versions(cluster, stack) == {"api": "1", "web": "1"}
 
 
-@pytest.mark.soak
 def test_broken_settings_of_a_catalog_app_are_rolled_back_as_a_whole(open_page, cluster, stack):
     web = service("${RELEASE:?}", command=["sh", "-c", "test $$VERSION = 1 && exec sleep 600"])
     files = {"store.yaml": yaml.safe_dump({"services": {"api": service("${RELEASE:?}"), "web": web}})}

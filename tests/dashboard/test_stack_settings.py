@@ -199,7 +199,6 @@ def test_a_cron_job_is_added_edited_rolled_back_and_deleted(open_page: Any, depl
     assert deployed_stack("/stacks/office/settings", after=6)["services"] == []
 
 
-@pytest.mark.soak
 def test_a_volume_is_added_and_logs_include_the_replaced_container(
     open_page: Any, deployed_stack: Any, cluster: Any
 ) -> None:

@@ -109,7 +109,6 @@ spec:
 """
 
 
-@pytest.mark.soak
 def test_a_chart_with_hooks_and_a_network_policy_is_installed(cluster: LabCluster, tmp_path: Path) -> None:
     chart = tmp_path / "shop"
     (chart / "templates").mkdir(parents=True)

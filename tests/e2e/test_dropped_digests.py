@@ -23,7 +23,6 @@ ERRORS = (
 )
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize(
     ("sender", "receiver"),
     [

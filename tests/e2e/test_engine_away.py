@@ -102,7 +102,6 @@ def test_replicas_of_a_missing_engine_are_moved_and_run_once_when_it_returns(clu
     assert list_container_fields(cluster, "once") == kept
 
 
-@pytest.mark.soak
 def test_replicas_return_after_a_reboot_in_which_the_daemon_starts_first(cluster: LabCluster) -> None:
     """Everything stops in an orderly way. Then the daemon starts before its engine."""
     cluster.deploy(1, "web", 3, command=ENDS_WELL, restart={"policy": "on-failure"})

@@ -54,7 +54,6 @@ def cut_off(cluster: LabCluster, number: int) -> Iterator[None]:
 FAULTS = {"stopped_daemon": stopped_daemon, "frozen_host": frozen_host, "cut_off": cut_off}
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("away_s", OUTAGE_S)
 @pytest.mark.parametrize(
     ("fault", "victim"),

@@ -33,7 +33,6 @@ def own_lab() -> Iterator[Lab]:
         yield lab
 
 
-@pytest.mark.soak
 def test_services_stay_on_the_node_with_their_host_paths(own_lab: Lab, tmp_path: Path) -> None:
     lab, disk = own_lab, tmp_path / "disk"
     disk.mkdir()

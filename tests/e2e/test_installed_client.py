@@ -27,7 +27,11 @@ FAULTS = {
     "kill": lambda cluster, number: cluster.node(number).kill9(),
     "freeze": lambda cluster, number: cluster.node(number).sigstop(),
 }
-CASES = [(fault, role) for fault in FAULTS for role in ("leader", "follower")]
+CASES = [
+    pytest.param(fault, role, marks=() if (fault, role) == ("partition", "leader") else pytest.mark.soak)
+    for fault in FAULTS
+    for role in ("leader", "follower")
+]
 
 
 @pytest.fixture(scope="module")
@@ -44,7 +48,6 @@ def installed(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize(("fault", "role"), CASES)
 def test_every_event_and_every_write_happens_once(
     cluster: LabCluster, installed: Path, tmp_path: Path, fault: str, role: str

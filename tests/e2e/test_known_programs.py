@@ -52,7 +52,6 @@ scratch: ["/tmp", "/run/postgresql"]
 """
 
 
-@pytest.mark.soak
 def test_common_images_work_with_secrets_and_config_updates(cluster: LabCluster, tmp_path: Path) -> None:
     """Secrets are in no file of the engines and daemons, and a new version reaches nginx without a failed request."""
     missing = missing_programs()

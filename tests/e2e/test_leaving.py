@@ -45,7 +45,6 @@ def test_a_node_leaves_without_its_replicas_and_joins_again(cluster: LabCluster,
     cluster.wait_engines_agree(number, "web", 6)
 
 
-@pytest.mark.soak
 def test_all_nodes_but_one_leave(cluster: LabCluster) -> None:
     """Of the last two nodes, the one that leaves is the only voter. The other one must become a voter first."""
     cluster.deploy(1, "web", 3)

@@ -19,7 +19,6 @@ services:
 """
 
 
-@pytest.mark.soak
 def test_jobs_and_one_off_containers_use_the_built_release(cluster: LabCluster, tmp_path: Path) -> None:
     (tmp_path / "compose.yaml").write_text(COMPOSE)
     (tmp_path / "Dockerfile").write_text("FROM busybox:local\nCOPY release /\n")

@@ -78,7 +78,6 @@ def use_php_image(site: Site, *installed: str) -> None:
     site.ask("PUT", "/config/builds.php_image", {"value": name})
 
 
-@pytest.mark.soak
 def test_a_php_application_keeps_its_rows_and_uploads_through_a_push_and_a_rollback(site):
     use_php_image(site, *USUAL)
     load_image(site, postgres_images.make_archive(18))
@@ -205,7 +204,6 @@ echo implode(' ', array_filter($all, fn ($name) => trim(@file_get_contents($name
     assert "/app/orders.csv" not in run(site, "backup", "run", "wiki")
 
 
-@pytest.mark.soak
 def test_an_access_rule_that_a_mount_hides_is_refused_until_it_is_in_effect(site, tmp_path, monkeypatch):
     use_php_image(site, *USUAL)
     write_files(tmp_path / "club", {"index.php": "", ".htaccess": "# none", "files/a.txt": "", "b.txt": ""})
@@ -231,7 +229,6 @@ def test_an_access_rule_that_a_mount_hides_is_refused_until_it_is_in_effect(site
     assert list_statuses() == [200, 403, 403]
 
 
-@pytest.mark.soak
 def test_rules_that_a_running_site_writes_see_the_protocol_of_its_visitor(site, tmp_path, monkeypatch):
     use_php_image(site, *USUAL)
     page = """<?php if ($_POST) file_put_contents('.htaccess', $_POST['rules']);

@@ -71,7 +71,6 @@ def test_services_and_published_ports_forward_to_container_ports(cluster: LabClu
     cluster.node(2).host.exec("iptables", "-D", *firewall)
 
 
-@pytest.mark.soak
 def test_an_update_to_another_container_port_loses_no_request(cluster: LabCluster) -> None:
     def body(port: int) -> dict[str, Any]:
         return {

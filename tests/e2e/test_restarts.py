@@ -59,7 +59,6 @@ def test_containers_and_state_survive_kill_9_of_all_daemons(cluster: LabCluster)
     assert list_container_runs(cluster, "web") == engines
 
 
-@pytest.mark.soak
 def test_a_container_that_ended_while_no_daemon_ran_is_restarted(cluster: LabCluster) -> None:
     cluster.deploy(1, "web", 3)
     victim = cluster.containers(1, "web")[0]

@@ -81,7 +81,6 @@ def test_ten_volumes_are_backed_up_and_verified_without_an_oom_kill(small: LabCl
     assert "out-of-memory" not in list_alerts(small)
 
 
-@pytest.mark.soak
 def test_the_policy_backs_up_ten_volumes_without_an_oom_kill(small: LabCluster, tmp_path: Path) -> None:
     node = small.node(1)
     (holder,) = node.host.pids("dd")

@@ -27,7 +27,6 @@ def write_project(file: Path, version: int) -> None:
     file.write_text(json.dumps({"services": {"web": web | {"environment": {"KEY": "${KEY:-none}"}}}}))
 
 
-@pytest.mark.soak
 def test_a_domain_change_restarts_no_container_and_settings_survive_an_older_client(
     cluster: LabCluster, tmp_path: Path
 ) -> None:

@@ -167,7 +167,6 @@ def _executes_only_in(cluster: LabCluster, tenant: str, token: str, containers: 
     assert f"there is no container '{others[0]['id']}'" in refused.stderr
 
 
-@pytest.mark.soak
 def test_a_full_quota_stops_growth_but_no_update(cluster: LabCluster) -> None:
     quotas = {"max_containers": 3, "cpu_limit": 0.3}
     cluster.post(1, "/tenants", {"name": "red", "namespaces": ["red"], "resource_quotas": quotas})

@@ -31,7 +31,6 @@ def cluster_options() -> tuple[str, ...]:
     return ("--lost-after", "120")
 
 
-@pytest.mark.soak
 def test_every_path_works_alike_over_every_transport(cluster: LabCluster, tmp_path: Path) -> None:
     _check_transports(cluster, tmp_path)
 

@@ -236,7 +236,6 @@ def test_a_decrypted_value_reaches_the_container_but_not_the_spec(site, tmp_path
     assert password in site.cluster.cli(1, "exec", "cache/web", "--", "cat", "/proc/1/cmdline").stdout
 
 
-@pytest.mark.soak
 def test_a_late_webhook_cancels_a_run_only_for_a_newer_commit(site):
     site.follow("late")
     hook = site.ask("POST", "/cicd/pipelines/late/webhook")

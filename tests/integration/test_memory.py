@@ -62,7 +62,11 @@ BY_CHANCE = (COUNTED_BY_ROWS, AWAITS, "Task._abort_func")
 attributes of `Task` and by local variables."""
 FIRST_CYCLES, MORE_CYCLES = 2, 6
 LEVEL_BYTES_PER_100_CYCLES = 100_000
-ENGINES = ["memory", "process", pytest.param("docker", marks=pytest.mark.docker)]
+ENGINES = [
+    "memory",
+    pytest.param("process", marks=pytest.mark.soak),
+    pytest.param("docker", marks=[pytest.mark.soak, pytest.mark.docker]),
+]
 
 
 @contextmanager
@@ -98,7 +102,6 @@ def wait_until_stable(node: Node, first: Census, second: Census) -> None:
     wait_until(is_level, 180, lambda: f"{node.name} to clean up, but these keep growing: {found}", poll_s=2)
 
 
-@pytest.mark.soak
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("engine", ENGINES)
 def test_create_and_delete_cycles_leak_no_objects(

@@ -208,7 +208,6 @@ def _check_run_in_dashboard(cluster: Cluster, run_id: str) -> None:
         expect(other).to_be_hidden()
 
 
-@pytest.mark.soak
 def test_another_node_restarts_the_run_of_a_lost_one(
     docker_host: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

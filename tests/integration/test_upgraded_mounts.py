@@ -154,7 +154,6 @@ def test_the_released_command_line_is_refused_only_if_it_would_strand_data(docke
         assert site.run("exec shop/db -- cat /d/row").strip() == "written"
 
 
-@pytest.mark.soak
 def test_the_folders_of_released_stacks_are_recognised_before_their_next_deploy(
     docker_host: str, tmp_path: Path
 ) -> None:

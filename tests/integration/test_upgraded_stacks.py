@@ -47,7 +47,6 @@ def read_web(site, *names, stack="shop"):
     return [found.get(name) for name in names]
 
 
-@pytest.mark.soak
 def test_the_next_deploy_restarts_only_a_service_with_manual_changes(tmp_path):
     with open_released_site(tmp_path, nodes=1) as site:
         create_shop(site)

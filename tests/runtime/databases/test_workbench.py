@@ -176,7 +176,6 @@ def test_an_upgrade_keeps_everything_that_it_does_not_list_as_dropped(site):
     assert [each.name for each in (site.root / "volume").iterdir()] == ["18"]
 
 
-@pytest.mark.soak
 def test_the_dump_is_loaded_with_the_settings_from_files_and_arguments(site):
     """The constraint stands for an index that needs memory, or an extension that needs its settings."""
     (mounted := site.root / "mounted.conf").write_text("maintenance_work_mem = 512MB\nsynchronous_standby_names = x\n")
@@ -246,7 +245,6 @@ DROPPED = [
 ]
 
 
-@pytest.mark.soak
 def test_an_upgrade_lists_all_that_it_drops_and_its_advice_resumes_a_subscription(site):
     publisher = site.create(OLD, "publisher", settings="wal_level = logical").start()
     publisher.ask("CREATE TABLE t (n int PRIMARY KEY)", "INSERT INTO t VALUES (1)", "CREATE PUBLICATION p FOR TABLE t")
